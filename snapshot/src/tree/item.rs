@@ -3,27 +3,29 @@
 use std::hint::black_box;
 use std::ops::Range;
 
-use crate::format::KEY_BYTES_MAX;
+use crate::format::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// A key with its value, or with the mark that it was deleted.
-///
-/// It takes 32 bytes of a table, so that none lies across two lines of a processor's cache.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Item {
     /// The key's hash.
     hash: u64,
-    /// The head, the key, the value.
-    bytes: Vec<u8>,
+    /// The head, the key, the value, and room for more of it.
+    bytes: Box<[u8]>,
 }
 
-const _: () = assert!(size_of::<Item>() == 32);
+const _: () = assert!(size_of::<Item>() == 24);
 
-/// The head: the length of the key, and a mark.
-const HEAD_BYTES: usize = size_of::<u32>();
+/// The head: the length of the key with two marks, and where the value ends.
+const HEAD_BYTES: usize = 2 * size_of::<u32>();
 /// The key was deleted; there is no value.
 const IS_DELETED: u32 = 1 << 31;
+/// Layers below may have the key.
+const COVERS: u32 = 1 << 30;
+const KEY_LEN: u32 = COVERS - 1;
 
-const _: () = assert!(KEY_BYTES_MAX < IS_DELETED as usize);
+const _: () =
+    assert!(KEY_BYTES_MAX <= KEY_LEN as usize && VALUE_BYTES_MAX + KEY_BYTES_MAX < u32::MAX as usize / 2);
 
 /// An item whose memory is more than twice what a new value needs, and so much, gives it back.
 const SPARE_BYTES_MAX: usize = 64;
@@ -35,6 +37,10 @@ fn len_of((head, rest): Parts<'_>) -> usize {
     head.len() + rest.len()
 }
 
+fn narrow(len: usize) -> u32 {
+    u32::try_from(len).expect("keys and values are shorter")
+}
+
 impl Item {
     /// A key with a value; `None`: the mark that it was deleted.
     ///
@@ -42,24 +48,40 @@ impl Item {
     /// If the key is longer than [`KEY_BYTES_MAX`].
     pub(super) fn new(hash: u64, key: &[u8], value: Option<Parts<'_>>) -> Item {
         assert!(key.len() <= KEY_BYTES_MAX, "a key of {} bytes is too long", key.len());
-        let key_len = u32::try_from(key.len()).expect("it is short");
-        let head = if value.is_some() { key_len } else { key_len | IS_DELETED };
+        let mark = if value.is_some() { 0 } else { IS_DELETED };
         let value = value.unwrap_or_default();
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + key.len() + len_of(value));
-        for part in [&head.to_le_bytes(), key, value.0, value.1] {
+        let end = HEAD_BYTES + key.len() + len_of(value);
+        let mut bytes = Vec::with_capacity(end);
+        for part in
+            [&(narrow(key.len()) | mark).to_le_bytes()[..], &narrow(end).to_le_bytes(), key, value.0, value.1]
+        {
             bytes.extend_from_slice(part);
         }
-        Item { hash, bytes }
+        Item { hash, bytes: bytes.into() }
     }
 
     #[inline]
-    fn head(&self) -> u32 {
-        u32::from_le_bytes(*self.bytes.first_chunk().expect("an item has a head"))
+    fn number(&self, at: usize) -> u32 {
+        u32::from_le_bytes(*self.bytes[at..].first_chunk().expect("an item has a head"))
+    }
+
+    fn set_number(&mut self, at: usize, number: u32) {
+        self.bytes[at..at + 4].copy_from_slice(&number.to_le_bytes());
+    }
+
+    fn mark(&mut self, mark: u32, is_set: bool) {
+        let before = self.number(0);
+        self.set_number(0, if is_set { before | mark } else { before & !mark });
     }
 
     #[inline]
     fn value_at(&self) -> usize {
-        HEAD_BYTES + (self.head() & !IS_DELETED) as usize
+        HEAD_BYTES + (self.number(0) & KEY_LEN) as usize
+    }
+
+    #[inline]
+    fn end(&self) -> usize {
+        self.number(4) as usize
     }
 
     #[inline]
@@ -75,41 +97,56 @@ impl Item {
     /// `None`: the key was deleted.
     #[inline]
     pub(super) fn value(&self) -> Option<&[u8]> {
-        self.is_live().then(|| &self.bytes[self.value_at()..])
+        self.is_live().then(|| &self.bytes[self.value_at()..self.end()])
     }
 
     /// Whether the key was not deleted.
     #[inline]
     pub(super) fn is_live(&self) -> bool {
-        self.head() & IS_DELETED == 0
+        self.number(0) & IS_DELETED == 0
+    }
+
+    /// Whether layers below may have the key.
+    pub(super) fn covers(&self) -> bool {
+        self.number(0) & COVERS != 0
+    }
+
+    /// Says so.
+    pub(super) fn set_covers(&mut self) {
+        self.mark(COVERS, true);
     }
 
     /// What the key and the value take.
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.bytes.len() - HEAD_BYTES
+        self.end() - HEAD_BYTES
+    }
+
+    /// Has room for a value that ends there, in memory that `fits`, or in new one of so many bytes.
+    fn make_room(&mut self, end: usize, fits: bool, bytes: usize) {
+        if !fits {
+            let mut new = Vec::with_capacity(bytes);
+            new.extend_from_slice(&self.bytes[..self.end().min(end)]);
+            new.resize(bytes, 0);
+            self.bytes = new.into();
+        }
+        self.set_number(4, narrow(end));
     }
 
     /// Sets the value, or the mark that the key was deleted. Keeps the memory that is there where it fits well.
     pub(super) fn set(&mut self, value: Option<Parts<'_>>) {
-        let at = self.value_at();
-        let len = at + value.map_or(0, len_of);
-        self.bytes.truncate(at);
-        if self.bytes.capacity() > 2 * len + SPARE_BYTES_MAX {
-            self.bytes.shrink_to(len);
-        }
-        self.bytes.reserve_exact(len - at);
+        self.mark(IS_DELETED, value.is_none());
         let (first, rest) = value.unwrap_or_default();
-        self.bytes.extend_from_slice(first);
-        self.bytes.extend_from_slice(rest);
-        let head = if value.is_some() { self.head() & !IS_DELETED } else { self.head() | IS_DELETED };
-        self.bytes[..HEAD_BYTES].copy_from_slice(&head.to_le_bytes());
+        let (at, middle) = (self.value_at(), self.value_at() + first.len());
+        let end = middle + rest.len();
+        self.make_room(end, (end..=2 * end + SPARE_BYTES_MAX).contains(&self.bytes.len()), end);
+        self.bytes[at..middle].copy_from_slice(first);
+        self.bytes[middle..end].copy_from_slice(rest);
     }
 
     /// The value of a key that was not deleted, to be changed in its place.
     pub(super) fn value_mut(&mut self) -> ValueMut<'_> {
-        let start = self.value_at();
-        ValueMut { bytes: &mut self.bytes, start }
+        ValueMut { start: self.value_at(), item: self }
     }
 
     /// Has the first of it brought into the processor's caches.
@@ -121,35 +158,44 @@ impl Item {
 
 /// A value that is changed in its place.
 pub struct ValueMut<'i> {
-    bytes: &'i mut Vec<u8>,
+    item: &'i mut Item,
     start: usize,
 }
 
 impl ValueMut<'_> {
     /// The value as it is.
     pub fn bytes(&self) -> &[u8] {
-        &self.bytes[self.start..]
+        &self.item.bytes[self.start..self.item.end()]
+    }
+
+    /// Makes it longer or shorter. What grows again and again gets room for more.
+    fn resize(&mut self, end: usize) {
+        let room = self.item.bytes.len();
+        self.item.make_room(end, end <= room, end.max(room + room / 2));
     }
 
     /// Puts other bytes in the place of some.
     pub fn splice(&mut self, range: Range<usize>, with: &[u8]) {
-        let range = self.start + range.start..self.start + range.end;
-        if range.len() == with.len() {
-            self.bytes[range].copy_from_slice(with);
-        } else {
-            self.bytes.splice(range, with.iter().copied());
+        let (at, behind, end) = (self.start + range.start, self.start + range.end, self.item.end());
+        let new_end = end - range.len() + with.len();
+        if new_end > end {
+            self.resize(new_end);
         }
+        self.item.bytes.copy_within(behind..end, at + with.len());
+        self.item.bytes[at..at + with.len()].copy_from_slice(with);
+        self.resize(new_end);
     }
 
     /// Writes from an offset on. The value grows as far as it must, with zeros where nothing is written.
     pub fn write_at(&mut self, offset: usize, part: &[u8]) {
-        let at = self.start + offset;
-        if self.bytes.len() < at {
-            self.bytes.resize(at, 0);
+        let (at, end) = (self.start + offset, self.item.end());
+        if at + part.len() > end {
+            self.resize(at + part.len());
         }
-        let (over, behind) = part.split_at(part.len().min(self.bytes.len() - at));
-        self.bytes[at..at + over.len()].copy_from_slice(over);
-        self.bytes.extend_from_slice(behind);
+        if at > end {
+            self.item.bytes[end..at].fill(0);
+        }
+        self.item.bytes[at..at + part.len()].copy_from_slice(part);
     }
 }
 
@@ -163,13 +209,14 @@ mod tests {
         assert_eq!((item.key(), item.value(), item.len()), (&b"key"[..], Some(&b"value"[..]), 8));
         item.set(Some((&[7; 1000], b"")));
         assert_eq!((item.key(), item.value()), (&b"key"[..], Some(&[7; 1000][..])));
+        item.set_covers();
         item.set(Some((b"", b"")));
         assert_eq!((item.key(), item.value()), (&b"key"[..], Some(&b""[..])));
-        assert!(item.bytes.capacity() < 1000, "memory is given back");
+        assert!(item.bytes.len() < 1000, "memory is given back");
         item.set(None);
         assert_eq!((item.key(), item.value(), item.is_live()), (&b"key"[..], None, false));
         item.set(Some((b"again", b"")));
-        assert_eq!(item, Item::new(7, b"key", Some((b"again", b""))));
+        assert_eq!((item.key(), item.value(), item.covers()), (&b"key"[..], Some(&b"again"[..]), true));
         assert_eq!(Item::new(7, b"", None).value(), None);
     }
 
@@ -185,6 +232,20 @@ mod tests {
         value.splice(1..4, b"b");
         value.splice(0..1, b"A");
         value.splice(4..4, b"??");
-        assert_eq!((item.key(), item.value()), (&b"k"[..], Some(&b"Ab\0\0??!"[..])));
+        value.write_at(9, b"");
+        assert_eq!((item.key(), item.value()), (&b"k"[..], Some(&b"Ab\0\0??!\0\0"[..])));
+    }
+
+    #[test]
+    fn a_value_that_grows_bit_by_bit_is_not_copied_each_time() {
+        let mut item = Item::new(7, b"k", Some((b"", b"")));
+        let mut moves = 0;
+        for at in 0..100_000 {
+            let before = item.bytes.as_ptr();
+            item.value_mut().write_at(at, b"x");
+            moves += usize::from(item.bytes.as_ptr() != before);
+        }
+        assert_eq!(item.value().map(<[u8]>::len), Some(100_000));
+        assert!(moves < 40, "{moves} moves");
     }
 }

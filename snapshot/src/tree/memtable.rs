@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 use super::item::{Item, Parts, ValueMut};
 
 /// What an item takes beside its key and value, about: its place in a table that is never full, and what an allocation leaves unused.
-const ITEM_BYTES: u64 = 80;
+const ITEM_BYTES: u64 = 64;
 
 /// What an item takes in a file beside its key and value, about.
 const SAVED_ITEM_BYTES: u64 = 24;

@@ -19,6 +19,7 @@ use crate::lookups::NotYet;
 use crate::machine::{Frozen, Progress};
 use crate::saved::Saved;
 use image::Image;
+use item::Item;
 use memtable::{Memtable, Sought};
 use rows::Rows;
 use walk::{Source, is_sound};
@@ -136,23 +137,51 @@ impl Tree {
         if let Some(seen) = self.memtable.set(&sought, Some(value), |seen| tell(Seen::of(seen))) {
             return seen;
         }
-        let seen = tell(below(self.immutable.as_ref(), &self.rows, &sought));
-        self.memtable.insert(sought.item(Some(value)));
+        let flushed = self.immutable.as_ref().and_then(|immutable| immutable.table.get(&sought));
+        if flushed.is_none()
+            && let Some(mut item) = self.rows.take(&sought)
+        {
+            let seen = tell(Seen::of(item.value()));
+            item.set(Some(value));
+            self.memtable.insert(item);
+            return seen;
+        }
+        let below = flushed.map_or_else(|| self.rows.peek_at_files(&sought), |item| Seen::of(item.value()));
+        let mut item = sought.item(Some(value));
+        // Below the mark of a deleted key files may have it still.
+        if below != Seen::Absent || flushed.is_some() {
+            item.set_covers();
+        }
+        let seen = tell(below);
+        self.memtable.insert(item);
         seen
+    }
+
+    /// The row of a key that is about to change, for the memtable: no layer keeps a value that nobody reads.
+    fn take_up(&mut self, sought: &Sought<'_>) -> Option<Item> {
+        let immutable = self.immutable.as_ref();
+        let is_flushed = immutable.is_some_and(|immutable| immutable.table.get(sought).is_some());
+        if is_flushed { None } else { self.rows.take(sought) }
     }
 
     /// Takes a key away, if it is there.
     pub fn delete(&mut self, key: &[u8]) {
         let sought = Sought::new(&self.hashes, key);
-        if below(self.immutable.as_ref(), &self.rows, &sought) == Seen::Absent {
+        let covers = self.memtable.get(&sought).map(Item::covers);
+        let is_below = || below(self.immutable.as_ref(), &self.rows, &sought) != Seen::Absent;
+        if !covers.unwrap_or_else(is_below) {
             self.memtable.remove(&sought);
             return;
         }
         self.hides = true;
-        if self.memtable.set(&sought, None, |_| ()).is_none()
-            && !runtime::mutant!("kv.deleted_after_save_stays")
-        {
-            self.memtable.insert(sought.item(None));
+        if covers.is_some() {
+            self.memtable.set(&sought, None, |_| ());
+        } else if !runtime::mutant!("kv.deleted_after_save_stays") {
+            let item = self.take_up(&sought);
+            let mut item = item.unwrap_or_else(|| sought.item(None));
+            item.set(None);
+            item.set_covers();
+            self.memtable.insert(item);
         }
     }
 
@@ -177,8 +206,15 @@ impl Tree {
     ) -> Result<Option<R>, NotYet> {
         let sought = Sought::new(&self.hashes, key);
         if self.memtable.get(&sought).is_none() {
-            let Some(value) = self.get(key)? else { return Ok(None) };
-            let item = sought.item(Some((value, b"")));
+            let item = match self.take_up(&sought) {
+                Some(item) => item,
+                None => {
+                    let Some(value) = self.get(key)? else { return Ok(None) };
+                    let mut item = sought.item(Some((value, b"")));
+                    item.set_covers();
+                    item
+                }
+            };
             self.memtable.insert(item);
         }
         Ok(self.memtable.change(&sought, change))
@@ -274,7 +310,8 @@ impl Tree {
     pub fn serve(&mut self, files: Saved, is_first: bool) {
         if is_first || !self.is_whole {
             self.is_whole = false;
-            self.rows.serve(files);
+            let flushed = self.immutable.as_ref().map_or(0, |immutable| immutable.table.bytes());
+            self.rows.serve(files, !is_first && self.rows.files().is_none(), flushed);
         }
     }
 

@@ -78,9 +78,14 @@ impl Rows {
 
     /// The same, as far as it is in memory. Asks for nothing.
     pub(super) fn peek(&self, sought: &Sought<'_>) -> Seen<'_> {
-        if let Some(value) = self.table.get(sought).and_then(Item::value) {
-            return Seen::Value(value);
+        match self.table.get(sought).and_then(Item::value) {
+            Some(value) => Seen::Value(value),
+            None => self.peek_at_files(sought),
         }
+    }
+
+    /// The same for a key that has no row.
+    pub(super) fn peek_at_files(&self, sought: &Sought<'_>) -> Seen<'_> {
         let found = self.files.as_ref().map_or(Some(None), |files| files.peek_at(sought.key));
         match found.map(|value| value.and_then(value_of)) {
             Some(Some(value)) => Seen::Value(value),
@@ -99,6 +104,13 @@ impl Rows {
         &self.table
     }
 
+    /// Takes out the row of a key. The files have it still.
+    pub(super) fn take(&mut self, sought: &Sought<'_>) -> Option<Item> {
+        let mut item = self.table.remove(sought)?;
+        item.set_covers();
+        Some(item)
+    }
+
     /// Whether the table is to be read from files, if it has so much to take up besides.
     pub(super) fn outgrows(&self, more_bytes: u64) -> bool {
         self.files.is_some() || self.table.bytes().saturating_add(more_bytes) > self.bytes_max
@@ -106,7 +118,7 @@ impl Rows {
 
     /// Takes down what the snapshot holds now.
     pub(super) fn lower(&mut self, item: Item) {
-        if self.files.is_none() || self.table.bytes() <= self.limit_bytes() {
+        if self.files.is_none() || self.fill.is_some() || self.table.bytes() <= self.limit_bytes() {
             lower(&mut self.table, item);
         } else {
             self.table.take(&item); // the files have it
@@ -125,14 +137,14 @@ impl Rows {
         self.files.is_some() && self.table.is_empty() && table.bytes() / 2 > self.limit_bytes()
     }
 
-    /// These files hold what the snapshot does. Where the table was complete it still is, and stays so if there is room.
-    pub(super) fn serve(&mut self, files: Saved) {
-        let was_complete = self.files.is_none() && !self.table.is_empty();
-        if was_complete && self.table.bytes() <= self.bytes_max {
+    /// These files hold what the snapshot does. The table has all of it, if it `is_complete` with `more_bytes` that it is to take up: then
+    /// it needs no files as long as there is room.
+    pub(super) fn serve(&mut self, files: Saved, is_complete: bool, more_bytes: u64) {
+        if is_complete && self.table.bytes() + more_bytes <= self.bytes_max {
             return;
         }
         let has_room = bytes_of_saved(files.items(), files.bytes()) <= self.bytes_max;
-        self.fill = (has_room && !was_complete).then(Fill::default);
+        self.fill = (has_room && !is_complete).then(|| self.fill.take().unwrap_or_default());
         self.files = Some(files);
     }
 
