@@ -115,7 +115,7 @@ pub async fn open_shard<D: Disk>(
         serving,
     };
     let opened =
-        shard::open(disk, &places, &|_| Box::new(Kv::new(0..16_384)), shard::loader::by_reading(disk)).await;
+        shard::open(disk, &places, &|_| Box::new(Kv::new(0..16_384)), snapshot::Pager::Simulated).await;
     let opened = opened.map_err(|error| error.to_string())?;
     let replica = |(known, _machine): (raftlog::RecoveredGroup, _)| {
         let group = known.group;

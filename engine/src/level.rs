@@ -12,3 +12,7 @@ pub(crate) const SKIP: Feature = Feature { what: "stepping over an entry", needs
 
 /// Group 0's command that changes the passwords of clients: nodes of older releases would let everybody in.
 pub(crate) const PASSWORDS: Feature = Feature { what: "a password for the whole cluster", needs: Level(2) };
+
+/// Estimated numbers of keys in a checkpoint. The first release takes them for exact, so below this level every write
+/// reads its key.
+pub(crate) const ESTIMATES: Feature = Feature { what: "estimated numbers of keys", needs: Level(2) };

@@ -79,7 +79,7 @@ pub use map::{Batch, Map, MapError};
 pub use members::{Member, MemberState};
 pub use missing::MissingNode;
 pub use options::{Kind, Mib, Options, SETTINGS, Setting};
-pub use ordered::{Entry, Handle, Items, Machine, Ordered, Tx, View};
+pub use ordered::{Entry, Handle, Items, Machine, Ordered, Prefix, Tx, View};
 pub use raft::{
     Config, EntryId, FollowerState, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term,
 };

@@ -1,9 +1,10 @@
 //! What the replicated log drives: the state machine of one group.
 //!
 //! A machine lives on the shard that owns its group and never leaves it, so it need be neither `Send` nor
-//! `Sync`. It takes bytes and gives bytes; what they mean is its own business. [`StateMachine`] is the whole
-//! contract, with saves in slices so that a large state never stalls its shard; [`SimpleMachine`] is the short
-//! way for a state that fits in one buffer:
+//! `Sync`. It takes bytes and gives bytes; what they mean is its own business. Most programs want
+//! [`Machine`](crate::Machine): two functions over the engine's store. [`StateMachine`] is for a machine that keeps its
+//! state itself; all of its methods are called but `apply_again`, `tally`, `expect_tally` and `reach_tally`.
+//! [`SimpleMachine`] is the short way for a state that fits in one buffer:
 //!
 //! ```
 //! use ringraft::state_machine::{RestoreError, Simple, SimpleMachine, StateMachine};
@@ -40,6 +41,8 @@ mod simple;
 use std::sync::Arc;
 
 use raft::{EntryId, GroupId};
+
+use crate::level::Level;
 
 pub use simple::{Simple, SimpleMachine};
 pub use snapshot::{CheckEntry, Frozen, IsDeleted, NotYet, Progress, RestoreError, SaveSink, Saved};
@@ -175,6 +178,13 @@ pub trait StateMachine: 'static {
     /// the machine makes of that is dropped, a panic too.
     fn look_ahead(&self, command: &[u8]) {
         let _ = command;
+    }
+
+    /// The same with the command's entry and the cluster's feature level, for machines whose reads depend on them.
+    /// This is what the engine calls.
+    fn look_ahead_at(&self, entry: EntryId, level: Level, command: &[u8]) {
+        let _ = (entry, level);
+        self.look_ahead(command);
     }
 
     /// The next commands or queries, at most [`PREFETCHED_MAX`], before the first of them is applied or answered. A large state can

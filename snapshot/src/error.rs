@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::format::VERSION;
+use crate::file::format::VERSION;
 
 /// Why a snapshot operation failed.
 ///
@@ -64,7 +64,7 @@ pub enum SnapshotError {
     },
     /// No failure: a block that was to be read only if it is in memory is not. Bring it, and ask again.
     #[error("block {block} is not in memory")]
-    NotAtHand {
+    NotResident {
         /// Its number in the file.
         block: usize,
     },
@@ -83,7 +83,7 @@ impl SnapshotError {
             | SnapshotError::Item { path, .. }
             | SnapshotError::Version { path, .. }
             | SnapshotError::Mismatch { path, .. } => Some(path),
-            SnapshotError::NotAtHand { .. } => None,
+            SnapshotError::NotResident { .. } => None,
         }
     }
 

@@ -1,50 +1,35 @@
-//! One file format for state that serves, restarts and travels.
+//! The store: for each group an ordered map from bytes to bytes, as large as the disk.
 //!
-//! A snapshot is a few immutable files of sorted items, each the state of one group at one log entry. The same
-//! bytes answer reads, are what a restart maps, and are what a peer receives.
+//! | folder | what it has |
+//! |---|---|
+//! | `store` | [`Store`], the map: a memtable, an immutable memtable and cached rows above the files |
+//! | `file` | the sorted file: written by [`Builder`], searched by [`SortedFile`], passed through by [`FileStream`] |
+//! | `flush` | [`Flush`] writes an immutable memtable to a new file |
+//! | `compaction` | which older files go into that new one, and their [`Merge`] |
+//! | `cache` | [`BlockCache`] knows which blocks are resident; [`Loader`] opens files and loads blocks |
+//! | `folder` | [`Folder`] knows the files of a shard, their users, and which may go |
+//! | `manifest` | a [`Manifest`] names the files of a checkpoint, in the log |
+//! | [`transfer`] | moves a file to a peer |
 //!
-//! - [`Builder`] writes a file in slices; [`Run`] reads one in place, [`FileRun`] through the disk seam; [`Files`] and [`Merge`]
-//!   read several as if they were one.
-//! - [`Store`] knows the files of a shard, who uses them, and which may go; [`Manifest`] is what the log says
-//!   about them.
-//! - [`transfer`] moves a file to a peer, over whatever carries its messages.
-//!
-//! Nothing here knows what the items mean, and nothing but [`Map`] is unsafe.
+//! The shard says when each of these works. Nothing here knows what keys mean, and only [`Map`] is unsafe.
 
-mod aside;
 mod begun;
-mod block;
-mod block_builder;
-mod builder;
-mod checksums;
+mod cache;
+mod compaction;
 mod error;
-mod file_run;
-mod files;
-mod filter;
-mod format;
+mod file;
+mod flush;
+mod folder;
+mod frozen;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-mod hash;
-mod index;
-mod index_builder;
-mod layout;
 mod limits;
-mod lookups;
-mod machine;
 mod manifest;
-mod merge;
 mod mmap;
-mod name;
-mod order;
-mod output;
-mod registry;
-mod residence;
-mod run;
-mod saved;
+mod panics;
 mod store;
 pub mod transfer;
-mod tree;
 
 #[doc = include_str!("../FORMAT.md")]
 pub mod format_spec {}
@@ -54,28 +39,33 @@ mod fake_disk;
 #[cfg(test)]
 mod tests;
 
-pub use block::{Block, Item};
-pub use builder::{BuildSpec, Builder, Finished, ItemError, Room};
+pub use cache::blocks::{BlockCache, Load};
+pub use cache::loader::{Loader, OpenMode, Pause, SLICE_BYTES};
+pub use cache::lookups::{Attempts, Lookups, NotYet};
+pub use cache::pager::Pager;
+pub use compaction::merge::Merge;
 pub use error::SnapshotError;
-pub use file_run::{Blocks, FileRun, Scan};
-pub use files::{Bytes, Files, FilesItems, Miss, Served};
-pub use format::{
+pub use file::block::{Block, Item};
+pub use file::builder::{BuildSpec, Builder, Finished, ItemError, Room};
+pub use file::format::{
     BLOCK_BYTES, CHUNK_BYTES, KEY_BYTES_MAX, MEMBERSHIP_BYTES_MAX, PAGE_BYTES, VALUE_BYTES_MAX, VERSION,
 };
-pub use layout::Summary;
+pub use file::layout::Summary;
+pub use file::reader::{CheckPass, SortedFile};
+pub use file::stream::{Blocks, FileStream, Scan};
+pub use flush::{Flush, FlushError, Flushed, Rest};
+pub use folder::name::{NameError, SnapshotName, Stage};
+pub use folder::registry::{FileStatus, Refused, Use};
+pub use folder::{Folder, Guard, OpenReport, Slot};
+pub use frozen::{CheckEntry, Frozen, IsDeleted, Progress, RestoreError, SaveSink};
 pub use limits::{Limits, RateLimit, TRANSFER_BURST_BYTES, TRANSFER_BYTES_PER_SECOND};
-pub use lookups::{Lookups, NotYet, Wanted};
-pub use machine::{CheckEntry, Frozen, IsDeleted, Progress, RestoreError, SaveSink};
-pub use manifest::{MANIFEST_BYTES_MAX, Manifest, ManifestError, RUNS_MAX, RunReference};
-pub use merge::Merge;
+pub use manifest::{FILES_MAX, FileReference, MANIFEST_BYTES_MAX, Manifest, ManifestError};
 pub use mmap::Map;
-pub use name::{NameError, SnapshotName, Stage};
-pub use registry::{FileStatus, Refused, Use};
-pub use residence::BlockPlace;
-pub use run::{Access, CheckPass, Run, RunItems, RunItemsBack, Section, SectionPlace};
-pub use saved::Saved;
-pub use store::{Guard, OpenReport, Slot, Store};
-pub use tree::{Changes, Ends, Items, Parts, Seen, Spot, Spots, Tree, ValueMut, is_deleted};
+pub use panics::caught;
+pub use store::saved::Saved;
+pub use store::{
+    Changes, Ends, Items, Maintenance, Parts, RangeTombstones, Seen, Spot, Spots, Store, ValueMut, is_deleted,
+};
 
 #[cfg(not(target_endian = "little"))]
 compile_error!("the file format is little-endian, and its structs are used as they lie in memory");

@@ -3,18 +3,18 @@
 use bytemuck::{Pod, Zeroable};
 use raft::{EntryId, GroupId, Index, Term};
 
-use crate::format::{MEMBERSHIP_BYTES_MAX, read_pod};
-use crate::name::SnapshotName;
+use crate::file::format::{MEMBERSHIP_BYTES_MAX, read_pod};
+use crate::folder::name::SnapshotName;
 
 /// The most runs a snapshot consists of.
-pub const RUNS_MAX: usize = 8;
+pub const FILES_MAX: usize = 8;
 
 const MAGIC: [u8; 4] = *b"RSMF";
 const VERSION: u32 = 0;
 
 /// One file of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RunReference {
+pub struct FileReference {
     /// The file.
     pub name: SnapshotName,
     /// Where in the file the run starts; always 0 in version 0, where each file holds one run.
@@ -34,8 +34,8 @@ pub struct Manifest {
     pub id: EntryId,
     /// The membership in force at that entry, at most [`MEMBERSHIP_BYTES_MAX`]; opaque here.
     pub membership: Vec<u8>,
-    /// The runs, newest first, 1 to [`RUNS_MAX`].
-    pub runs: Vec<RunReference>,
+    /// The runs, newest first, 1 to [`FILES_MAX`].
+    pub runs: Vec<FileReference>,
 }
 
 /// The bytes are not a manifest.
@@ -64,7 +64,7 @@ struct Header {
 
 #[derive(Clone, Copy, Default, Pod, Zeroable)]
 #[repr(C)]
-struct Run {
+struct SortedFile {
     index: u64,
     term: u64,
     offset: u64,
@@ -75,12 +75,12 @@ struct Run {
 }
 
 const HEADER_BYTES: usize = size_of::<Header>();
-const RUN_BYTES: usize = size_of::<Run>();
+const RUN_BYTES: usize = size_of::<SortedFile>();
 const CHECKSUM_END: usize = std::mem::offset_of!(Header, checksum) + 4;
 const _: () = assert!(HEADER_BYTES == 48 && RUN_BYTES == 48 && CHECKSUM_END == 12);
 
 /// The longest encoding of a manifest.
-pub const MANIFEST_BYTES_MAX: usize = HEADER_BYTES + RUNS_MAX * RUN_BYTES + MEMBERSHIP_BYTES_MAX;
+pub const MANIFEST_BYTES_MAX: usize = HEADER_BYTES + FILES_MAX * RUN_BYTES + MEMBERSHIP_BYTES_MAX;
 
 impl Manifest {
     /// The bytes, as `FORMAT.md` has them.
@@ -89,7 +89,7 @@ impl Manifest {
     ///
     /// When a bound named at the fields is exceeded.
     pub fn encode(&self) -> Vec<u8> {
-        assert!((1..=RUNS_MAX).contains(&self.runs.len()), "1 to {RUNS_MAX} runs");
+        assert!((1..=FILES_MAX).contains(&self.runs.len()), "1 to {FILES_MAX} runs");
         assert!(self.membership.len() <= MEMBERSHIP_BYTES_MAX, "a membership is small");
         let header = Header {
             magic: MAGIC,
@@ -103,9 +103,9 @@ impl Manifest {
             zero: 0,
         };
         let mut out = bytemuck::bytes_of(&header).to_vec();
-        for RunReference { name, offset, bytes, checksum } in &self.runs {
+        for FileReference { name, offset, bytes, checksum } in &self.runs {
             assert!(name.group == self.group && name.id <= self.id, "a run is part of its group's state");
-            let run = Run {
+            let run = SortedFile {
                 index: name.id.index.0,
                 term: name.id.term.0,
                 offset: *offset,
@@ -136,7 +136,7 @@ impl Manifest {
         ensure(header.version == VERSION, 4, "the version is newer than this program")?;
         ensure(header.zero == 0, 40, "reserved bytes are not zero")?;
         let runs = usize::try_from(header.runs).unwrap_or(usize::MAX);
-        ensure((1..=RUNS_MAX).contains(&runs), 36, "the number of runs is out of bounds")?;
+        ensure((1..=FILES_MAX).contains(&runs), 36, "the number of runs is out of bounds")?;
         let membership_bytes = usize::try_from(header.membership_bytes).unwrap_or(usize::MAX);
         ensure(membership_bytes <= MEMBERSHIP_BYTES_MAX, 32, "the membership's length is out of bounds")?;
         let runs_end = HEADER_BYTES + runs * RUN_BYTES;
@@ -147,13 +147,13 @@ impl Manifest {
         let mut references = Vec::with_capacity(runs);
         for (number, bytes) in bytes[HEADER_BYTES..runs_end].chunks_exact(RUN_BYTES).enumerate() {
             let at = HEADER_BYTES + number * RUN_BYTES;
-            let run: Run = bytemuck::pod_read_unaligned(bytes);
+            let run: SortedFile = bytemuck::pod_read_unaligned(bytes);
             let run_id = EntryId { term: Term(run.term), index: Index(run.index) };
             ensure(run.zero == 0, at + 40, "reserved bytes are not zero")?;
             ensure(run.offset == 0, at + 16, "a run does not start at the front of its file")?;
             ensure(run_id <= id, at, "a run is newer than the snapshot")?;
             let name = SnapshotName { group, id: run_id, build: run.build };
-            references.push(RunReference {
+            references.push(FileReference {
                 name,
                 offset: run.offset,
                 bytes: run.bytes,
@@ -173,7 +173,7 @@ mod tests {
     }
 
     fn manifest() -> Manifest {
-        let run = |term, index, build| RunReference {
+        let run = |term, index, build| FileReference {
             name: SnapshotName { group: GroupId(3), id: id(term, index), build },
             offset: 0,
             bytes: 8192 * u64::from(build + 1),

@@ -7,7 +7,7 @@ use raft::{EntryId, GroupId, Index, Term};
 use ringraft::kv::Position;
 use ringraft::kv::entry::{Entry, save_key};
 use runtime::{Context, RealDisk};
-use snapshot::{BuildSpec, Builder, Finished, Limits, Manifest, Room, RunReference, Store};
+use snapshot::{BuildSpec, Builder, FileReference, Finished, Folder, Limits, Manifest, Room};
 
 use super::data::{key, value};
 
@@ -25,18 +25,18 @@ pub(super) fn spec() -> BuildSpec {
 }
 
 /// The snapshot of these files, newest first.
-pub(super) fn manifest(runs: &[RunReference]) -> Manifest {
+pub(super) fn manifest(runs: &[FileReference]) -> Manifest {
     let id = runs.first().map_or(entry(0), |newest| newest.name.id);
     Manifest { group: GROUP, id, membership: Vec::new(), runs: runs.to_vec() }
 }
 
-/// The store in `dir` that keeps the files of `live`.
-pub(super) async fn open_store(
+/// The folder in `dir` that keeps the files of `live`.
+pub(super) async fn open_folder(
     context: &Context,
     dir: &Path,
     live: &[Manifest],
-) -> anyhow::Result<Store<RealDisk>> {
-    Ok(Store::open(context.disk(), dir, live, Limits::default()).await?.0)
+) -> anyhow::Result<Folder<RealDisk>> {
+    Ok(Folder::open(context.disk(), dir, live, Limits::default()).await?.0)
 }
 
 /// The saved keys of these numbers as a save hands them out, in its order.
@@ -53,12 +53,12 @@ pub(super) fn sorted(numbers: impl Iterator<Item = u32>) -> Vec<(Vec<u8>, u32)> 
 
 /// Builds the file of these keys, each with the value it has after `overwrites`.
 pub(super) async fn build(
-    store: &Store<RealDisk>,
+    folder: &Folder<RealDisk>,
     index: u64,
     numbers: impl Iterator<Item = u32>,
     overwrites: u8,
 ) -> anyhow::Result<Finished> {
-    let slot = store.begin_build(GROUP, entry(index)).ok().context("nothing else is being built")?;
+    let slot = folder.begin_build(GROUP, entry(index)).ok().context("nothing else is being built")?;
     let mut builder = Builder::create(slot, spec()).await?;
     let mut saved = Vec::new();
     for (key, number) in sorted(numbers) {

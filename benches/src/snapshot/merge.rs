@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use runtime::{Context, RealDisk};
-use snapshot::{Builder, FileRun, Finished, Merge, Room, Slot, Store};
+use snapshot::{Builder, FileStream, Finished, Folder, Merge, Room, Slot};
 
 use super::{Settings, files, forget_cache};
 use crate::host;
@@ -46,7 +46,7 @@ impl Copied {
 async fn merge(context: Context, sources: Vec<PathBuf>, slot: Slot<RealDisk>) -> anyhow::Result<Finished> {
     let mut scans = Vec::new();
     for path in &sources {
-        scans.push(FileRun::open(&context.disk(), path).await?.scan().await?);
+        scans.push(FileStream::open(&context.disk(), path).await?.scan().await?);
     }
     let mut older = Merge::new(scans).await?;
     let mut builder = Builder::create(slot, files::spec()).await?;
@@ -102,20 +102,20 @@ fn dd(file: &Path) -> anyhow::Result<Copied> {
 
 async fn round(
     context: &Context,
-    store: &Store<RealDisk>,
+    folder: &Folder<RealDisk>,
     sources: &[PathBuf],
     number: u64,
 ) -> anyhow::Result<[Copied; 2]> {
-    let slot = store.begin_build(files::GROUP, files::entry(3 + number));
+    let slot = folder.begin_build(files::GROUP, files::entry(3 + number));
     let slot = slot.ok().context("nothing else is being built")?;
     let (began, cpu) = (Instant::now(), host::ring_thread_cpu_time()?);
     let finished = merge_beside(context, sources.to_vec(), slot).await?;
     let time = began.elapsed();
     let cpu = host::ring_thread_cpu_time()?.saturating_sub(cpu);
     let ours = Copied { bytes: finished.reference.bytes, time, cpu };
-    let theirs = dd(&store.path(finished.reference.name))?;
+    let theirs = dd(&folder.path(finished.reference.name))?;
     drop(finished.guard);
-    store.collect().await?;
+    folder.collect().await?;
     Ok([ours, theirs])
 }
 
@@ -135,18 +135,18 @@ pub(super) fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Vec<String>
 fn measure(dir: &Path, keys: u32, rounds: u32) -> anyhow::Result<Vec<[Copied; 2]>> {
     let place = dir.to_owned();
     on_shard(move |context| async move {
-        let store = files::open_store(&context, &place, &[]).await?;
-        let even = files::build(&store, 1, (0..keys).step_by(2), 0).await?;
-        let odd = files::build(&store, 2, (1..keys).step_by(2), 0).await?;
-        let sources = [&odd, &even].map(|file| store.path(file.reference.name));
+        let folder = files::open_folder(&context, &place, &[]).await?;
+        let even = files::build(&folder, 1, (0..keys).step_by(2), 0).await?;
+        let odd = files::build(&folder, 2, (1..keys).step_by(2), 0).await?;
+        let sources = [&odd, &even].map(|file| folder.path(file.reference.name));
         // Published, they stay; their guards would count as builds.
-        store.publish(&files::manifest(&[odd.reference, even.reference]));
+        folder.publish(&files::manifest(&[odd.reference, even.reference]));
         drop((odd.guard, even.guard));
         let mut all = Vec::new();
         // One more, which does not count.
-        round(&context, &store, &sources, 0).await?;
+        round(&context, &folder, &sources, 0).await?;
         for number in 1..=u64::from(rounds) {
-            all.push(round(&context, &store, &sources, number).await?);
+            all.push(round(&context, &folder, &sources, number).await?);
         }
         Ok(all)
     })

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use ringraft::kv::Position;
 use ringraft::kv::entry::save_key;
-use snapshot::{Map, Run};
+use snapshot::{Map, SortedFile};
 
 use super::data::overwritten;
 use super::files;
@@ -14,7 +14,7 @@ use crate::log::on_shard;
 /// Files that are mapped, resident, and verified.
 pub(super) struct Ours {
     /// Newest first.
-    runs: Vec<Run<Map>>,
+    runs: Vec<SortedFile<Map>>,
     /// The saved form of the key that is asked for.
     saved: Vec<u8>,
 }
@@ -59,21 +59,21 @@ impl Ours {
 }
 
 /// A file of all keys, or of those that are overwritten.
-fn add_file(dir: PathBuf, keys: u32, overwrites: u8) -> anyhow::Result<Run<Map>> {
+fn add_file(dir: PathBuf, keys: u32, overwrites: u8) -> anyhow::Result<SortedFile<Map>> {
     let path = on_shard(move |context| async move {
-        let store = files::open_store(&context, &dir, &[]).await?;
+        let folder = files::open_folder(&context, &dir, &[]).await?;
         let finished = match overwrites {
-            0 => files::build(&store, 1, 0..keys, overwrites).await?,
-            _ => files::build(&store, 2, overwritten(keys), overwrites).await?,
+            0 => files::build(&folder, 1, 0..keys, overwrites).await?,
+            _ => files::build(&folder, 2, overwritten(keys), overwrites).await?,
         };
-        Ok(store.path(finished.reference.name))
+        Ok(folder.path(finished.reference.name))
     })?;
     let map = Map::open(&path)?;
     if !map.keep() {
         println!("{} may leave memory while others are measured (`ulimit -l`)", path.display());
     }
     map.populate_for_long(0..map.len())?; // as a shard does where its files fit the memory for them
-    let run = Run::open(map, &path)?;
+    let run = SortedFile::open(map, &path)?;
     let expected = if overwrites == 0 { keys as usize } else { overwritten(keys).count() };
     ensure!(run.summary().items == expected as u64, "all keys are in it");
     for item in run.items() {

@@ -1,4 +1,4 @@
-//! A snapshot file from one store to another over loopback, beside `cp` and `sync` of the same file.
+//! A snapshot file from one folder to another over loopback, beside `cp` and `sync` of the same file.
 //!
 //! Two shards, each with a disk of its own view, move it by the messages of `snapshot::transfer` in frames as links make them, with
 //! as many chunks under way as between the engine's shards; and as there, the next chunk is read while one is sent, and received
@@ -49,13 +49,13 @@ async fn send(
     manifest: &Manifest,
     address: SocketAddr,
 ) -> anyhow::Result<(Duration, Duration)> {
-    let store = files::open_store(context, dir, std::slice::from_ref(manifest)).await?;
+    let folder = files::open_folder(context, dir, std::slice::from_ref(manifest)).await?;
     let reference = *manifest.runs.first().context("a snapshot has a file")?;
-    let guard = store.hold(reference.name, Use::Sending)?;
+    let guard = folder.hold(reference.name, Use::Sending)?;
     let mut rate = RateLimit::new(RATE_BYTES_PER_SECOND, RATE_BYTES_PER_SECOND, runtime::now());
     let (began, cpu) = (Instant::now(), host::ring_thread_cpu_time()?);
     let offer = Offer { transfer: TransferId(1), chunk_bytes: CHUNK_BYTES, meta: manifest.encode() };
-    let path = store.path(reference.name);
+    let path = folder.path(reference.name);
     let mut sender = Sender::open(&context.disk(), &path, guard, &reference, offer).await?;
     let mut line = Line::connect(context, address).await?;
     let mut window = Window::new(sender.transfer());
@@ -108,12 +108,12 @@ async fn beside<T: 'static>(
 
 /// Receives one file; the CPU time that took.
 async fn receive(context: &Context, dir: &Path, listener: TcpListener) -> anyhow::Result<Duration> {
-    let store = files::open_store(context, dir, &[]).await?;
+    let folder = files::open_folder(context, dir, &[]).await?;
     let cpu = host::ring_thread_cpu_time()?;
     let mut line = Line::accept(context, listener).await?;
     let (Message::Begin(begin), _) = line.hear().await? else { bail!("a transfer begins with Begin") };
     let transfer = begin.transfer;
-    let slot = store.begin_receive(begin.name.group, begin.name.id).ok().context("nothing else comes")?;
+    let slot = folder.begin_receive(begin.name.group, begin.name.id).ok().context("nothing else comes")?;
     let mut receiver = Receiver::create(slot, begin).await?;
     let mut waiting = VecDeque::new();
     loop {
@@ -178,11 +178,11 @@ fn cp(file: &Path, copy: &Path) -> anyhow::Result<Duration> {
 fn build(dir: &Path, keys: u32) -> anyhow::Result<(PathBuf, Manifest)> {
     let place = dir.to_owned();
     on_shard(move |context| async move {
-        let store = files::open_store(&context, &place, &[]).await?;
-        let finished = files::build(&store, 1, 0..keys, 0).await?;
+        let folder = files::open_folder(&context, &place, &[]).await?;
+        let finished = files::build(&folder, 1, 0..keys, 0).await?;
         let manifest = files::manifest(&[finished.reference]);
-        store.publish(&manifest);
-        Ok((store.path(finished.reference.name), manifest))
+        folder.publish(&manifest);
+        Ok((folder.path(finished.reference.name), manifest))
     })
 }
 

@@ -1,6 +1,7 @@
-//! How many keys there are. A write of a key whose block is not in memory does not wait for it: then the number is an estimate, as after a
-//! start, until all keys are in memory and were counted again beside the turns.
+//! The numbers of keys. A plain write does not wait for its key's block, and then they are estimates, as after a start.
+//! A pass over all keys beside the turns makes them exact: by itself once all keys are in memory, else when a client asks.
 
+use std::cell::Cell;
 use std::num::NonZeroU64;
 
 use super::counts::Counts;
@@ -9,6 +10,9 @@ use super::machine::Kv;
 
 /// So many keys are counted in one slice of background work.
 const COUNTED_MAX: usize = 512;
+
+/// A pass is given up after so many slices in vain: the block cache cannot hold a block of each file.
+const ROUNDS_MAX: u32 = 16;
 
 /// What a write found under its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,16 +25,25 @@ pub(super) enum Change {
     Unknown,
 }
 
-/// Whether the numbers are right.
+/// Whether the numbers are right, and what is done about it.
 #[derive(Debug, Default)]
-pub(super) enum Counting {
-    /// They are.
-    #[default]
-    Exact,
-    /// They are estimates.
-    Due,
-    /// The keys before a position are counted again, and these are their numbers.
-    UnderWay(Position, Box<Counts>),
+pub(super) struct Counting {
+    pub(super) is_estimate: bool,
+    /// A client got the estimate, so a pass is worth reading the disk.
+    is_asked_for: Cell<bool>,
+    pass: Option<Box<Pass>>,
+}
+
+/// A pass over all keys.
+#[derive(Debug)]
+struct Pass {
+    /// The keys before this position are counted.
+    to: Position,
+    counts: Counts,
+    /// One of them was written since without a look at it.
+    is_estimate: bool,
+    /// Slices in a row that missed a block and came no further.
+    rounds: u32,
 }
 
 impl Kv {
@@ -46,15 +59,14 @@ impl Kv {
             Change::New => None,
             Change::Was(expires) => Some(expires),
             Change::Unknown => {
-                self.counting = Counting::Due;
+                self.counting.is_estimate = true;
                 Some(None)
             }
         };
         let mut all = [Some(&mut self.counts), None];
-        if let Counting::UnderWay(to, counts) = &mut self.counting
-            && position < *to
-        {
-            all[1] = Some(counts);
+        if let Some(pass) = self.counting.pass.as_mut().filter(|pass| position < pass.to) {
+            pass.is_estimate |= change == Change::Unknown;
+            all[1] = Some(&mut pass.counts);
         }
         let expires = |state: Option<Option<NonZeroU64>>| state.flatten().is_some();
         for counts in all.into_iter().flatten() {
@@ -66,45 +78,57 @@ impl Kv {
 
     /// Whether the numbers of keys are right.
     pub(super) fn is_counted(&self) -> bool {
-        matches!(self.counting, Counting::Exact)
+        !self.counting.is_estimate
     }
 
-    /// The keys have changed their databases: what was counted again so far is of no use.
+    /// A client is told a number of keys.
+    pub(super) fn ask_for_count(&self) {
+        self.counting.is_asked_for.set(self.counting.is_estimate);
+    }
+
+    /// The keys have changed their databases: a pass begins anew.
     pub(super) fn forget_count(&mut self) {
-        if !self.is_counted() {
-            self.counting = Counting::Due;
-        }
+        self.counting.pass = None;
     }
 
-    /// Whether keys are to be counted, and can be.
     pub(super) fn wants_counting(&self) -> bool {
-        !self.is_counted() && self.tree.is_in_memory()
+        self.counting.is_estimate && (self.counting.is_asked_for.get() || self.store.is_resident())
     }
 
-    /// Counts some more of them.
+    /// One slice of a pass.
     pub(super) fn count_some(&mut self) {
         runtime::mark!("kv.counts_again");
-        let (from, mut counts) = match std::mem::take(&mut self.counting) {
-            Counting::UnderWay(from, counts) => (from, counts),
-            _ => (Position::slot_start(0), Box::new(Counts::new(self.counts.slots()))),
-        };
-        let (mut last, mut next) = (None, None);
-        let keys = self.all_from(from).take_while(|(position, _, _)| *position < Position::DEADLINES);
-        for (number, (position, _, expires)) in keys.enumerate() {
-            // Keys of one position are counted together.
-            if number >= COUNTED_MAX && last != Some(position) {
-                next = Some(position);
-                break;
-            }
-            last = Some(position);
+        let mut pass = self.counting.pass.take().unwrap_or_else(|| {
+            let counts = Counts::new(self.counts.slots());
+            Box::new(Pass { to: Position::slot_start(0), counts, is_estimate: false, rounds: 0 })
+        });
+        let walked = self.store.resident_only(|| {
+            let keys = self.all_from(pass.to).take_while(|(position, _, _)| *position < Position::DEADLINES);
+            let mut behind = 0;
+            let keys = keys.take_while(|(position, _, _)| {
+                behind += usize::from(*position > pass.to);
+                behind <= COUNTED_MAX
+            });
+            (keys.map(|(position, _, expires)| (position, expires.is_some())).collect::<Vec<_>>(), behind)
+        });
+        let is_all = walked.as_ref().is_ok_and(|(_, behind)| *behind <= COUNTED_MAX);
+        let (Ok((keys, _)) | Err((keys, _))) = walked;
+        // The last position may have more keys, so the next slice begins with it.
+        let to = if is_all { Position::END } else { keys.last().map_or(pass.to, |(position, _)| *position) };
+        for (position, expires) in keys.into_iter().filter(|(position, _)| *position < to) {
             if let Some(db) = self.databases.of(position) {
-                counts.count(db, position, false, true);
-                counts.count_expiring(db, false, expires.is_some());
+                pass.counts.count(db, position, false, true);
+                pass.counts.count_expiring(db, false, expires);
             }
         }
-        match next {
-            Some(next) => self.counting = Counting::UnderWay(next, counts),
-            None => self.counts = *counts,
+        (pass.rounds, pass.to) = (if to == pass.to { pass.rounds + 1 } else { 0 }, to);
+        if is_all {
+            self.counting = Counting { is_estimate: pass.is_estimate, ..Counting::default() };
+            self.counts = pass.counts;
+        } else if pass.rounds < ROUNDS_MAX {
+            self.counting.pass = Some(pass);
+        } else {
+            self.counting.is_asked_for.set(false);
         }
     }
 }

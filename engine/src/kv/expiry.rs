@@ -48,11 +48,11 @@ impl Kv {
         }
         let of = position.to_saved();
         if let Some(before) = before {
-            self.tree.delete(&map_key(Position::deadline(before.get(), position), &of));
+            self.store.delete(&map_key(Position::deadline(before.get(), position), &of));
         }
         if let Some(after) = after {
             let deadline = Position::deadline(after.get(), position);
-            self.tree.put(&map_key(deadline, &of), (&string_head(None), b""), |_| ());
+            self.store.put(&map_key(deadline, &of), (&string_head(None), b""), |_| ());
             self.databases.note_due(deadline);
         }
     }
@@ -62,7 +62,7 @@ impl Kv {
         let Ok(command) = Command::decode(request) else { return false };
         let (mut names_keys, mut expires) = (false, false);
         let is_due = |at: NonZeroU64| at.get() > self.databases.now_ms && at.get() <= unix_ms;
-        let looked = self.tree.at_hand(|| {
+        let looked = self.store.resident_only(|| {
             command.for_each_key(|db, key| {
                 names_keys = true;
                 let found = self.stored(self.databases.position(db, key), key);
@@ -112,7 +112,7 @@ impl Kv {
             for key in keys {
                 self.take_away(db.expect("its keys were found"), position, &key);
             }
-            self.tree.delete(&map_key(deadline, &position.to_saved()));
+            self.store.delete(&map_key(deadline, &position.to_saved()));
         }
     }
 
@@ -131,7 +131,7 @@ impl Kv {
             keys.take((FREED_MAX >> rounds).max(1)).collect::<Vec<_>>()
         };
         // A walk that lacks something may have passed over keys: it is tried again with fewer.
-        let Ok(some) = (if waits { Ok(look()) } else { self.tree.at_hand(look) }) else {
+        let Ok(some) = (if waits { Ok(look()) } else { self.store.resident_only(look) }) else {
             self.freeing = Some(Freeing { from, rounds: rounds + 1 });
             return;
         };
@@ -142,9 +142,9 @@ impl Kv {
         };
         self.freeing = Some(Freeing { from: *last, rounds: 0 });
         for (position, key, expires) in some {
-            self.tree.delete(&map_key(position, &key));
+            self.store.delete(&map_key(position, &key));
             if let Some(at) = expires {
-                self.tree.delete(&map_key(Position::deadline(at.get(), position), &position.to_saved()));
+                self.store.delete(&map_key(Position::deadline(at.get(), position), &position.to_saved()));
             }
         }
     }

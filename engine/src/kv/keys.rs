@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::ops::{Bound, Range};
 
 use redis::{Expires, KeysAt, Keyspace, Watched};
-use snapshot::{Seen, ValueMut};
+use snapshot::{NotYet, ValueMut};
 
 use super::counting::Change;
 use super::entry::{Found, head_bytes, map_key, saved_value, string_head};
@@ -43,10 +43,10 @@ impl Keyspace for Kv {
         };
         self.watches.get_mut().touch(db, key);
         let before =
-            self.tree.put(&map_key(position, key), (&string_head(expires), value), |seen| match seen {
-                Seen::Value(value) => Change::Was(saved_value(value).and_then(|found| found.expires)),
-                Seen::Absent => Change::New,
-                Seen::Unknown => Change::Unknown,
+            self.store.put(&map_key(position, key), (&string_head(expires), value), |seen| match seen {
+                Ok(Some(value)) => Change::Was(saved_value(value).and_then(|found| found.expires)),
+                Ok(None) => Change::New,
+                Err(NotYet) => Change::Unknown,
             });
         self.count(db, position, before, Some(expires));
     }
@@ -55,7 +55,7 @@ impl Keyspace for Kv {
         let position = self.databases.position(db, key);
         let head_bytes = head_bytes(self.found(position, key)?.expires);
         self.watches.get_mut().touch(db, key);
-        let written = self.tree.change(&map_key(position, key), |mut value| {
+        let written = self.store.change(&map_key(position, key), |mut value| {
             value.write_at(head_bytes + offset, part);
             value.bytes().len() - head_bytes
         });
@@ -67,7 +67,7 @@ impl Keyspace for Kv {
         let Some(before) = self.found(position, key).map(|found| found.expires) else { return false };
         self.watches.get_mut().touch(db, key);
         let change = |mut value: ValueMut<'_>| value.splice(0..head_bytes(before), &string_head(at_ms));
-        let _changed = self.tree.change(&map_key(position, key), change);
+        let _changed = self.store.change(&map_key(position, key), change);
         self.count(db, position, Change::Was(before), Some(at_ms));
         true
     }
@@ -107,6 +107,7 @@ impl Keyspace for Kv {
     }
 
     fn len(&self, db: u8) -> usize {
+        self.ask_for_count();
         self.counts.len_of(db)
     }
 
@@ -168,7 +169,7 @@ impl Kv {
 
     /// What stands under a key, expired or not. Nothing, if that is not in memory yet: then the answer is dropped.
     pub(super) fn stored(&self, position: Position, key: &[u8]) -> Option<Found<'_>> {
-        self.tree.get(&map_key(position, key)).ok().flatten().and_then(saved_value)
+        self.store.get(&map_key(position, key)).ok().flatten().and_then(saved_value)
     }
 
     /// What stands under a key, unless it has expired.
@@ -179,7 +180,7 @@ impl Kv {
     /// Takes a key away. Answers when it expired, if it was there.
     pub(super) fn take_away(&mut self, db: u8, position: Position, key: &[u8]) -> Option<Option<NonZeroU64>> {
         let before = self.stored(position, key)?.expires;
-        self.tree.delete(&map_key(position, key));
+        self.store.delete(&map_key(position, key));
         self.count(db, position, Change::Was(before), None);
         Some(before)
     }
@@ -189,7 +190,7 @@ impl Kv {
         &self,
         from: Position,
     ) -> impl Iterator<Item = (Position, &[u8], Option<NonZeroU64>)> {
-        let found = self.tree.range((Bound::Included(&from.to_saved()), Bound::Unbounded), false);
+        let found = self.store.range((Bound::Included(&from.to_saved()), Bound::Unbounded), false);
         found.map_while(Result::ok).filter_map(|(key, value)| {
             let (position, key) = Position::from_saved(key)?;
             Some((position, key, saved_value(value)?.expires))

@@ -6,13 +6,14 @@ use super::databases::{Databases, restore_head, save_head};
 use super::entry::{self, map_key, restore_key};
 use super::expiry::Freeing;
 use super::watches::Watches;
+use crate::level::{ESTIMATES, Level};
 use crate::state_machine::{
     Applied, CheckEntry, Decided, Frozen, KeyCount, Progress, RestoreError, Saved, StateMachine,
 };
 use net::resp::reply;
 use raft::EntryId;
 use redis::{Command, Decider, DecodeError};
-use snapshot::{Spots, Tree};
+use snapshot::{Maintenance, RangeTombstones, Spots, Store};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
@@ -25,12 +26,10 @@ const TOUCHED_MAX: usize = 256;
 /// The keys of one group.
 #[derive(Debug)]
 pub struct Kv {
-    pub(super) tree: Tree,
+    pub(super) store: Store,
     pub(super) counts: Counts,
     pub(super) counting: Counting,
     pub(super) databases: Databases,
-    /// Nothing was restored, and no image was taken.
-    is_fresh: bool,
     /// Answers that need a random number have taken so many.
     pub(super) random: Cell<u64>,
     /// Keys that were removed as they had expired.
@@ -50,11 +49,10 @@ impl Kv {
     /// where it lies in the snapshot's files.
     pub fn with_memory(slots: Range<u16>, saved_bytes_max: u64) -> Self {
         Self {
-            tree: Tree::new(saved_bytes_max),
+            store: Store::new(saved_bytes_max),
             counts: Counts::new(slots),
-            counting: Counting::Exact,
+            counting: Counting::default(),
             databases: Databases::default(),
-            is_fresh: true,
             random: Cell::new(0),
             expired_total: 0,
             freeing: None,
@@ -99,9 +97,9 @@ impl Kv {
 
     /// Takes every key away, in constant time.
     pub(super) fn clear_all(&mut self) {
-        self.tree.clear();
+        self.store.clear();
         self.counts.clear(None);
-        self.counting = Counting::Exact;
+        self.counting = Counting::default();
         self.databases.clear();
         self.freeing = None;
     }
@@ -151,10 +149,15 @@ impl StateMachine for Kv {
     }
 
     fn look_ahead(&self, command: &[u8]) {
+        self.look_ahead_at(EntryId::default(), Level::FIRST, command);
+    }
+
+    fn look_ahead_at(&self, _entry: EntryId, level: Level, command: &[u8]) {
+        let reads_all = level < ESTIMATES.needs;
         match Command::decode(command) {
             Ok(Command::Time { ms }) => self.look_at_due(ms),
             Ok(command) => command.for_each_written(|db, key, is_read| {
-                if is_read {
+                if is_read || reads_all {
                     self.stored(self.databases.position(db, key), key);
                 }
             }),
@@ -167,11 +170,11 @@ impl StateMachine for Kv {
         for command in requests.filter_map(|request| Command::decode(request).ok()) {
             command.for_each_key(|db, key| {
                 if spots.len() < TOUCHED_MAX {
-                    spots.push(self.tree.spot(&map_key(self.databases.position(db, key), key)));
+                    spots.push(self.store.spot(&map_key(self.databases.position(db, key), key)));
                 }
             });
         }
-        self.tree.touch(spots);
+        self.store.touch(spots);
     }
 
     fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
@@ -193,27 +196,26 @@ impl StateMachine for Kv {
     }
 
     fn freeze(&mut self) -> Box<dyn Frozen> {
-        self.is_fresh = false;
-        self.tree.put(HEAD_KEY, (&save_head(&self.counts, &self.databases), b""), |_| ());
-        self.tree.freeze()
+        self.store.put(HEAD_KEY, (&save_head(&self.counts, &self.databases), b""), |_| ());
+        self.store.freeze()
     }
 
     fn saved(&mut self, kept: bool) {
-        self.tree.flushed(kept);
+        self.store.flushed(kept);
     }
 
     fn forget_saved(&mut self) {
-        self.tree.forget_saved();
+        self.store.forget_checkpoint();
     }
 
     fn serves(&self) -> Option<CheckEntry> {
         let check: CheckEntry = check_entry;
-        self.tree.wants_files().then_some(check)
+        self.store.wants_files().then_some(check)
     }
 
     fn serve(&mut self, saved: Saved) -> bool {
-        if !self.is_fresh {
-            self.tree.serve(saved, false);
+        if !self.store.is_fresh() {
+            self.store.replace_files(saved);
             return true;
         }
         let Some((counts, databases)) = saved.get(HEAD_KEY).and_then(|head| restore_head(head).ok()) else {
@@ -222,21 +224,21 @@ impl StateMachine for Kv {
         if counts.slots() != self.slots() {
             return false;
         }
-        (self.counts, self.databases, self.is_fresh) = (counts, databases, false);
-        self.counting = Counting::Due; // whoever saved them may have had an estimate
-        self.tree.serve(saved, true);
+        (self.counts, self.databases) = (counts, databases);
+        self.counting.is_estimate = true; // a checkpoint does not say whether they are exact
+        self.store.open(saved, RangeTombstones::default());
         true
     }
 
     fn wants_thaw(&self) -> bool {
-        self.tree.wants_tending() || self.has_dropped() || self.wants_counting()
+        self.store.maintenance() != Maintenance::Done || self.has_dropped() || self.wants_counting()
     }
 
     fn thaw(&mut self, budget_bytes: usize) -> Progress {
         if self.has_dropped() {
             self.free_space();
-        } else if self.tree.wants_tending() {
-            let _more = self.tree.tend(budget_bytes);
+        } else if self.store.maintenance() != Maintenance::Done {
+            let _more = self.store.maintain(budget_bytes);
         } else if self.wants_counting() {
             self.count_some();
         }
@@ -244,21 +246,21 @@ impl StateMachine for Kv {
     }
 
     fn thaw_can_wait(&self) -> bool {
-        !self.has_dropped() && (!self.tree.wants_tending() || self.tree.only_fills())
+        !self.has_dropped() && self.store.maintenance() != Maintenance::Due
     }
 
     fn restore_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         check_entry(key, value)?;
-        (self.is_fresh, self.counting) = (false, Counting::Due);
+        self.counting.is_estimate = true;
         if key == HEAD_KEY {
             (self.counts, self.databases) = restore_head(value)?;
         }
-        self.tree.restore(key, value);
+        self.store.restore(key, value);
         Ok(())
     }
 
     fn state_bytes(&self) -> u64 {
-        self.tree.bytes()
+        self.store.bytes()
     }
 
     fn key_count(&self) -> Option<u64> {

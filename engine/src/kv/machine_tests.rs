@@ -393,10 +393,55 @@ fn large_values_come_in_rounds_that_fit_memory() {
     let missing = |served: &Kv| keys.iter().filter(|key| served.get(0, key).is_none()).count();
     for what in ["the index", "blocks"] {
         assert_eq!(shelf.look(|| missing(&served)), Err(40), "of a file that was just opened: {what}");
-        shelf.bring();
+        shelf.load();
     }
     // Without filters, which come later, some that stand before the right ones come, too.
     let left = shelf.look(|| missing(&served)).unwrap_err();
     assert!((8..=16).contains(&left) && shelf.bytes() <= 33 << 20, "{left} are left of 40, each of a MiB");
     assert_eq!(shelf.ready(|| missing(&served)), Some(0));
+}
+
+/// A machine with 20,000 keys in a file, a third of which fits the block cache.
+fn beyond_memory() -> (Kv, crate::kv::test_files::Shelf) {
+    let (mut kv, mut save) = (Kv::new(0..SLOT_COUNT), Vec::new());
+    (0..20_000).for_each(|number| _ = kv.apply(EntryId::default(), &plain_set(number), &mut Vec::new()));
+    let mut frozen = kv.freeze();
+    while frozen.write(&mut save, 1 << 20) == Progress::More {}
+    let (mut kv, shelf) =
+        (Kv::with_memory(0..SLOT_COUNT, 0), crate::kv::test_files::shelve(&[save], 3 << 20));
+    assert!(kv.serve(shelf.saved()));
+    (kv, shelf)
+}
+
+fn plain_set(number: u32) -> Vec<u8> {
+    Command::Set { key: &number.to_le_bytes(), value: &[7; 500], condition: Condition::Always, get: false }
+        .to_vec()
+}
+
+#[test]
+fn a_plain_set_waits_for_no_block_and_dbsize_has_the_keys_counted() {
+    let (mut kv, shelf) = beyond_memory();
+    for set in (19_900..20_100).map(plain_set) {
+        assert_eq!(shelf.look(|| kv.look_ahead_at(EntryId::default(), Level::NEWEST, &set)), Ok(()));
+        assert_eq!(shelf.look(|| kv.apply(EntryId::default(), &set, &mut Vec::new())), Ok(Applied::Done));
+    }
+    assert!(!kv.wants_thaw(), "the disk is not read for a number that no client wants");
+    assert_eq!(read(&kv, &Command::DbSize), b":20000\r\n", "an estimate");
+    while kv.wants_thaw() {
+        if shelf.noting(|| kv.thaw(1 << 16)).1 {
+            shelf.load();
+        }
+    }
+    assert_eq!(read(&kv, &Command::DbSize), b":20100\r\n");
+    assert!(!kv.wants_thaw() && !kv.store.is_resident());
+}
+
+#[test]
+fn numbers_of_keys_stay_exact_while_the_first_release_may_read_them() {
+    let (mut kv, shelf) = beyond_memory();
+    for set in (19_900..20_100).map(plain_set) {
+        shelf.ready(|| kv.look_ahead_at(EntryId::default(), Level::FIRST, &set)).unwrap();
+        assert_eq!(kv.apply(EntryId::default(), &set, &mut Vec::new()), Applied::Done);
+    }
+    assert_eq!(kv.len(), 20_100);
 }

@@ -178,7 +178,8 @@ impl Replica {
             });
             return answer.unwrap_or_else(|| apply(&mut self.kv, command));
         }
-        let is_ready = shelf.ready(|| self.kv.look_ahead(command)).is_some();
+        let is_ready =
+            shelf.ready(|| self.kv.look_ahead_at(EntryId::default(), Level::NEWEST, command)).is_some();
         let before = shelf.bytes();
         let reply = apply(&mut self.kv, command);
         assert!(!is_ready || before == shelf.bytes(), "{} looks elsewhere", command.escape_ascii());
@@ -203,7 +204,7 @@ impl Replica {
         };
         let (_more, has_missed) = shelf.noting(|| self.kv.thaw(budget_bytes));
         if has_missed {
-            shelf.bring();
+            shelf.load();
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A client's arguments become a [`Command`]; writes go through the group's log encoded and come back to
 //! [`Kv::apply`](crate::state_machine::StateMachine::apply), reads run by [`Kv::read`]. Replies are RESP2 bytes.
 //!
-//! The keys stand in an [ordered map](snapshot::Tree), by slot, 32-bit hash and key: see [`Position`].
+//! The keys stand in an [ordered map](snapshot::Store), by slot, 32-bit hash and key: see [`Position`].
 //!
 //! A program that embeds the engine finds the group of a key as the server does:
 //!

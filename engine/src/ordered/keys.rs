@@ -45,15 +45,18 @@ pub(super) fn own_keys<'k>((from, to): Ends<'k>) -> Ends<'k> {
     (from, to)
 }
 
-/// The keys with a prefix.
-pub(super) struct Prefix {
+/// The range of the keys with a prefix.
+#[derive(Clone, Debug)]
+pub struct Prefix {
     first: Vec<u8>,
     /// The first key behind all of them; `None`: there is none.
     end: Option<Vec<u8>>,
 }
 
 impl Prefix {
-    pub(super) fn new(prefix: &[u8]) -> Prefix {
+    /// The keys that begin so.
+    pub fn new(prefix: impl AsRef<[u8]>) -> Prefix {
+        let prefix = prefix.as_ref();
         let last = prefix.iter().rposition(|byte| *byte < u8::MAX);
         let end = last.map(|last| {
             let mut end = prefix[..=last].to_vec();

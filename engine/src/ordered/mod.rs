@@ -3,6 +3,7 @@
 //!
 //! A machine is two functions. [`Machine::apply`] carries out a command on a [`Tx`], [`Machine::query`] answers from a [`View`]. Both read
 //! with a `?`: what is not in memory yet is loaded meanwhile, no other group waits for it, and the function runs again.
+//! Each `?` that misses costs one read of the disk; keys that are all asked for before the first `?` are loaded together.
 //!
 //! ```
 //! use ringraft::{Engine, Entry, Machine, NotYet, Ordered, Tx, View};
@@ -55,11 +56,14 @@ use crate::state_machine::NotYet;
 
 pub use adapter::Ordered;
 pub use handle::Handle;
-pub use keys::KeyRange;
+pub use keys::{KeyRange, Prefix};
 pub use tx::{Items, Tx, View};
 
 /// The longest key of the map, in bytes.
 pub const KEY_BYTES_MAX: usize = snapshot::KEY_BYTES_MAX;
+
+/// The longest value of the map, in bytes.
+pub const VALUE_BYTES_MAX: usize = 16 << 20;
 
 /// The state of one group: two functions over an ordered map from bytes to bytes. Wrapped in [`Ordered`] it is what the engine replicates.
 ///
@@ -81,6 +85,7 @@ pub trait Machine: 'static {
     type Answer: Serialize + DeserializeOwned;
 
     /// Carries out a command. Its changes appear together, or not at all if it returns [`NotYet`]: then it runs again.
+    /// It may also run ahead of its turn, on an earlier state, to find what it reads: changes, reply and panic are dropped then.
     ///
     /// # Errors
     /// [`NotYet`], as `tx` says it.

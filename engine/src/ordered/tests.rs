@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::adapter::{encode, encode_query};
 use super::{Entry, Machine, Ordered, Tx, View};
-use crate::kv::test_files::{Entries, shelve_as};
+use crate::kv::test_files::{Entries, index_of, shelve_as};
 use crate::state_machine::{Applied, NotYet, Progress, StateMachine};
 
 type Key = Vec<u8>;
@@ -50,7 +50,7 @@ impl Machine for Plain {
             match change {
                 Change::Put(key, value) => tx.put(key, value),
                 Change::Delete(key) => tx.delete(key),
-                Change::DeleteRange(from, to) => drop(tx.delete_range(from..to)?),
+                Change::DeleteRange(from, to) => tx.delete_range(from..to)?,
                 Change::Look(key) => {
                     let before = tx.get(&key)?.map(<[u8]>::to_vec);
                     tx.put(key.clone(), b"looked");
@@ -99,7 +99,8 @@ impl World {
         let mut command = encode::<Plain>(&changes.to_vec());
         assert!(self.machine.knows(&command) && self.machine.stamp(&mut command, 1000 + self.index));
         let mut reply = Vec::new();
-        let applied = self.machine.apply(EntryId::new(Term(1), Index(self.index)), &command, &mut reply);
+        let index = Index(index_of(self.saves.len()).0 - 1000 + self.index);
+        let applied = self.machine.apply(EntryId::new(Term(1), index), &command, &mut reply);
         assert_eq!(applied, Applied::Done);
         for change in changes {
             match change {
@@ -128,7 +129,7 @@ impl World {
         self.machine.saved(is_kept);
         if is_kept {
             if is_whole {
-                self.saves.clear();
+                self.saves.iter_mut().for_each(Vec::clear);
             }
             self.saves.push(entries);
             let check = self.machine.serves().unwrap();
@@ -222,7 +223,7 @@ proptest! {
                 world.check(from, to);
             }
         }
-        for key in world.expected.keys().chain([&vec![9]]) {
+        for key in world.expected.keys().chain([&vec![9], &Vec::new()]) {
             let expected: Found = world.expected.get(key).map(|value| (key.clone(), value.clone())).into_iter().collect();
             prop_assert_eq!(world.ask(&Question::Get(key.clone())), expected);
             let expected: Found = world.expected.iter().filter(|(other, _)| other.starts_with(key)).map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -260,13 +261,12 @@ fn what_is_not_in_memory_is_asked_for_and_the_function_runs_again() {
     let mut rounds = 0;
     let answer = loop {
         let mut answer = Vec::new();
-        if let Some(asked) = shelf.ask(|| machine.query(&question, &mut answer)) {
-            asked.expect("no panic");
+        if shelf.look(|| machine.query(&question, &mut answer)).is_ok() {
             break answer;
         }
         rounds += 1;
-        assert!(rounds < 5000, "each round brings something");
-        shelf.bring();
+        assert!(rounds < 12, "each round loads as much as those before it");
+        shelf.load();
     };
     let found: Found = postcard::from_bytes(&answer).unwrap();
     assert_eq!((found.len(), &found[0].0), (6_000, &key(14_999)));

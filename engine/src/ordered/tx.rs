@@ -1,12 +1,12 @@
 //! What a machine reads and changes.
 
-use snapshot::{Changes, Tree};
+use snapshot::{Changes, Seen, Store};
 
-use super::KEY_BYTES_MAX;
 use super::keys::{KeyRange, Prefix, own_keys};
+use super::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::state_machine::NotYet;
 
-/// What stands before each value in the tree.
+/// What stands before each value in the store.
 pub(super) const VALUE: u8 = 1;
 
 /// Keys in order, ascending or descending, each with its value.
@@ -24,7 +24,7 @@ impl<'a> Iterator for Items<'a> {
 
 /// The map as it is, for a query.
 pub struct View<'a> {
-    pub(super) tree: &'a Tree,
+    pub(super) store: &'a Store,
 }
 
 impl<'a> View<'a> {
@@ -33,34 +33,34 @@ impl<'a> View<'a> {
     /// # Errors
     /// [`NotYet`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&'a [u8]>, NotYet> {
-        Ok(self.tree.get(key.as_ref())?.map(|value| &value[1..]))
+        value_of(key.as_ref(), |key| self.store.get(key))
     }
 
     /// The keys of a range, ascending.
     pub fn range(&self, range: impl KeyRange) -> Items<'a> {
-        Items(self.tree.range(own_keys(range.ends()), false))
+        Items(self.store.range(own_keys(range.ends()), false))
     }
 
     /// The same from its end downwards.
     pub fn range_back(&self, range: impl KeyRange) -> Items<'a> {
-        Items(self.tree.range(own_keys(range.ends()), true))
+        Items(self.store.range(own_keys(range.ends()), true))
     }
 
     /// The keys that begin so, ascending.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Items<'a> {
-        self.range(Prefix::new(prefix.as_ref()))
+        self.range(Prefix::new(prefix))
     }
 }
 
 /// The map with the changes of one command, which count all together once it has ended well.
 pub struct Tx<'a> {
-    pub(super) tree: &'a Tree,
+    pub(super) store: &'a Store,
     pub(super) changes: Changes,
 }
 
 impl<'a> Tx<'a> {
-    pub(super) fn new(tree: &'a Tree) -> Tx<'a> {
-        Tx { tree, changes: Changes::new() }
+    pub(super) fn new(store: &'a Store) -> Tx<'a> {
+        Tx { store, changes: Changes::default() }
     }
 
     /// The value of a key, as this command has left it.
@@ -68,56 +68,60 @@ impl<'a> Tx<'a> {
     /// # Errors
     /// [`NotYet`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&[u8]>, NotYet> {
-        let key = key.as_ref();
-        let value = match self.changes.get(key) {
-            Some(change) => change.as_deref(),
-            None => self.tree.get(key)?,
-        };
-        Ok(value.map(|value| &value[1..]))
+        value_of(key.as_ref(), |key| self.changes.get(self.store, key))
     }
 
     /// Gives a key a value.
     ///
     /// # Panics
-    /// When the key is empty or longer than [`KEY_BYTES_MAX`], which stops the group: check what callers send.
+    /// When the key is empty or longer than [`KEY_BYTES_MAX`], or the value longer than [`VALUE_BYTES_MAX`]. That
+    /// stops the group: check what callers send.
     pub fn put(&mut self, key: impl Into<Vec<u8>>, value: impl AsRef<[u8]>) {
-        self.changes.insert(sound(key.into()), Some([&[VALUE], value.as_ref()].concat()));
+        let value = value.as_ref();
+        assert!(
+            value.len() <= VALUE_BYTES_MAX,
+            "a value of the map has at most {VALUE_BYTES_MAX} bytes, not {}",
+            value.len()
+        );
+        self.changes.put(sound(key.into()), [&[VALUE], value].concat());
     }
 
     /// Deletes a key, if it is there.
     pub fn delete(&mut self, key: impl Into<Vec<u8>>) {
         let key = key.into();
         if !key.is_empty() && key.len() <= KEY_BYTES_MAX {
-            self.changes.insert(key, None);
+            self.changes.delete(key);
         }
     }
 
-    /// Deletes the keys of a range, and says how many there were. It reads each of them.
+    /// Deletes the keys of a range, in a time that does not depend on how many there are. Their room on the disk
+    /// comes back with later compactions.
     ///
     /// # Errors
     /// [`NotYet`].
-    pub fn delete_range(&mut self, range: impl KeyRange) -> Result<usize, NotYet> {
-        let keys: Vec<Vec<u8>> =
-            self.range(range).map(|item| Ok(item?.0.to_vec())).collect::<Result<_, _>>()?;
-        let count = keys.len();
-        self.changes.extend(keys.into_iter().map(|key| (key, None)));
-        Ok(count)
+    pub fn delete_range(&mut self, range: impl KeyRange) -> Result<(), NotYet> {
+        self.changes.delete_range(self.store, own_keys(range.ends()))
     }
 
     /// The keys of a range, ascending.
     pub fn range(&self, range: impl KeyRange) -> Items<'_> {
-        Items(self.tree.range_below(Some(&self.changes), own_keys(range.ends()), false))
+        Items(self.changes.range(self.store, own_keys(range.ends()), false))
     }
 
     /// The same from its end downwards.
     pub fn range_back(&self, range: impl KeyRange) -> Items<'_> {
-        Items(self.tree.range_below(Some(&self.changes), own_keys(range.ends()), true))
+        Items(self.changes.range(self.store, own_keys(range.ends()), true))
     }
 
     /// The keys that begin so, ascending.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Items<'_> {
-        self.range(Prefix::new(prefix.as_ref()))
+        self.range(Prefix::new(prefix))
     }
+}
+
+/// A machine's value of a key. The empty key is the engine's, and differs between replicas.
+fn value_of<'a>(key: &[u8], get: impl FnOnce(&[u8]) -> Seen<'a>) -> Seen<'a> {
+    if key.is_empty() { Ok(None) } else { Ok(get(key)?.map(|value| &value[1..])) }
 }
 
 fn sound(key: Vec<u8>) -> Vec<u8> {

@@ -10,11 +10,10 @@ use raft::{GroupId, NodeId, Time};
 use raftlog::{Log, RecoveredGroup};
 use ringraft_tests::disk::{SimDisk, block_on};
 use runtime::Disk;
+use snapshot::{Pager, Pause};
 
 use super::background::Background;
-use super::loader::{ServingLimits, by_reading};
-use super::restore::open_snapshots;
-use super::save_task::Pause;
+use super::restore::{ServingLimits, open_snapshots};
 use super::settings::ELECTION_TIMEOUT_MIN;
 use super::{CallAnswer, Kind, Opened, Outcome, Shard, ShardMessage, ShardSettings, SharedDataDir};
 use crate::access::Access;
@@ -119,13 +118,14 @@ impl Alone {
         let pause: Pause = Rc::new(|_rest| Box::pin(std::future::ready(())));
         let machine = |group| Machine::new(group, factory);
         let serving = ServingLimits { mapped_bytes_max: u64::MAX, checked_at_start_bytes: 0 };
-        let access = (by_reading(&disk), serving);
+        let access = (Pager::Simulated, serving);
         let opened = open_snapshots(&disk, &settings.snapshots_dir, recovered, &machine, access, true);
         let (loader, groups) = block_on(opened).unwrap();
         let opened = Opened {
             log,
             disk: disk.clone(),
             loader,
+            heals: true,
             groups,
             #[cfg(feature = "simulation")]
             losses: Vec::new(),

@@ -1,8 +1,9 @@
 //! The answers of a turn, gathered while replicas apply and handed out once at its end.
 
+use snapshot::{Attempts, Lookups, NotYet};
+
 use super::machine::Machine;
 use super::request::{Outcome, ReplyTo};
-use snapshot::Lookups;
 
 /// A walk over files asks for so many blocks at a time: a quarter of a megabyte. Most walks are short.
 pub(super) const WALK_BLOCKS: usize = 16;
@@ -34,21 +35,22 @@ impl Answers {
     }
 
     /// Adds a machine's answer to a query and says where it stands. `None`: what it looked at is not in memory, and is asked for now.
-    /// With `waits` it is waited for instead.
-    pub(crate) fn ask(&mut self, to: ReplyTo, waits: bool, machine: &Machine, query: &[u8]) -> Option<usize> {
+    pub(crate) fn ask(
+        &mut self,
+        to: ReplyTo,
+        attempts: &mut Attempts,
+        machine: &Machine,
+        query: &[u8],
+    ) -> Option<usize> {
         let (start, place) = (self.bytes.len(), self.next());
         let bytes = &mut self.bytes;
         let query = || machine.look(|machine| machine.query(query, bytes));
-        let is_answered = if waits {
-            self.lookups.noting(query).0.is_some()
-        } else {
-            match self.lookups.ask(WALK_BLOCKS, query) {
-                Some(answer) => answer.is_some(),
-                None if runtime::mutant!("read.answers_what_it_missed") => true,
-                None => {
-                    self.bytes.truncate(start);
-                    return None;
-                }
+        let is_answered = match self.lookups.attempt(attempts, WALK_BLOCKS, query) {
+            Ok(answer) => answer.is_some(),
+            Err(NotYet) if runtime::mutant!("read.answers_what_it_missed") => true,
+            Err(NotYet) => {
+                self.bytes.truncate(start);
+                return None;
             }
         };
         if is_answered {
@@ -65,7 +67,7 @@ impl Answers {
     pub(crate) fn probe(&mut self, machine: &Machine, query: &[u8]) {
         let (start, bytes) = (self.bytes.len(), &mut self.bytes);
         let query = || machine.look(|machine| machine.query(query, bytes));
-        let _asked_for = self.lookups.ask(WALK_BLOCKS, query);
+        let _asked_for = self.lookups.probe(WALK_BLOCKS, query);
         self.bytes.truncate(start);
     }
 

@@ -4,16 +4,13 @@ use std::time::Duration;
 
 use raft::{Check, Entry, EntryKind, Time};
 use runtime::Disk;
+use snapshot::{Lookups, Maintenance};
 
 use super::Shard;
 use super::answers::Answers;
 use super::replica::{Applying, Replica};
+use crate::level::Level;
 use crate::state_machine::PREFETCHED_MAX;
-use snapshot::Lookups;
-
-/// What the next entry or read needs of the snapshot's files is brought in so many rounds, if it shows only little by little; then
-/// the thread waits for the disk. Also the way out where all that one command needs is more than memory may hold.
-pub(super) const COLD_ROUNDS_MAX: u32 = 16;
 
 /// When one must wait, so many behind it are looked at as well: what they need comes in the same round.
 const LOOKED_AT_MAX: usize = 64;
@@ -34,7 +31,13 @@ impl<D: Disk> Shard<D> {
             let goes_on = !replica.has_stopped() && !replica.loading && !replica.is_cold;
             if goes_on && !self.saves.holds(number) {
                 let (is_held, before) = (self.saves.is_full(), replica.unsaved.bytes());
-                let applying = replica.apply(&self.log, is_held, &mut self.answers, &mut self.slices);
+                let applying = replica.apply(
+                    &self.log,
+                    self.directory.level(),
+                    is_held,
+                    &mut self.answers,
+                    &mut self.slices,
+                );
                 self.saves.applied_bytes += replica.unsaved.bytes() - before;
                 match applying {
                     Applying::Done => {}
@@ -56,9 +59,9 @@ impl<D: Disk> Shard<D> {
             if replica.reads.has_tentative() {
                 self.leased.push(number);
             }
-            let wants_thaw = replica.machine.look(|machine| machine.wants_thaw()) == Some(true);
-            if wants_thaw && (!replica.is_behind() || self.saves.is_full()) {
-                self.saves.thaw_later(number);
+            let has_work = replica.machine.maintenance() != Maintenance::Done;
+            if has_work && (!replica.is_behind() || self.saves.is_full()) {
+                self.saves.maintain_later(number);
             }
             self.log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
             self.directory.publish(self.now, replica.group, &replica.raft);
@@ -112,24 +115,27 @@ impl Replica {
     }
 
     /// Whether all that an entry's command looks at is in memory. If not, that is asked for, and what the entries behind it in `bytes` need.
-    pub(super) fn is_ready(&mut self, entry: &Entry<'_>, bytes: &[u8], lookups: &Lookups) -> bool {
+    pub(super) fn is_ready(
+        &mut self,
+        entry: &Entry<'_>,
+        level: Level,
+        bytes: &[u8],
+        lookups: &Lookups,
+    ) -> bool {
         let machine = &self.machine;
-        let is_ready = entry.kind != EntryKind::Command
-            || !lookups.some_are_away()
-            || self.cold_rounds >= COLD_ROUNDS_MAX
-            || lookups.ask(1, || machine.look(|machine| machine.look_ahead(entry.command))).is_some();
-        if is_ready {
-            self.cold_rounds = 0;
+        let look_ahead =
+            |entry: &Entry<'_>| machine.look(|machine| machine.look_ahead_at(entry.id, level, entry.command));
+        let may_miss = entry.kind == EntryKind::Command && lookups.may_miss();
+        if !may_miss || lookups.attempt(&mut self.attempts, 1, || look_ahead(entry)).is_ok() {
             return true;
         }
         runtime::mark!("apply.cold");
         self.is_cold = true;
-        self.cold_rounds += 1;
         let behind = raft::entries(bytes, Check::Shape).filter_map(Result::ok);
         let behind =
             behind.filter(|other| other.id.index > entry.id.index && other.kind == EntryKind::Command);
         for other in behind.take(LOOKED_AT_MAX) {
-            let _asked_for = lookups.ask(1, || machine.look(|machine| machine.look_ahead(other.command)));
+            let _asked_for = lookups.probe(1, || look_ahead(&other));
         }
         false
     }
@@ -137,7 +143,7 @@ impl Replica {
     /// Answers the reads that are proven and that the state already covers. False: the turn is full or what they look at is not in
     /// memory; some must wait.
     pub(super) fn serve_reads(&mut self, next_commits: bool, answers: &mut Answers) -> bool {
-        let (machine, cold_rounds, is_cold) = (&self.machine, &mut self.cold_rounds, &mut self.is_cold);
+        let (machine, attempts, is_cold) = (&self.machine, &mut self.attempts, &mut self.is_cold);
         let prefetch = |queries: &mut dyn Iterator<Item = &[u8]>| {
             machine.look(|machine| machine.prefetch(queries));
         };
@@ -145,9 +151,8 @@ impl Replica {
             if answers.are_full() {
                 return None;
             }
-            let place = answers.ask(to, *cold_rounds >= COLD_ROUNDS_MAX, machine, query);
+            let place = answers.ask(to, attempts, machine, query);
             *is_cold |= place.is_none();
-            *cold_rounds = if place.is_none() { *cold_rounds + 1 } else { 0 };
             place
         });
         if self.is_cold {

@@ -9,7 +9,7 @@ use raftlog::{PreparedSegment, Relocation, Scrubbed};
 use runtime::Disk;
 
 use super::Shard;
-use super::blocks::BringEnd;
+use super::blocks::BlocksEnd;
 use super::receives::ReceiveEnd;
 use super::saves::SaveEnd;
 use super::sends::SendEnd;
@@ -34,8 +34,8 @@ pub(super) enum Finished<D: Disk> {
     Received(ReceiveEnd<D>),
     /// A piece of a snapshot was read for a client.
     Copied(ReadEnd<D>),
-    /// Blocks of snapshot files are in memory, or could not be brought there.
-    Brought(BringEnd),
+    /// Blocks of snapshot files are in memory, or could not be loaded there.
+    Blocks(BlocksEnd),
     /// So many old snapshot files are gone.
     Collected(usize),
 }
@@ -94,7 +94,7 @@ impl<D: Disk> Shard<D> {
                 Finished::Sent(end) => self.take_sender(end),
                 Finished::Received(end) => self.take_received(end),
                 Finished::Copied(end) => self.take_copied(end),
-                Finished::Brought(end) => self.take_brought(end),
+                Finished::Blocks(end) => self.take_blocks(end),
                 Finished::Collected(files) => self.take_collected(files),
             }
         }

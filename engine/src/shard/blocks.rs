@@ -1,4 +1,4 @@
-//! Blocks of snapshot files that machines look at and that are not in memory: brought beside the turns, while who needs them
+//! Blocks of snapshot files that machines look at and that are not in memory: loaded beside the turns, while who needs them
 //! waits and all other groups go on.
 
 use std::path::{Path, PathBuf};
@@ -7,20 +7,19 @@ use std::time::Duration;
 
 use raft::Time;
 use runtime::Disk;
-use snapshot::SnapshotError;
+use snapshot::{Load, SnapshotError};
 
 use super::Shard;
 use super::background::Finished;
-use super::residence::Piece;
 use crate::fatal::Fatal;
 
-/// What is brought in one go while nobody waits: about a millisecond, which is what one who asks then waits besides.
+/// What is loaded in one go while nobody waits: about a millisecond, which is what one who asks then waits besides.
 const WARMED_BYTES: u64 = 1 << 20;
 
 /// What there is no room for is only looked at, once after a start, at so many bytes a second: as fast as the log is scrubbed.
 const LOOKED_AT_BYTES_PER_SECOND: u64 = 4 << 20;
 
-/// So long after a start nothing is brought that nobody asks for: who does would wait for that besides.
+/// So long after a start nothing is loaded that nobody asks for: who does would wait for that besides.
 const WARMED_AFTER: Duration = Duration::from_millis(50);
 
 /// A disk that does not give what nobody waits for is asked again after this.
@@ -33,22 +32,24 @@ pub(super) struct Blocks {
     is_under_way: bool,
     /// When more may be looked at than there is room for.
     look_at: Time,
-    /// Before that nothing is brought that nobody waits for: the shard has just started, or something else than damage was in the way.
+    /// Before that nothing is loaded that nobody waits for: the shard has just started, or something else than damage was in the way.
     retry_at: Time,
+    /// Peers have what is damaged here.
+    heals: bool,
     /// The file for which the shard ends.
     damaged: Option<PathBuf>,
 }
 
-/// Blocks were brought, or could not be.
-pub(super) struct BringEnd {
+/// Blocks were loaded, or could not be.
+pub(super) struct BlocksEnd {
     waiting: Vec<usize>,
-    result: Result<Vec<Piece>, SnapshotError>,
+    result: Result<Vec<Load>, SnapshotError>,
 }
 
 impl Blocks {
     /// Of a shard that starts `now`.
-    pub(super) fn new(now: Time) -> Blocks {
-        Blocks { retry_at: now + WARMED_AFTER, ..Blocks::default() }
+    pub(super) fn new(now: Time, heals: bool) -> Blocks {
+        Blocks { retry_at: now + WARMED_AFTER, heals, ..Blocks::default() }
     }
 
     /// The replica can go on when what its machine asked for is there.
@@ -60,51 +61,50 @@ impl Blocks {
 }
 
 impl<D: Disk> Shard<D> {
-    /// Has brought what machines asked for; if that is nothing, what they may ask for next, as far as there is room.
-    pub(super) fn bring_blocks(&mut self) {
-        let residence = Rc::clone(&self.saves.loader.residence);
-        if self.blocks.is_under_way || self.blocks.waiting.is_empty() && residence.is_looked_at() {
+    /// Loads what machines asked for; if that is nothing, what they may ask for next, as far as there is room.
+    pub(super) fn load_blocks(&mut self) {
+        let cache = Rc::clone(&self.saves.loader.cache);
+        if self.blocks.is_under_way || self.blocks.waiting.is_empty() && cache.is_scrubbed() {
             return;
         }
-        let mut pieces = residence.pieces(residence.lookups().take_wanted());
-        if pieces.is_empty() {
+        let mut loads = cache.take_wanted();
+        if loads.is_empty() {
             let waiting = std::mem::take(&mut self.blocks.waiting);
             self.more |= !waiting.is_empty();
             self.go_on_with(waiting); // what they wait for came meanwhile
             if self.stopping.is_none() && self.now >= self.blocks.retry_at {
-                pieces.extend(residence.next_unseen(WARMED_BYTES, self.now >= self.blocks.look_at));
+                loads.extend(cache.next_to_scrub(WARMED_BYTES, self.now >= self.blocks.look_at));
             }
         }
-        if pieces.is_empty() {
+        if loads.is_empty() {
             return;
         }
         let (loader, waiting) = (self.saves.loader.clone(), std::mem::take(&mut self.blocks.waiting));
         self.blocks.is_under_way = true;
         self.background.spawn(async move {
-            let given_back = loader.residence.take_given_back();
-            let result = (loader.access.bring_blocks)(pieces, given_back).await;
-            Finished::Brought(BringEnd { waiting, result })
+            let result = loader.load(&loads).await.map(|()| loads);
+            Finished::Blocks(BlocksEnd { waiting, result })
         });
     }
 
     /// When a turn is due to look at more of what nobody asks for.
     pub(super) fn looks_at_blocks_at(&self) -> Time {
-        let is_idle = self.blocks.is_under_way || self.saves.loader.residence.is_looked_at();
+        let is_idle = self.blocks.is_under_way || self.saves.loader.cache.is_scrubbed();
         if is_idle { Time::NEVER } else { self.blocks.look_at.max(self.blocks.retry_at) }
     }
 
-    pub(super) fn take_brought(&mut self, end: BringEnd) {
+    pub(super) fn take_blocks(&mut self, end: BlocksEnd) {
         self.blocks.is_under_way = false;
-        let residence = Rc::clone(&self.saves.loader.residence);
+        let cache = Rc::clone(&self.saves.loader.cache);
         match end.result {
-            Ok(pieces) => {
-                let beyond_room: u64 = pieces.iter().filter(|piece| !piece.is_kept()).map(Piece::bytes).sum();
+            Ok(loads) => {
+                let beyond_room: u64 = loads.iter().filter(|load| !load.is_kept()).map(Load::bytes).sum();
                 let pause_us = beyond_room * 1_000_000 / LOOKED_AT_BYTES_PER_SECOND;
                 self.blocks.look_at = self.blocks.look_at.max(Time(self.now.0 + pause_us));
-                residence.brought(&pieces);
+                cache.loaded(&loads);
                 let metrics = self.directory.metrics(self.shard);
-                metrics.blocks_bytes.set(residence.bytes());
-                metrics.blocks_brought_total.add(pieces.iter().map(|piece| piece.blocks.len() as u64).sum());
+                metrics.blocks_bytes.set(cache.bytes());
+                metrics.blocks_brought_total.add(loads.iter().map(Load::blocks).sum());
                 metrics.blocks_waits_total.add(end.waiting.len() as u64);
             }
             // In no machine's answer, and never to be.
@@ -116,7 +116,7 @@ impl<D: Disk> Shard<D> {
                 if error.is_unreadable() {
                     runtime::mark!("blocks.unreadable");
                 }
-                residence.lookups().found_damage(error);
+                cache.lookups().found_damage(error);
             }
             Err(error) if error.is_refused() => self.stop_for_file(&error),
             // Who goes on asking is given it at last, and waits for the disk.
@@ -130,7 +130,7 @@ impl<D: Disk> Shard<D> {
 
     /// What machines answered in this turn they found in sound files.
     pub(super) fn check_served(&mut self) -> Result<(), Fatal> {
-        let Some(error) = self.saves.loader.residence.lookups().take_damage() else { return Ok(()) };
+        let Some(error) = self.saves.loader.cache.lookups().take_damage() else { return Ok(()) };
         self.blocks.damaged = error.path().map(Path::to_path_buf);
         Err(Fatal::Corruption { shard: self.shard, reason: error.to_string() })
     }
@@ -144,7 +144,7 @@ impl<D: Disk> Shard<D> {
     /// Whether all blocks of its files were looked at since the start.
     #[cfg(feature = "simulation")]
     pub(crate) fn has_seen_files(&self) -> bool {
-        self.saves.loader.residence.is_looked_at()
+        self.saves.loader.cache.is_scrubbed()
     }
 
     /// Not another word of this node.
@@ -157,8 +157,8 @@ impl<D: Disk> Shard<D> {
     /// are any.
     pub(crate) async fn set_damaged_aside(&mut self) {
         let loader = &self.saves.loader;
-        let Some(path) = self.blocks.damaged.take().filter(|_| loader.heals) else { return };
-        match loader.store.set_aside(&path).await {
+        let Some(path) = self.blocks.damaged.take().filter(|_| self.blocks.heals) else { return };
+        match loader.folder.set_aside(&path).await {
             Ok(aside) => {
                 tracing::error!(aside = %aside.display(), "a damaged file is set aside: the next start heals")
             }
@@ -171,7 +171,7 @@ impl<D: Disk> Shard<D> {
             self.replicas[number].is_cold = false;
             self.saves.missing.retain(|missing| *missing != number);
             self.mark_dirty(number);
-            self.thaw_if_wanted(number);
+            self.maintain_if_wanted(number);
         }
     }
 }

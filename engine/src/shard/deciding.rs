@@ -10,7 +10,6 @@ use runtime::Disk;
 
 use super::Shard;
 use super::answers::WALK_BLOCKS;
-use super::applying::COLD_ROUNDS_MAX;
 use super::replica::{Led, Replica};
 use super::request::{Encode, Kind, Outcome, RequestHead, encoded};
 use crate::state_machine::Decided;
@@ -102,17 +101,12 @@ impl<D: Disk> Shard<D> {
         let (machine, lookups) = (&replica.machine, self.answers.lookups());
         let decide =
             || machine.look(|machine| machine.decide(unix_ms, &mut commands.iter().map(Vec::as_slice)));
-        let decided = match replica.cold_rounds >= COLD_ROUNDS_MAX {
-            true => Some(lookups.noting(decide).0),
-            false => lookups.ask(WALK_BLOCKS, decide),
-        };
-        let Some(decided) = decided else {
-            (replica.is_cold, replica.cold_rounds) = (true, replica.cold_rounds + 1);
+        let Ok(decided) = lookups.attempt(&mut replica.attempts, WALK_BLOCKS, decide) else {
+            replica.is_cold = true;
             self.blocks.wait(number);
             self.lacked_room = true;
             return 0;
         };
-        replica.cold_rounds = 0;
         let decided = decided.filter(|decided| !decided.is_empty() && decided.len() <= some.len());
         let Some(decided) = decided else {
             self.answers.fail(head.reply_to, Outcome::Failed);

@@ -9,12 +9,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use net::link::LogBudget;
 use raft::Time;
 use runtime::{Context, Disk as _, Event, ListenerId, Mailbox, MailboxSender, RealDisk, Ring, SocketId};
+use snapshot::{Pager, Pause};
 
 use super::io::{Action, ClientData, Input};
-use super::mapping::by_mapping;
 use super::message::{MAILBOX_MESSAGES_MAX, ShardMessage};
 use super::opening::{Places, open};
-use super::save_task::Pause;
 use super::{Shard, ShardSettings};
 use crate::calls::CallQueue;
 use crate::error::StartError;
@@ -49,10 +48,11 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
     let syncs_after = context.disk().sync_mode() == runtime::SyncMode::LinkedSync;
     directory.metrics(shard_number).log_fdatasync.set(u64::from(syncs_after));
     start.places.log_options.clock = now; // not where the options are made: the simulator makes them there, too
-    let opened = match open(&context.disk(), &start.places, &*start.factory, by_mapping(&context)).await {
-        Ok(opened) => opened,
-        Err(error) => return drop(start.ready.send(Err(error))),
-    };
+    let opened =
+        match open(&context.disk(), &start.places, &*start.factory, Pager::System(context.clone())).await {
+            Ok(opened) => opened,
+            Err(error) => return drop(start.ready.send(Err(error))),
+        };
     let shard = {
         let doorbell = ring.doorbell();
         let wake = Rc::new(move || doorbell.ring());

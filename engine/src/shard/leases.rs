@@ -158,7 +158,7 @@ mod tests {
         }
 
         fn apply(&mut self) -> usize {
-            self.replica.apply(&self.log, false, &mut self.answers, &mut Vec::new());
+            self.replica.apply(&self.log, crate::Level::NEWEST, false, &mut self.answers, &mut Vec::new());
             self.answers.next()
         }
 

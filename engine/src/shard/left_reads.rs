@@ -14,7 +14,6 @@ use std::collections::VecDeque;
 use raft::{EntryId, Index, Time};
 
 use super::answers::Answers;
-use super::applying::COLD_ROUNDS_MAX;
 use super::replica::Replica;
 use super::request::{Outcome, ReplyTo, Request};
 
@@ -90,7 +89,7 @@ impl Replica {
     /// Answers or refuses the reads that were left in front of `next`, which is about to be applied. False: the turn is
     /// full, some must wait, and so must the entry.
     pub(super) fn serve_left(&mut self, next: EntryId, answers: &mut Answers) -> bool {
-        let (machine, cold_rounds, is_cold) = (&self.machine, &mut self.cold_rounds, &mut self.is_cold);
+        let (machine, attempts, is_cold) = (&self.machine, &mut self.attempts, &mut self.is_cold);
         self.left.settle(next, |request, ours| {
             let (to, full) = (request.head.reply_to, answers.are_full());
             if !ours {
@@ -100,10 +99,8 @@ impl Replica {
             if full {
                 return false;
             }
-            let waits = *cold_rounds >= COLD_ROUNDS_MAX;
-            let is_answered = answers.ask(to, waits, machine, &request.bytes).is_some();
+            let is_answered = answers.ask(to, attempts, machine, &request.bytes).is_some();
             *is_cold |= !is_answered;
-            *cold_rounds = if is_answered { 0 } else { *cold_rounds + 1 };
             is_answered
         })
     }

@@ -90,7 +90,7 @@ impl<D: Disk> Shard<D> {
             |manifest: &Manifest| manifest.runs.iter().map(|run| run.name.file_name()).collect::<Vec<_>>();
         let look = |group: GroupId| SnapshotLook {
             group,
-            published: self.saves.store.manifest(group).map_or_else(Vec::new, |manifest| files(&manifest)),
+            published: self.saves.folder.manifest(group).map_or_else(Vec::new, |manifest| files(&manifest)),
             pending: self
                 .saves
                 .pending()
@@ -131,7 +131,7 @@ impl<D: Disk> Shard<D> {
     /// What is somewhere in this shard although nobody waits for anything: all of it must be zero then.
     pub(crate) fn leftovers(&self) -> Vec<(&'static str, usize)> {
         let sum = |count: fn(&Replica) -> usize| self.replicas.iter().map(count).sum();
-        let files = self.saves.store.status();
+        let files = self.saves.folder.status();
         // States may be saved at any time, and what is live may be served.
         let saving = self.saves.is_saving();
         let leaves = |usage: &Use, live: bool| match usage {

@@ -1,9 +1,12 @@
 //! What a replica applies to: the user's machine, or in group 0 the node directory. Whatever it does, the node goes on: where nobody
 //! knows any more what a machine's state is, its group stops here, and no other.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+mod storage;
 
 use raft::{EntryId, GroupId};
+use snapshot::caught;
+
+pub(super) use storage::FlushEnd;
 
 use crate::members::Members;
 use crate::state_machine::{AnyMachine, Applied, StateMachine};
@@ -112,20 +115,6 @@ impl Machine {
         let before = std::mem::replace(self, Machine::Stopped(Stop { entry, reason }));
         let _panicked = caught(|| drop(before));
     }
-}
-
-/// Runs code of a machine. `Err`: it panicked, and what it said.
-pub(super) fn caught<R>(work: impl FnOnce() -> R) -> Result<R, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).map(str::to_owned);
-        // The simulator's checks stand beside its machines, and unwind with a verdict.
-        #[cfg(feature = "simulation")]
-        if text.is_none() {
-            std::panic::resume_unwind(panic);
-        }
-        text.unwrap_or_else(|| "without a word".to_owned())
-    })
 }
 
 #[cfg(test)]

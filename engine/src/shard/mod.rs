@@ -34,12 +34,10 @@ mod left_reads;
 mod levels;
 mod links;
 mod liveness;
-pub(crate) mod loader;
 mod loads;
 #[cfg(feature = "simulation")]
 pub(crate) mod looks;
 mod machine;
-mod mapping;
 mod membership;
 mod message;
 mod milestones;
@@ -52,12 +50,10 @@ mod receives;
 mod replica;
 mod replies;
 pub(crate) mod request;
-pub(crate) mod residence;
 mod restore;
 mod routing;
 mod save_plan;
 mod save_rate;
-mod save_task;
 mod saves;
 mod sends;
 mod settings;
@@ -76,18 +72,17 @@ use std::sync::Arc;
 use raft::Time;
 use raftlog::{BatchSeq, Log, RecoveredGroup};
 use runtime::{Buffer, Disk};
+use snapshot::{Loader, Pause};
 
 pub(crate) use control::{Handover, OLDER_LEADER, answers_request, raise_request, transfer_request};
 pub(crate) use driver::{ShardStart, now, run};
 pub use io::{Action, ClientData, Dialer, Input};
 pub(crate) use message::{CallAnswer, ShardMessage};
 pub(crate) use settings::{ELECTION_TIMEOUT_MIN, ShardSettings, SharedDataDir};
-pub(crate) use {loader::ServingLimits, opening::Places, request::Kind, request::Outcome};
+pub(crate) use {opening::Places, request::Kind, request::Outcome, restore::ServingLimits};
 
 #[cfg(any(feature = "simulation", feature = "fuzzing"))]
 pub(crate) use opening::open;
-#[cfg(feature = "simulation")]
-pub(crate) use save_task::Pause;
 #[cfg(feature = "fuzzing")]
 pub(crate) use {forming::restored, frames::open_frame};
 
@@ -190,7 +185,9 @@ pub(crate) struct Shard<D: Disk> {
 pub(crate) struct Opened<D: Disk> {
     pub(crate) log: Log<D>,
     pub(crate) disk: D,
-    pub(crate) loader: loader::Loader<D>,
+    pub(crate) loader: Loader<D>,
+    /// Peers have what is damaged here.
+    pub(crate) heals: bool,
     /// What the log knows of each group, with the state of its snapshot.
     pub(crate) groups: Vec<(RecoveredGroup, Machine)>,
     /// What its log could not read, for the checks.
@@ -206,14 +203,14 @@ impl<D: Disk> Shard<D> {
         factory: Factory,
         opened: Opened<D>,
         wake: Rc<dyn Fn()>,
-        pause: save_task::Pause,
+        pause: Pause,
         (clock, wall_ms): (Rc<dyn Fn() -> Time>, WallClock),
     ) -> Shard<D> {
-        let Opened { mut log, disk, loader, groups, .. } = opened;
+        let Opened { mut log, disk, mut loader, heals, groups, .. } = opened;
         log.note_time(now);
         let directory = Arc::clone(&settings.directory);
-        let saves =
-            saves::Saves::new(now, &settings, loader::Loader { pause, returns: false, ..loader }, &log);
+        loader.pause = pause;
+        let saves = saves::Saves::new(now, &settings, loader, &log);
         let mut shard = Shard {
             now,
             shard: settings.shard,
@@ -237,10 +234,10 @@ impl<D: Disk> Shard<D> {
             dirty: Vec::new(),
             mesh: deliver::Mesh::default(),
             calls: deliver::Calls::default(),
-            answers: Answers::new(saves.loader.residence.lookups().clone()),
+            answers: Answers::new(saves.loader.cache.lookups().clone()),
             buckets: Buckets::default(),
             loads: Loads::default(),
-            blocks: blocks::Blocks::new(now),
+            blocks: blocks::Blocks::new(now, heals),
             saves,
             transfers: transfers::Transfers::new(now, &settings),
             preferences: leading::Preferences::default(),
@@ -328,7 +325,7 @@ impl<D: Disk> Shard<D> {
         self.apply();
         self.publish_members();
         self.check_leases();
-        self.bring_blocks();
+        self.load_blocks();
         self.check_served()?;
         self.deliver_answers();
         self.flush();

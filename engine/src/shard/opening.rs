@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use raft::{GroupId, Index};
 use raftlog::{Log, Lost, OpenError};
 use runtime::Disk;
+use snapshot::Pager;
 
 use super::Opened;
-use super::loader::{Opener, ServingLimits};
 use super::machine::Machine;
-use super::restore::open_snapshots;
+use super::restore::{ServingLimits, open_snapshots};
 use crate::error::StartError;
 use crate::state_machine::AnyMachine;
 
@@ -49,7 +49,7 @@ pub(crate) async fn open<D: Disk>(
     disk: &D,
     places: &Places,
     factory: &dyn Fn(GroupId) -> AnyMachine,
-    access: Opener,
+    pager: Pager,
 ) -> Result<Opened<D>, StartError> {
     let shard = places.shard;
     let opened = Log::open(disk.clone(), &places.log_dir, places.log_options.clone()).await;
@@ -70,7 +70,7 @@ pub(crate) async fn open<D: Disk>(
         &places.snapshots_dir,
         recovered.groups,
         &machine,
-        (access, places.serving),
+        (pager, places.serving),
         places.log_options.heals,
     )
     .await;
@@ -88,6 +88,7 @@ pub(crate) async fn open<D: Disk>(
         log,
         disk: disk.clone(),
         loader,
+        heals: places.log_options.heals,
         groups,
         #[cfg(feature = "simulation")]
         losses: recovered.losses,

@@ -11,12 +11,12 @@ use runtime::Disk;
 use snapshot::transfer::{
     Begin, CHUNKS_UNDER_WAY_MAX, ChunkHeader, Message, Progress, ReceiveError, Receiver,
 };
-use snapshot::{Guard, Manifest, RunReference, SnapshotError, Store, Use};
+use snapshot::{FileReference, Folder, Guard, Manifest, OpenMode, SnapshotError, Use};
 
 use super::Shard;
 use super::background::Finished;
-use super::loader::Loader;
 use super::machine::Machine;
+use super::restore::LoadError;
 use crate::snapshot_life::Milestone;
 use crate::transfer_facts::{Direction, TransferStatus};
 
@@ -55,7 +55,7 @@ pub(super) struct Receive<D: Disk> {
 /// A file that is whole, durable, and kept.
 struct File {
     /// By its name here.
-    reference: RunReference,
+    reference: FileReference,
     guard: Guard,
 }
 
@@ -89,7 +89,7 @@ enum Step<D: Disk> {
 impl<D: Disk> Receive<D> {
     /// How far it is; `from` is who sends it.
     pub(super) fn status(&self, from: Option<NodeId>) -> TransferStatus {
-        let of = |runs: &mut dyn Iterator<Item = &RunReference>| runs.map(|run| run.bytes).sum::<u64>();
+        let of = |runs: &mut dyn Iterator<Item = &FileReference>| runs.map(|run| run.bytes).sum::<u64>();
         let bytes = of(&mut self.manifest.runs.iter());
         let whole_bytes = of(&mut self.files.iter().map(|file| &file.reference));
         let bytes_done = match self.stage {
@@ -227,17 +227,17 @@ impl<D: Disk> Shard<D> {
         let is_last = receive.files.len() + 1 == manifest.runs.len();
         let mut files = if is_last { std::mem::take(&mut receive.files) } else { Vec::new() };
         let mut machine = Machine::new(group, &*self.factory);
-        let loader = Loader { returns: true, ..self.saves.loader.clone() };
+        let loader = self.saves.loader.clone();
         self.background.spawn(async move {
             let work = async {
-                let file = finish(receiver, &loader.store).await.map_err(|error| error.to_string())?;
+                let file = finish(receiver, &loader.folder).await.map_err(|error| error.to_string())?;
                 if !is_last {
                     return Ok(Step::Whole(file));
                 }
                 files.push(file);
                 let manifest = local_manifest(manifest, &files)?;
-                let loaded = loader.load(&manifest, &mut machine).await;
-                loaded.map_err(|error| error.to_string())?;
+                let loaded = machine.open(&loader, &manifest, OpenMode { is_whole: true, rests: true }).await;
+                loaded.map_err(|error| LoadError::from(error).to_string())?;
                 let guards = files.into_iter().map(|file| file.guard).collect();
                 Ok(Step::Loaded(machine, manifest, guards))
             };
@@ -325,22 +325,23 @@ impl<D: Disk> Shard<D> {
 }
 
 /// Verifies a received file, gives it its name, and keeps it until it is installed: as such it is no longer one of those that come.
-async fn finish<D: Disk>(receiver: Receiver<D>, store: &Store<D>) -> Result<File, SnapshotError> {
+async fn finish<D: Disk>(receiver: Receiver<D>, folder: &Folder<D>) -> Result<File, SnapshotError> {
     let received = receiver.finish().await?;
     let reference = received.reference;
-    let guard = store.hold(reference.name, Use::Installing).expect("it was just completed and is still kept");
+    let guard =
+        folder.hold(reference.name, Use::Installing).expect("it was just completed and is still kept");
     drop(received.guard);
     Ok(File { reference, guard })
 }
 
 /// What tells the files of a snapshot apart, whoever sends them: their names are those of their senders.
-fn content(run: &RunReference) -> (EntryId, u64, u32) {
+fn content(run: &FileReference) -> (EntryId, u64, u32) {
     (run.name.id, run.bytes, run.checksum)
 }
 
 /// The manifest with the files' names here.
 fn local_manifest(manifest: Manifest, files: &[File]) -> Result<Manifest, String> {
-    let here = |run: &RunReference| {
+    let here = |run: &FileReference| {
         let file = files.iter().find(|file| content(&file.reference) == content(run));
         file.map(|file| file.reference).ok_or_else(|| format!("{} is not here", run.name.file_name()))
     };

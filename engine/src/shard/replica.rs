@@ -10,6 +10,7 @@ use raft::{
 };
 use raftlog::{BatchSeq, Cached, Log};
 use runtime::{Buffer, Disk};
+use snapshot::Attempts;
 
 use super::accepted::write_accepted;
 use super::answers::Answers;
@@ -23,6 +24,7 @@ use super::request::{Encode, Kind, Outcome, ReplyTo, RequestHead};
 use super::routing::Route;
 use super::skipping::{Skips, Step};
 use super::waiters::{Waiter, Waiters};
+use crate::level::Level;
 
 /// What one replica applies in one turn at most: about a millisecond of small commands, so that other
 /// groups, sockets and the log get their turn.
@@ -69,10 +71,10 @@ pub(crate) struct Replica {
     pub(crate) loading: bool,
     /// Entries that were, and that are applied next.
     pub(super) loaded: VecDeque<Buffer>,
-    /// Nothing is applied or read until what the machine looked for in its files is brought.
+    /// Nothing is applied or read until what the machine looked for in its files is loaded.
     pub(super) is_cold: bool,
     /// How often that was so for the entry or read that is next.
-    pub(super) cold_rounds: u32,
+    pub(super) attempts: Attempts,
     /// Who waits until other nodes have its log.
     pub(super) replicas_waiters: Vec<ReplicasWaiter>,
     /// Before this time, in milliseconds since 1970, its state does not change by itself.
@@ -149,7 +151,7 @@ impl Replica {
             loading: false,
             loaded: VecDeque::new(),
             is_cold: false,
-            cold_rounds: 0,
+            attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
             due_ms: 0,
             time: Told::default(),
@@ -302,6 +304,7 @@ impl Replica {
     pub(crate) fn apply<D: Disk>(
         &mut self,
         log: &Log<D>,
+        level: Level,
         is_held: bool,
         answers: &mut Answers,
         slices: &mut Vec<Buffer>,
@@ -319,7 +322,7 @@ impl Replica {
             }
             if let Some(slice) = self.loaded.pop_front() {
                 applied_bytes += slice.len();
-                if self.apply_entries(&slice, answers) {
+                if self.apply_entries(&slice, level, answers) {
                     continue;
                 }
                 self.loaded.push_front(slice);
@@ -334,7 +337,7 @@ impl Replica {
             match log.cached(self.group, next, to, APPLY_SLICE_BYTES, slices) {
                 Cached::Hit { bytes, .. } => {
                     applied_bytes += bytes;
-                    if !slices.drain(..).all(|slice| self.apply_entries(&slice, answers)) {
+                    if !slices.drain(..).all(|slice| self.apply_entries(&slice, level, answers)) {
                         break Applying::More;
                     }
                 }
@@ -352,7 +355,7 @@ impl Replica {
 
     /// Applies whole entries that follow what is applied; also those that were read from disk. False if it stopped before
     /// an entry because the reads in front of it fill the turn, because something is not in memory, or for good.
-    fn apply_entries(&mut self, bytes: &[u8], answers: &mut Answers) -> bool {
+    fn apply_entries(&mut self, bytes: &[u8], level: Level, answers: &mut Answers) -> bool {
         let committed = self.raft.committed();
         let mut applied = self.raft.applied_index();
         let mut entries = raft::entries(bytes, Check::Shape);
@@ -379,7 +382,7 @@ impl Replica {
                 fetched = self.fetch_ahead(iter::once(entry).chain(behind));
             }
             fetched -= 1;
-            if step == Step::Apply && !self.is_ready(&entry, bytes, answers.lookups()) {
+            if step == Step::Apply && !self.is_ready(&entry, level, bytes, answers.lookups()) {
                 return false;
             }
             let to = self.waiters.take(entry.id, |lost| answers.fail(lost, Outcome::Refused));

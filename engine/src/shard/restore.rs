@@ -1,20 +1,23 @@
 //! From snapshot files back to state machines, at a start for all groups.
 
-use std::cell::Cell;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
 use futures_util::future::try_join_all;
 use raft::GroupId;
 use raftlog::RecoveredGroup;
 use runtime::Disk;
-use snapshot::{Limits, Manifest, SnapshotError, SnapshotName, Store};
+use snapshot::{Folder, Limits, Loader, Manifest, OpenMode, Pager, SnapshotError, SnapshotName};
 
-use super::loader::{Loader, Opener, ServingLimits};
 use super::machine::Machine;
-use super::residence::Residence;
-use super::save_task::Pause;
-use snapshot::Lookups;
+
+/// How much of the files is in memory, and when.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ServingLimits {
+    /// The size of the block cache.
+    pub(crate) mapped_bytes_max: u64,
+    /// A start verifies and heals the files of a shard whole if they are not larger than this together.
+    pub(crate) checked_at_start_bytes: u64,
+}
 
 /// Why a state could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -28,8 +31,6 @@ pub(crate) enum LoadError {
         path.display()
     )]
     Refused { path: PathBuf, reason: String },
-    #[error("{}: {found} of {expected} items came back", path.display())]
-    Items { path: PathBuf, found: u64, expected: u64 },
     #[error("{}: the log names this file, and it is missing", path.display())]
     Missing { path: PathBuf },
     #[error("group {group}: the log's snapshot record cannot be used: {problem}")]
@@ -51,7 +52,7 @@ impl LoadError {
         match self {
             LoadError::Snapshot(error) => error.is_corrupt(),
             LoadError::Refused { .. } => false,
-            LoadError::Items { .. } | LoadError::Missing { .. } | LoadError::Record { .. } => true,
+            LoadError::Missing { .. } | LoadError::Record { .. } => true,
         }
     }
 
@@ -60,7 +61,7 @@ impl LoadError {
     fn is_loss(&self) -> bool {
         match self {
             LoadError::Snapshot(error) => error.is_corrupt() || error.is_unreadable(),
-            LoadError::Items { .. } | LoadError::Missing { .. } => true,
+            LoadError::Missing { .. } => true,
             LoadError::Refused { .. } => runtime::mutant!("start.refused_is_lost"),
             LoadError::Record { .. } => false,
         }
@@ -90,7 +91,7 @@ pub(crate) async fn open_snapshots<D: Disk>(
     dir: &Path,
     groups: Vec<RecoveredGroup>,
     factory: &dyn Fn(GroupId) -> Machine,
-    (access, serving): (Opener, ServingLimits),
+    (pager, serving): (Pager, ServingLimits),
     heals: bool,
 ) -> Result<(Loader<D>, Vec<(RecoveredGroup, Machine)>), LoadError> {
     let mut manifests = Vec::new();
@@ -100,57 +101,44 @@ pub(crate) async fn open_snapshots<D: Disk>(
     }
     // Builds are bounded by the plan of saves; files that wait to be published count as building too.
     let limits = Limits { builds_max: usize::MAX, ..Limits::default() };
-    let (store, report) = Store::open(disk.clone(), dir, &manifests, limits).await?;
-    // Nothing is served yet that would have to wait.
-    let pause: Pause = Rc::new(|_rest| Box::pin(std::future::ready(())));
+    let (folder, report) = Folder::open(disk.clone(), dir, &manifests, limits).await?;
     // A part of them would take as long and protect little: background work looks at what is not read now.
     let bytes: u64 = manifests.iter().flat_map(|manifest| &manifest.runs).map(|run| run.bytes).sum();
-    let are_small = bytes <= serving.checked_at_start_bytes;
-    let loader = Loader {
-        disk: disk.clone(),
-        store,
-        pause,
-        access,
-        residence: Rc::new(Residence::new(serving.mapped_bytes_max, Lookups::default())),
-        hurries: Rc::new(Cell::new(true)),
-        opens_whole: Rc::new(Cell::new(are_small)),
-        returns: heals,
-        heals,
-    };
+    let mode = OpenMode { is_whole: bytes <= serving.checked_at_start_bytes, rests: heals };
+    let loader = Loader::new(folder, pager, serving.mapped_bytes_max);
     let (mut groups, mut loaded) = (groups.into_iter().peekable(), Vec::new());
     while groups.peek().is_some() {
-        let some = groups.by_ref().take(loader.opened_at_once());
-        let load = some.map(|known| load_group(&loader, &report.missing, factory, known));
+        let some = groups.by_ref().take(loader.opened_at_once(mode));
+        let load = some.map(|known| load_group(&loader, (mode, heals), &report.missing, factory, known));
         loaded.extend(try_join_all(load).await?);
     }
-    // What is opened from now on is new here.
-    loader.opens_whole.set(true);
     Ok((loader, loaded))
 }
 
 /// Loads the state of one group. If what it was saved to is lost and peers have it, the group is as one that forgot all.
 async fn load_group<D: Disk>(
     loader: &Loader<D>,
+    (mode, heals): (OpenMode, bool),
     missing: &[SnapshotName],
     factory: &dyn Fn(GroupId) -> Machine,
     mut known: RecoveredGroup,
 ) -> Result<(RecoveredGroup, Machine), LoadError> {
     let mut machine = factory(known.group);
     let missing = missing.iter().find(|name| name.group == known.group);
-    let result = match (missing, loader.store.manifest(known.group)) {
-        (Some(name), _) => Err(LoadError::Missing { path: loader.store.path(*name) }),
-        (None, Some(manifest)) => load(loader, &manifest, &mut machine).await,
+    let result = match (missing, loader.folder.manifest(known.group)) {
+        (Some(name), _) => Err(LoadError::Missing { path: loader.folder.path(*name) }),
+        (None, Some(manifest)) => load(loader, mode, &manifest, &mut machine).await,
         (None, None) => Ok(()),
     };
     match result {
         Ok(()) => Ok((known, machine)),
-        Err(error) if error.is_loss() && loader.heals => {
+        Err(error) if error.is_loss() && heals => {
             runtime::mark!("start.snapshot_lost");
             if !error.is_corrupt() {
                 runtime::mark!("start.snapshot_unreadable");
             }
             tracing::error!(group = %known.group, %error, "what it held must come from the group's leader again");
-            loader.store.forget(known.group);
+            loader.folder.forget(known.group);
             if error.is_corrupt() || !runtime::mutant!("start.unreadable_is_empty") {
                 known.lose_all();
             }
@@ -163,12 +151,13 @@ async fn load_group<D: Disk>(
 
 async fn load<D: Disk>(
     loader: &Loader<D>,
+    mode: OpenMode,
     manifest: &Manifest,
     machine: &mut Machine,
 ) -> Result<(), LoadError> {
     runtime::mark!("start.from_snapshot");
     check_runs(manifest).map_err(|problem| record_error(manifest.group, problem))?;
-    loader.load(manifest, machine).await?;
+    machine.open(loader, manifest, mode).await?;
     let bytes: u64 = manifest.runs.iter().map(|run| run.bytes).sum();
     let files = manifest.runs.len();
     tracing::info!(group = %manifest.group, id = %manifest.id, bytes, files, "loaded a snapshot");

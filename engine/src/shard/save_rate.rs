@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use raft::Time;
 use runtime::{Disk, REST};
-use snapshot::RateLimit;
+use snapshot::{RateLimit, Rest};
 
 use super::Shard;
-use super::save_task::Rest;
 
 /// A save may move so many times what the log writes; where that is not enough, it falls behind, and hurries.
 const TIMES_LOG: u64 = 2;

@@ -1,10 +1,9 @@
-//! Saving states and compacting the log behind them, in the order of durable steps (design 7): an image frozen at an
+//! Saving states and compacting the log behind them, in the order of durable steps: an image frozen at an
 //! entry that is applied and durable; its file synced, renamed, the directory synced; the log's record that names it;
 //! only when that is durable, the publication, the shorter log, and the end of older files.
 
 mod freezing;
-mod merge_plan;
-mod thawing;
+mod maintenance;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -12,20 +11,18 @@ use std::rc::Rc;
 use raft::{EntryId, Index, Time};
 use raftlog::{BatchSeq, Log};
 use runtime::Disk;
-use snapshot::{Guard, Manifest, Store};
+use snapshot::{FlushError, Flushed, Folder, Guard, Loader, Manifest, Saved};
 
 use super::Shard;
 use super::background::Finished;
 use super::hearing::Hearing;
-use super::loader::Loader;
+use super::machine::FlushEnd;
 use super::replica::Replica;
 use super::save_plan::{LogFacts, SAVES_RUNNING_MAX, SavePlan};
 use super::save_rate::SaveRate;
-use super::save_task::{SLICE_BYTES, SaveError, Saved};
 use super::settings::ShardSettings;
 use crate::snapshot_life::Milestone;
-use crate::state_machine;
-use thawing::Thawing;
+use maintenance::MaintenanceQueue;
 
 /// Groups that a crowded log names at a time.
 const PINNING_MAX: usize = 16;
@@ -36,7 +33,7 @@ const LOOKS_PER_ROUND: u64 = 8;
 /// A save that has ended.
 pub(super) struct SaveEnd {
     replica: usize,
-    result: Result<Saved, SaveError>,
+    result: Result<Flushed, FlushError>,
 }
 
 /// A file that is whole, and not yet in the log.
@@ -46,7 +43,7 @@ struct Built {
     /// Of what is new in it.
     guards: Vec<Guard>,
     /// For a machine that answers from its files.
-    served: Option<state_machine::Saved>,
+    served: Option<Saved>,
 }
 
 /// A file whose record is in a batch on its way to the disk.
@@ -61,7 +58,7 @@ struct Recorded {
 
 /// The saves of one shard.
 pub(super) struct Saves<D: Disk> {
-    pub(super) store: Store<D>,
+    pub(super) folder: Folder<D>,
     pub(super) loader: Loader<D>,
     plan: SavePlan,
     pub(super) rate: SaveRate,
@@ -83,8 +80,8 @@ pub(super) struct Saves<D: Disk> {
     /// Replicas with damaged entries in their log, for which a snapshot stands in.
     pub(super) healing: Vec<usize>,
     /// Replicas whose machines have work left from an image that is gone.
-    thawing: Thawing,
-    /// Those of them that miss something of their files, until it is brought.
+    maintenance: MaintenanceQueue,
+    /// Those of them that miss something of their files, until it is loaded.
     pub(super) missing: Vec<usize>,
 }
 
@@ -99,7 +96,7 @@ impl<D: Disk> Saves<D> {
             log_facts(log),
         );
         Saves {
-            store: loader.store.clone(),
+            folder: loader.folder.clone(),
             loader,
             plan,
             rate,
@@ -113,7 +110,7 @@ impl<D: Disk> Saves<D> {
             built: Vec::new(),
             recorded: VecDeque::new(),
             healing: Vec::new(),
-            thawing: Thawing::new(now),
+            maintenance: MaintenanceQueue::new(now),
             missing: Vec::new(),
         }
     }
@@ -198,7 +195,7 @@ impl<D: Disk> Shard<D> {
         runtime::mark!("save.holds_applying");
         for number in 0..self.replicas.len() {
             if self.saves.plan.is_over() {
-                self.thaw_if_wanted(number); // or it cannot be frozen
+                self.maintain_if_wanted(number); // or it cannot be frozen
             }
             self.mark_dirty(number);
         }
@@ -269,14 +266,14 @@ impl<D: Disk> Shard<D> {
         if is_none { 0 } else { entries }
     }
 
-    /// What saves do in a turn: thaw a little, freeze the next. Costs three comparisons when there is nothing to do.
+    /// What saves do in a turn: some maintenance, freeze the next. Costs three comparisons when there is nothing to do.
     pub(super) fn advance_saves(&mut self) {
         let applied_much = self.saves.applied_bytes >= self.settings.unsaved_bytes_max / LOOKS_PER_ROUND;
         if applied_much || self.log.written_bytes() >= self.saves.look_at_bytes {
             self.save_if_due();
         }
-        if !self.saves.thawing.is_empty() {
-            self.thaw_some();
+        if !self.saves.maintenance.is_empty() {
+            self.maintain_some();
         }
         if !self.saves.plan.is_empty() && self.stopping.is_none() {
             self.freeze_next();
@@ -288,7 +285,7 @@ impl<D: Disk> Shard<D> {
         let SaveEnd { replica, result } = end;
         self.saves.running.retain(|running| *running != replica);
         match result {
-            Ok(Saved { manifest, guard, served }) => {
+            Ok(Flushed { manifest, guard, files: served }) => {
                 self.reached(Milestone::Written, replica, manifest.id);
                 self.saves.asked_for_whole.take_if(|asked| *asked == replica);
                 self.saves.built.push(Built { replica, manifest, guards: vec![guard], served });
@@ -297,14 +294,16 @@ impl<D: Disk> Shard<D> {
             Err(error) => {
                 let group = self.replicas[replica].group;
                 tracing::warn!(%group, %error, "a save failed; the log is kept, and the save tried again");
-                self.replicas[replica].machine.change(|machine| machine.saved(false));
                 self.replicas[replica].unsaved.is_lost();
-                let is_below = matches!(error, SaveError::Below(_));
+                let is_below = matches!(error, FlushError::Below(_));
                 if is_below {
                     runtime::mark!("save.below_lost");
-                    // All that the files hold is in the machine.
-                    self.replicas[replica].machine.change(|machine| machine.forget_saved());
                 }
+                self.replicas[replica].machine.end_flush(if is_below {
+                    FlushEnd::FilesLost
+                } else {
+                    FlushEnd::Failed
+                });
                 // At once, for the log only grows; not again and again, should the machine not do as it is told.
                 if is_below && self.saves.asked_for_whole.replace(replica) != Some(replica) {
                     self.saves.plan.put_first(&[replica]);
@@ -314,7 +313,7 @@ impl<D: Disk> Shard<D> {
                 self.collect();
             }
         }
-        self.thaw_if_wanted(replica);
+        self.maintain_if_wanted(replica);
     }
 
     /// Puts the records of whole files into the log's batch. As the log lets go of what a record covers, that waits
@@ -339,7 +338,7 @@ impl<D: Disk> Shard<D> {
                 if runtime::mutant!("save.published_before_record")
                     || is_ahead && runtime::mutant!("save.ahead_of_log")
                 {
-                    self.saves.store.publish(&built.manifest);
+                    self.saves.folder.publish(&built.manifest);
                     self.collect();
                 }
                 if runtime::mutant!("save.compacts_beyond_snapshot") {
@@ -385,7 +384,7 @@ impl<D: Disk> Shard<D> {
             let recorded = self.saves.recorded.pop_front().expect("just seen");
             let Recorded { built, installed, is_replaced, .. } = recorded;
             let Built { replica, manifest, guards, served } = built;
-            self.saves.store.publish(&manifest);
+            self.saves.folder.publish(&manifest);
             drop(guards);
             let bytes: u64 = manifest.runs.iter().map(|run| run.bytes).sum();
             let files = manifest.runs.len();
@@ -402,11 +401,8 @@ impl<D: Disk> Shard<D> {
                     runtime::mark!("save.replaced");
                 }
                 if !is_replaced || runtime::mutant!("save.replaced_machine_serves") {
-                    self.replicas[replica].machine.change(|machine| {
-                        machine.saved(true);
-                        let _taken = served.map(|saved| machine.serve(saved));
-                    });
-                    self.thaw_if_wanted(replica);
+                    self.replicas[replica].machine.end_flush(FlushEnd::Kept(served));
+                    self.maintain_if_wanted(replica);
                 }
             }
             self.save_again(replica);
@@ -420,9 +416,9 @@ impl<D: Disk> Shard<D> {
 
     /// Has the files deleted that nobody needs any more.
     pub(super) fn collect(&mut self) {
-        let store = self.saves.store.clone();
+        let folder = self.saves.folder.clone();
         self.background.spawn(async move {
-            let collected = store.collect().await;
+            let collected = folder.collect().await;
             let collected = collected.inspect_err(|error| {
                 tracing::warn!(%error, "old snapshot files stay for now");
             });

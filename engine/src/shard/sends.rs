@@ -11,7 +11,7 @@ use std::time::Duration;
 use raft::{EntryId, NodeId, Time};
 use runtime::Disk;
 use snapshot::transfer::{Message, Offer, Sender, Step, TransferId};
-use snapshot::{Guard, Manifest, Refused, RunReference, SnapshotError, Use};
+use snapshot::{FileReference, Guard, Manifest, Refused, SnapshotError, Use};
 
 use super::Shard;
 use super::background::Finished;
@@ -36,7 +36,7 @@ pub(super) struct Outgoing<D: Disk> {
     /// Of the snapshot.
     manifest: Manifest,
     /// The files that are still to be sent, each kept until then.
-    left: VecDeque<(RunReference, Guard)>,
+    left: VecDeque<(FileReference, Guard)>,
     /// Counts as one of those that are sent at a time.
     _admission: Guard,
     pub(super) line: Line,
@@ -113,7 +113,7 @@ impl<D: Disk> Shard<D> {
         let group = self.replicas[replica].group;
         let compacted = self.replicas[replica].raft.compacted().index;
         let reaches = |manifest: &Manifest| manifest.id.index >= compacted;
-        let Some(manifest) = self.saves.store.manifest(group).filter(reaches) else {
+        let Some(manifest) = self.saves.folder.manifest(group).filter(reaches) else {
             return self.save_soon(replica); // the core asks again
         };
         let under_way = self.transfers.outgoing.iter().filter(|outgoing| outgoing.to == to).count();
@@ -155,11 +155,11 @@ impl<D: Disk> Shard<D> {
     fn hold_for_sending(
         &self,
         manifest: &Manifest,
-    ) -> Result<(Guard, VecDeque<(RunReference, Guard)>), Refused> {
-        let store = &self.saves.store;
+    ) -> Result<(Guard, VecDeque<(FileReference, Guard)>), Refused> {
+        let folder = &self.saves.folder;
         let newest = manifest.runs.first().expect("a snapshot has a file").name;
-        let admission = store.hold(newest, Use::Sending)?;
-        let hold = |run: &RunReference| Ok((*run, store.hold(run.name, Use::SendingBeside)?));
+        let admission = folder.hold(newest, Use::Sending)?;
+        let hold = |run: &FileReference| Ok((*run, folder.hold(run.name, Use::SendingBeside)?));
         Ok((admission, manifest.runs.iter().rev().map(hold).collect::<Result<_, Refused>>()?))
     }
 
@@ -173,7 +173,7 @@ impl<D: Disk> Shard<D> {
         outgoing.file = (reference.bytes, 0);
         let offer = Offer { transfer, chunk_bytes: CHUNK_BYTES, meta: outgoing.manifest.encode() };
         outgoing.under_way = UnderWay::new(transfer);
-        let (disk, path) = (self.disk.clone(), self.saves.store.path(reference.name));
+        let (disk, path) = (self.disk.clone(), self.saves.folder.path(reference.name));
         self.background.spawn(async move {
             let opened = Sender::open(&disk, &path, guard, &reference, offer).await;
             Finished::Sent(SendEnd { number, result: opened.map(|sender| Read { sender, chunk: None }) })

@@ -65,10 +65,10 @@ impl<D: Disk> Shard<D> {
 
     /// A machine does not take a part of a snapshot file that is whole. The file stays for a version that does.
     pub(super) fn stop_for_file(&mut self, error: &SnapshotError) {
-        let store = &self.saves.store;
+        let folder = &self.saves.folder;
         let is_of = |group| {
-            let runs = store.manifest(group).into_iter().flat_map(|manifest| manifest.runs);
-            runs.into_iter().any(|run| Some(&*store.path(run.name)) == error.path())
+            let runs = folder.manifest(group).into_iter().flat_map(|manifest| manifest.runs);
+            runs.into_iter().any(|run| Some(&*folder.path(run.name)) == error.path())
         };
         if let Some(number) = self.replicas.iter().position(|replica| is_of(replica.group)) {
             self.replicas[number].machine.stops(None, &error.to_string());

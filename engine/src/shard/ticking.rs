@@ -169,7 +169,7 @@ impl<D: Disk> Shard<D> {
         let own = own
             .min(self.looks_at_blocks_at())
             .min(self.saves.rate.deadline())
-            .min(self.saves.thaws_at())
+            .min(self.saves.maintains_at())
             .min(self.saves.hearing.deadline(self.now))
             .min(self.gathering.deadline());
         own.min(self.log.deadline()).min(self.links.deadline()).min(former).min(unstored)

@@ -9,12 +9,12 @@ use std::task::{Context, Poll, Waker};
 
 use raft::Time;
 use runtime::{Disk, Mailbox};
+use snapshot::{Pager, Pause};
 
 use super::{End, MAIL_MAX};
 use crate::error::StartError;
 use crate::fatal::Fatal;
-use crate::shard::loader::by_reading;
-use crate::shard::{Action, Input, Opened, Pause, Places, Shard, ShardMessage, ShardSettings, open};
+use crate::shard::{Action, Input, Opened, Places, Shard, ShardMessage, ShardSettings, open};
 use crate::state_machine::Factory;
 
 type Opening<D> = Pin<Box<dyn Future<Output = Result<Opened<D>, StartError>>>>;
@@ -52,7 +52,7 @@ pub(super) async fn open_on<D: Disk>(
         let made = disk.create_dir(dir).await;
         made.map_err(|error| StartError::DataDir(format!("{}: {error}", dir.display())))?;
     }
-    open(&disk, &places, &*factory, by_reading(&disk)).await
+    open(&disk, &places, &*factory, Pager::Simulated).await
 }
 
 impl<D: Disk> Slot<D> {

@@ -6,26 +6,21 @@ use proptest::prelude::*;
 
 use super::{Items, file_of, mixed_items};
 use crate::fake_disk::{FakeDisk, run};
-use crate::{CHUNK_BYTES, FileRun, PAGE_BYTES, Run, SnapshotError};
+use crate::{CHUNK_BYTES, FileStream, PAGE_BYTES, SnapshotError, SortedFile};
 
 fn small_items() -> Items {
     (0..40u8).map(|number| (vec![number], vec![number; 300])).collect()
 }
 
-/// What opening and verifying finds.
 fn verify(bytes: &[u8]) -> Result<(), SnapshotError> {
-    Run::open(bytes, Path::new("f.run"))?.verify()
-}
-
-fn verify_on_disk(bytes: &[u8]) -> Result<(), SnapshotError> {
     let disk = FakeDisk::default();
     disk.put(Path::new("f.run"), bytes);
-    run(async { FileRun::open(&disk, Path::new("f.run")).await?.verify().await })
+    run(async { FileStream::open(&disk, Path::new("f.run")).await?.verify().await })
 }
 
 /// Uses what is there without verifying all of it; must not panic.
 fn use_it(bytes: &[u8]) -> bool {
-    let Ok(run) = Run::open(bytes, Path::new("f.run")) else { return false };
+    let Ok(run) = SortedFile::open(bytes, Path::new("f.run")) else { return false };
     let sound = run.items().all(|item| item.is_ok());
     sound & run.get(&[20]).is_ok()
 }
@@ -34,13 +29,11 @@ fn use_it(bytes: &[u8]) -> bool {
 fn every_flipped_bit_is_found_in_a_small_file() {
     let bytes = file_of(&small_items());
     verify(&bytes).unwrap();
-    verify_on_disk(&bytes).unwrap();
     for place in 0..bytes.len() {
         let mut damaged = bytes.clone();
         damaged[place] ^= 1 << (place % 8);
-        let error = verify(&damaged).expect_err("found in place");
+        let error = verify(&damaged).expect_err("it is found");
         assert!(error.is_corrupt(), "{error}");
-        assert!(verify_on_disk(&damaged).expect_err("found on disk").is_corrupt());
         use_it(&damaged);
     }
 }
@@ -62,7 +55,7 @@ fn damage_is_named_by_file_and_offset() {
 
     let mut damaged = bytes.clone();
     damaged[5_000] ^= 1;
-    let run = Run::open(&damaged[..], Path::new("f.run")).unwrap();
+    let run = SortedFile::open(&damaged[..], Path::new("f.run")).unwrap();
     let error = run.items().next().unwrap().unwrap_err().to_string();
     assert_eq!(error, "f.run: corrupt at byte 4096: the block's checksum does not match");
     assert_eq!(run.items().count(), 1, "an iteration ends with its first error");
@@ -73,11 +66,11 @@ fn damage_is_named_by_file_and_offset() {
 fn cut_and_extended_files_are_found_when_opened() {
     let bytes = file_of(&small_items());
     for end in (0..bytes.len()).step_by(512).chain([1, 63, 64, 127, bytes.len() - 1]) {
-        assert!(Run::open(&bytes[..end], Path::new("f.run")).is_err(), "cut at {end}");
-        assert!(verify_on_disk(&bytes[..end]).is_err(), "cut at {end}");
+        assert!(SortedFile::open(&bytes[..end], Path::new("f.run")).is_err(), "cut at {end}");
+        assert!(verify(&bytes[..end]).is_err(), "cut at {end}");
     }
     let extended = [&bytes[..], &[0; PAGE_BYTES]].concat();
-    assert!(Run::open(&extended[..], Path::new("f.run")).is_err());
+    assert!(SortedFile::open(&extended[..], Path::new("f.run")).is_err());
     for page in 0..bytes.len() / PAGE_BYTES {
         let mut torn = bytes.clone();
         torn[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
@@ -111,7 +104,7 @@ fn damage_behind_the_first_chunk_is_named_by_its_chunk() {
     for chunk in 0..3 {
         let mut damaged = bytes.clone();
         damaged[chunk * CHUNK_BYTES + 77_777] ^= 1;
-        let error = verify_on_disk(&damaged).unwrap_err();
+        let error = verify(&damaged).unwrap_err();
         let expected = (chunk * CHUNK_BYTES) as u64;
         assert!(matches!(error, SnapshotError::Corrupt { offset, .. } if offset == expected), "{error}");
     }
@@ -171,8 +164,11 @@ impl Forged {
         sum(table, 0..table);
         sum(footer + 108, table..footer);
         reseal(&mut self.bytes);
-        let in_place = verify(&self.bytes).unwrap_err().to_string();
-        assert_eq!(verify_on_disk(&self.bytes).unwrap_err().to_string(), in_place);
+        let in_place = SortedFile::open(&self.bytes[..], Path::new("f.run"))
+            .and_then(|file| file.check_blocks())
+            .unwrap_err()
+            .to_string();
+        assert_eq!(verify(&self.bytes).unwrap_err().to_string(), in_place);
         in_place
     }
 }
@@ -220,7 +216,7 @@ proptest! {
             bytes[place] = byte;
         }
         reseal(&mut bytes);
-        let _either = (verify(&bytes).is_ok(), verify_on_disk(&bytes).is_ok(), use_it(&bytes));
+        let _either = (verify(&bytes).is_ok(), verify(&bytes).is_ok(), use_it(&bytes));
     }
 
     /// Blocks with right checksums and wrong content are refused or harmless.

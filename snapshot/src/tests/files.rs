@@ -7,14 +7,15 @@ use proptest::prelude::*;
 use super::{DIR, GROUP, Items, build, file_of, id, mixed_items, open, push, spec};
 use crate::fake_disk::{FakeDisk, run};
 use crate::{
-    Builder, FileRun, ItemError, KEY_BYTES_MAX, Map, PAGE_BYTES, Room, Run, SnapshotError, VALUE_BYTES_MAX,
+    Builder, FileStream, ItemError, KEY_BYTES_MAX, Map, PAGE_BYTES, Room, SnapshotError, SortedFile,
+    VALUE_BYTES_MAX,
 };
 
-fn read_all<B: std::ops::Deref<Target = [u8]>>(run: &Run<B>) -> Items {
+fn read_all<B: std::ops::Deref<Target = [u8]>>(run: &SortedFile<B>) -> Items {
     run.items().map(|item| item.unwrap()).map(|item| (item.key.to_vec(), item.value.to_vec())).collect()
 }
 
-async fn scan_all(file: FileRun<crate::fake_disk::FakeFile>) -> Items {
+async fn scan_all(file: FileStream<crate::fake_disk::FakeFile>) -> Items {
     let mut scan = file.scan().await.unwrap();
     let mut found = Items::new();
     while let Some(blocks) = scan.next().await.unwrap() {
@@ -29,13 +30,13 @@ async fn scan_all(file: FileRun<crate::fake_disk::FakeFile>) -> Items {
 fn all_kinds_of_items_come_back() {
     let items = mixed_items();
     let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let finished = run(build(&store, id(42), &items)).unwrap();
-    let path = store.path(finished.reference.name);
+    let (folder, _) = open(&disk, &[]);
+    let finished = run(build(&folder, id(42), &items)).unwrap();
+    let path = folder.path(finished.reference.name);
 
-    let in_place = Run::open(disk.bytes(&path), &path).unwrap();
+    let in_place = SortedFile::open(disk.bytes(&path), &path).unwrap();
     in_place.expect(&finished.reference).unwrap();
-    in_place.verify().unwrap();
+    in_place.check_blocks().unwrap();
     assert_eq!(read_all(&in_place), items);
     let summary = in_place.summary();
     assert_eq!((summary.group, summary.id, summary.items), (GROUP, id(42), items.len() as u64));
@@ -53,12 +54,11 @@ fn all_kinds_of_items_come_back() {
         in_place.items_from(b"key 000998x").unwrap().map(|item| item.unwrap().value.len()).collect();
     assert_eq!(tail, [999 % 97, 3_000_000, 13, 16_000]);
 
-    let mut on_disk = run(FileRun::open(&disk, &path)).unwrap();
+    let mut on_disk = run(FileStream::open(&disk, &path)).unwrap();
     on_disk.expect(&finished.reference).unwrap();
     assert_eq!(on_disk.summary(), summary);
     run(on_disk.verify()).unwrap();
     for key in [&b"large"[..], b"key 000500", b"", b"absent", &[0xff; 65_000]] {
-        assert_eq!(run(on_disk.get(key)).unwrap().as_deref(), in_place.get(key).unwrap());
         assert_eq!(in_place.get_filtered(key).unwrap(), in_place.get(key).unwrap());
     }
     assert_eq!(run(scan_all(on_disk)), items);
@@ -68,8 +68,8 @@ fn all_kinds_of_items_come_back() {
 fn an_empty_file_is_a_file() {
     let bytes = file_of(&Items::new());
     assert_eq!(bytes.len(), 2 * PAGE_BYTES);
-    let run = Run::open(bytes, Path::new("empty")).unwrap();
-    run.verify().unwrap();
+    let run = SortedFile::open(bytes, Path::new("empty")).unwrap();
+    run.check_blocks().unwrap();
     assert_eq!((run.items().count(), run.get(b"").unwrap()), (0, None));
     assert_eq!((&run.summary().first_key, &run.summary().last_key), (&None, &None));
 }
@@ -85,8 +85,8 @@ fn a_mapping_reads_like_memory() {
     map.populate(whole.clone()).unwrap();
     assert!(map.populate(whole.start..whole.end + (1 << 20)).is_err());
     map.populate_for_long(whole).unwrap();
-    let run = Run::open(map, &path).unwrap();
-    run.verify().unwrap();
+    let run = SortedFile::open(map, &path).unwrap();
+    run.check_blocks().unwrap();
     assert_eq!(read_all(&run), items);
 }
 
@@ -99,7 +99,7 @@ fn kept_kib(path: &Path) -> usize {
 }
 
 #[test]
-fn what_is_kept_stays_in_memory_until_some_of_it_is_given_back() {
+fn what_is_kept_stays_in_memory_until_some_of_it_is_evicted() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().canonicalize().unwrap().join("kept.run");
     std::fs::write(&path, file_of(&mixed_items())).unwrap();
@@ -114,7 +114,7 @@ fn what_is_kept_stays_in_memory_until_some_of_it_is_given_back() {
     assert_eq!(kept_kib(&path), map.len() / 1024, "not a whole page");
     map.give_back(0..PAGE_BYTES);
     assert_eq!(kept_kib(&path), 0);
-    Run::open(map, &path).unwrap().verify().unwrap();
+    SortedFile::open(map, &path).unwrap().check_blocks().unwrap();
 }
 
 #[test]
@@ -124,9 +124,9 @@ fn values_come_in_parts_as_well() {
     let whole =
         file_of(&[vec![(b"a".to_vec(), value.clone()), (b"b".to_vec(), Vec::new())], small.clone()].concat());
     let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
+    let (folder, _) = open(&disk, &[]);
     let finished = run(async {
-        let mut builder = Builder::create(store.begin_build(GROUP, id(42)).unwrap(), spec()).await.unwrap();
+        let mut builder = Builder::create(folder.begin_build(GROUP, id(42)).unwrap(), spec()).await.unwrap();
         builder.push_value(b"a", value.len()).unwrap();
         let mut held_bytes_max = 0;
         for part in value.chunks(100_000) {
@@ -146,16 +146,16 @@ fn values_come_in_parts_as_well() {
         }
         builder.finish().await.unwrap()
     });
-    let bytes = disk.bytes(&store.path(finished.reference.name));
+    let bytes = disk.bytes(&folder.path(finished.reference.name));
     assert!(bytes[..] == whole[..], "the file does not tell which way its items came");
-    Run::open(bytes, Path::new("p")).unwrap().verify().unwrap();
+    SortedFile::open(bytes, Path::new("p")).unwrap().check_blocks().unwrap();
 }
 
 #[test]
 fn items_that_do_not_belong_are_refused_and_change_nothing() {
     let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let mut builder = run(Builder::create(store.begin_build(GROUP, id(42)).unwrap(), spec())).unwrap();
+    let (folder, _) = open(&disk, &[]);
+    let mut builder = run(Builder::create(folder.begin_build(GROUP, id(42)).unwrap(), spec())).unwrap();
     let items: Items = vec![(b"b".to_vec(), b"1".to_vec()), (b"b".to_vec(), b"2".to_vec())];
     run(push(&mut builder, &items)).unwrap();
     assert_eq!(builder.push(b"a", b""), Err(ItemError::OutOfOrder));
@@ -167,18 +167,18 @@ fn items_that_do_not_belong_are_refused_and_change_nothing() {
     let largest = vec![7; VALUE_BYTES_MAX];
     assert_eq!(builder.push(&long[1..], &largest), Ok(Room::Flush));
     let finished = run(builder.finish()).unwrap();
-    let run = Run::open(disk.bytes(&store.path(finished.reference.name)), Path::new("x")).unwrap();
-    run.verify().unwrap();
+    let run = SortedFile::open(disk.bytes(&folder.path(finished.reference.name)), Path::new("x")).unwrap();
+    run.check_blocks().unwrap();
     assert_eq!(read_all(&run), [&items[..], &[(long[1..].to_vec(), largest)]].concat());
 }
 
 #[test]
 fn another_file_is_not_taken_for_the_expected_one() {
     let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let finished = run(build(&store, id(42), &mixed_items())).unwrap();
-    let path = store.path(finished.reference.name);
-    let file = run(FileRun::open(&disk, &path)).unwrap();
+    let (folder, _) = open(&disk, &[]);
+    let finished = run(build(&folder, id(42), &mixed_items())).unwrap();
+    let path = folder.path(finished.reference.name);
+    let file = run(FileStream::open(&disk, &path)).unwrap();
     let mut other = finished.reference;
     other.name.id = id(43);
     let text = file.expect(&other).unwrap_err().to_string();
@@ -211,8 +211,8 @@ proptest! {
     /// Whatever is pushed in order comes back in order, and lookups agree with a search through the items.
     #[test]
     fn any_items_come_back(items in any_items(), probes in prop::collection::vec(prop::collection::vec(b'a'..b'e', 0..4), 8)) {
-        let run = Run::open(file_of(&items), Path::new("any")).unwrap();
-        run.verify().unwrap();
+        let run = SortedFile::open(file_of(&items), Path::new("any")).unwrap();
+        run.check_blocks().unwrap();
         prop_assert_eq!(&read_all(&run), &items);
         for key in items.iter().map(|item| &item.0).chain(&probes) {
             let first = items.iter().find(|item| item.0 == *key).map(|item| &item.1[..]);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{Items, file_of};
-use crate::{Manifest, Run, SnapshotName};
+use crate::{Manifest, SnapshotName, SortedFile};
 
 const GOLDEN: &[u8] = include_bytes!("../../golden/v1.run");
 
@@ -48,8 +48,8 @@ fn builders_still_write_it() {
 
 #[test]
 fn readers_still_read_it() {
-    let run = Run::open(GOLDEN, Path::new("v1.run")).unwrap();
-    run.verify().unwrap();
+    let run = SortedFile::open(GOLDEN, Path::new("v1.run")).unwrap();
+    run.check_blocks().unwrap();
     let found: Items =
         run.items().map(Result::unwrap).map(|item| (item.key.into(), item.value.into())).collect();
     assert_eq!(found, items());
@@ -65,7 +65,7 @@ fn a_file_of_another_version_is_refused_as_such() {
         bytes[8..12].copy_from_slice(&version.to_le_bytes());
         let sum = crc32fast::hash(&bytes[..60]);
         bytes[60..64].copy_from_slice(&sum.to_le_bytes());
-        let error = Run::open(&bytes[..], Path::new("v.run")).err().expect("it is refused");
+        let error = SortedFile::open(&bytes[..], Path::new("v.run")).err().expect("it is refused");
         assert!(!error.is_corrupt(), "{error}");
         let said =
             format!("v.run: is of version {version} of the snapshot format; this program reads version 1");
@@ -139,7 +139,7 @@ fn it_is_what_the_format_text_says() {
 #[test]
 fn manifests_keep_their_bytes() {
     let name: SnapshotName = "g3-i42-t7-b1".parse().unwrap();
-    let run = crate::RunReference { name, offset: 0, bytes: 0x3000, checksum: 0xaabb_ccdd };
+    let run = crate::FileReference { name, offset: 0, bytes: 0x3000, checksum: 0xaabb_ccdd };
     let manifest = Manifest { group: name.group, id: name.id, membership: b"m".to_vec(), runs: vec![run] };
     let bytes = manifest.encode();
     let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -6,12 +6,12 @@ use proptest::prelude::*;
 
 use super::{Items, build, id, open};
 use crate::fake_disk::{FakeDisk, run};
-use crate::{FileRun, Merge};
+use crate::{FileStream, Merge};
 
 async fn merge_all(disk: &FakeDisk, paths: &[std::path::PathBuf]) -> Items {
     let mut scans = Vec::new();
     for path in paths {
-        scans.push(FileRun::open(disk, path).await.unwrap().scan().await.unwrap());
+        scans.push(FileStream::open(disk, path).await.unwrap().scan().await.unwrap());
     }
     let mut merge = Merge::new(scans).await.unwrap();
     let mut items = Items::new();
@@ -29,14 +29,14 @@ async fn merge_all(disk: &FakeDisk, paths: &[std::path::PathBuf]) -> Items {
 /// `runs` newest first; each is written as a file of its own.
 fn check(runs: &[BTreeMap<Vec<u8>, Vec<u8>>]) {
     let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
+    let (folder, _) = open(&disk, &[]);
     let mut expected = BTreeMap::new();
     let mut paths = Vec::new();
     for (items, index) in runs.iter().rev().zip(1..) {
         expected.extend(items.clone());
         let items: Items = items.clone().into_iter().collect();
-        let finished = run(build(&store, id(index), &items)).unwrap();
-        paths.insert(0, store.path(finished.reference.name));
+        let finished = run(build(&folder, id(index), &items)).unwrap();
+        paths.insert(0, folder.path(finished.reference.name));
         drop(finished.guard); // nothing is collected here
     }
     assert_eq!(run(merge_all(&disk, &paths)), expected.into_iter().collect::<Items>());
@@ -48,7 +48,7 @@ proptest! {
     fn a_merge_is_what_a_map_makes_of_its_runs(
         runs in prop::collection::vec(
             prop::collection::btree_map(prop::collection::vec(0..4_u8, 0..5), prop::collection::vec(any::<u8>(), 0..9), 0..40),
-            0..=crate::RUNS_MAX,
+            0..=crate::FILES_MAX,
         )
     ) {
         check(&runs);
@@ -69,16 +69,16 @@ fn a_merge_goes_over_the_ends_of_what_is_read_at_once() {
 #[test]
 fn damage_in_one_of_the_runs_is_told() {
     let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
+    let (folder, _) = open(&disk, &[]);
     let items: Items =
         (0..9000_u32).map(|number| (format!("{number:06}").into_bytes(), vec![1; 300])).collect();
-    let finished = run(build(&store, id(1), &items)).unwrap();
-    let path = store.path(finished.reference.name);
+    let finished = run(build(&folder, id(1), &items)).unwrap();
+    let path = folder.path(finished.reference.name);
     let mut bytes = disk.bytes(&path);
     bytes[2_000_000] ^= 1;
     disk.put(&path, &bytes);
     let failed = run(async {
-        let scan = FileRun::open(&disk, &path).await.unwrap().scan().await.unwrap();
+        let scan = FileStream::open(&disk, &path).await.unwrap().scan().await.unwrap();
         let mut merge = Merge::new(vec![scan]).await.unwrap();
         let mut found = 0;
         loop {

@@ -1,12 +1,14 @@
 //! Tests of the parts together.
 
+mod cache;
 mod crash;
 mod damage;
 mod files;
+mod folder;
 mod golden;
+mod group;
 mod merge;
 mod real_disk;
-mod served;
 mod store;
 mod transfer;
 mod window;
@@ -16,7 +18,9 @@ use std::path::Path;
 use raft::{EntryId, GroupId, Index, Term};
 
 use crate::fake_disk::{FakeDisk, run};
-use crate::{BuildSpec, Builder, Finished, Limits, Manifest, OpenReport, Room, Store};
+use crate::{
+    BuildSpec, Builder, CheckPass, Finished, Folder, Limits, Manifest, OpenReport, Room, SortedFile,
+};
 
 pub type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
@@ -31,8 +35,8 @@ pub fn spec() -> BuildSpec {
     BuildSpec { store: *b"0123456789abcdef", shard: 5, membership: b"voters 1 2 3".to_vec() }
 }
 
-pub fn open(disk: &FakeDisk, live: &[Manifest]) -> (Store<FakeDisk>, OpenReport) {
-    run(Store::open(disk.clone(), Path::new(DIR), live, Limits::default())).unwrap()
+pub fn open(disk: &FakeDisk, live: &[Manifest]) -> (Folder<FakeDisk>, OpenReport) {
+    run(Folder::open(disk.clone(), Path::new(DIR), live, Limits::default())).unwrap()
 }
 
 pub async fn push(builder: &mut Builder<FakeDisk>, items: &Items) -> Result<(), crate::SnapshotError> {
@@ -45,11 +49,11 @@ pub async fn push(builder: &mut Builder<FakeDisk>, items: &Items) -> Result<(), 
 }
 
 pub async fn build(
-    store: &Store<FakeDisk>,
+    folder: &Folder<FakeDisk>,
     at: EntryId,
     items: &Items,
 ) -> Result<Finished, crate::SnapshotError> {
-    let slot = store.begin_build(GROUP, at).expect("nothing else is being built");
+    let slot = folder.begin_build(GROUP, at).expect("nothing else is being built");
     let mut builder = Builder::create(slot, spec()).await?;
     push(&mut builder, items).await?;
     builder.finish().await
@@ -58,9 +62,9 @@ pub async fn build(
 /// The bytes of a file with these items.
 pub fn file_of(items: &Items) -> Vec<u8> {
     let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let finished = run(build(&store, id(42), items)).unwrap();
-    disk.bytes(&store.path(finished.reference.name))
+    let (folder, _) = open(&disk, &[]);
+    let finished = run(build(&folder, id(42), items)).unwrap();
+    disk.bytes(&folder.path(finished.reference.name))
 }
 
 pub fn manifest(at: EntryId, runs: &[&Finished]) -> Manifest {
@@ -79,4 +83,11 @@ pub fn mixed_items() -> Items {
     items.push((b"large".to_vec(), b"second of two".to_vec()));
     items.push((vec![0xff; 70_000 - 5_000], vec![1; 16_000]));
     items
+}
+
+impl<B: std::ops::Deref<Target = [u8]>> SortedFile<B> {
+    /// Checks all blocks in place, as the loader does.
+    fn check_blocks(&self) -> Result<(), crate::SnapshotError> {
+        self.check_some(&mut CheckPass::default(), usize::MAX, |_| Ok(())).map(drop)
+    }
 }

@@ -6,10 +6,10 @@ use runtime::{Context, RealDisk, ShardSpec, spawn_shard};
 
 use super::{GROUP, Items, id, manifest, mixed_items, spec};
 use crate::transfer::{CHUNK_BYTES_MIN, Message, Offer, Progress, Receiver, Sender, Step, TransferId};
-use crate::{Builder, FileRun, Finished, Limits, Map, Room, Run, Store, Use};
+use crate::{Builder, FileStream, Finished, Folder, Limits, Map, Room, SortedFile, Use};
 
-async fn build(store: &Store<RealDisk>, context: &Context, items: &Items) -> Finished {
-    let mut builder = Builder::create(store.begin_build(GROUP, id(42)).unwrap(), spec()).await.unwrap();
+async fn build(folder: &Folder<RealDisk>, context: &Context, items: &Items) -> Finished {
+    let mut builder = Builder::create(folder.begin_build(GROUP, id(42)).unwrap(), spec()).await.unwrap();
     for (key, value) in items {
         if builder.push(key, value).unwrap() == Room::Flush {
             builder.flush().await.unwrap();
@@ -19,7 +19,12 @@ async fn build(store: &Store<RealDisk>, context: &Context, items: &Items) -> Fin
     builder.finish().await.unwrap()
 }
 
-async fn send(from: &Store<RealDisk>, to: &Store<RealDisk>, disk: &RealDisk, file: &Finished) -> Run<Map> {
+async fn send(
+    from: &Folder<RealDisk>,
+    to: &Folder<RealDisk>,
+    disk: &RealDisk,
+    file: &Finished,
+) -> SortedFile<Map> {
     let name = file.reference.name;
     let guard = from.hold(name, Use::Sending).unwrap();
     let offer = Offer { transfer: TransferId(1), chunk_bytes: CHUNK_BYTES_MIN, meta: Vec::new() };
@@ -34,7 +39,7 @@ async fn send(from: &Store<RealDisk>, to: &Store<RealDisk>, disk: &RealDisk, fil
     }
     let received = receiver.finish().await.unwrap();
     let path = to.path(received.reference.name);
-    let run = Run::open(Map::open(&path).unwrap(), &path).unwrap();
+    let run = SortedFile::open(Map::open(&path).unwrap(), &path).unwrap();
     run.expect(&received.reference).unwrap();
     run
 }
@@ -44,7 +49,7 @@ async fn live(context: Context, dir: &Path) {
     let disk = context.disk();
     let open = |name: &str, live| {
         let (disk, dir) = (disk.clone(), dir.join(name));
-        async move { Store::open(disk, &dir, live, Limits::default()).await.unwrap() }
+        async move { Folder::open(disk, &dir, live, Limits::default()).await.unwrap() }
     };
     let ((from, _), (to, _)) = (open("from", &[]).await, open("to", &[]).await);
     let finished = build(&from, &context, &items).await;
@@ -52,7 +57,7 @@ async fn live(context: Context, dir: &Path) {
     from.publish(&manifest);
 
     let run = send(&from, &to, &disk, &finished).await;
-    run.verify().unwrap();
+    run.check_blocks().unwrap();
     let found: Items =
         run.items().map(|item| item.unwrap()).map(|item| (item.key.into(), item.value.into())).collect();
     assert!(found == items);
@@ -67,10 +72,9 @@ async fn live(context: Context, dir: &Path) {
     let (again, report) = open("from", &live).await;
     assert_eq!(report.removed, ["g3-i43-t7-b0.run.tmp"]);
     let path = again.path(finished.reference.name);
-    let mut file = FileRun::open(&disk, &path).await.unwrap();
+    let mut file = FileStream::open(&disk, &path).await.unwrap();
     file.expect(&finished.reference).unwrap();
     file.verify().await.unwrap();
-    assert_eq!(file.get(b"large").await.unwrap().unwrap().len(), 3_000_000);
     again.forget(GROUP);
     assert_eq!(again.collect().await.unwrap(), 1);
     assert!(!path.exists());

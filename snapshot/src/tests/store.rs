@@ -1,133 +1,132 @@
-//! What is kept and what goes.
+//! A store is a sorted map, whatever is flushed, merged, evicted or restarted meanwhile.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::ops::RangeBounds;
 
-use super::{DIR, GROUP, Items, build, id, manifest, open};
-use crate::fake_disk::{FakeDisk, run};
-use crate::{Builder, Refused, Stage, Use};
+use fastrand::Rng;
+use raft::Index;
 
-fn items() -> Items {
-    vec![(b"k".to_vec(), b"v".to_vec())]
+use super::group::{Group, cold, key};
+use crate::{Changes, Ends, NotYet, Store};
+
+type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
+
+const KEYS: u32 = 4000;
+
+/// Mostly short, sometimes open or upside down.
+fn range(rng: &mut Rng) -> Range {
+    let from = rng.u32(5..KEYS);
+    let len = [20, 200, 1500][rng.usize(..3)];
+    let to = from + rng.u32(..len) - 5;
+    let mut end = |number| match rng.u8(..30) {
+        0 => Unbounded,
+        1..15 => Included(key(number)),
+        _ => Excluded(key(number)),
+    };
+    (end(from), end(to))
 }
 
-#[test]
-fn what_is_used_or_live_is_never_deleted() {
-    let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let first = run(build(&store, id(10), &items())).unwrap();
-    let name = first.reference.name;
-    assert_eq!(run(store.collect()).unwrap(), 0, "finished and held");
-    store.publish(&manifest(id(10), &[&first]));
-    drop(first);
-    assert_eq!(run(store.collect()).unwrap(), 0, "live");
-
-    let (sending, serving) =
-        (store.hold(name, Use::Sending).unwrap(), store.hold(name, Use::Serving).unwrap());
-    let second = run(build(&store, id(20), &items())).unwrap();
-    store.publish(&manifest(id(20), &[&second]));
-    assert_eq!(run(store.collect()).unwrap(), 0, "superseded and used");
-    let status = store.status();
-    assert_eq!((status[0].name, status[0].live), (name, false));
-    assert_eq!(status[0].uses, [Use::Sending, Use::Serving]);
-    assert_eq!((status[1].live, status[1].uses.as_slice()), (true, &[Use::Building][..]));
-    drop(serving);
-    assert_eq!(run(store.collect()).unwrap(), 0, "still used once");
-    drop(sending);
-    assert_eq!(run(store.collect()).unwrap(), 1);
-    assert_eq!(store.hold(name, Use::Serving).unwrap_err(), Refused::Unknown(name));
-    assert_eq!(disk.names(Path::new(DIR)), ["g3-i20-t7-b0.run"]);
-    assert_eq!(store.manifest(GROUP).unwrap().id, id(20));
-
-    store.forget(GROUP);
-    drop(second);
-    assert_eq!(run(store.collect()).unwrap(), 1);
-    assert!(disk.names(Path::new(DIR)).is_empty() && store.status().is_empty());
+fn ends(range: &Range) -> Ends<'_> {
+    (range.0.as_ref().map(Vec::as_slice), range.1.as_ref().map(Vec::as_slice))
 }
 
-#[test]
-fn what_was_given_up_goes() {
-    let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let slot = store.begin_build(GROUP, id(10)).unwrap();
-    let builder = run(Builder::create(slot, super::spec())).unwrap();
-    assert_eq!(store.status()[0].stage, Stage::Building);
-    assert_eq!(run(store.collect()).unwrap(), 0);
-    drop(builder);
-    drop(store.begin_receive(GROUP, id(11)).unwrap());
-    drop(run(build(&store, id(12), &items())).unwrap());
-    assert_eq!(disk.names(Path::new(DIR)), ["g3-i10-t7-b0.run.tmp", "g3-i12-t7-b0.run"]);
-    assert_eq!(run(store.collect()).unwrap(), 2, "and one that never was a file");
-    assert!(disk.names(Path::new(DIR)).is_empty() && store.status().is_empty());
-}
-
-#[test]
-fn names_are_given_once() {
-    let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let first = run(build(&store, id(10), &items())).unwrap();
-    let slot = store.begin_receive(GROUP, id(10)).unwrap();
-    assert_eq!((first.reference.name.build, slot.name().build), (0, 1));
-    assert_eq!(store.begin_build(GROUP, id(9)).unwrap().name().build, 0);
-    store.publish(&manifest(id(10), &[&first]));
-    drop((first, slot));
-    let (store, report) = open(&disk, &[store.manifest(GROUP).unwrap()]);
-    assert!(report.removed.is_empty() && report.missing.is_empty());
-    assert_eq!(store.begin_build(GROUP, id(10)).unwrap().name().build, 1);
-}
-
-#[test]
-fn a_named_file_that_is_missing_is_reported_and_its_name_not_reused() {
-    let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let first = run(build(&store, id(10), &items())).unwrap();
-    let manifest = manifest(id(10), &[&first]);
-    let (store, report) = open(&FakeDisk::default(), std::slice::from_ref(&manifest));
-    assert_eq!(report.missing, [first.reference.name]);
-    assert_eq!(store.begin_build(GROUP, id(10)).unwrap().name().build, 1);
-    assert!(store.hold(first.reference.name, Use::Installing).is_err());
-}
-
-#[test]
-fn limits_hold() {
-    let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let slots = (store.begin_build(GROUP, id(1)).unwrap(), store.begin_build(GROUP, id(2)).unwrap());
-    let refused = store.begin_build(GROUP, id(3)).unwrap_err();
-    assert_eq!(refused, Refused::Busy { usage: Use::Building, running: 2 });
-    let receives: Vec<_> = (0..4).map(|index| store.begin_receive(GROUP, id(index)).unwrap()).collect();
-    assert!(store.begin_receive(GROUP, id(3)).is_err());
-    drop((slots, receives));
-    let file = run(build(&store, id(4), &items())).unwrap();
-    let sends: Vec<_> = (0..4).map(|_| store.hold(file.reference.name, Use::Sending).unwrap()).collect();
-    assert!(store.hold(file.reference.name, Use::Sending).is_err());
-    drop(sends);
-    assert!(store.hold(file.reference.name, Use::Sending).is_ok());
-}
-
-#[test]
-fn only_our_leftovers_are_removed_at_start() {
-    let disk = FakeDisk::default();
-    let ours = ["g3-i1-t1-b0.run", "g3-i2-t1-b0.run.tmp", "g3-i2-t1-b1.run.part"];
-    for name in ours.into_iter().chain(["README", "g3.run"]) {
-        disk.put(&Path::new(DIR).join(name), b"x");
+fn compare(rng: &mut Rng, group: &Group, changes: &Changes, model: &Model) {
+    for key in (0..10).map(|_| key(rng.u32(..KEYS))) {
+        let (found, _) = group.serve(|store| Ok(changes.get(store, &key)?.map(<[u8]>::to_vec)));
+        assert_eq!(found.as_ref(), model.get(&key), "{}", key.escape_ascii());
     }
-    let (_, report) = open(&disk, &[]);
-    let mut removed = report.removed;
-    removed.sort();
-    assert_eq!(
-        (removed, report.strangers),
-        (ours.map(String::from).to_vec(), vec!["README".into(), "g3.run".into()])
-    );
-    assert_eq!(disk.names(Path::new(DIR)), ["README", "g3.run"]);
-    assert_eq!(disk.removed().len(), 3);
+    let (range, descending) = (range(rng), rng.bool());
+    let mut expected: Vec<_> = model
+        .iter()
+        .filter(|(key, _)| range.contains(*key))
+        .map(|(key, value)| (&key[..], &value[..]))
+        .collect();
+    if descending {
+        expected.reverse();
+    }
+    let walk = |store: &Store| {
+        Ok(changes.range(store, ends(&range), descending).collect::<Result<Vec<_>, NotYet>>()? == expected)
+    };
+    assert!(group.serve(walk).0, "{range:?}, descending: {descending}");
+}
+
+fn command(rng: &mut Rng, group: &mut Group, model: &mut Model) {
+    let mut changes = Changes::default();
+    group.index += 1;
+    for _ in 0..rng.u8(1..4) {
+        let (first, count) = (rng.u32(..KEYS), [3, 50, 600][rng.usize(..3)]);
+        let keys = (first..KEYS).step_by(rng.usize(1..4)).take(count).map(key);
+        match rng.u8(..8) {
+            0 => {
+                let range = range(rng);
+                group.serve(|store| changes.delete_range(store, ends(&range)));
+                model.retain(|key, _| !range.contains(key));
+            }
+            1 => keys.for_each(|key| {
+                model.remove(&key);
+                changes.delete(key);
+            }),
+            _ => keys.for_each(|key| {
+                let value = format!("{}.", group.index).repeat(rng.usize(1..30)).into_bytes();
+                model.insert(key.clone(), value.clone());
+                changes.put(key, value);
+            }),
+        }
+    }
+    compare(rng, group, &changes, model);
+    changes.commit(&mut group.store, Index(group.index));
+    let key = key(rng.u32(..KEYS));
+    let changed = group.store.change(&key, |mut value| value.write_at(0, b"x"));
+    assert_eq!(changed, Ok(model.get_mut(&key).map(|value| value[0] = b'x')));
 }
 
 #[test]
-#[should_panic(expected = "published before it was complete")]
-fn publishing_what_is_not_durable_is_a_bug() {
-    let disk = FakeDisk::default();
-    let (store, _) = open(&disk, &[]);
-    let first = run(build(&store, id(10), &items())).unwrap();
-    let (other, _) = open(&FakeDisk::default(), &[]);
-    other.publish(&manifest(id(10), &[&first]));
+fn a_store_agrees_with_a_sorted_map() {
+    for seed in 0..24 {
+        println!("seed {seed}");
+        let rng = &mut Rng::with_seed(seed);
+        let mut group = Group::new(
+            [0, 100_000, 400_000, u64::MAX][rng.usize(..4)],
+            [0, 100_000, u64::MAX][rng.usize(..3)],
+        );
+        let (mut model, mut flush) = (Model::new(), None);
+        for _ in 0..300 {
+            match rng.u8(..100) {
+                0..30 => match flush.take() {
+                    Some(flush) => group.end_flush(flush, rng.u8(..4) > 0),
+                    None => flush = Some(group.begin_flush()),
+                },
+                30..55 => group.maintain(rng.usize(..12)),
+                55..61 if flush.is_none() => {
+                    group.flush();
+                    group.restart(rng.bool()).unwrap();
+                }
+                61 if flush.is_none() => group.store.forget_checkpoint(),
+                62 => {
+                    group.store.clear();
+                    model.clear();
+                }
+                _ => command(rng, &mut group, &mut model),
+            }
+            compare(rng, &group, &Changes::default(), &model);
+        }
+    }
+}
+
+#[test]
+fn a_large_range_is_deleted_unread_and_its_room_comes_back() {
+    let (mut group, _) = cold(&[20_000], u64::MAX);
+    let (mut changes, before) = (Changes::default(), group.loader.folder.live_bytes());
+    group.serve(|store| changes.delete_range(store, (Included(&key(1000)), Excluded(&key(199_000)))));
+    group.index += 1;
+    changes.commit(&mut group.store, Index(group.index));
+    let count =
+        |store: &Store| Ok(store.range((Unbounded, Unbounded), false).collect::<Result<Vec<_>, _>>()?.len());
+    assert_eq!(group.serve(count).0, 200);
+    assert!(group.loader.cache.bytes() < before / 20 && group.store.bytes() == 0);
+    group.flush();
+    assert!(group.loader.folder.live_bytes() < before / 20);
+    assert_eq!((group.serve(count).0, group.store.range_tombstones()), (200, &Default::default()));
 }

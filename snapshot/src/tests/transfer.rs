@@ -11,14 +11,14 @@ use crate::transfer::{
     Begin, CHUNK_BYTES_MIN, Message, Offer, Progress, ReceiveError, Received, Receiver, Sender, Step,
     TransferId,
 };
-use crate::{RunReference, SnapshotError, Store, Use};
+use crate::{FileReference, Folder, SnapshotError, Use};
 
 pub struct Ends {
     from: FakeDisk,
-    from_store: Store<FakeDisk>,
-    reference: RunReference,
+    from_store: Folder<FakeDisk>,
+    reference: FileReference,
     to: FakeDisk,
-    to_store: Store<FakeDisk>,
+    to_store: Folder<FakeDisk>,
 }
 
 pub fn ends() -> Ends {

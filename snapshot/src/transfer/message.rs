@@ -4,8 +4,8 @@ use bytemuck::{Pod, Zeroable};
 use raft::{EntryId, GroupId, Index, Term};
 
 use super::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
-use crate::format::{PAGE_BYTES, read_pod};
-use crate::name::SnapshotName;
+use crate::file::format::{PAGE_BYTES, read_pod};
+use crate::folder::name::SnapshotName;
 
 /// The longest `meta` of a `Begin`: room for a manifest.
 pub const META_BYTES_MAX: usize = 128 * 1024;

@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 use runtime::{BufferMut, Disk};
 
 use super::message::{Begin, ChunkHeader, Message, TransferId};
-use crate::aside::Aside;
 use crate::begun::Begun;
-use crate::checksums::Rolling;
 use crate::error::SnapshotError;
-use crate::file_run::FileRun;
-use crate::manifest::RunReference;
-use crate::name::SnapshotName;
-use crate::store::{Guard, Slot};
+use crate::file::aside::Aside;
+use crate::file::checksums::Rolling;
+use crate::file::stream::FileStream;
+use crate::folder::name::SnapshotName;
+use crate::folder::{Guard, Slot};
+use crate::manifest::FileReference;
 
 /// Chunks whose writes are under way while the next is checked: enough to keep a disk busy, and little memory.
 const WRITES_UNDER_WAY_MAX: usize = 3;
@@ -49,7 +49,7 @@ pub enum ReceiveError {
 #[derive(Debug)]
 pub struct Received {
     /// What the manifest says about the file, by its name here.
-    pub reference: RunReference,
+    pub reference: FileReference,
     /// Its name at the sender, as in the sender's manifest.
     pub sent_as: SnapshotName,
     /// Keeps the file until it is published.
@@ -72,7 +72,7 @@ pub struct Receiver<D: Disk> {
 }
 
 impl<D: Disk> Receiver<D> {
-    /// Creates the file in `slot`, from [`Store::begin_receive`](crate::Store::begin_receive) for the group and
+    /// Creates the file in `slot`, from [`Folder::begin_receive`](crate::Folder::begin_receive) for the group and
     /// entry of `begin`.
     ///
     /// Bytes that are here are trusted only for as long as the process lives, so a restart begins anew.
@@ -190,13 +190,13 @@ impl<D: Disk> Receiver<D> {
         }
         aside.set_len(begin.file_bytes).await?;
         aside.sync().await?;
-        let run = FileRun::of_file(aside.file().clone(), aside.path()).await?;
+        let run = FileStream::of_file(aside.file().clone(), aside.path()).await?;
         let announced =
-            RunReference { name: begin.name, offset: 0, bytes: begin.file_bytes, checksum: begin.checksum };
+            FileReference { name: begin.name, offset: 0, bytes: begin.file_bytes, checksum: begin.checksum };
         run.expect(&announced)?;
         run.verify_received(&checksums).await?;
         drop(run);
-        let reference = RunReference { name: aside.name(), ..announced };
+        let reference = FileReference { name: aside.name(), ..announced };
         let guard = aside.complete().await?;
         Ok(Received { reference, sent_as: begin.name, guard })
     }

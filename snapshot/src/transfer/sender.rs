@@ -9,11 +9,11 @@ use super::message::{Begin, ChunkHeader, META_BYTES_MAX, Message, TransferId};
 use super::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
 use crate::begun::Begun;
 use crate::error::SnapshotError;
-use crate::file_run::FileRun;
-use crate::format::PAGE_BYTES;
-use crate::manifest::RunReference;
-use crate::registry::Use;
-use crate::store::Guard;
+use crate::file::format::PAGE_BYTES;
+use crate::file::stream::FileStream;
+use crate::folder::Guard;
+use crate::folder::registry::Use;
+use crate::manifest::FileReference;
 
 /// Chunks that are read while one is sent: a disk is slower if it is asked for one thing at a time.
 const READS_AHEAD: usize = 2;
@@ -82,7 +82,7 @@ impl<F: File> Sender<F> {
         disk: &D,
         path: &Path,
         guard: Guard,
-        reference: &RunReference,
+        reference: &FileReference,
         offer: Offer,
     ) -> Result<Sender<F>, SnapshotError> {
         let is_for_sending = matches!(guard.usage(), Use::Sending | Use::SendingBeside);
@@ -92,8 +92,8 @@ impl<F: File> Sender<F> {
         let whole_pages = usize::try_from(chunk_bytes).is_ok_and(|bytes| bytes.is_multiple_of(PAGE_BYTES));
         assert!(whole_pages && (CHUNK_BYTES_MIN..=CHUNK_BYTES_MAX).contains(&chunk_bytes), "whole pages");
         let file = disk.open(path).await.map_err(|error| SnapshotError::io(path, "open", error))?;
-        FileRun::of_file(file.clone(), path).await?.expect(reference)?;
-        let RunReference { name, bytes, checksum, .. } = *reference;
+        FileStream::of_file(file.clone(), path).await?.expect(reference)?;
+        let FileReference { name, bytes, checksum, .. } = *reference;
         let begin = Begin { transfer, name, file_bytes: bytes, checksum, chunk_bytes, meta };
         Ok(Sender {
             file,

@@ -68,6 +68,10 @@ macro_rules! passes_on_commands {
             self.machine.stamp(command, unix_ms)
         }
 
+        fn look_ahead_at(&self, entry: EntryId, level: ringraft::Level, command: &[u8]) {
+            self.machine.look_ahead_at(entry, level, command);
+        }
+
         fn due_ms(&self) -> u64 {
             self.machine.due_ms()
         }
@@ -98,10 +102,6 @@ impl<S: StateMachine> StateMachine for Versioned<S> {
             }
             _ => self.machine.apply(entry, command, reply),
         }
-    }
-
-    fn look_ahead(&self, command: &[u8]) {
-        self.machine.look_ahead(command);
     }
 
     fn prefetch(&self, requests: &mut dyn Iterator<Item = &[u8]>) {

@@ -209,10 +209,6 @@ impl<S: StateMachine> StateMachine for Witnessed<S> {
         applied
     }
 
-    fn look_ahead(&self, command: &[u8]) {
-        self.machine.look_ahead(command);
-    }
-
     fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
         let start = reply.len();
         self.machine.query(query, reply);

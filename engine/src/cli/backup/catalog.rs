@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use raft::{EntryId, GroupId, Index, Term};
 use serde::{Deserialize, Serialize};
-use snapshot::{RUNS_MAX, RunReference, SnapshotName, Stage};
+use snapshot::{FILES_MAX, FileReference, SnapshotName, Stage};
 
 use crate::kv::SLOT_COUNT;
 
@@ -183,10 +183,10 @@ impl Group {
     ///
     /// # Errors
     /// They cannot be the state of this group.
-    pub(in crate::cli) fn references(&self) -> Result<Vec<RunReference>, String> {
+    pub(in crate::cli) fn references(&self) -> Result<Vec<FileReference>, String> {
         let id = self.id;
-        if !(1..=RUNS_MAX).contains(&self.files.len()) {
-            return Err(format!("group {id} has {} files, not 1 to {RUNS_MAX}", self.files.len()));
+        if !(1..=FILES_MAX).contains(&self.files.len()) {
+            return Err(format!("group {id} has {} files, not 1 to {FILES_MAX}", self.files.len()));
         }
         let mut references = Vec::with_capacity(self.files.len());
         let mut above: Option<SnapshotName> = None;
@@ -201,7 +201,7 @@ impl Group {
                 return Err(format!("{name} of group {id} is not older than the file before it"));
             }
             above = Some(parsed);
-            references.push(RunReference { name: parsed, offset: 0, bytes: *bytes, checksum: *checksum });
+            references.push(FileReference { name: parsed, offset: 0, bytes: *bytes, checksum: *checksum });
         }
         Ok(references)
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use runtime::ReadDisk;
-use snapshot::{FileRun, RunReference};
+use snapshot::{FileReference, FileStream};
 
 use super::catalog::Group;
 use super::copying::{GroupCopy, Next};
@@ -172,9 +172,9 @@ impl Arriving {
 }
 
 /// Judges what came as it is on this disk: every block, and that it is the file that was named.
-fn verify(path: &Path, reference: &RunReference, node: u16) -> Result<(), FetchError> {
+fn verify(path: &Path, reference: &FileReference, node: u16) -> Result<(), FetchError> {
     let verified = ReadDisk::answer(async {
-        let mut run = FileRun::open(&ReadDisk, path).await?;
+        let mut run = FileStream::open(&ReadDisk, path).await?;
         run.expect(reference)?;
         run.verify().await
     });

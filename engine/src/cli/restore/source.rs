@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use raft::EntryId;
 use raftlog::inspect::RecordView;
 use runtime::{DirLock, ReadDisk, ReadFile};
-use snapshot::{FileRun, Merge, RunReference, SnapshotError};
+use snapshot::{FileReference, FileStream, Merge, SnapshotError};
 
 use super::stopped_node::{self, Newer};
 use crate::cli::backup::catalog::{Catalog, CatalogError};
@@ -36,7 +36,7 @@ pub(in crate::cli) struct Group {
     /// Where its files are.
     pub(super) dir: PathBuf,
     /// The newest first.
-    pub(super) files: Vec<(PathBuf, RunReference)>,
+    pub(super) files: Vec<(PathBuf, FileReference)>,
     /// What is newer than the files, in the log of a node.
     pub(super) log: Vec<RecordView>,
 }
@@ -139,7 +139,7 @@ impl Group {
 }
 
 /// Opens a file, and checks that it is the one that the list names.
-fn open(path: &Path, reference: &RunReference) -> Result<FileRun<ReadFile>, Failure> {
+fn open(path: &Path, reference: &FileReference) -> Result<FileStream<ReadFile>, Failure> {
     let found = match std::fs::metadata(path) {
         Ok(data) => data.len(),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -156,7 +156,7 @@ fn open(path: &Path, reference: &RunReference) -> Result<FileRun<ReadFile>, Fail
         let (path, bytes) = (path.display(), reference.bytes);
         return Err(corrupt(format!("{path}: has {found} bytes, and should have {bytes}")));
     }
-    let run = ReadDisk::answer(FileRun::open(&ReadDisk, path)).map_err(failure)?;
+    let run = ReadDisk::answer(FileStream::open(&ReadDisk, path)).map_err(failure)?;
     run.expect(reference).map_err(failure)?;
     Ok(run)
 }

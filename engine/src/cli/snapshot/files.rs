@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use raft::GroupId;
 use runtime::{Disk, ReadDisk, ReadFile};
 use serde::Serialize;
-use snapshot::{FileRun, Manifest, RunReference, SnapshotError, SnapshotName, Stage};
+use snapshot::{FileReference, FileStream, Manifest, SnapshotError, SnapshotName, Stage};
 
 use crate::cli::stopped::Stopped;
 use crate::cli::{Exit, Failure};
@@ -34,13 +34,13 @@ pub(super) struct Found {
     pub(super) state: State,
     pub(super) file_bytes: u64,
     /// How the log names it, if it does.
-    pub(super) reference: Option<RunReference>,
+    pub(super) reference: Option<FileReference>,
 }
 
 impl Found {
     /// Opens a live file, and checks that it is the one that the log names.
-    pub(super) fn open(&self) -> Result<FileRun<ReadFile>, SnapshotError> {
-        let run = ReadDisk::answer(FileRun::open(&ReadDisk, &self.path))?;
+    pub(super) fn open(&self) -> Result<FileStream<ReadFile>, SnapshotError> {
+        let run = ReadDisk::answer(FileStream::open(&ReadDisk, &self.path))?;
         match &self.reference {
             Some(reference) => run.expect(reference).map(|()| run),
             None => Ok(run),

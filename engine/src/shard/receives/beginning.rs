@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft::EntryId;
 use runtime::Disk;
 use snapshot::transfer::{Begin, Message, Receiver};
-use snapshot::{Limits, Manifest, RunReference};
+use snapshot::{FileReference, Limits, Manifest};
 
 use super::{Receive, ReceiveEnd, Stage, Step, content};
 use crate::shard::Shard;
@@ -30,7 +30,7 @@ fn contents(manifest: &Manifest) -> impl Iterator<Item = (EntryId, u64, u32)> {
 fn manifest_of(begin: &Begin) -> Result<Manifest, String> {
     let manifest = Manifest::decode(&begin.meta).map_err(|error| error.to_string())?;
     check_runs(&manifest)?;
-    let is_in_it = |run: &RunReference| run.name == begin.name && content(run) == content_of(begin);
+    let is_in_it = |run: &FileReference| run.name == begin.name && content(run) == content_of(begin);
     if manifest.group != begin.name.group || !manifest.runs.iter().any(is_in_it) {
         return Err("the manifest is about another snapshot".to_owned());
     }
@@ -114,7 +114,7 @@ impl<D: Disk> Shard<D> {
 
     /// The next file of a snapshot comes now.
     fn begin_file(&mut self, at: usize, caller: u64, begin: Begin) -> Result<(), String> {
-        let slot = self.saves.store.begin_receive(begin.name.group, begin.name.id);
+        let slot = self.saves.folder.begin_receive(begin.name.group, begin.name.id);
         let slot = slot.map_err(|busy| busy.to_string())?;
         let receive = &mut self.transfers.receives[at];
         receive.begin = begin.clone();

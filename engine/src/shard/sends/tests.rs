@@ -5,7 +5,7 @@ use std::path::Path;
 use raft::{EntryId, GroupId, Index, Term};
 use ringraft_tests::disk::{SimDisk, block_on};
 use snapshot::transfer::{CHUNKS_UNDER_WAY_MAX, Message, Offer, Sender, Step, TransferId};
-use snapshot::{BuildSpec, Builder, Limits, Manifest, Room, Store, Use};
+use snapshot::{BuildSpec, Builder, Folder, Limits, Manifest, Room, Use};
 
 use super::under_way::UnderWay;
 use crate::shard::transfers::CHUNK_BYTES;
@@ -18,19 +18,19 @@ const TRANSFER: TransferId = TransferId(5);
 async fn sender() -> Sender<File> {
     let (disk, dir) = (SimDisk::new(), Path::new("/snapshots"));
     let (group, id) = (GroupId(1), EntryId::new(Term(1), Index(7)));
-    let (store, _) = Store::open(disk.clone(), dir, &[], Limits::default()).await.unwrap();
+    let (folder, _) = Folder::open(disk.clone(), dir, &[], Limits::default()).await.unwrap();
     let spec = BuildSpec { store: [1; 16], shard: 0, membership: Vec::new() };
-    let mut builder = Builder::create(store.begin_build(group, id).unwrap(), spec).await.unwrap();
+    let mut builder = Builder::create(folder.begin_build(group, id).unwrap(), spec).await.unwrap();
     for number in 0..64u8 {
         if builder.push(&[number], &vec![number; 100_000]).unwrap() == Room::Flush {
             builder.flush().await.unwrap();
         }
     }
     let reference = builder.finish().await.unwrap().reference;
-    store.publish(&Manifest { group, id, membership: Vec::new(), runs: vec![reference] });
-    let guard = store.hold(reference.name, Use::Sending).unwrap();
+    folder.publish(&Manifest { group, id, membership: Vec::new(), runs: vec![reference] });
+    let guard = folder.hold(reference.name, Use::Sending).unwrap();
     let offer = Offer { transfer: TRANSFER, chunk_bytes: CHUNK_BYTES, meta: Vec::new() };
-    Sender::open(&disk, &store.path(reference.name), guard, &reference, offer).await.unwrap()
+    Sender::open(&disk, &folder.path(reference.name), guard, &reference, offer).await.unwrap()
 }
 
 fn resume(chunk: u64) -> Message {

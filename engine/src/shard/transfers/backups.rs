@@ -7,7 +7,7 @@ use std::time::Duration;
 use net::resp::reply;
 use raft::{GroupId, Time};
 use runtime::{Buffer, Disk, File, SocketId};
-use snapshot::{Guard, Manifest, Refused, RunReference, SnapshotName, Use};
+use snapshot::{FileReference, Guard, Manifest, Refused, SnapshotName, Use};
 
 use super::Shard;
 use crate::resp::FilesAsk;
@@ -46,7 +46,7 @@ struct Held<D: Disk> {
 }
 
 struct HeldFile<D: Disk> {
-    reference: RunReference,
+    reference: FileReference,
     _guard: Guard,
     /// Once it was read from.
     file: Option<D::File>,
@@ -150,9 +150,9 @@ impl<D: Disk> Shard<D> {
         }
         let none =
             || format!("TRYAGAIN group {group} has no snapshot yet: RINGRAFT SNAPSHOT {group} has one taken");
-        let manifest = self.saves.store.manifest(group).ok_or_else(none)?;
-        let hold = |run: &RunReference| {
-            let guard = self.saves.store.hold(run.name, Use::BackingUp)?;
+        let manifest = self.saves.folder.manifest(group).ok_or_else(none)?;
+        let hold = |run: &FileReference| {
+            let guard = self.saves.folder.hold(run.name, Use::BackingUp)?;
             Ok(HeldFile { reference: *run, _guard: guard, file: None })
         };
         let files = manifest.runs.iter().map(hold).collect::<Result<_, Refused>>();
@@ -221,14 +221,14 @@ impl<D: Disk> Shard<D> {
         };
         let (mut file, mut name) = (held.file.clone(), read.name);
         let newest =
-            self.saves.store.manifest(name.group).and_then(|manifest| Some(manifest.runs.first()?.name));
+            self.saves.folder.manifest(name.group).and_then(|manifest| Some(manifest.runs.first()?.name));
         if newest.is_some_and(|newest| newest.id > name.id) {
             runtime::mark!("backup.reads_superseded");
             if runtime::mutant!("backup.reads_newest_file") {
                 (file, name) = (None, newest.unwrap_or(name));
             }
         }
-        let (disk, path) = (self.disk.clone(), self.saves.store.path(name));
+        let (disk, path) = (self.disk.clone(), self.saves.folder.path(name));
         let backups = &mut self.transfers.backups;
         backups.running += 1;
         self.background.spawn(async move {

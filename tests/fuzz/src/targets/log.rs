@@ -10,7 +10,7 @@ use raft::{
 use raftlog::fuzzing::{batch_again, repair, segment_header_again};
 use raftlog::{Log, Options, Recovered, RecoveredGroup};
 use ringraft::fuzzing::open_shard;
-use snapshot::{BuildSpec, Builder, Limits, Manifest, Store};
+use snapshot::{BuildSpec, Builder, Folder, Limits, Manifest};
 
 use super::core::settings;
 use crate::disk::{MemoryDisk, block_on};
@@ -97,8 +97,8 @@ fn append(log: &mut Log<MemoryDisk>, group: GroupId, term: u64, next: &mut u64, 
 fn snapshot(disk: &MemoryDisk, id: EntryId) -> Vec<u8> {
     let dir = Path::new(DIR).join("snapshots");
     let membership = Config::of_voters(&[NodeId(1), NodeId(2), NodeId(3)]).encode();
-    let (store, _) = block_on(Store::open(disk.clone(), &dir, &[], Limits::default())).expect("it opens");
-    let slot = store.begin_build(GroupId(1), id).expect("nothing else is built");
+    let (folder, _) = block_on(Folder::open(disk.clone(), &dir, &[], Limits::default())).expect("it opens");
+    let slot = folder.begin_build(GroupId(1), id).expect("nothing else is built");
     let spec = BuildSpec { store: STORE, shard: 0, membership: membership.clone() };
     let mut builder = block_on(Builder::create(slot, spec)).expect("it is created");
     for (key, value) in super::snapshots::kv_items(3) {

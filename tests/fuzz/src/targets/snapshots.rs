@@ -9,7 +9,8 @@ use ringraft::kv::entry::{Entry, save_key};
 use ringraft::kv::{Kv, Position};
 use snapshot::fuzzing::repair;
 use snapshot::{
-    BuildSpec, Builder, FileRun, Finished, Limits, Manifest, Room, Run, RunReference, SnapshotName, Store,
+    BuildSpec, Builder, FileReference, FileStream, Finished, Folder, Limits, Manifest, Room, SnapshotName,
+    SortedFile,
 };
 
 use crate::disk::{MemoryDisk, block_on};
@@ -46,11 +47,11 @@ pub fn kv_items(count: u32) -> Items {
 /// # Panics
 /// If it cannot be built.
 #[must_use]
-pub fn build(items: &Items) -> (Vec<u8>, RunReference) {
+pub fn build(items: &Items) -> (Vec<u8>, FileReference) {
     let disk = MemoryDisk::default();
-    let (store, _) =
-        block_on(Store::open(disk.clone(), Path::new(DIR), &[], Limits::default())).expect("it opens");
-    let slot = store.begin_build(GROUP, ID).expect("nothing else is built");
+    let (folder, _) =
+        block_on(Folder::open(disk.clone(), Path::new(DIR), &[], Limits::default())).expect("it opens");
+    let slot = folder.begin_build(GROUP, ID).expect("nothing else is built");
     let spec = BuildSpec { store: [7; 16], shard: 0, membership: b"members".to_vec() };
     let mut builder = block_on(Builder::create(slot, spec)).expect("it is created");
     for (key, value) in items {
@@ -59,7 +60,7 @@ pub fn build(items: &Items) -> (Vec<u8>, RunReference) {
         }
     }
     let Finished { reference, .. } = block_on(builder.finish()).expect("it is written");
-    let path = store.path(reference.name);
+    let path = folder.path(reference.name);
     let (_, bytes) = disk.files().into_iter().find(|(found, _)| *found == path).expect("it is there");
     (bytes, reference)
 }
@@ -85,14 +86,15 @@ pub fn file(data: &[u8]) {
     let [bytes] = files;
     let path = PathBuf::from(DIR).join("file");
     let disk = MemoryDisk::with([(path.clone(), bytes.clone())]);
-    let in_place = Run::open(bytes, &path);
-    let on_demand = block_on(FileRun::open(&disk, &path));
+    let in_place = SortedFile::open(bytes, &path);
+    let on_demand = block_on(FileStream::open(&disk, &path));
     assert_eq!(in_place.is_ok(), on_demand.is_ok(), "both readers open it");
     let (Ok(in_place), Ok(mut on_demand)) = (in_place, on_demand) else { return };
     assert_eq!(in_place.summary(), on_demand.summary());
     drop(in_place.get(b"key")); // as right after a start, when neither index nor blocks are at hand
-    let sound = in_place.verify().is_ok();
-    assert_eq!(sound, block_on(on_demand.verify()).is_ok(), "both readers verify it");
+    let sound = block_on(on_demand.verify()).is_ok();
+    let loaded = in_place.check_some(&mut snapshot::CheckPass::default(), usize::MAX, |_| Ok(()));
+    assert!(!sound || loaded.is_ok(), "a sound file is loaded");
 
     let mut items: Items = Vec::new();
     let whole = in_place.items().try_for_each(|item| {
@@ -102,8 +104,6 @@ pub fn file(data: &[u8]) {
     });
     for (key, _) in items.iter().take(20) {
         let found = in_place.get(key).ok().flatten();
-        let read = block_on(on_demand.get(key)).ok().flatten();
-        assert_eq!(found, read.as_deref(), "both readers find a key");
         let first = items.iter().find(|(other, _)| other == key).map(|(_, value)| value.as_slice());
         assert!(!sound || found == first, "the first item of a key is found");
         assert!(!sound || in_place.items_from(key).is_ok_and(|mut items| items.next().is_some()));
@@ -116,7 +116,7 @@ pub fn file(data: &[u8]) {
 }
 
 /// Feeds a machine as a start does.
-fn restore(run: FileRun<crate::disk::MemoryFile>, sound: bool, items: &Items) {
+fn restore(run: FileStream<crate::disk::MemoryFile>, sound: bool, items: &Items) {
     let mut kv = Kv::new(0..16_384);
     let Ok(mut scan) = block_on(run.scan()) else { return assert!(!sound) };
     let mut found = 0;
@@ -166,7 +166,7 @@ pub fn manifest(data: &[u8]) {
 #[must_use]
 pub fn manifest_seeds() -> Vec<Vec<u8>> {
     let name = SnapshotName { group: GROUP, id: ID, build: 1 };
-    let run = RunReference { name, offset: 0, bytes: 8192, checksum: 5 };
+    let run = FileReference { name, offset: 0, bytes: 8192, checksum: 5 };
     let manifest = |runs| Manifest { group: GROUP, id: ID, membership: b"members".to_vec(), runs };
     [vec![run], vec![run, run]].map(|runs| [&[1], &*manifest(runs).encode()].concat()).to_vec()
 }

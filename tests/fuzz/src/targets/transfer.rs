@@ -4,15 +4,15 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use snapshot::transfer::{Begin, ChunkHeader, DecodeError, Message, Progress, Receiver, TransferId};
-use snapshot::{Limits, RunReference, Store};
+use snapshot::{FileReference, Folder, Limits};
 
 use super::snapshots::{build, kv_items};
 use crate::disk::{MemoryDisk, block_on};
 use crate::feed::{Feed, parts};
 use crate::patches;
 
-fn base() -> &'static (Vec<u8>, RunReference) {
-    static BASE: OnceLock<(Vec<u8>, RunReference)> = OnceLock::new();
+fn base() -> &'static (Vec<u8>, FileReference) {
+    static BASE: OnceLock<(Vec<u8>, FileReference)> = OnceLock::new();
     BASE.get_or_init(|| build(&kv_items(40)))
 }
 
@@ -29,8 +29,8 @@ pub fn transfer(data: &[u8]) {
         snapshot::fuzzing::repair(&mut file);
     }
     let disk = MemoryDisk::default();
-    let (store, _) =
-        block_on(Store::open(disk, Path::new("/snapshots"), &[], Limits::default())).expect("it opens");
+    let (folder, _) =
+        block_on(Folder::open(disk, Path::new("/snapshots"), &[], Limits::default())).expect("it opens");
     let mut receiver: Option<Receiver<MemoryDisk>> = None;
     for bytes in messages {
         let mut bytes = bytes.to_vec();
@@ -41,7 +41,7 @@ pub fn transfer(data: &[u8]) {
         match Message::decode(&bytes) {
             Ok((message, consumed)) => {
                 assert_again(&message, &bytes[..consumed]);
-                receiver = take(&store, receiver, message, &file);
+                receiver = take(&folder, receiver, message, &file);
             }
             Err(DecodeError::Incomplete { need }) => assert!(need > bytes.len(), "it asks for more"),
             Err(_) => {}
@@ -58,7 +58,7 @@ fn assert_again(message: &Message, bytes: &[u8]) {
 }
 
 fn take(
-    store: &Store<MemoryDisk>,
+    folder: &Folder<MemoryDisk>,
     receiver: Option<Receiver<MemoryDisk>>,
     message: Message,
     file: &[u8],
@@ -70,7 +70,7 @@ fn take(
             {
                 return Some(receiver);
             }
-            let slot = store.begin_receive(begin.name.group, begin.name.id).ok()?;
+            let slot = folder.begin_receive(begin.name.group, begin.name.id).ok()?;
             block_on(Receiver::create(slot, begin)).ok()
         }
         (Message::Chunk(mut header), Some(mut receiver)) => {

@@ -1,0 +1,237 @@
+//! How the machines of a shard look into their files, and what they missed there.
+
+use std::cell::{Cell, RefCell};
+use std::panic::{set_hook, take_hook};
+use std::rc::{Rc, Weak};
+use std::sync::Once;
+
+use super::open_file::{Miss, OpenFile};
+use crate::error::SnapshotError;
+use crate::file::format::BLOCK_BYTES;
+use crate::file::reader::{Access, Section};
+
+/// What one round loads at most: about two of the largest blocks. A request that needs more asks again.
+pub(super) const ROUND_BYTES_MAX: u64 = 32 << 20;
+
+/// Every request is set aside so often before the thread waits for it, however small the cache is.
+const ROUNDS_MIN: u32 = 16;
+/// No request is set aside more often: each attempt repeats the work of those before.
+const ROUNDS_MAX: u32 = 1024;
+/// For the same reason no request has more than this loaded for it.
+const REQUEST_BYTES_MAX: u64 = 256 << 20;
+
+/// Some of what was looked for is not in memory yet: the engine loads it, drops what the machine says, and asks it again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not in memory yet")]
+pub struct NotYet;
+
+/// What was loaded so far for the request that a replica serves next.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Attempts {
+    rounds: u32,
+    bytes: u64,
+}
+
+/// How the machines of a shard look into their files, and what they met there. Clones are the same.
+#[derive(Clone, Debug, Default)]
+pub struct Lookups(Rc<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// A request that needs more would evict its own blocks.
+    request_bytes_max: u64,
+    /// Not all blocks of all files are resident.
+    may_miss: Cell<bool>,
+    /// Only resident blocks are read, and a walk that misses wants at least so many.
+    ahead_blocks: Cell<Option<usize>>,
+    has_missed: Cell<bool>,
+    /// After a miss a panic means nothing.
+    drops_panics: Cell<bool>,
+    /// Blocks for the next round, some more than once, and their bytes.
+    wanted: RefCell<Vec<(Weak<OpenFile>, usize)>>,
+    wanted_bytes: Cell<u64>,
+    damage: RefCell<Option<SnapshotError>>,
+}
+
+thread_local! {
+    /// What this thread's machine does now means nothing: it looked at what is not in memory.
+    static IS_VOID: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Takes the messages of panics that mean nothing off standard error, where each would look like a fault.
+fn silence_void_panics() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        tracing::info!(
+            "a machine panicked since a part of its files was not in memory yet: it is loaded, and the machine asked again"
+        );
+        let tell = take_hook();
+        set_hook(Box::new(move |panic| {
+            if !IS_VOID.get() {
+                tell(panic);
+            }
+        }));
+    });
+}
+
+impl Lookups {
+    pub(super) fn new(cache_bytes_max: u64) -> Lookups {
+        Lookups(Rc::new(Inner {
+            request_bytes_max: REQUEST_BYTES_MAX.min(cache_bytes_max / 2),
+            ..Inner::default()
+        }))
+    }
+
+    /// Runs `look` on resident blocks only. A walk that misses wants at least `ahead_blocks`.
+    ///
+    /// # Errors
+    /// What `look` came to, which means nothing: it missed blocks, and these are wanted now.
+    pub fn resident_only<R>(&self, ahead_blocks: usize, look: impl FnOnce() -> R) -> Result<R, R> {
+        let before = self.0.ahead_blocks.replace(self.may_miss().then_some(ahead_blocks));
+        let (result, has_missed) = self.noting(look);
+        self.0.ahead_blocks.set(before);
+        if has_missed { Err(result) } else { Ok(result) }
+    }
+
+    /// The same for a machine's code, where `None` is a panic. After a miss that means nothing either: the machine may
+    /// have taken a key for absent.
+    ///
+    /// # Errors
+    /// [`NotYet`].
+    pub fn probe<R>(
+        &self,
+        ahead_blocks: usize,
+        look: impl FnOnce() -> Option<R>,
+    ) -> Result<Option<R>, NotYet> {
+        self.0.drops_panics.set(true);
+        let looked = self.resident_only(ahead_blocks, look);
+        self.0.drops_panics.set(false);
+        IS_VOID.set(false);
+        match looked {
+            // The node ends for the damage, before any answer leaves.
+            Ok(None) if self.0.damage.borrow().is_some() => Err(NotYet),
+            Ok(answer) => Ok(answer),
+            Err(None) => {
+                silence_void_panics();
+                Err(NotYet)
+            }
+            Err(Some(_)) => Err(NotYet),
+        }
+    }
+
+    /// One attempt at a request, as a [probe](Self::probe). A request that is beyond the limits above is finished all
+    /// the same, and the thread waits for the disk.
+    ///
+    /// # Errors
+    /// [`NotYet`]: set it aside until a round is loaded.
+    pub fn attempt<R>(
+        &self,
+        attempts: &mut Attempts,
+        ahead_blocks: usize,
+        look: impl FnOnce() -> Option<R>,
+    ) -> Result<Option<R>, NotYet> {
+        let Attempts { rounds, bytes } = std::mem::take(attempts);
+        if rounds >= if bytes > self.0.request_bytes_max { ROUNDS_MIN } else { ROUNDS_MAX } {
+            return Ok(self.noting(look).0);
+        }
+        let before = self.0.wanted_bytes.get();
+        self.probe(ahead_blocks, look).inspect_err(|_| {
+            *attempts = Attempts { rounds: rounds + 1, bytes: bytes + self.0.wanted_bytes.get() - before };
+        })
+    }
+
+    /// Runs `work`, and says whether it missed a block.
+    pub fn noting<R>(&self, work: impl FnOnce() -> R) -> (R, bool) {
+        self.0.has_missed.set(false);
+        let result = work();
+        (result, self.has_missed())
+    }
+
+    /// Whether the last look missed a block.
+    pub(crate) fn has_missed(&self) -> bool {
+        self.0.has_missed.get()
+    }
+
+    /// Whether any block is not resident.
+    pub fn may_miss(&self) -> bool {
+        self.0.may_miss.get()
+    }
+
+    pub(super) fn set_may_miss(&self, may_miss: bool) {
+        self.0.may_miss.set(may_miss);
+    }
+
+    pub(super) fn take_wanted(&self) -> Vec<(Weak<OpenFile>, usize)> {
+        self.0.wanted_bytes.set(0);
+        self.0.wanted.take()
+    }
+
+    /// A file is damaged; the shard ends at the end of the turn.
+    pub fn found_damage(&self, error: SnapshotError) {
+        self.0.damage.borrow_mut().get_or_insert(error);
+    }
+
+    /// What was found damaged first.
+    pub fn take_damage(&self) -> Option<SnapshotError> {
+        self.0.damage.take()
+    }
+
+    pub(crate) fn access(&self) -> Access {
+        if self.0.ahead_blocks.get().is_some() { Access::Resident } else { Access::Wait }
+    }
+
+    /// A lookup stopped at a block. `Ok`: at a damaged one, which reads as empty until the turn ends the node.
+    pub(crate) fn missed(&self, miss: Miss) -> Result<(), NotYet> {
+        self.want(miss, 0, false)
+    }
+
+    /// A walk stopped at blocks of some files. It wants as much again as it has passed, so a long one takes few rounds.
+    pub(crate) fn walk_missed(
+        &self,
+        misses: Vec<Miss>,
+        passed_bytes: usize,
+        descending: bool,
+    ) -> Result<(), NotYet> {
+        let least_bytes = self.0.ahead_blocks.get().unwrap_or(0) * BLOCK_BYTES;
+        let bytes = ROUND_BYTES_MAX.min(passed_bytes.max(least_bytes) as u64) / misses.len() as u64;
+        let mut result = Ok(());
+        for miss in misses {
+            result = result.and(self.want(miss, bytes, descending));
+        }
+        result
+    }
+
+    /// Notes the block that was missed, and its neighbours up to `bytes`.
+    fn want(&self, miss: Miss, mut bytes: u64, descending: bool) -> Result<(), NotYet> {
+        let (open, mut block) = match miss {
+            Miss::Damaged(_) if runtime::mutant!("blocks.unreadable_is_empty") => return Ok(()),
+            Miss::Damaged(error) => {
+                self.found_damage(error);
+                return Ok(());
+            }
+            Miss::NotResident(open, block) => (open, block),
+        };
+        runtime::mark!("cache.missed");
+        self.0.has_missed.set(true);
+        IS_VOID.set(self.0.drops_panics.get());
+        let Inner { wanted, wanted_bytes, .. } = &*self.0;
+        while wanted_bytes.get() < ROUND_BYTES_MAX {
+            // No place: the index itself is missing.
+            let place = open
+                .file
+                .has_section(Section::Index)
+                .then(|| open.file.place(block).ok())
+                .flatten()
+                .flatten();
+            let block_bytes = place.map_or(0, |place| place.range().len()).max(BLOCK_BYTES) as u64;
+            wanted.borrow_mut().push((Rc::downgrade(&open), block));
+            wanted_bytes.set(wanted_bytes.get() + block_bytes);
+            bytes = bytes.saturating_sub(block_bytes);
+            block = if descending { block.wrapping_sub(1) } else { block + 1 };
+            if place.is_none() || bytes == 0 || block >= open.file.blocks.len() {
+                break;
+            }
+        }
+        Err(NotYet)
+    }
+}

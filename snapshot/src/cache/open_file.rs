@@ -1,0 +1,58 @@
+//! A sorted file that machines read from.
+
+use std::fmt;
+use std::rc::Rc;
+
+use raft::Index;
+
+use super::pager::Bytes;
+use crate::error::SnapshotError;
+use crate::file::reader::{Section, SortedFile};
+use crate::folder::Guard;
+use crate::frozen::CheckEntry;
+use crate::manifest::FileReference;
+
+/// An open file. It is not deleted while this lives.
+pub(crate) struct OpenFile {
+    pub file: SortedFile<Bytes>,
+    pub reference: FileReference,
+    /// The machine's check of each entry that is loaded.
+    pub check: CheckEntry,
+    pub _guard: Guard,
+}
+
+impl OpenFile {
+    /// The entry that it stands at.
+    pub fn index(&self) -> Index {
+        self.reference.name.id.index
+    }
+
+    /// Whether no lookup in it misses.
+    pub fn is_resident(&self) -> bool {
+        self.file.blocks.missing() == 0 && self.file.has_section(Section::Index)
+    }
+}
+
+impl fmt::Debug for OpenFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "OpenFile({})", self.reference.name.file_name())
+    }
+}
+
+/// Why a lookup has no answer.
+#[derive(Debug)]
+pub(crate) enum Miss {
+    /// The file has changed since it was written.
+    Damaged(SnapshotError),
+    /// This block of a file is not resident.
+    NotResident(Rc<OpenFile>, usize),
+}
+
+impl Miss {
+    pub fn of(error: SnapshotError, open: &Rc<OpenFile>) -> Miss {
+        match error {
+            SnapshotError::NotResident { block } => Miss::NotResident(Rc::clone(open), block),
+            error => Miss::Damaged(error),
+        }
+    }
+}

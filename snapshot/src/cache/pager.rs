@@ -1,0 +1,182 @@
+//! Maps files and has their pages read, on a thread that may wait for the disk.
+
+use std::ops::{Deref, Range};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use runtime::{Context, Disk};
+
+use crate::error::SnapshotError;
+use crate::file::format::PAGE_BYTES;
+use crate::mmap::Map;
+
+/// Files up to this size are copied, not mapped: most files of many groups are small, and a process has 65,530 mappings.
+const COPIED_BYTES_MAX: u64 = 64 << 10;
+
+/// One read beside clients. The log's writes wait behind a read, 7 ms behind one of 2 MiB.
+const GENTLE_READ_BYTES: usize = 128 << 10;
+
+/// The longest rest after a job. A job that took longer has waited for the disk.
+const REST_MAX: Duration = Duration::from_millis(2);
+
+/// The bytes of a file. Clones share them.
+#[derive(Clone, Debug)]
+pub(crate) enum Bytes {
+    Mapped(Arc<Map>),
+    Copied(Arc<[u8]>),
+}
+
+impl Bytes {
+    fn open(path: &Path, copied_bytes_max: u64) -> io::Result<Bytes> {
+        if fs::metadata(path)?.len() > copied_bytes_max {
+            match Map::open(path) {
+                Ok(map) => return Ok(Bytes::Mapped(Arc::new(map))),
+                Err(error) => {
+                    tracing::warn!(%error, path = %path.display(), "cannot map a snapshot file: it is read into memory")
+                }
+            }
+        }
+        Ok(Bytes::Copied(fs::read(path)?.into()))
+    }
+
+    pub fn map(&self) -> Option<&Map> {
+        match self {
+            Bytes::Mapped(map) => Some(map),
+            Bytes::Copied(_) => None,
+        }
+    }
+
+    /// The header, and the footer with what stands before it.
+    pub fn ends(&self) -> [Range<usize>; 2] {
+        [0..PAGE_BYTES.min(self.len()), self.len().saturating_sub(2 * PAGE_BYTES)..self.len()]
+    }
+
+    /// Begins to read these ranges, and waits for none.
+    pub fn read_ahead(&self, ranges: impl IntoIterator<Item = Range<usize>>) -> io::Result<()> {
+        self.map().map_or(Ok(()), |map| ranges.into_iter().try_for_each(|range| map.read_ahead(range)))
+    }
+}
+
+impl Deref for Bytes {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Bytes::Mapped(map) => map,
+            Bytes::Copied(bytes) => bytes,
+        }
+    }
+}
+
+/// How pages are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pages {
+    /// All reads are under way before the first is waited for.
+    AtOnce,
+    /// One small read after the other.
+    Gently,
+    /// In huge pages, with the bytes around them.
+    Huge,
+}
+
+/// Ranges of a file that a job is about to touch.
+pub(super) struct Read {
+    pub bytes: Bytes,
+    pub path: PathBuf,
+    pub ranges: Vec<Range<usize>>,
+    pub pages: Pages,
+}
+
+impl Read {
+    /// The ranges, with neighbours joined.
+    fn joined(&self) -> impl Iterator<Item = Range<usize>> {
+        let joined = self.ranges.chunk_by(|one, next| one.end.next_multiple_of(PAGE_BYTES) == next.start);
+        joined.map(|some| some[0].start..some[some.len() - 1].end)
+    }
+
+    fn populate(&self) -> io::Result<()> {
+        let Some(map) = self.bytes.map() else { return Ok(()) };
+        self.joined().try_for_each(|range| match self.pages {
+            Pages::AtOnce => map.populate(range),
+            Pages::Huge => map.populate_for_long(range),
+            Pages::Gently => (range.clone().step_by(GENTLE_READ_BYTES))
+                .try_for_each(|start| map.populate(start..range.end.min(start + GENTLE_READ_BYTES))),
+        })
+    }
+
+    fn failed(&self, error: io::Error) -> SnapshotError {
+        SnapshotError::io(&self.path, "read", error)
+    }
+}
+
+fn populate(reads: &[Read]) -> Result<(), SnapshotError> {
+    for read in reads.iter().filter(|read| read.pages == Pages::AtOnce) {
+        read.bytes.read_ahead(read.joined()).map_err(|error| read.failed(error))?;
+    }
+    reads.iter().try_for_each(|read| read.populate().map_err(|error| read.failed(error)))
+}
+
+/// Where the pages of a mapping come from.
+#[derive(Clone)]
+pub enum Pager {
+    /// From the file system, on this shard's blocking thread.
+    System(Context),
+    /// From a copy of a simulated file, on the caller's thread. The simulated disk gives each read its time and its faults.
+    #[cfg(any(test, feature = "simulation"))]
+    Simulated,
+}
+
+#[cfg_attr(
+    not(any(test, feature = "simulation")),
+    expect(unused_variables, reason = "the system has its own way to the disk")
+)]
+impl Pager {
+    /// The bytes of a file, whose ends are on their way to memory.
+    pub(super) async fn open(&self, disk: &impl Disk, path: &Path) -> io::Result<Bytes> {
+        let open = |path: PathBuf, copied_bytes_max| {
+            let bytes = Bytes::open(&path, copied_bytes_max)?;
+            bytes.read_ahead(bytes.ends()).map(|()| bytes)
+        };
+        match self {
+            Pager::System(context) => {
+                let path = path.to_path_buf();
+                context.blocking(move || open(path, COPIED_BYTES_MAX)).await
+            }
+            #[cfg(any(test, feature = "simulation"))]
+            Pager::Simulated => super::simulated::with_copy(disk, path, open).await,
+        }
+    }
+
+    /// Reads pages, then runs a job that touches no others. With `rests` the core is then left alone for as long.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        disk: &impl Disk,
+        reads: Vec<Read>,
+        rests: bool,
+        job: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
+    ) -> Result<T, SnapshotError> {
+        let run = move |reads: &[Read]| populate(reads).and_then(|()| job());
+        match self {
+            Pager::System(context) => {
+                let run_and_rest = move || {
+                    let began = Instant::now();
+                    let result = run(&reads);
+                    if rests {
+                        std::thread::sleep(began.elapsed().min(REST_MAX));
+                    }
+                    result
+                };
+                context.blocking(run_and_rest).await
+            }
+            #[cfg(any(test, feature = "simulation"))]
+            Pager::Simulated => {
+                let files = reads.iter().map(|read| (&*read.path, &*read.bytes, &*read.ranges));
+                super::simulated::read(disk, files).await?;
+                run(&reads)
+            }
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Which blocks of a file are in memory, as far as its reader knows: brought there and found sound. The system may take pages
+//! back all the same when it runs short; as those that are read often are the last it takes, a reader that keeps its count
+//! below what the system can spare does not meet that.
+
+use std::cell::Cell;
+use std::ops::{Deref, Range};
+use std::path::Path;
+
+use crate::error::SnapshotError;
+use crate::file::block::{Block, Item, Trust};
+use crate::file::format::IndexEntry;
+use crate::file::reader::{Section, SortedFile, block_range};
+
+/// What is known of one block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    /// It may be on disk only, and may have rotted there.
+    Missing,
+    /// It is sound, and was not used since the hand came by.
+    Resident,
+    /// It is sound and was used.
+    Used,
+}
+
+/// The blocks of one file.
+#[derive(Debug)]
+pub(crate) struct BlockStates {
+    states: Box<[Cell<State>]>,
+    missing: Cell<usize>,
+    bytes: Cell<u64>,
+}
+
+impl BlockStates {
+    pub fn new(blocks: usize) -> BlockStates {
+        let states = vec![Cell::new(State::Missing); blocks].into();
+        BlockStates { states, missing: Cell::new(blocks), bytes: Cell::new(0) }
+    }
+
+    /// How many blocks there are.
+    pub fn len(&self) -> usize {
+        self.states.len()
+    }
+
+    /// Whether a block is resident, which is about to be read.
+    pub fn use_block(&self, number: usize) -> bool {
+        let state = &self.states[number];
+        let is_resident = state.get() != State::Missing;
+        if is_resident {
+            state.set(State::Used);
+        }
+        is_resident
+    }
+
+    /// Whether a block is resident; one that the file does not have is not.
+    pub fn has(&self, number: usize) -> bool {
+        self.states.get(number).is_some_and(|state| state.get() != State::Missing)
+    }
+
+    /// A block of so many bytes is resident now.
+    pub fn set(&self, number: usize, block_bytes: usize) {
+        let state = &self.states[number];
+        if state.replace(State::Used) == State::Missing {
+            self.missing.set(self.missing.get() - 1);
+            self.bytes.set(self.bytes.get() + block_bytes as u64);
+        }
+    }
+
+    /// The hand comes by a block: one that was not used since is evicted (true), others have their mark taken off.
+    pub fn pass(&self, number: usize, block_bytes: usize) -> bool {
+        let state = &self.states[number];
+        match state.get() {
+            State::Missing => false,
+            State::Used => {
+                state.set(State::Resident);
+                false
+            }
+            State::Resident => {
+                state.set(State::Missing);
+                self.missing.set(self.missing.get() + 1);
+                self.bytes.set(self.bytes.get() - block_bytes as u64);
+                true
+            }
+        }
+    }
+
+    /// The first block from `number` on that is not resident.
+    pub fn next_missing(&self, number: usize) -> Option<usize> {
+        let rest = self.states.get(number..)?;
+        rest.iter().position(|state| state.get() == State::Missing).map(|at| number + at)
+    }
+
+    /// How many blocks are not resident.
+    pub fn missing(&self) -> usize {
+        self.missing.get()
+    }
+
+    /// How many bytes are.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.get()
+    }
+}
+
+impl<B: Deref<Target = [u8]>> SortedFile<B> {
+    /// Evicts blocks, going round from block `hand` on, until `bytes` of them are evicted or each was looked at
+    /// twice: first those that were not used since it came by. Adds the ranges that whole pages of are no longer needed, and answers
+    /// how many bytes were evicted, and where to go on; `None` at the end of the file.
+    pub fn evict_blocks(
+        &self,
+        hand: usize,
+        bytes: u64,
+        ranges: &mut Vec<Range<usize>>,
+    ) -> (u64, Option<usize>) {
+        if !self.has_section(Section::Index) {
+            return (self.evict_first(ranges), None);
+        }
+        let Ok(index) = self.index() else { return (0, None) };
+        let (mut evicted, mut range) = (0, 0..0);
+        for number in hand..index.len() {
+            if evicted >= bytes {
+                ranges.push(range);
+                return (evicted, Some(number));
+            }
+            let block = block_range(&index.entry(number));
+            if self.blocks.pass(number, block.len()) {
+                evicted += block.len() as u64;
+                if range.end != block.start {
+                    ranges.push(std::mem::replace(&mut range, block.start..block.start));
+                }
+                range.end = block.end;
+            }
+        }
+        ranges.push(range);
+        (evicted, None)
+    }
+
+    /// Before the index is resident no other block is.
+    fn evict_first(&self, ranges: &mut Vec<Range<usize>>) -> u64 {
+        let Ok(Some(first)) = self.first_place() else { return 0 };
+        if !self.blocks.pass(0, first.range().len()) {
+            return 0;
+        }
+        ranges.push(first.range());
+        first.range().len() as u64
+    }
+}
+
+/// Where a block is and what it must be, for any thread.
+#[derive(Clone, Copy, Debug)]
+pub struct BlockPlace {
+    pub(crate) entry: IndexEntry,
+}
+
+impl BlockPlace {
+    /// Where it is in the file.
+    pub fn range(&self) -> Range<usize> {
+        block_range(&self.entry)
+    }
+
+    /// Checks the block, whose bytes these are: its checksum, its directory, and each item's shape and what `check` says of it.
+    ///
+    /// # Errors
+    ///
+    /// `Corrupt`; `Item`, with what `check` said.
+    pub fn check(
+        &self,
+        bytes: &[u8],
+        path: &Path,
+        mut check: impl FnMut(Item<'_>) -> Result<(), String>,
+    ) -> Result<(), SnapshotError> {
+        let block = Block::decode(bytes, &self.entry, Trust::Check).map_err(|damage| damage.of(path))?;
+        block.check_directory().map_err(|damage| damage.of(path))?;
+        for item in block.items() {
+            let item = item.map_err(|damage| damage.of(path))?;
+            check(item).map_err(|reason| SnapshotError::Item { path: path.to_path_buf(), reason })?;
+        }
+        Ok(())
+    }
+}

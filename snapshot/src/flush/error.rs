@@ -1,0 +1,36 @@
+//! Why a flush fails.
+
+use crate::error::SnapshotError;
+use crate::file::builder::ItemError;
+
+/// Why a flush came to nothing. The log keeps what it would have let go.
+#[derive(Debug, thiserror::Error)]
+pub enum FlushError {
+    /// The disk refused the new file.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// An older file is lost: the next image must be the whole state.
+    #[error("a file that the new one builds on cannot be read: {0}")]
+    Below(SnapshotError),
+    /// Keys are out of order, or an item is too long.
+    #[error("the state machine's image breaks its contract: {0}")]
+    Image(#[from] ItemError),
+    /// A value's parts do not add up.
+    #[error("the state machine's image breaks its contract: a value is not as long as it was said to be")]
+    ValueBytes,
+    /// The image panicked.
+    #[error("the state machine's image panicked: {0}")]
+    Panicked(String),
+}
+
+impl FlushError {
+    /// An error of an older file. One that may pass, such as a lack of descriptors, does not cost the file.
+    pub(super) fn of_older(error: SnapshotError) -> FlushError {
+        let is_gone = matches!(&error, SnapshotError::Io { action: "open", source, .. } if source.kind() == std::io::ErrorKind::NotFound);
+        if is_gone || error.is_corrupt() || error.is_unreadable() {
+            FlushError::Below(error)
+        } else {
+            error.into()
+        }
+    }
+}

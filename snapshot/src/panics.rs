@@ -1,0 +1,17 @@
+//! Panics of a state machine's code, which stop its group and not the node.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// Runs code of a machine. `Err`: it panicked, and what it said.
+pub fn caught<R>(work: impl FnOnce() -> R) -> Result<R, String> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).map(str::to_owned);
+        // The simulator's checks stand beside its machines, and unwind with a verdict.
+        #[cfg(feature = "simulation")]
+        if text.is_none() {
+            std::panic::resume_unwind(panic);
+        }
+        text.unwrap_or_else(|| "without a word".to_owned())
+    })
+}

@@ -1,0 +1,200 @@
+//! How a store follows its checkpoints: it opens one, freezes its memtable for the next, and tidies up afterwards.
+
+use std::rc::Rc;
+
+use super::image::Image;
+use super::layers::{Immutable, Store};
+use super::memtable::Sought;
+use super::saved::Saved;
+use super::tombstones::{RangeTombstones, is_deleted};
+use crate::compaction::plan::OLDEST_PARTS;
+use crate::frozen::{Frozen, Progress};
+
+/// The background work that a state has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Maintenance {
+    /// None.
+    Done,
+    /// It only makes later answers better.
+    CanWait,
+    /// It frees memory, and the next flush waits for it.
+    Due,
+}
+
+impl Store {
+    /// Whether nothing was opened, restored or frozen yet.
+    pub fn is_fresh(&self) -> bool {
+        self.is_fresh
+    }
+
+    /// Begins a fresh store with a checkpoint's files, and the [range tombstones](Self::range_tombstones) of that time.
+    pub fn open(&mut self, files: Saved, tombstones: RangeTombstones) {
+        (self.is_fresh, self.is_whole) = (false, false);
+        if !runtime::mutant!("store.open_forgets_deleted_ranges") {
+            self.rows.tombstones = tombstones;
+        }
+        self.prune_tombstones(&files);
+        self.rows.set_files(files, false);
+    }
+
+    /// Takes back one entry of a checkpoint, in place of opening its files.
+    pub fn restore(&mut self, key: &[u8], value: &[u8]) {
+        (self.is_fresh, self.is_whole) = (false, false);
+        let value = (!is_deleted(value)).then_some((value, &b""[..]));
+        self.rows.lower(Sought::new(&self.hashes, key).item(value));
+    }
+
+    /// The deleted ranges. A machine that deletes ranges writes them into its head before each freeze.
+    pub fn range_tombstones(&self) -> &RangeTombstones {
+        &self.rows.tombstones
+    }
+
+    /// Makes the memtable immutable, and answers its image for a flush.
+    ///
+    /// # Panics
+    /// If the image before is still read.
+    pub fn freeze(&mut self) -> Box<dyn Frozen> {
+        self.settle();
+        assert!(self.immutable.is_none(), "a second image was asked for before the first was dropped");
+        self.is_fresh = false;
+        let table = Rc::new(std::mem::take(&mut self.memtable));
+        let (is_whole, has_tombstones) =
+            (std::mem::take(&mut self.is_whole), std::mem::take(&mut self.has_tombstones));
+        let (tombstones, bytes) =
+            (self.rows.tombstones.clone(), table.saved_bytes() + self.reclaimed_bytes());
+        let index = tombstones.newest();
+        self.immutable =
+            Some(Immutable { table: Rc::clone(&table), index, is_whole, has_tombstones, is_kept: None });
+        Box::new(Image::new(table, tombstones, bytes, is_whole))
+    }
+
+    /// The bytes of all files, once deleted ranges are so much of them that all are to be merged; else 0.
+    fn reclaimed_bytes(&self) -> u64 {
+        let Some(files) = &self.rows.files else { return 0 };
+        let hidden = self.rows.tombstones.iter().flat_map(|((start, end), index)| {
+            let older = files.files.iter().filter(move |open| open.index() < index);
+            older.map(move |open| open.file.bytes_between(start, end))
+        });
+        if hidden.sum::<u64>() >= files.bytes() / OLDEST_PARTS { files.bytes() } else { 0 }
+    }
+
+    /// Whether it reads from files: when it is fresh, and when the flush under way makes more rows than fit.
+    pub fn wants_files(&self) -> bool {
+        self.immutable.as_ref().is_none_or(|immutable| self.rows.outgrows(immutable.table.bytes()))
+    }
+
+    /// The flush has ended: it is the checkpoint now, or it failed.
+    pub fn flushed(&mut self, is_kept: bool) {
+        if let Some(immutable) = self.immutable.as_mut().filter(|immutable| immutable.is_kept.is_none()) {
+            immutable.is_kept = Some(is_kept);
+            self.is_whole |= immutable.is_whole && !is_kept;
+            self.has_tombstones |= immutable.has_tombstones && !is_kept;
+        }
+    }
+
+    /// The files of the flush that was just kept, if they were [wanted](Self::wants_files). A store that was cleared
+    /// meanwhile has no use for them.
+    pub fn replace_files(&mut self, files: Saved) {
+        if !self.is_whole {
+            self.prune_tombstones(&files);
+            if self.wants_files() {
+                self.rows.set_files(files, self.rows.files.is_none());
+            }
+        }
+    }
+
+    fn prune_tombstones(&mut self, files: &Saved) {
+        let oldest = if runtime::mutant!("store.range_tombstone_dropped_early") {
+            files.files.first()
+        } else {
+            files.files.last()
+        };
+        self.rows.tombstones.prune(oldest.map(|open| open.index()).unwrap_or_default());
+    }
+
+    /// A file of the checkpoint is lost: all keys move into the memtable, and the next image is the whole state.
+    pub fn forget_checkpoint(&mut self) {
+        self.settle();
+        self.rows.fill_whole(&self.hashes);
+        while !self.memtable.is_empty() {
+            self.memtable.pop_segment().for_each(|item| self.rows.lower(item));
+        }
+        self.memtable = self.rows.clear();
+        (self.is_whole, self.has_tombstones) = (true, false);
+    }
+
+    /// What [`maintain`](Self::maintain) has to do.
+    pub fn maintenance(&self) -> Maintenance {
+        let is_unread = self.cleared.as_ref().is_some_and(|table| Rc::strong_count(table) == 1);
+        if is_unread || !self.garbage.is_empty() || self.can_move() || self.rows.is_too_large() {
+            Maintenance::Due
+        } else if self.rows.is_filling() {
+            Maintenance::CanWait
+        } else {
+            Maintenance::Done
+        }
+    }
+
+    /// One slice of background work: a segment of items is freed, moved or evicted, or `budget_bytes` of rows are filled.
+    pub fn maintain(&mut self, budget_bytes: usize) -> Progress {
+        if let Some(table) = self.cleared.as_mut().and_then(Rc::get_mut) {
+            self.garbage.extend(table.take_all());
+            self.cleared = None;
+        }
+        if let Some(segment) = self.garbage.pop() {
+            drop(segment);
+        } else if self.can_move() {
+            self.move_segment();
+        } else if self.rows.is_too_large() {
+            self.rows.evict();
+        } else {
+            self.rows.fill(&self.hashes, budget_bytes);
+        }
+        if self.maintenance() == Maintenance::Done { Progress::Done } else { Progress::More }
+    }
+
+    /// Dissolves the immutable memtable at once. A flush whose end was not told has failed.
+    fn settle(&mut self) {
+        self.flushed(false);
+        while self.can_move() {
+            self.move_segment();
+        }
+    }
+
+    fn can_move(&self) -> bool {
+        let immutable = self.immutable.as_ref();
+        immutable
+            .is_some_and(|immutable| immutable.is_kept.is_some() && Rc::strong_count(&immutable.table) == 1)
+    }
+
+    /// Moves a segment of the immutable memtable: down to the rows, or up again after a flush that failed.
+    fn move_segment(&mut self) {
+        let Store { immutable: Some(immutable), memtable, rows, garbage, .. } = self else { return };
+        let table = Rc::get_mut(&mut immutable.table).expect("the flush has dropped its image");
+        let is_kept = immutable.is_kept == Some(true);
+        if is_kept && rows.passes_over(table) {
+            garbage.extend(table.take_all());
+        } else if is_kept
+            && rows.table.is_empty()
+            && !immutable.has_tombstones
+            && rows.tombstones.bytes() == 0
+        {
+            std::mem::swap(table, &mut rows.table);
+        }
+        for item in table.pop_segment() {
+            if rows.tombstones.hiding(item.key(), immutable.index).is_some() {
+                continue;
+            }
+            if memtable.has(&item) {
+                rows.table.take(&item); // no reader comes down to it
+            } else if !is_kept {
+                memtable.insert(item);
+            } else if !runtime::mutant!("store.flushed_items_dropped") {
+                rows.lower(item);
+            }
+        }
+        if table.is_empty() {
+            self.immutable = None;
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! An immutable memtable on its way into a file.
+
+use std::ops::Bound;
+use std::rc::Rc;
+
+use super::memtable::Memtable;
+use super::tombstones::{DELETED, RangeTombstones, is_deleted};
+use crate::frozen::{Frozen, IsDeleted, Progress, SaveSink};
+
+/// Longer values are handed out in parts.
+const PART_BYTES_MAX: usize = 64 * 1024;
+
+/// An immutable memtable, and how far it is written.
+pub(super) struct Image {
+    table: Rc<Memtable>,
+    tombstones: RangeTombstones,
+    /// What it weighs in the plan of a compaction.
+    bytes: u64,
+    /// Nothing lies below: deleted keys leave no trace.
+    is_whole: bool,
+    /// The key that the walk is at,
+    key: Option<Vec<u8>>,
+    /// and how much of its value is written, unless that is all.
+    offset: Option<usize>,
+}
+
+impl Image {
+    pub(super) fn new(table: Rc<Memtable>, tombstones: RangeTombstones, bytes: u64, is_whole: bool) -> Image {
+        Image { table, tombstones, bytes, is_whole, key: None, offset: None }
+    }
+}
+
+/// Writes some of a long value. Answers how much that was, and whether it was all.
+fn write_parts(
+    value: &[u8],
+    offset: &mut usize,
+    sink: &mut dyn SaveSink,
+    budget_bytes: usize,
+) -> (usize, bool) {
+    let mut written = 0;
+    while *offset < value.len() && written < budget_bytes.max(1) {
+        let part_bytes = (budget_bytes - written).clamp(1, PART_BYTES_MAX);
+        let part = &value[*offset..value.len().min(*offset + part_bytes)];
+        sink.part(part);
+        *offset += part.len();
+        written += part.len();
+    }
+    (written, *offset == value.len())
+}
+
+impl Frozen for Image {
+    fn write(&mut self, sink: &mut dyn SaveSink, budget_bytes: usize) -> Progress {
+        let table = Rc::clone(&self.table);
+        let mut left = budget_bytes.max(1);
+        let from = match (&self.key, self.offset) {
+            (None, _) => Bound::Unbounded,
+            (Some(key), Some(_)) => Bound::Included(key.as_slice()),
+            (Some(key), None) => Bound::Excluded(key.as_slice()),
+        };
+        let mut last = None;
+        for item in table.range((from, Bound::Unbounded)) {
+            if left == 0 {
+                self.key = last.map(<[u8]>::to_vec);
+                return Progress::More;
+            }
+            last = Some(item.key());
+            let written = match item.value() {
+                None if self.is_whole || runtime::mutant!("store.flush_forgets_tombstones") => 1,
+                None => {
+                    sink.entry(item.key(), DELETED);
+                    item.key().len() + DELETED.len()
+                }
+                Some(value) if value.len() <= PART_BYTES_MAX => {
+                    sink.entry(item.key(), value);
+                    item.key().len() + value.len()
+                }
+                Some(value) => {
+                    let mut offset = self.offset.take().unwrap_or_else(|| {
+                        sink.begin(item.key(), value.len());
+                        0
+                    });
+                    let (written, is_done) = write_parts(value, &mut offset, sink, left);
+                    if !is_done {
+                        (self.key, self.offset) = (Some(item.key().to_vec()), Some(offset));
+                        return Progress::More;
+                    }
+                    written
+                }
+            };
+            left = left.saturating_sub(written);
+        }
+        Progress::Done
+    }
+
+    fn changes(&self) -> Option<IsDeleted> {
+        (!self.is_whole).then_some(is_deleted)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn hides(&self, key: &[u8], file: raft::Index) -> bool {
+        self.tombstones.hiding(key, file).is_some()
+            && !runtime::mutant!("store.compaction_keeps_deleted_range")
+    }
+}

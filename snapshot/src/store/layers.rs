@@ -1,0 +1,236 @@
+//! Reads and writes through the layers of a store.
+
+use std::rc::Rc;
+
+use foldhash::fast::RandomState;
+use raft::Index;
+
+use super::item::{Item, Parts, ValueMut};
+use super::memtable::{Memtable, Segment, Sought, Spot, Spots};
+use super::rows::Rows;
+use super::tombstones::{RangeTombstones, Span};
+use super::walk::{Ends, Items, Source};
+use crate::cache::lookups::NotYet;
+
+/// Where a command under way stands among the layers: above all entries.
+pub(super) const UNCOMMITTED: Index = Index(u64::MAX);
+/// Where the memtable and the rows stand. Deleted ranges are taken out of them at once.
+const CURRENT: Index = Index(u64::MAX - 1);
+
+/// What memory says of a key: its value, that there is none, or that only a missing block tells.
+pub type Seen<'s> = Result<Option<&'s [u8]>, NotYet>;
+
+/// An ordered map from bytes to bytes, as large as the disk. The first byte of a value is never zero.
+#[derive(Debug)]
+pub struct Store {
+    pub(super) hashes: RandomState,
+    pub(super) memtable: Memtable,
+    pub(super) immutable: Option<Immutable>,
+    pub(super) rows: Rows,
+    /// No checkpoint counts, so the next image is the whole state. `rows` is empty then.
+    pub(super) is_whole: bool,
+    /// The memtable may have tombstones.
+    pub(super) has_tombstones: bool,
+    /// Nothing was opened, restored or frozen yet.
+    pub(super) is_fresh: bool,
+    /// Items that are gone, and are freed slice by slice.
+    pub(super) garbage: Vec<Segment>,
+    /// A cleared immutable memtable that a flush may still read.
+    pub(super) cleared: Option<Rc<Memtable>>,
+}
+
+/// A memtable that is being flushed, or whose items are moving to another layer after that.
+#[derive(Debug)]
+pub(super) struct Immutable {
+    pub(super) table: Rc<Memtable>,
+    /// Later range tombstones than this one hide its keys.
+    pub(super) index: Index,
+    pub(super) is_whole: bool,
+    pub(super) has_tombstones: bool,
+    /// Whether the flush became the checkpoint; `None` until that is known.
+    pub(super) is_kept: Option<bool>,
+}
+
+impl Store {
+    /// An empty map. Of what is in files, about `rows_bytes_max` are held in memory as rows.
+    pub fn new(rows_bytes_max: u64) -> Store {
+        Store {
+            hashes: RandomState::default(),
+            memtable: Memtable::default(),
+            immutable: None,
+            rows: Rows::new(rows_bytes_max),
+            is_whole: true,
+            has_tombstones: false,
+            is_fresh: true,
+            garbage: Vec::new(),
+            cleared: None,
+        }
+    }
+
+    /// The value of a key.
+    ///
+    /// # Errors
+    /// [`NotYet`].
+    #[inline]
+    pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, NotYet> {
+        let sought = Sought::new(&self.hashes, key);
+        match self.memtable.get(&sought).or_else(|| self.frozen(&sought)) {
+            Some(item) => Ok(item.value()),
+            None => self.rows.get(&sought),
+        }
+    }
+
+    /// The item of a key in the immutable memtable.
+    #[inline]
+    fn frozen(&self, sought: &Sought<'_>) -> Option<&Item> {
+        let immutable = self.immutable.as_ref()?;
+        immutable
+            .table
+            .get(sought)
+            .filter(|_| self.rows.tombstones.hiding(sought.key, immutable.index).is_none())
+    }
+
+    /// Sets the value of a key, and never waits for the disk. `look` is told what memory says of the value before.
+    #[inline]
+    pub fn put<R>(&mut self, key: &[u8], value: Parts<'_>, look: impl Fn(Seen<'_>) -> R) -> R {
+        debug_assert!(value.0.first().is_some_and(|first| *first != 0), "a value begins with its type");
+        let sought = Sought::new(&self.hashes, key);
+        self.memtable.set(&sought, Some(value), |before| look(Ok(before))).unwrap_or_else(|| {
+            let (item, seen) = self.new_item(&sought, Some(value), &look);
+            self.memtable.insert(item);
+            seen
+        })
+    }
+
+    /// An item for a key that the memtable lacks. It takes the memory of the key's row, which no reader needs any more.
+    fn new_item<R>(
+        &mut self,
+        sought: &Sought<'_>,
+        value: Option<Parts<'_>>,
+        look: impl Fn(Seen<'_>) -> R,
+    ) -> (Item, R) {
+        let (mut item, seen) = if let Some(frozen) = self.frozen(sought) {
+            (sought.item(value), look(Ok(frozen.value())))
+        } else if let Some(mut row) = self.rows.table.remove(sought) {
+            let seen = look(Ok(row.value()));
+            row.set(value);
+            (row, seen)
+        } else {
+            match self.rows.peek_at_files(sought.key) {
+                Ok(None) => return (sought.item(value), look(Ok(None))),
+                before => (sought.item(value), look(before)),
+            }
+        };
+        item.set_covers();
+        (item, seen)
+    }
+
+    /// Deletes a key, if it is there, and never waits for the disk.
+    pub fn delete(&mut self, key: &[u8]) {
+        let sought = Sought::new(&self.hashes, key);
+        let mut item =
+            self.memtable.remove(&sought).unwrap_or_else(|| self.new_item(&sought, None, |_| ()).0);
+        if item.covers() && !runtime::mutant!("store.delete_leaves_no_tombstone") {
+            item.set(None);
+            self.memtable.insert(item);
+            self.has_tombstones = true;
+        }
+    }
+
+    /// Deletes the keys of a span, as the entry `index` does, without a look at any file.
+    pub(super) fn delete_span(&mut self, span: Span<'_>, index: Index) {
+        self.garbage.extend(self.memtable.take_span(span));
+        self.garbage.extend(self.rows.table.take_span(span));
+        self.rows.tombstones.add(span, index);
+    }
+
+    /// Changes the value of a key that exists, in its place. One that lies lower is copied up first.
+    ///
+    /// # Errors
+    /// [`NotYet`].
+    pub fn change<R>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(ValueMut<'_>) -> R,
+    ) -> Result<Option<R>, NotYet> {
+        let sought = Sought::new(&self.hashes, key);
+        if self.memtable.get(&sought).is_none() {
+            let Some(value) = self.get(key)? else { return Ok(None) };
+            let mut item = sought.item(Some((value, b"")));
+            item.set_covers();
+            self.rows.table.remove(&sought);
+            self.memtable.insert(item);
+        }
+        Ok(self.memtable.change(&sought, change))
+    }
+
+    /// The keys of a range with their values, ascending or `descending`.
+    pub fn range(&self, ends: Ends<'_>, descending: bool) -> Items<'_> {
+        self.range_below(None, ends, descending)
+    }
+
+    /// The same below the keys and the range tombstones of a command under way.
+    pub(super) fn range_below<'a>(
+        &'a self,
+        above: Option<(Source<'a>, &'a RangeTombstones)>,
+        ends: Ends<'_>,
+        descending: bool,
+    ) -> Items<'a> {
+        let ((changes, tombstones), files) = (above.unzip(), self.rows.files.as_ref());
+        let in_memory = [
+            changes.map(|changes| (changes, UNCOMMITTED)),
+            Some((Source::Memtable(&self.memtable), CURRENT)),
+            self.immutable.as_ref().map(|immutable| (Source::Memtable(&immutable.table), immutable.index)),
+            files.is_none().then_some((Source::Memtable(&self.rows.table), CURRENT)),
+        ];
+        let in_files = files.into_iter().flat_map(|files| files.sources(files.lookups.access()));
+        let (tombstones, lookups) =
+            ([Some(&self.rows.tombstones), tombstones], files.map(|files| &files.lookups));
+        Items::new(in_memory.into_iter().flatten().chain(in_files), ends, descending, tombstones, lookups)
+    }
+
+    /// Where a key would be, for [`touch`](Self::touch).
+    #[inline]
+    pub fn spot(&self, key: &[u8]) -> Spot {
+        Sought::new(&self.hashes, key).spot
+    }
+
+    /// Fetches the items at these spots into the processor's caches, as far as they are in memory.
+    pub fn touch(&self, mut spots: Spots) {
+        self.memtable.touch(&mut spots);
+        self.immutable.iter().for_each(|immutable| immutable.table.touch(&mut spots));
+        self.rows.table.touch(&mut spots);
+    }
+
+    /// Runs background work on resident blocks only.
+    ///
+    /// # Errors
+    /// What `look` came to before it missed a block, which is loaded now.
+    pub fn resident_only<R>(&self, look: impl FnOnce() -> R) -> Result<R, R> {
+        match &self.rows.files {
+            Some(files) => files.at_hand(look),
+            None => Ok(look()),
+        }
+    }
+
+    /// Whether no read misses a block.
+    pub fn is_resident(&self) -> bool {
+        self.rows.files.as_ref().is_none_or(|files| files.is_resident())
+    }
+
+    /// Deletes every key, and lets go of the files. Memory is freed later.
+    pub fn clear(&mut self) {
+        self.garbage.extend(self.memtable.take_all());
+        self.garbage.extend(self.rows.clear().take_all());
+        self.cleared = self.immutable.take().map(|immutable| immutable.table).or(self.cleared.take());
+        (self.is_whole, self.has_tombstones) = (true, false);
+    }
+
+    /// About how much memory it takes, without the block cache.
+    pub fn bytes(&self) -> u64 {
+        let frozen = self.immutable.iter().map(|immutable| &immutable.table).chain(&self.cleared);
+        let others: u64 =
+            frozen.map(|table| table.bytes()).chain(self.garbage.iter().map(Segment::bytes)).sum();
+        self.memtable.bytes() + self.rows.table.bytes() + others
+    }
+}

@@ -1,0 +1,571 @@
+//! Keys with their values in memory: a hash table that is cut into segments, each of which holds a range of keys.
+//!
+//! So a lookup costs what it does in a hash table, and a walk in order has one segment sorted at a time, which remembers its order. One big
+//! table would also stop the shard for 460 ms when it grows at 917,504 keys; a segment that is full is split in two, which takes some tens
+//! of microseconds.
+
+use std::cell::{Cell, OnceCell};
+use std::hash::{BuildHasher, Hasher};
+use std::ops::Bound;
+
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
+use smallvec::SmallVec;
+
+use super::item::{Item, Parts, ValueMut};
+use super::tombstones::Span;
+
+/// What an item takes beside its key and value, about: its place in a table that is never full, and what an allocation leaves unused.
+const ITEM_BYTES: u64 = 64;
+
+/// What an item takes in a file beside its key and value, about.
+const SAVED_ITEM_BYTES: u64 = 24;
+
+/// About how much memory so many items would take that take `saved_bytes` in files.
+pub(super) fn bytes_of_saved(items: u64, saved_bytes: u64) -> u64 {
+    saved_bytes.saturating_add(items.saturating_mul(ITEM_BYTES - SAVED_ITEM_BYTES))
+}
+
+/// So many items fill a segment: what a hash table of 512 places takes before it grows.
+const SEGMENT_LEN_MAX: usize = 448;
+
+/// A segment keeps its order up to date while so many keys come between two walks. With more it is cheaper to sort it again.
+const ORDERED_MAX: u16 = 64;
+
+/// How many keys are [touched](Memtable::touch) at a time: with more, the first ones would be pushed out of the processor's caches again.
+const TOUCHED_MAX: usize = 16;
+
+/// A key, hashed once for all layers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sought<'k> {
+    pub(super) key: &'k [u8],
+    pub(super) spot: Spot,
+}
+
+/// Where to look for a key.
+#[derive(Clone, Copy, Debug)]
+pub struct Spot {
+    hash: u64,
+    /// The first eight bytes of the key, which compare as the keys do where they differ.
+    prefix: u64,
+}
+
+/// Some spots, in most cases without an allocation.
+pub type Spots = SmallVec<[Spot; TOUCHED_MAX]>;
+
+impl<'k> Sought<'k> {
+    #[inline]
+    pub(super) fn new(hashes: &RandomState, key: &'k [u8]) -> Sought<'k> {
+        let mut hasher = hashes.build_hasher();
+        hasher.write(key);
+        Sought { key, spot: Spot { hash: hasher.finish(), prefix: prefix(key) } }
+    }
+
+    pub(super) fn item(&self, value: Option<Parts<'_>>) -> Item {
+        Item::new(self.spot.hash, self.key, value)
+    }
+
+    #[inline]
+    fn is_of(&self, item: &Item) -> bool {
+        item.hash() == self.spot.hash && item.key() == self.key
+    }
+}
+
+#[expect(clippy::big_endian_bytes, reason = "it is compared as the key's bytes are")]
+#[inline]
+fn prefix(key: &[u8]) -> u64 {
+    if let Some(first) = key.first_chunk() {
+        return u64::from_be_bytes(*first);
+    }
+    let mut first = [0; 8];
+    first[..key.len()].copy_from_slice(key);
+    u64::from_be_bytes(first)
+}
+
+/// A memtable.
+#[derive(Debug, Default)]
+pub(super) struct Memtable {
+    /// With which key each segment's range begins, ascending; the first of all with the empty one.
+    starts: Vec<Box<[u8]>>,
+    /// Their prefixes: most searches end here.
+    prefixes: Vec<u64>,
+    segments: Vec<Segment>,
+    len: usize,
+    bytes: u64,
+}
+
+/// The items of one range of keys.
+#[derive(Debug, Default)]
+pub(super) struct Segment {
+    bytes: u64,
+    items: HashTable<Item>,
+    order: OnceCell<Order>,
+}
+
+/// The order of a segment's keys.
+#[derive(Debug)]
+struct Order {
+    /// Where the items stand in the table.
+    places: Vec<u16>,
+    /// How many keys came since the last walk.
+    added: Cell<u16>,
+}
+
+fn bytes_of(item: &Item) -> u64 {
+    ITEM_BYTES + item.len() as u64
+}
+
+fn narrow(place: usize) -> u16 {
+    u16::try_from(place).expect("a segment has 512 places")
+}
+
+impl Segment {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn item(&self, place: u16) -> &Item {
+        self.items.get_bucket(place.into()).expect("an ordered item is in the table")
+    }
+
+    fn order(&self) -> &[u16] {
+        let order = self.order.get_or_init(|| {
+            let keys =
+                self.items.iter_buckets().map(narrow).map(|place| (prefix(self.item(place).key()), place));
+            let mut keys: Vec<(u64, u16)> = keys.collect();
+            keys.sort_unstable_by(|a, b| {
+                a.0.cmp(&b.0).then_with(|| self.item(a.1).key().cmp(self.item(b.1).key()))
+            });
+            Order { places: keys.iter().map(|(_, place)| *place).collect(), added: Cell::new(0) }
+        });
+        order.added.set(0);
+        &order.places
+    }
+
+    /// How many of its keys stand before a key.
+    fn rank(&self, places: &[u16], key: &[u8]) -> usize {
+        places.partition_point(|place| self.item(*place).key() < key)
+    }
+
+    fn insert(&mut self, item: Item) {
+        self.bytes += bytes_of(&item);
+        // A full table moves its items.
+        let moves = self.items.len() == self.items.capacity();
+        if moves || self.order.get().is_some_and(|order| order.added.get() == ORDERED_MAX) {
+            self.order.take();
+        }
+        let rank = self.order.get().map(|order| self.rank(&order.places, item.key()));
+        let place = self.items.insert_unique(item.hash(), item, Item::hash).bucket_index();
+        if let (Some(order), Some(rank)) = (self.order.get_mut(), rank) {
+            order.places.insert(rank, narrow(place));
+            order.added.set(order.added.get() + 1);
+        }
+    }
+
+    fn remove(&mut self, hash: u64, is_it: impl FnMut(&Item) -> bool) -> Option<Item> {
+        let entry = self.items.find_entry(hash, is_it).ok()?;
+        let place = narrow(entry.bucket_index());
+        let (item, _vacant) = entry.remove();
+        self.bytes -= bytes_of(&item);
+        if let Some(order) = self.order.get_mut() {
+            let at = order.places.iter().position(|other| *other == place);
+            order.places.remove(at.expect("each item is in the order"));
+        }
+        Some(item)
+    }
+}
+
+impl Memtable {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// About how much memory the items take.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// About what the items take in a file.
+    pub(super) fn saved_bytes(&self) -> u64 {
+        self.bytes - self.len as u64 * (ITEM_BYTES - SAVED_ITEM_BYTES)
+    }
+
+    /// The item of a key.
+    #[inline]
+    pub(super) fn get(&self, sought: &Sought<'_>) -> Option<&Item> {
+        let segment = self.segments.get(self.segment(sought.spot.prefix, sought.key))?;
+        segment.items.find(sought.spot.hash, |item| sought.is_of(item))
+    }
+
+    /// Whether there is an item with the key of another one.
+    pub(super) fn has(&self, other: &Item) -> bool {
+        let key = other.key();
+        self.get(&Sought { key, spot: Spot { hash: other.hash(), prefix: prefix(key) } }).is_some()
+    }
+
+    /// Has the items at these spots brought into the processor's caches, and leaves the spots that have none. One short
+    /// loop after the other: a processor that waits for memory goes on, but only some hundred instructions far.
+    pub(super) fn touch(&self, spots: &mut Spots) {
+        if self.is_empty() {
+            return;
+        }
+        // Where several segments begin alike this may be another one: then nothing is gained.
+        let segment =
+            |spot: &Spot| self.prefixes.partition_point(|start| *start <= spot.prefix).saturating_sub(1);
+        let look = |spot: &Spot| self.segments[segment(spot)].items.iter_hash(spot.hash);
+        let looks: SmallVec<[_; TOUCHED_MAX]> = spots.iter().map(look).collect();
+        let looks = looks.into_iter().zip(spots.iter());
+        let items: SmallVec<[_; TOUCHED_MAX]> =
+            looks.map(|(mut items, spot)| items.find(|item| item.hash() == spot.hash)).collect();
+        items.iter().flatten().for_each(|item| item.touch());
+        let mut items = items.iter();
+        spots.retain(|_| items.next().is_some_and(Option::is_none));
+    }
+
+    #[inline]
+    fn edit<R>(&mut self, sought: &Sought<'_>, edit: impl FnOnce(&mut Item) -> R) -> Option<R> {
+        let at = self.segment(sought.spot.prefix, sought.key);
+        let segment = self.segments.get_mut(at)?;
+        let item = segment.items.find_mut(sought.spot.hash, |item| sought.is_of(item))?;
+        let before = bytes_of(item);
+        let result = edit(item);
+        self.bytes = self.bytes - before + bytes_of(item);
+        segment.bytes = segment.bytes - before + bytes_of(item);
+        Some(result)
+    }
+
+    /// Changes the value of a key that has one.
+    pub(super) fn change<R>(
+        &mut self,
+        sought: &Sought<'_>,
+        change: impl FnOnce(ValueMut<'_>) -> R,
+    ) -> Option<R> {
+        self.edit(sought, |item| item.is_live().then(|| change(item.value_mut())))?
+    }
+
+    /// Sets the value of a key that has an item, and answers what `look` makes of the value before.
+    #[inline]
+    pub(super) fn set<R>(
+        &mut self,
+        sought: &Sought<'_>,
+        value: Option<Parts<'_>>,
+        look: impl FnOnce(Option<&[u8]>) -> R,
+    ) -> Option<R> {
+        self.edit(sought, |item| {
+            let seen = look(item.value());
+            item.set(value);
+            seen
+        })
+    }
+
+    /// Adds a key that is not there yet.
+    pub(super) fn insert(&mut self, item: Item) {
+        self.len += 1;
+        self.bytes += bytes_of(&item);
+        if self.segments.is_empty() {
+            self.starts.push(Box::default());
+            self.prefixes.push(0);
+            self.segments.push(Segment::default());
+        }
+        let mut at = self.segment(prefix(item.key()), item.key());
+        if self.segments[at].items.len() == SEGMENT_LEN_MAX - 1 {
+            self.split(at);
+            at = self.segment(prefix(item.key()), item.key());
+        }
+        self.segments[at].insert(item);
+    }
+
+    /// Takes a key out.
+    pub(super) fn remove(&mut self, sought: &Sought<'_>) -> Option<Item> {
+        let at = self.segment(sought.spot.prefix, sought.key);
+        self.remove_at(at, sought.spot.hash, |item| sought.is_of(item))
+    }
+
+    /// Takes out the item that has the key of another one.
+    pub(super) fn take(&mut self, other: &Item) -> Option<Item> {
+        let at = self.segment(prefix(other.key()), other.key());
+        self.remove_at(at, other.hash(), |item| item.hash() == other.hash() && item.key() == other.key())
+    }
+
+    fn remove_at(&mut self, at: usize, hash: u64, is_it: impl FnMut(&Item) -> bool) -> Option<Item> {
+        let segment = self.segments.get_mut(at)?;
+        let item = segment.remove(hash, is_it)?;
+        self.len -= 1;
+        self.bytes -= bytes_of(&item);
+        if segment.items.is_empty() && self.segments.len() > 1 {
+            self.take_segments(at..at + 1);
+        }
+        Some(item)
+    }
+
+    /// Takes out the items of the last segment.
+    pub(super) fn pop_segment(&mut self) -> impl Iterator<Item = Item> + use<> {
+        let all = self.segments.len();
+        self.take_segments(all.saturating_sub(1)..all).into_iter().flat_map(|segment| segment.items)
+    }
+
+    /// Frees the segment at `hand`, and moves the hand over the next one, round and round.
+    pub(super) fn evict_segment(&mut self, hand: &mut usize) {
+        let at = *hand % self.segments.len();
+        self.take_segments(at..at + 1);
+        *hand = at + 1;
+    }
+
+    /// Takes the keys of a span out. Whole segments are answered, to be freed later.
+    pub(super) fn take_span(&mut self, (start, end): Span<'_>) -> Vec<Segment> {
+        let Some(all) = self.segments.len().checked_sub(1) else { return Vec::new() };
+        let (first, last) =
+            (self.segment(prefix(start), start), end.map_or(all, |end| self.segment(prefix(end), end)));
+        for at in [first, last] {
+            let segment = &mut self.segments[at];
+            let is_within = |item: &mut Item| item.key() >= start && end.is_none_or(|end| item.key() < end);
+            for item in segment.items.extract_if(is_within) {
+                segment.order.take();
+                segment.bytes -= bytes_of(&item);
+                self.bytes -= bytes_of(&item);
+                self.len -= 1;
+            }
+        }
+        let keeps = |at: usize| usize::from(!self.segments[at].items.is_empty());
+        let from = first + keeps(first);
+        self.take_segments(from..from.max(last + 1 - keeps(last)))
+    }
+
+    /// Takes all keys out, to be freed later.
+    pub(super) fn take_all(&mut self) -> Vec<Segment> {
+        std::mem::take(self).segments
+    }
+
+    fn take_segments(&mut self, range: std::ops::Range<usize>) -> Vec<Segment> {
+        self.starts.drain(range.clone());
+        self.prefixes.drain(range.clone());
+        if !self.starts.is_empty() {
+            (self.starts[0], self.prefixes[0]) = (Box::default(), 0);
+        }
+        let taken: Vec<Segment> = self.segments.drain(range).collect();
+        self.len -= taken.iter().map(|segment| segment.items.len()).sum::<usize>();
+        self.bytes -= taken.iter().map(Segment::bytes).sum::<u64>();
+        taken
+    }
+
+    /// The items of a range of keys, in order.
+    pub(super) fn range(&self, (from, to): (Bound<&[u8]>, Bound<&[u8]>)) -> Range<'_> {
+        let (first, end) = match (from, to) {
+            _ if self.is_empty() => (Place::default(), Place::default()),
+            (from, to) => (
+                match from {
+                    Bound::Unbounded => Place::default(),
+                    Bound::Included(key) => self.place(key, false),
+                    Bound::Excluded(key) => self.place(key, true),
+                },
+                match to {
+                    Bound::Unbounded => Place { segment: self.segments.len() - 1, at: usize::MAX },
+                    Bound::Included(key) => self.place(key, true),
+                    Bound::Excluded(key) => self.place(key, false),
+                },
+            ),
+        };
+        Range { segments: &self.segments, first, end }
+    }
+
+    /// Where a key stands, or would, or what is behind it.
+    fn place(&self, key: &[u8], is_behind: bool) -> Place {
+        let segment = self.segment(prefix(key), key);
+        let of = &self.segments[segment];
+        let order = of.order();
+        let at = of.rank(order, key);
+        let is_there = is_behind && order.get(at).is_some_and(|place| of.item(*place).key() == key);
+        Place { segment, at: at + usize::from(is_there) }
+    }
+
+    /// The segment whose range has a key; none has this number where there is no segment.
+    #[inline]
+    fn segment(&self, prefix: u64, key: &[u8]) -> usize {
+        let behind = self.prefixes.partition_point(|start| *start <= prefix);
+        let mut at = behind.wrapping_sub(1);
+        // Of those that begin alike the whole keys tell.
+        if self.prefixes.get(at) == Some(&prefix) && *self.starts[at] > *key {
+            let first = self.prefixes.partition_point(|start| *start < prefix);
+            at = first + self.starts[first..behind].partition_point(|start| **start <= *key);
+            at = at.wrapping_sub(1);
+        }
+        at
+    }
+
+    /// Moves the upper half of a segment's range to a new one behind it.
+    fn split(&mut self, at: usize) {
+        let lower = &mut self.segments[at];
+        let mut items: Vec<(u64, Item)> =
+            lower.items.drain().map(|item| (prefix(item.key()), item)).collect();
+        (lower.order, lower.bytes) = (OnceCell::new(), 0);
+        lower.items.shrink_to(SEGMENT_LEN_MAX, Item::hash); // where deleted keys made it grow
+        let half = items.len() / 2;
+        items.select_nth_unstable_by(half, |a, b| a.0.cmp(&b.0).then_with(|| a.1.key().cmp(b.1.key())));
+        self.prefixes.insert(at + 1, items[half].0);
+        self.starts.insert(at + 1, items[half].1.key().into());
+        let mut upper = Segment { items: HashTable::with_capacity(SEGMENT_LEN_MAX), ..Segment::default() };
+        items.drain(half..).for_each(|(_, item)| upper.insert(item));
+        items.into_iter().for_each(|(_, item)| lower.insert(item));
+        self.segments.insert(at + 1, upper);
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Place {
+    segment: usize,
+    /// In the segment's order.
+    at: usize,
+}
+
+/// The items of a range of keys.
+#[derive(Clone, Debug)]
+pub(super) struct Range<'t> {
+    segments: &'t [Segment],
+    first: Place,
+    /// Behind the last.
+    end: Place,
+}
+
+impl<'t> Iterator for Range<'t> {
+    type Item = &'t Item;
+
+    fn next(&mut self) -> Option<&'t Item> {
+        loop {
+            if self.first.segment > self.end.segment {
+                return None;
+            }
+            let segment = self.segments.get(self.first.segment)?;
+            let order = segment.order();
+            let end = if self.first.segment == self.end.segment { self.end.at } else { usize::MAX };
+            if self.first.at < end.min(order.len()) {
+                self.first.at += 1;
+                return Some(segment.item(order[self.first.at - 1]));
+            }
+            self.first = Place { segment: self.first.segment + 1, at: 0 };
+        }
+    }
+}
+
+impl<'t> DoubleEndedIterator for Range<'t> {
+    fn next_back(&mut self) -> Option<&'t Item> {
+        loop {
+            if self.first.segment > self.end.segment {
+                return None;
+            }
+            let segment = self.segments.get(self.end.segment)?;
+            let order = segment.order();
+            let at = self.end.at.min(order.len());
+            let first = if self.first.segment == self.end.segment { self.first.at } else { 0 };
+            if at > first {
+                self.end.at = at - 1;
+                return Some(segment.item(order[at - 1]));
+            }
+            let Some(before) = self.end.segment.checked_sub(1) else {
+                self.end.at = 0;
+                return None;
+            };
+            self.end = Place { segment: before, at: usize::MAX };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+
+    type Model = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+    fn owned(item: &Item) -> (Vec<u8>, Option<Vec<u8>>) {
+        (item.key().to_vec(), item.value().map(<[u8]>::to_vec))
+    }
+
+    /// Keys that begin alike, and keys that do not.
+    fn random_key(rng: &mut fastrand::Rng) -> Vec<u8> {
+        let number = rng.u32(..5000);
+        match number % 4 {
+            0 => number.to_le_bytes().to_vec(),
+            1 => b"a".repeat(rng.usize(..30)),
+            _ => format!("user:profile:{number}").into_bytes(),
+        }
+    }
+
+    #[test]
+    fn a_memtable_agrees_with_a_sorted_map() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let hashes = RandomState::default();
+        let (mut table, mut model) = (Memtable::default(), Model::new());
+        for step in 0..40_000_u32 {
+            let key = random_key(&mut rng);
+            let sought = Sought::new(&hashes, &key);
+            let value = (rng.u8(..9) > 0).then(|| vec![b'v'; rng.usize(..20)]);
+            let parts = value.as_deref().map(|value| value.split_at(value.len() / 2));
+            let before = model.get(&key).cloned();
+            assert_eq!(table.get(&sought).map(|item| owned(item).1), before, "step {step}");
+            if rng.u8(..4) == 0 {
+                assert_eq!(table.remove(&sought).map(|item| owned(&item).1), before);
+                model.remove(&key);
+                continue;
+            }
+            if step % 2 == 0 {
+                table.take(&sought.item(None));
+                table.insert(sought.item(parts));
+            } else {
+                let seen = table.set(&sought, parts, |seen| seen.map(<[u8]>::to_vec));
+                assert_eq!(seen, before);
+                if seen.is_none() {
+                    table.insert(sought.item(parts));
+                }
+            }
+            model.insert(key, value);
+            if step % 50 == 0 {
+                let (a, b) = (random_key(&mut rng), random_key(&mut rng));
+                let (from, to) = if a < b { (a, b) } else { (b, a) };
+                let ends = [Bound::Included(&from[..]), Bound::Excluded(&from)][rng.usize(..2)];
+                let ends = (
+                    ends,
+                    [Bound::Included(&to[..]), Bound::Excluded(&to), Bound::Unbounded][rng.usize(..3)],
+                );
+                if from == to {
+                    continue;
+                }
+                let expected =
+                    || model.range::<[u8], _>(ends).map(|(key, value)| (key.clone(), value.clone()));
+                assert!(table.range(ends).map(owned).eq(expected()), "step {step}");
+                assert!(table.range(ends).rev().map(owned).eq(expected().rev()), "step {step}");
+            }
+        }
+        assert_eq!(table.len, model.len());
+        let bytes: usize =
+            model.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len)).sum();
+        assert_eq!(table.bytes(), bytes as u64 + model.len() as u64 * ITEM_BYTES);
+        assert!(table.segments.len() > 4, "segments were split");
+        assert!(table.segments.iter().all(|segment| segment.items.len() < SEGMENT_LEN_MAX));
+        let middle = model.keys().nth(model.len() / 2).unwrap().clone();
+        let start = model.keys().nth(7).unwrap().clone();
+        assert!(!table.take_span((&start, Some(&middle))).is_empty());
+        model.retain(|key, _| *key < start || *key >= middle);
+        assert!(table.range((Bound::Unbounded, Bound::Unbounded)).map(owned).eq(model));
+        while table.pop_segment().count() > 0 {}
+        assert_eq!(
+            (table.len, table.bytes(), table.range((Bound::Unbounded, Bound::Unbounded)).count()),
+            (0, 0, 0)
+        );
+    }
+
+    #[test]
+    fn touching_leaves_what_is_not_there() {
+        let hashes = RandomState::default();
+        let mut table = Memtable::default();
+        let keys: Vec<[u8; 1]> = (0..100).map(|number| [number]).collect();
+        let spots = || keys.iter().map(|key| Sought::new(&hashes, key).spot).collect::<Spots>();
+        let mut all = spots();
+        table.touch(&mut all);
+        assert_eq!(all.len(), 100);
+        keys.iter().step_by(2).for_each(|key| table.insert(Sought::new(&hashes, key).item(None)));
+        table.touch(&mut all);
+        let odd = spots().into_iter().skip(1).step_by(2).map(|spot| spot.hash);
+        assert!(all.iter().map(|spot| spot.hash).eq(odd));
+    }
+}

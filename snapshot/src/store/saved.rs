@@ -1,0 +1,139 @@
+//! The files of a group's snapshot, as its machine sees them.
+
+use std::ops::Bound;
+use std::rc::Rc;
+
+use raft::Index;
+
+use super::tombstones::RangeTombstones;
+use super::walk::{Items, Source};
+use crate::cache::lookups::{Lookups, NotYet};
+use crate::cache::open_file::{Miss, OpenFile};
+use crate::file::reader::Access;
+
+/// Background work has so many blocks loaded at a time: some milliseconds of reading.
+const BACKGROUND_BLOCKS: usize = 256;
+
+/// A value, and the entry that its file stands at.
+pub(super) type Found<'a> = Option<(&'a [u8], Index)>;
+
+/// The entries of a group's snapshot, read where they lie in its files: of each key the newest.
+///
+/// While a machine looks ahead or answers a query, not all of them are in memory. The engine loads
+/// what was missing, drops what the machine said or that it panicked, and asks again. [`Saved::get`] answers then as if the key were not
+/// there; [`Saved::try_get`] tells the two apart, so that `?` ends a query that would be dropped. In all other calls what is
+/// missing is waited for. Should the files be found damaged, what is asked for seems not to be there, and the node ends before anybody
+/// hears of that.
+#[derive(Clone, Debug)]
+pub struct Saved {
+    /// Newest first.
+    pub(crate) files: Vec<Rc<OpenFile>>,
+    pub(super) lookups: Lookups,
+}
+
+impl Saved {
+    pub(crate) fn new(files: Vec<Rc<OpenFile>>, lookups: Lookups) -> Saved {
+        Saved { files, lookups }
+    }
+
+    /// The newest value under a key, which may say that it [was deleted](crate::Frozen::changes). `None`: it is not there, or, in a
+    /// query or a look ahead, [not in memory yet](Saved::try_get).
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        self.try_get(key).ok().flatten()
+    }
+
+    /// The newest value under a key, which may say that it [was deleted](crate::Frozen::changes).
+    ///
+    /// # Errors
+    /// [`NotYet`], in queries and looks ahead only: whatever the machine answers, it is asked again.
+    pub fn try_get(&self, key: &[u8]) -> Result<Option<&[u8]>, NotYet> {
+        Ok(self.find(key)?.map(|(value, _)| value))
+    }
+
+    pub(super) fn find(&self, key: &[u8]) -> Result<Found<'_>, NotYet> {
+        self.search(key, self.lookups.access()).or_else(|miss| self.lookups.missed(miss).map(|()| None))
+    }
+
+    /// The same in resident blocks. Nothing is loaded for it.
+    pub(super) fn find_resident(&self, key: &[u8]) -> Result<Found<'_>, NotYet> {
+        self.search(key, Access::Resident).or_else(|miss| match miss {
+            Miss::NotResident(..) => Err(NotYet),
+            Miss::Damaged(_) => self.lookups.missed(miss).map(|()| None),
+        })
+    }
+
+    fn search(&self, key: &[u8], access: Access) -> Result<Found<'_>, Miss> {
+        for (number, open) in (1..).zip(&self.files) {
+            let found = match number == self.files.len() {
+                true => open.file.get_by(key, access),
+                false if runtime::mutant!("store.reads_oldest_file") => continue,
+                false => open.file.get_filtered_by(key, access),
+            };
+            if let Some(value) = found.map_err(|error| Miss::of(error, open))? {
+                return Ok(Some((value, open.index())));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether no lookup misses.
+    pub(super) fn is_resident(&self) -> bool {
+        self.files.iter().all(|open| open.is_resident())
+    }
+
+    /// All keys from `key` on, ascending, each with its newest value. In a query or a look ahead it ends before what is not in memory
+    /// yet; the machine is asked again then.
+    pub fn entries_from<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+        self.walk(key, None).entries().map_while(Result::ok)
+    }
+
+    /// The keys from `key` on that `tombstones` do not hide.
+    pub(super) fn walk<'a>(&'a self, key: &[u8], tombstones: Option<&'a RangeTombstones>) -> Items<'a> {
+        let ends = (Bound::Included(key), Bound::Unbounded);
+        Items::new(self.sources(self.lookups.access()), ends, false, [tombstones, None], Some(&self.lookups))
+    }
+
+    /// The files as layers of a walk.
+    pub(super) fn sources(&self, access: Access) -> impl Iterator<Item = (Source<'_>, Index)> {
+        self.files.iter().map(move |open| (Source::File(open, access), open.index()))
+    }
+
+    /// Says whether what was looked at last was not all in memory. Does not keep the files. Of tests.
+    #[doc(hidden)]
+    pub fn has_missed(&self) -> impl Fn() -> bool + use<> {
+        let lookups = self.lookups.clone();
+        move || lookups.has_missed()
+    }
+
+    /// All entries as they are, and nothing is noted; `None` if some are damaged. Of tests, which watch.
+    #[doc(hidden)]
+    pub fn peek(&self) -> Option<Vec<(&[u8], &[u8])>> {
+        let all = (Bound::Unbounded, Bound::Unbounded);
+        Items::new(self.sources(Access::Peek), all, false, [None; 2], None)
+            .entries()
+            .map(Result::ok)
+            .collect()
+    }
+
+    /// The entry that the newest file stands at. Of tests.
+    #[doc(hidden)]
+    pub fn id(&self) -> Option<raft::EntryId> {
+        self.files.first().map(|open| open.reference.name.id)
+    }
+
+    /// How long the files are, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.files.iter().map(|open| open.reference.bytes).sum()
+    }
+
+    /// How many entries they have, counting each that newer ones hide.
+    pub fn items(&self) -> u64 {
+        self.files.iter().map(|open| open.file.summary().items).sum()
+    }
+
+    /// Looks at what is in memory and nothing else, for background work that can go on later. `Err`: something was missing, which
+    /// the engine loads now; what `look` came to then is to be taken for an attempt that stopped there.
+    pub fn at_hand<R>(&self, look: impl FnOnce() -> R) -> Result<R, R> {
+        self.lookups.resident_only(BACKGROUND_BLOCKS, look)
+    }
+}

@@ -1,0 +1,128 @@
+//! Blocks are missed, loaded, verified and evicted.
+
+use std::ops::Bound::{Excluded, Unbounded};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::GROUP;
+use super::group::{Group, REFUSED, cold, key};
+use crate::fake_disk::run;
+use crate::file::reader::Section;
+use crate::{Load, NotYet, SnapshotError};
+
+/// Of each round and file: the section that was loaded, and how many blocks.
+fn shape(rounds: &[Vec<Load>]) -> Vec<Vec<(Option<Section>, u64)>> {
+    rounds.iter().map(|loads| loads.iter().map(|load| (load.section, load.blocks())).collect()).collect()
+}
+
+fn rounds_of_get(group: &Group, number: u32) -> Vec<Vec<Load>> {
+    let (len, rounds) = group.serve(|store| Ok(store.get(&key(number))?.map(<[u8]>::len)));
+    assert_eq!(len, Some(300));
+    rounds
+}
+
+/// Indexes are the time that a first answer takes after a start, and filters are three times as long.
+#[test]
+fn the_first_lookup_waits_for_all_indexes_at_once_and_for_no_filters() {
+    let (group, _) = cold(&[8000, 1000, 400], u64::MAX);
+    let rounds = |number| shape(&rounds_of_get(&group, number));
+    assert!(rounds(2).is_empty(), "the first block of the newest file is read without an index");
+    let (one, filters) = (vec![(None, 1)], vec![(Some(Section::Filters), 1)]);
+    let indexes = vec![(Some(Section::Index), 0); 3];
+    assert_eq!(rounds(20_000), [indexes, one.clone(), one.clone(), one.clone()]);
+    assert_eq!(rounds(40_000), [filters.clone(), filters.clone(), filters]);
+    assert_eq!(rounds(60_000), [one], "newer files need not be read any more");
+    assert!(rounds(60_000).is_empty());
+    let missed = (0..2000)
+        .filter(|number| group.store.resident_only(|| group.store.get(&key(number * 40 + 9))).is_err());
+    assert!(missed.count() < 120, "about one absent key in a hundred passes each file's filter");
+}
+
+#[test]
+fn a_walk_loads_from_all_files_at_once_and_more_the_longer_it_is() {
+    for descending in [false, true] {
+        let (group, _) = cold(&[8000, 1000, 400], u64::MAX);
+        let ends = (Excluded(&key(19_999)[..]), Unbounded);
+        let (count, rounds) = group
+            .serve(|store| store.range(ends, descending).try_fold(0, |count, item| item.map(|_| count + 1)));
+        assert_eq!((count, &shape(&rounds)[1]), (7050, &vec![(None, 1); 3]));
+        assert!(rounds.len() < 20, "{} rounds for 140 blocks", rounds.len());
+    }
+}
+
+#[test]
+fn a_request_is_set_aside_for_each_miss_unless_it_outgrows_the_cache() {
+    for (cache_bytes, expected) in [(u64::MAX, 71), (100_000, 16)] {
+        let (group, _) = cold(&[8000], cache_bytes);
+        let (found, rounds) = group.serve(|store| {
+            (1..=70).try_fold(0, |found, number| Ok(found + store.get(&key(number * 1000))?.iter().count()))
+        });
+        assert_eq!((found, rounds.len()), (70, expected));
+    }
+}
+
+#[test]
+fn the_cache_keeps_its_bound_and_the_blocks_that_are_used() {
+    let (group, _) = cold(&[8000], 200_000);
+    let mut loads_of_hot = 0;
+    for number in 1..70 {
+        rounds_of_get(&group, number * 1000);
+        loads_of_hot += rounds_of_get(&group, 79_000).len();
+        assert!(group.loader.cache.bytes() <= 200_000);
+    }
+    assert!(loads_of_hot <= 2, "{loads_of_hot}");
+    assert_eq!(rounds_of_get(&group, 1000).len(), 1, "it was evicted");
+}
+
+#[test]
+fn what_a_machine_makes_of_missing_blocks_is_dropped_even_a_panic() {
+    let (group, files) = cold(&[2000], u64::MAX);
+    let ask = |number| {
+        let get = AssertUnwindSafe(|| files.get(&key(number)).expect("it was flushed").len());
+        group.loader.cache.lookups().probe(1, || catch_unwind(get).ok())
+    };
+    assert_eq!(ask(9000), Err(NotYet));
+    rounds_of_get(&group, 9000);
+    assert_eq!((ask(9000), ask(9001)), (Ok(Some(300)), Ok(None)), "without a miss a panic is one");
+}
+
+#[test]
+fn a_rotten_block_is_not_loaded() {
+    let (mut group, files) = cold(&[2000], u64::MAX);
+    let path = files.files[0].file.path();
+    let mut bytes = group.disk.bytes(path);
+    bytes[50_000] ^= 1;
+    group.disk.put(path, &bytes);
+    let whole = group.restart(true);
+    assert!(matches!(whole, Err(SnapshotError::Corrupt { offset: 30_000.., .. })), "{whole:?}");
+    let files = group.restart(false).unwrap();
+    rounds_of_get(&group, 9000);
+    for _again in 0..2 {
+        assert!(files.at_hand(|| files.get(&key(1300))).is_err());
+        assert!(group.load().is_err_and(|error| error.is_corrupt()));
+    }
+}
+
+#[test]
+fn a_file_with_foreign_entries_is_refused_and_not_damaged() {
+    let mut group = Group::new(u64::MAX, u64::MAX);
+    group.store.put(b"key", (REFUSED, b""), |_| ());
+    group.flush();
+    for is_whole in [false, true] {
+        let error = group.restart(is_whole).unwrap_err();
+        assert!(
+            error.is_refused() && !error.is_corrupt() && error.to_string().ends_with("refused"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn files_are_kept_while_they_are_open_also_an_empty_one() {
+    let (mut group, files) = cold(&[0], u64::MAX);
+    assert_eq!((files.get(b"key"), files.entries_from(b"").count()), (None, 0));
+    group.store.clear();
+    group.loader.folder.forget(GROUP);
+    assert_eq!(run(group.loader.folder.collect()).unwrap(), 0);
+    drop(files);
+    assert_eq!(run(group.loader.folder.collect()).unwrap(), 1);
+}

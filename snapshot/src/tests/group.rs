@@ -1,0 +1,120 @@
+//! A store with its folder, loader and flushes, driven as a shard drives them.
+
+use std::rc::Rc;
+
+use super::{GROUP, id, open, spec};
+use crate::fake_disk::{FakeDisk, run};
+use crate::{
+    Attempts, CheckEntry, Flush, Load, Loader, Maintenance, NotYet, OpenMode, Pager, RangeTombstones,
+    RestoreError, Saved, SnapshotError, Store,
+};
+
+pub const REFUSED: &[u8] = b"refused";
+const CHECK: CheckEntry =
+    |_key, value| if value == REFUSED { Err(RestoreError::new("refused")) } else { Ok(()) };
+
+pub struct Group {
+    pub disk: FakeDisk,
+    pub loader: Loader<FakeDisk>,
+    pub store: Store,
+    /// The last entry.
+    pub index: u64,
+    /// Those of the newest flush that was begun.
+    tombstones: RangeTombstones,
+    rows_bytes: u64,
+    cache_bytes: u64,
+}
+
+impl Group {
+    pub fn new(rows_bytes: u64, cache_bytes: u64) -> Group {
+        let disk = FakeDisk::default();
+        let loader = Loader::new(open(&disk, &[]).0, Pager::Simulated, cache_bytes);
+        Group {
+            disk,
+            loader,
+            store: Store::new(rows_bytes),
+            index: 0,
+            tombstones: RangeTombstones::default(),
+            rows_bytes,
+            cache_bytes,
+        }
+    }
+
+    pub fn begin_flush(&mut self) -> Flush<FakeDisk> {
+        self.index += 1;
+        self.tombstones = self.store.range_tombstones().clone();
+        let slot = self.loader.folder.begin_build(GROUP, id(self.index)).unwrap();
+        Flush::new(&self.loader, slot, self.store.freeze(), self.store.wants_files().then_some(CHECK))
+    }
+
+    pub fn end_flush(&mut self, flush: Flush<FakeDisk>, is_kept: bool) {
+        let flushed = run(flush.run(spec(), Rc::new(|_bytes| Box::pin(async {})))).unwrap();
+        self.store.flushed(is_kept);
+        if is_kept {
+            self.loader.folder.publish(&flushed.manifest);
+            flushed.files.into_iter().for_each(|files| self.store.replace_files(files));
+        }
+    }
+
+    pub fn flush(&mut self) {
+        let flush = self.begin_flush();
+        self.end_flush(flush, true);
+    }
+
+    /// Starts anew from the checkpoint, with an empty cache.
+    pub fn restart(&mut self, is_whole: bool) -> Result<Saved, SnapshotError> {
+        self.loader = Loader::new(self.loader.folder.clone(), Pager::Simulated, self.cache_bytes);
+        let manifest = self.loader.folder.manifest(GROUP).unwrap();
+        let files = run(self.loader.open(&manifest, CHECK, OpenMode { is_whole, rests: false }))?;
+        self.store = Store::new(self.rows_bytes);
+        self.store.open(files.clone(), self.tombstones.clone());
+        Ok(files)
+    }
+
+    /// Loads one round.
+    pub fn load(&self) -> Result<Vec<Load>, SnapshotError> {
+        let loads = self.loader.cache.take_wanted();
+        run(self.loader.load(&loads))?;
+        self.loader.cache.loaded(&loads);
+        Ok(loads)
+    }
+
+    /// Serves a request. Answers the rounds that it took, too.
+    pub fn serve<R>(&self, mut request: impl FnMut(&Store) -> Result<R, NotYet>) -> (R, Vec<Vec<Load>>) {
+        let (mut attempts, mut rounds) = (Attempts::default(), Vec::new());
+        loop {
+            match self.loader.cache.lookups().attempt(&mut attempts, 1, || request(&self.store).ok()) {
+                Ok(answer) => return (answer.expect("nothing was missing"), rounds),
+                Err(NotYet) => rounds.push(self.load().unwrap()),
+            }
+        }
+    }
+
+    pub fn maintain(&mut self, slices: usize) {
+        for _ in 0..slices {
+            if self.store.maintenance() != Maintenance::Done {
+                let _more = self.store.maintain(20_000);
+                self.load().unwrap();
+            }
+        }
+    }
+}
+
+pub fn key(number: u32) -> Vec<u8> {
+    format!("key {number:06}").into_bytes()
+}
+
+/// A group with a file for each of `counts`, the oldest first, of which nothing but the first block is resident. No key
+/// is in two files.
+pub fn cold(counts: &[u32], cache_bytes: u64) -> (Group, Saved) {
+    let mut group = Group::new(0, cache_bytes);
+    for (file, count) in (0..).zip(counts) {
+        for number in 0..*count {
+            group.store.put(&key(number * (counts[0] / count) * 10 + file), (&[1; 300], b""), |_| ());
+        }
+        group.flush();
+    }
+    let files = group.restart(false).unwrap();
+    assert_eq!(files.files.len(), counts.len());
+    (group, files)
+}
