@@ -11,17 +11,24 @@ use crate::state_machine::NotYet;
 
 /// Programs' keys begin so in the ordered map.
 const DATA: u8 = b'd';
-/// So does the list of keys that an entry changed, before the entry's index.
+/// So do the lists of keys that entries changed, before their [`Place`].
 const CHANGED: u8 = b'l';
-/// Up to which entry such lists were dropped.
-const DROPPED: &[u8] = b"t";
 
-/// Lists are kept of at least so many entries.
-const HISTORY: u64 = 65_536;
-/// They are dropped so many at a time.
-const DROPPED_AT_ONCE: u64 = 256;
-/// So many lists are looked at for one question of who watches.
+/// Lists are kept of so many entries before the last change.
+pub(super) const HISTORY: u64 = 65_536;
+/// Older ones are dropped once in so many entries.
+const DROPPED_AT_ONCE: u64 = 1024;
+/// Holds the first entry whose lists are kept.
+const KEPT_FROM: &[u8] = b"t";
+/// Keys of one list: the longest fit one value.
+const LIST_KEYS: usize = 128;
+/// So many changed keys are looked at for one answer to a watch.
 const LOOKED_AT_MAX: usize = 4096;
+/// An answer ends with the key that brings it to so many bytes. The handle asks for the rest.
+const ANSWER_BYTES: usize = 8 << 20;
+
+/// A change in the history: the index of its entry, and its number there.
+pub(super) type Place = (u64, usize);
 
 /// The longest key of a program.
 pub(super) const OWN_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 1;
@@ -49,8 +56,10 @@ pub enum Question {
     Get(Key),
     /// A page of a range, ascending or descending.
     Page(Bound<Key>, Bound<Key>, bool, usize),
-    /// What has changed under a prefix behind an entry.
-    Changes(Key, u64, usize),
+    /// What has changed under a prefix from a place on.
+    Changes(Key, Place),
+    /// The entry of the last change.
+    LastEntry,
 }
 
 /// What is answered.
@@ -60,9 +69,11 @@ pub enum Found {
     Value(Option<Value>),
     /// To [`Question::Page`].
     Page(Page),
-    /// The keys that have changed with their values as they are now, and the entry up to which that is all.
-    Changes(Vec<Pair>, u64),
-    /// Which keys changed so long ago is not known any more; from this entry on it is.
+    /// The keys that have changed with their values as they are now, and the place to go on from.
+    Changes(Vec<Pair>, Place),
+    /// To [`Question::LastEntry`].
+    LastEntry(u64),
+    /// Which keys changed so long ago is not known any more; behind this entry it is.
     TooOld(u64),
 }
 
@@ -78,6 +89,11 @@ impl Page {
         }
         self.0.extend_from_slice(key);
         self.0.extend_from_slice(value);
+    }
+
+    /// Whether it may have ended for its bytes.
+    pub(super) fn is_full(&self) -> bool {
+        self.0.len() >= ANSWER_BYTES
     }
 
     /// Each with memory of its own.
@@ -106,10 +122,9 @@ fn sorted(index: u64) -> [u8; 8] {
     index.to_be_bytes()
 }
 
-fn list_at(index: u64) -> Vec<u8> {
-    let mut key = vec![CHANGED];
-    key.extend(sorted(index));
-    key
+/// The key of the list that has a change.
+fn list_at((index, number): Place) -> Vec<u8> {
+    [&[CHANGED][..], &sorted(index), &sorted((number / LIST_KEYS) as u64)].concat()
 }
 
 fn index_of(bytes: &[u8]) -> u64 {
@@ -138,24 +153,30 @@ impl Machine for MapMachine {
 
     /// False: something required does not hold, and nothing has changed.
     fn apply(&self, entry: &Entry, commit: Commit, tx: &mut Tx<'_>) -> Result<bool, NotYet> {
-        for (key, value) in &commit.required {
-            if tx.get(own(key))? != value.as_ref().map(|value| value.as_slice()) {
+        // All are asked for before the first `?`, so that one round loads them.
+        let found: Vec<_> = commit.required.iter().map(|(key, _)| tx.get(own(key))).collect();
+        for (found, (_, value)) in found.into_iter().zip(&commit.required) {
+            if found? != value.as_ref().map(|value| value.as_slice()) {
                 return Ok(false);
             }
         }
-        let keys: Vec<&Key> = commit.changes.iter().map(|(key, _)| key).collect();
-        let index = entry.id.index.0;
-        tx.put(list_at(index), postcard::to_stdvec(&keys).expect("a list of keys can be written"));
+        let (index, kept_from) = (entry.id.index.0, tx.get(KEPT_FROM)?.map_or(0, index_of));
+        if index >= kept_from + HISTORY + DROPPED_AT_ONCE {
+            tx.delete_range(list_at((0, 0))..list_at((index - HISTORY, 0)))?;
+            tx.put(KEPT_FROM, sorted(index - HISTORY));
+        }
+        for (number, some) in (0..).step_by(LIST_KEYS).zip(commit.changes.chunks(LIST_KEYS)) {
+            let keys: Vec<&Key> = some.iter().map(|(key, _)| key).collect();
+            tx.put(
+                list_at((index, number)),
+                postcard::to_stdvec(&keys).expect("a list of keys can be written"),
+            );
+        }
         for (key, value) in commit.changes {
             match value {
-                Some(value) => tx.put(own(&key), value.into_vec()),
+                Some(value) => tx.put(own(&key), value),
                 None => tx.delete(own(&key)),
             }
-        }
-        if index.is_multiple_of(DROPPED_AT_ONCE) && index > HISTORY {
-            let kept_from = index - HISTORY;
-            tx.delete_range(list_at(0)..list_at(kept_from))?;
-            tx.put(DROPPED, sorted(kept_from));
         }
         Ok(true)
     }
@@ -170,35 +191,53 @@ impl Machine for MapMachine {
                 for item in items.take(limit) {
                     let (key, value) = item?;
                     page.push(&key[1..], value);
+                    if page.is_full() {
+                        break;
+                    }
                 }
                 Ok(Found::Page(page))
             }
-            Question::Changes(prefix, after, limit) => changes(&prefix, after, limit, view),
+            Question::Changes(prefix, from) => changes(&prefix, from, view),
+            Question::LastEntry => {
+                let last = view.range_back([CHANGED]..[CHANGED + 1]).next().transpose()?;
+                let dropped = view.get(KEPT_FROM)?.map_or(0, index_of);
+                Ok(Found::LastEntry(last.map_or(dropped, |(key, _)| index_of(&key[1..9]))))
+            }
         }
     }
 }
 
-fn changes(prefix: &[u8], after: u64, limit: usize, view: &View<'_>) -> Result<Found, NotYet> {
-    let kept_from = view.get(DROPPED)?.map_or(0, index_of);
-    let next = after.saturating_add(1);
-    if next < kept_from {
-        return Ok(Found::TooOld(kept_from));
+fn changes(prefix: &[u8], from: Place, view: &View<'_>) -> Result<Found, NotYet> {
+    let kept_from = view.get(KEPT_FROM)?.map_or(0, index_of);
+    if from.0 < kept_from {
+        return Ok(Found::TooOld(kept_from - 1));
     }
-    let (mut changed, mut last): (Vec<Pair>, u64) = (Vec::new(), after);
-    let mut known = HashSet::new();
-    for list in view.range(list_at(next)..vec![CHANGED + 1]).take(LOOKED_AT_MAX) {
+    let (mut found, mut looked_at, mut next) = (Vec::new(), 0, from);
+    for list in view.range(list_at(from)..vec![CHANGED + 1]) {
         let (key, keys) = list?;
-        if changed.len() >= limit {
+        let (index, first) =
+            (index_of(&key[1..9]), usize::try_from(index_of(&key[9..])).unwrap_or(0) * LIST_KEYS);
+        // An answer that begins within a batch ends with it.
+        if looked_at >= LOOKED_AT_MAX || from.1 > 0 && index > from.0 {
+            next = (index, first);
             break;
         }
-        last = index_of(&key[1..]);
-        let keys: Vec<Key> = postcard::from_bytes(keys).expect("lists are written by `apply`");
-        for key in keys.into_iter().filter(|key| key.starts_with(prefix)) {
-            if known.insert(key.clone()) {
-                let value = view.get(own(&key))?.map(ByteBuf::from);
-                changed.push((key, value));
-            }
-        }
+        let keys: Vec<&[u8]> = postcard::from_bytes(keys).expect("lists are written by `apply`");
+        looked_at += keys.len();
+        let wanted = (first..)
+            .map(|number| (index, number))
+            .zip(keys)
+            .filter(|(place, key)| *place >= from && key.starts_with(prefix));
+        found.extend(wanted.map(|(place, key)| (place, key, view.get(own(key)))));
+        next = (index + 1, 0);
     }
-    Ok(Found::Changes(changed, last))
+    let (mut changed, mut known, mut bytes) = (Vec::new(), HashSet::new(), 0);
+    for (place, key, value) in found.into_iter().filter(|(_, key, _)| known.insert(*key)) {
+        if bytes >= ANSWER_BYTES {
+            return Ok(Found::Changes(changed, place));
+        }
+        bytes += key.len() + value?.map_or(0, <[u8]>::len);
+        changed.push((Key::from(key), value?.map(Value::from)));
+    }
+    Ok(Found::Changes(changed, next))
 }

@@ -1,7 +1,7 @@
 //! A replicated key-value map for Rust programs, in the order of its keys.
 //!
 //! ```
-//! use ringraft::{Batch, Engine, Map};
+//! use ringraft::{Batch, Engine, Map, Prefix};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let cluster = Engine::local_cluster(1, Map::machine)?;
@@ -10,7 +10,7 @@
 //! assert!(map.compare_and_set("user/7", Some(b"ada"), Some(b"grace")).wait()?);
 //! let moved = Batch::new().require("user/7", "grace").delete("user/7").put("user/8", "grace");
 //! assert!(map.commit(moved).wait()?);
-//! assert_eq!(map.page("user/".., 10).wait()?, [(b"user/8".to_vec(), b"grace".to_vec())]);
+//! assert_eq!(map.page(Prefix::new("user/"), 10).wait()?, [(b"user/8".to_vec(), b"grace".to_vec())]);
 //!
 //! let mut watch = map.watch("user/", 0);
 //! let changes = watch.changes().wait()?;
@@ -28,6 +28,8 @@ mod pause;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -37,7 +39,7 @@ use serde_bytes::ByteBuf;
 
 use crate::error::{ProposeError, QueryError};
 use crate::group::Group;
-use crate::ordered::{Handle, KeyRange, Ordered};
+use crate::ordered::{Handle, KeyRange, Ordered, VALUE_BYTES_MAX};
 use machine::{Commit, Found, OWN_KEY_BYTES_MAX, Question};
 
 pub use answer::Answer;
@@ -46,9 +48,6 @@ pub use machine::MapMachine;
 /// How long who watches waits between two looks: first this, then ever longer.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 const LOOK_AGAIN_MAX: Duration = Duration::from_millis(100);
-
-/// Changes that one look may bring; a few more, if one batch has them.
-const CHANGES_MAX: usize = 1000;
 
 /// A key with its value.
 pub type Item = (Vec<u8>, Vec<u8>);
@@ -69,13 +68,17 @@ pub enum MapError {
     /// A key is too long. Nothing was changed.
     #[error("a key has {0} bytes, the limit is {OWN_KEY_BYTES_MAX}")]
     KeyTooLong(usize),
+    /// A value is too long. Nothing was changed.
+    #[error("a value has {0} bytes, the limit is {VALUE_BYTES_MAX}")]
+    ValueTooLong(usize),
     /// The keys of one batch, or of one watch, lie in several ranges of a map that is spread. Nothing was changed.
     #[error("the keys lie in several ranges of the map")]
     SeveralRanges,
-    /// What changed so long ago is not known any more: read what there is, and watch from this entry on.
-    #[error("what changed before entry {from} is not known any more")]
+    /// The map knows the changes of its last 65,536 entries. Ask for [`Map::last_entry`], read what there is, and watch
+    /// behind that entry.
+    #[error("what changed up to entry {from} is not known any more")]
     TooOld {
-        /// The first entry that one can watch from.
+        /// The first entry that one can watch behind.
         from: u64,
     },
 }
@@ -140,13 +143,14 @@ impl Map {
 
     /// A map over several groups: each has the keys from its own first one up to that of the next. Name the same ranges in each program and for
     /// ever: keys do not move. The range in front begins with the smallest key, whatever is said.
+    ///
+    /// # Panics
+    /// Without any range.
     pub fn spread(ranges: impl IntoIterator<Item = (Vec<u8>, Group)>) -> Map {
         let mut ranges: Vec<_> =
             ranges.into_iter().map(|(first, group)| (first, Handle::new(group))).collect();
         ranges.sort_by(|(one, _), (other, _)| one.cmp(other));
-        if let Some((first, _)) = ranges.first_mut() {
-            first.clear();
-        }
+        ranges.first_mut().expect("a map has at least one range").0.clear();
         Map { ranges }
     }
 
@@ -154,8 +158,11 @@ impl Map {
         if key.len() > OWN_KEY_BYTES_MAX {
             return Err(MapError::KeyTooLong(key.len()));
         }
-        let behind = self.ranges.partition_point(|(first, _)| first.as_slice() <= key);
-        behind.checked_sub(1).ok_or(MapError::SeveralRanges)
+        Ok(self.range_of(key))
+    }
+
+    fn range_of(&self, key: &[u8]) -> usize {
+        self.ranges.partition_point(|(first, _)| first.as_slice() <= key) - 1
     }
 
     /// The value of a key.
@@ -200,7 +207,10 @@ impl Map {
 
     /// Makes all changes of a batch at one moment. False: something that it requires does not hold, and nothing has changed.
     pub fn commit(&self, batch: Batch) -> Answer<bool> {
-        let keys = batch.0.required.iter().chain(&batch.0.changes).map(|(key, _)| self.place(key));
+        let keys = batch.0.required.iter().chain(&batch.0.changes).map(|(key, value)| match value {
+            Some(value) if value.len() > VALUE_BYTES_MAX => Err(MapError::ValueTooLong(value.len())),
+            _ => self.place(key),
+        });
         let place = keys.collect::<Result<Vec<usize>, _>>().and_then(|places| match places.first() {
             Some(first) if places.iter().all(|place| place == first) => Ok(*first),
             Some(_) => Err(MapError::SeveralRanges),
@@ -213,7 +223,7 @@ impl Map {
     /// The first keys of a range with their values, ascending, at most `limit`. The next page begins behind the last key:
     /// `(Bound::Excluded(last), Bound::Unbounded)`.
     ///
-    /// The node that answers holds the whole page in memory: choose `limit` by how large the values are.
+    /// A [`Prefix`](crate::Prefix) is a range, too. A page of more than 8 MiB is read in parts, each of one moment.
     pub fn page(&self, range: impl KeyRange, limit: usize) -> Answer<Vec<Item>> {
         self.walk(&range, false, limit)
     }
@@ -225,26 +235,47 @@ impl Map {
 
     fn walk(&self, range: &impl KeyRange, descending: bool, limit: usize) -> Answer<Vec<Item>> {
         let (from, to) = range.ends();
-        let (from, to) = (from.map(bytes), to.map(bytes));
-        let question = move |limit| Question::Page(from.clone(), to.clone(), descending, limit);
-        let mut groups: Vec<Handle<MapMachine>> =
-            self.ranges.iter().map(|(_, group)| group.clone()).collect();
-        if descending {
+        let place = |end, open| match end {
+            Bound::Included(key) | Bound::Excluded(key) => self.range_of(key),
+            Bound::Unbounded => open,
+        };
+        let ranges = self.ranges.get(place(from, 0)..=place(to, self.ranges.len() - 1)).unwrap_or_default();
+        // The group that is asked stands last.
+        let mut groups: Vec<Handle<MapMachine>> = ranges.iter().map(|(_, group)| group.clone()).collect();
+        if !descending {
             groups.reverse();
         }
-        let mut groups = groups.into_iter();
+        let mut ends = [from.map(bytes), to.map(bytes)];
+        let question =
+            move |[from, to]: [Bound<ByteBuf>; 2], limit| Question::Page(from, to, descending, limit);
         // On its way at once, as all that is asked of a group.
-        let mut asked = groups.next().map(|group| group.query(&question(limit)));
+        let mut asked = groups.last().map(|group| group.query(&question(ends.clone(), limit)));
         Answer::new(async move {
             let mut page = Vec::new();
             while let Some(answer) = asked.take() {
                 let Found::Page(more) = answer.await? else { return Err(QueryError::Panicked.into()) };
                 page.extend(more.items());
+                match page.last().filter(|_| more.is_full()) {
+                    Some((last, _)) => ends[usize::from(descending)] = Bound::Excluded(bytes(last.clone())),
+                    None => drop(groups.pop()),
+                }
                 if page.len() < limit {
-                    asked = groups.next().map(|group| group.query(&question(limit - page.len())));
+                    asked =
+                        groups.last().map(|group| group.query(&question(ends.clone(), limit - page.len())));
                 }
             }
             Ok(page)
+        })
+    }
+
+    /// The entry of the last change in the range that has `key`. A watch behind it misses nothing that later reads do not see.
+    pub fn last_entry(&self, key: impl AsRef<[u8]>) -> Answer<u64> {
+        let asked = self.ranges[self.range_of(key.as_ref())].1.query(&Question::LastEntry);
+        Answer::new(async move {
+            match asked.await? {
+                Found::LastEntry(index) => Ok(index),
+                _ => Err(QueryError::Panicked.into()),
+            }
         })
     }
 
@@ -289,26 +320,26 @@ async fn next_changes(
     prefix: &[u8],
     seen: &AtomicU64,
 ) -> Result<Vec<Change>, MapError> {
-    let mut rest = LOOK_AGAIN;
+    let (mut rest, mut from) = (LOOK_AGAIN, (seen.load(Ordering::Relaxed).saturating_add(1), 0));
+    let (mut changes, mut known) = (Vec::new(), HashSet::new());
     loop {
-        let after = seen.load(Ordering::Relaxed);
-        match group.query(&Question::Changes(bytes(prefix), after, CHANGES_MAX)).await? {
-            Found::Changes(changes, last) => {
-                seen.store(last, Ordering::Relaxed);
-                if !changes.is_empty() {
-                    let plain = |(key, value): (ByteBuf, Option<ByteBuf>)| {
-                        (key.into_vec(), value.map(ByteBuf::into_vec))
-                    };
-                    return Ok(changes.into_iter().map(plain).collect());
-                }
-                if last > after {
-                    continue; // others' changes: there may be more behind them
-                }
-            }
+        let (more, next) = match group.query(&Question::Changes(bytes(prefix), from)).await? {
+            Found::Changes(more, next) => (more, next),
             Found::TooOld(from) => return Err(MapError::TooOld { from }),
-            Found::Value(_) | Found::Page(_) => return Err(QueryError::Panicked.into()),
+            _ => return Err(QueryError::Panicked.into()),
+        };
+        let more = more.into_iter().filter(|(key, _)| known.insert(key.clone()));
+        changes.extend(more.map(|(key, value)| (key.into_vec(), value.map(ByteBuf::into_vec))));
+        // A batch is given out whole.
+        if let (index, 0) = next {
+            seen.store(index - 1, Ordering::Relaxed);
+            if !changes.is_empty() {
+                return Ok(changes);
+            }
         }
-        pause::pause(rest).await;
-        rest = (rest * 2).min(LOOK_AGAIN_MAX);
+        if std::mem::replace(&mut from, next) == next {
+            pause::pause(rest).await;
+            rest = (rest * 2).min(LOOK_AGAIN_MAX);
+        }
     }
 }

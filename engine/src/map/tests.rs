@@ -74,3 +74,44 @@ fn a_map_may_be_spread_by_ranges() {
     assert_eq!(Map::new(group(2)).page(.., 9).wait().unwrap().len(), 2, "m and s lie in group 2");
     cluster.shutdown().unwrap();
 }
+
+#[test]
+fn pages_and_changes_of_large_values_come_whole() {
+    let cluster = Engine::local_cluster(1, Map::machine).unwrap();
+    let map = Map::new(cluster.group(1));
+    let keys = ["big/1", "big/2", "big/3", "big/4", "big/5"];
+    let too_long = vec![0; VALUE_BYTES_MAX + 1];
+    assert_eq!(map.put("big/0", too_long).wait(), Err(MapError::ValueTooLong(VALUE_BYTES_MAX + 1)));
+    let batch = keys.iter().fold(Batch::new().put("other", ""), |batch, key| batch.put(*key, ""));
+    assert!(map.commit(batch).wait().unwrap());
+    let of_batch = map.last_entry("").wait().unwrap();
+    let mut all = keys.map(|key| pair(key, &key.repeat(600_000)));
+    all.iter().for_each(|(key, value)| map.put(key.clone(), value.clone()).wait().unwrap());
+    let mut watch = map.watch("big/", 0);
+    assert!(watch.changes().wait().unwrap() == all.clone().map(|(key, value)| (key, Some(value))));
+    assert_eq!(watch.seen(), of_batch);
+    assert!(map.page(crate::Prefix::new("big/"), 9).wait().unwrap() == all);
+    all.reverse();
+    assert!(map.page_back(.."c", 4).wait().unwrap() == all[..4]);
+    cluster.shutdown().unwrap();
+}
+
+#[test]
+fn a_watch_from_too_long_ago_says_so() {
+    let cluster = Engine::local_cluster(1, Map::machine).unwrap();
+    let map = Map::new(cluster.group(1));
+    for _ in 0..machine::HISTORY / 1000 + 3 {
+        let puts: Vec<_> = (0..1000).map(|number| map.put(number.to_string(), "")).collect();
+        puts.into_iter().for_each(|put| put.wait().unwrap());
+    }
+    let last = map.last_entry("").wait().unwrap();
+    let Err(MapError::TooOld { from }) = map.watch("", 0).changes().wait() else {
+        panic!("the history has no end")
+    };
+    assert!(last - from >= machine::HISTORY);
+    assert_eq!(map.watch("", from - 1).changes().wait(), Err(MapError::TooOld { from }));
+    assert_eq!(map.watch("", from).changes().wait().unwrap().len(), 1000);
+    map.delete("7").wait().unwrap();
+    assert_eq!(map.watch("", last).changes().wait().unwrap(), [(b"7".to_vec(), None)]);
+    cluster.shutdown().unwrap();
+}
