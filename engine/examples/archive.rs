@@ -1,67 +1,44 @@
-//! Accounts that may be more than memory holds: two functions over an ordered map, which the engine saves, sends and heals.
-//! `cargo run --example archive`
+//! Accounts that may be more than memory holds: two functions over an ordered map, which the engine saves,
+//! sends and heals. `cargo run --example archive`
 
 use ringraft::{Engine, Entry, Machine, NotYet, Ordered, Tx, View};
-use serde::{Deserialize, Serialize};
 
 struct Archive;
 
-#[derive(Serialize, Deserialize)]
-enum Command {
-    Add { account: String, amount: u64 },
-    Close { account: String },
-}
-
-fn balance(bytes: Option<&[u8]>) -> u64 {
-    bytes.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_le_bytes)
+fn balance(bytes: &[u8]) -> i64 {
+    i64::from_le_bytes(bytes.try_into().expect("a balance has eight bytes"))
 }
 
 impl Machine for Archive {
     const NAME: &'static str = "accounts";
-    type Command = Command;
-    /// What is in the account then.
-    type Reply = u64;
+    type Command = (String, i64); // any type of serde's
+    type Reply = i64;
     type Query = String;
-    type Answer = Vec<(String, u64)>;
+    type Answer = Vec<(Vec<u8>, i64)>;
 
-    fn apply(&self, _entry: &Entry, command: Command, tx: &mut Tx<'_>) -> Result<u64, NotYet> {
-        match command {
-            Command::Add { account, amount } => {
-                let now = balance(tx.get(&account)?) + amount;
-                tx.put(account, now.to_le_bytes());
-                Ok(now)
-            }
-            Command::Close { account } => {
-                tx.delete(account);
-                Ok(0)
-            }
+    /// Adds to an account. An empty one is closed.
+    fn apply(&self, _: &Entry, (name, amount): (String, i64), tx: &mut Tx<'_>) -> Result<i64, NotYet> {
+        let now = tx.get(&name)?.map_or(0, balance).saturating_add(amount);
+        match now {
+            0 => tx.delete(name),
+            _ => tx.put(name, now.to_le_bytes()),
         }
+        Ok(now)
     }
 
     /// The first ten accounts from a name on.
-    fn query(&self, from: String, view: &View<'_>) -> Result<Vec<(String, u64)>, NotYet> {
-        let accounts = view.range(from..).take(10);
-        accounts
-            .map(|item| {
-                item.map(|(name, bytes)| (String::from_utf8_lossy(name).into(), balance(Some(bytes))))
-            })
-            .collect()
+    fn query(&self, from: String, view: &View<'_>) -> Result<Self::Answer, NotYet> {
+        view.range(from..).take(10).map(|item| Ok((item?.0.to_vec(), balance(item?.1)))).collect()
     }
 }
 
 /// Three nodes in one process.
-///
-/// # Errors
-/// What the engine says.
 pub fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = Engine::local_cluster(3, |_group| Ordered::from(Archive))?;
     let archive = cluster.machine::<Archive>(1).ok_or("there is a group 1")?;
-    for (account, amount) in [("grace", 7), ("ada", 2), ("ada", 3), ("edsger", 1)] {
-        archive.propose_blocking(&Command::Add { account: account.into(), amount })?;
+    for (name, amount) in [("grace", 7), ("ada", 2), ("edsger", 1), ("ada", 3), ("edsger", -1)] {
+        println!("{name} has {}", archive.propose_blocking(&(name.into(), amount))?);
     }
-    archive.propose_blocking(&Command::Close { account: "edsger".into() })?;
-    let accounts = archive.query_blocking(&String::new())?;
-    assert_eq!(accounts, [("ada".into(), 5), ("grace".into(), 7)]);
-    println!("{accounts:?}");
+    assert_eq!(archive.query_blocking(&String::new())?, [("ada".into(), 5), ("grace".into(), 7)]);
     Ok(cluster.shutdown()?)
 }
