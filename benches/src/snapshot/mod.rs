@@ -7,9 +7,11 @@ mod files;
 mod foreground;
 mod handle;
 mod large;
+mod memory;
 mod merge;
 mod nodes;
 mod ours;
+mod overwrites;
 mod ranges;
 mod reads;
 mod restart;
@@ -42,7 +44,7 @@ pub struct Settings {
     /// Restarts with each of them.
     #[arg(long, default_value_t = 4)]
     pub restarts: u16,
-    /// The data that is overwritten to count what a node writes, in MiB of keys and values.
+    /// The data that is overwritten, in MiB of keys and values.
     #[arg(long, default_value_t = 1024)]
     pub overwrite_mib: u64,
     /// The data with which the one large node is restarted, in MiB of keys and values, growing.
@@ -81,6 +83,10 @@ pub enum Part {
     Handle,
     /// Pages of 100 keys of a replicated map, beside redb called directly.
     Ranges,
+    /// The memory of a node with a million keys, beside Redis.
+    Memory,
+    /// Overwrites beside new keys, with more data than memory.
+    Overwrites,
     /// Merging two files, beside dd.
     Merge,
     /// Sending a file over loopback, beside cp and sync.
@@ -98,10 +104,12 @@ pub enum Part {
 }
 
 /// All of them that take minutes.
-pub const PARTS: [Part; 9] = [
+pub const PARTS: [Part; 11] = [
     Part::Reads,
     Part::Handle,
     Part::Ranges,
+    Part::Memory,
+    Part::Overwrites,
     Part::Merge,
     Part::Stream,
     Part::Amplification,
@@ -138,6 +146,8 @@ pub fn run(dir: &Path, settings: &Settings, parts: &[Part]) -> anyhow::Result<()
             Part::Reads => reads::run(&place, settings)?,
             Part::Handle => handle::run(&place, settings)?,
             Part::Ranges => ranges::run(&place, settings)?,
+            Part::Memory => memory::run(&place)?,
+            Part::Overwrites => overwrites::run(&place, settings)?,
             Part::Merge => merge::run(&place, settings)?,
             Part::Stream => stream::run(&place, settings)?,
             Part::Amplification => amplification::run(&place, settings)?,
