@@ -5,6 +5,7 @@
 //! something, or it asked to be visited again ([`Node::wants_visit`]). A visit is what one pass of the production
 //! driver's loop is.
 
+mod calls;
 mod looks;
 mod slot;
 
@@ -19,6 +20,7 @@ use runtime::{Disk, Doorbell, MailboxSender, SocketId};
 pub use crate::addresses::{Answer, Names};
 pub use crate::shard::looks::{Bound, Promise, Said, SnapshotLook};
 pub use crate::shard::{Action, ClientData, Dialer, Input};
+pub use calls::Pending;
 
 use crate::addresses::Addresses;
 use crate::builder::Builder;

@@ -38,14 +38,14 @@ impl<M: Machine> From<M> for Ordered<M> {
 }
 
 /// A command's bytes.
-pub(super) fn encode<M: Machine>(command: &M::Command) -> Vec<u8> {
+pub(crate) fn encode<M: Machine>(command: &M::Command) -> Vec<u8> {
     let mut bytes = vec![0; PREFIX_BYTES];
     bytes[0] = FORMAT;
     postcard::to_extend(command, bytes).expect("only a type that cannot be written fails here")
 }
 
 /// A query's bytes.
-pub(super) fn encode_query<M: Machine>(query: &M::Query) -> Vec<u8> {
+pub(crate) fn encode_query<M: Machine>(query: &M::Query) -> Vec<u8> {
     postcard::to_extend(query, vec![QUERY]).expect("only a type that cannot be written fails here")
 }
 

@@ -40,7 +40,7 @@
 //! # Ok(cluster.shutdown()?) }
 //! ```
 
-mod adapter;
+pub(crate) mod adapter;
 mod handle;
 mod keys;
 mod tx;

@@ -9,9 +9,10 @@ use raft::Time;
 use ringraft::kv::{Kv, SlotMap};
 use ringraft::simulation::{Input, Node};
 use ringraft::state_machine::Factory;
-use ringraft::{Builder, Engine, Level};
+use ringraft::{Builder, Engine, Level, Ordered};
 use runtime::SocketId;
 
+use super::embedder::Drawn;
 use super::expiring::WallClock;
 use super::profile::Profile;
 use super::versions::{Version, Versioned};
@@ -249,6 +250,9 @@ pub fn builder(profile: &Profile, machine: usize, node: u16, dir: PathBuf) -> Bu
 
 /// Makes the machines of the groups.
 pub fn factory(profile: &Profile, version: Version) -> Factory {
+    if profile.is_embedded {
+        return Arc::new(move |group| Box::new(Versioned::new(version, Ordered::from(Drawn(group)))));
+    }
     let slots = SlotMap::new(u16::try_from(profile.groups).expect("few groups"));
     let bytes_max = profile.state_bytes_max;
     Arc::new(move |group| {

@@ -71,6 +71,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("transfer.waits_for_place", BySeeds),
     ("restore.served", BySeeds),
     ("store.reads_files", BySeeds),
+    ("store.range_passed", BySeeds),
     ("cache.missed", BySeeds),
     ("read.cold", BySeeds),
     ("apply.cold", BySeeds),

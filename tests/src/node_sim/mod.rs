@@ -14,6 +14,7 @@ mod chaos;
 mod checks;
 mod clients;
 mod disks;
+mod embedder;
 mod expiring;
 pub mod founding;
 mod home;

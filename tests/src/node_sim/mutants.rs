@@ -66,6 +66,9 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("store.flushed_items_dropped", "what a save has written is lost to reads after it"),
     ("store.delete_leaves_no_tombstone", "what is deleted after a save comes back at once"),
     ("store.flush_forgets_tombstones", "what is deleted between two saves comes back at a restart"),
+    ("store.compaction_keeps_deleted_range", "keys of a deleted range come back when their file is merged"),
+    ("store.range_tombstone_dropped_early", "a range tombstone goes while an older file still has its keys"),
+    ("store.open_forgets_deleted_ranges", "keys of a deleted range come back at a restart or an install"),
     ("start.refused_is_lost", "a snapshot that the state machine refuses counts as lost, though it is whole"),
     ("apply.unknown_is_skipped", "a replica goes on behind a command that its machine does not know"),
     (

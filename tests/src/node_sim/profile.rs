@@ -134,6 +134,8 @@ pub struct Profile {
     pub pipeline_max: usize,
     /// More is damaged than the fault atlas allows: on any number of machines. Nothing must come right then, but nobody may lie.
     pub is_beyond: bool,
+    /// The groups are machines of two functions, which a program calls through the library. There are no Redis clients.
+    pub is_embedded: bool,
 }
 
 /// A good solid-state disk.
@@ -221,6 +223,7 @@ impl Profile {
             value_bytes_max: if heavy { 40_000 } else { pick(random, &[16, 200, 4_000]) },
             pipeline_max: 6,
             is_beyond: false,
+            is_embedded: false,
         };
         if more.u8(..25) == 0 {
             profile.is_beyond = true;
@@ -252,6 +255,13 @@ impl Profile {
         self.faults.version = fault(more, 10);
         self.unsaved_bytes_max =
             pick(more, &[u64::MAX, u64::MAX, self.snapshot_after_bytes.saturating_mul(2)]);
+        if more.u8(..8) == 0 {
+            (self.is_embedded, self.clients, self.readers, self.groups) = (true, 0, 0, self.groups.min(2));
+            // The first release has no such machines, and backups are of Redis's keys.
+            (self.older, self.faults.release, self.faults.backup) = (0, 0, 0);
+            self.snapshot_after_bytes = self.snapshot_after_bytes.min(64 << 10);
+            self.mapped_bytes_max = pick(more, &[0, 100_000, 400_000, u64::MAX]);
+        }
     }
 
     /// A calm cluster of so many nodes.
@@ -292,6 +302,7 @@ impl Profile {
             value_bytes_max: 100,
             pipeline_max: 6,
             is_beyond: false,
+            is_embedded: false,
         }
     }
 }

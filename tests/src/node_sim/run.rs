@@ -59,6 +59,9 @@ fn live(seed: u64, trace: Trace) -> Counts {
 fn live_as(mut world: World) -> Counts {
     world.begin();
     world.begin_clients();
+    if world.profile.is_embedded {
+        world.begin_embedder();
+    }
     world.plan(world.profile.chaos_us, Happening::Chaos);
     world.run_until(world.profile.life_us);
     world.calm_down();

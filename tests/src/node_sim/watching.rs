@@ -90,6 +90,9 @@ impl World {
             let Some(node) = here.running() else { continue };
             (0..node.shards()).for_each(|shard| check_rest(node_id, &node.leftovers(shard)));
         }
+        if self.profile.is_embedded {
+            return self.check_replicas();
+        }
         let (operations, durable) = self.clients.take_recorded();
         // A script has no clients that record: its operator writes what the witness could not place.
         if self.profile.clients > 0 {

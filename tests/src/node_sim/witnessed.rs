@@ -269,6 +269,10 @@ impl<S: StateMachine> StateMachine for Witnessed<S> {
         self.machine.wants_thaw()
     }
 
+    fn thaw_can_wait(&self) -> bool {
+        self.machine.thaw_can_wait()
+    }
+
     fn thaw(&mut self, budget_bytes: usize) -> Progress {
         self.machine.thaw(budget_bytes)
     }

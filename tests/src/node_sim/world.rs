@@ -11,6 +11,7 @@ use super::backups::Backups;
 use super::caller::Caller;
 use super::checks::Checks;
 use super::clients::Clients;
+use super::embedder::Embedder;
 use super::home::Home;
 use super::machine::{Machine, Process};
 use super::moves::Sites;
@@ -46,6 +47,8 @@ pub enum Happening {
     },
     /// A client goes on.
     Client(usize),
+    /// The program that embeds the nodes goes on.
+    Embedder,
     /// The operator goes on.
     Operator,
     /// Who takes a backup goes on.
@@ -152,6 +155,8 @@ pub struct World {
     pub weather: Weather,
     /// The clients.
     pub clients: Clients,
+    /// The program that embeds the nodes, in lives without clients.
+    pub embedder: Embedder,
     /// Who adds and removes nodes.
     pub operator: Operator,
     /// The backups.
@@ -192,6 +197,7 @@ impl World {
             sites,
             weather: Weather::new(&profile),
             clients: Clients::new(&profile),
+            embedder: Embedder::default(),
             operator: Operator::default(),
             backups: Backups::default(),
             caller: Caller::default(),
@@ -251,6 +257,7 @@ impl World {
                 self.arrive(connection, to, number, packet);
             }
             Happening::Client(number) => self.client_goes_on(number),
+            Happening::Embedder => self.embedder_goes_on(),
             Happening::Operator => self.operator_goes_on(),
             Happening::Backup => self.backup_goes_on(),
             Happening::Chaos => self.chaos(),

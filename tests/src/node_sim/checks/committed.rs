@@ -26,6 +26,11 @@ impl Committed {
         is_new
     }
 
+    /// The one at an index.
+    pub fn at(&self, group: GroupId, index: Index) -> Option<EntryId> {
+        self.0.get(&(group, index)).map(|term| EntryId::new(*term, index))
+    }
+
     /// The newest of a group.
     pub fn newest(&self, group: GroupId) -> Option<EntryId> {
         let mut of_group = self.0.range((group, Index(0))..=(group, Index(u64::MAX)));

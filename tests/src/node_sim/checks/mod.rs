@@ -242,6 +242,11 @@ impl Checks {
         }
     }
 
+    /// The entry that is known to be committed at an index.
+    pub fn committed_at(&self, group: GroupId, index: Index) -> Option<EntryId> {
+        self.committed.at(group, index)
+    }
+
     /// A shard had a turn.
     pub fn bounds(&self, look: &BoundsLook) {
         bounds::check(look);
