@@ -11,7 +11,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const LIMIT_BYTES: u64 = 256 << 20;
 const VALUE_BYTES: usize = 100_000;
 /// More than the process may have.
-const KEYS: i64 = 3500;
+const KEYS: usize = 3500;
 
 /// A control group with a limit of memory, removed at the end.
 struct Limited(PathBuf);
@@ -57,12 +57,6 @@ fn a_node_lives_and_starts_again_within_the_memory_of_its_container() {
     cluster.start_node(1).expect("it starts again");
     cluster.wait_leaders(PATIENCE).expect("it leads again");
     let mut client = cluster.client(1).expect("it takes clients");
-    let count = ringraft_tests::poll::until_some(std::time::Instant::now() + PATIENCE, || {
-        match client.line("DBSIZE") {
-            Ok(Value::Integer(count)) => Some(count),
-            _ => None,
-        }
-    });
-    assert_eq!(count, Some(KEYS));
+    crate::served::assert_counts(&mut client, KEYS);
     drop(cluster);
 }

@@ -64,11 +64,17 @@ fn check(cluster: &Cluster, version: impl Fn(usize) -> Option<u8>) {
         assert!(found == expected, "key{key} is not of version {:?}", version(key));
     }
     let keys = (0..KEYS).filter(|key| version(*key).is_some()).count();
-    let counted = poll::until_some(Instant::now() + PATIENCE, || match client.call(&[b"DBSIZE"]) {
-        Ok(Value::Error(text)) if text.starts_with("LOADING") => None, // right after a start
-        answer => Some(answer.expect("an answer")),
+    assert_counts(&mut client, keys);
+}
+
+/// DBSIZE may be an estimate first.
+pub fn assert_counts(client: &mut Client, keys: usize) {
+    let (expected, mut counted) = (Value::Integer(i64::try_from(keys).expect("few")), Value::Null);
+    poll::until(Instant::now() + PATIENCE, || {
+        counted = client.call(&[b"DBSIZE"]).expect("an answer");
+        counted == expected
     });
-    assert_eq!(counted, Some(Value::Integer(i64::try_from(keys).expect("few"))));
+    assert_eq!(counted, expected);
 }
 
 fn snapshot_files(cluster: &Cluster) -> Vec<PathBuf> {
@@ -172,9 +178,8 @@ fn what_a_start_did_not_read_is_brought_when_it_is_asked_for_and_nobody_waits_fo
     assert!(number(&mut client, "ringraft_blocks_bytes") > 5 << 20);
 }
 
-/// What was counted before it stopped it need not count again, though what was written last is only in its log.
 #[test]
-fn a_node_that_was_stopped_knows_at_once_how_many_keys_there_are() {
+fn a_node_counts_the_keys_that_a_start_finds_only_in_its_log() {
     let mut cluster = cluster(1, "1");
     write(&cluster, 0..KEYS, 1);
     save(&cluster);
@@ -183,11 +188,7 @@ fn a_node_that_was_stopped_knows_at_once_how_many_keys_there_are() {
     drop_from_cache(&snapshot_files(&cluster));
     cluster.start_node(1).expect("it starts");
     let mut client = cluster.client(1).expect("a ready node");
-    let counted = poll::until_some(Instant::now() + PATIENCE, || match client.call(&[b"DBSIZE"]) {
-        Ok(Value::Error(text)) if !text.starts_with("LOADING") => None, // it does not lead yet
-        answer => Some(answer.expect("an answer")),
-    });
-    assert_eq!(counted, Some(Value::Integer(i64::try_from(KEYS + 50).expect("few"))));
+    assert_counts(&mut client, KEYS + 50);
 }
 
 /// What INFO says.

@@ -32,7 +32,11 @@ const WORKERS_MAX: usize = 4;
 const TARGET_WAIT: Duration = Duration::from_secs(30);
 /// A count of all ports of a cluster is wrong while a leader changes: it is taken again for so long.
 const COUNT_WAIT: Duration = Duration::from_secs(10);
-/// Between two tries of these.
+/// A target with more keys than memory gives an estimate first, and counts them at least so fast.
+const COUNTED_BYTES_PER_SECOND: u64 = 1 << 20;
+/// Between two counts. A node that is asked more often takes that for load, and counts slowly.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two tries to reach the target.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// A node answers within its deadline of 2 s, or not at all.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -106,18 +110,19 @@ fn restore(
         )));
     }
     write_all(source, content, targets)?;
-    let deadline = Instant::now() + COUNT_WAIT;
+    let written_at = Instant::now();
     loop {
         let after = count_keys(targets)?;
         if after == content.keys || before > 0 && after > content.keys {
             return Ok(());
         }
-        if Instant::now() >= deadline {
+        let counting = if after < content.keys { content.bytes / COUNTED_BYTES_PER_SECOND } else { 0 };
+        if written_at.elapsed() >= COUNT_WAIT + Duration::from_secs(counting) {
             let (after, keys) = (grouped(after), grouped(content.keys));
             let why = "somebody else writes there";
             return Err(Failure::failed(format!("the target has {after} keys, the backup {keys}: {why}")));
         }
-        thread::sleep(ASK_INTERVAL);
+        thread::sleep(COUNT_INTERVAL);
     }
 }
 
