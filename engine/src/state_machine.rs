@@ -140,27 +140,27 @@ pub trait StateMachine: 'static {
     /// applied again after a restart from an older save. A panic stops the group on this node, as [`Applied::Unknown`] does.
     fn apply(&mut self, entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied;
 
-    /// Not called any more: a command from before the start is [applied](Self::apply) as any other.
+    /// Not called: a command from before the start is [applied](Self::apply) as any other.
     #[deprecated = "the engine does not call it"]
     fn apply_again(&mut self, entry: EntryId, command: &[u8]) -> bool {
         let _ = (entry, command);
         false
     }
 
-    /// Not called any more.
+    /// Not called.
     #[deprecated = "the engine does not call it"]
     fn tally(&self) -> Option<Vec<u8>> {
         None
     }
 
-    /// Not called any more.
+    /// Not called.
     #[deprecated = "the engine does not call it"]
     fn expect_tally(&mut self, tally: &[u8]) -> bool {
         let _ = tally;
         false
     }
 
-    /// Not called any more.
+    /// Not called.
     #[deprecated = "the engine does not call it"]
     fn reach_tally(&mut self) {}
 
