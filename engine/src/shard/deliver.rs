@@ -8,7 +8,7 @@ use runtime::{Disk, MailboxSender};
 use super::Shard;
 use super::broadcasts::Reach;
 use super::message::{CallAnswer, ShardMessage};
-use super::request::{Kind, Outcome, ReplyTo, Request, RequestHead};
+use super::request::{Kind, Outcome, ReplyTo, Request, RequestHead, Unapplied};
 use crate::completion::Completer;
 use crate::resp::{ClientsAsk, Redirect};
 
@@ -298,7 +298,8 @@ impl<D: Disk> Shard<D> {
             return self.answers.push(head.reply_to, outcome, |out| out.extend_from_slice(bytes));
         }
         let Some(number) = self.local(head.group) else { return };
-        let back = (outcome == Outcome::NotLeader).then(|| Request { head, bytes: bytes.to_vec() });
+        let back =
+            (outcome == Outcome::NotLeader).then(|| (sequence, Request { head, bytes: bytes.to_vec() }));
         if back.is_some() {
             let node = self.links.peer(link).node;
             self.replicas[number].route.sent_back_by(node, self.now);
@@ -317,7 +318,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// A link is gone: what was surely not applied is asked again, the rest is in doubt.
-    pub(super) fn take_lost(&mut self, lost: Vec<(RequestHead, Option<Request>)>) {
+    pub(super) fn take_lost(&mut self, lost: Vec<(RequestHead, Option<Unapplied>)>) {
         for (head, back) in lost {
             if let ReplyTo::Counts { number } = head.reply_to {
                 self.add_counts(number, &[]);

@@ -18,7 +18,7 @@ use super::frames::{FrameBuilder, concerns};
 use super::io::{Action, Dialer};
 use super::liveness::Liveness;
 use super::outbox::Outbox;
-use super::request::{Encode, Outcome, Request, RequestHead};
+use super::request::{Encode, Outcome, RequestHead, Unapplied};
 use super::settings::ShardSettings;
 use crate::directory::Directory;
 use crate::wire::Beat;
@@ -394,7 +394,7 @@ impl Links {
     }
 
     /// The requests in doubt after `link` went down, with the replicas that its peer took part in.
-    pub(super) fn lost(&mut self, link: usize) -> (NodeId, Vec<(RequestHead, Option<Request>)>) {
+    pub(super) fn lost(&mut self, link: usize) -> (NodeId, Vec<(RequestHead, Option<Unapplied>)>) {
         let entry = &mut self.entries[link];
         for replica in entry.pending.drain(..) {
             entry.noted[replica] = false;
@@ -403,7 +403,7 @@ impl Links {
     }
 
     /// The peer of `link` is silent: whoever waits for its answers waits no more.
-    pub(super) fn give_up(&mut self, link: usize) -> Vec<(RequestHead, Option<Request>)> {
+    pub(super) fn give_up(&mut self, link: usize) -> Vec<(RequestHead, Option<Unapplied>)> {
         self.entries[link].outbox.give_up()
     }
 

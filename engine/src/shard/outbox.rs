@@ -8,7 +8,7 @@ use net::frame::TAIL_BYTES_MAX;
 use raft::Time;
 use smallvec::SmallVec;
 
-use super::request::{Encode, Outcome, Request, RequestHead};
+use super::request::{Encode, Outcome, Request, RequestHead, Unapplied};
 use crate::wire::{Body, Call, Reply};
 
 /// Requests on their way to one node, unanswered, at most: with 64 connections of 128 pipelined requests
@@ -242,7 +242,7 @@ impl Outbox {
     }
 
     /// The link is gone: [`Outbox::give_up`], and answers for the other side are dropped with the link.
-    pub(crate) fn lost(&mut self) -> Vec<(RequestHead, Option<Request>)> {
+    pub(crate) fn lost(&mut self) -> Vec<(RequestHead, Option<Unapplied>)> {
         self.replies.clear();
         (self.reply_bytes, self.framed_reply_bytes) = (Vec::new(), 0);
         self.give_up()
@@ -250,10 +250,11 @@ impl Outbox {
 
     /// Nobody waits any more for answers to what was passed on: each unanswered request, oldest first, with its bytes if
     /// it surely was not applied (a read, or a write that was never sent). Answers that still come are ignored.
-    pub(crate) fn give_up(&mut self) -> Vec<(RequestHead, Option<Request>)> {
+    pub(crate) fn give_up(&mut self) -> Vec<(RequestHead, Option<Unapplied>)> {
         let unsent_from = self.sent.len() - self.calls.len();
         let mut lost = Vec::new();
         for (place, sent) in std::mem::take(&mut self.sent).into_iter().enumerate() {
+            let sequence = self.sent_first;
             self.sent_first += 1;
             let unsent = (place >= unsent_from).then(|| {
                 let (call, _) = self.calls.pop_front().expect("as many as counted");
@@ -263,7 +264,7 @@ impl Outbox {
             });
             let Some(sent) = sent else { continue };
             let bytes = unsent.or_else(|| sent.query.map(SmallVec::into_vec));
-            lost.push((sent.head, bytes.map(|bytes| Request { head: sent.head, bytes })));
+            lost.push((sent.head, bytes.map(|bytes| (sequence, Request { head: sent.head, bytes }))));
         }
         self.call_bytes.clear();
         self.framed_bytes = 0;
@@ -299,8 +300,10 @@ mod tests {
         assert_eq!(outbox.answered(0).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 1 }));
         assert!(outbox.answered(0).is_none(), "an answer comes once");
         let lost = outbox.lost();
-        let seen: Vec<_> =
-            lost.iter().map(|(head, back)| (head.reply_to, back.as_ref().map(|r| r.bytes.clone()))).collect();
+        let seen: Vec<_> = lost
+            .iter()
+            .map(|(head, back)| (head.reply_to, back.as_ref().map(|(_, back)| back.bytes.clone())))
+            .collect();
         assert_eq!(
             seen,
             [

@@ -75,6 +75,9 @@ pub(crate) struct RequestHead {
     pub(crate) proxied: bool,
 }
 
+/// A request that was passed on to another node and surely not applied, with its number on that link.
+pub(crate) type Unapplied = (u64, Request);
+
 impl RequestHead {
     /// How it ends when it was not taken in time. `no_room`: the group is led here and the log takes no entries; `is_crowded`: its
     /// leader has more to do than it can.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raft::{NodeId, Time};
 
-use super::request::{Request, RequestHead};
+use super::request::{Request, RequestHead, Unapplied};
 
 /// A leader that holds so many requests takes no more of other nodes; they ask again. What a shard takes of its own clients and
 /// callers is bounded where it comes in, so it is never refused here.
@@ -33,9 +33,9 @@ pub(crate) struct Route {
     /// The node that requests are passed on to, and how many of them are unanswered.
     target: Option<NodeId>,
     outstanding: usize,
-    /// Requests that came back unapplied, in their order; they go in front of the held ones once nothing is
+    /// Requests that came back unapplied; they go in front of the held ones once nothing is
     /// outstanding, so that none overtakes another.
-    refused: Vec<Request>,
+    refused: Vec<Unapplied>,
     /// The leader is known, and had no room for a request.
     pub(crate) is_crowded: bool,
     /// Who sent one of them back last, and until when it is not asked again.
@@ -58,13 +58,15 @@ impl Route {
 
     /// A request passed on was answered, or its link is gone. `unapplied` gives it back when it surely was
     /// not applied and may be asked again.
-    pub(crate) fn returned(&mut self, unapplied: Option<Request>) {
+    pub(crate) fn returned(&mut self, unapplied: Option<Unapplied>) {
         assert!(self.outstanding > 0, "more answers than requests");
         self.outstanding -= usize::from(!runtime::mutant!("request.return_forgotten"));
         self.refused.extend(unapplied);
         if self.outstanding == 0 {
-            let refused = std::mem::take(&mut self.refused);
-            self.hold_in_front(refused);
+            // A former leader sends new requests back at once, and those that it held later.
+            let mut refused = std::mem::take(&mut self.refused);
+            refused.sort_unstable_by_key(|(sequence, _)| *sequence);
+            self.hold_in_front(refused.into_iter().map(|(_, request)| request).collect());
         }
     }
 
@@ -197,10 +199,19 @@ mod tests {
     }
 
     #[test]
+    fn requests_that_come_back_in_another_order_go_on_in_their_own() {
+        let mut route = Route::default();
+        (0..3).for_each(|_| route.passed_on(NodeId(2)));
+        route.hold(request(3, 1));
+        [2, 0, 1].into_iter().for_each(|number| route.returned(Some((number, request(number, 1)))));
+        assert!(route.take_held().iter().map(|request| request.head.deadline.0).eq(0..4));
+    }
+
+    #[test]
     fn a_leader_that_sent_a_request_back_is_asked_again_later_and_another_at_once() {
         let mut route = Route::default();
         route.passed_on(NodeId(2));
-        route.returned(Some(request(1, 1)));
+        route.returned(Some((1, request(1, 1))));
         route.sent_back_by(NodeId(2), Time(1000));
         assert!(route.open_to(NodeId(2)) && route.has_held());
         assert!(route.rests(NodeId(2), Time(1000)) && !route.rests(NodeId(3), Time(1000)));
