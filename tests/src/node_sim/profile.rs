@@ -242,7 +242,9 @@ impl Profile {
         self.patience_us = pick(more, &[PATIENCE_US, 300_000]);
         self.faults.stop = fault(more, 10);
         self.faults.roll = fault(more, 40);
-        self.state_bytes_max = pick(more, &[0, 300, 2_000, u64::MAX]);
+        // The numbers of keys by slot are a row, too.
+        let some_rows = u64::from((64 << 10) / self.groups) + 4_000;
+        self.state_bytes_max = pick(more, &[0, 300, some_rows, u64::MAX]);
         self.mapped_bytes_max = pick(more, &[0, 1_000, 20_000, u64::MAX]);
         self.checked_at_start_bytes = pick(more, &[0, 0, u64::MAX]);
         self.faults.unreadable = fault(more, 10);
