@@ -6,31 +6,37 @@ use std::ops::Range;
 /// How many hash slots there are.
 pub const SLOT_COUNT: u16 = 16_384;
 
-/// CRC-16/XMODEM, the polynomial of the cluster protocol, one byte at a time.
-const CRC16: [u16; 256] = {
-    let mut table = [0_u16; 256];
+/// CRC-16/XMODEM, the polynomial of the cluster protocol: what a byte adds with 0 to 7 bytes behind it.
+static CRC16: [[u16; 256]; 8] = {
+    let mut tables = [[0_u16; 256]; 8];
     let mut byte = 0_u16;
     while byte < 256 {
         let mut crc = byte << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 64 {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            tables[bit / 8][byte as usize] = crc;
             bit += 1;
         }
-        table[byte as usize] = crc;
         byte += 1;
     }
-    table
+    tables
 };
 
+/// Eight bytes at a time: their lookups do not wait for each other.
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, &byte| (crc << 8) ^ CRC16[usize::from((crc >> 8) as u8 ^ byte)])
+    let (words, rest) = bytes.as_chunks::<8>();
+    let crc = words.iter().fold(0_u16, |crc, word| {
+        let word = (u64::from_le_bytes(*word) ^ u64::from(crc.swap_bytes())).to_le_bytes();
+        word.iter().zip(CRC16.iter().rev()).fold(0, |crc, (byte, table)| crc ^ table[usize::from(*byte)])
+    });
+    rest.iter().fold(crc, |crc, &byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)])
 }
 
 /// The slot of a key. Of a key with a `{tag}` only the tag counts: what stands between the first `{` and the
 /// next `}`, unless that is nothing.
 pub fn key_slot(key: &[u8]) -> u16 {
-    let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
+    let tag = memchr::memchr(b'{', key).and_then(|open| {
         let rest = &key[open + 1..];
         match rest.iter().position(|&byte| byte == b'}') {
             None | Some(0) => None,
@@ -92,6 +98,17 @@ impl SlotMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_checksum_is_that_of_one_bit_after_the_other() {
+        let bytes: Vec<u8> = (0..=255_u8).map(|byte| byte.wrapping_mul(167)).collect();
+        let mut expected = 0_u16;
+        for (len, byte) in bytes.iter().enumerate() {
+            assert_eq!(crc16(&bytes[..len]), expected, "{len} bytes");
+            expected =
+                (0..8).fold(expected ^ (u16::from(*byte) << 8), |crc, _| (crc << 1) ^ ((crc >> 15) * 0x1021));
+        }
+    }
 
     #[test]
     fn slots_are_those_of_the_cluster_protocol() {

@@ -38,6 +38,7 @@ pub(crate) fn tag(hash: u64) -> u8 {
 
 /// The first eight bytes of a key as a number that compares as they do; zeros behind a shorter key.
 #[expect(clippy::big_endian_bytes, reason = "numbers compare as the bytes do")]
+#[inline]
 pub(crate) fn prefix(key: &[u8]) -> u64 {
     match key.first_chunk() {
         Some(first) => u64::from_be_bytes(*first),

@@ -41,7 +41,8 @@ impl Store {
     pub fn restore(&mut self, key: &[u8], value: &[u8]) {
         (self.is_fresh, self.is_whole) = (false, false);
         let value = (!is_deleted(value)).then_some((value, &b""[..]));
-        self.rows.lower(Sought::new(&self.hashes, key).item(value));
+        let sought = Sought::new(&self.hashes, key);
+        self.rows.lower(sought.spot, sought.item(value));
     }
 
     /// The deleted ranges. A machine that deletes ranges writes them into its head before each freeze.
@@ -117,7 +118,7 @@ impl Store {
         self.settle();
         self.rows.fill_whole(&self.hashes);
         while !self.memtable.is_empty() {
-            self.memtable.pop_segment().for_each(|item| self.rows.lower(item));
+            self.memtable.pop_segment().into_iter().for_each(|(spot, item)| self.rows.lower(spot, item));
         }
         self.memtable = self.rows.clear();
         (self.is_whole, self.has_tombstones) = (true, false);
@@ -179,18 +180,20 @@ impl Store {
             && !immutable.has_tombstones
             && rows.tombstones.bytes() == 0
         {
+            table.forget_order();
             std::mem::swap(table, &mut rows.table);
         }
-        for item in table.pop_segment() {
+        for (spot, item) in table.pop_segment() {
             if rows.tombstones.hiding(item.key(), immutable.index).is_some() {
                 continue;
             }
-            if memtable.has(&item) {
-                rows.table.take(&item); // no reader comes down to it
+            let sought = Sought { key: item.key(), spot };
+            if memtable.get(&sought).is_some() {
+                rows.table.remove(&sought); // no reader comes down to it
             } else if !is_kept {
-                memtable.insert(item);
+                memtable.insert(spot, item);
             } else if !runtime::mutant!("store.flushed_items_dropped") {
-                rows.lower(item);
+                rows.lower(spot, item);
             }
         }
         if table.is_empty() {

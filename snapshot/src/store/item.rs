@@ -8,13 +8,9 @@ use crate::file::format::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 /// A key with its value, or with the mark that it was deleted.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
-    /// The key's hash.
-    hash: u64,
     /// The head, the key, the value, and room for more of it.
     bytes: Box<[u8]>,
 }
-
-const _: () = assert!(size_of::<Item>() == 24);
 
 /// The head: the length of the key with two marks, and where the value ends.
 const HEAD_BYTES: usize = 2 * size_of::<u32>();
@@ -46,7 +42,7 @@ impl Item {
     ///
     /// # Panics
     /// If the key is longer than [`KEY_BYTES_MAX`].
-    pub(super) fn new(hash: u64, key: &[u8], value: Option<Parts<'_>>) -> Item {
+    pub(super) fn new(key: &[u8], value: Option<Parts<'_>>) -> Item {
         assert!(key.len() <= KEY_BYTES_MAX, "a key of {} bytes is too long", key.len());
         let mark = if value.is_some() { 0 } else { IS_DELETED };
         let value = value.unwrap_or_default();
@@ -57,7 +53,7 @@ impl Item {
         {
             bytes.extend_from_slice(part);
         }
-        Item { hash, bytes: bytes.into() }
+        Item { bytes: bytes.into() }
     }
 
     #[inline]
@@ -85,11 +81,6 @@ impl Item {
     }
 
     #[inline]
-    pub(super) fn hash(&self) -> u64 {
-        self.hash
-    }
-
-    #[inline]
     pub(super) fn key(&self) -> &[u8] {
         &self.bytes[HEAD_BYTES..self.value_at()]
     }
@@ -111,7 +102,6 @@ impl Item {
         self.number(0) & COVERS != 0
     }
 
-    /// Says so.
     pub(super) fn set_covers(&mut self) {
         self.mark(COVERS, true);
     }
@@ -205,7 +195,7 @@ mod tests {
 
     #[test]
     fn items_keep_their_key_whatever_is_written() {
-        let mut item = Item::new(7, b"key", Some((b"va", b"lue")));
+        let mut item = Item::new(b"key", Some((b"va", b"lue")));
         assert_eq!((item.key(), item.value(), item.len()), (&b"key"[..], Some(&b"value"[..]), 8));
         item.set(Some((&[7; 1000], b"")));
         assert_eq!((item.key(), item.value()), (&b"key"[..], Some(&[7; 1000][..])));
@@ -217,12 +207,12 @@ mod tests {
         assert_eq!((item.key(), item.value(), item.is_live()), (&b"key"[..], None, false));
         item.set(Some((b"again", b"")));
         assert_eq!((item.key(), item.value(), item.covers()), (&b"key"[..], Some(&b"again"[..]), true));
-        assert_eq!(Item::new(7, b"", None).value(), None);
+        assert_eq!(Item::new(b"", None).value(), None);
     }
 
     #[test]
     fn values_are_changed_in_their_place() {
-        let mut item = Item::new(7, b"k", Some((b"abc", b"")));
+        let mut item = Item::new(b"k", Some((b"abc", b"")));
         let mut value = item.value_mut();
         value.write_at(1, b"X");
         assert_eq!(value.bytes(), b"aXc");
@@ -238,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_value_that_grows_bit_by_bit_is_not_copied_each_time() {
-        let mut item = Item::new(7, b"k", Some((b"", b"")));
+        let mut item = Item::new(b"k", Some((b"", b"")));
         let mut moves = 0;
         for at in 0..100_000 {
             let before = item.bytes.as_ptr();

@@ -6,8 +6,9 @@ use foldhash::fast::RandomState;
 use raft::Index;
 
 use super::item::{Item, Parts, ValueMut};
-use super::memtable::{Memtable, Segment, Sought, Spot, Spots};
+use super::memtable::{Memtable, Sought, Spot, Spots};
 use super::rows::Rows;
+use super::segment::Segment;
 use super::tombstones::{RangeTombstones, Span};
 use super::walk::{Ends, Items, Source};
 use crate::cache::lookups::NotYet;
@@ -97,7 +98,7 @@ impl Store {
         let sought = Sought::new(&self.hashes, key);
         self.memtable.set(&sought, Some(value), |before| look(Ok(before))).unwrap_or_else(|| {
             let (item, seen) = self.new_item(&sought, Some(value), &look);
-            self.memtable.insert(item);
+            self.memtable.insert(sought.spot, item);
             seen
         })
     }
@@ -132,7 +133,7 @@ impl Store {
             self.memtable.remove(&sought).unwrap_or_else(|| self.new_item(&sought, None, |_| ()).0);
         if item.covers() && !runtime::mutant!("store.delete_leaves_no_tombstone") {
             item.set(None);
-            self.memtable.insert(item);
+            self.memtable.insert(sought.spot, item);
             self.has_tombstones = true;
         }
     }
@@ -159,7 +160,7 @@ impl Store {
             let mut item = sought.item(Some((value, b"")));
             item.set_covers();
             self.rows.table.remove(&sought);
-            self.memtable.insert(item);
+            self.memtable.insert(sought.spot, item);
         }
         Ok(self.memtable.change(&sought, change))
     }

@@ -4,19 +4,16 @@
 //! table would also stop the shard for 460 ms when it grows at 917,504 keys; a segment that is full is split in two, which takes some tens
 //! of microseconds.
 
-use std::cell::{Cell, OnceCell};
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Bound;
 
 use foldhash::fast::RandomState;
-use hashbrown::HashTable;
 use smallvec::SmallVec;
 
 use super::item::{Item, Parts, ValueMut};
+use super::segment::{ITEM_BYTES, LEN_MAX, Segment};
 use super::tombstones::Span;
-
-/// What an item takes beside its key and value, about: its place in a table that is never full, and what an allocation leaves unused.
-const ITEM_BYTES: u64 = 64;
+use crate::file::hash::prefix;
 
 /// What an item takes in a file beside its key and value, about.
 const SAVED_ITEM_BYTES: u64 = 24;
@@ -25,12 +22,6 @@ const SAVED_ITEM_BYTES: u64 = 24;
 pub(super) fn bytes_of_saved(items: u64, saved_bytes: u64) -> u64 {
     saved_bytes.saturating_add(items.saturating_mul(ITEM_BYTES - SAVED_ITEM_BYTES))
 }
-
-/// So many items fill a segment: what a hash table of 512 places takes before it grows.
-const SEGMENT_LEN_MAX: usize = 448;
-
-/// A segment keeps its order up to date while so many keys come between two walks. With more it is cheaper to sort it again.
-const ORDERED_MAX: u16 = 64;
 
 /// How many keys are [touched](Memtable::touch) at a time: with more, the first ones would be pushed out of the processor's caches again.
 const TOUCHED_MAX: usize = 16;
@@ -45,7 +36,7 @@ pub(super) struct Sought<'k> {
 /// Where to look for a key.
 #[derive(Clone, Copy, Debug)]
 pub struct Spot {
-    hash: u64,
+    hash: u32,
     /// The first eight bytes of the key, which compare as the keys do where they differ.
     prefix: u64,
 }
@@ -58,28 +49,12 @@ impl<'k> Sought<'k> {
     pub(super) fn new(hashes: &RandomState, key: &'k [u8]) -> Sought<'k> {
         let mut hasher = hashes.build_hasher();
         hasher.write(key);
-        Sought { key, spot: Spot { hash: hasher.finish(), prefix: prefix(key) } }
+        Sought { key, spot: Spot { hash: (hasher.finish() >> 32) as u32, prefix: prefix(key) } }
     }
 
     pub(super) fn item(&self, value: Option<Parts<'_>>) -> Item {
-        Item::new(self.spot.hash, self.key, value)
+        Item::new(self.key, value)
     }
-
-    #[inline]
-    fn is_of(&self, item: &Item) -> bool {
-        item.hash() == self.spot.hash && item.key() == self.key
-    }
-}
-
-#[expect(clippy::big_endian_bytes, reason = "it is compared as the key's bytes are")]
-#[inline]
-fn prefix(key: &[u8]) -> u64 {
-    if let Some(first) = key.first_chunk() {
-        return u64::from_be_bytes(*first);
-    }
-    let mut first = [0; 8];
-    first[..key.len()].copy_from_slice(key);
-    u64::from_be_bytes(first)
 }
 
 /// A memtable.
@@ -94,85 +69,13 @@ pub(super) struct Memtable {
     bytes: u64,
 }
 
-/// The items of one range of keys.
-#[derive(Debug, Default)]
-pub(super) struct Segment {
-    bytes: u64,
-    items: HashTable<Item>,
-    order: OnceCell<Order>,
-}
-
-/// The order of a segment's keys.
-#[derive(Debug)]
-struct Order {
-    /// Where the items stand in the table.
-    places: Vec<u16>,
-    /// How many keys came since the last walk.
-    added: Cell<u16>,
-}
-
-fn bytes_of(item: &Item) -> u64 {
-    ITEM_BYTES + item.len() as u64
-}
-
-fn narrow(place: usize) -> u16 {
-    u16::try_from(place).expect("a segment has 512 places")
-}
-
-impl Segment {
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    fn item(&self, place: u16) -> &Item {
-        self.items.get_bucket(place.into()).expect("an ordered item is in the table")
-    }
-
-    fn order(&self) -> &[u16] {
-        let order = self.order.get_or_init(|| {
-            let keys =
-                self.items.iter_buckets().map(narrow).map(|place| (prefix(self.item(place).key()), place));
-            let mut keys: Vec<(u64, u16)> = keys.collect();
-            keys.sort_unstable_by(|a, b| {
-                a.0.cmp(&b.0).then_with(|| self.item(a.1).key().cmp(self.item(b.1).key()))
-            });
-            Order { places: keys.iter().map(|(_, place)| *place).collect(), added: Cell::new(0) }
-        });
-        order.added.set(0);
-        &order.places
-    }
-
-    /// How many of its keys stand before a key.
-    fn rank(&self, places: &[u16], key: &[u8]) -> usize {
-        places.partition_point(|place| self.item(*place).key() < key)
-    }
-
-    fn insert(&mut self, item: Item) {
-        self.bytes += bytes_of(&item);
-        // A full table moves its items.
-        let moves = self.items.len() == self.items.capacity();
-        if moves || self.order.get().is_some_and(|order| order.added.get() == ORDERED_MAX) {
-            self.order.take();
-        }
-        let rank = self.order.get().map(|order| self.rank(&order.places, item.key()));
-        let place = self.items.insert_unique(item.hash(), item, Item::hash).bucket_index();
-        if let (Some(order), Some(rank)) = (self.order.get_mut(), rank) {
-            order.places.insert(rank, narrow(place));
-            order.added.set(order.added.get() + 1);
-        }
-    }
-
-    fn remove(&mut self, hash: u64, is_it: impl FnMut(&Item) -> bool) -> Option<Item> {
-        let entry = self.items.find_entry(hash, is_it).ok()?;
-        let place = narrow(entry.bucket_index());
-        let (item, _vacant) = entry.remove();
-        self.bytes -= bytes_of(&item);
-        if let Some(order) = self.order.get_mut() {
-            let at = order.places.iter().position(|other| *other == place);
-            order.places.remove(at.expect("each item is in the order"));
-        }
-        Some(item)
-    }
+/// The items of a segment that is replaced or dropped.
+fn drain(segment: &mut Segment) -> Vec<(Spot, Item)> {
+    segment
+        .drain()
+        .into_iter()
+        .map(|(hash, item)| (Spot { hash, prefix: prefix(item.key()) }, item))
+        .collect()
 }
 
 impl Memtable {
@@ -194,14 +97,7 @@ impl Memtable {
     /// The item of a key.
     #[inline]
     pub(super) fn get(&self, sought: &Sought<'_>) -> Option<&Item> {
-        let segment = self.segments.get(self.segment(sought.spot.prefix, sought.key))?;
-        segment.items.find(sought.spot.hash, |item| sought.is_of(item))
-    }
-
-    /// Whether there is an item with the key of another one.
-    pub(super) fn has(&self, other: &Item) -> bool {
-        let key = other.key();
-        self.get(&Sought { key, spot: Spot { hash: other.hash(), prefix: prefix(key) } }).is_some()
+        self.segments.get(self.segment(sought.spot.prefix, sought.key))?.get(sought.spot.hash, sought.key)
     }
 
     /// Has the items at these spots brought into the processor's caches, and leaves the spots that have none. One short
@@ -213,11 +109,12 @@ impl Memtable {
         // Where several segments begin alike this may be another one: then nothing is gained.
         let segment =
             |spot: &Spot| self.prefixes.partition_point(|start| *start <= spot.prefix).saturating_sub(1);
-        let look = |spot: &Spot| self.segments[segment(spot)].items.iter_hash(spot.hash);
-        let looks: SmallVec<[_; TOUCHED_MAX]> = spots.iter().map(look).collect();
-        let looks = looks.into_iter().zip(spots.iter());
-        let items: SmallVec<[_; TOUCHED_MAX]> =
-            looks.map(|(mut items, spot)| items.find(|item| item.hash() == spot.hash)).collect();
+        type Few<T> = SmallVec<[T; TOUCHED_MAX]>;
+        let segments: Few<_> = spots.iter().map(|spot| (&self.segments[segment(spot)], spot.hash)).collect();
+        segments.iter().for_each(|(segment, hash)| segment.touch(*hash));
+        let slots: Few<_> = segments.iter().map(|(segment, hash)| segment.guess(*hash)).collect();
+        let items: Few<_> =
+            segments.iter().zip(slots).map(|((segment, _), slot)| Some(segment.item(slot?))).collect();
         items.iter().flatten().for_each(|item| item.touch());
         let mut items = items.iter();
         spots.retain(|_| items.next().is_some_and(Option::is_none));
@@ -226,12 +123,16 @@ impl Memtable {
     #[inline]
     fn edit<R>(&mut self, sought: &Sought<'_>, edit: impl FnOnce(&mut Item) -> R) -> Option<R> {
         let at = self.segment(sought.spot.prefix, sought.key);
+        self.with_segment(at, |segment| segment.edit(sought.spot.hash, sought.key, edit))?
+    }
+
+    /// Changes a segment, and keeps the totals.
+    #[inline]
+    fn with_segment<R>(&mut self, at: usize, change: impl FnOnce(&mut Segment) -> R) -> Option<R> {
         let segment = self.segments.get_mut(at)?;
-        let item = segment.items.find_mut(sought.spot.hash, |item| sought.is_of(item))?;
-        let before = bytes_of(item);
-        let result = edit(item);
-        self.bytes = self.bytes - before + bytes_of(item);
-        segment.bytes = segment.bytes - before + bytes_of(item);
+        let (len, bytes) = (self.len - segment.len(), self.bytes - segment.bytes());
+        let result = change(segment);
+        (self.len, self.bytes) = (len + segment.len(), bytes + segment.bytes());
         Some(result)
     }
 
@@ -260,49 +161,39 @@ impl Memtable {
     }
 
     /// Adds a key that is not there yet.
-    pub(super) fn insert(&mut self, item: Item) {
-        self.len += 1;
-        self.bytes += bytes_of(&item);
+    pub(super) fn insert(&mut self, spot: Spot, item: Item) {
         if self.segments.is_empty() {
             self.starts.push(Box::default());
             self.prefixes.push(0);
-            self.segments.push(Segment::default());
+            self.segments.push(Segment::new(std::iter::empty()));
         }
-        let mut at = self.segment(prefix(item.key()), item.key());
-        if self.segments[at].items.len() == SEGMENT_LEN_MAX - 1 {
+        let mut at = self.segment(spot.prefix, item.key());
+        if self.segments[at].len() == LEN_MAX {
             self.split(at);
-            at = self.segment(prefix(item.key()), item.key());
+            at = self.segment(spot.prefix, item.key());
         }
-        self.segments[at].insert(item);
+        self.with_segment(at, |segment| segment.insert(spot.hash, item));
     }
 
     /// Takes a key out.
     pub(super) fn remove(&mut self, sought: &Sought<'_>) -> Option<Item> {
         let at = self.segment(sought.spot.prefix, sought.key);
-        self.remove_at(at, sought.spot.hash, |item| sought.is_of(item))
-    }
-
-    /// Takes out the item that has the key of another one.
-    pub(super) fn take(&mut self, other: &Item) -> Option<Item> {
-        let at = self.segment(prefix(other.key()), other.key());
-        self.remove_at(at, other.hash(), |item| item.hash() == other.hash() && item.key() == other.key())
-    }
-
-    fn remove_at(&mut self, at: usize, hash: u64, is_it: impl FnMut(&Item) -> bool) -> Option<Item> {
-        let segment = self.segments.get_mut(at)?;
-        let item = segment.remove(hash, is_it)?;
-        self.len -= 1;
-        self.bytes -= bytes_of(&item);
-        if segment.items.is_empty() && self.segments.len() > 1 {
+        let item = self.with_segment(at, |segment| segment.remove(sought.spot.hash, sought.key))??;
+        if self.segments[at].len() == 0 {
             self.take_segments(at..at + 1);
         }
         Some(item)
     }
 
+    /// Frees the orders that a flush has left. Each write would keep them up to date for a while.
+    pub(super) fn forget_order(&mut self) {
+        self.segments.iter_mut().for_each(Segment::forget_order);
+    }
+
     /// Takes out the items of the last segment.
-    pub(super) fn pop_segment(&mut self) -> impl Iterator<Item = Item> + use<> {
+    pub(super) fn pop_segment(&mut self) -> Vec<(Spot, Item)> {
         let all = self.segments.len();
-        self.take_segments(all.saturating_sub(1)..all).into_iter().flat_map(|segment| segment.items)
+        self.take_segments(all.saturating_sub(1)..all).first_mut().map(drain).unwrap_or_default()
     }
 
     /// Frees the segment at `hand`, and moves the hand over the next one, round and round.
@@ -318,16 +209,13 @@ impl Memtable {
         let (first, last) =
             (self.segment(prefix(start), start), end.map_or(all, |end| self.segment(prefix(end), end)));
         for at in [first, last] {
-            let segment = &mut self.segments[at];
-            let is_within = |item: &mut Item| item.key() >= start && end.is_none_or(|end| item.key() < end);
-            for item in segment.items.extract_if(is_within) {
-                segment.order.take();
-                segment.bytes -= bytes_of(&item);
-                self.bytes -= bytes_of(&item);
-                self.len -= 1;
-            }
+            self.with_segment(at, |segment| {
+                let mut items = segment.drain();
+                items.retain(|(_, item)| item.key() < start || end.is_some_and(|end| item.key() >= end));
+                *segment = Segment::new(items.into_iter());
+            });
         }
-        let keeps = |at: usize| usize::from(!self.segments[at].items.is_empty());
+        let keeps = |at: usize| usize::from(self.segments[at].len() > 0);
         let from = first + keeps(first);
         self.take_segments(from..from.max(last + 1 - keeps(last)))
     }
@@ -344,7 +232,7 @@ impl Memtable {
             (self.starts[0], self.prefixes[0]) = (Box::default(), 0);
         }
         let taken: Vec<Segment> = self.segments.drain(range).collect();
-        self.len -= taken.iter().map(|segment| segment.items.len()).sum::<usize>();
+        self.len -= taken.iter().map(Segment::len).sum::<usize>();
         self.bytes -= taken.iter().map(Segment::bytes).sum::<u64>();
         taken
     }
@@ -395,19 +283,16 @@ impl Memtable {
 
     /// Moves the upper half of a segment's range to a new one behind it.
     fn split(&mut self, at: usize) {
-        let lower = &mut self.segments[at];
-        let mut items: Vec<(u64, Item)> =
-            lower.items.drain().map(|item| (prefix(item.key()), item)).collect();
-        (lower.order, lower.bytes) = (OnceCell::new(), 0);
-        lower.items.shrink_to(SEGMENT_LEN_MAX, Item::hash); // where deleted keys made it grow
+        let mut items = drain(&mut self.segments[at]);
         let half = items.len() / 2;
-        items.select_nth_unstable_by(half, |a, b| a.0.cmp(&b.0).then_with(|| a.1.key().cmp(b.1.key())));
-        self.prefixes.insert(at + 1, items[half].0);
+        items.select_nth_unstable_by(half, |a, b| {
+            a.0.prefix.cmp(&b.0.prefix).then_with(|| a.1.key().cmp(b.1.key()))
+        });
+        self.prefixes.insert(at + 1, items[half].0.prefix);
         self.starts.insert(at + 1, items[half].1.key().into());
-        let mut upper = Segment { items: HashTable::with_capacity(SEGMENT_LEN_MAX), ..Segment::default() };
-        items.drain(half..).for_each(|(_, item)| upper.insert(item));
-        items.into_iter().for_each(|(_, item)| lower.insert(item));
-        self.segments.insert(at + 1, upper);
+        let mut items = items.into_iter().map(|(spot, item)| (spot.hash, item));
+        self.segments[at] = Segment::new(items.by_ref().take(half));
+        self.segments.insert(at + 1, Segment::new(items));
     }
 }
 
@@ -509,13 +394,13 @@ mod tests {
                 continue;
             }
             if step % 2 == 0 {
-                table.take(&sought.item(None));
-                table.insert(sought.item(parts));
+                table.remove(&sought);
+                table.insert(sought.spot, sought.item(parts));
             } else {
                 let seen = table.set(&sought, parts, |seen| seen.map(<[u8]>::to_vec));
                 assert_eq!(seen, before);
                 if seen.is_none() {
-                    table.insert(sought.item(parts));
+                    table.insert(sought.spot, sought.item(parts));
                 }
             }
             model.insert(key, value);
@@ -541,13 +426,13 @@ mod tests {
             model.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len)).sum();
         assert_eq!(table.bytes(), bytes as u64 + model.len() as u64 * ITEM_BYTES);
         assert!(table.segments.len() > 4, "segments were split");
-        assert!(table.segments.iter().all(|segment| segment.items.len() < SEGMENT_LEN_MAX));
+        assert!(table.segments.iter().all(|segment| segment.len() <= LEN_MAX));
         let middle = model.keys().nth(model.len() / 2).unwrap().clone();
         let start = model.keys().nth(7).unwrap().clone();
         assert!(!table.take_span((&start, Some(&middle))).is_empty());
         model.retain(|key, _| *key < start || *key >= middle);
         assert!(table.range((Bound::Unbounded, Bound::Unbounded)).map(owned).eq(model));
-        while table.pop_segment().count() > 0 {}
+        while !table.pop_segment().is_empty() {}
         assert_eq!(
             (table.len, table.bytes(), table.range((Bound::Unbounded, Bound::Unbounded)).count()),
             (0, 0, 0)
@@ -563,7 +448,9 @@ mod tests {
         let mut all = spots();
         table.touch(&mut all);
         assert_eq!(all.len(), 100);
-        keys.iter().step_by(2).for_each(|key| table.insert(Sought::new(&hashes, key).item(None)));
+        keys.iter()
+            .step_by(2)
+            .for_each(|key| table.insert(Sought::new(&hashes, key).spot, Item::new(key, None)));
         table.touch(&mut all);
         let odd = spots().into_iter().skip(1).step_by(2).map(|spot| spot.hash);
         assert!(all.iter().map(|spot| spot.hash).eq(odd));

@@ -9,6 +9,7 @@ mod layers;
 mod memtable;
 mod rows;
 pub(crate) mod saved;
+mod segment;
 mod tombstones;
 mod walk;
 

@@ -4,7 +4,7 @@
 use foldhash::fast::RandomState;
 
 use super::item::Item;
-use super::memtable::{Memtable, Sought, bytes_of_saved};
+use super::memtable::{Memtable, Sought, Spot, bytes_of_saved};
 use super::saved::{Found, Saved};
 use super::tombstones::{RangeTombstones, is_deleted};
 use crate::cache::lookups::NotYet;
@@ -80,11 +80,11 @@ impl Rows {
     }
 
     /// Takes an item that the checkpoint holds now.
-    pub(super) fn lower(&mut self, item: Item) {
-        self.table.take(&item);
+    pub(super) fn lower(&mut self, spot: Spot, item: Item) {
+        self.table.remove(&Sought { key: item.key(), spot });
         let has_room = self.files.is_none() || self.fill.is_some() || self.table.bytes() < self.limit_bytes();
         if item.is_live() && has_room {
-            self.table.insert(item);
+            self.table.insert(spot, item);
         }
     }
 
@@ -167,7 +167,7 @@ impl Rows {
             (bytes, last) = (bytes + key.len() + value.len(), key);
             let sought = Sought::new(hashes, key);
             if !is_deleted(value) && self.table.get(&sought).is_none() {
-                self.table.insert(sought.item(Some((value, b""))));
+                self.table.insert(sought.spot, sought.item(Some((value, b""))));
             }
         }
         None

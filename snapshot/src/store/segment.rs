@@ -1,0 +1,235 @@
+//! The items of one range of keys: a dense array, found through a small hash index, and sorted when a walk asks.
+//!
+//! A hash table of the items themselves is half empty after each split, and takes twice the memory.
+
+use std::cell::{Cell, OnceCell};
+use std::hint::black_box;
+
+use super::item::Item;
+use crate::file::hash::prefix;
+
+/// What an item takes beside its key and value, about: head, slot, index, and what an allocation leaves unused.
+pub(super) const ITEM_BYTES: u64 = 48;
+
+/// So many items fill a segment: three quarters of an index of 512 entries.
+pub(super) const LEN_MAX: usize = 384;
+
+/// An entry of the index is the upper bits of a key's hash above the number of its slot.
+const SLOT_BITS: u32 = 9;
+const SLOT_MASK: u32 = (1 << SLOT_BITS) - 1;
+/// No slot has this number.
+const VACANT: u32 = u32::MAX;
+
+/// Slots are added so many at a time.
+const SLOTS_STEP: usize = 32;
+
+/// A segment keeps its order up to date while so many keys come or go between two walks. Sorting again is cheaper for more.
+const ORDERED_MAX: u16 = 64;
+
+/// A segment.
+#[derive(Debug)]
+pub(super) struct Segment {
+    /// A power of two of entries, with linear probing.
+    index: Box<[u32]>,
+    slots: Vec<Option<Item>>,
+    free_slots: Vec<u16>,
+    bytes: u64,
+    order: OnceCell<Order>,
+}
+
+#[derive(Debug)]
+struct Order {
+    /// Ascending by key.
+    slots: Vec<u16>,
+    /// Keys that came or went since the last walk.
+    changes: Cell<u16>,
+}
+
+fn slot_of(entry: u32) -> u16 {
+    (entry & SLOT_MASK) as u16
+}
+
+fn bytes_of(item: &Item) -> u64 {
+    ITEM_BYTES + item.len() as u64
+}
+
+impl Segment {
+    /// A segment of these items, each with its key's hash, and room for one more.
+    pub(super) fn new(items: impl ExactSizeIterator<Item = (u32, Item)>) -> Segment {
+        let len = items.len() + 1;
+        let index = vec![VACANT; (len * 4).div_ceil(3).next_power_of_two()].into();
+        let mut segment = Segment {
+            index,
+            slots: Vec::with_capacity(len.next_multiple_of(SLOTS_STEP)),
+            free_slots: Vec::new(),
+            bytes: 0,
+            order: OnceCell::new(),
+        };
+        items.for_each(|(hash, item)| segment.insert(hash, item));
+        segment
+    }
+
+    /// Takes all items out, each with its key's hash. The segment is to be replaced or dropped then. They come by slot:
+    /// the order of the index is random, and a simulated life must repeat.
+    pub(super) fn drain(&mut self) -> Vec<(u32, Item)> {
+        let mut hashes = [0; 1 << SLOT_BITS];
+        self.index.iter().for_each(|entry| hashes[usize::from(slot_of(*entry))] = *entry);
+        let mut items = Vec::with_capacity(self.len());
+        items.extend(
+            hashes.into_iter().zip(&mut self.slots).filter_map(|(hash, slot)| Some((hash, slot.take()?))),
+        );
+        items
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.slots.len() - self.free_slots.len()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    #[inline]
+    pub(super) fn item(&self, slot: u16) -> &Item {
+        self.slots[usize::from(slot)].as_ref().expect("index and order name slots in use")
+    }
+
+    #[inline]
+    fn wrapped(&self, at: usize) -> usize {
+        at & (self.index.len() - 1)
+    }
+
+    /// Where the search for a hash begins.
+    #[inline]
+    fn home(&self, hash: u32) -> usize {
+        self.wrapped((hash >> SLOT_BITS) as usize)
+    }
+
+    /// The place in the index of the first entry with this hash whose slot `is_it`; `Err`: the vacant one behind all.
+    #[inline]
+    fn probe(&self, hash: u32, is_it: impl Fn(u16) -> bool) -> Result<usize, usize> {
+        let mut at = self.home(hash);
+        loop {
+            match self.index[at] {
+                VACANT => return Err(at),
+                entry if (entry ^ hash) <= SLOT_MASK && is_it(slot_of(entry)) => return Ok(at),
+                _ => at = self.wrapped(at + 1),
+            }
+        }
+    }
+
+    #[inline]
+    fn find(&self, hash: u32, key: &[u8]) -> Option<usize> {
+        self.probe(hash, |slot| self.item(slot).key() == key).ok()
+    }
+
+    #[inline]
+    pub(super) fn get(&self, hash: u32, key: &[u8]) -> Option<&Item> {
+        self.find(hash, key).map(|at| self.item(slot_of(self.index[at])))
+    }
+
+    /// Fetches the index entry of a hash into the processor's caches.
+    #[inline]
+    pub(super) fn touch(&self, hash: u32) {
+        black_box(self.index[self.home(hash)]);
+    }
+
+    /// The slot that most likely has the key with this hash. No item is read.
+    #[inline]
+    pub(super) fn guess(&self, hash: u32) -> Option<u16> {
+        self.probe(hash, |_| true).ok().map(|at| slot_of(self.index[at]))
+    }
+
+    /// Changes the item of a key, if there is one.
+    #[inline]
+    pub(super) fn edit<R>(&mut self, hash: u32, key: &[u8], edit: impl FnOnce(&mut Item) -> R) -> Option<R> {
+        let slot = slot_of(self.index[self.find(hash, key)?]);
+        let item = self.slots[usize::from(slot)].as_mut()?;
+        let before = bytes_of(item);
+        let result = edit(item);
+        self.bytes = self.bytes - before + bytes_of(item);
+        Some(result)
+    }
+
+    /// Adds a key that is not there yet, to a segment that is not full.
+    pub(super) fn insert(&mut self, hash: u32, item: Item) {
+        if (self.len() + 1) * 4 > self.index.len() * 3 {
+            self.rebuild();
+        }
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            if self.slots.len() == self.slots.capacity() {
+                self.slots.reserve_exact(SLOTS_STEP);
+            }
+            self.slots.push(None);
+            u16::try_from(self.slots.len() - 1).expect("a full segment is split")
+        });
+        self.reorder(item.key(), |slots, rank| slots.insert(rank, slot));
+        let (Ok(at) | Err(at)) = self.probe(hash, |_| false);
+        self.index[at] = hash & !SLOT_MASK | u32::from(slot);
+        self.bytes += bytes_of(&item);
+        self.slots[usize::from(slot)] = Some(item);
+    }
+
+    pub(super) fn remove(&mut self, hash: u32, key: &[u8]) -> Option<Item> {
+        let mut gap = self.find(hash, key)?;
+        let slot = slot_of(self.index[gap]);
+        self.reorder(key, |slots, rank| _ = slots.remove(rank));
+        // Entries behind the gap move into it, unless that is before their home.
+        let mut at = self.wrapped(gap + 1);
+        while self.index[at] != VACANT {
+            if self.wrapped(at.wrapping_sub(self.home(self.index[at]))) >= self.wrapped(at.wrapping_sub(gap))
+            {
+                (self.index[gap], gap) = (self.index[at], at);
+            }
+            at = self.wrapped(at + 1);
+        }
+        self.index[gap] = VACANT;
+        let item = self.slots[usize::from(slot)].take()?;
+        self.free_slots.push(slot);
+        self.bytes -= bytes_of(&item);
+        if self.free_slots.len() > self.len().max(SLOTS_STEP) {
+            self.rebuild();
+        }
+        Some(item)
+    }
+
+    /// Fits index and slots to the number of items.
+    fn rebuild(&mut self) {
+        *self = Segment::new(self.drain().into_iter());
+    }
+
+    /// The slots in use, ascending by key.
+    pub(super) fn order(&self) -> &[u16] {
+        let order = self.order.get_or_init(|| {
+            let keys =
+                (0..).zip(&self.slots).filter_map(|(slot, item)| Some((prefix(item.as_ref()?.key()), slot)));
+            let mut keys: Vec<(u64, u16)> = keys.collect();
+            keys.sort_unstable_by(|a, b| {
+                a.0.cmp(&b.0).then_with(|| self.item(a.1).key().cmp(self.item(b.1).key()))
+            });
+            Order { slots: keys.iter().map(|(_, slot)| *slot).collect(), changes: Cell::new(0) }
+        });
+        order.changes.set(0);
+        &order.slots
+    }
+
+    /// How many keys of `order` stand before a key.
+    pub(super) fn rank(&self, order: &[u16], key: &[u8]) -> usize {
+        order.partition_point(|slot| self.item(*slot).key() < key)
+    }
+
+    /// A key comes or goes: `change` gets the order and the key's rank, unless the order is given up.
+    fn reorder(&mut self, key: &[u8], change: impl FnOnce(&mut Vec<u16>, usize)) {
+        if let Some(mut order) = self.order.take().filter(|order| order.changes.get() < ORDERED_MAX) {
+            let rank = self.rank(&order.slots, key);
+            change(&mut order.slots, rank);
+            *order.changes.get_mut() += 1;
+            self.order = order.into();
+        }
+    }
+
+    /// Frees the order, which no walk is expected to need.
+    pub(super) fn forget_order(&mut self) {
+        self.order.take();
+    }
+}
