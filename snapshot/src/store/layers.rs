@@ -131,7 +131,9 @@ impl Store {
         let sought = Sought::new(&self.hashes, key);
         let mut item =
             self.memtable.remove(&sought).unwrap_or_else(|| self.new_item(&sought, None, |_| ()).0);
-        if item.covers() && !runtime::mutant!("store.delete_leaves_no_tombstone") {
+        // Without a tombstone the same command could miss a block that its look ahead did not need.
+        let is_needed = item.covers() || self.rows.peek_at_files(key).is_err();
+        if is_needed && !runtime::mutant!("store.delete_leaves_no_tombstone") {
             item.set(None);
             self.memtable.insert(sought.spot, item);
             self.has_tombstones = true;
