@@ -75,8 +75,12 @@ fn dumped(cluster: &Cluster) -> BTreeMap<String, String> {
 #[test]
 fn of_several_files_the_newest_entry_of_each_key_is_shown_and_none_that_was_deleted() {
     let mut cluster = cluster(1, 1);
-    assert_eq!(take(&cluster, &[1]).status.code(), Some(0));
     let mut client = cluster.client(1).expect("a ready node takes clients");
+    // A small file would be merged with the next.
+    for key in [b"key1", b"key2"] {
+        client.call(&[b"SET", key, &vec![b'x'; 1 << 20]]).expect("a leader serves");
+    }
+    assert_eq!(take(&cluster, &[1]).status.code(), Some(0));
     assert_eq!(client.line("DEL key1").expect("a leader serves"), Value::Integer(1));
     assert_eq!(client.line("SET key2 new").expect("a leader serves"), Value::Simple("OK".into()));
     assert_eq!(take(&cluster, &[1]).status.code(), Some(0));

@@ -109,9 +109,9 @@ pub type Play = fn(fastrand::Rng, Trace);
 /// Seeds that caught bugs which most lives survive: they are lived first, which saves thousands of lives. Once a change of the nodes'
 /// timing has made one useless, its bug is looked for from seed 0 on, and the seed that catches it then belongs here.
 pub const MET_BY: &[(&str, u64)] = &[
-    ("log.durable_out_of_order", 313),
-    ("log.failed_write_ignored", 22),
-    ("log.bodies_unverified", 36),
+    ("log.durable_out_of_order", 1),
+    ("log.failed_write_ignored", 74),
+    ("log.bodies_unverified", 103),
     ("log.seam_ignored", 360),
     ("log.loss_forgotten", 19),
     ("log.damage_taken_for_torn", 19),
