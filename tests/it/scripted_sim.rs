@@ -116,6 +116,16 @@ fn a_snapshot_is_installed_before_a_save_is_recorded() {
 }
 
 #[test]
+fn pipelines_keep_their_order_when_leaders_step_down() {
+    on_many_seeds(scripts::leaders_step_down_amid_pipelines);
+}
+
+#[test]
+fn deposed_leaders_answer_no_stale_reads() {
+    on_many_seeds(scripts::deposed_leaders_are_read);
+}
+
+#[test]
 fn a_planned_stop_under_load_leaves_nobody_unanswered_who_was_applied() {
     on_many_seeds(scripts::planned_stops_under_load);
 }

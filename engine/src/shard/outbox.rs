@@ -195,7 +195,9 @@ impl Outbox {
     /// How many requests were passed on and not answered. Nodes ask each other for the time whatever their groups do.
     #[cfg(feature = "simulation")]
     pub(crate) fn unanswered(&self) -> usize {
-        self.sent.iter().flatten().filter(|sent| sent.head.kind != super::request::Kind::Node).count()
+        let not_forgotten = self.sent.iter().take_while(|sent| sent.is_none()).count();
+        not_forgotten
+            + self.sent.iter().flatten().filter(|sent| sent.head.kind != super::request::Kind::Node).count()
     }
 
     /// Whether an answer waits for a frame.

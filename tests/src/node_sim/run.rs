@@ -56,7 +56,7 @@ fn live(seed: u64, trace: Trace) -> Counts {
 }
 
 /// Lives one life in `world` to its end.
-fn live_as(mut world: World) -> Counts {
+pub(super) fn live_as(mut world: World) -> Counts {
     world.begin();
     world.begin_clients();
     if world.profile.is_embedded {

@@ -71,6 +71,11 @@ impl Script {
         }
     }
 
+    /// `machine` hears all others but `prompt` so late.
+    pub fn hear_late(&mut self, machine: usize, prompt: usize, late_us: u64) {
+        self.world.weather.slow(|from, to| if to == machine && from != prompt { late_us } else { 0 });
+    }
+
     /// The script's own claim.
     pub fn claim(&mut self, holds: bool, what: &str) {
         if !holds {

@@ -4,8 +4,11 @@ use fastrand::Rng;
 use ringraft::Level;
 use ringraft::kv::{Command, Condition};
 
+use super::profile::Profile;
+use super::run::live_as;
 use super::script::{GROUP, Script};
 use super::versions::{Commands, Version};
+use super::world::World;
 use crate::core_sim::trace::Trace;
 
 /// How long the log of a machine takes: longer than all of what happens meanwhile.
@@ -148,4 +151,33 @@ pub fn an_entry_is_stepped_over(random: Rng, trace: Trace) {
         script.wait_holds(machine, "boom", None);
     }
     script.end();
+}
+
+/// Leaders hand over while reads and the writes behind them wait for a quorum: each connection's order holds.
+pub fn leaders_step_down_amid_pipelines(random: Rng, trace: Trace) {
+    // The first release has no scripts, behind which a pipeline would wait.
+    let mut script = Script::begin(random, trace, 5, |profile| {
+        (profile.clients, profile.pipeline_max, profile.older) = (8, 12, 5);
+    });
+    script.begin_clients();
+    for _ in 0..3 {
+        script.pass(600_000);
+        let Some(leader) = script.leader() else { continue };
+        let target = (leader + 1) % 5;
+        script.hear_late(leader, target, 400_000);
+        script.pass(150_000);
+        script.lead(target);
+        script.hear_late(leader, target, 0);
+    }
+    script.end();
+}
+
+/// Leaders are replaced and hear of it late, while readers stay with them and writers go elsewhere.
+pub fn deposed_leaders_are_read(random: Rng, trace: Trace) {
+    let mut profile = Profile::plain(3);
+    (profile.clients, profile.readers, profile.keys, profile.groups) = (3, 8, 1, 4);
+    (profile.patience_us, profile.pace_us, profile.life_us) = (100_000, 30_000, 15_000_000);
+    (profile.faults.deaf, profile.faults.transfer, profile.faults.unheard) = (1, 1, 100);
+    profile.chaos_us = 400_000;
+    live_as(World::new(random, profile, trace));
 }
