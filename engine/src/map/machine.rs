@@ -27,6 +27,9 @@ const LOOKED_AT_MAX: usize = 4096;
 /// An answer ends with the key that brings it to so many bytes. The handle asks for the rest.
 const ANSWER_BYTES: usize = 8 << 20;
 
+/// A page begins with so much room for each key. Growing it step by step is a large part of its time.
+const USUAL_ITEM_BYTES: usize = 192;
+
 /// A change in the history: the index of its entry, and its number there.
 pub(super) type Place = (u64, usize);
 
@@ -78,7 +81,7 @@ pub enum Found {
 }
 
 /// Keys with their values, one behind the other in one piece of memory: the lengths of both, 4 bytes each, then both.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Page(ByteBuf);
 
 impl Page {
@@ -187,7 +190,7 @@ impl Machine for MapMachine {
             Question::Page(from, to, descending, limit) => {
                 let range = own_range(from, to);
                 let items = if descending { view.range_back(range) } else { view.range(range) };
-                let mut page = Page::default();
+                let mut page = Page(ByteBuf::with_capacity(limit.min(256) * USUAL_ITEM_BYTES));
                 for item in items.take(limit) {
                     let (key, value) = item?;
                     page.push(&key[1..], value);
