@@ -8,7 +8,8 @@ use crate::summary::{median, ratio_line};
 
 /// Of so many keys a random one is new.
 const NEW_KEYS: u64 = 999_999_999_999;
-const WRITES: u64 = 500_000;
+/// Few for each turn, so that both sides meet the same flushes.
+const WRITES: u64 = 200_000;
 
 pub(super) fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Vec<String>> {
     let memory = (settings.overwrite_mib / 8).to_string();
@@ -17,9 +18,7 @@ pub(super) fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Vec<String>
     nodes::fill(&cluster, keys)?;
     let mut rounds = Vec::new();
     for round in 0..settings.rounds {
-        // Each side begins with an empty memtable: else it is chance which of them meets a compaction.
         let [old, new] = [keys, NEW_KEYS].map(|keys| {
-            nodes::save(&cluster, &[1])?;
             nodes::run(&nodes::writes(&cluster, keys, WRITES, 2 + u64::from(round)), &mut || {
                 ControlFlow::Continue(())
             })
