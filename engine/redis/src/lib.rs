@@ -21,6 +21,7 @@ mod keyspace;
 mod password;
 mod plan;
 mod proto;
+pub mod rdb;
 mod rehearsal;
 mod run;
 mod scripts;

@@ -261,7 +261,7 @@ const NAME_BYTES_MAX: usize = 24;
 const INDEX_LEN: usize = 512;
 const NO_COMMAND: u16 = u16::MAX;
 /// Above the highest number of a command in logs.
-const NUMBERS_LEN: usize = 128;
+const NUMBERS_LEN: usize = 256;
 
 /// From a name's length and some of its letters: enough to keep most names apart.
 const fn hash(name: &[u8]) -> usize {

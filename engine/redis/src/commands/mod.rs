@@ -8,9 +8,13 @@ pub(crate) mod cluster;
 mod config;
 mod connection;
 pub(crate) mod docs;
+pub(crate) mod dump;
 pub(crate) mod everywhere;
 pub(crate) mod expiry;
 pub(crate) mod files;
+pub(crate) mod functions;
+mod geo;
+mod hyperloglog;
 mod info;
 pub(crate) mod keys;
 mod numbers;
@@ -23,7 +27,7 @@ use crate::table::Row;
 pub(crate) use keys::other_database;
 
 /// The rows of all files.
-pub(crate) const FILES: [&[Row]; 17] = [
+pub(crate) const FILES: &[&[Row]] = &[
     acl::ROWS,
     bitfields::ROWS,
     bits::ROWS,
@@ -32,8 +36,12 @@ pub(crate) const FILES: [&[Row]; 17] = [
     config::ROWS,
     connection::ROWS,
     docs::ROWS,
+    dump::ROWS,
     everywhere::ROWS,
     expiry::ROWS,
+    functions::ROWS,
+    geo::ROWS,
+    hyperloglog::ROWS,
     info::ROWS,
     keys::ROWS,
     numbers::ROWS,

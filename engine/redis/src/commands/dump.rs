@@ -1,0 +1,5 @@
+//! DUMP, RESTORE and MIGRATE.
+
+use crate::table::Row;
+
+pub(super) const ROWS: &[Row] = &[];

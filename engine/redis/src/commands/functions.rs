@@ -1,0 +1,5 @@
+//! FUNCTION and FCALL.
+
+use crate::table::Row;
+
+pub(super) const ROWS: &[Row] = &[];

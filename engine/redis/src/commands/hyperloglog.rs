@@ -1,0 +1,5 @@
+//! HyperLogLog.
+
+use crate::table::Row;
+
+pub(super) const ROWS: &[Row] = &[];

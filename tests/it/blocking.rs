@@ -1,0 +1,1 @@
+//! Blocking commands on a cluster.

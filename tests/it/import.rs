@@ -1,0 +1,1 @@
+//! Coming from Redis: DUMP, RESTORE, MIGRATE and `ringraft import`.

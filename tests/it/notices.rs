@@ -1,0 +1,1 @@
+//! Keyspace notifications, client-side caching and eviction on a cluster.

@@ -1,0 +1,1 @@
+//! What tools ask a node.
