@@ -3,6 +3,7 @@
 #![cfg(feature = "cli")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use ringraft_tests::client::{Client, Value as Reply};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -38,6 +39,11 @@ fn mistakes_on_the_command_line_are_usage_errors() {
     fails(&["bench", "--reads=101"], 2, &["--reads"]);
     fails(&["bench", "--target=nowhere"], 2, &["HOST:PORT"]);
     fails(&["bench", "--threads=4", "--connections=2"], 2, &["connection"]);
+    fails(&["bench", "--ycsb=g"], 2, &["--ycsb", "a, b, c, d, e, f"]);
+    fails(&["bench", "--ycsb=a", "--verify"], 2, &["--ycsb", "--verify"]);
+    fails(&["bench", "--command=PING", "--ratio=1:2"], 2, &["a share for each"]);
+    fails(&["bench", "--command=PING", "--ratio=0"], 2, &["above 0"]);
+    fails(&["bench", "--report=no/such/folder.html"], 2, &["--report no/such/folder.html"]);
     fails(&["serve", "--node=1", "--data=d"], 2, &["cluster is missing"]);
     fails(&["--log=a=b=c", "status"], 2, &["--log"]);
 }
@@ -132,6 +138,17 @@ impl Redis {
         false
     }
 
+    fn ask(&self, line: &str) -> Reply {
+        Client::connect(self.address, Duration::from_secs(30)).unwrap().line(line).unwrap()
+    }
+
+    /// How often it has run a command.
+    fn calls(&self, command: &str) -> u64 {
+        let info = self.ask("INFO commandstats").text().unwrap();
+        let rest = info.split_once(&format!("cmdstat_{command}:calls="));
+        rest.map_or(0, |(_, rest)| rest.split(',').next().unwrap().parse().unwrap())
+    }
+
     fn bench(&self, arguments: &[&str]) -> Value {
         let target = format!("--target={}", self.address);
         let output = ringraft(&[&["bench", "--json", "--warmup=0s", &target], arguments].concat());
@@ -175,4 +192,74 @@ fn redis_is_not_taken_for_what_it_is_not() {
     let target = format!("--target={}", redis.address);
     fails(&["bench", "--cluster", &target], 1, &["refuses the load", "cluster support disabled"]);
     fails(&["status", &target], 1, &["does not answer RINGRAFT STATUS", "unknown command"]);
+}
+
+/// How many operations of a kind a report counts.
+fn operations(report: &Value, name: &str) -> u64 {
+    let found = report["operations"].as_array().unwrap().iter().find(|operation| operation["name"] == name);
+    found.map_or(0, |operation| operation["requests"].as_u64().unwrap())
+}
+
+#[test]
+fn ycsb_sends_what_it_reports() {
+    let Some(redis) = Redis::start() else { return };
+    let kinds = ["read", "update", "insert", "scan", "read-modify-write"];
+    for (core, kind, share) in
+        [("a", 1, 500), ("b", 1, 50), ("c", 0, 1000), ("d", 2, 50), ("e", 3, 950), ("f", 4, 500)]
+    {
+        redis.ask("FLUSHALL");
+        redis.ask("CONFIG RESETSTAT");
+        let report = redis.bench(&["--ycsb", core, "-n=1000", "--keys=500", "--threads=2", "-P=4"]);
+        assert!(report["requests"] == 1000 && report["hit_rate"] == 1.0, "{report}");
+        let counts = kinds.map(|name| operations(&report, name));
+        assert!(counts[kind].abs_diff(share) < 45, "{core}: {counts:?}");
+        let [reads, updates, inserts, scans, modifications] = counts;
+        let records = 500 + inserts;
+        let calls = ["hmset", "zadd", "zrangebyscore"].map(|command| redis.calls(command));
+        assert_eq!(calls, [records + updates + modifications, records, scans], "{core}");
+        let scanned = redis.calls("hgetall") - reads - modifications;
+        assert!((35 * scans..=55 * scans).contains(&scanned), "{core}: {scanned} records in {scans} scans");
+        assert_eq!(redis.ask("ZCARD _indices"), Reply::Integer(records.try_into().unwrap()));
+        assert_eq!(redis.ask("HSTRLEN user000000000499 field9"), Reply::Integer(100));
+    }
+}
+
+#[test]
+fn any_command_is_load_and_a_wrong_one_is_named() {
+    let Some(redis) = Redis::start() else { return };
+    let (write, read) = ("HSET h:__key__ f __data__", "HGET h:__key__ f");
+    let report =
+        redis.bench(&["--command", write, "--command", read, "--ratio=0:1", "--load", "--keys=50", "-n=300"]);
+    assert!(report["reads"]["requests"] == 300 && report["hit_rate"] == 1.0, "{report}");
+    assert_eq!((operations(&report, read), redis.calls("hset")), (300, 50));
+    assert_eq!(redis.ask("HSTRLEN h:000000000049 f"), Reply::Integer(64));
+
+    let mixed = redis.bench(&["--command=LPUSH h:__key__ x", "--keys=100", "-n=300"]);
+    assert!(mixed["errors"]["WRONGTYPE"].as_u64().unwrap() > 0, "{mixed}");
+    assert!(mixed["first_error"].as_str().unwrap().contains("wrong kind of value"));
+    let target = format!("--target={}", redis.address);
+    fails(&["bench", &target, "--command=HSTE h f v"], 1, &["unknown command 'HSTE'"]);
+    fails(&["bench", &target, "--command=HSET h f"], 1, &["wrong number of arguments"]);
+}
+
+#[test]
+fn a_report_shows_all_sides_and_no_password() {
+    let (Some(first), Some(second)) = (Redis::start(), Redis::start()) else { return };
+    for redis in [&first, &second] {
+        redis.ask("CONFIG SET requirepass sesame");
+    }
+    let scratch = tempfile::tempdir().unwrap();
+    let file = scratch.path().join("out.html");
+    let (versus, report) =
+        (format!("--versus=other={}", second.address), format!("--report={}", file.display()));
+    let json = first.bench(&["--password=sesame", "--command=SET k <script>", "-n=500", &versus, &report]);
+    assert!(json["requests"] == 500 && json["versus"][0]["requests"] == 500, "{json}");
+    let page = std::fs::read_to_string(file).unwrap();
+    for words in ["Redis ", "other at 127.0.0.1:", "SET k &lt;script&gt;", "-n=500", "p99.9", "Linux"] {
+        assert!(page.contains(words), "{page} lacks {words:?}");
+    }
+    for words in ["sesame", "<script", "src=", "href=", "NaN"] {
+        assert!(!page.contains(words), "{page} has {words:?}");
+    }
+    assert_eq!(page.matches("<polyline").count(), 4, "throughput and latency of each side");
 }

@@ -1,14 +1,27 @@
 //! `ringraft bench`: load any RESP server and measure it.
 
+mod chart;
+mod page;
+mod setting;
+mod side;
+
+pub use side::Side;
+
+use crate::cli::load::commands::Command;
 use crate::cli::load::keys::Distribution;
 use crate::cli::load::ledger::VALUE_BYTES_MIN;
 use crate::cli::load::schedule::Arrival;
-use crate::cli::load::{self, Bound, LoadError, Pace, Workload};
+use crate::cli::load::ycsb::{self, Core, Ycsb};
+use crate::cli::load::{self, Bound, LoadError, Pace, Requests, Workload};
 use crate::cli::progress::Bar;
 use crate::cli::settings::Address;
 use crate::cli::{Exit, ExitContext, Failure, output, quantity, signals};
 use clap::Args;
+use clap::builder::ArgPredicate;
+use side::Measured;
+use std::io;
 use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -26,6 +39,24 @@ pub struct BenchArgs {
     /// Servers; connections are spread over them, and move on when one goes away
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6101")]
     pub target: Vec<Address>,
+    /// Then put the same load on these servers, and compare; may be repeated
+    #[arg(long, value_name = "[NAME=]HOST:PORT,...")]
+    pub versus: Vec<Side>,
+    /// A core workload of YCSB instead of GET and SET; implies --load, --distribution zipf and fields of --value 100
+    #[arg(long, value_enum, value_name = "WORKLOAD", ignore_case = true, conflicts_with_all = ["reads", "verify", "command"])]
+    pub ycsb: Option<Core>,
+    /// With --ycsb: the newest records are the most popular, as they always are in workload D
+    #[arg(long, requires = "ycsb")]
+    pub latest: bool,
+    /// With --ycsb: the records are there already
+    #[arg(long, requires = "ycsb", conflicts_with = "load")]
+    pub no_load: bool,
+    /// This command instead of GET and SET; may be repeated. Placeholders: `__key__`, `__rand_int__`, `__data__`
+    #[arg(long, conflicts_with_all = ["reads", "verify"])]
+    pub command: Vec<Command>,
+    /// The shares of the commands, such as 1:9 [default: equal]
+    #[arg(long, value_name = "N:N...", value_delimiter = ':', requires = "command")]
+    pub ratio: Vec<u32>,
     /// Ask who owns which slots, send every request to its owner, follow -MOVED
     #[arg(long)]
     pub cluster: bool,
@@ -49,9 +80,11 @@ pub struct BenchArgs {
     pub keys: u64,
     /// Which keys are used how often: uniform, zipf (exponent 0.99), zipf=EXPONENT
     #[arg(long, value_name = "HOW", default_value = "uniform", value_parser = parse_distribution)]
+    #[arg(default_value_if("ycsb", ArgPredicate::IsPresent, "zipf"))]
     pub distribution: Distribution,
     /// Size of a value
     #[arg(long, short = 'd', value_name = "SIZE", default_value = "64", value_parser = quantity::parse_bytes)]
+    #[arg(default_value_if("ycsb", ArgPredicate::IsPresent, "100"))]
     pub value: u64,
     /// How long the measured part takes
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = quantity::parse_duration)]
@@ -62,7 +95,7 @@ pub struct BenchArgs {
     /// Load before the measured part
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = quantity::parse_duration)]
     pub warmup: Duration,
-    /// Write every key once before that
+    /// Write every key once before that; with --command by the first command
     #[arg(long)]
     pub load: bool,
     /// Threads
@@ -83,12 +116,16 @@ pub struct BenchArgs {
     /// Print JSON
     #[arg(long)]
     pub json: bool,
+    /// Also write a self-contained HTML page: throughput over time, latency percentiles, machine and command
+    #[arg(long, value_name = "FILE")]
+    pub report: Option<PathBuf>,
 }
 
 fn parse_distribution(text: &str) -> Result<Distribution, String> {
     let exponent = match text {
         "uniform" => return Ok(Distribution::Uniform),
-        "zipf" => "0.99",
+        "zipf" | "zipfian" => "0.99",
+        "latest" => return Err("YCSB's distribution `latest` is --latest".into()),
         _ => text.strip_prefix("zipf=").ok_or("say uniform, zipf or zipf=EXPONENT")?,
     };
     match exponent.parse::<f64>() {
@@ -100,17 +137,38 @@ fn parse_distribution(text: &str) -> Result<Distribution, String> {
 }
 
 impl BenchArgs {
-    fn workload(&self) -> Result<Workload, Failure> {
+    fn requests(&self) -> Result<Requests, Failure> {
+        if let Some(core) = self.ycsb {
+            return Ok(Requests::Ycsb(Ycsb { core, latest: self.latest || core == Core::D }));
+        }
+        let (commands, shares) = (self.command.len(), self.ratio.len());
+        if commands == 0 {
+            return Ok(Requests::Strings);
+        }
+        if shares > 0 && shares != commands {
+            return Err(Failure::usage(format!(
+                "--ratio needs a share for each --command: {commands}, not {shares}"
+            )));
+        }
+        let weights = self.ratio.iter().copied().chain(std::iter::repeat(1));
+        Ok(Requests::Commands(self.command.iter().cloned().zip(weights).collect()))
+    }
+
+    fn workload(&self, targets: &[Address]) -> Result<Workload, Failure> {
         let targets: Result<Vec<_>, Failure> =
-            self.target.iter().map(|target| target.resolve().exit(Exit::Unavailable)).collect();
+            targets.iter().map(|target| target.resolve().exit(Exit::Unavailable)).collect();
         let value_bytes = usize::try_from(self.value).exit(Exit::Usage)?;
         if self.verify && value_bytes < VALUE_BYTES_MIN {
             return Err(Failure::usage(format!("--verify needs values of at least {VALUE_BYTES_MIN} bytes")));
         }
         let pipeline_default = if self.rate.is_some() { PIPELINE_OPEN } else { 1 };
         let pace = |per_second| Pace::Open { per_second, arrival: self.arrival };
-        // A verified run must meet no values of another.
-        let own_prefix = || format!("verify-{:08x}:", fastrand::u32(..));
+        let key_prefix = match self.ycsb {
+            Some(_) => ycsb::KEY_PREFIX.to_owned(),
+            // A verified run must meet no values of another.
+            None if self.verify => format!("verify-{:08x}:", fastrand::u32(..)),
+            None => Workload::default().key_prefix,
+        };
         Ok(Workload {
             targets: targets?,
             cluster: self.cluster,
@@ -121,9 +179,9 @@ impl BenchArgs {
             reads_percent: self.reads,
             keys: self.keys,
             distribution: self.distribution,
-            key_prefix: if self.verify { own_prefix() } else { Workload::default().key_prefix },
+            key_prefix,
             value_bytes,
-            preload: self.load,
+            preload: self.load || self.ycsb.is_some() && !self.no_load,
             warmup: self.warmup,
             bound: self.requests.map_or(Bound::Time(self.duration), Bound::Requests),
             timeout: self.timeout,
@@ -140,21 +198,91 @@ impl BenchArgs {
 /// [`Exit::Usage`], [`Exit::Unavailable`]; [`Exit::Failed`] when the server refuses the load; and what
 /// [`Report::judge`](load::Report::judge) says.
 pub fn run(args: &BenchArgs) -> Result<(), Failure> {
-    let workload = args.workload()?;
-    let interrupted = signals::interrupted().exit(Exit::Failed)?;
-    let mut bar = Bar::new();
-    let outcome = load::run(&workload, &mut |progress| {
-        bar.show(progress);
-        if interrupted.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    });
-    bar.clear();
-    let report = outcome.map_err(failure)?;
-    if args.json {
-        output::print_json(&report)?;
-    } else {
-        output::print(report.text())?;
+    let requests = args.requests()?;
+    if let Some(path) = &args.report {
+        try_writing(path).map_err(|error| Failure::usage(unwritable(path, &error)))?;
     }
-    report.judge()
+    // All sides are probed first, so that a wrong address costs no measurement.
+    let mut planned = Vec::new();
+    for side in [Side { name: None, targets: args.target.clone() }].iter().chain(&args.versus) {
+        let workload = args.workload(&side.targets)?;
+        let (mut server, _) = load::probe(&workload, &requests).map_err(failure)?;
+        planned.push((side.title(&mut server), workload));
+    }
+    let mut sides = Vec::new();
+    let outcome = measure(&planned, &requests, &mut sides);
+    if !sides.is_empty() {
+        print(&sides, args.json)?;
+        if let Some(path) = &args.report {
+            let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+            let page = page::render(&setting::command(arguments), &planned[0].1, &requests, &sides);
+            std::fs::write(path, page).map_err(|error| Failure::failed(unwritable(path, &error)))?;
+        }
+    }
+    outcome?;
+    sides.iter().try_for_each(|side| side.findings.report.judge())
+}
+
+/// Measures one side after the other into `sides`, until one fails or is interrupted.
+fn measure(
+    planned: &[(String, Workload)],
+    requests: &Requests,
+    sides: &mut Vec<Measured>,
+) -> Result<(), Failure> {
+    let interrupted = signals::interrupted().exit(Exit::Failed)?;
+    for (server, workload) in planned {
+        let mut bar = Bar::new();
+        let outcome = load::measure(workload, requests, &mut |progress| {
+            bar.show(progress);
+            if interrupted.load(Ordering::Relaxed) {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        });
+        bar.clear();
+        sides.push(Measured { server: server.clone(), findings: outcome.map_err(failure)? });
+        if interrupted.load(Ordering::Relaxed) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Prints at least one side. As JSON the first one is the top level.
+fn print(sides: &[Measured], json: bool) -> Result<(), Failure> {
+    #[derive(serde::Serialize)]
+    struct Json<'a> {
+        #[serde(flatten)]
+        first: &'a Measured,
+        versus: &'a [Measured],
+    }
+    let (first, versus) = (&sides[0], &sides[1..]);
+    if json {
+        return output::print_json(&Json { first, versus });
+    }
+    if !versus.is_empty() {
+        output::print(&first.server)?;
+    }
+    output::print(first.findings.text())?;
+    for side in versus {
+        output::print(format!("\n{}\n{}", side.server, side.findings.text()))?;
+        if let Some(ratio) = side.ratio_to(first) {
+            output::print(format!("{ratio:.2} times the throughput of {}", first.server))?;
+        }
+    }
+    Ok(())
+}
+
+/// Finds out whether a file can be written, and leaves it as it was.
+fn try_writing(path: &Path) -> io::Result<()> {
+    let is_new = path.symlink_metadata().is_err();
+    std::fs::File::options().append(true).create(true).open(path)?;
+    if is_new { std::fs::remove_file(path) } else { Ok(()) }
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> String {
+    format!("--report {}: {error}", path.display())
 }
 
 /// The exit code of a run that did not take place.
@@ -180,7 +308,7 @@ mod tests {
 
     fn workload(flags: &[&str]) -> Result<Workload, String> {
         let line = Line::try_parse_from([&["bench"], flags].concat()).map_err(|error| error.to_string())?;
-        line.args.workload().map_err(|failure| failure.error.to_string())
+        line.args.workload(&line.args.target).map_err(|failure| failure.error.to_string())
     }
 
     #[test]
@@ -197,6 +325,14 @@ mod tests {
         assert_eq!(open.distribution, Distribution::Zipf { exponent: 0.99 });
         let verified = workload(&["--verify"]).unwrap();
         assert!(verified.key_prefix.starts_with("verify-"));
+    }
+
+    #[test]
+    fn ycsb_has_defaults_of_its_own_that_flags_override() {
+        let of = |flags| workload(flags).map(|load| (load.distribution, load.value_bytes, load.preload));
+        assert_eq!(of(&["--ycsb=A"]), Ok((Distribution::Zipf { exponent: 0.99 }, 100, true)));
+        let flags = &["--ycsb=a", "--distribution=uniform", "-d=7", "--no-load"];
+        assert_eq!(of(flags), Ok((Distribution::Uniform, 7, false)));
     }
 
     #[test]

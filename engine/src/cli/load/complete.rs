@@ -3,6 +3,7 @@
 use super::keys::SLOTS;
 use super::ledger::Outcome;
 use super::link::{InFlight, Received};
+use super::requests::{Advance, Stage};
 use super::routes;
 use super::source::{Class, Operation};
 use super::worker::{Shared, Worker, kind_of};
@@ -17,8 +18,28 @@ const MOVES_MAX: u8 = 5;
 const TRANSIENT: [&str; 8] =
     ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY", "MASTERDOWN", "MOVED", "TIMEOUT", "NOSPACE"];
 /// Words of errors after which it is certain that a write did not and will not take effect.
-const NOT_APPLIED: [&str; 10] =
-    ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY", "MASTERDOWN", "MOVED", "ERR", "NOAUTH", "OOM", "NOSPACE"];
+const NOT_APPLIED: [&str; 16] = [
+    "CLUSTERDOWN",
+    "TRYAGAIN",
+    "LOADING",
+    "BUSY",
+    "MASTERDOWN",
+    "MOVED",
+    "ERR",
+    "NOAUTH",
+    "OOM",
+    "NOSPACE",
+    "WRONGTYPE",
+    "NOPERM",
+    "CROSSSLOT",
+    "NOSCRIPT",
+    "NOGROUP",
+    "LEVEL",
+];
+/// Errors that a command gets every time: going on would only measure them.
+const REJECTIONS: [&str; 4] =
+    ["ERR unknown command", "ERR unknown subcommand", "ERR wrong number of arguments", "ERR syntax error"];
+const ODD: &str = "odd answer";
 
 impl Worker {
     pub(super) fn receive_from(&mut self, shared: &Shared, link: usize) {
@@ -64,7 +85,7 @@ impl Worker {
     }
 
     fn answered(&mut self, shared: &Shared, link: usize, request: InFlight, reply: Reply<'_>, now_ns: u64) {
-        let Some(operation) = request.operation else {
+        let Some(mut operation) = request.operation else {
             let asked = self.routes.endpoints[self.links[link].endpoint].address;
             if let Ok(owners) = routes::owners(reply, asked) {
                 self.routes.learn(&owners);
@@ -73,24 +94,46 @@ impl Worker {
             return;
         };
         self.outstanding -= 1;
+        if let Reply::Error(text) = reply {
+            return self.refused(shared, link, operation, text, now_ns);
+        }
+        if let Some(driver) = &mut self.driver {
+            return match driver.advance(&mut operation, reply) {
+                Advance::More => {
+                    operation.stage.step += 1;
+                    self.send(Operation { moves: 0, ..operation }, link, now_ns);
+                }
+                Advance::Done { found } => {
+                    driver.end(&operation);
+                    let Stage { kind, began_ns, .. } = operation.stage;
+                    self.kinds[kind].record(operation.due_ns, began_ns, now_ns);
+                    self.count(&operation, found, began_ns, now_ns);
+                    self.note(shared, &operation, None, now_ns);
+                }
+                Advance::Odd => self.failed(operation, ODD, Outcome::Unknown),
+            };
+        }
         let value = match (operation.class, reply) {
             (Class::Read, Reply::Bulk(value)) => Some(value),
             (Class::Read, Reply::Null) | (Class::Write, Reply::Simple(_)) => None,
-            (_, Reply::Error(text)) => return self.refused(shared, link, operation, text, now_ns),
-            _ => return self.failed(operation, "odd answer", Outcome::Unknown),
+            _ => return self.failed(operation, ODD, Outcome::Unknown),
         };
+        self.count(&operation, value.is_some(), request.sent_ns, now_ns);
+        self.note(shared, &operation, value, now_ns);
+    }
+
+    /// Enters a success into the counts.
+    fn count(&mut self, operation: &Operation, found: bool, sent_ns: u64, now_ns: u64) {
         self.answered_ns = now_ns;
         let class = match operation.class {
             Class::Read => {
-                self.stats.hits += u64::from(value.is_some());
-                self.stats.misses += u64::from(value.is_none());
+                self.stats.hits += u64::from(found);
+                self.stats.misses += u64::from(!found);
                 &mut self.stats.reads
             }
             Class::Write => &mut self.stats.writes,
         };
-        class.latency.record(now_ns.saturating_sub(operation.due_ns));
-        class.service.record(now_ns.saturating_sub(request.sent_ns));
-        self.note(shared, &operation, value, now_ns);
+        class.record(operation.due_ns, sent_ns, now_ns);
     }
 
     /// Enters a success into the ledger and the gaps.
@@ -113,11 +156,15 @@ impl Worker {
         if word == "MOVED" && operation.moves < MOVES_MAX && self.redirect(link, operation, text, now_ns) {
             return;
         }
+        let sentence = || String::from_utf8_lossy(text).into_owned();
+        shared.first_error.get_or_init(sentence);
         if TRANSIENT.contains(&&*word) {
             self.links[link].rest_until_ns = now_ns + REST_NS;
             self.owners_changed(now_ns);
         } else if self.source.is(Phase::Preload) {
-            shared.give_up(format!("the server refuses to be written to: {}", String::from_utf8_lossy(text)));
+            shared.give_up(format!("the server refuses to be written to: {}", sentence()));
+        } else if self.driver.is_some() && REJECTIONS.iter().any(|start| text.starts_with(start.as_bytes())) {
+            shared.give_up(shared.rejected.get_or_init(sentence).clone());
         }
         let certain = NOT_APPLIED.contains(&&*word);
         self.failed(operation, &word, if certain { Outcome::Refused } else { Outcome::Unknown });
@@ -141,6 +188,9 @@ impl Worker {
         let in_doubt = outcome == Outcome::Unknown && operation.class == Class::Write;
         let kinds = if in_doubt { &mut self.stats.unknown } else { &mut self.stats.errors };
         kinds.add(kind, 1);
+        if let Some(driver) = &mut self.driver {
+            driver.end(&operation);
+        }
         let mut again = true;
         if let (Class::Write, Some(ledger)) = (operation.class, &mut self.ledger) {
             ledger.settle(operation.key, operation.sequence, outcome);

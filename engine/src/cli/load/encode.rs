@@ -16,6 +16,12 @@ pub(super) fn digits(out: &mut [u8], number: u64) {
     assert_eq!(rest, 0, "{number} has more than {} digits", out.len());
 }
 
+/// A value of random letters and digits.
+pub(super) fn value(bytes: usize, seed: u64) -> Vec<u8> {
+    let mut rng = fastrand::Rng::with_seed(seed);
+    (0..bytes).map(|_| u8::try_from(rng.alphanumeric()).expect("ASCII")).collect()
+}
+
 /// Builds GET and SET of keys that all have one length, with values that all have one length.
 #[derive(Debug, Clone)]
 pub(super) struct Encoder {
@@ -36,8 +42,7 @@ impl Encoder {
         let mut value = b"\r\n".to_vec();
         resp::header(&mut value, b'$', value_bytes);
         let start = value.len();
-        let mut rng = fastrand::Rng::with_seed(seed);
-        value.extend((0..value_bytes).map(|_| u8::try_from(rng.alphanumeric()).expect("ASCII")));
+        value.extend(self::value(value_bytes, seed));
         let body = start..value.len();
         value.extend_from_slice(b"\r\n");
         Encoder { get, set, value, body }

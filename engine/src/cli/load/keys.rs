@@ -84,9 +84,15 @@ impl Picker {
 
     /// The next key.
     pub fn pick(&self, rng: &mut fastrand::Rng) -> u64 {
+        let rank = self.rank(rng);
+        if self.zipf.is_some() { scatter(rank, self.count) } else { rank }
+    }
+
+    /// The next key's place by popularity, from 0.
+    pub(super) fn rank(&self, rng: &mut fastrand::Rng) -> u64 {
         match &self.zipf {
             None => rng.u64(0..self.count),
-            Some(zipf) => scatter(zipf.rank(rng) - 1, self.count),
+            Some(zipf) => zipf.rank(rng) - 1,
         }
     }
 }

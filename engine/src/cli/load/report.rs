@@ -2,6 +2,7 @@
 
 use super::gaps::Gap;
 use super::stats::{Class, Kinds, Latencies, Stats};
+use super::timeline::Interval;
 use super::verdict::{Verdict, Wrong};
 use super::workload::{Pace, Workload};
 use crate::cli::quantity::{grouped, latency};
@@ -15,12 +16,20 @@ use std::time::Duration;
 const SATURATED_LAG: Duration = Duration::from_secs(1);
 const SATURATED_UNSENT: f64 = 0.01;
 
+/// The heads of the table of latencies.
+pub(in crate::cli) const COLUMNS: [&str; 8] =
+    ["", "requests", "per second", "p50", "p90", "p99", "p99.9", "max"];
+
 /// The measured phase of a run.
 #[derive(Debug)]
 pub(super) struct Measured {
     pub(super) elapsed: Duration,
     pub(super) stats: Stats,
     pub(super) gap: Option<Gap>,
+    /// By the driver's kinds of operations.
+    pub(super) kinds: Vec<Class>,
+    pub(super) timeline: Vec<Interval>,
+    pub(super) first_error: Option<String>,
 }
 
 /// How a run ended.
@@ -136,8 +145,13 @@ pub struct Verified {
 }
 
 impl Report {
-    pub(super) fn new(workload: &Workload, measured: Measured, verdict: Option<Verdict>, end: End) -> Report {
-        let Measured { elapsed, stats, gap } = measured;
+    pub(super) fn new(
+        workload: &Workload,
+        measured: &Measured,
+        verdict: Option<Verdict>,
+        end: End,
+    ) -> Report {
+        let Measured { elapsed, ref stats, gap, .. } = *measured;
         let requests = stats.completed();
         let reads = stats.hits + stats.misses;
         Report {
@@ -151,7 +165,7 @@ impl Report {
             outcome_unknown: by_kind(&stats.unknown),
             redirects: stats.redirects,
             connections_broken: stats.breaks,
-            open_loop: open_loop(workload, &stats),
+            open_loop: open_loop(workload, stats),
             longest_silence: gap.map(|gap| Silence { group: gap.group, us: gap.ns / 1000 }),
             verified: verdict.map(Verified::new),
             interrupted: end.interrupted,
@@ -161,22 +175,22 @@ impl Report {
 
     /// The report for people.
     pub fn text(&self) -> String {
-        let mut table = output::table(&["", "requests", "per second", "p50", "p90", "p99", "p99.9", "max"]);
-        output::align_numbers(&mut table, 1);
-        for (name, class) in [("reads", &self.reads), ("writes", &self.writes)] {
-            if let Some(shown) = class.latency {
-                table.add_row(class.row(name, &shown));
-            }
+        text(self.rows([("reads", &self.reads), ("writes", &self.writes)]), &self.sentences())
+    }
+
+    /// The rows of the table of latencies for named classes.
+    pub(super) fn rows<'a>(
+        &self,
+        classes: impl IntoIterator<Item = (&'a str, &'a ClassReport)>,
+    ) -> Vec<Vec<String>> {
+        let mut rows = Vec::new();
+        for (name, class) in classes {
+            rows.extend(class.latency.map(|shown| class.row(name, &shown)));
             if let (Some(shown), Some(_)) = (class.service, self.open_loop) {
-                table.add_row(class.row(&format!("{name}, from send"), &shown));
+                rows.push(class.row(&format!("{name}, from send"), &shown));
             }
         }
-        let mut text = format!("{table}\n{}", self.summary());
-        for line in self.remarks() {
-            text.push('\n');
-            text.push_str(&line);
-        }
-        text
+        rows
     }
 
     /// The end that a command with this report deserves.
@@ -203,9 +217,9 @@ impl Report {
         format!("{requests} requests in {seconds:.2} s: {rate} per second{}", hits.unwrap_or_default())
     }
 
-    /// What deserves a line of its own.
-    fn remarks(&self) -> Vec<String> {
-        let mut lines = Vec::new();
+    /// The summary, and what deserves a line of its own.
+    pub(super) fn sentences(&self) -> Vec<String> {
+        let mut lines = vec![self.summary()];
         let counts = |kinds: &BTreeMap<String, u64>| {
             let counts = kinds.iter().map(|(kind, count)| format!("{} {kind}", grouped(*count)));
             counts.collect::<Vec<_>>().join(", ")
@@ -241,7 +255,7 @@ impl Report {
 }
 
 impl ClassReport {
-    fn new(class: &Class, elapsed: Duration) -> ClassReport {
+    pub(super) fn new(class: &Class, elapsed: Duration) -> ClassReport {
         let requests = class.latency.count();
         ClassReport {
             requests,
@@ -326,6 +340,14 @@ impl Verified {
     }
 }
 
+/// The table of latencies with sentences below it.
+pub(super) fn text(rows: Vec<Vec<String>>, sentences: &[String]) -> String {
+    let mut table = output::table(&COLUMNS);
+    output::align_numbers(&mut table, 1);
+    table.add_rows(rows);
+    format!("{table}\n{}", sentences.join("\n"))
+}
+
 fn open_loop(workload: &Workload, stats: &Stats) -> Option<OpenLoop> {
     let Pace::Open { per_second, .. } = workload.pace else { return None };
     let due = stats.completed() + stats.failed() + stats.unsent;
@@ -343,7 +365,7 @@ fn by_kind(kinds: &Kinds) -> BTreeMap<String, u64> {
     kinds.iter().map(|(kind, count)| (kind.to_owned(), count)).collect()
 }
 
-fn whole_us(time: Duration) -> u64 {
+pub(super) fn whole_us(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -353,7 +375,7 @@ fn ratio(part: u64, of: u64) -> f64 {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts lie far below 2^53")]
-fn per_second(count: u64, elapsed: Duration) -> f64 {
+pub(super) fn per_second(count: u64, elapsed: Duration) -> f64 {
     if elapsed.is_zero() { 0.0 } else { count as f64 / elapsed.as_secs_f64() }
 }
 
@@ -363,6 +385,6 @@ fn per_second(count: u64, elapsed: Duration) -> f64 {
     clippy::cast_sign_loss,
     reason = "rates are positive and below 2^53"
 )]
-fn whole(rate: f64) -> String {
+pub(in crate::cli) fn whole(rate: f64) -> String {
     grouped(rate.round() as u64)
 }

@@ -1,12 +1,15 @@
 //! A run: its phases one after the other, each on all threads.
 
+use super::findings::{Findings, OperationReport};
 use super::gaps::Gaps;
 use super::keys::Picker;
-use super::report::{End, Measured, Report};
+use super::report::{End, Measured, Report, per_second};
+use super::requests::Requests;
 use super::routes::{self, Owners};
 use super::schedule::Schedule;
 use super::source::{Class, Mix, Source, Sweep};
-use super::stats::Stats;
+use super::stats::{self, Stats};
+use super::timeline::Timeline;
 use super::verdict::Verdict;
 use super::worker::{Shared, Worker};
 use super::workload::{Bound, Pace, Phase, Progress, Workload};
@@ -14,9 +17,9 @@ use crate::cli::client::{Client, ClientError};
 use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How often the observer is called.
@@ -50,17 +53,22 @@ pub fn run(
     workload: &Workload,
     observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
 ) -> Result<Report, LoadError> {
-    if let Some(why) = workload.contradiction() {
-        return Err(LoadError::Workload(why));
-    }
-    let owners = probe(workload)?;
-    let run = fastrand::u32(..);
-    let workers: io::Result<Vec<Worker>> =
-        (0..workload.threads).map(|thread| Worker::new(workload, run, thread, &owners)).collect();
-    let mut run = Run { workload, workers: workers?, clock: Instant::now(), end: End::default() };
-    if workload.preload {
-        run.phase(Phase::Preload, observer)?;
-    }
+    measure(workload, &Requests::Strings, observer).map(|findings| findings.report)
+}
+
+/// [`run`] with any `requests`, and with all details of what it found.
+///
+/// # Errors
+/// As [`run`]; [`LoadError::Refused`] also when the server does not know a command or its syntax.
+pub fn measure(
+    workload: &Workload,
+    requests: &Requests,
+    observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
+) -> Result<Findings, LoadError> {
+    let kinds = requests.kinds();
+    let workers = workers(workload, requests)?;
+    let mut run = Run { workload, workers, kinds: kinds.len(), clock: Instant::now(), end: End::default() };
+    let preload = workload.preload.then(|| run.phase(Phase::Preload, observer)).transpose()?;
     if !workload.warmup.is_zero() {
         run.phase(Phase::Warmup, observer)?;
     }
@@ -69,15 +77,34 @@ pub fn run(
         run.phase(Phase::ReadBack, observer)?;
     }
     let verdict = workload.verify.then(|| run.verdict());
-    Ok(Report::new(workload, measured, verdict, run.end))
+    Ok(Findings {
+        report: Report::new(workload, &measured, verdict, run.end),
+        operations: OperationReport::all(&kinds, &measured),
+        timeline: measured.timeline,
+        preload_per_second: preload.map(|preload| per_second(preload.stats.completed(), preload.elapsed)),
+        first_error: measured.first_error,
+    })
 }
 
-/// Asks the targets in turn until one answers; in cluster mode it says who owns what.
-fn probe(workload: &Workload) -> Result<Owners, LoadError> {
+fn workers(workload: &Workload, requests: &Requests) -> Result<Vec<Worker>, LoadError> {
+    let (mut server, owners) = probe(workload, requests)?;
+    let drivers = requests.drivers(workload, &mut server);
+    let mut drivers = drivers.map_err(|error| LoadError::Unavailable(error.to_string()))?;
+    let run = fastrand::u32(..);
+    (0..workload.threads)
+        .map(|thread| Ok(Worker::new(workload, run, thread, &owners, drivers.pop())?))
+        .collect()
+}
+
+/// Checks the load, and asks its targets in turn until one answers; in cluster mode it says who owns what.
+pub(in crate::cli) fn probe(workload: &Workload, requests: &Requests) -> Result<(Client, Owners), LoadError> {
+    if let Some(why) = workload.contradiction().or_else(|| requests.contradiction(workload)) {
+        return Err(LoadError::Workload(why));
+    }
     let mut reasons = Vec::new();
     for target in &workload.targets {
         match probe_one(*target, workload.cluster) {
-            Ok(owners) => return Ok(owners),
+            Ok(found) => return Ok(found),
             Err(error @ ClientError::Link { .. }) => reasons.push(error.to_string()),
             Err(error) => return Err(LoadError::Refused(format!("{target} refuses the load: {error}"))),
         }
@@ -85,21 +112,24 @@ fn probe(workload: &Workload) -> Result<Owners, LoadError> {
     Err(LoadError::Unavailable(reasons.join("; ")))
 }
 
-fn probe_one(target: SocketAddr, cluster: bool) -> Result<Owners, ClientError> {
+fn probe_one(target: SocketAddr, cluster: bool) -> Result<(Client, Owners), ClientError> {
     let mut client = Client::connect(target, PROBE_TIMEOUT)?;
     client.ask(&[b"PING"], |_| Ok(()))?;
     if !cluster {
-        return Ok(Owners::new());
+        return Ok((client, Owners::new()));
     }
-    client.ask(&[b"CLUSTER", b"SLOTS"], |reply| match routes::owners(reply, target)? {
+    let owners = client.ask(&[b"CLUSTER", b"SLOTS"], |reply| match routes::owners(reply, target)? {
         owners if owners.is_empty() => Err("the cluster has no slots".into()),
         owners => Ok(owners),
-    })
+    })?;
+    Ok((client, owners))
 }
 
 struct Run<'a> {
     workload: &'a Workload,
     workers: Vec<Worker>,
+    /// How many kinds of operations their drivers have.
+    kinds: usize,
     clock: Instant,
     /// Whether and why it ends early: further phases then do nothing.
     end: End,
@@ -121,12 +151,28 @@ impl Run<'_> {
             failed: AtomicU64::new(0),
             gaps: self.workload.groups.filter(|_| measured).map(|groups| Gaps::new(groups, start_ns)),
             hopeless: Mutex::new(None),
+            rejected: OnceLock::new(),
+            first_error: OnceLock::new(),
         };
-        let outcomes = self.run_threads(phase, &shared, observer);
+        let mut kinds = vec![stats::Class::new(); self.kinds];
+        self.workers.iter_mut().for_each(|worker| worker.kinds.clone_from(&kinds));
+        let mut timeline = Timeline::default();
+        let outcomes = self.run_threads(phase, &shared, &mut |progress| {
+            timeline.add(*progress);
+            observer(progress)
+        });
         let mut stats = Stats::default();
         for outcome in outcomes {
             stats.merge(&outcome?);
         }
+        for worker in &self.workers {
+            kinds.iter_mut().zip(&worker.kinds).for_each(|(all, own)| all.merge(own));
+        }
+        if let Some(error) = shared.rejected.get() {
+            return Err(LoadError::Refused(format!("the server refuses the command: {error}")));
+        }
+        let elapsed = Duration::from_nanos(stats.ended_ns - start_ns);
+        let timeline = timeline.finish(progress(self.workload, phase, elapsed, &shared));
         let hopeless = shared.hopeless.into_inner().expect("no thread panics with it");
         match (phase, hopeless) {
             (Phase::Preload, Some(why)) => return Err(LoadError::Refused(why)),
@@ -138,8 +184,14 @@ impl Run<'_> {
             Bound::Time(time) => stats.ended_ns.min(start_ns.saturating_add(nanos(time))),
             Bound::Requests(_) => stats.ended_ns,
         };
-        let elapsed = Duration::from_nanos(stats.ended_ns - start_ns);
-        Ok(Measured { elapsed, gap: shared.gaps.and_then(|gaps| gaps.longest(end_ns)), stats })
+        Ok(Measured {
+            elapsed,
+            gap: shared.gaps.and_then(|gaps| gaps.longest(end_ns)),
+            stats,
+            kinds,
+            timeline,
+            first_error: shared.first_error.into_inner(),
+        })
     }
 
     fn run_threads(

@@ -2,6 +2,7 @@
 
 use super::keys::Picker;
 use super::ledger::Ledger;
+use super::requests::Stage;
 use super::schedule::Schedule;
 use super::workload::Phase;
 
@@ -25,6 +26,13 @@ pub(super) struct Operation {
     pub(super) due_ns: u64,
     /// How often it was sent elsewhere.
     pub(super) moves: u8,
+    pub(super) stage: Stage,
+}
+
+impl Operation {
+    pub(super) fn new(class: Class, key: u64, due_ns: u64) -> Operation {
+        Operation { class, key, slot: 0, sequence: 0, due_ns, moves: 0, stage: Stage::default() }
+    }
 }
 
 /// What [`Source::next`] has.
@@ -108,6 +116,11 @@ impl Source {
         matches!(self, Source::Mix(mix) if mix.end_ns != u64::MAX)
     }
 
+    /// Whether its time is up.
+    pub(super) fn is_over(&self, now_ns: u64) -> bool {
+        matches!(self, Source::Mix(mix) if now_ns >= mix.end_ns)
+    }
+
     pub(super) fn is(&self, phase: Phase) -> bool {
         matches!(self, Source::Sweep(sweep) if sweep.phase == phase)
     }
@@ -127,7 +140,7 @@ impl Mix {
         self.left -= 1;
         let class = if rng.u8(0..100) < self.reads_percent { Class::Read } else { Class::Write };
         let key = self.picker.pick(rng);
-        let operation = Operation { class, key, slot: 0, sequence: 0, due_ns, moves: 0 };
+        let operation = Operation::new(class, key, due_ns);
         Next::Send(match ledger {
             None => operation,
             Some(ledger) => verified(ledger, Operation { key: ledger.own(key), ..operation }),
@@ -160,7 +173,7 @@ impl Sweep {
             (Some(ledger), Class::Write) => ledger.attempt(key),
             (Some(ledger), Class::Read) => ledger.floor(key),
         };
-        Next::Send(Operation { class: self.class, key, slot: 0, sequence, due_ns: now_ns, moves: 0 })
+        Next::Send(Operation { sequence, ..Operation::new(self.class, key, now_ns) })
     }
 }
 

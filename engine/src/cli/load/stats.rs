@@ -54,11 +54,17 @@ pub struct Class {
 }
 
 impl Class {
-    fn new() -> Class {
+    pub(super) fn new() -> Class {
         Class { latency: Latencies::new(), service: Latencies::new() }
     }
 
-    fn merge(&mut self, other: &Class) {
+    /// Adds a request that was answered at `now_ns`.
+    pub(super) fn record(&mut self, due_ns: u64, sent_ns: u64, now_ns: u64) {
+        self.latency.record(now_ns.saturating_sub(due_ns));
+        self.service.record(now_ns.saturating_sub(sent_ns));
+    }
+
+    pub(super) fn merge(&mut self, other: &Class) {
         self.latency.merge(&other.latency);
         self.service.merge(&other.service);
     }

@@ -272,3 +272,25 @@ fn a_server_that_is_gone_for_good_is_named() {
     assert!(error.contains(&format!("{}: connection refused", workload.targets[0])), "{error}");
     assert!(start.elapsed() < Duration::from_secs(20), "long before a server that is silent is given up");
 }
+
+#[test]
+fn a_timed_run_ends_when_all_servers_are_gone() {
+    let fake = Fake::new(ALL, |_| Act::Serve);
+    let workload = Workload { bound: Bound::Time(Duration::from_secs(1)), ..workload(&fake) };
+    let report = run(&workload, &mut |progress| {
+        fake.kill(0);
+        if progress.elapsed.as_secs() < 60 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    assert!(!report.unwrap().interrupted);
+}
+
+#[test]
+fn any_command_goes_to_the_owner_of_its_key() {
+    let owned = |asked: Asked| (THREE[asked.node].0..=THREE[asked.node].1).contains(&asked.slot);
+    let fake =
+        Fake::new(THREE, move |asked| if owned(asked) { Act::Serve } else { Act::Refuse("ERR not mine") });
+    let requests = Requests::Commands(vec![("SET a:__rand_int__:__key__ __data__".parse().unwrap(), 1)]);
+    let workload = Workload { cluster: true, ..workload(&fake) };
+    let findings = measure(&workload, &requests, &mut |_| ControlFlow::Continue(())).unwrap();
+    assert_eq!((findings.first_error, findings.operations[0].class.requests), (None, 5_000));
+}

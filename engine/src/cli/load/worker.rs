@@ -8,18 +8,19 @@ use super::gaps::Gaps;
 use super::keys;
 use super::ledger::Ledger;
 use super::link::{InFlight, Link};
+use super::requests::Driver;
 use super::routes::{Owners, Routes};
 use super::source::{Class, Next, Operation, Source};
-use super::stats::Stats;
-use super::workload::Workload;
+use super::stats::{self, Stats};
+use super::workload::{Phase, Workload};
 use crate::cli::resp;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 const TIMER: Token = Token(usize::MAX);
@@ -45,6 +46,9 @@ pub(super) struct Shared {
     pub(super) gaps: Option<Gaps>,
     /// Why the phase cannot go on.
     pub(super) hopeless: Mutex<Option<String>>,
+    /// The server's error for a request that it will never take.
+    pub(super) rejected: OnceLock<String>,
+    pub(super) first_error: OnceLock<String>,
 }
 
 impl Shared {
@@ -65,6 +69,10 @@ pub(super) struct Worker {
     pub(super) routes: Routes,
     pub(super) ledger: Option<Ledger>,
     pub(super) stats: Stats,
+    /// None: the load is GET and SET.
+    pub(super) driver: Option<Box<dyn Driver>>,
+    /// The latencies of the driver's kinds of operations in this phase.
+    pub(super) kinds: Vec<stats::Class>,
     pub(super) source: Source,
     pub(super) cluster: bool,
     /// Requests that are not answered.
@@ -90,7 +98,13 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Thread `thread` of `workload`'s. `owners` is empty unless in cluster mode.
-    pub(super) fn new(workload: &Workload, run: u32, thread: usize, owners: &Owners) -> io::Result<Worker> {
+    pub(super) fn new(
+        workload: &Workload,
+        run: u32,
+        thread: usize,
+        owners: &Owners,
+        driver: Option<Box<dyn Driver>>,
+    ) -> io::Result<Worker> {
         let poll = Poll::new()?;
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = rustix::time::timerfd_create(TimerfdClockId::Monotonic, flags)?;
@@ -107,6 +121,8 @@ impl Worker {
             routes: Routes::new(),
             ledger,
             stats: Stats::default(),
+            driver,
+            kinds: Vec::new(),
             source: Source::nothing(),
             cluster: workload.cluster,
             outstanding: 0,
@@ -198,7 +214,7 @@ impl Worker {
     }
 
     fn send_due(&mut self, shared: &Shared, now_ns: u64) -> Pass {
-        if shared.stop.load(Ordering::Relaxed) {
+        if shared.stop.load(Ordering::Relaxed) || self.source.is_over(now_ns) {
             return Pass::SentAll;
         }
         if !self.started {
@@ -210,7 +226,7 @@ impl Worker {
             // A place first: what is taken from the source counts as sent.
             let Some(place) = self.routes.with_room(&self.links, self.pipeline, now_ns) else { break };
             match self.source.next(now_ns, &mut self.rng, self.ledger.as_mut()) {
-                Next::Send(operation) => self.send(operation, place, now_ns),
+                Next::Send(operation) => self.begin(operation, place, now_ns),
                 Next::At(due_ns) => return Pass::Until(due_ns),
                 Next::Wait if self.outstanding == 0 => return Pass::SentAll,
                 Next::Wait => break,
@@ -220,9 +236,21 @@ impl Worker {
         Pass::Full
     }
 
+    /// Sends the first request of an operation.
+    fn begin(&mut self, mut operation: Operation, place: usize, now_ns: u64) {
+        if let Some(driver) = &mut self.driver {
+            operation.stage.began_ns = now_ns;
+            driver.begin(&mut operation, self.source.is(Phase::Preload), &mut self.rng);
+        }
+        self.send(operation, place, now_ns);
+    }
+
     /// Puts a request into a connection: `place`, or in cluster mode one to the owner of its slot.
     pub(super) fn send(&mut self, operation: Operation, place: usize, now_ns: u64) {
-        keys::name(&mut self.key, &self.key_prefix, operation.key);
+        match &self.driver {
+            Some(driver) => driver.key(&operation, &mut self.key),
+            None => keys::name(&mut self.key, &self.key_prefix, operation.key),
+        }
         let slot = if self.wants_slot { keys::slot(&self.key) } else { 0 };
         let operation = Operation { slot, ..operation };
         let place = match self.cluster {
@@ -230,9 +258,10 @@ impl Worker {
             true => self.routes.link_to_owner(slot, &self.links, self.pipeline, now_ns).unwrap_or(place),
         };
         let link = &mut self.links[place];
-        match operation.class {
-            Class::Read => self.encoder.get(&mut link.out, &self.key),
-            Class::Write => {
+        match (&self.driver, operation.class) {
+            (Some(driver), _) => driver.encode(&operation, &self.key, &mut link.out),
+            (None, Class::Read) => self.encoder.get(&mut link.out, &self.key),
+            (None, Class::Write) => {
                 if let Some(ledger) = &self.ledger {
                     ledger.fill(operation.key, operation.sequence, self.encoder.value_mut());
                 }
