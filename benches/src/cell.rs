@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use ringraft_tests::process::Cluster;
+use ringraft_tests::process::{Cluster, Redis};
 
 use crate::disk::Device;
 use crate::host;
@@ -84,7 +84,8 @@ impl Cell {
     }
 }
 
-fn requests_for(rate: f64, time: Duration) -> u64 {
+/// The requests that fill `time` at `rate`.
+pub fn requests_for(rate: f64, time: Duration) -> u64 {
     let requests = (rate * time.as_secs_f64()).clamp(1.0, 1e12);
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped to a small range")]
     let requests = requests as u64;
@@ -92,6 +93,17 @@ fn requests_for(rate: f64, time: Duration) -> u64 {
 }
 
 impl<'a> Side<'a> {
+    /// One Redis.
+    pub fn of_redis(name: &'static str, redis: &Redis) -> Side<'a> {
+        Side {
+            name,
+            address: redis.address(),
+            route: Route::Plain,
+            processes: vec![redis.id()],
+            cluster: None,
+        }
+    }
+
     /// Our cluster: plain clients talk to its first node.
     pub fn of_cluster(name: &'static str, cluster: &'a Cluster, route: Route) -> Side<'a> {
         let processes = cluster.ids().filter_map(|id| cluster.process_id(id)).collect();
@@ -122,15 +134,27 @@ impl Target for Side<'_> {
 pub fn measure(target: &dyn Target, shape: Shape, times: Times, device: &Device) -> anyhow::Result<Cell> {
     let load =
         |requests| target.load(shape, requests).with_context(|| format!("{shape:?} on {}", target.name()));
-    let cpu_time = || target.processes().into_iter().map(host::cpu_time).sum::<anyhow::Result<Duration>>();
     let under_way = shape.connections * shape.pipeline;
     let first = load(FIRST_REQUESTS.min(under_way * FIRST_REQUESTS_EACH))?;
     let warm = load(requests_for(first.rate, times.warm_up))?;
+    account(target, shape.operation == Operation::Set, device, || {
+        load(requests_for(warm.rate, times.measured))
+    })
+}
+
+/// Runs one load and counts what it costs. If it `writes`, the clock runs until all replicas have applied it.
+pub fn account(
+    target: &dyn Target,
+    writes: bool,
+    device: &Device,
+    load: impl FnOnce() -> anyhow::Result<Run>,
+) -> anyhow::Result<Cell> {
+    let cpu_time = || target.processes().into_iter().map(host::cpu_time).sum::<anyhow::Result<Duration>>();
     target.wait_applied(APPLY_TIME)?;
     let (cpu, disk) = (cpu_time()?, device.work());
-    let run = load(requests_for(warm.rate, times.measured))?;
+    let run = load()?;
     let ended = Instant::now();
-    if shape.operation == Operation::Set {
+    if writes {
         target.wait_applied(APPLY_TIME)?;
     }
     let requests = run.requests as f64;
@@ -152,21 +176,13 @@ pub fn measure(target: &dyn Target, shape: Shape, times: Times, device: &Device)
 
 #[cfg(test)]
 mod tests {
-    use ringraft_tests::process::Redis;
-
     use super::*;
     use crate::keyspace;
 
     #[test]
     fn a_cell_of_redis_is_measured() {
         let Some(redis) = Redis::start() else { return };
-        let side = Side {
-            name: "redis",
-            address: redis.address(),
-            route: Route::Plain,
-            processes: vec![redis.id()],
-            cluster: None,
-        };
+        let side = Side::of_redis("redis", &redis);
         assert!(
             (keyspace::fill(redis.address(), Route::Plain).unwrap() - 100.0).abs() < 1e-9,
             "every key is there"

@@ -42,6 +42,15 @@ pub fn memory_bytes(process: u32) -> anyhow::Result<u64> {
     Ok(kib << 10)
 }
 
+/// The same of two processes in MiB, once their allocators have had time to give freed memory back.
+pub fn settled_mib(processes: [u32; 2]) -> anyhow::Result<[f64; 2]> {
+    const SETTLING: Duration = Duration::from_secs(12);
+    std::thread::sleep(SETTLING);
+    let [first, second] =
+        processes.map(|process| memory_bytes(process).map(|bytes| (bytes >> 10) as f64 / 1024.0));
+    Ok([first?, second?])
+}
+
 /// The number behind `name` on a line of its own.
 fn number_in(path: &str, name: &str) -> anyhow::Result<u64> {
     let text = std::fs::read_to_string(path).with_context(|| path.to_owned())?;

@@ -21,4 +21,5 @@ pub mod rounds;
 pub mod snapshot;
 pub mod summary;
 pub mod tls;
+pub mod types;
 pub mod verdict;

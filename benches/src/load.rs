@@ -70,11 +70,11 @@ pub struct Run {
 /// Sends `requests` of a shape to `address` and waits for all replies.
 pub fn run(address: SocketAddr, route: Route, shape: Shape, requests: u64) -> anyhow::Result<Run> {
     let requests = requests.max(shape.connections * shape.pipeline);
-    run_command(command(address, route, shape, requests), shape, requests)
+    run_command(command(address, route, shape, requests), requests)
 }
 
-/// Runs a command that sends `requests` of a shape, and reads what it reports.
-pub fn run_command(mut command: Command, shape: Shape, requests: u64) -> anyhow::Result<Run> {
+/// Runs a command that sends `requests` of one test, and reads what it reports.
+pub fn run_command(mut command: Command, requests: u64) -> anyhow::Result<Run> {
     let before = host::ended_children_cpu_time()?;
     let output = command.output();
     let output = output.context("redis-benchmark (Debian: redis-tools)")?;
@@ -84,15 +84,21 @@ pub fn run_command(mut command: Command, shape: Shape, requests: u64) -> anyhow:
         let errors = String::from_utf8_lossy(&output.stderr);
         bail!("redis-benchmark ({RUN_SECONDS_MAX} s at most): {}\n{text}{errors}", output.status);
     }
-    let [rate, p50_ms, p99_ms] = parse(&text, shape.operation).with_context(|| text.into_owned())?;
+    let [rate, p50_ms, p99_ms] = parse(&text).with_context(|| text.into_owned())?;
     Ok(Run { requests, rate, p50_ms, p99_ms, client_cpu })
+}
+
+/// `redis-benchmark` for a server, with the output that [`run_command`] reads.
+pub fn benchmark(address: SocketAddr) -> Command {
+    let mut command = Command::new("timeout");
+    command.args([RUN_SECONDS_MAX, "redis-benchmark"]);
+    command.args(["-h", &address.ip().to_string(), "-p", &address.port().to_string(), "--csv"]);
+    command
 }
 
 /// The command that sends `requests` of a shape.
 pub fn command(address: SocketAddr, route: Route, shape: Shape, requests: u64) -> Command {
-    let mut command = Command::new("timeout");
-    command.args([RUN_SECONDS_MAX, "redis-benchmark"]);
-    command.args(["-h", &address.ip().to_string(), "-p", &address.port().to_string(), "--csv"]);
+    let mut command = benchmark(address);
     command.args(["-t", shape.operation.name(), "-d", &VALUE_BYTES.to_string()]);
     for (flag, value) in [
         ("-c", shape.connections),
@@ -109,13 +115,14 @@ pub fn command(address: SocketAddr, route: Route, shape: Shape, requests: u64) -
 }
 
 /// Rate, median and 99th percentile from the lines of `--csv`, by the names of its columns.
-fn parse(text: &str, operation: Operation) -> anyhow::Result<[f64; 3]> {
+fn parse(text: &str) -> anyhow::Result<[f64; 3]> {
     let fields = |line: &str| -> Vec<String> {
         line.split(',').map(|field| field.trim_matches('"').to_string()).collect()
     };
-    let line = |start: String| text.lines().find(|line| line.starts_with(&start)).map(fields);
-    let names = line("\"test\"".to_string()).context("redis-benchmark printed no columns")?;
-    let values = line(format!("\"{}\"", operation.name().to_uppercase())).context("and no result")?;
+    let mut lines = text.lines().filter(|line| line.starts_with('"')).map(fields);
+    let names = lines.next().context("redis-benchmark printed no columns")?;
+    let values = lines.next().context("and no result")?;
+    ensure!(lines.next().is_none(), "redis-benchmark ran more than one test");
     let value = |name: &str| -> anyhow::Result<f64> {
         let at =
             names.iter().position(|column| column == name).with_context(|| format!("no column {name}"))?;
@@ -150,8 +157,8 @@ mod tests {
         let text = "noise\n\"test\",\"rps\",\"avg_latency_ms\",\"min_latency_ms\",\"p50_latency_ms\",\
             \"p95_latency_ms\",\"p99_latency_ms\",\"max_latency_ms\"\n\
             \"SET\",\"24330.90\",\"1.838\",\"0.232\",\"1.311\",\"4.943\",\"6.463\",\"8.103\"\n";
-        assert_eq!(parse(text, Operation::Set).unwrap(), [24330.90, 1.311, 6.463]);
-        assert!(parse(text, Operation::Get).is_err());
-        assert!(parse("", Operation::Set).is_err());
+        assert_eq!(parse(text).unwrap(), [24330.90, 1.311, 6.463]);
+        assert!(parse(&text.repeat(2)).is_err());
+        assert!(parse("").is_err());
     }
 }

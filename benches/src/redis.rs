@@ -72,15 +72,11 @@ fn measure(dir: &Path, device: &Device, settings: Settings) -> anyhow::Result<Re
     let dir_of_moved = Some(dirs[3].path().to_path_buf());
     let moved = start(&Options { redirect: Redirect::Moved, is_beside: true, dir: dir_of_moved, ..options })?;
 
-    let of_redis = |name, redis: &Redis| {
-        let (address, processes) = (redis.address(), vec![redis.id()]);
-        Side { name, address, route: Route::Plain, processes, cluster: None }
-    };
     let sides = [
-        of_redis("redis", &redis),
+        Side::of_redis("redis", &redis),
         Side::of_cluster("ringraft", &plain, Route::Plain),
         Side::of_cluster("ringraft --cluster", &moved, Route::Cluster),
-        of_redis("redis, no fsync", &shipped),
+        Side::of_redis("redis, no fsync", &shipped),
     ];
     let mut keys = Vec::new();
     for side in &sides {

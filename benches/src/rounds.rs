@@ -54,8 +54,8 @@ impl<'a> Rounds<'a> {
 
 /// What all rounds measured, in the order of the sides.
 pub struct Results {
-    shapes: Vec<String>,
-    tables: Vec<(&'static str, Table)>,
+    pub(crate) shapes: Vec<String>,
+    pub(crate) tables: Vec<(&'static str, Table)>,
 }
 
 impl Results {

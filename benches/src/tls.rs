@@ -43,7 +43,7 @@ impl Target for UnderTls<'_> {
         let requests = requests.max(shape.connections * shape.pipeline);
         let mut command = load::command(self.side.address, self.side.route, shape, requests);
         command.args(["--tls", "--cacert"]).arg(&self.ca);
-        load::run_command(command, shape, requests)
+        load::run_command(command, requests)
     }
 
     fn wait_applied(&self, time: Duration) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! `compare redis`, `compare etcd`, `compare raft`, `compare log`, `compare snapshot` and `compare idle`: our figures beside somebody else's, measured alike.
+//! `compare redis`, `compare types`, `compare etcd`, `compare raft`, `compare log`, `compare snapshot` and `compare idle`: our figures beside somebody else's, measured alike.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use ringraft_benches::cell::Times;
 use ringraft_benches::replication::ours::Ours;
 use ringraft_benches::replication::{Meter, Pass, Side, compare};
 use ringraft_benches::verdict::{Settings, Verdict};
-use ringraft_benches::{disk, etcd, idle, log, redis, snapshot, tls};
+use ringraft_benches::{disk, etcd, idle, log, redis, snapshot, tls, types};
 
 /// Other load used the machine: nothing was concluded.
 const DISTURBED: u8 = 3;
@@ -54,6 +54,15 @@ enum What {
         /// Measured seconds of each cell.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
+    },
+    /// Every test of redis-benchmark, and the memory of small collections, beside Redis. With the defaults it takes
+    /// about 4 minutes. RINGRAFT_BIN names another ringraft binary than the one beside this program.
+    Types {
+        /// Where all data goes [default: a fresh directory below the current one].
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        #[command(flatten)]
+        settings: types::Settings,
     },
     /// Three ringraft nodes against three etcd nodes. With the defaults it takes about 10 minutes.
     Etcd {
@@ -142,13 +151,17 @@ impl Servers {
         let dir = fresh(self.dir)?;
         let times = Times { warm_up: WARM_UP, measured: Duration::from_secs_f64(seconds) };
         let settings = Settings { rounds: self.rounds, times, load_max: self.load_max };
-        Ok(match run(dir.path(), settings)? {
-            Verdict::Measured => ExitCode::SUCCESS,
-            Verdict::Disturbed(why) => {
-                eprintln!("no verdict: {why}");
-                ExitCode::from(DISTURBED)
-            }
-        })
+        run(dir.path(), settings).map(exit_code)
+    }
+}
+
+fn exit_code(verdict: Verdict) -> ExitCode {
+    match verdict {
+        Verdict::Measured => ExitCode::SUCCESS,
+        Verdict::Disturbed(why) => {
+            eprintln!("no verdict: {why}");
+            ExitCode::from(DISTURBED)
+        }
     }
 }
 
@@ -156,6 +169,7 @@ fn main() -> anyhow::Result<ExitCode> {
     match Args::parse().what {
         What::Redis { servers, seconds } => return servers.compare(seconds, redis::run),
         What::Tls { servers, seconds } => return servers.compare(seconds, tls::run),
+        What::Types { dir, settings } => return types::run(fresh(dir)?.path(), &settings).map(exit_code),
         What::Etcd { servers, seconds } => return servers.compare(seconds, etcd::run),
         What::Raft { rounds, share_min } => {
             let settings = compare::Settings { rounds, share_min };

@@ -2,11 +2,9 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use ringraft::cli::load::Workload;
-use ringraft_tests::poll;
 use ringraft_tests::process::Redis;
 
 use super::nodes;
@@ -14,8 +12,6 @@ use crate::host;
 use crate::summary::limit_line;
 
 const KEYS: u64 = 1_000_000;
-/// Allocators give freed memory back within this time.
-const SETTLING: Duration = Duration::from_secs(12);
 
 pub(super) fn run(dir: &Path) -> anyhow::Result<Vec<String>> {
     let cluster = nodes::start(dir, 1, &[])?;
@@ -35,10 +31,7 @@ pub(super) fn run(dir: &Path) -> anyhow::Result<Vec<String>> {
         } else {
             nodes::save(&cluster, &[1])?;
         }
-        poll::until(Instant::now() + SETTLING, || false);
-        let [ours, theirs] =
-            processes.map(|process| host::memory_bytes(process).map(|bytes| (bytes >> 10) as f64 / 1024.0));
-        let (ours, theirs) = (ours?, theirs?);
+        let [ours, theirs] = host::settled_mib(processes)?;
         println!("{state:<29} {ours:>8.0} {theirs:>8.0}");
         worst = worst.max(ours / theirs);
     }

@@ -9,7 +9,7 @@ mod handle;
 mod large;
 mod memory;
 mod merge;
-mod nodes;
+pub(crate) mod nodes;
 mod ours;
 mod overwrites;
 mod ranges;

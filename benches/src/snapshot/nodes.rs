@@ -24,7 +24,7 @@ pub(super) const USER_BYTES: u64 = 16 + VALUE_BYTES as u64;
 pub(super) const WAIT: Duration = Duration::from_secs(300);
 
 /// A cluster whose groups have leaders, in `dir`. A client may ask any node.
-pub(super) fn start(dir: &Path, nodes: u16, args: &[&str]) -> anyhow::Result<Cluster> {
+pub(crate) fn start(dir: &Path, nodes: u16, args: &[&str]) -> anyhow::Result<Cluster> {
     start_prepared(prepare(dir, nodes, args)?)
 }
 
@@ -47,7 +47,7 @@ pub(super) fn keys_of(mib: u64) -> u64 {
 }
 
 /// The process of a running node.
-pub(super) fn process(cluster: &Cluster, id: u16) -> anyhow::Result<u32> {
+pub(crate) fn process(cluster: &Cluster, id: u16) -> anyhow::Result<u32> {
     cluster.process_id(id).with_context(|| format!("node {id} does not run"))
 }
 
@@ -57,7 +57,7 @@ pub(super) fn targets(cluster: &Cluster) -> Vec<SocketAddr> {
 }
 
 /// Writes as fast as they are answered: of all keys, spread evenly, unless there is more to be said.
-pub(super) fn writes(cluster: &Cluster, keys: u64, requests: u64, seed: u64) -> Workload {
+pub(crate) fn writes(cluster: &Cluster, keys: u64, requests: u64, seed: u64) -> Workload {
     Workload {
         targets: targets(cluster),
         connections: 8,

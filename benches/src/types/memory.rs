@@ -1,0 +1,44 @@
+//! The memory of one node beside that of Redis, with the same small collections: whole processes, as the system counts them.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use ringraft::cli::load::{self, Requests, Workload};
+use ringraft_tests::process::Redis;
+
+use crate::snapshot::nodes;
+use crate::summary::limit_line;
+use crate::{host, keyspace};
+
+const LIMIT: f64 = 1.2;
+/// Four elements of twelve or thirteen bytes each.
+const COLLECTIONS: [(&str, &str); 4] = [
+    ("hashes", "HSET key:__key__ f1 __rand_int__ f2 __rand_int__ f3 __rand_int__ f4 __rand_int__"),
+    ("lists", "RPUSH key:__key__ a__rand_int__ b__rand_int__ c__rand_int__ d__rand_int__"),
+    ("sets", "SADD key:__key__ a__rand_int__ b__rand_int__ c__rand_int__ d__rand_int__"),
+    ("sorted_sets", "ZADD key:__key__ 1 a__rand_int__ 2 b__rand_int__ 3 c__rand_int__ 4 d__rand_int__"),
+];
+
+/// Prints the table and returns the lines of the ratios. Each type gets new processes.
+pub(super) fn run(dir: &Path, keys: u64) -> anyhow::Result<Vec<String>> {
+    println!("{:<24} ringraft    Redis", format!("{keys} keys, MiB"));
+    let mut lines = Vec::new();
+    for (name, command) in COLLECTIONS {
+        let dir = tempfile::tempdir_in(dir)?;
+        let cluster = nodes::start(dir.path(), 1, &[])?;
+        let redis = Redis::start().context("redis-server is needed")?;
+        let requests = Requests::Commands(vec![(command.parse().map_err(anyhow::Error::msg)?, 1)]);
+        for address in [cluster.address(1), redis.address()] {
+            let fill =
+                Workload { targets: vec![address], preload: true, ..nodes::writes(&cluster, keys, 0, 1) };
+            load::measure(&fill, &requests, &mut |_| ControlFlow::Continue(()))?;
+        }
+        let [ours, theirs] = host::settled_mib([nodes::process(&cluster, 1)?, redis.id()])?;
+        let counts = [keyspace::count(cluster.address(1))?, keyspace::count(redis.address())?];
+        ensure!(counts == [keys; 2], "{counts:?} {name} instead of {keys}");
+        println!("{name:<24} {ours:>8.0} {theirs:>8.0}");
+        lines.push(limit_line(&format!("memory_{name}_over_redis"), ours / theirs, LIMIT));
+    }
+    Ok(lines)
+}
