@@ -6,6 +6,7 @@ use fastrand::Rng;
 use ringraft_tests::client::{Client, Value};
 use ringraft_tests::poll;
 use ringraft_tests::process::{Cluster, Options, Redis};
+use ringraft_tests::types::Threads;
 use ringraft_tests::workload::{Plan, Workload};
 
 /// The whole kill test's time for breaking things, unless `RINGRAFT_KILL_SECONDS` says otherwise.
@@ -86,16 +87,27 @@ fn fault(cluster: &mut Cluster, workload: &Workload, rng: &mut Rng) -> String {
 
 #[test]
 fn killed_nodes_lose_nothing_acknowledged() {
-    break_things(&[], number("RINGRAFT_KILL_SECONDS", SECONDS));
+    break_things(&[], number("RINGRAFT_KILL_SECONDS", SECONDS), |_| {});
 }
 
 /// Frozen and restarted leaders are what leases must survive.
 #[test]
 fn killed_nodes_lose_nothing_with_lease_reads() {
-    break_things(&["--lease-reads"], number("RINGRAFT_KILL_SECONDS", SECONDS / 2));
+    break_things(&["--lease-reads"], number("RINGRAFT_KILL_SECONDS", SECONDS / 2), |_| {});
 }
 
-fn break_things(args: &[&str], seconds: u64) {
+/// Collections then lie partly in files and partly in the log when their node dies.
+#[test]
+fn killed_nodes_lose_nothing_between_frequent_checkpoints() {
+    break_things(&[], number("RINGRAFT_KILL_SECONDS", SECONDS / 2), |cluster| {
+        for id in cluster.ids() {
+            let reply = cluster.client(id).and_then(|mut client| client.line("RINGRAFT SNAPSHOT"));
+            assert_eq!(reply.expect("a running node answers"), Value::Simple("OK".into()));
+        }
+    });
+}
+
+fn break_things(args: &[&str], seconds: u64, before_fault: fn(&Cluster)) {
     let seed = number("RINGRAFT_KILL_SEED", fastrand::u64(..));
     println!("RINGRAFT_KILL_SEED={seed}");
     let mut rng = Rng::with_seed(seed);
@@ -104,10 +116,13 @@ fn break_things(args: &[&str], seconds: u64) {
         Cluster::start(&Options { shards: 2, args, ..Options::default() }).expect("a cluster starts");
     cluster.wait_leaders(Duration::from_secs(20)).expect("it finds its leaders");
     let workload = Workload::start(cluster.addresses(), Plan { seed, ..Plan::default() });
+    let collections = Threads::start(cluster.addresses(), seed);
+    collections.let_work(300);
     let_work(&workload, 500);
     let end = Instant::now() + Duration::from_secs(seconds);
     let mut faults = 0;
     while Instant::now() < end {
+        before_fault(&cluster);
         let what = fault(&mut cluster, &workload, &mut rng);
         faults += 1;
         println!("survived {what}");
@@ -123,6 +138,10 @@ fn break_things(args: &[&str], seconds: u64) {
     println!("{faults} faults: {judgement}");
     judgement.assert_clean();
     assert!(judgement.durable > 100, "the run did too little to show anything: {judgement}");
+    collections.let_work(300);
+    let report = collections.judge();
+    println!("{report}");
+    assert!(report.is_linearizable());
 }
 
 /// Who leads group 1 in the eyes of node 2, and in which term.
@@ -190,4 +209,23 @@ fn the_judges_notice_when_redis_forgets() {
     recorded.read_back(redis.address()).unwrap();
     let judgement = recorded.judge();
     judgement.assert_forgetful();
+}
+
+#[test]
+fn the_models_of_collections_agree_with_redis() {
+    let Some(redis) = Redis::start() else { return };
+    let collections = Threads::start(vec![redis.address()], number("RINGRAFT_KILL_SEED", 1));
+    collections.let_work(5_000);
+    let report = collections.judge();
+    assert!(report.is_linearizable(), "{report}");
+}
+
+#[test]
+fn the_models_of_collections_notice_when_redis_forgets() {
+    let Some(redis) = Redis::start() else { return };
+    let collections = Threads::start(vec![redis.address()], 1);
+    collections.let_work(1_500);
+    Client::connect(redis.address(), Duration::from_secs(5)).unwrap().line("FLUSHALL").unwrap();
+    let report = collections.judge();
+    assert!(!report.violations.is_empty(), "{report}");
 }

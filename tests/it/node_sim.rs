@@ -19,7 +19,7 @@ const SEEDS_PER_ROW: u64 = 2;
 /// Two runs of a seed do the same, to the last line of their traces.
 #[test]
 fn the_same_seed_makes_the_same_life() {
-    for seed in [1, 5, 33, 126, 258] {
+    for seed in [1, 5, 33, 126, 258, run::TYPED_FROM] {
         let digest = || {
             let trace = Trace::aloud(1);
             run::seed(seed, &trace).unwrap();
@@ -70,7 +70,7 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
 fn named(what: &str) -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut files = Vec::new();
-    for folder in ["raftlog/src", "snapshot/src", "net/src", "engine/src"] {
+    for folder in ["raftlog/src", "snapshot/src", "net/src", "engine/src", "engine/redis/src"] {
         sources(&root.join(folder), &mut files);
     }
     let call = format!("runtime::{what}!(\"");

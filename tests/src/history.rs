@@ -42,13 +42,13 @@ pub enum Reply {
 
 /// How an operation ended, as far as its client can tell.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum Outcome<R = Reply> {
     /// Answered `reply` at `returned` nanoseconds.
     Ok {
         /// When the reply was read, in nanoseconds of the recorders' clock.
         returned: u64,
         /// The reply.
-        reply: Reply,
+        reply: R,
     },
     /// The server proved that it was not and will not be applied.
     Fail,

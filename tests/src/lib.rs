@@ -15,6 +15,7 @@
 //! - [`released`]: what earlier releases left behind: servers, data directories, backups.
 //! - [`soak`]: long runs of real clusters under random faults.
 //! - [`workload`]: clients that write, read and record while a test breaks things.
+//! - [`types`]: the same for hashes, sets, lists, sorted sets and streams, with their models.
 //! - [`poll`]: the only place that waits by sleeping.
 
 pub mod checkers;
@@ -31,4 +32,5 @@ pub mod process;
 pub mod released;
 pub mod soak;
 pub mod switch;
+pub mod types;
 pub mod workload;

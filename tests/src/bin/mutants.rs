@@ -38,6 +38,7 @@ mod injected {
     use ringraft_tests::core_sim::mutants::{BUGS, Fate};
     use ringraft_tests::core_sim::run::{self, Failure, Plan};
     use ringraft_tests::core_sim::trace::Trace;
+    use ringraft_tests::node_sim::run::TYPED_FROM;
     use ringraft_tests::node_sim::{self, run::script as run_script};
 
     /// Known bugs, injected into the core and into whole nodes: the simulations must catch each.
@@ -81,7 +82,8 @@ mod injected {
             met_by
                 .and_then(|(_, seed)| live(Some(mutant), *seed, 1).filter(|_| live(None, *seed, 1).is_none()))
         };
-        played(mutant).or_else(met).or_else(|| live(Some(mutant), 0, count))
+        let from = if met_by.is_some_and(|(_, seed)| *seed >= TYPED_FROM) { TYPED_FROM } else { 0 };
+        played(mutant).or_else(met).or_else(|| live(Some(mutant), from, count))
     }
 
     /// The nodes' mutants: how many were caught, and which were not.

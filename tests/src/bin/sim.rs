@@ -11,6 +11,7 @@ use ringraft_tests::core_sim::run::{self, Failure, Plan};
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim;
 use ringraft_tests::node_sim::marks::{MARKS, Reached};
+use ringraft_tests::node_sim::run::TYPED_FROM;
 
 /// Thousands of lives with aligned buffers: the C library's heap grows by megabytes with each of them.
 #[global_allocator]
@@ -70,12 +71,21 @@ struct Node {
     /// Shows which branches of the recovery tables were reached, and fails if one was not that should be.
     #[arg(long)]
     marks: bool,
+    /// Lives typed lives, with hashes, sets, lists, sorted sets and streams: seeds count from 1000000000.
+    #[arg(long, conflicts_with = "seed")]
+    types: bool,
     /// Lives seed after seed until one fails, and says how fast.
     #[arg(long, conflicts_with = "seed")]
     forever: bool,
     /// How many of the last lines of a trace are shown.
     #[arg(long, default_value_t = 200)]
     lines: usize,
+}
+
+impl Node {
+    fn first_seed(&self) -> u64 {
+        self.lives.from + if self.types { TYPED_FROM } else { 0 }
+    }
 }
 
 #[derive(Args)]
@@ -213,16 +223,16 @@ fn one_cluster(seed: u64, node: &Node) -> bool {
 fn clusters_forever(node: &Node) -> bool {
     let started = Instant::now();
     let threads = node.lives.threads();
-    let mut from = node.lives.from;
+    let mut from = node.first_seed();
     loop {
         let summary = node_sim::run::seeds(from, node.lives.seeds, threads, FAILURES_MAX, || {});
         from += node.lives.seeds;
         let hours = started.elapsed().as_secs_f64() / 3600.0;
         println!(
             "seeds {} to {}: {:.0} per hour",
-            node.lives.from,
+            node.first_seed(),
             from - 1,
-            (from - node.lives.from) as f64 / hours
+            (from - node.first_seed()) as f64 / hours
         );
         if !summary.failures.is_empty() {
             summary.failures.iter().for_each(show_cluster);
@@ -234,11 +244,12 @@ fn clusters_forever(node: &Node) -> bool {
 fn many_clusters(node: &Node) -> bool {
     let started = Instant::now();
     let threads = node.lives.threads();
-    let summary = node_sim::run::seeds(node.lives.from, node.lives.seeds, threads, FAILURES_MAX, || {});
+    let summary = node_sim::run::seeds(node.first_seed(), node.lives.seeds, threads, FAILURES_MAX, || {});
     summary.failures.iter().for_each(show_cluster);
     let seconds = started.elapsed().as_secs_f64();
     println!("{:?} in {seconds:.1} s, {:.1} seeds/s", summary.counts, summary.passed as f64 / seconds);
-    let unreached = unreached(&summary.marks);
+    let lives = if node.first_seed() < TYPED_FROM { Reached::BySeeds } else { Reached::ByTypedSeeds };
+    let unreached = unreached(&summary.marks, lives);
     if node.marks {
         summary.marks.iter().for_each(|(mark, count)| println!("mark {mark}: {count}"));
         unreached.iter().for_each(|mark| println!("mark {mark} was never reached"));
@@ -248,8 +259,8 @@ fn many_clusters(node: &Node) -> bool {
 }
 
 /// The marks that the lives were to reach and did not.
-fn unreached(reached: &BTreeMap<&'static str, u64>) -> Vec<&'static str> {
-    let by_seeds = MARKS.iter().filter(|(_, by)| *by == Reached::BySeeds).map(|(mark, _)| *mark);
+fn unreached(reached: &BTreeMap<&'static str, u64>, lives: Reached) -> Vec<&'static str> {
+    let by_seeds = MARKS.iter().filter(|(_, by)| *by == lives).map(|(mark, _)| *mark);
     by_seeds.filter(|mark| !reached.contains_key(mark)).collect()
 }
 

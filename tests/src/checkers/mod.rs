@@ -3,6 +3,7 @@
 //!
 //! - [`linearizable`]: any mix of requests on a key, by search.
 //! - [`append_list`]: keys that are only appended to and read, in linear time.
+//! - [`typed`]: hashes, sets, lists, sorted sets and streams, by the same search.
 //! - [`witness`]: everything, where the order of the log is known.
 
 pub mod append_list;
@@ -10,5 +11,6 @@ pub mod linearizable;
 mod prepare;
 mod search;
 mod table;
+pub mod typed;
 mod values;
 pub mod witness;

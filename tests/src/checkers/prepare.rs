@@ -9,8 +9,8 @@ use crate::history::{Operation, Outcome, Reply, Request};
 
 /// An operation as the search sees it.
 #[derive(Clone, Debug)]
-pub(super) struct Step {
-    pub(super) action: Action,
+pub(super) struct Step<A = Action> {
+    pub(super) action: A,
     pub(super) called: u64,
     /// By when it has taken effect; `None`: at any time after `called`, or never.
     pub(super) by: Option<u64>,

@@ -11,7 +11,13 @@ use std::collections::HashSet;
 use std::time::Instant;
 
 use super::prepare::Step;
-use super::values::{ValueId, Values};
+use super::values::ValueId;
+
+/// A sequential object whose states have numbers.
+pub(super) trait Model<A> {
+    /// The value after `action` on `value`; `None` if its reply could not have been given.
+    fn after(&mut self, value: ValueId, action: &A) -> Option<ValueId>;
+}
 
 /// Where a window can start or end: the value, and which optional steps have been used for it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -58,12 +64,12 @@ pub(super) struct Found {
 
 /// Searches a window of `steps` from each of `starts`. `window` lists the steps that it must place and may
 /// place (those without a `by`), in the order of their calls.
-pub(super) fn search(
-    steps: &[Step],
+pub(super) fn search<A>(
+    steps: &[Step<A>],
     window: &[usize],
     starts: &[Config],
     goal: Goal,
-    values: &mut Values,
+    values: &mut impl Model<A>,
     budget: &mut Budget,
 ) -> Result<Found, Exhausted> {
     let mut found = Found { ends: HashSet::new(), stuck: None };
@@ -97,8 +103,8 @@ struct Choice {
     value: ValueId,
 }
 
-struct Search<'a> {
-    steps: &'a [Step],
+struct Search<'a, A> {
+    steps: &'a [Step<A>],
     events: Vec<Event>,
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -117,8 +123,8 @@ struct Search<'a> {
 
 const HEAD: usize = 0;
 
-impl<'a> Search<'a> {
-    fn new(steps: &'a [Step], window: &[usize], start: &Config) -> Self {
+impl<'a, A> Search<'a, A> {
+    fn new(steps: &'a [Step<A>], window: &[usize], start: &Config) -> Self {
         let mut placed = vec![false; steps.len()];
         let mut fingerprint = 0;
         for &step in &start.used {
@@ -165,7 +171,7 @@ impl<'a> Search<'a> {
     fn run(
         &mut self,
         goal: Goal,
-        values: &mut Values,
+        values: &mut impl Model<A>,
         budget: &mut Budget,
         tried: &mut HashSet<(u128, ValueId)>,
         ends: &mut HashSet<Config>,

@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 
+use super::search::Model;
 use crate::history::Bytes;
 
 /// A value by number. Equal values have equal numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct ValueId(u32);
+pub(super) struct ValueId(pub(super) u32);
 
 /// The key does not exist.
 pub(super) const ABSENT: ValueId = ValueId(0);
@@ -57,8 +58,16 @@ impl Values {
         self.values[id.0 as usize].as_deref()
     }
 
-    /// The value after `action` on `value`; `None` if its reply could not have been given.
-    pub(super) fn after(&mut self, value: ValueId, action: &Action) -> Option<ValueId> {
+    /// The number a value stands for, as Redis reads it: no spaces, no plus, no leading zeros.
+    fn integer(&self, value: ValueId) -> Option<i64> {
+        let Some(bytes) = self.bytes(value) else { return Some(0) };
+        let number: i64 = std::str::from_utf8(bytes).ok()?.parse().ok()?;
+        (number.to_string().as_bytes() == bytes).then_some(number)
+    }
+}
+
+impl Model<Action> for Values {
+    fn after(&mut self, value: ValueId, action: &Action) -> Option<ValueId> {
         match action {
             Action::Get(seen) => (*seen == value).then_some(value),
             Action::Set(new) => Some(*new),
@@ -84,13 +93,6 @@ impl Values {
                 Some(self.id(&new))
             }
         }
-    }
-
-    /// The number a value stands for, as Redis reads it: no spaces, no plus, no leading zeros.
-    fn integer(&self, value: ValueId) -> Option<i64> {
-        let Some(bytes) = self.bytes(value) else { return Some(0) };
-        let number: i64 = std::str::from_utf8(bytes).ok()?.parse().ok()?;
-        (number.to_string().as_bytes() == bytes).then_some(number)
     }
 }
 

@@ -13,9 +13,7 @@ use crate::workload::session::{Answer, answer};
 impl World {
     /// Something arrived for a client.
     pub fn client_hears(&mut self, number: usize, connection: usize, side: usize) {
-        let mut inputs = Vec::new();
-        self.connections[connection].take(side, &mut inputs, |len| len);
-        self.let_sender_go_on(connection, 1 - side);
+        let inputs = self.take_inputs(connection, side);
         if self.clients.list[number].connection != Some(connection) {
             return;
         }
@@ -129,7 +127,7 @@ impl World {
 }
 
 /// Where `-MOVED slot host:port` sends the client.
-fn moved_to(reply: &Value) -> Option<SocketAddr> {
+pub(super) fn moved_to(reply: &Value) -> Option<SocketAddr> {
     let Value::Error(text) = reply else { return None };
     text.strip_prefix("MOVED ")?.split(' ').nth(1)?.parse().ok()
 }

@@ -31,7 +31,7 @@ impl Caller {
     }
 
     /// Takes in what came.
-    fn hear(&mut self, data: &[u8]) {
+    pub fn hear(&mut self, data: &[u8]) {
         self.heard.extend_from_slice(data);
         loop {
             let mut rest = &self.heard[self.whole_bytes..];
@@ -44,7 +44,7 @@ impl Caller {
 
 impl World {
     /// The client number that it connects as: the one after the operator's.
-    fn caller_number(&self) -> usize {
+    pub fn caller_number(&self) -> usize {
         self.clients.count() + 1
     }
 
@@ -80,9 +80,7 @@ impl World {
 
     /// Something arrived for it.
     pub fn caller_hears(&mut self, connection: usize, side: usize) {
-        let mut inputs = Vec::new();
-        self.connections[connection].take(side, &mut inputs, |len| len);
-        self.let_sender_go_on(connection, 1 - side);
+        let inputs = self.take_inputs(connection, side);
         if self.caller.connection != Some(connection) {
             return;
         }

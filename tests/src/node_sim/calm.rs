@@ -53,6 +53,7 @@ impl World {
             Redirect::Moved => self.clients.read_back(&running[..1]),
         }
         self.begin_clients();
+        self.end_typed();
         self.wait_for_rest("the last reads began");
         // States are compared as they are saved.
         for machine in running {
@@ -105,6 +106,9 @@ impl World {
         }
         if !self.clients.are_idle() {
             return Some("clients wait for answers".into());
+        }
+        if let Some(request) = self.typed.awaited() {
+            return Some(format!("a client waits for the answer to {request}"));
         }
         if !self.backups.are_idle() {
             return Some("a backup is being taken".into());

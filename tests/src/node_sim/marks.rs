@@ -5,6 +5,8 @@
 pub enum Reached {
     /// Some seed of a CI run of the node simulator.
     BySeeds,
+    /// Some typed life of such a run.
+    ByTypedSeeds,
     /// Not by it, and why not; by which test instead.
     Elsewhere(&'static str),
 }

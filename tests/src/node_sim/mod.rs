@@ -32,6 +32,7 @@ pub mod script;
 pub mod scripts;
 mod sockets;
 mod told;
+mod typed;
 mod versions;
 mod watching;
 mod weather;

@@ -110,6 +110,7 @@ pub type Play = fn(fastrand::Rng, Trace);
 
 /// Seeds that caught bugs which most lives survive: they are lived first, which saves thousands of lives. Once a change of the nodes'
 /// timing has made one useless, its bug is looked for from seed 0 on, and the seed that catches it then belongs here.
+/// A bug with the seed of a typed life is looked for among those.
 pub const MET_BY: &[(&str, u64)] = &[
     ("log.failed_write_ignored", 74),
     ("log.bodies_unverified", 103),

@@ -4,6 +4,7 @@
 use ringraft::Redirect;
 
 use crate::disk::Timing;
+use crate::types::Type;
 
 /// How the links between machines are.
 #[derive(Clone, Copy, Debug)]
@@ -136,6 +137,8 @@ pub struct Profile {
     pub is_beyond: bool,
     /// The groups are machines of two functions, which a program calls through the library. There are no Redis clients.
     pub is_embedded: bool,
+    /// The types that the clients of a typed life use; none in other lives.
+    pub types: Vec<Type>,
 }
 
 /// A good solid-state disk.
@@ -224,6 +227,7 @@ impl Profile {
             pipeline_max: 6,
             is_beyond: false,
             is_embedded: false,
+            types: Vec::new(),
         };
         if more.u8(..25) == 0 {
             profile.is_beyond = true;
@@ -266,6 +270,23 @@ impl Profile {
         }
     }
 
+    /// Draws a typed life: the same machines and faults, with clients of collections instead of strings.
+    #[must_use]
+    pub fn draw_typed(random: &mut fastrand::Rng) -> Profile {
+        let mut profile = Profile { clients: 0, readers: 0, is_embedded: false, ..Profile::draw(random) };
+        profile.types = match random.u8(..4) {
+            0 => vec![Type::List],
+            1 => vec![pick(random, &Type::ALL)],
+            _ => Type::ALL.to_vec(),
+        };
+        // The first release has no collections, and the judge of backups knows strings only.
+        (profile.older, profile.faults.release, profile.faults.backup) = (0, 0, 0);
+        profile.groups = profile.groups.min(4);
+        profile.pace_us = profile.pace_us.max(10_000);
+        profile.snapshot_after_bytes = profile.snapshot_after_bytes.min(64 << 10);
+        profile
+    }
+
     /// A calm cluster of so many nodes.
     #[must_use]
     pub fn plain(founders: u16) -> Profile {
@@ -305,6 +326,7 @@ impl Profile {
             pipeline_max: 6,
             is_beyond: false,
             is_embedded: false,
+            types: Vec::new(),
         }
     }
 }

@@ -11,6 +11,9 @@ use super::world::{Counts, Happening, World};
 use crate::core_sim::run::{Failure, violation_of};
 use crate::core_sim::trace::Trace;
 
+/// Seeds from this one on make typed lives: their clients use hashes, sets, lists, sorted sets and streams.
+pub const TYPED_FROM: u64 = 1_000_000_000;
+
 /// Lives the life of one seed.
 ///
 /// # Errors
@@ -50,7 +53,8 @@ pub fn script(seed: u64, trace: &Trace, play: impl FnOnce(fastrand::Rng, Trace))
 fn live(seed: u64, trace: Trace) -> Counts {
     super::witnessed::forget();
     let mut random = fastrand::Rng::with_seed(seed);
-    let profile = Profile::draw(&mut random);
+    let profile =
+        if seed < TYPED_FROM { Profile::draw(&mut random) } else { Profile::draw_typed(&mut random) };
     trace.say(|| format!("seed {seed}: {profile:?}"));
     live_as(World::new(random, profile, trace))
 }
@@ -59,6 +63,7 @@ fn live(seed: u64, trace: Trace) -> Counts {
 pub(super) fn live_as(mut world: World) -> Counts {
     world.begin();
     world.begin_clients();
+    world.begin_typed();
     if world.profile.is_embedded {
         world.begin_embedder();
     }

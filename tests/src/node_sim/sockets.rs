@@ -206,7 +206,10 @@ impl World {
         let (party, socket) = (end.party, end.socket);
         match party {
             Party::Shard { machine, shard } => self.give(machine, shard, Input::Connected { socket }, 1),
-            Party::Client(number) => self.client_connected(number, connection),
+            Party::Client(number) => match self.typed_client(number) {
+                Some(at) => self.typed_connected(at, connection),
+                None => self.client_connected(number, connection),
+            },
         }
     }
 
@@ -238,13 +241,24 @@ impl World {
         self.post(connection, 0, Packet::SynAck);
     }
 
+    /// All that has arrived at `side`, which is a client's.
+    pub fn take_inputs(&mut self, connection: usize, side: usize) -> Vec<Input> {
+        let mut inputs = Vec::new();
+        self.connections[connection].take(side, &mut inputs, |len| len);
+        self.let_sender_go_on(connection, 1 - side);
+        inputs
+    }
+
     /// Gives the owner of `side` what it can take.
     pub fn hand_over(&mut self, connection: usize, side: usize) {
         let Some(end) = &self.connections[connection].ends[side] else { return };
         match end.party {
             Party::Client(number) if number == self.clients.count() => self.operator_hears(connection, side),
             Party::Client(number) if self.is_caller(number) => self.caller_hears(connection, side),
-            Party::Client(number) => self.client_hears(number, connection, side),
+            Party::Client(number) => match self.typed_client(number) {
+                Some(at) => self.typed_hears(at, connection, side),
+                None => self.client_hears(number, connection, side),
+            },
             Party::Shard { machine, shard } => {
                 let mut inputs = Vec::new();
                 let (split_per_mille, random) = (self.profile.links.split_per_mille, &mut self.random);

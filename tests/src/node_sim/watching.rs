@@ -93,6 +93,7 @@ impl World {
         if self.profile.is_embedded {
             return self.check_replicas();
         }
+        self.typed.check();
         let (operations, durable) = self.clients.take_recorded();
         // A script has no clients that record: its operator writes what the witness could not place.
         if self.profile.clients > 0 {

@@ -18,6 +18,7 @@ use super::moves::Sites;
 use super::net::{Connection, Packet};
 use super::operator::Operator;
 use super::profile::Profile;
+use super::typed::Typed;
 use super::weather::Weather;
 use crate::core_sim::trace::Trace;
 
@@ -47,6 +48,8 @@ pub enum Happening {
     },
     /// A client goes on.
     Client(usize),
+    /// A client of a typed life goes on.
+    Typed(usize),
     /// The program that embeds the nodes goes on.
     Embedder,
     /// The operator goes on.
@@ -155,6 +158,8 @@ pub struct World {
     pub weather: Weather,
     /// The clients.
     pub clients: Clients,
+    /// The clients of a typed life.
+    pub typed: Typed,
     /// The program that embeds the nodes, in lives without clients.
     pub embedder: Embedder,
     /// Who adds and removes nodes.
@@ -197,6 +202,7 @@ impl World {
             sites,
             weather: Weather::new(&profile),
             clients: Clients::new(&profile),
+            typed: Typed::new(&profile, random.get_seed()),
             embedder: Embedder::default(),
             operator: Operator::default(),
             backups: Backups::default(),
@@ -257,6 +263,7 @@ impl World {
                 self.arrive(connection, to, number, packet);
             }
             Happening::Client(number) => self.client_goes_on(number),
+            Happening::Typed(at) => self.typed_goes_on(at),
             Happening::Embedder => self.embedder_goes_on(),
             Happening::Operator => self.operator_goes_on(),
             Happening::Backup => self.backup_goes_on(),

@@ -20,14 +20,20 @@ pub(crate) enum Answer {
     Wrong(String),
 }
 
+/// Whether an error proves that its request was not and will not be applied.
+pub(crate) fn is_refusal(error: &str) -> bool {
+    let word = error.split(' ').next().unwrap_or_default();
+    matches!(word, "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "NOSPACE" | "LEVEL" | "EXECABORT")
+        // The connection was not let in: the node has never seen the request.
+        || error == "ERR max number of clients reached"
+}
+
 /// Reads the reply to a request. Error words are those of Redis Cluster, and `TIMEOUT`.
 pub(crate) fn answer(request: &Request, reply: Value) -> Answer {
     match (request, reply) {
         (_, Value::Error(text)) => match text.split(' ').next().unwrap_or_default() {
             "TIMEOUT" => Answer::Unknown,
-            "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "NOSPACE" | "LEVEL" | "EXECABORT" => Answer::Fail,
-            // The connection was not let in: the node has never seen the request.
-            _ if text == "ERR max number of clients reached" => Answer::Fail,
+            _ if is_refusal(&text) => Answer::Fail,
             _ if text.contains("not an integer") => Answer::Ok(Reply::NotAnInteger),
             _ => Answer::Wrong(format!("{request} answered -{text}")),
         },
