@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ringraft_tests::client::Client;
 use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Redirect, Redis, data_dir, find_program};
+use ringraft_tests::process::{Cluster, Options, Redirect, Redis, data_dir, find_program, find_ringraft};
 
 /// A tool that hangs is stopped after this; none needs more than a few seconds.
 const TOOL_SECONDS: &str = "60";
@@ -127,6 +127,19 @@ fn redis_benchmark(address: SocketAddr, flags: &[&[&str]], mset: bool) {
     }
 }
 
+/// Runs all tests of redis-benchmark, which ends at the first error.
+fn redis_benchmark_whole(address: SocketAddr) {
+    let port = address.port().to_string();
+    for flags in [&[][..], &["-r", "1000", "-P", "16", "--dbnum", "1"], &["-3", "--enable-tracking"]] {
+        let text = run("redis-benchmark", &[&["-p", &port, "-n", "640", "--csv"], flags].concat(), "");
+        for test in ["LPOP", "HSET", "SPOP", "ZPOPMIN", "LRANGE_600", "MSET"] {
+            assert!(text.contains(test), "redis-benchmark {flags:?} did not run {test}\n{text}");
+        }
+    }
+    assert_eq!(cli(address, &[], &["LLEN", "mylist"]), "1280");
+    assert_eq!(cli(address, &["-n", "1"], &["LLEN", "mylist"]), "640");
+}
+
 /// A Python that has the `redis` package: `$RINGRAFT_PYTHON`, else python3.
 fn python() -> Option<PathBuf> {
     let python = std::env::var_os(PYTHON_VARIABLE).map_or("python3".into(), PathBuf::from);
@@ -176,6 +189,34 @@ fn plain_clients_take_any_node_for_one_redis() {
 }
 
 #[test]
+fn redis_benchmark_runs_all_its_tests() {
+    if installed("redis-benchmark") {
+        redis_benchmark_whole(cluster(Redirect::Proxy).address(2));
+    }
+}
+
+#[test]
+fn every_ycsb_workload_finds_its_records() {
+    let cluster = cluster(Redirect::Proxy);
+    let (ringraft, target) = (find_ringraft().unwrap(), cluster.address(2).to_string());
+    for core in ["a", "b", "c", "d", "e", "f"] {
+        let flags = [
+            "bench",
+            "--ycsb",
+            core,
+            "--target",
+            &target,
+            "--keys=300",
+            "-n=300",
+            "--warmup=0s",
+            "--timeout=30s",
+        ];
+        let text = run(&ringraft.to_string_lossy(), &flags, "");
+        assert!(text.contains("300 requests in") && text.contains("100.0 % of the reads"), "{core}: {text}");
+    }
+}
+
+#[test]
 fn cluster_clients_find_every_key_by_its_slot() {
     if !installed("redis-cli") || !installed("redis-benchmark") {
         return;
@@ -192,6 +233,7 @@ fn the_same_checks_pass_with_redis() {
     redis_cli(redis.address());
     redis_cli_whole(redis.address());
     redis_benchmark(redis.address(), FLAGS, true);
+    redis_benchmark_whole(redis.address());
     redis_py("plain", &[redis.address()]);
 }
 

@@ -1,67 +1,70 @@
-//! Ordinary programs, unmodified, do their main job with a cluster as with one Redis: caches, sessions, locks, limits, messages.
+//! Ordinary programs, unmodified, do their main job with a cluster as with one Redis. They stand in `programs/`: a file for each
+//! kind and language.
 
-use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use ringraft_tests::client::{Client, Value};
-use ringraft_tests::process::{Cluster, Options};
+use ringraft_tests::process::{Cluster, Options, free_ports};
 
-/// A program that hangs is stopped after this.
-const PROGRAM_SECONDS: &str = "60";
+/// Each program has a limit of its own; this one ends a whole file of them, with its child processes.
+const FILE_SECONDS: &str = "600";
 
-/// Runs a program for each of some names, with the port of another node each time.
-fn run_all(cluster: &Cluster, names: &[&str], command: impl Fn(&str, &str) -> Command) {
-    let nodes: Vec<u16> = cluster.ids().collect();
-    for (name, node) in names.iter().zip(nodes.iter().cycle().copied()) {
-        let port = cluster.address(node).port().to_string();
-        let output = command(&port, name).output().unwrap_or_else(|error| panic!("{name}: {error}"));
+/// The path in an environment variable, or a notice.
+fn setting(variable: &str) -> Option<PathBuf> {
+    let path = std::env::var_os(variable).map(PathBuf::from);
+    if path.is_none() {
+        println!("skipped: {variable} is not set (see docs/TESTING.md)");
+    }
+    path
+}
+
+/// Runs the programs of a kind in both languages, each language through another node.
+fn run(kind: &str) {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("it/programs").join(kind);
+    let python = setting("RINGRAFT_PYTHON").map(|python| [python, "-B".into(), file.with_extension("py")]);
+    let node = setting("RINGRAFT_NODE_PACKAGES")
+        .map(|packages| ["node".into(), file.with_extension("mjs"), packages]);
+    if python.is_none() && node.is_none() {
+        return;
+    }
+    let cluster = Cluster::start(&Options::default()).unwrap_or_else(|error| panic!("{error}"));
+    cluster.wait_leaders(Duration::from_secs(20)).unwrap_or_else(|error| panic!("{error}"));
+    for (words, id) in python.into_iter().chain(node).zip(2..) {
+        let mut command = Command::new("timeout");
+        command.arg(FILE_SECONDS).args(&words).arg(cluster.address(id).port().to_string());
+        let output = command.env("FREE_PORT", free_ports(1).to_string()).output().expect("timeout runs");
         let (text, errors) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success() && text.ends_with("all good\n"), "{name}: {text}\n{errors}");
-        println!("{name} works");
+        assert!(output.status.success() && text.ends_with("all good\n"), "{words:?}: {text}\n{errors}");
+        print!("{text}");
     }
 }
 
-fn cluster() -> Cluster {
-    let cluster = Cluster::start(&Options::default());
-    let cluster = cluster.unwrap_or_else(|error| panic!("{error}"));
-    cluster.wait_leaders(Duration::from_secs(20)).unwrap_or_else(|error| panic!("{error}"));
-    cluster
+#[test]
+fn caches_and_sessions_keep_their_values() {
+    run("caches");
 }
 
 #[test]
-fn programs_in_python_do_their_main_job() {
-    let python = std::env::var_os("RINGRAFT_PYTHON").unwrap_or_else(|| OsString::from("python3"));
-    let imports = "import redis, django, flask, flask_caching, flask_limiter, flask_session";
-    let has_all = Command::new(&python).args(["-c", imports]).output();
-    if !has_all.is_ok_and(|output| output.status.success()) {
-        return println!(
-            "skipped: a Python program's package is missing (see RINGRAFT_PYTHON in docs/TESTING.md)"
-        );
-    }
-    run_all(&cluster(), &["django", "flask", "redis-py"], |port, name| {
-        let mut command = Command::new("timeout");
-        command.arg(PROGRAM_SECONDS).arg(&python).args(["-c", include_str!("programs.py"), port, name]);
-        command
-    });
+fn locks_and_limits_hold() {
+    run("locks");
 }
 
 #[test]
-fn programs_for_node_do_their_main_job() {
-    let packages = std::env::var_os("RINGRAFT_NODE_PACKAGES").map(PathBuf::from);
-    let Some(packages) = packages.filter(|folder| folder.join("node_modules/ioredis").exists()) else {
-        return println!("skipped: no packages for Node.js (see RINGRAFT_NODE_PACKAGES in docs/TESTING.md)");
-    };
-    let script = tempfile::Builder::new().suffix(".mjs").tempfile().expect("a file for the script");
-    std::fs::write(script.path(), include_str!("programs.mjs")).expect("the script is written");
-    let names = ["rate-limiter-flexible", "redlock", "keyv", "connect-redis", "socket.io"];
-    run_all(&cluster(), &names, |port, name| {
-        let mut command = Command::new("timeout");
-        command.args([PROGRAM_SECONDS, "node"]).arg(script.path()).arg(&packages).args([port, name]);
-        command
-    });
+fn task_queues_run_their_tasks() {
+    run("queues");
+}
+
+#[test]
+fn web_servers_exchange_messages() {
+    run("messages");
+}
+
+#[test]
+fn clients_use_all_types() {
+    run("structures");
 }
 
 /// The texts of a reply's items.

@@ -1,0 +1,42 @@
+// What the programs for Node.js share. A file of them is run with the folder of their packages, the port of a server and,
+// optionally, the programs to run.
+
+import { createRequire } from 'node:module'
+import { pathToFileURL } from 'node:url'
+
+export const [folder, port, ...chosen] = process.argv.slice(2)
+export const url = `redis://127.0.0.1:${port}`
+const { resolve } = createRequire(`${folder}/`)
+export const load = async name => import(pathToFileURL(resolve(name)))
+// Packages of the old kind have their default below that of the new one.
+export const loadDefault = async name => {
+  const { default: first } = await load(name)
+  return first.default ?? first
+}
+export const listen = server => new Promise(done => server.listen(0, '127.0.0.1', () => done(server.address().port)))
+
+export async function ioredis () {
+  const { Redis } = await load('ioredis')
+  return new Redis(url)
+}
+
+// Calls `what` until it returns something true, and returns that.
+export async function waitFor (what) {
+  for (;;) {
+    const found = await what()
+    if (found) return found
+    await new Promise(done => setTimeout(done, 50))
+  }
+}
+
+// Runs the programs, then ends the process with all its connections.
+export async function run (programs) {
+  for (const name of chosen.length > 0 ? chosen : Object.keys(programs)) {
+    const patience = setTimeout(() => { throw new Error(`${name} hangs`) }, 120000)
+    await programs[name]()
+    clearTimeout(patience)
+    console.log(name, 'works')
+  }
+  console.log('all good')
+  process.exit(0)
+}
