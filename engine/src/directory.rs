@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use raft::{Config, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term, Time};
+use redis::notice::Events;
 
 use crate::access::Access;
 use crate::addresses::{Addresses, Way};
@@ -111,6 +112,8 @@ pub(crate) struct Directory {
     calls: Box<[Arc<CallQueue>]>,
     nodes: RwLock<Arc<Vec<NodeFacts>>>,
     members: RwLock<Arc<Members>>,
+    /// The keyspace events of their settings.
+    events: AtomicU16,
     /// The [`GroupMembers`] that was published last without followers.
     common: RwLock<Arc<GroupMembers>>,
     cluster: RwLock<[u8; 16]>,
@@ -154,6 +157,7 @@ impl Directory {
             calls: (0..placement.shards).map(|_| Arc::default()).collect(),
             nodes: RwLock::default(),
             members: RwLock::default(),
+            events: AtomicU16::new(0),
             common: RwLock::default(),
             cluster: RwLock::default(),
             epoch: AtomicU64::new(1),
@@ -355,7 +359,13 @@ impl Directory {
         Arc::clone(&self.members.read().unwrap_or_else(PoisonError::into_inner))
     }
 
+    pub(crate) fn events(&self) -> Events {
+        Events(self.events.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn set_members(&self, members: &Arc<Members>) {
+        let events = members.settings.get(Events::SETTING).and_then(|letters| Events::parse(letters));
+        self.events.store(events.unwrap_or_default().0, Ordering::Relaxed);
         self.access.adopt(members.valid());
         *self.members.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(members);
     }

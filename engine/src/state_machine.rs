@@ -281,6 +281,18 @@ pub trait StateMachine: 'static {
         Vec::new()
     }
 
+    /// What the clients of this node are to learn of the entries that were applied since the last call.
+    #[doc(hidden)]
+    fn take_notices(&mut self) -> Vec<redis::notice::Notice> {
+        Vec::new()
+    }
+
+    /// Which notices the clients of this node want.
+    #[doc(hidden)]
+    fn tune(&mut self, tuning: redis::notice::Tuning) {
+        let _ = tuning;
+    }
+
     /// How many keys it has removed since its start as they had expired.
     fn expired_total(&self) -> u64 {
         0

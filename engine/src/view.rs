@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raft::{GroupId, NodeId, Time};
+use redis::notice::Events;
 use redis::{Password, PasswordChange};
 
 use crate::directory::{Directory, NodeFacts};
@@ -132,6 +133,14 @@ impl ClusterView for View {
         crate::admin::change_passwords(self.level(), change)
     }
 
+    fn events(&self) -> Events {
+        self.directory.events()
+    }
+
+    fn change_events(&self, events: Events) -> Result<Plan<'static>, String> {
+        crate::admin::change_events(self.level(), events)
+    }
+
     fn own_commands(&self) -> &'static [redis::table::Row] {
         &crate::admin::COMMANDS
     }
@@ -162,6 +171,7 @@ impl ClusterView for View {
         Statistics {
             uptime: runtime::now().saturating_sub(self.started),
             clients: of("ringraft_clients"),
+            blocked_clients: of("ringraft_blocked_clients"),
             clients_max: self.directory.clients_max(),
             connections_total: of("ringraft_connections_total"),
             rejected_total: of("ringraft_rejected_total"),

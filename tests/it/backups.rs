@@ -13,6 +13,8 @@ use ringraft_tests::poll;
 use ringraft_tests::process::{Cluster, Options, Redirect, data_dir, find_ringraft};
 use serde_json::Value as Json;
 
+use super::import::{assert_same, call, connect, contents, fill_types, lines};
+
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Keys that are written again and again.
 const KEYS: u64 = 300;
@@ -29,7 +31,7 @@ pub fn start(options: Options) -> Cluster {
     cluster
 }
 
-fn run(args: &[&str]) -> Output {
+pub fn run(args: &[&str]) -> Output {
     let binary = find_ringraft().expect("the binary is there");
     Command::new(binary).args(args).output().expect("it runs")
 }
@@ -56,7 +58,7 @@ pub fn succeeded(output: &Output) -> Json {
 
 /// It ended with `code`, and said all of `words`.
 #[track_caller]
-fn refused(output: &Output, code: i32, words: &[&str]) {
+pub fn refused(output: &Output, code: i32, words: &[&str]) {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{output:?}");
     assert!(words.iter().all(|word| said.contains(word)), "{words:?} are not said: {said}");
@@ -323,6 +325,46 @@ fn what_a_stopped_node_has_is_restored_where_a_majority_is_lost() {
         assert_eq!(read(&target, key.as_bytes()), value, "{key}");
     }
     assert_eq!(read(&target, b"large"), Value::Bulk(vec![b'x'; LARGE_BYTES]));
+}
+
+#[test]
+fn all_types_and_libraries_are_restored_from_a_backup_and_from_a_stopped_node() {
+    let (home, mut source) = (
+        data_dir().expect("a directory"),
+        start(Options { nodes: 1, groups: Some(2), ..Options::default() }),
+    );
+    let (out, client) = (home.path().join("backup"), &mut connect(source.address(1)));
+    fill_types(source.address(1));
+    lines(client, "COPY hash {hash}gone; COPY hash {hash}kept; DEL {hash}gone");
+    succeeded(&backup(source.address(1), &out));
+    let saved = contents(source.address(1), &[]);
+    lines(client, "HSET hash new 1; LPOP list 700; RENAME zset {zset}2; SPOP set 5; SUNIONSTORE {set}2 set; XACK stream g 1-1;
+        SORT l BY nosort STORE {l}2; FUNCTION FLUSH");
+    call(
+        client,
+        &[b"FUNCTION", b"LOAD", b"#!lua name=late\nredis.register_function('two', function() return 2 end)"],
+    );
+    let logged = contents(source.address(1), &[]);
+    source.kill(1);
+    let (target, data) = (start(Options { nodes: 1, groups: Some(3), ..Options::default() }), source.data(1));
+    for (from, wanted) in [(&out, saved), (&data, logged)] {
+        lines(&mut connect(target.address(1)), "FLUSHALL; FUNCTION FLUSH");
+        assert_eq!(succeeded(&restore(target.address(1), from, &[]))["keys"], wanted.len() - 1);
+        assert_same(&contents(target.address(1), &[]), &wanted);
+    }
+    let dump = |key| {
+        run(&["snapshot", "dump", "--values", "--json", "--key", key, "--data", data.to_str().expect("text")])
+    };
+    let hash = succeeded(&dump("{hash}kept"));
+    assert_eq!(
+        (hash["kind"].as_str(), hash["elements"].as_array().map(Vec::len)),
+        (Some("hash"), Some(1200))
+    );
+    assert_eq!(
+        succeeded(&dump("z"))["elements"],
+        serde_json::json!([["a", "-inf"], ["b", "0.1"], ["c", "3"]])
+    );
+    assert!(String::from_utf8_lossy(&dump("shop").stdout).contains("register_function"));
 }
 
 /// What the commands behind a backup refuse, and that files are kept for who asked for them.

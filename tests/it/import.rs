@@ -1,1 +1,296 @@
-//! Coming from Redis: DUMP, RESTORE, MIGRATE and `ringraft import`.
+//! `ringraft import`, DUMP and RESTORE, and the values whose bytes are Redis's, beside a real Redis.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ringraft_tests::client::{Client, Value};
+use ringraft_tests::poll;
+use ringraft_tests::process::{Cluster, Options, Process, Redis, Spec, data_dir};
+
+use super::backups::{refused, run, start, succeeded};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const LIBRARY: &str = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
+
+pub fn connect(address: SocketAddr) -> Client {
+    Client::connect(address, PATIENCE).expect("the server takes clients")
+}
+
+/// The reply to a command that must succeed.
+#[track_caller]
+pub fn call(client: &mut Client, args: &[&[u8]]) -> Value {
+    let reply = client.call(args).expect("the server answers");
+    assert_eq!(reply.error_code(), None, "{}: {reply:?}", args[0].escape_ascii());
+    reply
+}
+
+/// Sends commands that are parted by semicolons and must succeed. Answers the last reply.
+#[track_caller]
+pub fn lines(client: &mut Client, lines: &str) -> Value {
+    let commands: Vec<Vec<&[u8]>> = lines
+        .split_terminator(';')
+        .map(|line| line.split_whitespace().map(str::as_bytes).collect())
+        .collect();
+    let mut replies = client.pipeline(&commands).expect("the server answers");
+    assert_eq!(
+        replies.iter().enumerate().find(|(_, reply)| reply.error_code().is_some()),
+        None,
+        "{lines:.300}"
+    );
+    replies.pop().expect("there is a command")
+}
+
+fn repeated(count: u32, each: impl FnMut(u32) -> String) -> String {
+    (1..=count).map(each).collect::<Vec<_>>().join(" ")
+}
+
+/// Writes a library, and a small and a large value of each type: 14 keys in two databases.
+pub fn fill_types(address: SocketAddr) {
+    let client = &mut connect(address);
+    call(client, &[b"FUNCTION", b"LOAD", LIBRARY.as_bytes()]);
+    let many = repeated(1200, |number| format!("{number}.25 {number:0100}"));
+    lines(
+        client,
+        &format!(
+            "RPUSH list {many}; SADD set {many}; HSET hash {many}; ZADD zset {many}; SET text {:0999}",
+            7
+        ),
+    );
+    lines(
+        client,
+        &repeated(300, |number| format!("XADD stream {number}-{} f{} {number:050};", number % 5, number % 3)),
+    );
+    lines(client, "XGROUP CREATE stream g 0; XREADGROUP GROUP g ann COUNT 5 STREAMS stream >; XCLAIM stream g bob 0 2-2; XDEL stream 3-3;
+        XGROUP CREATECONSUMER stream g idle; XGROUP CREATE bare g $ MKSTREAM; PEXPIREAT list 4000000000001;
+        RPUSH l a -5 300 -70000 3000000000; SADD s 1 -70000; HSET h a 1; ZADD z -inf a 0.1 b 3 c; PFADD p a b c;
+        SELECT 5; SET n -300 PXAT 4000000000002; SADD s a b");
+}
+
+/// A reply without the named fields, at any depth.
+fn without(value: &Value, names: &[&str]) -> Value {
+    let Some(items) = value.items() else { return value.clone() };
+    let kept = items.chunks(2).filter(|pair| pair[0].text().is_none_or(|name| !names.contains(&&*name)));
+    Value::Array(kept.flatten().map(|item| without(item, names)).collect())
+}
+
+/// Everything that a server holds in the databases of [`fill_types`], except for some fields of XINFO.
+pub fn contents(address: SocketAddr, ignored: &[&str]) -> BTreeMap<String, String> {
+    let client = &mut connect(address);
+    let mut all =
+        BTreeMap::from([("libraries".to_owned(), format!("{:?}", lines(client, "FUNCTION LIST WITHCODE")))]);
+    let ignored = [ignored, &["radix-tree-keys", "radix-tree-nodes"]].concat();
+    for db in [0, 5] {
+        for key in lines(client, &format!("SELECT {db}; KEYS *"))
+            .items()
+            .expect("keys")
+            .iter()
+            .filter_map(Value::text)
+        {
+            let mut ask = |line: &str| lines(client, &line.replace('#', &key));
+            let sorted = |value: Value, each| {
+                let mut parts: Vec<_> =
+                    value.items().expect("elements").chunks(each).map(|part| format!("{part:?}")).collect();
+                parts.sort();
+                Value::Simple(parts.concat())
+            };
+            let value = match &*ask("TYPE #").text().expect("a type") {
+                "string" => ask("GET #"),
+                "list" => ask("LRANGE # 0 -1"),
+                "set" => sorted(ask("SMEMBERS #"), 1),
+                "hash" => sorted(ask("HGETALL #"), 2),
+                "zset" => {
+                    let pairs = ask("ZRANGE # 0 -1 WITHSCORES");
+                    let score = |text: &Value| {
+                        Value::Double(text.text().and_then(|text| text.parse().ok()).expect("a score"))
+                    };
+                    Value::Map(
+                        pairs
+                            .items()
+                            .expect("pairs")
+                            .chunks(2)
+                            .map(|pair| (pair[0].clone(), score(&pair[1])))
+                            .collect(),
+                    )
+                }
+                _ => without(&ask("XINFO STREAM # FULL COUNT 0"), &ignored),
+            };
+            all.insert(format!("{db} {key}"), format!("{:?} {value:?}", ask("PEXPIRETIME #")));
+        }
+    }
+    all
+}
+
+#[track_caller]
+pub fn assert_same(found: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) {
+    assert_eq!(found.keys().collect::<Vec<_>>(), wanted.keys().collect::<Vec<_>>());
+    for (key, value) in found {
+        let at =
+            value.bytes().zip(wanted[key].bytes()).take_while(|(a, b)| a == b).count().saturating_sub(200);
+        assert!(*value == wanted[key], "{key}:\n{:.400}\n{:.400}", &value[at..], &wanted[key][at..]);
+    }
+}
+
+#[test]
+fn a_file_is_imported_whole_or_not_at_all() {
+    let Some(redis) = Redis::start() else { return };
+    fill_types(redis.address());
+    let dir = lines(&mut connect(redis.address()), "SAVE; CONFIG GET dir")
+        .items()
+        .and_then(|pair| pair[1].text())
+        .expect("a path");
+    let (file, damaged) = (format!("{dir}/dump.rdb"), format!("{dir}/damaged.rdb"));
+    let mut bytes = std::fs::read(&file).expect("it was saved");
+    *bytes.last_mut().expect("a checksum") ^= 1;
+    std::fs::write(&damaged, bytes).expect("room for a copy");
+    let cluster = start(Options { nodes: 1, groups: Some(3), ..Options::default() });
+    let import = |args: &[&str]| {
+        run(&[&["import", "--json", "--target", &cluster.address(1).to_string()], args].concat())
+    };
+    refused(&import(&[&damaged]), 5, &["damaged.rdb at byte", "checksum"]);
+    assert_eq!(succeeded(&import(&[&file, "--check"]))["imported"], false);
+    assert_eq!(succeeded(&import(&[&file]))["keys"], 14);
+    refused(&import(&[&file]), 2, &["the target has 14 keys"]);
+    succeeded(&import(&[&file, "--into-existing"]));
+    assert_same(&contents(cluster.address(1), &[]), &contents(redis.address(), &[]));
+}
+
+/// Starts an import, and waits until it follows.
+fn follow(cluster: &Cluster, url: &str, dir: &Path) -> Process {
+    let targets: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
+    let args = ["import", "--from", url, "--target", &targets.join(",")].map(Into::into).into();
+    let log = dir.join("import.log");
+    let import = Process::start(Spec {
+        name: "import".into(),
+        program: cluster.binary().into(),
+        args,
+        log: log.clone(),
+    })
+    .expect("it starts");
+    let follows = || std::fs::read_to_string(&log).is_ok_and(|said| said.contains(", lag "));
+    assert!(poll::until(Instant::now() + PATIENCE, follows), "{}", import.explain("does not follow"));
+    import
+}
+
+#[test]
+fn a_server_is_followed_through_a_broken_link_and_a_killed_node() {
+    let Some(redis) = Redis::start() else { return };
+    fill_types(redis.address());
+    let (source, dir) = (&mut connect(redis.address()), data_dir().expect("a directory"));
+    lines(source, "CONFIG SET repl-diskless-sync-delay 0; ACL SETUSER mover on >p@ss +psync +replconf +info");
+    let mut cluster = start(Options { groups: Some(3), ..Options::default() });
+    let wrong = format!("redis://mover:no@{}", redis.address());
+    refused(
+        &run(&["import", "--from", &wrong, "--target", &cluster.address(1).to_string()]),
+        2,
+        &["WRONGPASS"],
+    );
+    let mut import = follow(&cluster, &format!("redis://mover:p%40ss@{}", redis.address()), dir.path());
+    lines(source, "MSET a 1 b 2 c 3; DEL a b; SPOP set 3; XREADGROUP GROUP g eve COUNT 2 STREAMS stream >; XGROUP DESTROY bare g;
+        SET session 1 EX 500; PUBLISH news 1; FUNCTION FLUSH; SWAPDB 0 5; SELECT 5");
+    for round in 0..30 {
+        lines(
+            source,
+            &repeated(20, |number| format!("MULTI; INCR count; RPUSH queue{} {round}; EXEC;", number % 4)),
+        );
+        match round {
+            10 => cluster.kill(1),
+            20 => assert_eq!(lines(source, "CLIENT KILL TYPE replica"), Value::Integer(1)),
+            _ => {}
+        }
+    }
+    // The first deadline passes before the import hears of it.
+    import.pause();
+    lines(source, "MULTI; SET renewed 1 PX 300; SET brief 1 PX 300; EXPIRE renewed 900; EXEC");
+    assert!(poll::until(Instant::now() + PATIENCE, || lines(source, "GET brief") == Value::Null));
+    import.resume();
+    import.terminate();
+    assert!(
+        import.wait_exit(Instant::now() + PATIENCE).is_some_and(|status| status.success()),
+        "{}",
+        import.explain("fails")
+    );
+    // Redis does not replicate these.
+    let ignored = ["seen-time", "entries-read", "lag"];
+    assert_same(&contents(cluster.address(2), &ignored), &contents(redis.address(), &ignored));
+}
+
+#[test]
+fn a_change_that_cannot_be_applied_ends_the_import() {
+    let Some(redis) = Redis::start() else { return };
+    let (source, dir) = (&mut connect(redis.address()), data_dir().expect("a directory"));
+    lines(source, "CONFIG SET repl-diskless-sync no; SET a 1 EX 500");
+    let before = contents(redis.address(), &[]);
+    let cluster = start(Options { nodes: 1, groups: Some(2), ..Options::default() });
+    let mut import = follow(&cluster, &format!("redis://{}", redis.address()), dir.path());
+    lines(source, "RENAME a b");
+    assert_eq!(import.wait_exit(Instant::now() + PATIENCE).and_then(|status| status.code()), Some(1));
+    assert!(import.explain("").contains("RENAME, whose keys are in several groups"));
+    assert_same(&contents(cluster.address(1), &[]), &before);
+}
+
+#[test]
+fn payloads_travel_in_both_directions() {
+    let Some(redis) = Redis::start() else { return };
+    fill_types(redis.address());
+    let before = contents(redis.address(), &[]);
+    let cluster = start(Options { nodes: 1, ..Options::default() });
+    lines(&mut connect(redis.address()), "CONFIG SET sanitize-dump-payload yes");
+    for (from, to) in [(redis.address(), cluster.address(1)), (cluster.address(1), redis.address())] {
+        let (source, target) = (&mut connect(from), &mut connect(to));
+        let Value::Bulk(libraries) = lines(source, "FUNCTION DUMP") else { panic!("no payload") };
+        call(target, &[b"FUNCTION", b"RESTORE", &libraries, b"FLUSH"]);
+        for (db, key) in before.keys().filter_map(|name| name.split_once(' ')) {
+            let Value::Bulk(payload) = lines(source, &format!("SELECT {db}; DUMP {key}")) else {
+                panic!("no payload")
+            };
+            let Value::Integer(at) = lines(source, &format!("PEXPIRETIME {key}")) else { panic!("no time") };
+            lines(target, &format!("SELECT {db}"));
+            call(
+                target,
+                &[
+                    b"RESTORE",
+                    key.as_bytes(),
+                    at.max(0).to_string().as_bytes(),
+                    &payload,
+                    b"ABSTTL",
+                    b"REPLACE",
+                ],
+            );
+        }
+        assert_same(&contents(to, &[]), &before);
+    }
+}
+
+#[test]
+fn hyperloglogs_and_places_are_those_of_redis() {
+    let Some(redis) = Redis::start() else { return };
+    let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
+    let (mut ours, mut theirs) = (connect(cluster.address(1)), connect(redis.address()));
+    let mut same = |lines: &str| {
+        for line in lines.split(';').map(str::trim) {
+            assert_eq!(ours.line(line).expect("a reply"), theirs.line(line).expect("a reply"), "{line:.200}");
+        }
+    };
+    for count in [1, 30, 900, 2500, 20_000] {
+        let elements = repeated(count, |number| format!("{count}:{number}"));
+        same(&format!(
+            "PFADD a {elements}; PFADD a {count}:1; GET a; PFMERGE b a; GET b; PFCOUNT a b; PFDEBUG DECODE a"
+        ));
+    }
+    same("PFADD e; PFCOUNT e; APPEND e x; PFCOUNT e a; SET e x; PFADD e 1; PFMERGE a e; PFCOUNT none");
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut point = || format!("{} {}", rng.f64() * 360.0 - 180.0, rng.f64() * 140.0 - 70.0);
+    same(&format!("GEOADD g {}", repeated(800, |number| format!("{} m{number}", point()))));
+    for number in 1..30 {
+        let (point, km) = (point(), number * 60);
+        same(&format!("GEOSEARCH g FROMLONLAT {point} BYBOX {km} 2000 km DESC WITHDIST WITHHASH WITHCOORD; GEOHASH g m{number} none;
+            GEORADIUSBYMEMBER g m{number} {km} km COUNT 3; GEODIST g m1 m{number} mi; GEORADIUS g {point} {km} km STORE out;
+            ZRANGE out 0 -1 WITHSCORES; GEOADD g XX CH {point} m{number} 0 0 new; GEOPOS g m{number} new"));
+    }
+    same("GEOADD g 181 0 x; GEOADD g NX XX 0 0 x; GEOADD e 0 0 x; GEODIST g a b yd; GEORADIUS g 0 0 -1 m; GEORADIUS g 0 0 1 m ANY;
+        GEORADIUS_RO g 0 0 1 m STORE x; GEORADIUSBYMEMBER g x 1 m; GEORADIUSBYMEMBER none x 1 m; GEOSEARCH g BYBOX 1 1 m ASC;
+        GEOADD g 180 85.05112878 edge; GEOPOS g edge; GEOHASH g edge; GEOSEARCHSTORE out none FROMMEMBER x BYRADIUS 1 m; EXISTS out");
+}

@@ -39,7 +39,5 @@ mod service;
 mod snapshot_life;
 mod snapshot_tool;
 mod tidy;
-mod tools;
 mod truth;
 mod upgrade;
-mod users;

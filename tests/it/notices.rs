@@ -1,1 +1,35 @@
-//! Keyspace notifications, client-side caching and eviction on a cluster.
+//! Keyspace notifications and client-side caching on a cluster.
+
+use std::time::{Duration, Instant};
+
+use ringraft_tests::client::{Client, Value};
+use ringraft_tests::poll;
+use ringraft_tests::process::Options;
+
+use super::backups::start;
+use super::import::{connect, lines};
+
+fn last(value: &Value) -> String {
+    value.items().and_then(<[Value]>::last).map_or_else(|| value.text().unwrap_or_default(), last)
+}
+
+fn next(client: &mut Client) -> String {
+    last(&client.receive().expect("a message"))
+}
+
+#[test]
+fn a_write_at_one_node_reaches_the_listeners_and_caches_of_another() {
+    let cluster = start(Options { groups: Some(2), shards: 2, ..Options::default() });
+    let [mut writer, mut listener, mut reader, mut cache] =
+        [1, 2, 3, 3].map(|node| connect(cluster.address(node)));
+    lines(&mut writer, "CONFIG SET notify-keyspace-events KA");
+    let is_known = || last(&lines(&mut listener, "CONFIG GET notify-keyspace-events")) == "AK";
+    assert!(poll::until(Instant::now() + Duration::from_secs(60), is_known));
+    lines(&mut listener, "SUBSCRIBE __keyspace@0__:h");
+    let Value::Integer(id) = lines(&mut cache, "CLIENT ID") else { panic!("an id") };
+    lines(&mut cache, "SUBSCRIBE __redis__:invalidate");
+    lines(&mut reader, &format!("CLIENT TRACKING ON REDIRECT {id}; HGET h f; GET {{h}}last"));
+    lines(&mut writer, "SET {h}unread 1; HSET h f v; HDEL h f; SADD h m; PEXPIRE h 50; SET {h}last 1");
+    assert_eq!([(); 6].map(|()| next(&mut listener)), ["hset", "hdel", "del", "sadd", "expire", "expired"]);
+    assert_eq!([next(&mut cache), next(&mut cache)], ["h", "{h}last"], "a reader is told once");
+}

@@ -12,6 +12,7 @@
 
 use crate::DATABASES;
 use crate::command::{Batch, Call, Command, Condition, List};
+use crate::waiting::{Home, Step, Wait, Waiter};
 
 /// Bytes are not a command of this version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -40,6 +41,7 @@ mod op {
     pub const TIME: u8 = 10;
     pub const CALL: u8 = 11;
     pub const BATCH: u8 = 12;
+    pub const WAIT: u8 = 13;
     /// The last one that begins with the time.
     pub const TIMED_LAST: u8 = 15;
     /// The first one that no log has: leaders carry these out, and log what they write.
@@ -205,6 +207,7 @@ impl<'a> Command<'a> {
                 out.length(batch.len);
                 out.put(batch.bytes);
             }
+            Self::Wait(wait) => out.wait(wait),
             read => read.write_read(out),
         }
     }
@@ -317,6 +320,7 @@ impl<'a> Command<'a> {
                     (u64::from_le_bytes(reader.array()?), u64::from_le_bytes(reader.array()?));
                 Self::Exec { watch, batch: reader.batch(time_ms)? }
             }
+            op::WAIT => Self::Wait(Box::new(reader.wait()?)),
             _ => Self::decode_read(op, reader)?,
         };
         if reader.rest.is_empty() { Ok(command) } else { Err(reader.malformed()) }
@@ -411,6 +415,23 @@ trait Write {
         self.put(batch.bytes);
     }
 
+    fn wait(&mut self, Wait { time_ms, waiter, epoch, step }: &Wait<'_>) {
+        let Home { node, shard, start } = waiter.home;
+        self.put(&[op::WAIT]);
+        for number in [*time_ms, node, shard.into(), start, waiter.number, *epoch] {
+            self.put(&number.to_le_bytes());
+        }
+        match step {
+            Step::Attempt(ticket, call) => {
+                self.put(&[0]);
+                self.put(&ticket.to_le_bytes());
+                self.call(call);
+            }
+            Step::Leave => self.put(&[1]),
+            Step::Fence => self.put(&[2]),
+        }
+    }
+
     fn call(&mut self, call: &Call<'_>) {
         let [low, high] = call.number.to_le_bytes();
         self.put(&[call.db, low, high]);
@@ -490,6 +511,19 @@ impl<'a> Reader<'a> {
             }
         }
         Err(self.malformed())
+    }
+
+    fn wait(&mut self) -> Result<Wait<'a>, DecodeError> {
+        let time_ms = self.number()?;
+        let home = Home { node: self.number()?, shard: self.number()?, start: self.number()? };
+        let (waiter, epoch) = (Waiter { home, number: self.number()? }, self.number()?);
+        let step = match self.byte()? {
+            0 => Step::Attempt(self.number()?, self.call(true)?),
+            1 => Step::Leave,
+            2 => Step::Fence,
+            _ => return Err(self.malformed()),
+        };
+        Ok(Wait { time_ms, waiter, epoch, step })
     }
 
     /// One call.

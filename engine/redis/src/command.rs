@@ -3,6 +3,7 @@
 use crate::codec::Reader;
 use crate::commands::{other_database, strings::overwrites};
 use crate::table::by_number;
+use crate::waiting::{Step, Wait};
 use smallvec::SmallVec;
 
 /// Longest key, in bytes.
@@ -10,6 +11,9 @@ pub const KEY_BYTES_MAX: usize = 64 * 1024;
 
 /// Longest value, in bytes, also as the result of a command.
 pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Longest element of a collection, in bytes: a member, a field with its value, an entry of a stream. It holds the longest value.
+pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX + 32 * 1024;
 
 /// One command on the keys of one group. Writes go through the log as [`encode`](Self::encode) writes them and
 /// come back by [`decode`](Self::decode); reads run as they are, or encoded where they must wait or travel.
@@ -69,6 +73,8 @@ pub enum Command<'a> {
     Exec { watch: u64, batch: Batch<'a> },
     /// It is so late: what a leader says of its own accord when a key expires.
     Time { ms: u64 },
+    /// A step of a blocking command.
+    Wait(Box<Wait<'a>>),
     /// A question that was answered before: the answer waits for the proof that its leader still led.
     Answer { reply: &'a [u8] },
     /// WATCH: the leader notes under this number whether one of the keys changes.
@@ -95,13 +101,10 @@ impl<'a> Call<'a> {
     pub(crate) fn for_each_key(&self, mut name: impl FnMut(u8, &'a [u8])) {
         let Some(row) = by_number(self.number) else { return };
         let args: SmallVec<[&'a [u8]; 8]> = std::iter::once(&b""[..]).chain(self.args.iter()).collect();
-        let (first, step) = (row.keys.first, row.keys.step);
-        if first > 0 && step > 0 {
-            let other = other_database(row.name, &args);
-            for at in row.keys.places(&args) {
-                name(self.db, args[at]);
-                other.into_iter().for_each(|db| name(db, args[at]));
-            }
+        let other = other_database(row.name, &args);
+        for at in row.called(&args).keys.places(&args) {
+            name(self.db, args[at]);
+            other.into_iter().for_each(|db| name(db, args[at]));
         }
     }
 }
@@ -158,6 +161,7 @@ impl Command<'_> {
                 | Flush
                 | Batch(_)
                 | Time { .. }
+                | Command::Wait(_)
         )
     }
 }
@@ -172,6 +176,11 @@ impl<'a> Command<'a> {
         match self {
             Command::Call(call) if call.writes => of_call(call),
             Command::Batch(batch) => batch.calls().for_each(|call| of_call(&call)),
+            Command::Wait(wait) => {
+                if let Step::Attempt(_, call) = &wait.step {
+                    of_call(call);
+                }
+            }
             Command::Set { key, condition, get, .. } => {
                 name(0, key, *condition != Condition::Always || *get);
             }

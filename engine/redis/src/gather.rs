@@ -156,7 +156,7 @@ impl Gather {
         let error = self.replies.iter().flatten().find(|reply| reply.first() == Some(&b'-'));
         if let Some(error) = error {
             let is_refusal = |reply: &[u8]| NOT_APPLIED.iter().any(|word| reply.starts_with(word));
-            let may_write = matches!(self.merge, Merge::Sum | Merge::Ok);
+            let may_write = matches!(self.merge, Merge::Sum | Merge::Ok | Merge::Alike);
             let all = self.replies.iter().flatten().all(|reply| is_refusal(reply));
             let is_partly = may_write && is_refusal(error) && !all;
             return out.extend_from_slice(if is_partly { PARTLY } else { error });

@@ -2,10 +2,101 @@
 
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::rc::Rc;
 
 use smallvec::SmallVec;
 
 use crate::hash::Position;
+use crate::notice::Class;
+use crate::pack::Pack;
+use crate::types::Extent;
+use crate::work::Stop;
+
+/// The libraries of functions take at most so much together: they stand in the head of each checkpoint.
+pub const LIBRARIES_BYTES_MAX: usize = 8 << 20;
+
+/// What a key takes in memory besides its bytes and those of its value: their lengths, its place in a table, and what is left free there.
+const BESIDES_BYTES: u64 = 32;
+
+/// The type of a value, as its number in files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+#[expect(missing_docs, reason = "Redis's types")]
+pub enum Type {
+    String = 1,
+    Hash = 4,
+    List = 5,
+    Set = 6,
+    SortedSet = 7,
+    Stream = 8,
+}
+
+impl Type {
+    /// The type of a number.
+    #[inline]
+    pub fn of(number: u8) -> Option<Type> {
+        let all = [Type::String, Type::Hash, Type::List, Type::Set, Type::SortedSet, Type::Stream];
+        all.into_iter().find(|kind| *kind as u8 == number)
+    }
+
+    /// What TYPE calls it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Type::String => "string",
+            Type::Hash => "hash",
+            Type::List => "list",
+            Type::Set => "set",
+            Type::SortedSet => "zset",
+            Type::Stream => "stream",
+        }
+    }
+}
+
+/// What stands under a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Value<'k> {
+    /// Its type.
+    pub kind: Type,
+    /// A string, or an encoded [collection](crate::types::Collection).
+    pub bytes: &'k [u8],
+    /// When it expires, in milliseconds since 1970.
+    pub expires: Option<NonZeroU64>,
+}
+
+impl<'k> Value<'k> {
+    /// Its bytes.
+    ///
+    /// # Errors
+    /// It has another type.
+    #[inline]
+    pub fn bytes_of(self, kind: Type) -> Result<&'k [u8], Stop> {
+        if self.kind == kind { Ok(self.bytes) } else { Err(crate::WRONG_TYPE.into()) }
+    }
+
+    /// Its parts.
+    #[inline]
+    pub fn extent(self) -> Extent {
+        match self.kind {
+            Type::String => Extent::default(),
+            _ => Extent::decode(&mut Pack(self.bytes)).unwrap_or_default(),
+        }
+    }
+
+    /// About how much memory it takes with its parts, the key's name aside.
+    #[inline]
+    pub fn memory_bytes(self) -> u64 {
+        self.extent().bytes.saturating_add(self.bytes.len() as u64 + BESIDES_BYTES)
+    }
+}
+
+/// The parts of large values: byte strings by the value's id and a number.
+pub trait Parts {
+    /// One part.
+    fn part(&self, id: u64, number: u64) -> Option<&[u8]>;
+
+    /// The parts of a value from a number on, ascending.
+    fn parts(&self, id: u64, from: u64) -> Box<dyn Iterator<Item = (u64, &[u8])> + '_>;
+}
 
 /// The keys at one position, sorted: nearly always one.
 pub type KeysAt<'k> = SmallVec<[&'k [u8]; 1]>;
@@ -22,6 +113,18 @@ pub enum Expires {
     At(NonZeroU64),
 }
 
+impl Expires {
+    /// The time, given that of the value before.
+    #[inline]
+    pub fn or_before(self, before: impl FnOnce() -> Option<NonZeroU64>) -> Option<NonZeroU64> {
+        match self {
+            Expires::Never => None,
+            Expires::At(at) => Some(at),
+            Expires::AsBefore => before(),
+        }
+    }
+}
+
 /// A key that is watched.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watched {
@@ -36,7 +139,7 @@ pub struct Watched {
 /// The keys of one group, in databases.
 ///
 /// Time is what the group's log says it is. A key that has expired by then is not there, whether its memory was freed or not.
-pub trait Keyspace {
+pub trait Keyspace: Parts {
     /// The time, in milliseconds since 1970. It never goes back.
     fn now_ms(&self) -> u64;
 
@@ -46,14 +149,44 @@ pub trait Keyspace {
     /// Frees the memory of some of the keys that have expired.
     fn remove_expired(&mut self);
 
+    /// What stands under a key, for a look at its type or its expiry.
+    fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>>;
+
+    /// The same for a command that reads its bytes.
+    fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
+        self.peek(db, key)
+    }
+
     /// The string under a key.
-    fn get(&self, db: u8, key: &[u8]) -> Option<&[u8]>;
+    ///
+    /// # Errors
+    /// The key has another type.
+    fn string(&self, db: u8, key: &[u8]) -> Result<Option<&[u8]>, Stop> {
+        self.value(db, key).map(|value| value.bytes_of(Type::String)).transpose()
+    }
+
+    /// The string under a key; `None` also for another type.
+    fn get(&self, db: u8, key: &[u8]) -> Option<&[u8]> {
+        self.string(db, key).ok().flatten()
+    }
+
+    /// Whether there is such a key.
+    fn exists(&self, db: u8, key: &[u8]) -> bool {
+        self.peek(db, key).is_some()
+    }
 
     /// When a key expires, if it does; `None`: there is no such key.
-    fn expires(&self, db: u8, key: &[u8]) -> Option<Option<NonZeroU64>>;
+    fn expires(&self, db: u8, key: &[u8]) -> Option<Option<NonZeroU64>> {
+        self.peek(db, key).map(|value| value.expires)
+    }
+
+    /// Puts a value under a key. The parts of the value before go, unless they are this one's.
+    fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires);
 
     /// Puts a string under a key.
-    fn put(&mut self, db: u8, key: &[u8], value: &[u8], expires: Expires);
+    fn put(&mut self, db: u8, key: &[u8], value: &[u8], expires: Expires) {
+        self.put_value(db, key, Type::String, value, expires);
+    }
 
     /// Writes into the string under a key that exists, from an offset on; it grows with zeros as far as it must. Answers its length.
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize>;
@@ -63,6 +196,40 @@ pub trait Keyspace {
 
     /// Takes a key away. Answers whether it was there.
     fn remove(&mut self, db: u8, key: &[u8]) -> bool;
+
+    /// The same with the event `del`.
+    fn delete(&mut self, db: u8, key: &[u8]) -> bool {
+        let was_there = self.remove(db, key);
+        if was_there {
+            self.notify(Class::Generic, "del", db, key);
+        }
+        was_there
+    }
+
+    /// Takes a key away and leaves its parts: its value goes to another key.
+    fn detach(&mut self, db: u8, key: &[u8]) {
+        self.remove(db, key);
+    }
+
+    /// Sets or removes a part.
+    fn put_part(&mut self, id: u64, number: u64, part: Option<&[u8]>);
+
+    /// The next number of a counter that is alike on every replica and starts at 1: for ids, tickets and seeds.
+    fn draw(&mut self) -> u64;
+
+    /// The last number that was drawn.
+    fn drawn(&self) -> u64;
+
+    /// Tells of a keyspace event, if this node wants those of its class.
+    fn notify(&mut self, class: Class, event: &'static str, db: u8, key: &[u8]) {
+        let _ = (class, event, db, key);
+    }
+
+    /// The libraries of functions, encoded. They belong to no database.
+    fn libraries(&self) -> &Rc<[u8]>;
+
+    /// Replaces them by at most [`LIBRARIES_BYTES_MAX`].
+    fn set_libraries(&mut self, libraries: &[u8]);
 
     /// Takes away all keys of a database, or of all.
     fn clear(&mut self, db: Option<u8>);

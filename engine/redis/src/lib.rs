@@ -10,6 +10,8 @@
 //! Write its row and its function in the file of its kind, and a test beside it. A command on keys gets the next free number of
 //! the table: that is what stands in logs, for ever.
 
+mod answer;
+mod args;
 pub mod channels;
 pub mod codec;
 pub mod command;
@@ -18,6 +20,8 @@ mod gather;
 pub mod glob;
 pub mod hash;
 mod keyspace;
+pub mod notice;
+pub mod pack;
 mod password;
 mod plan;
 mod proto;
@@ -28,22 +32,28 @@ mod scripts;
 mod session;
 pub mod slot;
 pub mod table;
+#[cfg(test)]
+mod test_keys;
+pub mod types;
 mod view;
+pub mod waiting;
 mod work;
 
 pub use channels::{Broadcast, Channels, SubscriberCounts};
 pub use codec::DecodeError;
-pub use command::{Batch, Call, Command, Condition, KEY_BYTES_MAX, List, VALUE_BYTES_MAX};
+pub use command::{Batch, Call, Command, Condition, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, List, VALUE_BYTES_MAX};
 pub use commands::client::{ClientFilter, ClientsAsk, line as client_line};
 pub use commands::cluster::{moved, node_id};
 pub use commands::docs::help;
 pub use commands::files::{FilesAsk, READ_BYTES_MAX};
+pub use commands::tracking::Tracking;
 pub use gather::{Gather, Worded};
 pub use hash::Position;
-pub use keyspace::{Expires, KeysAt, Keyspace, Watched};
+pub use keyspace::{Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Value, Watched};
 pub use password::{Password, PasswordChange};
 pub use plan::{Ask, Asked, CALLS, Plan, Request, Way, container, plan, refuse, refuse_bytes, syntax_error};
 pub use proto::to_proto;
+pub use rehearsal::rehearse;
 pub use run::{Decided, Decider};
 pub use session::{Login, Session};
 pub use slot::{SLOT_COUNT, SlotMap, key_slot};
@@ -60,3 +70,7 @@ pub const DATABASES: u8 = 16;
 pub const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 /// Redis's words for what should be an integer and is not.
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
+/// Redis's words for a command on a key of another type.
+pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+/// Redis's words for options that make no sense.
+pub const SYNTAX: &str = "ERR syntax error";

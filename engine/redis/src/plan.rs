@@ -17,6 +17,7 @@ use crate::session::{Login, Session};
 use crate::slot::key_slot;
 use crate::table::{self, Row};
 use crate::view::{ClusterView, Leader, Redirect};
+use crate::waiting::Blocked;
 use crate::work::check;
 
 /// What must be done for a request.
@@ -31,6 +32,10 @@ pub enum Plan<'a> {
     One(Request<'a>),
     /// Each part goes to its group, in any order or at once; the replies make one in the [`Gather`].
     Scatter(Vec<Request<'a>>, Gather),
+    /// A command that may have to wait for its keys. The client's next commands wait for its reply.
+    Block(Box<Blocked>),
+    /// MIGRATE. The client's next commands wait for its reply.
+    Migrate(Box<crate::rdb::migrate::Migration>),
     /// WAIT: answer, as an integer, how many replicas besides the leader hold all writes of this connection, once
     /// there are `replicas` of them or after `timeout` (none: wait for as long as it takes).
     Wait {
@@ -173,7 +178,15 @@ pub fn plan<'a>(
     }
     session.asking = false;
     session.last_command = row.full_name;
-    (row.front)(Ask { row, args, session, view, out })
+    if session.tracking.is_none() {
+        return (row.front)(Ask { row, args, session, view, out });
+    }
+    let plan = (row.front)(Ask { row, args, session, view, out });
+    if let Some(tracking) = &mut session.tracking {
+        tracking.note(row, args);
+        tracking.end(row);
+    }
+    plan
 }
 
 /// Whether a connection that gets messages may ask for it in RESP2, where nothing tells a reply from a message.
@@ -190,7 +203,9 @@ pub fn container<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
     let keys = ask.row.keys;
     let mut places = keys.places(ask.args);
-    let Some(first) = places.next() else { return syntax_error(ask.out) };
+    let Some(first) = places.next() else {
+        return if ask.command().is_some() { syntax_error(ask.out) } else { Plan::Done };
+    };
     let key = ask.args[first];
     let slot = key_slot(key);
     let is_elsewhere = |at: usize| key_slot(ask.args[at]) != slot;
@@ -201,8 +216,19 @@ pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
         return refuse(ask.out, format_args!("{CROSSED}"));
     }
     match ask.command() {
+        Some(command) if ask.row.blocks.is_some() => blocking(ask.at_slot(slot, command), &ask),
         Some(command) => ask.at_slot(slot, command),
         None => Plan::Done,
+    }
+}
+
+/// The plan of a command that can block, from its plan as one that cannot.
+fn blocking<'a>(plan: Plan<'a>, ask: &Ask<'a, '_>) -> Plan<'a> {
+    match (&plan, ask.row.blocks.and_then(|blocks| blocks(ask.args).ok()?)) {
+        (Plan::One(Request { group, command: Command::Call(call), .. }), Some(wants)) => {
+            Plan::Block(Box::new(Blocked::new(*group, call, wants.timeout)))
+        }
+        _ => plan,
     }
 }
 

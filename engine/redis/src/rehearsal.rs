@@ -4,18 +4,38 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::rc::Rc;
 
 use smallvec::SmallVec;
 
 use crate::DATABASES;
+use crate::command::Command;
 use crate::hash::Position;
-use crate::keyspace::{Expires, KeysAt, Keyspace, Watched};
+use crate::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Value, Watched};
+use crate::waiting::Step;
+use crate::work::{execute, execute_call};
+
+/// Reads what a command would read, and changes nothing.
+pub fn rehearse(keys: &dyn Keyspace, command: &Command<'_>) {
+    let out = &mut Vec::new();
+    let _is_known = match command {
+        Command::Wait(wait) => match &wait.step {
+            Step::Attempt(_, call) => execute_call(call, &mut Rehearsal::new(keys, wait.time_ms), out),
+            Step::Leave | Step::Fence => true,
+        },
+        _ => execute(&mut Rehearsal::new(keys, 0), command, out),
+    };
+}
 
 /// The keys of a group, with changes above them that it never sees: a leader finds out here what commands come to.
 pub struct Rehearsal<'k> {
     base: &'k dyn Keyspace,
     now_ms: u64,
     databases: [Database; DATABASES as usize],
+    /// Changed parts, by id and number; `None`: removed.
+    parts: BTreeMap<(u64, u64), Option<Vec<u8>>>,
+    drawn: u64,
+    libraries: Rc<[u8]>,
     /// How often something was changed.
     changes: u64,
     /// A key was passed over that has expired since the log was told the time last.
@@ -44,6 +64,7 @@ struct Changed {
 
 #[derive(Clone)]
 struct Kept {
+    kind: Type,
     value: Vec<u8>,
     expires: Option<NonZeroU64>,
 }
@@ -68,6 +89,9 @@ impl<'k> Rehearsal<'k> {
             base,
             now_ms,
             databases,
+            parts: BTreeMap::new(),
+            drawn: base.drawn(),
+            libraries: Rc::clone(base.libraries()),
             changes: 0,
             missed_expired: Cell::new(false),
             work: Cell::new(0),
@@ -107,14 +131,14 @@ impl<'k> Rehearsal<'k> {
         expires.is_none_or(|at| at.get() > self.now_ms)
     }
 
-    /// When a key of the base expires that is still there.
-    fn of_base(&self, base: u8, key: &[u8]) -> Option<Option<NonZeroU64>> {
-        let expires = self.base.expires(base, key)?;
-        if !self.is_alive(expires) {
+    /// The value of a key of the base that is still there.
+    fn of_base(&self, base: u8, key: &[u8]) -> Option<Value<'_>> {
+        let value = self.base.value(base, key)?;
+        if !self.is_alive(value.expires) {
             self.missed_expired.set(true);
             return None;
         }
-        Some(expires)
+        Some(value)
     }
 
     fn set(&mut self, db: u8, key: &[u8], value: Option<Kept>) {
@@ -135,8 +159,8 @@ impl<'k> Rehearsal<'k> {
         let expires = self.expires(db, key)?;
         let position = Position::of(key);
         if self.databases[usize::from(db)].find(position, key).is_none() {
-            let value = self.get(db, key)?.to_vec();
-            self.set(db, key, Some(Kept { value, expires }));
+            let Value { kind, bytes, .. } = self.value(db, key)?;
+            self.set(db, key, Some(Kept { kind, value: bytes.to_vec(), expires }));
         }
         self.changes += 1;
         let some = self.databases[usize::from(db)].changed.get_mut(&position)?;
@@ -162,6 +186,28 @@ impl<'k> Rehearsal<'k> {
     }
 }
 
+impl Parts for Rehearsal<'_> {
+    fn part(&self, id: u64, number: u64) -> Option<&[u8]> {
+        let part =
+            self.parts.get(&(id, number)).map_or_else(|| self.base.part(id, number), Option::as_deref)?;
+        self.works(part.len() as u64);
+        Some(part)
+    }
+
+    fn parts(&self, id: u64, from: u64) -> Box<dyn Iterator<Item = (u64, &[u8])> + '_> {
+        let base =
+            self.base.parts(id, from).filter(move |(number, _)| !self.parts.contains_key(&(id, *number)));
+        let changed = self.parts.range((id, from)..=(id, u64::MAX));
+        let changed = changed.filter_map(|((_, number), part)| Some((*number, part.as_deref()?)));
+        let (mut base, mut changed) = (base.peekable(), changed.peekable());
+        Box::new(std::iter::from_fn(move || {
+            self.works(KEY_WORK);
+            let end = changed.peek().map(|(number, _)| *number);
+            base.next_if(|(number, _)| end.is_none_or(|end| *number < end)).or_else(|| changed.next())
+        }))
+    }
+}
+
 impl Keyspace for Rehearsal<'_> {
     fn now_ms(&self) -> u64 {
         self.now_ms
@@ -173,37 +219,47 @@ impl Keyspace for Rehearsal<'_> {
 
     fn remove_expired(&mut self) {}
 
-    fn get(&self, db: u8, key: &[u8]) -> Option<&[u8]> {
+    fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
         let database = &self.databases[usize::from(db)];
-        if let Some(changed) = database.find(Position::of(key), key) {
-            let kept = changed.value.as_ref().filter(|kept| self.is_alive(kept.expires))?;
-            self.works(kept.value.len() as u64);
-            return Some(&kept.value);
-        }
-        let base = database.base?;
-        self.of_base(base, key)?;
-        let value = self.base.get(base, key)?;
-        self.works(value.len() as u64);
-        Some(value)
-    }
-
-    fn expires(&self, db: u8, key: &[u8]) -> Option<Option<NonZeroU64>> {
-        let database = &self.databases[usize::from(db)];
-        match database.find(Position::of(key), key) {
-            Some(changed) => {
-                changed.value.as_ref().map(|kept| kept.expires).filter(|expires| self.is_alive(*expires))
-            }
-            None => self.of_base(database.base?, key),
-        }
-    }
-
-    fn put(&mut self, db: u8, key: &[u8], value: &[u8], expires: Expires) {
-        let expires = match expires {
-            Expires::Never => None,
-            Expires::At(at) => Some(at),
-            Expires::AsBefore => self.expires(db, key).flatten(),
+        let Some(changed) = database.find(Position::of(key), key) else {
+            return self.of_base(database.base?, key);
         };
-        self.set(db, key, Some(Kept { value: value.to_vec(), expires }));
+        let kept = changed.value.as_ref().filter(|kept| self.is_alive(kept.expires))?;
+        Some(Value { kind: kept.kind, bytes: &kept.value, expires: kept.expires })
+    }
+
+    fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
+        self.peek(db, key).inspect(|value| self.works(value.bytes.len() as u64))
+    }
+
+    fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {
+        let expires = expires.or_before(|| self.expires(db, key).flatten());
+        self.set(db, key, Some(Kept { kind, value: bytes.to_vec(), expires }));
+    }
+
+    fn put_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
+        self.changes += 1;
+        self.works(part.map_or(0, <[u8]>::len) as u64);
+        self.parts.insert((id, number), part.map(<[u8]>::to_vec));
+    }
+
+    fn draw(&mut self) -> u64 {
+        self.changes += 1;
+        self.drawn += 1;
+        self.drawn
+    }
+
+    fn drawn(&self) -> u64 {
+        self.drawn
+    }
+
+    fn libraries(&self) -> &Rc<[u8]> {
+        &self.libraries
+    }
+
+    fn set_libraries(&mut self, libraries: &[u8]) {
+        self.changes += 1;
+        self.libraries = libraries.into();
     }
 
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {

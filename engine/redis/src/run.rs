@@ -3,19 +3,22 @@
 //! It finds out what they come to on a [`Rehearsal`] of the keys, when all that its log has is applied. What they write is what the log
 //! gets: a batch of calls, alike for every replica. What they answer is kept until that is committed.
 
+mod caller;
+mod functions;
+mod replay;
+
 use net::resp::reply;
 
 use crate::channels::{Broadcast, Sort};
 use crate::codec::Calls;
 use crate::command::{Batch, Call, Command, List};
-use crate::commands::keys::database;
 use crate::commands::scripting::{Script, keys_and_args};
 use crate::keyspace::Keyspace;
 use crate::rehearsal::Rehearsal;
-use crate::scripts::{INSTRUCTIONS_MAX, Run, Scripts, Sha, Source};
-use crate::slot::key_slot;
-use crate::table::{Row, by_number, find};
-use crate::work::{Stop, execute_call};
+use crate::scripts::{Flags, Functions, Host, INSTRUCTIONS_MAX, Run, Scripts, Sha};
+use crate::table::{by_number, find};
+use crate::work::execute_call;
+use caller::Caller;
 
 /// What a leader carries out in one go: others of its shard wait for that.
 const RUNS_MAX: usize = 256;
@@ -35,11 +38,17 @@ pub struct Decided {
 #[derive(Debug, Default)]
 pub struct Decider {
     scripts: Scripts,
+    functions: Functions,
     /// Scripts that ran.
     count: u64,
 }
 
 impl Decider {
+    /// How many scripts EVALSHA finds.
+    pub fn cached_scripts(&self) -> usize {
+        self.scripts.count()
+    }
+
     /// Carries out commands in their order, each as if the log had what those before it came to. Fewer than there are if the rest has to
     /// wait until that is so.
     pub fn decide(
@@ -80,6 +89,8 @@ struct Act<'a, 'k> {
     leader: &'a mut Decider,
     keys: &'a mut Rehearsal<'k>,
     writes: Calls,
+    /// What these have answered.
+    reply_bytes: usize,
     published: Vec<Vec<u8>>,
     /// It went beyond a limit, and nothing of it counts.
     refused: Option<String>,
@@ -87,7 +98,7 @@ struct Act<'a, 'k> {
 
 impl<'a, 'k> Act<'a, 'k> {
     fn new(leader: &'a mut Decider, keys: &'a mut Rehearsal<'k>) -> Act<'a, 'k> {
-        Act { leader, keys, writes: Calls::default(), published: Vec::new(), refused: None }
+        Act { leader, keys, writes: Calls::default(), reply_bytes: 0, published: Vec::new(), refused: None }
     }
 
     /// EXEC.
@@ -116,7 +127,10 @@ impl<'a, 'k> Act<'a, 'k> {
                 Ok(())
             }
             "script" => self.script(&args[1..], out),
-            name => self.run(name, call.db, &args, out),
+            "function" => self.function(&args, out),
+            "fcall" | "fcall_ro" => self.fcall(call.db, &args, out),
+            crate::rdb::REPLAY => self.replay(&args, out),
+            _ => self.eval(call.db, &args, out),
         };
         if let Err(words) = done {
             reply::error(out, format_args!("{words}"));
@@ -133,16 +147,30 @@ impl<'a, 'k> Act<'a, 'k> {
 
     /// Carries out a command on keys, and notes it if it changes them.
     fn write(&mut self, call: &Call<'_>, out: &mut Vec<u8>) {
-        let before = self.keys.changes();
+        let (before, start) = (self.keys.changes(), out.len());
         if !execute_call(call, self.keys, out) {
             reply::error(out, format_args!("ERR unknown command"));
         }
         if self.keys.changes() > before {
             self.writes.add(call);
+            // Replicas give all calls of the batch one reply, and a pop that does not fit there takes nothing.
+            self.reply_bytes += out.len() - start;
+            if self.reply_bytes > 24 << 20 {
+                self.refused = Some("ERR its writes answer more than 24 MiB; nothing was changed".to_owned());
+            }
             if self.writes.bytes() > raft::COMMAND_BYTES_MAX - 64 {
                 self.refused = Some("ERR it writes more than 32 MiB; nothing was changed".to_owned());
             }
         }
+    }
+
+    /// Writes by a command of the server's own making.
+    fn write_own(&mut self, args: &[&[u8]]) {
+        let (number, _) = find(args[0]).and_then(|row| row.work).expect("it stands in the table");
+        self.write(
+            &Call { time_ms: 0, writes: true, db: 0, number, args: List::slice(&args[1..]) },
+            &mut Vec::new(),
+        );
     }
 
     /// SCRIPT.
@@ -166,42 +194,45 @@ impl<'a, 'k> Act<'a, 'k> {
     }
 
     /// EVAL and its like.
-    fn run(&mut self, name: &str, db: u8, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
-        let (keys, rest) = keys_and_args(args).map_err(|stop| match stop {
-            Stop::Refused(words) => words.into_owned(),
-            Stop::Checked => "ERR syntax error".to_owned(),
-        })?;
-        let mut scripts = std::mem::take(&mut self.leader.scripts);
-        let source = if name.starts_with("evalsha") {
-            let known = name_of(args[1]).and_then(|sha| scripts.find(&sha));
-            known.ok_or_else(|| "NOSCRIPT No matching script. Please use EVAL.".to_owned())
+    fn eval(&mut self, db: u8, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
+        let source = if args[0].starts_with(b"evalsha") {
+            name_of(args[1])
+                .and_then(|sha| self.leader.scripts.find(&sha))
+                .ok_or("NOSCRIPT No matching script. Please use EVAL.")?
         } else {
-            scripts.keep(args[1])
+            self.leader.scripts.keep(args[1])?
         };
-        let answer = source.map(|source| {
-            self.leader.count += 1;
-            let seed = self.leader.count.rotate_left(32) ^ self.keys.now_ms();
-            let writes = !name.ends_with("_ro") && !source.writes_nothing;
-            let mut caller = Caller { act: self, db, may_write: writes };
-            let run = Run { source: &source, keys, args: rest, seed };
-            let answer = scripts.run(&run, &mut |args| {
-                let mut reply = Vec::new();
-                caller.call(args, &mut reply);
-                (reply, caller.act.keys.take_work())
-            });
-            (source, answer)
-        });
+        let mut scripts = std::mem::take(&mut self.leader.scripts);
+        let answer =
+            self.run(db, args, &source.sha, source.flags, |run, host| scripts.run(&source, run, host));
         self.leader.scripts = scripts;
-        match answer? {
-            (_, Some(answer)) => out.extend_from_slice(&answer),
-            (source, None) => self.refused = Some(beyond_budget(&source)),
+        answer.map(|answer| out.extend(answer))
+    }
+
+    /// Runs the script or function `name` by `start`, for the command `args`.
+    fn run(
+        &mut self,
+        db: u8,
+        args: &[&[u8]],
+        name: &[u8],
+        flags: Option<Flags>,
+        start: impl FnOnce(&Run<'_>, &mut dyn Host) -> Option<Vec<u8>>,
+    ) -> Result<Vec<u8>, String> {
+        let (keys, rest) = keys_and_args(args)?;
+        let is_read_only = args[0].ends_with(b"_ro");
+        let may_write = flags.map_or(!is_read_only, |flags| !flags.has("no-writes"));
+        if is_read_only && may_write {
+            return Err("ERR Can not execute a script with write flag using *_ro command.".to_owned());
         }
-        Ok(())
+        self.leader.count += 1;
+        let run = Run { keys, args: rest, seed: self.leader.count.rotate_left(32) ^ self.keys.now_ms() };
+        start(&run, &mut Caller { act: self, db, may_write })
+            .ok_or_else(|| self.refused.get_or_insert(beyond_budget(name)).clone())
     }
 }
 
-fn beyond_budget(source: &Source) -> String {
-    let (name, millions) = (String::from_utf8_lossy(&source.sha), INSTRUCTIONS_MAX / 1_000_000);
+fn beyond_budget(name: &[u8]) -> String {
+    let (name, millions) = (String::from_utf8_lossy(name), INSTRUCTIONS_MAX / 1_000_000);
     format!(
         "ERR script {name} was stopped: it needs more than {millions} million instructions; nothing was changed"
     )
@@ -209,80 +240,6 @@ fn beyond_budget(source: &Source) -> String {
 
 fn name_of(text: &[u8]) -> Option<Sha> {
     Some(Sha::try_from(text).ok()?.to_ascii_lowercase().try_into().expect("as long as before"))
-}
-
-/// A script that calls commands.
-struct Caller<'c, 'a, 'k> {
-    act: &'c mut Act<'a, 'k>,
-    /// The database that it has chosen.
-    db: u8,
-    may_write: bool,
-}
-
-const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-
-impl Caller<'_, '_, '_> {
-    fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) {
-        if let Err(words) = self.try_call(args, out) {
-            reply::error(out, format_args!("{words}"));
-        }
-    }
-
-    fn try_call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), &'static str> {
-        let row = find(args[0]).ok_or("ERR Unknown Redis command called from script")?;
-        let sub = args.get(1).and_then(|name| row.subcommand(name));
-        let called: &Row = sub.unwrap_or(row);
-        if !called.takes(args.len()) {
-            return Err("ERR Wrong number of args calling Redis command from script");
-        }
-        if called.has("noscript") {
-            return Err(NOT_ALLOWED);
-        }
-        if called.writes() && !self.may_write {
-            return Err("ERR Write commands are not allowed from read-only scripts.");
-        }
-        let Some((number, _)) = row.work else { return self.call_without_keys(row.name, args, out) };
-        if row.is_led {
-            self.act.publish(row.name, args, out);
-            return Ok(());
-        }
-        let slots = self.act.keys.slots();
-        if row.keys.of(args).any(|key| !slots.contains(&key_slot(key))) {
-            return Err(
-                "ERR Script attempted to access a key of another group: name all keys behind the script",
-            );
-        }
-        let call = Call { time_ms: 0, writes: true, db: self.db, number, args: List::slice(&args[1..]) };
-        self.act.write(&call, out);
-        Ok(())
-    }
-
-    fn call_without_keys(
-        &mut self,
-        name: &str,
-        args: &[&[u8]],
-        out: &mut Vec<u8>,
-    ) -> Result<(), &'static str> {
-        match (name, args) {
-            ("ping", [_]) => reply::simple(out, "PONG"),
-            ("ping" | "echo", [_, text]) => reply::bulk(out, text),
-            ("select", [_, db]) => match database(db) {
-                Ok(db) => {
-                    self.db = db;
-                    reply::ok(out);
-                }
-                Err(_) => return Err("ERR DB index is out of range"),
-            },
-            ("time", _) => {
-                let now_ms = self.act.keys.now_ms();
-                reply::array_header(out, 2);
-                reply::bulk(out, (now_ms / 1000).to_string().as_bytes());
-                reply::bulk(out, (now_ms % 1000 * 1000).to_string().as_bytes());
-            }
-            _ => return Err(NOT_ALLOWED),
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -1,112 +1,8 @@
-use std::collections::BTreeMap;
 use std::num::NonZeroU64;
-use std::ops::Range;
 
 use super::*;
-use crate::hash::Position;
-use crate::keyspace::{Expires, KeysAt, Watched};
-
-type Place = (u8, Position, Vec<u8>);
-type Kept = (Vec<u8>, Option<NonZeroU64>);
-
-/// Keys in a sorted map.
-#[derive(Default)]
-struct Plain {
-    now_ms: u64,
-    keys: BTreeMap<Place, Kept>,
-    watched: Vec<Watched>,
-}
-
-impl Plain {
-    fn place(db: u8, key: &[u8]) -> Place {
-        (db, Position::of(key), key.to_vec())
-    }
-
-    fn all(&self, db: u8) -> impl Iterator<Item = (&Place, &Kept)> {
-        let is_alive = |at: &Option<NonZeroU64>| at.is_none_or(|at| at.get() > self.now_ms);
-        self.keys.iter().filter(move |((of, ..), (_, at))| *of == db && is_alive(at))
-    }
-}
-
-impl Keyspace for Plain {
-    fn now_ms(&self) -> u64 {
-        self.now_ms
-    }
-    fn advance(&mut self, now_ms: u64) {
-        self.now_ms = self.now_ms.max(now_ms);
-    }
-    fn remove_expired(&mut self) {}
-    fn get(&self, db: u8, key: &[u8]) -> Option<&[u8]> {
-        self.expires(db, key)?;
-        Some(&self.keys.get(&Plain::place(db, key))?.0)
-    }
-    fn expires(&self, db: u8, key: &[u8]) -> Option<Option<NonZeroU64>> {
-        let (_, at) = self.keys.get(&Plain::place(db, key))?;
-        at.is_none_or(|at| at.get() > self.now_ms).then_some(*at)
-    }
-    fn put(&mut self, db: u8, key: &[u8], value: &[u8], expires: Expires) {
-        let at = match expires {
-            Expires::Never => None,
-            Expires::At(at) => Some(at),
-            Expires::AsBefore => self.expires(db, key).flatten(),
-        };
-        self.keys.insert(Plain::place(db, key), (value.to_vec(), at));
-    }
-    fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {
-        self.expires(db, key)?;
-        let (value, _) = self.keys.get_mut(&Plain::place(db, key))?;
-        value.resize(value.len().max(offset + part.len()), 0);
-        value[offset..offset + part.len()].copy_from_slice(part);
-        Some(value.len())
-    }
-    fn expire(&mut self, db: u8, key: &[u8], at_ms: Option<NonZeroU64>) -> bool {
-        let is_there = self.expires(db, key).is_some();
-        let entry = self.keys.get_mut(&Plain::place(db, key)).filter(|_| is_there);
-        entry.map(|(_, at)| *at = at_ms).is_some()
-    }
-    fn remove(&mut self, db: u8, key: &[u8]) -> bool {
-        let is_there = self.expires(db, key).is_some();
-        self.keys.remove(&Plain::place(db, key)).is_some() && is_there
-    }
-    fn clear(&mut self, db: Option<u8>) {
-        self.keys.retain(|(of, ..), _| db.is_some_and(|db| *of != db));
-    }
-    fn swap(&mut self, a: u8, b: u8) {
-        let other = |db| {
-            if db == a {
-                b
-            } else if db == b {
-                a
-            } else {
-                db
-            }
-        };
-        self.keys = std::mem::take(&mut self.keys)
-            .into_iter()
-            .map(|((db, position, key), value)| ((other(db), position, key), value))
-            .collect();
-    }
-    fn len(&self, db: u8) -> usize {
-        self.all(db).count()
-    }
-    fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_> {
-        let keys = self.all(db).filter(move |((_, position, _), _)| *position >= from);
-        Box::new(keys.map(|((_, position, key), _)| (*position, KeysAt::from_slice(&[key]))))
-    }
-    fn random(&self) -> u64 {
-        4
-    }
-    fn slots(&self) -> Range<u16> {
-        0..crate::SLOT_COUNT
-    }
-    fn slot_len(&self, slot: u16) -> usize {
-        self.all(0).filter(|((_, position, _), _)| position.slot() == slot).count()
-    }
-    fn watch(&self, _token: u64, _db: u8, _keys: &mut dyn Iterator<Item = &[u8]>) {}
-    fn watched(&self, token: u64) -> Option<Vec<Watched>> {
-        (token == 7).then(|| self.watched.clone())
-    }
-}
+use crate::keyspace::{Expires, Watched};
+use crate::test_keys::TestKeys;
 
 fn call(words: &[&[u8]]) -> Vec<u8> {
     let row = find(words[0]).unwrap();
@@ -125,7 +21,7 @@ fn exec(watch: u64, calls: &[&[&[u8]]]) -> Vec<u8> {
 /// A leader and its group.
 #[derive(Default)]
 struct Group {
-    keys: Plain,
+    keys: TestKeys,
     decider: Decider,
 }
 
@@ -258,7 +154,7 @@ fn messages_leave_with_what_the_log_gets() {
 fn a_rehearsal_is_as_good_as_the_keys() {
     let mut rng = fastrand::Rng::with_seed(5);
     for round in 0..200 {
-        let mut keys = Plain::default();
+        let mut keys = TestKeys::default();
         let some = |rng: &mut fastrand::Rng| -> Vec<Vec<u8>> {
             let key = |rng: &mut fastrand::Rng| vec![b'a' + rng.u8(..4)];
             let (first, second) = (key(rng), key(rng));

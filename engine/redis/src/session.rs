@@ -45,6 +45,8 @@ pub struct Session {
     pub(crate) transaction: Option<Transaction>,
     /// What the next EXEC hangs on.
     pub(crate) watch: Option<Watch>,
+    /// Which keys it caches.
+    pub tracking: Option<Box<crate::Tracking>>,
     /// What it has subscribed to.
     pub(crate) subscriptions: Subscriptions,
     /// CLIENT REPLY: it wants none.
@@ -80,6 +82,7 @@ impl Session {
             db: 0,
             transaction: None,
             watch: None,
+            tracking: None,
             subscriptions: Subscriptions::default(),
             is_silent: false,
             skipped_replies: 0,
@@ -100,7 +103,7 @@ impl Session {
         self.readonly = false;
         self.asking = false;
         self.db = 0;
-        (self.transaction, self.watch) = (None, None);
+        (self.transaction, self.watch, self.tracking) = (None, None, None);
         (self.is_silent, self.skipped_replies) = (false, 0);
         self.subscriptions.end();
     }
@@ -125,8 +128,12 @@ impl Session {
 
     /// The letters of CLIENT LIST.
     pub(crate) fn flags(&self) -> String {
-        let letters =
-            [(self.transaction.is_some(), 'x'), (!self.subscriptions.is_empty(), 'P'), (self.readonly, 'r')];
+        let letters = [
+            (self.transaction.is_some(), 'x'),
+            (!self.subscriptions.is_empty(), 'P'),
+            (self.tracking.is_some(), 't'),
+            (self.readonly, 'r'),
+        ];
         let flags: String = letters.into_iter().filter(|(is, _)| *is).map(|(_, letter)| letter).collect();
         if flags.is_empty() { "N".to_owned() } else { flags }
     }

@@ -3,10 +3,15 @@
 //! Names, arities, flags, key positions, categories and tips are those of Redis 7.0.15, so that clients that read COMMAND treat
 //! these commands as they treat Redis's. A test compares them with a Redis server.
 
+mod keys;
+
+pub use keys::{Keys, Movable, Places};
+
 use crate::command::Command;
 use crate::commands::FILES;
 use crate::plan::{Ask, Plan};
 use crate::view::ClusterView;
+use crate::waiting::Blocks;
 use crate::work::{Job, Stop};
 
 /// What a node does with a command of its client.
@@ -58,6 +63,8 @@ pub struct Row {
     pub plain: Option<Plain>,
     /// Only its group's leader can carry it out.
     pub is_led: bool,
+    /// What it waits for, if it can block.
+    pub blocks: Option<Blocks>,
 }
 
 impl Row {
@@ -80,6 +87,7 @@ impl Row {
             work: None,
             plain: None,
             is_led: false,
+            blocks: None,
         }
     }
 
@@ -123,6 +131,36 @@ impl Row {
         Row { plain: Some(plain), ..self }
     }
 
+    /// With what it waits for. Its work answers a null where it would block.
+    pub const fn blocks(self, blocks: Blocks) -> Row {
+        Row { blocks: Some(blocks), ..self }
+    }
+
+    /// With its keys at other places.
+    pub const fn on(self, keys: Keys) -> Row {
+        Row { keys, ..self }
+    }
+
+    /// In this group of the documentation, and these categories.
+    pub const fn family(self, group: &'static str, categories: &'static str) -> Row {
+        Row { group, categories, ..self }
+    }
+
+    /// With these tips.
+    pub const fn tips(self, tips: &'static str) -> Row {
+        Row { tips, ..self }
+    }
+
+    /// With the version that had it first and its summary, in the group that it has.
+    pub const fn since(self, since: &'static str, summary: &'static str) -> Row {
+        Row { since, summary, ..self }
+    }
+
+    /// The subcommand that these arguments name, or else itself.
+    pub fn called(&'static self, args: &[&[u8]]) -> &'static Row {
+        args.get(1).and_then(|name| self.subcommand(name)).unwrap_or(self)
+    }
+
     /// With these subcommands.
     pub const fn with(self, subcommands: &'static [Row]) -> Row {
         Row { subcommands, ..self }
@@ -144,64 +182,29 @@ impl Row {
         self.flags.split(' ').any(|has| has == flag)
     }
 
+    /// All its categories, each with its `@`, in Redis's order.
+    pub fn all_categories(&self) -> impl Iterator<Item = &'static str> {
+        CATEGORIES.split(' ').filter(|category| {
+            let follows = match *category {
+                // Scripts that change nothing read nothing either, as far as rights go.
+                "@read" => self.has("readonly") && !self.has("no_mandatory_keys"),
+                "@dangerous" => self.has("admin"),
+                "@slow" => !self.has("fast"),
+                flag => self.has(&flag[1..]),
+            };
+            follows || self.categories.split(' ').any(|named| named == *category)
+        })
+    }
+
     /// The subcommand of a name in any case.
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static Row> {
         self.subcommands.iter().find(|sub| sub.name.as_bytes().eq_ignore_ascii_case(name))
     }
 }
 
-/// Which arguments are keys: from `first` to `last` (negative: from the end) by steps; none if `first` is 0.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Keys {
-    /// The first one's place.
-    pub first: i8,
-    /// The last one's.
-    pub last: i8,
-    /// From one to the next.
-    pub step: i8,
-    /// Before them stands, at this place, how many there are; 0: it does not.
-    pub counted_at: i8,
-}
-
-impl Keys {
-    /// None.
-    pub const NONE: Keys = Keys { first: 0, last: 0, step: 0, counted_at: 0 };
-    /// The first argument.
-    pub const ONE: Keys = Keys { first: 1, last: 1, step: 1, counted_at: 0 };
-    /// The first two.
-    pub const TWO: Keys = Keys { first: 1, last: 2, step: 1, counted_at: 0 };
-    /// The one behind a subcommand.
-    pub const SECOND: Keys = Keys { first: 2, last: 2, step: 1, counted_at: 0 };
-    /// All arguments.
-    pub const ALL: Keys = Keys { first: 1, last: -1, step: 1, counted_at: 0 };
-    /// All but the first.
-    pub const BEHIND_ONE: Keys = Keys { first: 2, last: -1, step: 1, counted_at: 0 };
-    /// Every other argument.
-    pub const PAIRS: Keys = Keys { first: 1, last: -1, step: 2, counted_at: 0 };
-    /// As many as the second argument says, behind it.
-    pub const COUNTED: Keys = Keys { first: 3, last: 0, step: 1, counted_at: 2 };
-
-    /// The keys among a command's arguments.
-    pub fn of<'a>(self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + Clone {
-        self.places(args).map(|at| args[at])
-    }
-
-    /// Their places.
-    pub fn places(self, args: &[&[u8]]) -> impl Iterator<Item = usize> + Clone + use<> {
-        let place = |at: i8| usize::from(at.unsigned_abs());
-        let counted = || {
-            let count = args.get(place(self.counted_at)).and_then(|count| net::resp::parse_integer(count));
-            count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
-        };
-        let end = match (self.first, self.last) {
-            (0, _) => 0,
-            _ if self.counted_at > 0 => place(self.first).saturating_add(counted()),
-            (_, last) if last < 0 => args.len() + 1 - place(last),
-            (_, last) => place(last) + 1,
-        };
-        (place(self.first)..end.min(args.len())).step_by(place(self.step).max(1))
-    }
-}
+/// The categories of access rights.
+pub const CATEGORIES: &str = "@keyspace @read @write @set @sortedset @list @hash @string @bitmap @hyperloglog @geo @stream @pubsub \
+@admin @fast @slow @blocking @dangerous @connection @transaction @scripting";
 
 const LEN: usize = {
     let (mut len, mut file) = (0, 0);
@@ -258,7 +261,7 @@ pub fn by_number(number: u16) -> Option<&'static Row> {
 }
 
 const NAME_BYTES_MAX: usize = 24;
-const INDEX_LEN: usize = 512;
+const INDEX_LEN: usize = 2048;
 const NO_COMMAND: u16 = u16::MAX;
 /// Above the highest number of a command in logs.
 const NUMBERS_LEN: usize = 256;
@@ -269,7 +272,7 @@ const fn hash(name: &[u8]) -> usize {
         return 0;
     }
     let middle = name[name.len() / 2] as usize;
-    (name.len() * 7 + name[0] as usize * 31 + middle * 13 + name[name.len() - 1] as usize * 5) % INDEX_LEN
+    (name.len() * 7 + name[0] as usize * 331 + middle * 53 + name[name.len() - 1] as usize * 5) % INDEX_LEN
 }
 
 /// The first command of each hash, and for each command the next one of the same hash.
@@ -333,18 +336,6 @@ mod tests {
         let firsts = INDEX.iter().filter(|&&at| at != NO_COMMAND);
         let longest = firsts.map(|&first| std::iter::successors(Some(first), next).count()).max();
         assert!(longest <= Some(4), "{longest:?}");
-    }
-
-    #[test]
-    fn keys_are_where_the_table_says() {
-        let args: [&[u8]; 5] = [b"x", b"1", b"2", b"3", b"4"];
-        let keys = |keys: Keys| keys.of(&args).map(|key| key[0]).collect::<Vec<u8>>();
-        assert_eq!(keys(Keys::NONE), b"");
-        assert_eq!(keys(Keys::ONE), b"1");
-        assert_eq!(keys(Keys::ALL), b"1234");
-        assert_eq!(keys(Keys::BEHIND_ONE), b"234");
-        assert_eq!(keys(Keys::PAIRS), b"13");
-        assert_eq!(keys(Keys::COUNTED), b"34");
     }
 
     /// What stands in logs keeps its meaning for ever: this list only grows.

@@ -1,5 +1,6 @@
 //! What the cluster looks like from a connection: all that answering clients needs to know about it.
 
+use crate::notice::Events;
 use crate::password::{Password, PasswordChange};
 use crate::plan::Plan;
 use crate::session::Session;
@@ -98,6 +99,15 @@ pub trait ClusterView {
         let _ = change;
         Err("ERR passwords are changed at a node of a cluster".to_owned())
     }
+    /// The keyspace events that are published.
+    fn events(&self) -> Events {
+        Events::default()
+    }
+    /// What has the whole cluster publish other events, or why that cannot be.
+    fn change_events(&self, events: Events) -> Result<Plan<'static>, String> {
+        let _ = events;
+        Err("ERR keyspace events are chosen at a node of a cluster".to_owned())
+    }
     /// Commands that the server has beside those of the table.
     fn own_commands(&self) -> &'static [Row] {
         &[]
@@ -123,6 +133,8 @@ pub struct Statistics {
     pub uptime: Duration,
     /// Open client connections.
     pub clients: u64,
+    /// Those that wait in a blocking command.
+    pub blocked_clients: u64,
     /// How many there may be.
     pub clients_max: u64,
     /// Connections accepted since the start or CONFIG RESETSTAT.

@@ -5,10 +5,14 @@ use std::borrow::Cow;
 use net::resp::{Proto, parse_integer, reply};
 use smallvec::SmallVec;
 
+use crate::answer::Room;
 use crate::command::{Batch, Call, Command, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::commands::keys::type_name;
 use crate::commands::{everywhere, strings};
 use crate::keyspace::{Expires, Keyspace};
 use crate::table::{Row, Work, by_number};
+use crate::types::{Collection, KeyIn};
+use crate::waiting::{Step, Want};
 use crate::{NOT_AN_INTEGER, TOO_LONG};
 
 /// The longest result of one command on one group: what a frame between nodes carries, and above the longest value.
@@ -16,7 +20,8 @@ pub(crate) const RESULT_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
 const _: () = assert!(RESULT_BYTES_MAX > VALUE_BYTES_MAX + 64);
 
 /// What is said of a longer one.
-pub(crate) const TOO_MUCH: &str = "ERR the result is longer than 32 MiB: ask for fewer keys at a time";
+pub(crate) const TOO_MUCH: &str =
+    "ERR the result is longer than 32 MiB: ask for fewer keys or elements at a time";
 
 /// Why a command's function ended early.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,6 +63,10 @@ pub struct Job<'j> {
     pub db: u8,
     /// The time, in milliseconds since 1970: that of the log, or, of a question, when it was asked. Nothing expires by the latter.
     pub now_ms: u64,
+    /// How long the reply may get.
+    pub(crate) room: Room,
+    /// For each key that a blocking command waits on: whether it is to pass it over.
+    pub(crate) skipped: &'j [bool],
     keys: Access<'j>,
     out: &'j mut Vec<u8>,
     has_looked: bool,
@@ -93,6 +102,32 @@ impl<'j> Job<'j> {
         }
     }
 
+    /// The collection under the first argument, empty if there is none; the keys; and where the reply goes.
+    pub(crate) fn view<C: Collection>(&mut self) -> Result<(C, &dyn Keyspace, &mut Vec<u8>), Stop> {
+        let at = self.key_in(1)?;
+        let (keys, out) = self.read()?;
+        Ok((C::open(keys, at)?, keys, out))
+    }
+
+    /// The same for commands that write, with the key to save it under.
+    pub(crate) fn edit<C: Collection>(
+        &mut self,
+    ) -> Result<(C, KeyIn<'j>, &mut dyn Keyspace, &mut Vec<u8>), Stop> {
+        let at = self.key_in(1)?;
+        let (keys, out) = self.write()?;
+        Ok((C::open(keys, at)?, at, keys, out))
+    }
+
+    /// The key at a place, with its database.
+    pub(crate) fn key_in(&self, at: usize) -> Result<KeyIn<'j>, Stop> {
+        Ok((self.db, self.key(at)?))
+    }
+
+    /// Redis's words for too few or too many arguments.
+    pub(crate) fn wrong_arity(&self) -> Stop {
+        format!("ERR wrong number of arguments for '{}' command", self.name).into()
+    }
+
     /// The key at a place among the arguments.
     pub fn key(&self, at: usize) -> Result<&'j [u8], Stop> {
         let key = self.args[at];
@@ -126,7 +161,17 @@ type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 /// Whether the arguments of a command make sense; else the words of the error. `args` has the name first.
 pub(crate) fn check(name: &'static str, work: Work, args: &[&[u8]]) -> Result<(), Cow<'static, str>> {
     let mut out = Vec::new();
-    let mut job = Job { args, name, db: 0, now_ms: 0, keys: Access::Check, out: &mut out, has_looked: false };
+    let mut job = Job {
+        args,
+        name,
+        db: 0,
+        now_ms: 0,
+        room: Room::behind(&out),
+        skipped: &[],
+        keys: Access::Check,
+        out: &mut out,
+        has_looked: false,
+    };
     match work(&mut job) {
         Err(Stop::Refused(words)) => Err(words),
         Ok(()) | Err(Stop::Checked) => Ok(()),
@@ -139,7 +184,8 @@ fn known<'a>(call: &'a Call<'_>) -> Option<(&'static Row, Work, Args<'a>)> {
     let mut args = Args::new();
     args.push(row.name.as_bytes());
     args.extend(call.args.iter());
-    (row.takes(args.len()) && (call.writes || !row.writes())).then_some((row, work, args))
+    let called = row.called(&args);
+    (called.takes(args.len()) && (call.writes || !called.writes())).then_some((row, work, args))
 }
 
 /// Whether this version knows a command: the numbers of its calls, and their arguments.
@@ -148,6 +194,7 @@ pub fn knows(command: &Command<'_>) -> bool {
         Command::Call(call) => knows_call(call),
         Command::Batch(batch) | Command::Exec { batch, .. } => batch.calls().all(|call| knows_call(&call)),
         Command::Run(call) => knows_call(call),
+        Command::Wait(wait) => !matches!(&wait.step, Step::Attempt(_, call) if wants_of(call).is_none()),
         _ => true,
     }
 }
@@ -158,11 +205,24 @@ fn knows_call(call: &Call<'_>) -> bool {
 
 /// Carries out a command that the keys may be changed by. False: this version does not know it, and nothing was done.
 pub(crate) fn execute_call(call: &Call<'_>, keys: &mut dyn Keyspace, out: &mut Vec<u8>) -> bool {
-    run(call, Access::Write(keys), out)
+    run(call, Access::Write(keys), Room::behind(out), &[], out)
+}
+
+/// What a blocking command waits for under each of its keys. `None`: it is no such command.
+pub(crate) fn wants_of(call: &Call<'_>) -> Option<Vec<(Vec<u8>, Want)>> {
+    let (row, work, args) = known(call)?;
+    check(row.name, work, &args).ok()?;
+    Some(row.blocks?(&args).ok()??.keys.into_iter().map(|(key, want)| (key.to_vec(), want)).collect())
+}
+
+/// Carries out such a command on those of its keys that are not skipped.
+pub(crate) fn attempt_call(call: &Call<'_>, keys: &mut dyn Keyspace, skipped: &[bool], out: &mut Vec<u8>) {
+    let is_known = run(call, Access::Write(keys), Room::behind(out), skipped, out);
+    assert!(is_known, "its wants were read");
 }
 
 /// False: this version does not know the command, and nothing was done.
-fn run(call: &Call<'_>, keys: Access<'_>, out: &mut Vec<u8>) -> bool {
+fn run(call: &Call<'_>, keys: Access<'_>, room: Room, skipped: &[bool], out: &mut Vec<u8>) -> bool {
     let Some((row, work, args)) = known(call) else { return false };
     let start = out.len();
     let (done, has_looked) = {
@@ -175,14 +235,11 @@ fn run(call: &Call<'_>, keys: Access<'_>, out: &mut Vec<u8>) -> bool {
             }
         };
         let (db, now_ms) = (call.db, call.time_ms.max(log_ms));
-        let mut job = Job { args: &args, name: row.name, db, now_ms, keys, out, has_looked: false };
+        let mut job =
+            Job { args: &args, name: row.name, db, now_ms, room, skipped, keys, out, has_looked: false };
         (work(&mut job), job.has_looked)
     };
-    match done {
-        Ok(()) if out.len() - start > RESULT_BYTES_MAX => {
-            out.truncate(start);
-            reply::error(out, format_args!("{TOO_MUCH}"));
-        }
+    match done.and_then(|()| room.check(out)) {
         Ok(()) => {}
         // Whoever proposed it found its arguments right.
         Err(_) if !has_looked => return false,
@@ -200,16 +257,16 @@ fn run(call: &Call<'_>, keys: Access<'_>, out: &mut Vec<u8>) -> bool {
 pub fn execute<K: Keyspace>(keys: &mut K, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
     match *command {
         Command::Set { key, value, condition, get } => {
-            strings::put(keys, (0, key), value, condition, get, Expires::Never, out);
+            refused(strings::put(keys, (0, key), value, condition, get, Expires::Never, out), out);
         }
         Command::SetNx { key, value } => strings::put_new(keys, (0, key), value, out),
-        Command::GetDel { key } => strings::take(keys, (0, key), out),
+        Command::GetDel { key } => refused(strings::take(keys, (0, key), out), out),
         Command::MSet { ref pairs } => {
-            pairs.pairs().for_each(|(key, value)| keys.put(0, key, value, Expires::Never));
+            pairs.pairs().for_each(|(key, value)| strings::store(keys, (0, key), value, Expires::Never));
             reply::ok(out);
         }
         Command::Del { keys: ref some } => {
-            let removed = some.iter().filter(|key| keys.remove(0, key)).count();
+            let removed = some.iter().filter(|key| keys.delete(0, key)).count();
             count(out, removed);
         }
         Command::Append { key, value } => refused(strings::append_to(keys, (0, key), value, out), out),
@@ -228,7 +285,7 @@ pub fn execute<K: Keyspace>(keys: &mut K, command: &Command<'_>, out: &mut Vec<u
         }
         Command::Call(ref call) if call.writes => {
             keys.advance(call.time_ms);
-            return run(call, Access::Write(keys), out);
+            return execute_call(call, keys, out);
         }
         Command::Batch(ref batch) => return execute_batch(keys, batch, out),
         ref other => return read(keys, other, out),
@@ -243,15 +300,10 @@ fn execute_batch<K: Keyspace>(keys: &mut K, batch: &Batch<'_>, out: &mut Vec<u8>
     }
     keys.advance(batch.time_ms);
     reply::array_header(out, batch.len());
-    let start = out.len();
+    let room = Room::behind(out).less(TOO_MUCH.len() * batch.len().min(1 << 16));
     for call in batch.calls() {
-        let before = out.len();
-        let is_known = run(&call, Access::Write(keys), out);
+        let is_known = run(&call, Access::Write(keys), room, &[], out);
         assert!(is_known, "looked at above");
-        if out.len() - start > RESULT_BYTES_MAX - 64 * batch.len().min(1 << 16) {
-            out.truncate(before);
-            reply::error(out, format_args!("{TOO_MUCH}"));
-        }
     }
     true
 }
@@ -260,7 +312,7 @@ fn execute_batch<K: Keyspace>(keys: &mut K, batch: &Batch<'_>, out: &mut Vec<u8>
 #[must_use]
 pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
     match *command {
-        Command::Get { key } => value(keys.get(0, key), out),
+        Command::Get { key } => refused(keys.string(0, key).map(|found| value(found, out)), out),
         Command::MGet { keys: ref some } => {
             let start = out.len();
             reply::array_header(out, some.len());
@@ -274,14 +326,17 @@ pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> 
             }
         }
         Command::Exists { keys: ref some } => {
-            count(out, some.iter().filter(|key| keys.get(0, key).is_some()).count());
+            count(out, some.iter().filter(|key| keys.exists(0, key)).count());
         }
         Command::Type { key } => {
-            reply::simple(out, if keys.get(0, key).is_some() { "string" } else { "none" });
+            reply::simple(out, type_name(keys.peek(0, key)));
         }
-        Command::StrLen { key } => count(out, keys.get(0, key).map_or(0, <[u8]>::len)),
+        Command::StrLen { key } => {
+            refused(keys.string(0, key).map(|found| count(out, found.map_or(0, <[u8]>::len))), out)
+        }
         Command::GetRange { key, start, end } => {
-            reply::bulk(out, strings::range(keys.get(0, key).unwrap_or_default(), start, end));
+            let found = keys.string(0, key).map(Option::unwrap_or_default);
+            refused(found.map(|found| reply::bulk(out, strings::range(found, start, end))), out);
         }
         Command::Scan { cursor, then, count, pattern, kind } => {
             everywhere::scan(keys, 0, (cursor, then), count, (pattern, kind), out);
@@ -296,7 +351,9 @@ pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> 
             keys.watch(token, db, &mut some.iter());
             reply::ok(out);
         }
-        Command::Call(ref call) if !call.writes => return run(call, Access::Read(keys), out),
+        Command::Call(ref call) if !call.writes => {
+            return run(call, Access::Read(keys), Room::behind(out), &[], out);
+        }
         _ => reply::error(out, format_args!("ERR a write was sent as a query")),
     }
     true

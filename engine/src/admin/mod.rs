@@ -11,6 +11,7 @@ use net::forming::MEMBERS_MAX;
 use net::handshake::Address;
 use net::resp::{parse_integer, reply};
 use raft::{GroupId, Index, NodeId};
+use redis::notice::Events;
 use redis::table::Row;
 use redis::{Ask, Asked, ClusterView, Gather, PasswordChange, Plan, Way, refuse, syntax_error};
 
@@ -130,6 +131,20 @@ pub(crate) fn change_passwords(level: Level, change: PasswordChange) -> Result<P
     let bytes = Command::Passwords(change).encode();
     let asked = Asked { group: DIRECTORY, way: Way::Write, bytes };
     Ok(Plan::Ask(asked, Gather::words(passwords_in_words)))
+}
+
+/// What has all nodes publish these keyspace events.
+pub(crate) fn change_events(level: Level, events: Events) -> Result<Plan<'static>, String> {
+    crate::level::CALLS.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+    let bytes = Command::Set { name: Events::SETTING.into(), value: events.to_string() }.encode();
+    let words = Gather::words(|answer, out| {
+        match Verdict::from_byte(*answer.first()?)? {
+            Verdict::TooMany => reply::error(out, format_args!("ERR the cluster has too many settings")),
+            _ => reply::ok(out),
+        }
+        Some(())
+    });
+    Ok(Plan::Ask(Asked { group: DIRECTORY, way: Way::Write, bytes }, words))
 }
 
 fn passwords_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {

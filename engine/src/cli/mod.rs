@@ -1,5 +1,5 @@
 //! The command line: what `ringraft serve | bench | demo | dev | status | member | transfer | upgrade | backup |
-//! restore | log | snapshot` do.
+//! restore | import | log | snapshot` do.
 //!
 //! Data goes to standard output, everything else to standard error; how a command ended is its
 //! [exit code](Exit). The load client in [`load`] shares no code with the server, so that a fault of one
@@ -14,6 +14,7 @@ pub mod demo;
 pub mod dev;
 pub mod exit;
 mod hidden;
+pub mod import;
 pub mod launch;
 pub mod load;
 pub mod log;
@@ -84,6 +85,8 @@ pub enum Command {
     Log(log::LogArgs),
     /// Take snapshots, or look into those of a stopped node
     Snapshot(snapshot::SnapshotArgs),
+    /// Copy the data of Redis into a running cluster: from an RDB file, or from a server until the switch
+    Import(import::ImportArgs),
 }
 
 /// Runs the command given on the command line to its end.
@@ -120,6 +123,7 @@ fn run(command: Command, access: &access::AccessArgs) -> Result<(), Failure> {
         Command::Skip(args) => member::run_skip(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
+        Command::Import(args) => import::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),
     }

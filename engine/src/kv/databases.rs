@@ -5,8 +5,11 @@
 //! replica's business: no entry and no answer tells of it.
 
 use std::num::NonZeroU64;
+use std::rc::Rc;
 
 use redis::DATABASES;
+use redis::pack::{self, Pack};
+use redis::waiting::Queues;
 
 use super::counts::Counts;
 use super::hash::Position;
@@ -15,9 +18,24 @@ use crate::state_machine::RestoreError;
 /// The type in a save, where entries have theirs.
 const DATABASES_TYPE: u8 = 3;
 
+/// Saved flag: a pack follows, of the counter, the libraries and the queues, and then a head without this flag.
+const HAS_MORE: u8 = 1;
+
 /// What a save says before all keys, under the empty one: the numbers of keys and, if there is more to say, the databases before these,
 /// behind their length.
 pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
+    let mut head = Vec::new();
+    if databases.drawn > 0 || !databases.libraries.is_empty() || databases.queues != Queues::default() {
+        head.extend([DATABASES_TYPE, HAS_MORE]);
+        pack::put_number(&mut head, databases.drawn);
+        pack::put(&mut head, &databases.libraries);
+        pack::put(&mut head, &databases.queues.encode());
+    }
+    head.extend(save_plain_head(counts, databases));
+    head
+}
+
+fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
     let counts = counts.save();
     let Some(databases) = databases.save() else { return counts };
     let len = u32::try_from(databases.len()).expect("there are at most 65,536 spaces");
@@ -29,6 +47,15 @@ pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 /// # Errors
 /// It is of no form that this version knows.
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
+    let [DATABASES_TYPE, HAS_MORE, rest @ ..] = bytes else { return restore_plain_head(bytes) };
+    let mut rest = Pack(rest);
+    let (drawn, libraries) = rest.number().zip(rest.next()).ok_or_else(wrong)?;
+    let queues = rest.next().and_then(Queues::decode).ok_or_else(wrong)?;
+    let (counts, databases) = restore_plain_head(rest.0)?;
+    Ok((counts, Databases { drawn, libraries: libraries.into(), queues, ..databases }))
+}
+
+fn restore_plain_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let Some(([DATABASES_TYPE, 0, a, b, c, d], rest)) = bytes.split_first_chunk() else {
         return Ok((Counts::restore(bytes)?, Databases::default()));
     };
@@ -50,6 +77,12 @@ pub(super) struct Databases {
     pub(super) now_ms: u64,
     /// No deadline stands before this one.
     pub(super) first_due: Position,
+    /// The last number that was [drawn](redis::Keyspace::draw).
+    pub(super) drawn: u64,
+    /// The libraries of functions, encoded.
+    pub(super) libraries: Rc<[u8]>,
+    /// The blocked clients.
+    pub(super) queues: Queues,
     /// The space of each.
     spaces: [u16; COUNT],
     /// Spaces whose keys are gone and not freed yet.
@@ -60,7 +93,15 @@ impl Default for Databases {
     fn default() -> Self {
         let mut spaces = [0; COUNT];
         spaces.iter_mut().zip(0..).for_each(|(space, db)| *space = db);
-        Self { now_ms: 0, first_due: Position::END, spaces, dropped: Vec::new() }
+        Self {
+            now_ms: 0,
+            first_due: Position::END,
+            drawn: 0,
+            libraries: Rc::default(),
+            queues: Queues::default(),
+            spaces,
+            dropped: Vec::new(),
+        }
     }
 }
 
@@ -94,7 +135,7 @@ impl Databases {
 
     /// All keys are gone.
     pub(super) fn clear(&mut self) {
-        *self = Self { now_ms: self.now_ms, ..Self::default() };
+        Self { first_due: self.first_due, spaces: self.spaces, dropped: self.dropped, .. } = Self::default();
     }
 
     /// The keys of a database are gone, and are to be freed.
@@ -153,6 +194,7 @@ impl Databases {
             first_due,
             spaces: *spaces,
             dropped: dropped.to_vec(),
+            ..Self::default()
         })
     }
 }

@@ -2,12 +2,13 @@
 
 use std::num::NonZeroU64;
 
+use redis::{Type, Value};
 use smallvec::SmallVec;
 
 use super::hash::Position;
 use crate::state_machine::RestoreError;
 
-/// The type of a value. The numbers are part of the saved format; 2 and 3 stand before what a save says of its keys and databases.
+/// The types of the first release; [`Type`] has all. The numbers are part of the saved format; 2 and 3 stand before what a save says of its keys and databases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
@@ -26,13 +27,6 @@ pub struct Entry {
     pub expires_ms: Option<NonZeroU64>,
     /// The bytes of a string; an empty string is a value.
     pub value: Vec<u8>,
-}
-
-/// A string, and when it expires, if it does: in milliseconds since 1970.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Found<'a> {
-    pub(super) value: &'a [u8],
-    pub(super) expires: Option<NonZeroU64>,
 }
 
 /// A key of the map, in most cases without an allocation.
@@ -62,9 +56,9 @@ pub(super) fn map_key(position: Position, key: &[u8]) -> MapKey {
     MapKey::from_vec(long)
 }
 
-/// The head of a string's entry.
-pub(super) fn string_head(expires: Option<NonZeroU64>) -> Head {
-    let mut head = Head::from_slice(&[Kind::String as u8, u8::from(expires.is_some())]);
+/// The head of an entry.
+pub(super) fn head(kind: Type, expires: Option<NonZeroU64>) -> Head {
+    let mut head = Head::from_slice(&[kind as u8, u8::from(expires.is_some())]);
     head.extend(expires.into_iter().flat_map(|at| at.get().to_le_bytes()));
     head
 }
@@ -112,7 +106,7 @@ pub(super) fn save_head(kind: Kind, expires_ms: Option<NonZeroU64>, out: &mut Ve
 }
 
 /// Takes a saved form apart, as [`Entry::restore`] does.
-pub(super) fn parse(bytes: &[u8]) -> Result<(Kind, Option<NonZeroU64>, &[u8]), RestoreError> {
+fn parse(bytes: &[u8]) -> Result<(Kind, Option<NonZeroU64>, &[u8]), RestoreError> {
     let (&[kind, flags], rest) =
         bytes.split_first_chunk().ok_or_else(|| RestoreError::new("entry without type and flags"))?;
     let kind = match kind {
@@ -136,16 +130,26 @@ pub(super) fn parse(bytes: &[u8]) -> Result<(Kind, Option<NonZeroU64>, &[u8]), R
     Ok((kind, expires_ms, value))
 }
 
-/// The string in a saved form that was checked before; None for a deleted key.
-pub(super) fn saved_value(bytes: &[u8]) -> Option<Found<'_>> {
+/// The value in a saved form, of any type; None for a deleted key.
+#[inline]
+pub(super) fn saved_value(bytes: &[u8]) -> Option<Value<'_>> {
     match bytes {
-        [kind, 0, value @ ..] if *kind == Kind::String as u8 => Some(Found { value, expires: None }),
-        [kind, HAS_EXPIRY, rest @ ..] if *kind == Kind::String as u8 => {
-            let (at, value) = rest.split_first_chunk()?;
-            Some(Found { value, expires: NonZeroU64::new(u64::from_le_bytes(*at)) })
+        [kind, 0, bytes @ ..] => Some(Value { kind: Type::of(*kind)?, bytes, expires: None }),
+        [kind, HAS_EXPIRY, rest @ ..] => {
+            let (at, bytes) = rest.split_first_chunk()?;
+            Some(Value {
+                kind: Type::of(*kind)?,
+                bytes,
+                expires: Some(NonZeroU64::new(u64::from_le_bytes(*at))?),
+            })
         }
         _ => None,
     }
+}
+
+/// The same, or what is wrong with the saved form.
+pub(super) fn checked_value(bytes: &[u8]) -> Result<Option<Value<'_>>, RestoreError> {
+    saved_value(bytes).map_or_else(|| parse(bytes).map(|_| None), |value| Ok(Some(value)))
 }
 
 /// Appends a key's saved form, which sorts by its place and the key: six or eight bytes of position, then the key.

@@ -2,9 +2,9 @@
 
 use std::num::NonZeroU64;
 
-use redis::Command;
+use redis::{Command, Type};
 
-use super::entry::{map_key, string_head};
+use super::entry::{head, map_key};
 use super::hash::Position;
 use super::machine::Kv;
 
@@ -16,7 +16,7 @@ const REMOVED_MAX: usize = 512;
 const FREED_MAX: usize = 512;
 
 /// After so many slices in vain one key is freed however long the disk takes: memory may not hold at once what tells of it.
-const ROUNDS_MAX: u32 = 16;
+pub(super) const ROUNDS_MAX: u32 = 16;
 
 /// Keys that have expired.
 struct Expired {
@@ -52,7 +52,7 @@ impl Kv {
         }
         if let Some(after) = after {
             let deadline = Position::deadline(after.get(), position);
-            self.store.put(&map_key(deadline, &of), (&string_head(None), b""), |_| ());
+            self.store.put(&map_key(deadline, &of), (&head(Type::String, None), b""), |_| ());
             self.databases.note_due(deadline);
         }
     }
@@ -110,7 +110,9 @@ impl Kv {
         for Expired { deadline, position, db, keys } in expired {
             self.expired_total += keys.len() as u64;
             for key in keys {
-                self.take_away(db.expect("its keys were found"), position, &key);
+                let db = db.expect("its keys were found");
+                self.take_away(db, position, &key);
+                self.has_expired(db, &key);
             }
             self.store.delete(&map_key(deadline, &position.to_saved()));
         }
@@ -126,8 +128,9 @@ impl Kv {
         let Freeing { from, rounds } = freeing.unwrap_or(Freeing { from: start, rounds: 0 });
         let waits = rounds == ROUNDS_MAX;
         let look = || {
-            let keys = self.all_from(from).take_while(|(position, _, _)| *position < end);
-            let keys = keys.map(|(position, key, expires)| (position, key.to_vec(), expires));
+            let keys = self.values_from(from).take_while(|(position, _, _)| *position < end);
+            let keys =
+                keys.map(|(position, key, value)| (position, key.to_vec(), value.expires, value.extent().id));
             keys.take((FREED_MAX >> rounds).max(1)).collect::<Vec<_>>()
         };
         // A walk that lacks something may have passed over keys: it is tried again with fewer.
@@ -135,13 +138,17 @@ impl Kv {
             self.freeing = Some(Freeing { from, rounds: rounds + 1 });
             return;
         };
-        let Some((last, _, _)) = some.last() else {
+        let Some((last, ..)) = some.last() else {
             self.databases.freed(space);
             self.freeing = None;
             return;
         };
         self.freeing = Some(Freeing { from: *last, rounds: 0 });
-        for (position, key, expires) in some {
+        for (position, key, expires, id) in some {
+            if id != 0 {
+                self.set_owned_id(&map_key(position, &key), 0);
+                self.discard_later(id);
+            }
             self.store.delete(&map_key(position, &key));
             if let Some(at) = expires {
                 self.store.delete(&map_key(Position::deadline(at.get(), position), &position.to_saved()));

@@ -2,14 +2,17 @@
 
 use std::num::NonZeroU64;
 use std::ops::{Bound, Range};
+use std::rc::Rc;
 
-use redis::{Expires, KeysAt, Keyspace, Watched};
+use redis::notice::{Class, Notice};
+use redis::{Expires, KeysAt, Keyspace, Type, Value, Watched};
 use snapshot::{NotYet, ValueMut};
 
 use super::counting::Change;
-use super::entry::{Found, head_bytes, map_key, saved_value, string_head};
+use super::entry::{head, head_bytes, map_key, saved_value};
 use super::hash::Position;
 use super::machine::Kv;
+use super::parts::{PARTS, id_of};
 
 impl Keyspace for Kv {
     fn now_ms(&self) -> u64 {
@@ -26,35 +29,71 @@ impl Keyspace for Kv {
         self.remove_some_expired();
     }
 
-    fn get(&self, db: u8, key: &[u8]) -> Option<&[u8]> {
-        self.found(self.databases.position(db, key), key).map(|found| found.value)
+    fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
+        self.found(self.databases.position(db, key), key)
     }
 
-    fn expires(&self, db: u8, key: &[u8]) -> Option<Option<NonZeroU64>> {
-        self.found(self.databases.position(db, key), key).map(|found| found.expires)
-    }
-
-    fn put(&mut self, db: u8, key: &[u8], value: &[u8], expires: Expires) {
+    fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {
         let position = self.databases.position(db, key);
-        let expires = match expires {
-            Expires::Never => None,
-            Expires::At(at) => Some(at),
-            Expires::AsBefore => self.found(position, key).and_then(|found| found.expires),
-        };
-        self.watches.get_mut().touch(db, key);
-        let before =
-            self.store.put(&map_key(position, key), (&string_head(expires), value), |seen| match seen {
-                Ok(Some(value)) => Change::Was(saved_value(value).and_then(|found| found.expires)),
-                Ok(None) => Change::New,
-                Err(NotYet) => Change::Unknown,
-            });
+        let expires = expires.or_before(|| self.found(position, key)?.expires);
+        self.changed(db, key);
+        let (map_key, id) = (map_key(position, key), id_of(kind, bytes));
+        let (before, old_id) = self.store.put(&map_key, (&head(kind, expires), bytes), |seen| {
+            match seen.map(|seen| seen.and_then(saved_value)) {
+                Ok(Some(old)) => (Change::Was(old.expires), Some(old.extent().id)),
+                Ok(None) => (Change::New, Some(0)),
+                Err(NotYet) => (Change::Unknown, None),
+            }
+        });
+        let old_id = old_id.unwrap_or_else(|| self.owned_id(&map_key));
+        if old_id != id {
+            self.set_owned_id(&map_key, id);
+            if old_id != 0 {
+                self.discard(old_id);
+            }
+        }
+        let had_expired = matches!(before, Change::Was(at) if !self.databases.is_alive(at));
+        if had_expired {
+            self.notify(Class::Expired, "expired", db, key);
+        }
+        if had_expired || before == Change::New {
+            self.notify(Class::New, "new", db, key);
+        }
         self.count(db, position, before, Some(expires));
+    }
+
+    fn put_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
+        self.write_part(id, number, part);
+    }
+
+    fn draw(&mut self) -> u64 {
+        self.databases.drawn = self.databases.drawn.saturating_add(1);
+        self.databases.drawn
+    }
+
+    fn drawn(&self) -> u64 {
+        self.databases.drawn
+    }
+
+    #[inline]
+    fn notify(&mut self, class: Class, name: &'static str, db: u8, key: &[u8]) {
+        if self.tuning.events.wants(class) {
+            self.notices.push(Notice::Event { name, db, key: key.to_vec() });
+        }
+    }
+
+    fn libraries(&self) -> &Rc<[u8]> {
+        &self.databases.libraries
+    }
+
+    fn set_libraries(&mut self, libraries: &[u8]) {
+        self.databases.libraries = libraries.into();
     }
 
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {
         let position = self.databases.position(db, key);
         let head_bytes = head_bytes(self.found(position, key)?.expires);
-        self.watches.get_mut().touch(db, key);
+        self.changed(db, key);
         let written = self.store.change(&map_key(position, key), |mut value| {
             value.write_at(head_bytes + offset, part);
             value.bytes().len() - head_bytes
@@ -64,25 +103,32 @@ impl Keyspace for Kv {
 
     fn expire(&mut self, db: u8, key: &[u8], at_ms: Option<NonZeroU64>) -> bool {
         let position = self.databases.position(db, key);
-        let Some(before) = self.found(position, key).map(|found| found.expires) else { return false };
-        self.watches.get_mut().touch(db, key);
-        let change = |mut value: ValueMut<'_>| value.splice(0..head_bytes(before), &string_head(at_ms));
+        let Some(Value { kind, expires: before, .. }) = self.found(position, key) else { return false };
+        self.changed(db, key);
+        let change = |mut value: ValueMut<'_>| value.splice(0..head_bytes(before), &head(kind, at_ms));
         let _changed = self.store.change(&map_key(position, key), change);
         self.count(db, position, Change::Was(before), Some(at_ms));
         true
     }
 
     fn remove(&mut self, db: u8, key: &[u8]) -> bool {
-        let is_there = self
-            .take_away(db, self.databases.position(db, key), key)
-            .is_some_and(|at| self.databases.is_alive(at));
+        let Some(at) = self.take_away(db, self.databases.position(db, key), key) else { return false };
+        let is_there = self.databases.is_alive(at);
         if is_there {
-            self.watches.get_mut().touch(db, key);
+            self.changed(db, key)
+        } else {
+            self.has_expired(db, key)
         }
         is_there
     }
 
+    fn detach(&mut self, db: u8, key: &[u8]) {
+        self.unlink(db, self.databases.position(db, key), key);
+        self.changed(db, key);
+    }
+
     fn clear(&mut self, db: Option<u8>) {
+        self.all_changed();
         self.touch_watched(|of| db.is_none_or(|db| db == of));
         match db {
             // An estimate may not know of the keys of another one.
@@ -98,6 +144,7 @@ impl Keyspace for Kv {
     }
 
     fn swap(&mut self, a: u8, b: u8) {
+        self.all_changed();
         let is_one = |db| db == a || db == b;
         self.touch_watched(is_one);
         self.databases.swap(a, b);
@@ -156,6 +203,28 @@ impl Keyspace for Kv {
 }
 
 impl Kv {
+    /// Tells watchers, waiters and caches of a key's change.
+    #[inline]
+    pub(super) fn changed(&mut self, db: u8, key: &[u8]) {
+        self.watches.get_mut().touch(db, key);
+        self.databases.queues.touch(db, key);
+        if self.tuning.tells_changes {
+            self.notices.push(Notice::Changed(key.to_vec()));
+        }
+    }
+
+    /// Tells of a key that has expired and is removed now. Its watchers know its deadline.
+    pub(super) fn has_expired(&mut self, db: u8, key: &[u8]) {
+        self.databases.queues.touch(db, key);
+        self.notices.extend(self.tuning.tells_changes.then(|| Notice::Changed(key.to_vec())));
+        self.notify(Class::Expired, "expired", db, key);
+    }
+
+    fn all_changed(&mut self) {
+        self.databases.queues.touch_all();
+        self.notices.extend(self.tuning.tells_changes.then_some(Notice::AllChanged));
+    }
+
     /// Keys of some databases change that are there.
     fn touch_watched(&mut self, is_wanted: impl Fn(u8) -> bool) {
         if self.watches.get_mut().is_empty() {
@@ -168,32 +237,52 @@ impl Kv {
     }
 
     /// What stands under a key, expired or not. Nothing, if that is not in memory yet: then the answer is dropped.
-    pub(super) fn stored(&self, position: Position, key: &[u8]) -> Option<Found<'_>> {
+    pub(super) fn stored(&self, position: Position, key: &[u8]) -> Option<Value<'_>> {
         self.store.get(&map_key(position, key)).ok().flatten().and_then(saved_value)
     }
 
     /// What stands under a key, unless it has expired.
-    fn found(&self, position: Position, key: &[u8]) -> Option<Found<'_>> {
+    fn found(&self, position: Position, key: &[u8]) -> Option<Value<'_>> {
         self.stored(position, key).filter(|found| self.databases.is_alive(found.expires))
     }
 
     /// Takes a key away. Answers when it expired, if it was there.
     pub(super) fn take_away(&mut self, db: u8, position: Position, key: &[u8]) -> Option<Option<NonZeroU64>> {
-        let before = self.stored(position, key)?.expires;
-        self.store.delete(&map_key(position, key));
-        self.count(db, position, Change::Was(before), None);
+        let (before, id) = self.unlink(db, position, key)?;
+        if id != 0 {
+            self.discard(id);
+        }
         Some(before)
     }
 
-    /// The keys from a position on, each with when it expires; deadlines follow them.
+    /// The same, but leaves the value's parts and answers their id, too.
+    fn unlink(&mut self, db: u8, position: Position, key: &[u8]) -> Option<(Option<NonZeroU64>, u64)> {
+        let (before, id) = self.stored(position, key).map(|value| (value.expires, value.extent().id))?;
+        let map_key = map_key(position, key);
+        self.store.delete(&map_key);
+        if id != 0 {
+            self.set_owned_id(&map_key, 0);
+        }
+        self.count(db, position, Change::Was(before), None);
+        Some((before, id))
+    }
+
+    /// The keys, or the deadlines, from a position on, each with when it expires.
     pub(super) fn all_from(
         &self,
         from: Position,
     ) -> impl Iterator<Item = (Position, &[u8], Option<NonZeroU64>)> {
-        let found = self.store.range((Bound::Included(&from.to_saved()), Bound::Unbounded), false);
+        self.values_from(from).map(|(position, key, value)| (position, key, value.expires))
+    }
+
+    /// The same with their values.
+    pub(super) fn values_from(&self, from: Position) -> impl Iterator<Item = (Position, &[u8], Value<'_>)> {
+        let has_parts_ahead = from < Position::DEADLINES && self.databases.drawn > 0;
+        let end = if has_parts_ahead { Bound::Excluded(&[PARTS][..]) } else { Bound::Unbounded };
+        let found = self.store.range((Bound::Included(&from.to_saved()), end), false);
         found.map_while(Result::ok).filter_map(|(key, value)| {
             let (position, key) = Position::from_saved(key)?;
-            Some((position, key, saved_value(value)?.expires))
+            Some((position, key, saved_value(value)?))
         })
     }
 }

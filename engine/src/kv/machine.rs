@@ -5,6 +5,7 @@ use super::counts::{Counts, HEAD_KEY};
 use super::databases::{Databases, restore_head, save_head};
 use super::entry::{self, map_key, restore_key};
 use super::expiry::Freeing;
+use super::parts::{Sweep, is_of_parts};
 use super::watches::Watches;
 use crate::level::{ESTIMATES, Level};
 use crate::state_machine::{
@@ -12,6 +13,7 @@ use crate::state_machine::{
 };
 use net::resp::reply;
 use raft::EntryId;
+use redis::notice::{Notice, Tuning};
 use redis::{Command, Decider, DecodeError};
 use snapshot::{Maintenance, RangeTombstones, Spots, Store};
 use std::cell::{Cell, RefCell};
@@ -36,6 +38,10 @@ pub struct Kv {
     pub(super) expired_total: u64,
     pub(super) freeing: Option<Freeing>,
     pub(super) watches: RefCell<Watches>,
+    /// Parts of deleted values may be left.
+    pub(super) sweep: Option<Sweep>,
+    pub(super) tuning: Tuning,
+    pub(super) notices: Vec<Notice>,
     decider: RefCell<Decider>,
 }
 
@@ -57,6 +63,9 @@ impl Kv {
             expired_total: 0,
             freeing: None,
             watches: RefCell::default(),
+            sweep: None,
+            tuning: Tuning::default(),
+            notices: Vec::new(),
             decider: RefCell::default(),
         }
     }
@@ -83,9 +92,35 @@ impl Kv {
 
     /// Runs a command that has been agreed on: writes change the state, reads do not.
     pub fn execute(&mut self, command: &Command<'_>, out: &mut Vec<u8>) {
-        if !redis::execute(self, command, out) {
+        if !self.run(command, out) {
             refuse(DecodeError::Malformed { offset: 0 }, out);
         }
+    }
+
+    /// Runs a command, and calls the waiters whose turn has come. False: this version does not know it.
+    fn run(&mut self, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
+        let is_known = match command {
+            Command::Wait(wait) => self.with_queues(|queues, keys| queues.apply(keys, wait, out)),
+            command => redis::execute(self, command, out),
+        };
+        if self.databases.queues.is_unsettled(self.databases.now_ms) {
+            let news = self.with_queues(|queues, keys| queues.settle(keys));
+            self.notices.extend(news.into_iter().map(|(waiter, news)| Notice::Waiter(waiter, news)));
+        }
+        is_known
+    }
+
+    fn with_queues<R>(&mut self, work: impl FnOnce(&mut redis::waiting::Queues, &mut Kv) -> R) -> R {
+        let mut queues = std::mem::take(&mut self.databases.queues);
+        let result = work(&mut queues, self);
+        self.databases.queues = queues;
+        result
+    }
+
+    /// Takes the head of a checkpoint.
+    fn restore(&mut self, (counts, databases): (Counts, Databases)) {
+        self.sweep = (databases.drawn > 0).then(Sweep::default);
+        (self.counts, self.databases, self.notices) = (counts, databases, vec![Notice::Restored]);
     }
 
     /// Answers a reading command. A writing one is refused and changes nothing.
@@ -128,7 +163,7 @@ impl StateMachine for Kv {
     }
 
     fn due_ms(&self) -> u64 {
-        self.databases.first_due.deadline_ms()
+        self.databases.first_due.deadline_ms().min(self.databases.queues.due_ms())
     }
 
     fn timely(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
@@ -139,7 +174,7 @@ impl StateMachine for Kv {
 
     fn apply(&mut self, _entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied {
         match Command::decode(command) {
-            Ok(command) if redis::execute(self, &command, reply) => Applied::Done,
+            Ok(command) if self.run(&command, reply) => Applied::Done,
             Ok(_) => Applied::Unknown,
             Err(error) => {
                 refuse(error, reply);
@@ -156,11 +191,21 @@ impl StateMachine for Kv {
         let reads_all = level < ESTIMATES.needs;
         match Command::decode(command) {
             Ok(Command::Time { ms }) => self.look_at_due(ms),
-            Ok(command) => command.for_each_written(|db, key, is_read| {
-                if is_read || reads_all {
-                    self.stored(self.databases.position(db, key), key);
+            Ok(command) => {
+                let mut has_collections = false;
+                command.for_each_written(|db, key, is_read| {
+                    let position = self.databases.position(db, key);
+                    if is_read || reads_all {
+                        has_collections |=
+                            self.stored(position, key).is_some_and(|value| value.kind != redis::Type::String);
+                    } else {
+                        self.owned_id(&map_key(position, key));
+                    }
+                });
+                if has_collections {
+                    redis::rehearse(self, &command);
                 }
-            }),
+            }
             Err(_) => {}
         }
     }
@@ -224,14 +269,17 @@ impl StateMachine for Kv {
         if counts.slots() != self.slots() {
             return false;
         }
-        (self.counts, self.databases) = (counts, databases);
+        self.restore((counts, databases));
         self.counting.is_estimate = true; // a checkpoint does not say whether they are exact
         self.store.open(saved, RangeTombstones::default());
         true
     }
 
     fn wants_thaw(&self) -> bool {
-        self.store.maintenance() != Maintenance::Done || self.has_dropped() || self.wants_counting()
+        self.store.maintenance() != Maintenance::Done
+            || self.has_dropped()
+            || self.sweep.is_some()
+            || self.wants_counting()
     }
 
     fn thaw(&mut self, budget_bytes: usize) -> Progress {
@@ -239,6 +287,8 @@ impl StateMachine for Kv {
             self.free_space();
         } else if self.store.maintenance() != Maintenance::Done {
             let _more = self.store.maintain(budget_bytes);
+        } else if let Some(sweep) = self.sweep {
+            self.sweep_some(sweep);
         } else if self.wants_counting() {
             self.count_some();
         }
@@ -253,7 +303,7 @@ impl StateMachine for Kv {
         check_entry(key, value)?;
         self.counting.is_estimate = true;
         if key == HEAD_KEY {
-            (self.counts, self.databases) = restore_head(value)?;
+            self.restore(restore_head(value)?);
         }
         self.store.restore(key, value);
         Ok(())
@@ -271,6 +321,14 @@ impl StateMachine for Kv {
         self.counts.by_database().collect()
     }
 
+    fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
+    fn tune(&mut self, tuning: Tuning) {
+        self.tuning = tuning;
+    }
+
     fn expired_total(&self) -> u64 {
         self.expired_total
     }
@@ -281,8 +339,11 @@ pub(super) fn check_entry(key: &[u8], value: &[u8]) -> Result<(), RestoreError> 
     if key == HEAD_KEY {
         return restore_head(value).map(|_| ());
     }
+    if is_of_parts(key) {
+        return Ok(());
+    }
     restore_key(key)?;
-    entry::parse(value).map(|_| ())
+    entry::checked_value(value).map(|_| ())
 }
 
 fn refuse(error: DecodeError, out: &mut Vec<u8>) {

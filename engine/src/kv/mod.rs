@@ -29,6 +29,7 @@ pub mod entry;
 mod expiry;
 mod keys;
 mod machine;
+mod parts;
 mod released;
 #[cfg(any(feature = "cli", feature = "simulation"))]
 mod saved;

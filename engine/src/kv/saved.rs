@@ -2,9 +2,11 @@
 
 use std::num::NonZeroU64;
 
+use redis::{Type, Value};
+
 use super::counts::HEAD_KEY;
 use super::databases::{Databases, restore_head};
-use super::entry::{Kind, parse, restore_key};
+use super::entry::{checked_value, restore_key};
 use crate::state_machine::RestoreError;
 
 /// A key, and what stands under it.
@@ -14,7 +16,9 @@ pub(crate) struct SavedKey<'a> {
     pub(crate) db: u8,
     /// The key.
     pub(crate) key: &'a [u8],
-    /// The string.
+    /// Its type.
+    pub(crate) kind: Type,
+    /// The string, or the encoded collection.
     pub(crate) value: &'a [u8],
     /// When it expires, in milliseconds since 1970.
     pub(crate) expires: Option<NonZeroU64>,
@@ -26,7 +30,7 @@ impl<'a> SavedKey<'a> {
     /// A key of database 0 that never expires.
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn plain(key: &'a [u8], value: &'a [u8]) -> SavedKey<'a> {
-        SavedKey { db: 0, key, value, expires: None, is_live: true }
+        SavedKey { db: 0, key, kind: Type::String, value, expires: None, is_live: true }
     }
 }
 
@@ -37,6 +41,18 @@ pub(crate) struct SavedKeys {
 }
 
 impl SavedKeys {
+    /// The id, the number and the bytes of an entry that is a live part of a large value.
+    #[cfg(feature = "cli")]
+    pub(crate) fn part<'a>(key: &[u8], value: &'a [u8]) -> Option<(u64, u64, &'a [u8])> {
+        super::parts::saved_part(key, value)
+    }
+
+    /// The function libraries of the head that was read, encoded.
+    #[cfg(feature = "cli")]
+    pub(crate) fn libraries(&self) -> &[u8] {
+        &self.databases.libraries
+    }
+
     /// The key of the next entry, in the order saved. `None`: it is something else, or its database was emptied.
     ///
     /// # Errors
@@ -50,9 +66,13 @@ impl SavedKeys {
             (_, self.databases) = restore_head(value)?;
             return Ok(None);
         }
+        if super::parts::is_of_parts(key) {
+            return Ok(None);
+        }
         let (position, key) = restore_key(key)?;
-        let (kind, expires, value) = parse(value)?;
-        let is_live = kind != Kind::Tombstone;
-        Ok(self.databases.of(position).map(|db| SavedKey { db, key, value, expires, is_live }))
+        let found = checked_value(value)?;
+        let (is_live, deleted) = (found.is_some(), Value { kind: Type::String, bytes: b"", expires: None });
+        let Value { kind, bytes: value, expires } = found.unwrap_or(deleted);
+        Ok(self.databases.of(position).map(|db| SavedKey { db, key, kind, value, expires, is_live }))
     }
 }

@@ -48,6 +48,9 @@ metrics! {
     "Clients"
     "" {
         clients: Gauge, "connections of clients that are open";
+        blocking_commands: Gauge, "blocking commands that are under way";
+        blocked_clients: Gauge, "those of them that have found nothing and wait";
+        tracking_clients: Gauge, "connections with CLIENT TRACKING on";
         connections_total: Counter, "connections of clients that were accepted";
         rejected_total: Counter, "connections that were turned away: there were too many, or the node was stopping";
         commands_total: Counter, "commands that were answered, or will be";

@@ -22,7 +22,7 @@ impl<D: Disk> Shard<D> {
         if dirty.is_empty() {
             return self.load_entries();
         }
-        let began = (self.clock)();
+        let (began, tuning) = ((self.clock)(), self.tuning());
         for number in dirty.iter().copied() {
             let replica = &mut self.replicas[number];
             replica.dirty = false;
@@ -30,6 +30,7 @@ impl<D: Disk> Shard<D> {
             self.touched.push(replica.group);
             let goes_on = !replica.has_stopped() && !replica.loading && !replica.is_cold;
             if goes_on && !self.saves.holds(number) {
+                replica.machine.change(|machine| machine.tune(tuning));
                 let (is_held, before) = (self.saves.is_full(), replica.unsaved.bytes());
                 let applying = replica.apply(
                     &self.log,
@@ -52,6 +53,7 @@ impl<D: Disk> Shard<D> {
             }
             self.follow_time(number);
             self.follow_decisions(number);
+            self.follow_notices(number);
             self.replicas[number].tell_replicas(self.now, &mut self.answers);
             self.tell_if_stopped(number);
             self.ask_if_held(number);

@@ -8,6 +8,7 @@ use runtime::{Part, SocketId};
 use super::input::Input;
 use super::io::Action;
 use super::replies::ReplyQueue;
+use super::request::ReplyTo;
 use crate::resp::{Broadcast, Gather, Login, Request, Session};
 
 /// Requests of one connection that may be unanswered; further ones wait unread (design 1.8).
@@ -127,7 +128,19 @@ pub(super) struct Held {
     pub(super) input_bytes: usize,
 }
 
+/// A command that takes several steps. The client's next commands wait for its reply.
+pub(super) enum Suspension {
+    /// A blocking command, by its waiter's number.
+    Blocked(u64),
+    /// MIGRATE; `None` while a thread has it.
+    Migrating(Option<Box<redis::rdb::migrate::Migration>>),
+}
+
 pub(super) struct Client {
+    /// The command that its next ones wait for, with its reply slot.
+    pub(super) suspended: Option<(u64, Suspension)>,
+    /// Where that command ends in this turn's arrival. What follows is parsed again later.
+    pub(super) resumes_at: Option<usize>,
     since: Time,
     pub(super) socket: SocketId,
     pub(super) session: Session,
@@ -190,6 +203,8 @@ impl Held {
 impl Client {
     pub(super) fn new(now: Time, socket: SocketId, session: Session) -> Client {
         Client {
+            suspended: None,
+            resumes_at: None,
             since: now,
             socket,
             session,
@@ -220,6 +235,27 @@ impl Client {
             ended: false,
             touched: false,
         }
+    }
+
+    /// Has its input wait behind a command that ends there in this turn's arrival.
+    pub(super) fn suspend(&mut self, suspension: Suspension, command_end: usize) {
+        (self.suspended, self.resumes_at) = (Some((self.replies.open(), suspension)), Some(command_end));
+        (self.parser, self.failed) = (net::resp::Parser::new(), None);
+        self.input.set_need(0);
+    }
+
+    /// Where the answers to the steps of that command go.
+    pub(super) fn suspended_reply_to(&self) -> ReplyTo {
+        self.suspended.as_ref().map_or(ReplyTo::Nobody, |(slot, _)| ReplyTo::Client {
+            socket: self.socket,
+            slot: *slot,
+            part: 0,
+        })
+    }
+
+    /// Its number as a waiter, while it is in a blocking command.
+    pub(super) fn waiter(&self) -> Option<u64> {
+        if let Some((_, Suspension::Blocked(number))) = self.suspended { Some(number) } else { None }
     }
 
     /// Says only this and hangs up.
@@ -256,7 +292,7 @@ impl Client {
     pub(super) fn room(&self) -> (usize, usize) {
         let large_bytes: usize = self.large.iter().map(|(_, bytes)| bytes).sum();
         let bytes = UNANSWERED_BYTES_MAX.saturating_sub(large_bytes);
-        if self.closing || self.unwritten() > UNWRITTEN_BYTES_MAX {
+        if self.closing || self.suspended.is_some() || self.unwritten() > UNWRITTEN_BYTES_MAX {
             return (0, bytes);
         }
         (self.pace.unanswered_max().saturating_sub(self.replies.len()), bytes)
@@ -335,7 +371,9 @@ impl Client {
         }
         let input_bytes = if self.session.login == Login::Missing { STRANGER_BYTES } else { INPUT_BYTES };
         let waits_for_more = self.input.len() < self.input.need().max(input_bytes);
-        let read = self.lingers || self.is_deaf || self.has_room() && waits_for_more;
+        // A suspended client is read, so that its leaving is noticed.
+        let read =
+            self.lingers || self.is_deaf || (self.has_room() || self.suspended.is_some()) && waits_for_more;
         if read != self.reading && (!self.closing || self.lingers) && !self.ended {
             self.reading = read;
             let socket = self.socket;

@@ -1,23 +1,28 @@
 //! The clients of one shard: their bytes in, their commands planned, their replies out.
 
+mod blocking;
+mod caches;
 mod commands;
+mod migrating;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use net::resp::Limits;
-use raft::Time;
+use raft::{GroupId, Time};
+use redis::notice::Notice;
+use redis::waiting::Home;
 use runtime::{Part, SocketId};
 
 #[cfg(feature = "simulation")]
 use super::client::UNANSWERED_REQUESTS_MAX;
 use super::client::UNWRITTEN_BYTES_MAX;
-use super::client::{Client, Held};
+use super::client::{Client, Held, Suspension};
 use super::io::{Action, ClientData};
 #[cfg(feature = "simulation")]
 use super::looks::Bound;
-use super::request::{Outcome, ReplyTo};
+use super::request::{Kind, Outcome, ReplyTo, Request, RequestHead};
 use super::settings::ShardSettings;
 use super::transfers::Asked as FilesAsked;
 use crate::directory::Directory;
@@ -86,6 +91,15 @@ pub(super) struct Clients {
     wants_snapshots: bool,
     /// What they asked about snapshot files in this turn.
     asked: Vec<FilesAsked>,
+    /// When this turn began.
+    now: Time,
+    blocking: blocking::Blocking,
+    caches: caches::Caches,
+    /// Invalidations for connections that any shard may have.
+    redirected: Vec<ClientsAsk>,
+    exchanges: Vec<migrating::Exchange>,
+    /// What the commands of suspended clients ask of groups next.
+    steps: Vec<Request>,
     /// Who has subscribed to what.
     channels: Channels<SocketId>,
     /// What is to be told to the clients of all shards, and where the answers go.
@@ -120,6 +134,16 @@ impl Clients {
             scratch: Vec::new(),
             wants_snapshots: false,
             asked: Vec::new(),
+            now: Time(0),
+            blocking: blocking::Blocking::new(Home {
+                node: settings.directory.node.0.into(),
+                shard: settings.shard,
+                start: settings.seed,
+            }),
+            caches: caches::Caches::default(),
+            redirected: Vec::new(),
+            exchanges: Vec::new(),
+            steps: Vec::new(),
             channels: Channels::default(),
             broadcasts: Vec::new(),
             clients_asked: Vec::new(),
@@ -254,7 +278,9 @@ impl Clients {
     pub(super) fn end(&mut self, socket: SocketId, orderly: bool, actions: &mut Vec<Action>) {
         let Some(slot) = self.find(socket) else { return };
         if orderly {
-            self.table[slot].as_mut().expect("just found").ended = true;
+            let client = self.table[slot].as_mut().expect("just found");
+            client.ended = true;
+            client.waiter().into_iter().for_each(|number| self.advance_waiter(number));
             self.touch(slot);
         } else {
             self.close(slot, actions);
@@ -271,6 +297,8 @@ impl Clients {
     fn close(&mut self, slot: usize, actions: &mut Vec<Action>) {
         if let Some(mut client) = self.table[slot].take() {
             client.session.end().into_iter().for_each(|change| self.channels.change(client.socket, change));
+            client.waiter().into_iter().for_each(|number| self.abandon(number, b""));
+            self.untrack(client.session.id);
             actions.push(Action::Close { socket: client.socket });
             self.held.change(client.counted, Held::default());
             self.count -= 1;
@@ -311,6 +339,7 @@ impl Clients {
         for (arrival, used) in arrivals.into_iter().zip(used) {
             let Some(slot) = self.find(arrival.socket) else { continue };
             let client = self.table[slot].as_mut().expect("just found");
+            let used = &client.resumes_at.take().unwrap_or(*used);
             match arrival.bytes {
                 _ if client.closing => {}
                 ArrivedBytes::Fresh(data) if *used < data.len() => client.input.push(&data[*used..]),
@@ -335,7 +364,15 @@ impl Clients {
             Outcome::Busy => BUSY,
             Outcome::Stopping => STOPPING,
         };
-        client.answered(bytes.len());
+        match client.suspended.as_mut().filter(|(of, _)| *of == reply) {
+            Some(&mut (_, Suspension::Blocked(number))) => return self.attempted(number, outcome, bytes),
+            Some((_, Suspension::Migrating(migration))) => {
+                let heard =
+                    migration.take().and_then(|mut migration| Some((migration.hear(bytes)?, migration)));
+                return heard.into_iter().for_each(|(step, migration)| self.migrate(slot, migration, step));
+            }
+            None => client.answered(bytes.len()),
+        }
         let unread_max = if self.held.unread_bytes > SHARD_UNREAD_BYTES_MAX {
             UNWRITTEN_BYTES_MAX
         } else {
@@ -361,6 +398,52 @@ impl Clients {
             }
         }
         self.touch(slot);
+    }
+
+    pub(super) fn set_time(&mut self, now: Time) {
+        self.now = now;
+    }
+
+    /// Asks a group for a step of a suspended client's command.
+    fn ask_group(&mut self, group: GroupId, kind: Kind, reply_to: ReplyTo, bytes: Vec<u8>) {
+        let deadline = Time(self.now.0 + self.deadline_us);
+        self.steps
+            .push(Request { head: RequestHead { group, kind, reply_to, deadline, proxied: false }, bytes });
+    }
+
+    /// Ends the command of a suspended client with a group's reply.
+    fn resume(&mut self, slot: usize, reply: &[u8]) {
+        let Some(client) = &mut self.table[slot] else { return };
+        let Some((place, _)) = client.suspended.take() else { return };
+        let proto = client.session.proto;
+        client.fill(place, |out| to_proto(reply, proto, out));
+        self.touch(slot);
+    }
+
+    /// What this node's replica of a group has for clients.
+    pub(super) fn hear_notices(&mut self, group: GroupId, notices: &[Notice]) {
+        let mut changed = std::collections::BTreeSet::new();
+        for notice in notices {
+            match notice {
+                Notice::Waiter(waiter, news) => self.hear_news(*waiter, news),
+                Notice::Restored => {
+                    self.missed_news(group);
+                    self.all_keys_changed();
+                }
+                Notice::Changed(key) => changed.extend([&key[..]]),
+                Notice::AllChanged => self.all_keys_changed(),
+                Notice::Event { name, db, key } => {
+                    for (channel, message) in self.directory.events().messages(name, *db, key) {
+                        self.hear(&Broadcast::Publish {
+                            sort: redis::channels::Sort::Channel,
+                            channel,
+                            message: message.to_vec(),
+                        });
+                    }
+                }
+            }
+        }
+        self.keys_changed(&changed);
     }
 
     fn touch(&mut self, slot: usize) {
@@ -421,6 +504,7 @@ impl Clients {
     /// The node stops: nothing new is asked of groups.
     pub(super) fn begin_stop(&mut self) {
         self.is_stopping = true;
+        self.advance_waiters();
     }
 
     /// Whether some client waits for an answer, or for the rest of one.
@@ -438,6 +522,7 @@ impl Clients {
         for slot in 0..self.table.len() {
             let Some(client) = self.table[slot].as_mut() else { continue };
             if !client.replies.is_empty() {
+                client.suspended = None;
                 client.replies.fill_all(UNKNOWN, &mut client.out);
                 self.touch(slot);
             }
@@ -460,6 +545,8 @@ impl Clients {
     /// Looks after clients that do not read their replies, and disconnects those that have not for too long.
     pub(super) fn tick(&mut self, now: Time, actions: &mut Vec<Action>) {
         self.settle_logins();
+        self.advance_waiters();
+        self.take_exchanges();
         let needs_login = self.directory.access.needs_login();
         for slot in 0..self.table.len() {
             let Some(client) = self.table[slot].as_mut() else { continue };
@@ -518,6 +605,10 @@ impl Clients {
         std::mem::take(&mut self.clients_asked)
     }
 
+    pub(super) fn take_redirected(&mut self) -> Vec<ClientsAsk> {
+        std::mem::take(&mut self.redirected)
+    }
+
     pub(super) fn take_broadcasts(&mut self) -> Vec<(Broadcast, ReplyTo)> {
         std::mem::take(&mut self.broadcasts)
     }
@@ -543,11 +634,15 @@ impl Clients {
     /// Answers, as RESP, what is asked of the clients of this shard.
     pub(super) fn asked(&mut self, ask: &ClientsAsk, asker: ReplyTo, actions: &mut Vec<Action>) -> Vec<u8> {
         let now = crate::resp::ClusterView::unix_time(&self.view);
-        let (ClientsAsk::List(filter) | ClientsAsk::Kill(filter)) = ask;
+        let (ClientsAsk::List(filter)
+        | ClientsAsk::Kill(filter)
+        | ClientsAsk::Unblock(filter, _)
+        | ClientsAsk::Invalidate(filter, _)) = ask;
         let is_taken = |client: &Client| !client.closing && filter.takes(&client.session, now);
         let taken =
             self.table.iter().enumerate().filter_map(|(slot, client)| Some((slot, client.as_deref()?)));
-        let taken: Vec<usize> = taken.filter(|(_, client)| is_taken(client)).map(|(slot, _)| slot).collect();
+        let mut taken: Vec<usize> =
+            taken.filter(|(_, client)| is_taken(client)).map(|(slot, _)| slot).collect();
         let mut answer = Vec::new();
         if let ClientsAsk::List(_) = ask {
             let lines = taken.iter().filter_map(|slot| self.table[*slot].as_ref());
@@ -555,8 +650,15 @@ impl Clients {
             net::resp::reply::bulk(&mut answer, lines.as_bytes());
             return answer;
         }
+        match ask {
+            ClientsAsk::Unblock(_, reply) => taken.retain(|slot| self.unblock(*slot, reply)),
+            ClientsAsk::Invalidate(_, keys) => {
+                taken.iter().for_each(|slot| self.tell_invalidation(*slot, keys.as_deref()))
+            }
+            ClientsAsk::List(_) | ClientsAsk::Kill(_) => {}
+        }
         net::resp::reply::integer(&mut answer, i64::try_from(taken.len()).unwrap_or(i64::MAX));
-        for slot in taken {
+        for slot in taken.into_iter().filter(|_| matches!(ask, ClientsAsk::Kill(_))) {
             let client = self.table[slot].as_mut().expect("just seen");
             match asker {
                 // Who ends itself is told so first.
@@ -582,7 +684,10 @@ impl Clients {
 
     /// True when input that waited can go on at once.
     pub(super) fn has_more(&self) -> bool {
-        !self.unblocked.is_empty() || !self.broadcasts.is_empty()
+        !self.unblocked.is_empty()
+            || !self.broadcasts.is_empty()
+            || !self.steps.is_empty()
+            || !self.redirected.is_empty()
     }
 }
 

@@ -198,6 +198,7 @@ impl<D: Disk> Shard<D> {
                 ShardMessage::Broadcast { what, also_nodes, reply_to } => {
                     self.broadcast(&what, Reach { shards: false, nodes: also_nodes }, reply_to);
                 }
+                ShardMessage::Notices { group, notices } => self.clients.hear_notices(group, &notices),
                 ShardMessage::Counts { number, bytes } => self.add_counts(number, &bytes),
                 ShardMessage::Call { group, kind, deadline, bytes, completer } => {
                     let reply_to = ReplyTo::Handle { call: self.calls.open(completer, bytes.len()) };
@@ -217,6 +218,12 @@ impl<D: Disk> Shard<D> {
 
     /// Has the clients of all shards asked what one of ours wants to know.
     pub(super) fn ask_all_clients(&mut self) {
+        for ask in self.clients.take_redirected() {
+            self.ask_clients(&ask, ReplyTo::Nobody);
+            for shard in self.mesh.others(self.shard) {
+                self.mesh.send(shard, ShardMessage::Clients { ask: ask.clone(), reply_to: ReplyTo::Nobody });
+            }
+        }
         for (ask, socket, slot) in self.clients.take_clients_asked() {
             for shard in 0..self.directory.placement.shards {
                 let (part, me) = (u32::from(shard), self.shard);

@@ -36,6 +36,8 @@ pub(crate) enum ShardMessage {
     Broadcast { what: Arc<Broadcast>, also_nodes: bool, reply_to: ReplyTo },
     /// What a shard answers to that.
     Counts { number: u64, bytes: Vec<u8> },
+    /// What a replica on another shard has for clients.
+    Notices { group: GroupId, notices: Arc<[redis::notice::Notice]> },
     /// A call through the library.
     Call { group: GroupId, kind: Kind, deadline: Time, bytes: Vec<u8>, completer: Completer<CallAnswer> },
     /// The cluster has formed, or taken this node in: the file, as synced to this node's disk.

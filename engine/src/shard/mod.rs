@@ -42,6 +42,7 @@ mod membership;
 mod message;
 mod milestones;
 mod neighbours;
+mod notices;
 mod opening;
 mod outbox;
 mod peers;
@@ -284,6 +285,7 @@ impl<D: Disk> Shard<D> {
     ) -> Result<(), Fatal> {
         self.now = now;
         self.more = false;
+        self.clients.set_time(now);
         self.log.note_time(now);
         self.take_durable()?;
         self.take_loaded();

@@ -88,6 +88,8 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("maintenance.waits", BySeeds),
     ("transfer.beside_load", BySeeds),
     ("kv.counts_again", BySeeds),
+    ("waiting.enqueued", Reached::ByTypedSeeds),
+    ("waiting.turn_lapsed", Reached::ByTypedSeeds),
     ("cache.filters_loaded", BySeeds),
     ("cache.index_loaded", BySeeds),
     ("save.machine_is_busy", BySeeds),

@@ -64,6 +64,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("store.evicted_rows_are_lost", "a table counts as complete although keys were put out of it"),
     ("store.flushed_items_dropped", "what a save has written is lost to reads after it"),
+    ("types.old_score_stays", "a member that gets a new score keeps its old one, too"),
     ("store.delete_leaves_no_tombstone", "what is deleted after a save comes back at once"),
     ("store.flush_forgets_tombstones", "what is deleted between two saves comes back at a restart"),
     ("store.compaction_keeps_deleted_range", "keys of a deleted range come back when their file is merged"),
@@ -112,6 +113,7 @@ pub type Play = fn(fastrand::Rng, Trace);
 /// timing has made one useless, its bug is looked for from seed 0 on, and the seed that catches it then belongs here.
 /// A bug with the seed of a typed life is looked for among those.
 pub const MET_BY: &[(&str, u64)] = &[
+    ("types.old_score_stays", 1_000_000_000),
     ("log.failed_write_ignored", 74),
     ("log.bodies_unverified", 103),
     ("log.seam_ignored", 96),

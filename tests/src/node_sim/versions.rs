@@ -72,6 +72,10 @@ macro_rules! passes_on_commands {
             self.machine.look_ahead_at(entry, level, command);
         }
 
+        fn take_notices(&mut self) -> Vec<redis::notice::Notice> {
+            self.machine.take_notices()
+        }
+
         fn due_ms(&self) -> u64 {
             self.machine.due_ms()
         }

@@ -4,6 +4,7 @@ use net::resp::{Proto, parse_integer, reply};
 
 use super::bits::{offset, write_bytes};
 use crate::NOT_AN_INTEGER;
+use crate::notice::Class;
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
 use crate::work::{Job, Stop};
@@ -167,7 +168,7 @@ fn integer(out: &mut Vec<u8>, number: i128) {
 fn read(job: &mut Job<'_>, steps: &[Step]) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (keys, out) = job.read()?;
-    let value = keys.get(db, key).unwrap_or_default();
+    let value = keys.string(db, key)?.unwrap_or_default();
     reply::array_header(out, steps.len());
     steps.iter().for_each(|step| integer(out, step.read(value)));
     Ok(())
@@ -179,12 +180,13 @@ fn write(job: &mut Job<'_>, steps: &[Step]) -> Result<(), Stop> {
     let Some(end) = writes.map(|step| step.bytes().1).max() else { return read(job, steps) };
     let (keys, out) = job.write()?;
     // The string is long enough from the first step on, whatever comes of it.
-    if keys.get(db, key).is_none_or(|value| value.len() < end) {
+    if keys.string(db, key)?.is_none_or(|value| value.len() < end) {
         write_bytes(keys, (db, key), end - 1, &[0]);
     }
+    keys.notify(Class::String, "setbit", db, key);
     reply::array_header(out, steps.len());
     for step in steps {
-        let value = keys.get(db, key).unwrap_or_default();
+        let value = keys.string(db, key)?.unwrap_or_default();
         let before = step.read(value);
         let asked = match step.change {
             Change::None => {

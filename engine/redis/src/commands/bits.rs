@@ -4,6 +4,7 @@ use net::resp::{parse_integer, reply};
 
 use crate::command::VALUE_BYTES_MAX;
 use crate::keyspace::{Expires, Keyspace};
+use crate::notice::Class;
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
 use crate::work::{Job, Stop, count};
@@ -62,7 +63,7 @@ fn get_bit(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (byte, place) = byte_of(offset(job.args[2], 1, 1)?);
     let (keys, out) = job.read()?;
-    let byte = keys.get(db, key).and_then(|value| value.get(byte)).copied().unwrap_or(0);
+    let byte = keys.string(db, key)?.and_then(|value| value.get(byte)).copied().unwrap_or(0);
     reply::integer(out, (byte >> place & 1).into());
     Ok(())
 }
@@ -76,9 +77,10 @@ fn set_bit(job: &mut Job<'_>) -> Result<(), Stop> {
         _ => return Err("ERR bit is not an integer or out of range".into()),
     };
     let (keys, out) = job.write()?;
-    let before = keys.get(db, key).and_then(|value| value.get(byte)).copied().unwrap_or(0);
+    let before = keys.string(db, key)?.and_then(|value| value.get(byte)).copied().unwrap_or(0);
     let after = before & !(1 << place) | bit << place;
     write_bytes(keys, (db, key), byte, &[after]);
+    keys.notify(Class::String, "setbit", db, key);
     reply::integer(out, (before >> place & 1).into());
     Ok(())
 }
@@ -138,7 +140,7 @@ fn bit_count(job: &mut Job<'_>) -> Result<(), Stop> {
     }
     let range = Range::parse(job, 2)?;
     let (keys, out) = job.read()?;
-    let value = keys.get(db, key).unwrap_or_default();
+    let value = keys.string(db, key)?.unwrap_or_default();
     // BITPOS cuts such a range to the value first, and may find something.
     let is_reversed = range.start < 0 && range.end < 0 && range.start > range.end;
     let range = range.of(value.len()).filter(|_| !is_reversed);
@@ -156,7 +158,7 @@ fn bit_pos(job: &mut Job<'_>) -> Result<(), Stop> {
     };
     let (range, has_end) = (Range::parse(job, 3)?, job.args.len() > 4);
     let (keys, out) = job.read()?;
-    let Some(value) = keys.get(db, key) else {
+    let Some(value) = keys.string(db, key)? else {
         reply::integer(out, if wanted { -1 } else { 0 });
         return Ok(());
     };
@@ -190,6 +192,7 @@ fn bit_op(job: &mut Job<'_>) -> Result<(), Stop> {
     (3..job.args.len()).try_for_each(|at| job.key(at).map(drop))?;
     let is_not = sources.len() == 1 && job.is(1, "NOT");
     let (keys, out) = job.write()?;
+    sources.iter().try_for_each(|key| keys.string(db, key).map(drop))?;
     let value = |key: &[u8]| keys.get(db, key).unwrap_or_default();
     let len = sources.iter().map(|key| value(key).len()).max().unwrap_or(0);
     let mut result = value(sources[0]).to_vec();
@@ -202,9 +205,9 @@ fn bit_op(job: &mut Job<'_>) -> Result<(), Stop> {
         result.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, other));
     }
     if result.is_empty() {
-        keys.remove(db, into);
+        keys.delete(db, into);
     } else {
-        keys.put(db, into, &result, Expires::Never);
+        super::strings::store(keys, (db, into), &result, Expires::Never);
     }
     count(out, len);
     Ok(())

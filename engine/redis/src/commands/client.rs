@@ -1,6 +1,8 @@
 //! CLIENT: what a connection is called, and what is known about it.
 
+use super::tracking;
 use super::transactions::Transaction;
+use crate::args::is;
 use crate::channels::Sort;
 use crate::gather::Gather;
 use crate::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error};
@@ -25,6 +27,13 @@ const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Fron
 pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
     .about("connection", "2.4.0", "Commands about the connection")
     .with(&[
+        row("caching", "client|caching", 3, tracking::caching)
+            .since("6.0.0", "Whether the keys of the next command are tracked"),
+        row("getredir", "client|getredir", 2, |ask| {
+            reply::integer(ask.out, ask.session.redirect());
+            Plan::Done
+        })
+        .since("6.0.0", "Which connection gets this one's invalidations"),
         row("getname", "client|getname", 2, |ask| {
             match ask.session.name.as_slice() {
                 b"" => reply::null(ask.out, ask.session.proto),
@@ -92,7 +101,29 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             Plan::Done
         })
         .about("", "2.6.9", "Names the connection"),
+        row("tracking", "client|tracking", -3, tracking::switch)
+            .since("6.0.0", "Whether the connection hears of keys that change"),
+        row("trackinginfo", "client|trackinginfo", 2, tracking::describe)
+            .since("6.2.0", "How the connection tracks keys"),
+        row("unblock", "client|unblock", -3, unblock)
+            .flags("admin noscript loading stale")
+            .since("5.0.0", "Ends the blocking command of a connection"),
     ])];
+
+fn unblock<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let reply = match ask.args[3..] {
+        [] => crate::waiting::Blocked::TIMED_OUT,
+        [how] if is(how, "TIMEOUT") => crate::waiting::Blocked::TIMED_OUT,
+        [how] if is(how, "ERROR") => b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n",
+        _ => return refuse(ask.out, format_args!("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+    };
+    match parse_integer(ask.args[2]) {
+        Some(id) => {
+            Plan::Clients(ClientsAsk::Unblock(ClientFilter::of(id.cast_unsigned()), reply), Gather::sum)
+        }
+        None => refuse(ask.out, format_args!("{}", crate::NOT_AN_INTEGER)),
+    }
+}
 
 fn on_or_off<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if !ask.args[2].eq_ignore_ascii_case(b"on") && !ask.args[2].eq_ignore_ascii_case(b"off") {
@@ -145,9 +176,18 @@ pub enum ClientsAsk {
     List(ClientFilter),
     /// To be disconnected.
     Kill(ClientFilter),
+    /// To end a blocking command with this reply.
+    Unblock(ClientFilter, &'static [u8]),
+    /// To be told that keys have changed, or all of them.
+    Invalidate(ClientFilter, Option<Vec<Vec<u8>>>),
 }
 
 impl ClientFilter {
+    /// The connection of an id.
+    pub fn of(id: u64) -> ClientFilter {
+        ClientFilter { ids: Some(vec![id.cast_signed()]), ..ClientFilter::default() }
+    }
+
     /// Whether it takes a connection.
     pub fn takes(&self, session: &Session, now: Duration) -> bool {
         let is = |wanted: &Option<String>, address: std::net::SocketAddr| {
@@ -243,7 +283,7 @@ pub fn line(session: &Session, now: Duration) -> String {
     let mut line = format!(
         "id={} addr={} laddr={} fd=0 name={name} age={age} idle=0 flags={} db={} sub={} psub={} ssub={} multi={} \
          qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
-         user=default redir=-1 resp={resp}",
+         user=default redir={} resp={resp}",
         session.id,
         session.address,
         session.local_address,
@@ -254,6 +294,7 @@ pub fn line(session: &Session, now: Duration) -> String {
         count(Sort::Shard),
         session.transaction.as_ref().map_or(-1, Transaction::len),
         session.last_command,
+        session.redirect(),
     );
     let library = [("lib-name", &session.lib_name), ("lib-ver", &session.lib_version)];
     for (field, value) in library.into_iter().filter(|(_, value)| !value.is_empty()) {

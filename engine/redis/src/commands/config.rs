@@ -1,6 +1,7 @@
 //! CONFIG: the settings that Redis's clients and tools ask for.
 
 use super::acl::change_passwords;
+use crate::notice::Events;
 use crate::password::{Password, PasswordChange};
 use crate::plan::{Ask, Plan, container, refuse_bytes, syntax_error};
 use crate::table::{Front, Row};
@@ -10,7 +11,7 @@ use net::resp::{Proto, reply};
 use std::borrow::Cow;
 
 /// Settings that are as they are: what tools decide on, answered truthfully.
-const FIXED: [(&str, &str); 17] = [
+const FIXED: [(&str, &str); 16] = [
     ("appendfsync", "always"),
     ("appendonly", "yes"),
     ("bind", ""),
@@ -22,7 +23,6 @@ const FIXED: [(&str, &str); 17] = [
     ("maxmemory-samples", "5"),
     ("min-replicas-max-lag", "10"),
     ("min-replicas-to-write", "0"),
-    ("notify-keyspace-events", ""),
     ("protected-mode", "yes"),
     ("replica-read-only", "yes"),
     ("save", ""),
@@ -34,16 +34,18 @@ const FIXED: [(&str, &str); 17] = [
 const PASSWORD: &str = "requirepass";
 
 /// Settings of things that are not there, with Redis's values. Setting them is accepted and changes nothing.
-const HARMLESS: [(&str, &str); 32] = [
+const HARMLESS: [(&str, &str); 36] = [
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
     ("auto-aof-rewrite-percentage", "100"),
+    ("busy-reply-threshold", "5000"),
     ("client-query-buffer-limit", "1073741824"),
     ("dynamic-hz", "yes"),
     ("hash-max-listpack-entries", "512"),
     ("hash-max-listpack-value", "64"),
     ("hash-max-ziplist-entries", "512"),
     ("hash-max-ziplist-value", "64"),
+    ("hll-sparse-max-bytes", "3000"),
     ("hz", "10"),
     ("latency-monitor-threshold", "0"),
     ("latency-tracking", "yes"),
@@ -62,11 +64,13 @@ const HARMLESS: [(&str, &str); 32] = [
     ("set-max-intset-entries", "512"),
     ("slowlog-log-slower-than", "10000"),
     ("slowlog-max-len", "128"),
+    ("stream-node-max-bytes", "4096"),
     ("stream-node-max-entries", "100"),
     ("tracking-table-max-keys", "1000000"),
     ("zset-max-listpack-entries", "128"),
     ("zset-max-listpack-value", "64"),
     ("zset-max-ziplist-entries", "128"),
+    ("zset-max-ziplist-value", "64"),
 ];
 
 const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
@@ -127,6 +131,7 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         ("databases", Cow::from(databases.to_string())),
         ("cluster-enabled", Cow::Borrowed(cluster)),
         ("maxclients", view.statistics().clients_max.to_string().into()),
+        (Events::SETTING, view.events().to_string().into()),
         ("port", port.to_string().into()),
         ("tcp-keepalive", runtime::KEEPALIVE.as_secs().to_string().into()),
         // Servers know digests only.
@@ -136,6 +141,8 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
     fixed.chain(variable).collect()
 }
 
+const FAILED: &[u8] = b"ERR CONFIG SET failed (possibly related to argument '";
+
 fn set<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let (pairs, out) = (&ask.args[2..], &mut *ask.out);
     if !pairs.len().is_multiple_of(2) {
@@ -143,7 +150,7 @@ fn set<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     }
     let all = all(ask.view);
     let find = |name: &[u8]| all.iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
-    let mut password = None;
+    let (mut password, mut events) = (None, None);
     for pair in pairs.chunks(2) {
         let Some((name, value)) = find(pair[0]) else {
             let text = b"ERR Unknown option or number of arguments for CONFIG SET - '";
@@ -152,10 +159,26 @@ fn set<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         let harmless = HARMLESS.iter().any(|(known, _)| known == name);
         if *name == PASSWORD {
             password = Some(pair[1]);
+        } else if *name == Events::SETTING {
+            events = Events::parse(&String::from_utf8_lossy(pair[1]));
+            if events.is_none() {
+                return refuse_bytes(
+                    out,
+                    &[FAILED, pair[0], b"') - Invalid event class character. Use 'Ag$lshzxeKEtmdn'."],
+                );
+            }
         } else if !harmless && value.as_bytes() != pair[1] {
-            let text = b"ERR CONFIG SET failed (possibly related to argument '";
-            return refuse_bytes(out, &[text, pair[0], b"') - can't set immutable config"]);
+            return refuse_bytes(out, &[FAILED, pair[0], b"') - can't set immutable config"]);
         }
+    }
+    // The first release accepts the setting's one value.
+    let is_first = ask.view.level() == net::level::Level::FIRST;
+    if let Some(events) = events.filter(|events| !is_first || *events != Events::default()) {
+        let plan = match password {
+            Some(_) => Err(format!("ERR set {PASSWORD} and {} one after the other", Events::SETTING)),
+            None => ask.view.change_events(events),
+        };
+        return plan.unwrap_or_else(|reason| refuse_bytes(out, &[reason.as_bytes()]));
     }
     match password {
         Some(clear) if !clear.is_empty() || ask.view.needs_login() => {

@@ -2,9 +2,10 @@
 
 use net::resp::{Proto, reply};
 
+use crate::answer::field;
 use crate::glob;
 use crate::plan::{Ask, Plan, refuse, syntax_error};
-use crate::table::{Front, Keys, Row, all, find};
+use crate::table::{Front, Keys, Movable, Row, all, find};
 use crate::view::ClusterView;
 
 const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
@@ -29,9 +30,14 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
             Plan::Done
         })
         .about("", "7.0.0", "What commands are for"),
-        row("getkeys", "command|getkeys", -4, |ask| get_keys(&ask.args[2..], ask.out))
-            .hints("@connection", "")
-            .about("", "2.8.13", "The keys in a command"),
+        row("getkeys", "command|getkeys", -4, |ask| get_keys(ask, false)).hints("@connection", "").about(
+            "",
+            "2.8.13",
+            "The keys in a command",
+        ),
+        row("getkeysandflags", "command|getkeysandflags", -4, |ask| get_keys(ask, true))
+            .tips("")
+            .since("7.0.0", "The keys in a command, and what it does to each"),
         row("help", "command|help", 2, help).hints("@connection", "").about(
             "",
             "5.0.0",
@@ -82,34 +88,17 @@ fn describe(row: &Row, proto: Proto, out: &mut Vec<u8>) {
     reply::bulk(out, row.full_name.as_bytes());
     reply::integer(out, row.arity.into());
     words(row.flags, proto, out);
-    let is_counted = row.keys.counted_at > 0;
-    let Keys { first, last, step, .. } = if is_counted { Keys::NONE } else { row.keys };
+    let Keys { first, last, step, .. } = row.keys;
     for position in [first, last, step] {
         reply::integer(out, position.into());
     }
-    let categories = [row.categories, derived_categories(row.flags)].join(" ");
+    let categories = row.all_categories().collect::<Vec<_>>().join(" ");
     words(&categories, proto, out);
     reply::set_header(out, row.tips.split_whitespace().count(), proto);
     row.tips.split_whitespace().for_each(|tip| reply::bulk(out, tip.as_bytes()));
     key_specs(row, proto, out);
     reply::set_header(out, row.subcommands.len(), proto);
     row.subcommands.iter().for_each(|sub| describe(sub, proto, out));
-}
-
-/// The categories that follow from flags.
-fn derived_categories(flags: &str) -> &'static str {
-    let has = |flag: &str| flags.split_whitespace().any(|has| has == flag);
-    // Scripts that change nothing read nothing either, as far as rights go.
-    let reads = has("readonly") && !has("no_mandatory_keys");
-    match (has("admin"), has("write"), reads, has("fast")) {
-        (true, ..) => "@admin @slow @dangerous",
-        (_, true, _, true) => "@write @fast",
-        (_, true, _, false) => "@write @slow",
-        (_, _, true, true) => "@read @fast",
-        (_, _, true, false) => "@read @slow",
-        (.., true) => "@fast",
-        (.., false) => "@slow",
-    }
 }
 
 fn words(words: &str, proto: Proto, out: &mut Vec<u8>) {
@@ -119,46 +108,34 @@ fn words(words: &str, proto: Proto, out: &mut Vec<u8>) {
     }
 }
 
-/// Of a command whose first key is used in another way than the rest there are two.
+/// One for each of the row's key flags: the first key if it is used in another way than the rest, the rest, the movable ones.
 fn key_specs(row: &Row, proto: Proto, out: &mut Vec<u8>) {
-    let Keys { first, last, step, counted_at } = row.keys;
-    let of_range = |first: i8, last: i8| if last < 0 { last } else { last - first };
-    match row.key_flags.split_once("; ") {
-        _ if first == 0 => reply::set_header(out, 0, proto),
-        _ if counted_at > 0 => {
-            reply::set_header(out, 1, proto);
-            let find = [("keynumidx", 0), ("firstkey", 1), ("keystep", step)];
-            key_spec(row.key_flags, counted_at, ("keynum", &find), proto, out);
-        }
-        None => {
-            reply::set_header(out, 1, proto);
-            let find = [("lastkey", of_range(first, last)), ("keystep", step), ("limit", 0)];
-            key_spec(row.key_flags, first, ("range", &find), proto, out);
-        }
-        Some((flags, others)) => {
-            reply::set_header(out, 2, proto);
-            let find = |last| [("lastkey", last), ("keystep", step), ("limit", 0)];
-            key_spec(flags, first, ("range", &find(0)), proto, out);
-            key_spec(others, first + 1, ("range", &find(of_range(first + 1, last))), proto, out);
-        }
-    }
-}
-
-fn key_spec(flags: &str, first: i8, (kind, find): (&str, &[(&str, i8)]), proto: Proto, out: &mut Vec<u8>) {
-    reply::map_header(out, 3, proto);
-    reply::bulk(out, b"flags");
-    words(flags, proto, out);
-    let search: &[(&str, i8)] = &[("index", first)];
-    for (field, kind, numbers) in [("begin_search", "index", search), ("find_keys", kind, find)] {
-        reply::bulk(out, field.as_bytes());
-        reply::map_header(out, 2, proto);
-        reply::bulk(out, b"type");
-        reply::bulk(out, kind.as_bytes());
-        reply::bulk(out, b"spec");
-        reply::map_header(out, numbers.len(), proto);
-        for &(name, number) in numbers {
-            reply::bulk(out, name.as_bytes());
-            reply::integer(out, number.into());
+    let Keys { first, last, step, movable, .. } = row.keys;
+    let all: Vec<&str> = row.key_flags.split_terminator("; ").collect();
+    let fixed = all.len() - movable.len();
+    let range = |last, step, limit| ("range", vec![("lastkey", last), ("keystep", step), ("limit", limit)]);
+    let index = |at| ("index", vec![("index", at)]);
+    reply::set_header(out, all.len(), proto);
+    for ((number, flags), first) in all.iter().enumerate().zip(first..) {
+        let (word, begin, find) = match number.checked_sub(fixed).map(|at| movable[at]) {
+            None if number + 1 < fixed => (None, index(first), range(0, step, 0)),
+            None => (None, index(first), range(if last < 0 { last } else { last - first }, step, 0)),
+            Some(Movable::Counted(at)) => {
+                (None, index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]))
+            }
+            Some(Movable::Keyword { word, from, last, limit }) => {
+                (Some(word), ("keyword", vec![("startfrom", from)]), range(last, 1, limit))
+            }
+            Some(Movable::Unknown) => (None, ("unknown", Vec::new()), ("unknown", Vec::new())),
+        };
+        reply::map_header(out, 3, proto);
+        words(flags, proto, field(out, "flags"));
+        for (name, word, (kind, numbers)) in [("begin_search", word, begin), ("find_keys", None, find)] {
+            reply::map_header(field(out, name), 2, proto);
+            reply::bulk(field(out, "type"), kind.as_bytes());
+            reply::map_header(field(out, "spec"), numbers.len() + usize::from(word.is_some()), proto);
+            word.into_iter().for_each(|word| reply::bulk(field(out, "keyword"), word.as_bytes()));
+            numbers.into_iter().for_each(|(name, number)| reply::integer(field(out, name), number.into()));
         }
     }
 }
@@ -194,13 +171,9 @@ fn list<'a>(args: &[&[u8]], view: &dyn ClusterView, out: &mut Vec<u8>) -> Plan<'
         [filter, by, what] if filter.eq_ignore_ascii_case(b"FILTERBY") => {
             let what = what.to_ascii_lowercase();
             match &*by.to_ascii_lowercase() {
-                b"pattern" => Box::new(move |row| glob::matches(&what, row.name.as_bytes())),
+                b"pattern" => Box::new(move |row| glob::matches(&what, row.full_name.as_bytes())),
                 b"aclcat" => Box::new(move |row| {
-                    let mut all = row
-                        .categories
-                        .split_whitespace()
-                        .chain(derived_categories(row.flags).split_whitespace());
-                    all.any(|category| category.as_bytes()[1..] == *what)
+                    row.all_categories().any(|category| category.as_bytes()[1..] == *what)
                 }),
                 b"module" => Box::new(|_| false),
                 _ => return syntax_error(out),
@@ -208,24 +181,40 @@ fn list<'a>(args: &[&[u8]], view: &dyn ClusterView, out: &mut Vec<u8>) -> Plan<'
         }
         _ => return syntax_error(out),
     };
-    let found: Vec<&Row> = all(view).filter(|row| wanted(row)).collect();
+    let found: Vec<&Row> = all(view)
+        .flat_map(|row| std::iter::once(row).chain(row.subcommands))
+        .filter(|row| wanted(row))
+        .collect();
     reply::array_header(out, found.len());
-    found.iter().for_each(|row| reply::bulk(out, row.name.as_bytes()));
+    found.iter().for_each(|row| reply::bulk(out, row.full_name.as_bytes()));
     Plan::Done
 }
 
-fn get_keys<'a>(command: &'a [&'a [u8]], out: &mut Vec<u8>) -> Plan<'a> {
-    let Some(row) = find(command[0]) else {
+fn get_keys<'a>(ask: Ask<'a, '_>, with_flags: bool) -> Plan<'a> {
+    let (command, out) = (&ask.args[2..], ask.out);
+    let Some(row) = find(command[0]).map(|row| row.called(command)) else {
         return refuse(out, format_args!("ERR Invalid command specified"));
     };
-    if row.keys.first == 0 {
+    if row.keys.is_none() || row.key_flags == "not_key" {
         return refuse(out, format_args!("ERR The command has no key arguments"));
     }
     if !row.takes(command.len()) {
         return refuse(out, format_args!("ERR Invalid number of arguments specified for command"));
     }
-    reply::array_header(out, row.keys.of(command).count());
-    row.keys.of(command).for_each(|key| reply::bulk(out, key));
+    let keys: Vec<_> = row.keys_and_flags(command).collect();
+    if keys.is_empty() && !row.has("no_mandatory_keys") {
+        return refuse(out, format_args!("ERR Invalid arguments specified for command"));
+    }
+    reply::array_header(out, keys.len());
+    for (key, flags) in keys {
+        if with_flags {
+            reply::array_header(out, 2);
+        }
+        reply::bulk(out, key);
+        if with_flags {
+            words(flags, ask.session.proto, out);
+        }
+    }
     Plan::Done
 }
 

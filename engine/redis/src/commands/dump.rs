@@ -1,5 +1,128 @@
-//! DUMP, RESTORE and MIGRATE.
+//! DUMP, RESTORE, MIGRATE, and the batches of `ringraft import`: values on their way between servers.
 
-use crate::table::Row;
+use std::num::NonZeroU64;
 
-pub(super) const ROWS: &[Row] = &[];
+use net::resp::reply;
+
+use super::scripting::on_leader_of;
+use crate::args::{Options, integer};
+use crate::keyspace::Expires;
+use crate::notice::Class;
+use crate::plan::{Ask, Plan, on_keys, refuse, syntax_error};
+use crate::rdb::stored::{self, Checked};
+use crate::rdb::{Payload, REPLAY, migrate};
+use crate::table::{Keys, Row};
+use crate::view::Redirect;
+use crate::work::{Job, Stop, value};
+
+pub(super) const ROWS: &[Row] = &[
+    Row::new("dump", 2, on_keys)
+        .flags("readonly")
+        .keys(Keys::ONE, "RO access")
+        .hints("@keyspace", "nondeterministic_output")
+        .about("generic", "2.6.0", "A value as a payload for RESTORE")
+        .work(203, dump),
+    Row::new("restore", -4, on_keys)
+        .flags("write denyoom")
+        .keys(Keys::ONE, "OW update")
+        .hints("@keyspace @dangerous", "")
+        .about("generic", "2.6.0", "Makes a key of a payload")
+        .work(204, restore),
+    Row::new("restore-asking", -4, on_keys)
+        .flags("write denyoom asking")
+        .keys(Keys::ONE, "OW update")
+        .hints("@keyspace @dangerous", "")
+        .about("server", "3.0.0", "RESTORE, as MIGRATE of a Redis Cluster sends it")
+        .work(205, restore),
+    Row::new("migrate", -6, |ask| {
+        migrate::Migration::plan(ask)
+            .map_or(crate::Plan::Done, |migration| crate::Plan::Migrate(Box::new(migration)))
+    })
+    .flags("write movablekeys")
+    .keys(migrate::KEYS, "RW access delete; RW access delete incomplete")
+    .hints("@keyspace @dangerous", "nondeterministic_output")
+    .about("generic", "2.6.0", "Moves keys to another server")
+    .work(migrate::NUMBER, migrate::work),
+    Row::new(REPLAY, -3, replay)
+        .flags("write denyoom admin noscript")
+        .keys(Keys::ONE, "RW access update")
+        .about(
+            "server",
+            "7.0.0",
+            "Applies a numbered batch of commands once, for ringraft import and restore",
+        )
+        .on_leader(207),
+];
+
+fn dump(job: &mut Job<'_>) -> Result<(), Stop> {
+    let (db, key) = job.key_in(1)?;
+    let (keys, out) = job.read()?;
+    value(keys.value(db, key).map(|found| stored::dump(found, keys)).transpose()?.as_deref(), out);
+    Ok(())
+}
+
+#[derive(Default)]
+struct RestoreOptions {
+    replaces: bool,
+    is_absolute: bool,
+    /// GROUPS, which Redis does not have: the payload adds counters and consumer groups to a stream.
+    adds_groups: bool,
+}
+
+impl RestoreOptions {
+    /// IDLETIME and FREQ are checked and have no effect: the use of a key is not replicated.
+    fn parse(mut words: Options<'_, '_>) -> Result<RestoreOptions, Stop> {
+        let (mut options, mut has_idle_time, mut has_frequency) = (RestoreOptions::default(), false, false);
+        loop {
+            if words.flag("replace") {
+                options.replaces = true;
+            } else if words.flag("absttl") {
+                options.is_absolute = true;
+            } else if words.flag("groups") {
+                options.adds_groups = true;
+            } else if !has_frequency && let Some([seconds]) = words.take("idletime") {
+                u64::try_from(integer(seconds)?).map_err(|_| "ERR Invalid IDLETIME value, must be >= 0")?;
+                has_idle_time = true;
+            } else if !has_idle_time && let Some([frequency]) = words.take("freq") {
+                u8::try_from(integer(frequency)?)
+                    .map_err(|_| "ERR Invalid FREQ value, must be >= 0 and <= 255")?;
+                has_frequency = true;
+            } else {
+                return words.end().map(|()| options);
+            }
+        }
+    }
+}
+
+fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
+    let (args, now_ms, at @ (db, key)) = (job.args, job.now_ms, job.key_in(1)?);
+    let options = RestoreOptions::parse(Options(&args[4..]))?;
+    let (keys, out) = job.write()?;
+    if !options.replaces && !options.adds_groups && keys.exists(db, key) {
+        return Err("BUSYKEY Target key name already exists.".into());
+    }
+    let ttl = u64::try_from(integer(args[2])?).map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
+    let start = if options.is_absolute || ttl == 0 { 0 } else { now_ms };
+    let deadline = NonZeroU64::new(start.saturating_add(ttl).min(i64::MAX.cast_unsigned()));
+    let value = Checked::new(Payload::open(args[3])?)?;
+    reply::ok(out);
+    if options.adds_groups {
+        value.store_groups(keys, at)?;
+    } else if deadline.is_some_and(|deadline| deadline.get() <= now_ms) {
+        keys.delete(db, key);
+        return Ok(());
+    } else {
+        value.store(keys, at, deadline.map_or(Expires::Never, Expires::At));
+    }
+    keys.notify(Class::Generic, "restore", db, key);
+    Ok(())
+}
+
+fn replay<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let Some((_, steps)) = crate::rdb::replay::parse(ask.args) else { return syntax_error(ask.out) };
+    if ask.view.redirect() == Redirect::Moved && steps.iter().any(|(db, _)| *db != 0) {
+        return refuse(ask.out, format_args!("ERR there is only database 0 in cluster mode"));
+    }
+    let marker = &ask.args[1..2];
+    on_leader_of(ask, marker)
+}

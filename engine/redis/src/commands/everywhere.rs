@@ -4,6 +4,7 @@ use net::resp::{parse_integer, reply};
 use raft::GroupId;
 
 use super::keys::database;
+use crate::SYNTAX;
 use crate::command::{Call, Command, List};
 use crate::gather::Gather;
 use crate::glob;
@@ -196,15 +197,14 @@ fn on_next<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
     Plan::One(Request { group, slot, command: Command::Scan { cursor, then, count, pattern, kind } })
 }
 
-struct ScanOptions<'a> {
-    count: u32,
-    pattern: Option<&'a [u8]>,
-    kind: Option<&'a [u8]>,
+pub(super) struct ScanOptions<'a> {
+    pub(super) count: u32,
+    pub(super) pattern: Option<&'a [u8]>,
+    pub(super) kind: Option<&'a [u8]>,
 }
 
 impl<'a> ScanOptions<'a> {
-    fn parse(args: &[&'a [u8]]) -> Result<ScanOptions<'a>, Stop> {
-        const SYNTAX: &str = "ERR syntax error";
+    pub(super) fn parse(args: &[&'a [u8]]) -> Result<ScanOptions<'a>, Stop> {
         let mut options = ScanOptions { count: 10, pattern: None, kind: None };
         for option in args.chunks(2) {
             let &[name, value] = option else { return Err(SYNTAX.into()) };
@@ -227,7 +227,7 @@ impl<'a> ScanOptions<'a> {
 }
 
 /// A cursor as Redis reads it, which is as C's `strtoul` does: a sign is welcome, and nothing at all is 0.
-fn cursor(text: &[u8]) -> Result<u64, Stop> {
+pub(super) fn cursor(text: &[u8]) -> Result<u64, Stop> {
     const INVALID: &str = "ERR invalid cursor";
     let (negative, digits) = match text {
         [b'-', digits @ ..] => (true, digits),
@@ -247,7 +247,7 @@ fn cursor(text: &[u8]) -> Result<u64, Stop> {
 }
 
 /// How many keys one SCAN looks at, whatever COUNT it asks for, so that no scan holds up the shard.
-const SCAN_COUNT_MAX: u32 = 16_384;
+pub(super) const SCAN_COUNT_MAX: u32 = 16_384;
 
 /// Some keys from a cursor on; after the last one the next cursor is `then`.
 pub(crate) fn scan(
@@ -259,7 +259,8 @@ pub(crate) fn scan(
     out: &mut Vec<u8>,
 ) {
     let pattern = pattern.filter(|pattern| pattern != b"*");
-    let all_of_kind = kind.is_none_or(|kind| kind.eq_ignore_ascii_case(b"string"));
+    let is_of_kind =
+        |key| kind.is_none_or(|kind| crate::args::is(kind, super::keys::type_name(keys.peek(db, key))));
     let mut left = count.clamp(1, SCAN_COUNT_MAX) as usize;
     let mut next = then;
     let mut found = Array::default();
@@ -270,7 +271,7 @@ pub(crate) fn scan(
         }
         left = left.saturating_sub(keys.len().max(1));
         for key in keys {
-            if all_of_kind && pattern.is_none_or(|pattern| glob::matches(pattern, key)) {
+            if pattern.is_none_or(|pattern| glob::matches(pattern, key)) && is_of_kind(key) {
                 found.push(key);
             }
         }

@@ -6,6 +6,7 @@ use net::resp::{parse_integer, reply};
 
 use crate::NOT_AN_INTEGER;
 use crate::keyspace::Keyspace;
+use crate::notice::Class;
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
 use crate::work::{Job, Stop};
@@ -109,9 +110,9 @@ impl AskedTime {
 /// Sets when a key expires; one whose time has passed is deleted.
 pub(crate) fn deadline(keys: &mut (impl Keyspace + ?Sized), (db, key): (u8, &[u8]), at: Option<NonZeroU64>) {
     if at.is_some_and(|at| at.get() <= keys.now_ms()) {
-        keys.remove(db, key);
-    } else {
-        keys.expire(db, key, at);
+        keys.delete(db, key);
+    } else if at.or_else(|| keys.expires(db, key)?).is_some() && keys.expire(db, key, at) {
+        keys.notify(Class::Generic, if at.is_some() { "expire" } else { "persist" }, db, key);
     }
 }
 
@@ -172,7 +173,7 @@ fn persist(job: &mut Job<'_>) -> Result<(), Stop> {
     let (keys, out) = job.write()?;
     let is_set = keys.expires(db, key).flatten().is_some();
     if is_set {
-        keys.expire(db, key, None);
+        deadline(keys, (db, key), None);
     }
     reply::integer(out, is_set.into());
     Ok(())

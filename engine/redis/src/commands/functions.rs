@@ -1,5 +1,94 @@
-//! FUNCTION and FCALL.
+//! FUNCTION and FCALL: what a node does with them. Every group stores all libraries, and its [leader](crate::Decider) runs them.
 
-use crate::table::Row;
+use net::resp::reply;
 
-pub(super) const ROWS: &[Row] = &[];
+use super::scripting::{FLAGS, READS, as_container, eval, kill, on_all_leaders, on_leader_of};
+use crate::gather::Gather;
+use crate::plan::{Ask, Plan, container};
+use crate::table::{Front, Keys, Row};
+use crate::work::{Job, Stop};
+
+const ON_ALL: &str = "request_policy:all_shards response_policy:all_succeeded";
+
+/// The subcommand that stands in logs, with all libraries behind it. Clients cannot send it.
+pub(crate) const STORE: &[u8] = b"store";
+
+const fn sub(
+    full_name: &'static str,
+    arity: i8,
+    front: Front,
+    tips: &'static str,
+    summary: &'static str,
+) -> Row {
+    Row::sub(full_name.split_at("function|".len()).1, full_name, arity, front)
+        .flags("noscript")
+        .hints("@scripting", tips)
+        .about("", "7.0.0", summary)
+}
+
+pub(super) const ROWS: &[Row] = &[
+    Row::new("fcall", -3, eval)
+        .flags(FLAGS)
+        .keys(Keys::COUNTED, "RW access update")
+        .hints("@scripting", "")
+        .about("scripting", "7.0.0", "Calls a function")
+        .on_leader(200),
+    Row::new("fcall_ro", -3, eval)
+        .flags(READS)
+        .keys(Keys::COUNTED, "RO access")
+        .hints("@scripting", "")
+        .about("scripting", "7.0.0", "Calls a function that changes nothing")
+        .on_leader(201),
+    Row { is_led: true, ..Row::new("function", -2, container) }
+        .about("scripting", "7.0.0", "Commands about function libraries")
+        .work(202, store)
+        .with(SUBCOMMANDS),
+];
+
+const SUBCOMMANDS: &[Row] = &[
+    sub("function|delete", 3, change, ON_ALL, "Removes a library").flags("write noscript"),
+    sub("function|dump", 2, look, "", "All libraries as a payload for FUNCTION RESTORE"),
+    sub("function|flush", -2, change, ON_ALL, "Removes all libraries").flags("write noscript"),
+    sub("function|help", 2, super::docs::help, "", "Lists the subcommands").flags("loading stale"),
+    sub(
+        "function|kill",
+        2,
+        kill,
+        "request_policy:all_shards response_policy:one_succeeded",
+        "Finds no function: those that need too long are stopped",
+    )
+    .flags("noscript allow_busy"),
+    sub("function|list", -2, look, "nondeterministic_output_order", "The libraries and their functions"),
+    sub("function|load", -3, change, ON_ALL, "Adds or replaces a library").flags("write denyoom noscript"),
+    sub("function|restore", -3, change, ON_ALL, "Adds the libraries of a payload")
+        .flags("write denyoom noscript"),
+    sub(
+        "function|stats",
+        2,
+        look,
+        "nondeterministic_output request_policy:all_shards response_policy:special",
+        "Counts libraries and functions",
+    )
+    .flags("noscript allow_busy"),
+];
+
+fn change<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let gather = if ask.row.name == "load" { Gather::alike } else { Gather::ok };
+    on_all_leaders(as_container(ask), gather)
+}
+
+fn look<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    on_leader_of(as_container(ask), &[])
+}
+
+/// Stores the libraries that the leader has decided on.
+fn store(job: &mut Job<'_>) -> Result<(), Stop> {
+    let &[_, STORE, libraries] = job.args else {
+        job.read()?;
+        return Err("ERR syntax error".into());
+    };
+    let (keys, out) = job.write()?;
+    keys.set_libraries(libraries);
+    reply::ok(out);
+    Ok(())
+}

@@ -1,5 +1,133 @@
-//! Places on the earth, in sorted sets.
+//! GEOADD and its like: places as members of a sorted set, whose scores are geohashes.
 
-use crate::table::Row;
+mod search;
+mod sphere;
 
-pub(super) const ROWS: &[Row] = &[];
+use net::resp::reply;
+
+use crate::args::{NOT_A_FLOAT, Options, element, float};
+use crate::plan::on_keys;
+use crate::table::{Keys, Row};
+use crate::types::{Collection, SortedSet};
+use crate::work::{Job, Stop, count, value};
+use crate::{SYNTAX, answer};
+use search::{STORE_BEHIND_MEMBER, STORE_BEHIND_POINT, search};
+use sphere::Point;
+
+const fn row(name: &'static str, arity: i8, since: &'static str, summary: &'static str) -> Row {
+    Row::new(name, arity, on_keys)
+        .flags("readonly")
+        .keys(Keys::ONE, "RO access")
+        .hints("@geo", "")
+        .about("geo", since, summary)
+}
+
+const MAY_STORE: &str = "RO access; OW update; OW update";
+
+pub(super) const ROWS: &[Row] = &[
+    row("geoadd", -5, "3.2.0", "Adds or moves places")
+        .flags("write denyoom")
+        .keys(Keys::ONE, "RW update")
+        .work(212, add),
+    row("geodist", -4, "3.2.0", "The distance between two places").work(213, distance),
+    row("geohash", -2, "3.2.0", "The standard geohashes of places").work(214, |job| {
+        each_place(job, |out, point| value(point.map(Point::text).as_ref().map(|text| &text[..]), out))
+    }),
+    row("geopos", -2, "3.2.0", "The coordinates of places").work(215, |job| each_place(job, write_point)),
+    row("georadius", -6, "3.2.0", "Finds or stores the places around a point")
+        .flags("write denyoom movablekeys")
+        .keys(STORE_BEHIND_POINT, MAY_STORE)
+        .work(216, search),
+    row("georadius_ro", -6, "3.2.10", "Finds the places around a point").work(217, search),
+    row("georadiusbymember", -5, "3.2.0", "Finds or stores the places around a place")
+        .flags("write denyoom movablekeys")
+        .keys(STORE_BEHIND_MEMBER, MAY_STORE)
+        .work(218, search),
+    row("georadiusbymember_ro", -5, "3.2.10", "Finds the places around a place").work(219, search),
+    row("geosearch", -7, "6.2.0", "Finds the places in a circle or a box").work(220, search),
+    row("geosearchstore", -8, "6.2.0", "Stores the places in a circle or a box")
+        .flags("write denyoom")
+        .keys(Keys::TWO, "OW update; RO access")
+        .work(221, search),
+];
+
+fn point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Stop> {
+    let (longitude, latitude) = float(longitude).zip(float(latitude)).ok_or(NOT_A_FLOAT)?;
+    let invalid = || format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}").into();
+    Some(Point { longitude, latitude }).filter(|point| point.is_valid()).ok_or_else(invalid)
+}
+
+/// The metres of a unit.
+fn unit(name: &[u8]) -> Result<f64, Stop> {
+    match &name.to_ascii_lowercase()[..] {
+        b"m" => Ok(1.0),
+        b"km" => Ok(1000.0),
+        b"ft" => Ok(0.3048),
+        b"mi" => Ok(1609.34),
+        _ => Err("ERR unsupported unit provided. please use M, KM, FT, MI".into()),
+    }
+}
+
+fn write_point(out: &mut Vec<u8>, point: Option<Point>) {
+    let Some(Point { longitude, latitude }) = point else { return answer::no_array(out) };
+    reply::array_header(out, 2);
+    for degrees in [longitude, latitude] {
+        out.extend_from_slice(
+            format!(",{degrees:.17}").trim_end_matches('0').trim_end_matches('.').as_bytes(),
+        );
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+fn write_distance(out: &mut Vec<u8>, distance: Option<f64>) {
+    value(distance.map(|distance| format!("{distance:.4}").into_bytes()).as_deref(), out);
+}
+
+fn add(job: &mut Job<'_>) -> Result<(), Stop> {
+    let (mut words, mut flags) = (Options(&job.args[2..]), [false; 3]);
+    while let Some(at) = ["nx", "xx", "ch"].iter().position(|name| words.flag(name)) {
+        flags[at] = true;
+    }
+    let [only_new, only_old, counts_moved] = flags;
+    if words.is_empty() || !words.0.len().is_multiple_of(3) || only_new && only_old {
+        return Err(SYNTAX.into());
+    }
+    let mut places = Vec::new();
+    for place in words.0.chunks(3) {
+        element(&place[2..])?;
+        places.push((place[2], point(place[0], place[1])?.score()));
+    }
+    let (mut set, at, keys, out) = job.edit::<SortedSet>()?;
+    let (before, mut changed) = (set.len(), 0);
+    for (member, score) in places {
+        let old = set.score(keys, member);
+        if old.map_or(!only_old, |old| !only_new && old != score) {
+            set.set(keys, member, old, score);
+            changed += 1;
+        }
+    }
+    if changed > 0 {
+        set.save(keys, at, "zadd");
+    }
+    count(out, if counts_moved { changed } else { set.len().saturating_sub(before) });
+    Ok(())
+}
+
+fn distance(job: &mut Job<'_>) -> Result<(), Stop> {
+    let (members, metres) = match job.args[2..] {
+        [from, to] => ([from, to], 1.0),
+        [from, to, name] => ([from, to], unit(name)?),
+        _ => return Err(SYNTAX.into()),
+    };
+    let (set, keys, out) = job.view::<SortedSet>()?;
+    let [from, to] = members.map(|member| set.score(keys, member).map(Point::of));
+    write_distance(out, from.zip(to).map(|(from, to)| from.distance(to) / metres));
+    Ok(())
+}
+
+fn each_place(job: &mut Job<'_>, write: fn(&mut Vec<u8>, Option<Point>)) -> Result<(), Stop> {
+    let (members, room) = (&job.args[2..], job.room);
+    let (set, keys, out) = job.view::<SortedSet>()?;
+    reply::array_header(out, members.len());
+    room.each(out, members.iter().map(|member| set.score(keys, member).map(Point::of)), write)
+}

@@ -68,7 +68,7 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
             ("connected_clients", statistics.clients.to_string()),
             ("cluster_connections", "0".into()),
             ("maxclients", statistics.clients_max.to_string()),
-            ("blocked_clients", "0".into()),
+            ("blocked_clients", statistics.blocked_clients.to_string()),
         ],
         "memory" => vec![
             ("used_memory", statistics.memory_bytes.to_string()),

@@ -1,16 +1,17 @@
 //! Keys, whatever stands under them.
 
-use std::num::NonZeroU64;
-
 use net::resp::{parse_integer, reply};
 
 use super::strings::on_many_keys;
+use crate::answer::number;
 use crate::command::Command;
-use crate::keyspace::{Expires, Keyspace};
+use crate::keyspace::{Expires, Keyspace, Type, Value};
+use crate::notice::Class;
 use crate::plan::{Ask, Plan, on_keys, refuse};
 use crate::table::{Keys, Row};
+use crate::types::{Collection, Extent, KeyIn, Set};
 use crate::view::Redirect;
-use crate::work::{Job, Stop, count};
+use crate::work::{Job, Stop, count, value};
 use crate::{DATABASES, NOT_AN_INTEGER};
 
 const fn on_many(name: &'static str, flags: &'static str, key_flags: &'static str) -> Row {
@@ -116,18 +117,23 @@ pub(super) const ROWS: &[Row] = &[
         .work(49, |job| {
             let (db, key) = (job.db, job.key(1)?);
             let (keys, out) = job.read()?;
-            reply::simple(out, if keys.get(db, key).is_some() { "string" } else { "none" });
+            reply::simple(out, type_name(keys.peek(db, key)));
             Ok(())
         })
         .plain(|args| Some(Command::Type { key: args[1] })),
     on_many("unlink", "write fast", "RM delete").about("generic", "4.0.0", "Deletes keys").work(50, del),
 ];
 
+/// What TYPE answers.
+pub(crate) fn type_name(value: Option<Value<'_>>) -> &'static str {
+    value.map_or("none", |value| value.kind.name())
+}
+
 fn del(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, args) = (job.db, job.args);
     (1..args.len()).try_for_each(|at| job.key(at).map(drop))?;
     let (keys, out) = job.write()?;
-    let removed = args[1..].iter().filter(|key| keys.remove(db, key)).count();
+    let removed = args[1..].iter().filter(|key| keys.delete(db, key)).count();
     count(out, removed);
     Ok(())
 }
@@ -136,7 +142,7 @@ fn exists(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, args) = (job.db, job.args);
     (1..args.len()).try_for_each(|at| job.key(at).map(drop))?;
     let (keys, out) = job.read()?;
-    count(out, args[1..].iter().filter(|key| keys.get(db, key).is_some()).count());
+    count(out, args[1..].iter().filter(|key| keys.exists(db, key)).count());
     Ok(())
 }
 
@@ -170,16 +176,23 @@ fn on_two_databases<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 
 const SAME: &str = "ERR source and destination objects are the same";
 
-/// A value, and when it expires.
-type Found = (Vec<u8>, Option<NonZeroU64>);
-
-fn find(keys: &dyn Keyspace, db: u8, key: &[u8]) -> Option<Found> {
-    let value = keys.get(db, key)?.to_vec();
-    Some((value, keys.expires(db, key).flatten()))
-}
-
-fn put(keys: &mut dyn Keyspace, db: u8, key: &[u8], (value, expires): &Found) {
-    keys.put(db, key, value, expires.map_or(Expires::Never, Expires::At));
+/// Puts the value of a key under another one. With an event for the first key the value moves; without, it is copied.
+fn transfer(
+    keys: &mut dyn Keyspace,
+    from: KeyIn<'_>,
+    to: KeyIn<'_>,
+    (leaves, arrives): (Option<&'static str>, &'static str),
+) {
+    let Some(Value { kind, bytes, expires }) = keys.value(from.0, from.1) else { return };
+    let mut bytes = bytes.to_vec();
+    if leaves.is_some() {
+        keys.detach(from.0, from.1);
+    } else if kind != Type::String {
+        bytes = Extent::duplicate(keys, &bytes);
+    }
+    keys.put_value(to.0, to.1, kind, &bytes, expires.map_or(Expires::Never, Expires::At));
+    leaves.into_iter().for_each(|event| keys.notify(Class::Generic, event, from.0, from.1));
+    keys.notify(Class::Generic, arrives, to.0, to.1);
 }
 
 fn copy(job: &mut Job<'_>) -> Result<(), Stop> {
@@ -200,11 +213,11 @@ fn copy(job: &mut Job<'_>) -> Result<(), Stop> {
     if into == db && from == to {
         return Err(SAME.into());
     }
-    let found = find(keys, db, from).filter(|_| replaces || keys.get(into, to).is_none());
-    if let Some(found) = &found {
-        put(keys, into, to, found);
+    let copies = keys.exists(db, from) && (replaces || !keys.exists(into, to));
+    if copies {
+        transfer(keys, (db, from), (into, to), (None, "copy_to"));
     }
-    reply::integer(out, found.is_some().into());
+    reply::integer(out, copies.into());
     Ok(())
 }
 
@@ -214,25 +227,23 @@ fn move_key(job: &mut Job<'_>) -> Result<(), Stop> {
     if into == db {
         return Err(SAME.into());
     }
-    let found = find(keys, db, key).filter(|_| keys.get(into, key).is_none());
-    if let Some(found) = &found {
-        put(keys, into, key, found);
-        keys.remove(db, key);
+    let moves = keys.exists(db, key) && !keys.exists(into, key);
+    if moves {
+        transfer(keys, (db, key), (into, key), (Some("move_from"), "move_to"));
     }
-    reply::integer(out, found.is_some().into());
+    reply::integer(out, moves.into());
     Ok(())
 }
 
 fn rename(job: &mut Job<'_>, only_new: bool) -> Result<bool, Stop> {
     let (db, from, to) = (job.db, job.key(1)?, job.key(2)?);
     let (keys, _) = job.write()?;
-    let found = find(keys, db, from).ok_or("ERR no such key")?;
-    if only_new && keys.get(db, to).is_some() {
-        return Ok(false);
+    keys.peek(db, from).ok_or("ERR no such key")?;
+    let renames = from != to && !(only_new && keys.exists(db, to));
+    if renames {
+        transfer(keys, (db, from), (db, to), (Some("rename_from"), "rename_to"));
     }
-    keys.remove(db, from);
-    put(keys, db, to, &found);
-    Ok(true)
+    Ok(renames)
 }
 
 /// Redis keeps strings up to here in one piece with their header, and calls that so.
@@ -242,38 +253,44 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 const SHARED_INTEGERS: i64 = 10_000;
 const SHARED: i64 = i32::MAX as i64;
 
-fn object(job: &mut Job<'_>) -> Result<(), Stop> {
-    if job.args.len() != 3 {
-        return Err("ERR syntax error".into());
-    }
-    let (db, key) = (job.db, job.key(2)?);
-    let answer: fn(&[u8], &mut Vec<u8>) = match job.args[1].to_ascii_lowercase().as_slice() {
-        b"encoding" => |value, out| {
-            let name: &[u8] = match parse_integer(value) {
-                Some(_) => b"int",
-                None if value.len() <= EMBEDDED_BYTES_MAX => b"embstr",
-                None => b"raw",
-            };
-            reply::bulk(out, name);
-        },
-        b"refcount" => |value, out| {
-            let is_shared = parse_integer(value).is_some_and(|number| (0..SHARED_INTEGERS).contains(&number));
-            reply::integer(out, if is_shared { SHARED } else { 1 });
-        },
-        b"freq" => return Err("ERR access frequency is not tracked".into()),
-        b"idletime" => return Err("ERR idle time is not tracked".into()),
-        _ => return Err("ERR syntax error".into()),
+/// Redis's name for the form that comes closest to a value's.
+fn encoding(keys: &dyn Keyspace, value: Value<'_>) -> &'static str {
+    let are_integers = |set: Set| {
+        set.len() <= super::sets::INTEGERS_MAX && set.iter(keys).all(|member| parse_integer(member).is_some())
     };
+    match value.kind {
+        Type::String if parse_integer(value.bytes).is_some() => "int",
+        Type::String if value.bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
+        Type::String => "raw",
+        Type::List => "quicklist",
+        Type::Stream => "stream",
+        Type::Set if Set::of(value).is_ok_and(are_integers) => "intset",
+        Type::Hash | Type::SortedSet if value.extent().id == 0 => "listpack",
+        Type::Hash | Type::Set => "hashtable",
+        Type::SortedSet => "skiplist",
+    }
+}
+
+fn object(job: &mut Job<'_>) -> Result<(), Stop> {
+    let asked = ["encoding", "refcount", "freq", "idletime"].into_iter().find(|word| job.is(1, word));
+    let asked = asked.filter(|_| job.args.len() == 3).ok_or(crate::SYNTAX)?;
+    let (db, key) = (job.db, job.key(2)?);
     let (keys, out) = job.read()?;
-    match keys.get(db, key) {
-        Some(value) => answer(value, out),
-        None => out.extend_from_slice(b"$-1\r\n"),
+    match (keys.peek(db, key), asked) {
+        (None, ..) => value(None, out),
+        (Some(found), "encoding") => reply::bulk(out, encoding(keys, found).as_bytes()),
+        (Some(found), "refcount") => {
+            let integer = found.bytes_of(Type::String).ok().and_then(parse_integer);
+            reply::integer(
+                out,
+                if integer.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number)) { SHARED } else { 1 },
+            );
+        }
+        (_, "freq") => return Err("ERR access frequency is not tracked".into()),
+        _ => return Err("ERR idle time is not tracked".into()),
     }
     Ok(())
 }
-
-/// What a key takes in memory besides its bytes and those of its value: their lengths, its place in a table, and what is left free there.
-const BESIDES_BYTES: i64 = 32;
 
 fn memory_usage(job: &mut Job<'_>) -> Result<(), Stop> {
     let is_usage = job.is(1, "USAGE") && matches!(job.args.len(), 3 | 5);
@@ -285,12 +302,6 @@ fn memory_usage(job: &mut Job<'_>) -> Result<(), Stop> {
     }
     let (db, key) = (job.db, job.key(2)?);
     let (keys, out) = job.read()?;
-    match keys.get(db, key) {
-        Some(value) => {
-            let bytes = i64::try_from(value.len()).expect("a value is at most 16 MiB");
-            reply::integer(out, bytes + BESIDES_BYTES);
-        }
-        None => out.extend_from_slice(b"$-1\r\n"),
-    }
+    number(out, keys.peek(db, key).map(Value::memory_bytes));
     Ok(())
 }

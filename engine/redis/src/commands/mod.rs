@@ -14,16 +14,27 @@ pub(crate) mod expiry;
 pub(crate) mod files;
 pub(crate) mod functions;
 mod geo;
+mod hashes;
 mod hyperloglog;
 mod info;
 pub(crate) mod keys;
+mod lists;
 mod numbers;
+mod pops;
 pub(crate) mod pubsub;
+mod sampling;
 pub(crate) mod scripting;
+mod sets;
+mod sort;
+mod sorted_sets;
+mod streams;
 pub(crate) mod strings;
+pub(crate) mod tracking;
 pub(crate) mod transactions;
 
-use crate::table::Row;
+use crate::table::{Keys, Row};
+use crate::types::Collection;
+use crate::work::{Job, Stop};
 pub(crate) use keys::other_database;
 
 /// The rows of all files.
@@ -41,12 +52,53 @@ pub(crate) const FILES: &[&[Row]] = &[
     expiry::ROWS,
     functions::ROWS,
     geo::ROWS,
+    hashes::ROWS,
     hyperloglog::ROWS,
     info::ROWS,
     keys::ROWS,
+    lists::ROWS,
     numbers::ROWS,
     pubsub::ROWS,
     scripting::ROWS,
+    sets::ROWS,
+    sort::ROWS,
+    sorted_sets::ROWS,
+    sorted_sets::combining::ROWS,
+    sorted_sets::ranges::ROWS,
+    streams::entries::ROWS,
+    streams::groups::ROWS,
+    streams::info::ROWS,
+    streams::pending::ROWS,
+    streams::reading::ROWS,
     strings::ROWS,
     transactions::ROWS,
 ];
+
+/// Flags that many commands have.
+const READS: &str = "readonly";
+const READS_FAST: &str = "readonly fast";
+const WRITES: &str = "write";
+const WRITES_FAST: &str = "write fast";
+const GROWS: &str = "write denyoom";
+const GROWS_FAST: &str = "write denyoom fast";
+
+/// Tips that many commands have.
+const RANDOM: &str = "nondeterministic_output";
+const UNORDERED: &str = "nondeterministic_output_order";
+
+/// A command on the key that is its first argument.
+const fn on_key(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
+    Row::new(name, arity, crate::plan::on_keys).flags(flags).keys(Keys::ONE, key_flags)
+}
+
+/// The subcommand HELP.
+const fn help(full_name: &'static str, since: &'static str) -> Row {
+    Row::sub("help", full_name, 2, docs::help).flags("loading stale").since(since, "Lists the subcommands")
+}
+
+/// HLEN and its kin.
+fn length<C: Collection>(job: &mut Job<'_>) -> Result<(), Stop> {
+    let (collection, _, out) = job.view::<C>()?;
+    crate::work::count(out, collection.len());
+    Ok(())
+}

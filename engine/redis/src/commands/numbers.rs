@@ -3,8 +3,10 @@
 use net::resp::{parse_integer, reply};
 
 use super::strings::add;
+use crate::args::{NOT_A_FLOAT, float};
 use crate::command::Command;
 use crate::keyspace::Expires;
+use crate::notice::Class;
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
 use crate::work::{Job, Stop};
@@ -47,26 +49,14 @@ fn add_to(job: &mut Job<'_>, by: i64) -> Result<(), Stop> {
 }
 
 const NO_NUMBER: &str = "ERR increment would produce NaN or Infinity";
-const NOT_A_FLOAT: &str = "ERR value is not a valid float";
+pub(super) const OVERFLOW: &str = "ERR increment or decrement would overflow";
 
 fn add_fraction(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key) = (job.db, job.key(1)?);
-    let is_infinite = |text: &[u8]| {
-        let text = text.strip_prefix(b"-").or_else(|| text.strip_prefix(b"+")).unwrap_or(text);
-        text.eq_ignore_ascii_case(b"inf") || text.eq_ignore_ascii_case(b"infinity")
-    };
-    let by = match Decimal::parse(job.args[2]) {
-        Some(by) => by,
-        None if is_infinite(job.args[2]) => return Err(NO_NUMBER.into()),
-        None => return Err(NOT_A_FLOAT.into()),
-    };
+    let (db, key, by) = (job.db, job.key(1)?, Decimal::increment(job.args[2], NO_NUMBER)?);
     let (keys, out) = job.write()?;
-    let before = match keys.get(db, key) {
-        None => Decimal::ZERO,
-        Some(value) => Decimal::parse(value).ok_or(NOT_A_FLOAT)?,
-    };
-    let sum = before.plus(by).ok_or(NO_NUMBER)?.to_string();
+    let sum = by.added_to(keys.string(db, key)?, NOT_A_FLOAT)?;
     keys.put(db, key, sum.as_bytes(), Expires::AsBefore);
+    keys.notify(Class::String, "incrbyfloat", db, key);
     reply::bulk(out, sum.as_bytes());
     Ok(())
 }
@@ -74,7 +64,7 @@ fn add_fraction(job: &mut Job<'_>) -> Result<(), Stop> {
 /// A decimal fraction. Redis adds in binary with 64 bits, which decimals of up to 17 places survive unharmed; so these are added as they
 /// are written. What is too large for that is added in binary.
 #[derive(Clone, Copy, Debug)]
-enum Decimal {
+pub(super) enum Decimal {
     /// In units of 10^-17.
     Exact(i128),
     Large(f64),
@@ -87,6 +77,19 @@ const EXACT_UNITS_MAX: u128 = 10_u128.pow(17 + 19);
 
 impl Decimal {
     const ZERO: Decimal = Decimal::Exact(0);
+
+    /// What a command is to add. An infinity is refused in these words.
+    pub(super) fn increment(arg: &[u8], infinite: &'static str) -> Result<Decimal, Stop> {
+        Decimal::parse(arg).ok_or_else(|| {
+            if float(arg).is_some_and(f64::is_infinite) { infinite } else { NOT_A_FLOAT }.into()
+        })
+    }
+
+    /// The sum with a value. One that is no number is refused in these words.
+    pub(super) fn added_to(self, value: Option<&[u8]>, no_number: &'static str) -> Result<String, Stop> {
+        let before = value.map_or(Some(Decimal::ZERO), Decimal::parse).ok_or(no_number)?;
+        Ok(before.plus(self).ok_or(NO_NUMBER)?.to_string())
+    }
 
     /// As C's `strtold` reads it, all of it and without blanks; no infinity.
     fn parse(text: &[u8]) -> Option<Decimal> {
@@ -103,7 +106,8 @@ impl Decimal {
         let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         let digits: i128 = format!("{whole}{fraction}").parse().ok()?;
-        let places = exponent.parse::<i64>().ok()? + PLACES - i64::try_from(fraction.len()).ok()?;
+        let places =
+            i64::from(exponent.parse::<i32>().ok()?) + PLACES - i64::try_from(fraction.len()).ok()?;
         let units = digits.checked_mul(10_i128.checked_pow(u32::try_from(places).ok()?)?)?;
         (units.unsigned_abs() < EXACT_UNITS_MAX).then_some(units)
     }

@@ -5,15 +5,14 @@ use net::resp::{parse_integer, reply};
 use super::everywhere::everywhere;
 use crate::command::{Call, Command, List};
 use crate::gather::Gather;
-use crate::plan::{Ask, CROSSED, Plan, key_too_long, refuse, syntax_error};
+use crate::plan::{Ask, CROSSED, Plan, key_too_long, refuse};
 use crate::slot::key_slot;
 use crate::table::{Front, Keys, Row};
 use crate::view::Redirect;
-use crate::work::Stop;
 use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER};
 
-const FLAGS: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys";
-const READS: &str = "readonly noscript stale skip_monitor no_mandatory_keys movablekeys";
+pub(super) const FLAGS: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys";
+pub(super) const READS: &str = "readonly noscript stale skip_monitor no_mandatory_keys movablekeys";
 
 const fn script(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
     Row::sub(name, full_name, arity, front).flags("noscript")
@@ -67,12 +66,10 @@ pub(super) const ROWS: &[Row] = &[
                 .flags("loading stale")
                 .hints("@scripting", "")
                 .about("", "5.0.0", "Lists the subcommands"),
-            script("kill", "script|kill", 2, |ask| {
-                refuse(ask.out, format_args!("NOTBUSY No scripts in execution right now."))
-            })
-            .flags("noscript allow_busy")
-            .hints("@scripting", "request_policy:all_shards response_policy:one_succeeded")
-            .about("", "2.6.0", "Finds no script: those that need too long are stopped"),
+            script("kill", "script|kill", 2, kill)
+                .flags("noscript allow_busy")
+                .hints("@scripting", "request_policy:all_shards response_policy:one_succeeded")
+                .about("", "2.6.0", "Finds no script: those that need too long are stopped"),
             script("load", "script|load", 3, |ask| on_scripts(ask, Gather::alike))
                 .flags("noscript stale")
                 .hints("@scripting", "request_policy:all_nodes response_policy:all_succeeded")
@@ -83,18 +80,29 @@ pub(super) const ROWS: &[Row] = &[
 type Words<'s, 'a> = &'s [&'a [u8]];
 
 /// The keys and the arguments behind a script and their number.
-pub(crate) fn keys_and_args<'s, 'a>(args: Words<'s, 'a>) -> Result<(Words<'s, 'a>, Words<'s, 'a>), Stop> {
-    let count = parse_integer(args[2]).ok_or(NOT_AN_INTEGER)?;
+pub(crate) fn keys_and_args<'s, 'a>(
+    args: Words<'s, 'a>,
+) -> Result<(Words<'s, 'a>, Words<'s, 'a>), &'static str> {
+    let is_function = args[0].get(..5).is_some_and(|name| name.eq_ignore_ascii_case(b"fcall"));
+    let count = parse_integer(args[2]).ok_or(if is_function {
+        "ERR Bad number of keys provided"
+    } else {
+        NOT_AN_INTEGER
+    })?;
     let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
-    args[3..].split_at_checked(count).ok_or("ERR Number of keys can't be greater than number of args".into())
+    args[3..].split_at_checked(count).ok_or("ERR Number of keys can't be greater than number of args")
 }
 
-fn eval<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
+pub(super) fn eval<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let (keys, _) = match keys_and_args(ask.args) {
         Ok(split) => split,
-        Err(Stop::Refused(words)) => return refuse(ask.out, format_args!("{words}")),
-        Err(Stop::Checked) => return syntax_error(ask.out),
+        Err(words) => return refuse(ask.out, format_args!("{words}")),
     };
+    on_leader_of(ask, keys)
+}
+
+/// Has the leader of the group of `keys` carry out a command.
+pub(super) fn on_leader_of<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> {
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
         return key_too_long(ask.out);
     }
@@ -141,11 +149,25 @@ impl<'s> Script<'s> {
 }
 
 /// The leaders of all groups keep the same scripts.
-fn on_scripts<'a>(mut ask: Ask<'a, '_>, gather: fn(usize) -> Gather) -> Plan<'a> {
+fn on_scripts<'a>(ask: Ask<'a, '_>, gather: fn(usize) -> Gather) -> Plan<'a> {
     if Script::parse(&ask.args[1..]).is_none() {
         return refuse(ask.out, format_args!("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
-    ask.row = crate::table::find(b"script").expect("it stands in the table");
+    on_all_leaders(as_container(ask), gather)
+}
+
+/// SCRIPT KILL and FUNCTION KILL.
+pub(super) fn kill<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    refuse(ask.out, format_args!("NOTBUSY No scripts in execution right now."))
+}
+
+/// A subcommand with the row of its container, which has the number.
+pub(super) fn as_container<'a, 's>(ask: Ask<'a, 's>) -> Ask<'a, 's> {
+    Ask { row: crate::table::find(ask.args[0]).expect("it stands in the table"), ..ask }
+}
+
+/// Has the leaders of all groups carry out a command.
+pub(super) fn on_all_leaders<'a>(mut ask: Ask<'a, '_>, gather: fn(usize) -> Gather) -> Plan<'a> {
     match ask.call(List::slice(&ask.args[1..])) {
         Some(call) => everywhere(ask.view, &Command::Run(Call { writes: true, ..call }), gather),
         None => Plan::Done,

@@ -9,6 +9,7 @@ use super::expiry::{Unit, deadline};
 use crate::command::{Call, Command, Condition, List, VALUE_BYTES_MAX};
 use crate::gather::Gather;
 use crate::keyspace::{Expires, Keyspace};
+use crate::notice::Class;
 use crate::plan::{Ask, CROSSED, Plan, Request, key_too_long, on_keys, refuse, wrong_arity};
 use crate::slot::key_slot;
 use crate::table::{Keys, Row};
@@ -214,8 +215,7 @@ fn set(job: &mut Job<'_>) -> Result<(), Stop> {
         Some(asked) => Expires::At(asked.after(keys.now_ms(), name)?),
         None => options.expires,
     };
-    put(keys, (db, key), value, options.condition, options.get, expires, out);
-    Ok(())
+    put(keys, (db, key), value, options.condition, options.get, expires, out)
 }
 
 /// Whether a command puts a value under its key whatever is there.
@@ -238,9 +238,23 @@ fn set_ex(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
     let (db, name) = (job.db, job.name);
     let (keys, out) = job.write()?;
     let at = asked.after(keys.now_ms(), name)?;
-    keys.put(db, key, value, Expires::At(at));
+    store(keys, (db, key), value, Expires::At(at));
     reply::ok(out);
     Ok(())
+}
+
+/// Puts a string under a key, and tells of it.
+pub(crate) fn store(
+    keys: &mut (impl Keyspace + ?Sized),
+    (db, key): (u8, &[u8]),
+    value: &[u8],
+    expires: Expires,
+) {
+    keys.put(db, key, value, expires);
+    keys.notify(Class::String, "set", db, key);
+    if let Expires::At(_) = expires {
+        keys.notify(Class::Generic, "expire", db, key);
+    }
 }
 
 /// What every SET does.
@@ -252,21 +266,22 @@ pub(crate) fn put(
     get: bool,
     expires: Expires,
     out: &mut Vec<u8>,
-) {
+) -> Result<(), Stop> {
     if get {
-        value(keys.get(db, key), out);
+        value(keys.string(db, key)?, out);
     }
     let holds = match condition {
         Condition::Always => true,
-        Condition::Absent => keys.get(db, key).is_none(),
-        Condition::Present => keys.get(db, key).is_some(),
+        Condition::Absent => !keys.exists(db, key),
+        Condition::Present => keys.exists(db, key),
     };
     if holds {
-        keys.put(db, key, new, expires);
+        store(keys, (db, key), new, expires);
     }
     if !get {
         if holds { reply::ok(out) } else { reply::null(out, Proto::Resp2) }
     }
+    Ok(())
 }
 
 fn set_nx(job: &mut Job<'_>) -> Result<(), Stop> {
@@ -282,9 +297,9 @@ pub(crate) fn put_new(
     value: &[u8],
     out: &mut Vec<u8>,
 ) {
-    let absent = keys.get(db, key).is_none();
+    let absent = !keys.exists(db, key);
     if absent {
-        keys.put(db, key, value, Expires::Never);
+        store(keys, (db, key), value, Expires::Never);
     }
     reply::integer(out, i64::from(absent));
 }
@@ -292,27 +307,30 @@ pub(crate) fn put_new(
 fn get(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (keys, out) = job.read()?;
-    value(keys.get(db, key), out);
+    value(keys.string(db, key)?, out);
     Ok(())
 }
 
 fn get_set(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key, value) = (job.db, job.key(1)?, job.value(2)?);
     let (keys, out) = job.write()?;
-    put(keys, (db, key), value, Condition::Always, true, Expires::Never, out);
-    Ok(())
+    put(keys, (db, key), value, Condition::Always, true, Expires::Never, out)
 }
 
 fn get_del(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (keys, out) = job.write()?;
-    take(keys, (db, key), out);
-    Ok(())
+    take(keys, (db, key), out)
 }
 
-pub(crate) fn take(keys: &mut (impl Keyspace + ?Sized), (db, key): (u8, &[u8]), out: &mut Vec<u8>) {
-    value(keys.get(db, key), out);
-    keys.remove(db, key);
+pub(crate) fn take(
+    keys: &mut (impl Keyspace + ?Sized),
+    (db, key): (u8, &[u8]),
+    out: &mut Vec<u8>,
+) -> Result<(), Stop> {
+    value(keys.string(db, key)?, out);
+    keys.delete(db, key);
+    Ok(())
 }
 
 fn get_ex(job: &mut Job<'_>) -> Result<(), Stop> {
@@ -327,7 +345,7 @@ fn get_ex(job: &mut Job<'_>) -> Result<(), Stop> {
         _ => return Err("ERR syntax error".into()),
     };
     let (keys, out) = job.write()?;
-    value(keys.get(db, key), out);
+    value(keys.string(db, key)?, out);
     if let Some(asked) = asked {
         let at = asked.map(|asked| asked.after(keys.now_ms(), name)).transpose()?;
         deadline(keys, (db, key), at);
@@ -336,18 +354,17 @@ fn get_ex(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn mget(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, args) = (job.db, job.args);
+    let (db, args, room) = (job.db, job.args, job.room);
     (1..args.len()).try_for_each(|at| job.key(at).map(drop))?;
     let (keys, out) = job.read()?;
     reply::array_header(out, args.len() - 1);
-    args[1..].iter().for_each(|key| value(keys.get(db, key), out));
-    Ok(())
+    room.each(out, &args[1..], |out, key| value(keys.get(db, key), out))
 }
 
 fn pairs<'j>(job: &Job<'j>) -> Result<impl Iterator<Item = (&'j [u8], &'j [u8])> + Clone + use<'j>, Stop> {
     let args = job.args;
     if args.len().is_multiple_of(2) {
-        return Err(format!("ERR wrong number of arguments for '{}' command", job.name).into());
+        return Err(job.wrong_arity());
     }
     for at in 1..args.len() {
         if at % 2 == 1 {
@@ -362,7 +379,7 @@ fn pairs<'j>(job: &Job<'j>) -> Result<impl Iterator<Item = (&'j [u8], &'j [u8])>
 fn mset(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, pairs) = (job.db, pairs(job)?);
     let (keys, out) = job.write()?;
-    pairs.for_each(|(key, value)| keys.put(db, key, value, Expires::Never));
+    pairs.for_each(|(key, value)| store(keys, (db, key), value, Expires::Never));
     reply::ok(out);
     Ok(())
 }
@@ -370,9 +387,9 @@ fn mset(job: &mut Job<'_>) -> Result<(), Stop> {
 fn msetnx(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, mut pairs) = (job.db, pairs(job)?);
     let (keys, out) = job.write()?;
-    let is_free = pairs.clone().all(|(key, _)| keys.get(db, key).is_none());
+    let is_free = pairs.clone().all(|(key, _)| !keys.exists(db, key));
     if is_free {
-        pairs.by_ref().for_each(|(key, value)| keys.put(db, key, value, Expires::Never));
+        pairs.by_ref().for_each(|(key, value)| store(keys, (db, key), value, Expires::Never));
     }
     reply::integer(out, is_free.into());
     Ok(())
@@ -390,13 +407,14 @@ pub(crate) fn append_to(
     value: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Stop> {
-    let before = keys.get(db, key).map_or(0, <[u8]>::len);
+    let before = keys.string(db, key)?.map_or(0, <[u8]>::len);
     if before + value.len() > VALUE_BYTES_MAX {
         return Err(TOO_LONG.into());
     }
     if keys.write_at(db, key, before, value).is_none() {
         keys.put(db, key, value, Expires::Never);
     }
+    keys.notify(Class::String, "append", db, key);
     count(out, before + value.len());
     Ok(())
 }
@@ -425,7 +443,7 @@ pub(crate) fn write_range(
     value: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Stop> {
-    let before = keys.get(db, key).map(<[u8]>::len);
+    let before = keys.string(db, key)?.map(<[u8]>::len);
     if value.is_empty() {
         count(out, before.unwrap_or(0));
         return Ok(());
@@ -436,6 +454,7 @@ pub(crate) fn write_range(
         keys.put(db, key, b"", Expires::Never);
     }
     let len = keys.write_at(db, key, end - value.len(), value);
+    keys.notify(Class::String, "setrange", db, key);
     count(out, len.expect("the key was put above"));
     Ok(())
 }
@@ -443,7 +462,7 @@ pub(crate) fn write_range(
 fn get_range(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key, start, end) = (job.db, job.key(1)?, job.integer(2)?, job.integer(3)?);
     let (keys, out) = job.read()?;
-    reply::bulk(out, range(keys.get(db, key).unwrap_or_default(), start, end));
+    reply::bulk(out, range(keys.string(db, key)?.unwrap_or_default(), start, end));
     Ok(())
 }
 
@@ -465,7 +484,7 @@ pub(crate) fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
 fn str_len(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (keys, out) = job.read()?;
-    count(out, keys.get(db, key).map_or(0, <[u8]>::len));
+    count(out, keys.string(db, key)?.map_or(0, <[u8]>::len));
     Ok(())
 }
 
@@ -476,12 +495,13 @@ pub(crate) fn add(
     by: i64,
     out: &mut Vec<u8>,
 ) -> Result<(), Stop> {
-    let before = match keys.get(db, key) {
+    let before = match keys.string(db, key)? {
         None => 0,
         Some(value) => parse_integer(value).ok_or(NOT_AN_INTEGER)?,
     };
-    let after = before.checked_add(by).ok_or("ERR increment or decrement would overflow")?;
+    let after = before.checked_add(by).ok_or(super::numbers::OVERFLOW)?;
     keys.put(db, key, format_integer(after, &mut [0; INTEGER_BYTES_MAX]), Expires::AsBefore);
+    keys.notify(Class::String, "incrby", db, key);
     reply::integer(out, after);
     Ok(())
 }
@@ -512,7 +532,8 @@ fn lcs(job: &mut Job<'_>) -> Result<(), Stop> {
         return Err("ERR If you want both the length and indexes, please just use IDX.".into());
     }
     let (keys, out) = job.read()?;
-    let (a, b) = (keys.get(db, a).unwrap_or_default(), keys.get(db, b).unwrap_or_default());
+    let string = |key| keys.string(db, key).map_err(|_| "ERR The specified keys must contain string values");
+    let (a, b) = (string(a)?.unwrap_or_default(), string(b)?.unwrap_or_default());
     if (a.len() + 1).saturating_mul(b.len() + 1) > LCS_CELLS_MAX {
         return Err(
             "ERR the values are too long for LCS: the product of their lengths is 16777216 at most".into()

@@ -139,7 +139,7 @@ fn exec<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let (mut answered, mut calls, mut needs_leader) = (Answered::new(), Vec::new(), watch.is_some());
     for words in &transaction.queued {
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let row = find(args[0]);
+        let row = find(args[0]).map(|row| if row.is_led { row } else { row.called(&args) });
         let Some((row, (number, work))) = row.and_then(|row| Some((row, row.work?))) else {
             let mut answer = Vec::new();
             if !matches!(plan(session, &args, view, &mut answer), Plan::Done) {
@@ -165,6 +165,7 @@ fn exec<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         {
             return refuse(out, format_args!("EXECABORT {CROSSED}: nothing was applied"));
         }
+        session.tracking.iter_mut().for_each(|tracking| tracking.note(row, &args));
         needs_leader |= row.is_led;
         calls.push((number, session.db, words));
         answered.push(None);

@@ -133,6 +133,7 @@ fn encode(lua: &Lua, settings: &mut Settings, args: &[Value]) -> Result<Results,
 }
 
 fn write(value: &Value, settings: &Settings, depth: usize, out: &mut Vec<u8>) -> Result<(), Failed> {
+    super::check_encoded(out)?;
     match value {
         Value::Nil => out.extend_from_slice(b"null"),
         value if *value == Value::NULL => out.extend_from_slice(b"null"),
@@ -349,7 +350,7 @@ impl Reader<'_> {
             match byte {
                 b'"' => return Ok(out),
                 b'\\' => self.escaped(&mut out)?,
-                0..0x20 => {
+                0 => {
                     self.at -= 1;
                     return Err(self.unexpected("string"));
                 }

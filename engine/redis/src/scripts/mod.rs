@@ -1,47 +1,46 @@
-//! Lua 5.1 for EVAL: scripts in a sandbox, with a budget.
+//! Lua 5.1 for EVAL and FCALL: scripts in a sandbox, with a budget.
 
 mod bits;
+mod functions;
 mod json;
+pub(crate) mod libraries;
+mod machine;
 mod msgpack;
 mod numbers;
 mod packing;
+mod registration;
 mod source;
 mod values;
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::hash_map::{Entry, HashMap};
 use std::rc::Rc;
 
-use mlua::{
-    Function, HookTriggers, IntoLuaMulti, Lua, LuaOptions, MultiValue, StdLib, Table, Value, Variadic,
-    VmState,
-};
+use mlua::{Function, IntoLuaMulti, Lua, MultiValue, RegistryKey, Table, Value, Variadic};
 use net::resp::Proto;
 
 use crate::REDIS_VERSION;
+pub(crate) use functions::Functions;
 use json::Settings;
+use machine::{Machine, Role};
 use numbers::{general, whole};
-pub(crate) use source::{Sha, Source, sha_of};
+pub(crate) use source::{Flags, Sha, Source, sha_of};
 
 /// So many instructions a script has, and what its commands cost: some tenths of a second. All who ask its group wait for it.
 pub(crate) const INSTRUCTIONS_MAX: u64 = 50_000_000;
 
-/// The count is looked at so often.
-const LOOKED_AT: u32 = 1000;
-
-/// What a command counts for, beside its bytes.
-const CALL_INSTRUCTIONS: u64 = 200;
-
-/// The error of a script that has used up its instructions.
-const SPENT: &str = "the budget is spent";
-
-/// Memory of all scripts of a group.
-const MEMORY_BYTES_MAX: usize = 128 << 20;
-
 /// Scripts that are kept, by their bytes: beyond it all are forgotten, and clients send them again.
 const SOURCES_BYTES_MAX: usize = 16 << 20;
 
-const SANDBOX: &str = include_str!("sandbox.lua");
+/// The longest text that `cjson` and `cmsgpack` make. A table that holds another one many times would make one without end.
+const ENCODED_BYTES_MAX: usize = 64 << 20;
+
+fn check_encoded(out: &[u8]) -> Result<(), Failed> {
+    if out.len() > ENCODED_BYTES_MAX {
+        return Err(format!("Cannot serialise more than {} MiB", ENCODED_BYTES_MAX >> 20).into());
+    }
+    Ok(())
+}
 
 /// What a function of a library answers.
 struct Results(Vec<Value>);
@@ -156,17 +155,22 @@ fn number_text(number: f64, digits: usize) -> String {
     whole(number).map_or_else(|| general(number, digits), |whole| whole.to_string())
 }
 
-/// A script that is to run.
+/// The input of a script or a function.
 pub(crate) struct Run<'r> {
-    pub(crate) source: &'r Source,
     pub(crate) keys: &'r [&'r [u8]],
     pub(crate) args: &'r [&'r [u8]],
     /// Its random numbers begin here.
     pub(crate) seed: u64,
 }
 
-/// Carries out a command of a script and answers it as groups do, with how much work it was: about the bytes that it looked at.
-pub(crate) type CarryOut<'c> = dyn FnMut(&[&[u8]]) -> (Vec<u8>, u64) + 'c;
+/// The server, as a script sees it.
+pub(crate) trait Host {
+    /// Carries out a command and answers it as groups do, with how much work it was: about the bytes that it looked at.
+    fn call(&mut self, args: &[&[u8]]) -> (Vec<u8>, u64);
+
+    /// Whether the script's user may send a command.
+    fn permits(&self, args: &[&[u8]]) -> bool;
+}
 
 /// The scripts that a group's leader knows, and what runs them.
 #[derive(Default)]
@@ -174,12 +178,18 @@ pub(crate) struct Scripts {
     sources: HashMap<Sha, Rc<Source>>,
     bytes: usize,
     machine: Option<Machine>,
+    compiled: HashMap<Sha, RegistryKey>,
 }
 
 impl Scripts {
     /// The script of a name.
     pub(crate) fn find(&self, sha: &Sha) -> Option<Rc<Source>> {
         self.sources.get(sha).cloned()
+    }
+
+    /// How many scripts are kept.
+    pub(crate) fn count(&self) -> usize {
+        self.sources.len()
     }
 
     /// Keeps a script, if it makes sense.
@@ -192,12 +202,12 @@ impl Scripts {
             return Ok(known);
         }
         let source = Rc::new(Source::parse(sha, text)?);
-        self.machine()?.compile(&source)?;
-        self.bytes += text.len();
-        if self.bytes > SOURCES_BYTES_MAX {
+        self.compile(&source)?;
+        let bytes = text.len() + size_of::<Source>();
+        if self.bytes + bytes > SOURCES_BYTES_MAX {
             self.forget();
-            self.bytes = text.len();
         }
+        self.bytes += bytes;
         self.sources.insert(sha, Rc::clone(&source));
         Ok(source)
     }
@@ -207,22 +217,20 @@ impl Scripts {
         *self = Scripts::default();
     }
 
-    fn machine(&mut self) -> Result<&mut Machine, String> {
-        if self.machine.is_none() {
-            let machine =
-                Machine::new().map_err(|error| format!("ERR Lua cannot start: {}", first_line(&error)))?;
-            self.machine = Some(machine);
+    fn compile(&mut self, source: &Source) -> Result<(&mut Machine, &RegistryKey), String> {
+        let machine = Machine::ready(&mut self.machine, Role::Scripts, || self.compiled.clear())?;
+        if let Entry::Vacant(place) = self.compiled.entry(source.sha) {
+            let refused =
+                |error| format!("ERR Error compiling script (new function): {}", first_line(&error));
+            place.insert(machine.compile(source.code()).map_err(refused)?);
         }
-        Ok(self.machine.as_mut().expect("just made"))
+        Ok((machine, &self.compiled[&source.sha]))
     }
 
     /// Runs a script and answers as groups do. `None`: it was stopped, as its budget is spent.
-    pub(crate) fn run(&mut self, run: &Run<'_>, carry_out: &mut CarryOut<'_>) -> Option<Vec<u8>> {
-        let answer = self.machine().and_then(|machine| machine.run(run, carry_out));
-        // Its memory is full.
-        self.machine.take_if(|machine| machine.is_spoiled);
-        match answer {
-            Ok(answer) => answer,
+    pub(crate) fn run(&mut self, source: &Source, run: &Run<'_>, host: &mut dyn Host) -> Option<Vec<u8>> {
+        match self.compile(source) {
+            Ok((machine, code)) => machine.run(code, &source.sha, run, host),
             Err(words) => Some(values::error(&words)),
         }
     }
@@ -246,163 +254,14 @@ struct Shared {
     speaks_resp3: Cell<bool>,
     random: RefCell<fastrand::Rng>,
     json: Rc<RefCell<Settings>>,
+    /// The functions of the library that is loading.
+    registered: RefCell<Option<registration::Registered>>,
 }
 
 impl Shared {
     fn spend(&self, instructions: u64) {
         self.left.set(self.left.get().saturating_sub(instructions));
     }
-}
-
-/// Lua, with what scripts find there.
-struct Machine {
-    lua: Lua,
-    shared: Rc<Shared>,
-    /// Runs a function: see the sandbox.
-    run: Function,
-    compiled: HashMap<Sha, Function>,
-    is_spoiled: bool,
-}
-
-impl Machine {
-    fn new() -> mlua::Result<Machine> {
-        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
-        let shared = Rc::new(Shared::default());
-        let given = lua.create_table()?;
-        given.set("math", random_numbers(&lua, &shared)?)?;
-        given.set("redis", constants(&lua)?)?;
-        let cjson = lua.create_table()?;
-        cjson.set("null", Value::NULL)?;
-        cjson.set("_NAME", "cjson")?;
-        given.set("cjson", cjson)?;
-        let libraries = lua.create_table()?;
-        libraries.set("bit", bits::library(&lua)?)?;
-        libraries.set("cjson", json::library(&lua, &shared.json)?)?;
-        libraries.set("cmsgpack", msgpack::library(&lua)?)?;
-        libraries.set("struct", packing::library(&lua)?)?;
-        libraries.set("redis", functions(&lua, &shared)?)?;
-        let sandbox = lua.load(SANDBOX).set_name("=redis").into_function()?;
-        let (globals, run): (Table, Function) = sandbox.call((given, libraries))?;
-        lua.set_globals(globals)?;
-        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        let machine = Machine { lua, shared, run, compiled: HashMap::new(), is_spoiled: false };
-        machine.count_instructions()?;
-        Ok(machine)
-    }
-
-    fn count_instructions(&self) -> mlua::Result<()> {
-        let shared = Rc::clone(&self.shared);
-        let triggers = HookTriggers::new().every_nth_instruction(LOOKED_AT);
-        self.lua.set_global_hook(triggers, move |lua, _| {
-            shared.spend(LOOKED_AT.into());
-            if shared.left.get() > 0 {
-                return Ok(VmState::Continue);
-            }
-            // Whatever catches this error comes to its next instruction.
-            let each = HookTriggers::new().every_nth_instruction(1);
-            lua.set_global_hook(each, |_, _| Err(mlua::Error::runtime(SPENT)))?;
-            Err(mlua::Error::runtime(SPENT))
-        })
-    }
-
-    fn compile(&mut self, source: &Source) -> Result<Function, String> {
-        if let Some(function) = self.compiled.get(&source.sha) {
-            return Ok(function.clone());
-        }
-        let chunk =
-            self.lua.load(source.code()).set_name("@user_script").set_mode(mlua::chunk::ChunkMode::Text);
-        let function = chunk
-            .into_function()
-            .map_err(|error| format!("ERR Error compiling script (new function): {}", first_line(&error)))?;
-        self.compiled.insert(source.sha, function.clone());
-        Ok(function)
-    }
-
-    fn run(&mut self, run: &Run<'_>, carry_out: &mut CarryOut<'_>) -> Result<Option<Vec<u8>>, String> {
-        let script = self.compile(run.source)?;
-        let Machine { lua, shared, .. } = &*self;
-        shared.left.set(INSTRUCTIONS_MAX);
-        shared.speaks_resp3.set(false);
-        *shared.random.borrow_mut() = fastrand::Rng::with_seed(run.seed);
-        *shared.json.borrow_mut() = Settings::default();
-        let answer = lua.scope(|scope| {
-            let call = scope.create_function_mut(|lua, (raises, args): (bool, Variadic<Value>)| {
-                call(lua, shared, raises, &args, carry_out)
-            })?;
-            let strings = |all: &[&[u8]]| {
-                let table = lua.create_table()?;
-                all.iter().try_for_each(|text| table.raw_push(lua.create_string(text)?))?;
-                Ok::<_, mlua::Error>(table)
-            };
-            let (keys, args) = (strings(run.keys)?, strings(run.args)?);
-            self.run.call::<(bool, Value)>((script, keys, args, call))
-        });
-        if shared.left.get() == 0 {
-            self.is_spoiled = self.count_instructions().is_err();
-            return Ok(None);
-        }
-        match answer {
-            Ok((true, value)) => {
-                let mut out = Vec::new();
-                values::write(&value, shared.speaks_resp3.get(), &mut out);
-                Ok(Some(out))
-            }
-            Ok((false, raised)) => Err(values::raised(&raised, &run.source.sha)),
-            Err(error) => {
-                self.is_spoiled = true;
-                Err(values::raised(&Value::Error(Box::new(error)), &run.source.sha))
-            }
-        }
-    }
-}
-
-/// `redis.call` and `redis.pcall`: answers the reply, and whether it is an error.
-fn call(
-    lua: &Lua,
-    shared: &Shared,
-    raises: bool,
-    args: &[Value],
-    carry_out: &mut CarryOut<'_>,
-) -> mlua::Result<(Value, bool)> {
-    if shared.left.get() == 0 {
-        return Err(mlua::Error::runtime(SPENT));
-    }
-    let mut words: Vec<Vec<u8>> = Vec::with_capacity(args.len());
-    for arg in args {
-        match arg {
-            Value::String(text) => words.push(text.as_bytes().to_vec()),
-            Value::Integer(number) => words.push(number.to_string().into_bytes()),
-            Value::Number(number) => words.push(number_text(*number, 17).into_bytes()),
-            _ => break,
-        }
-    }
-    let (reply, work) = if args.is_empty() {
-        (values::error("ERR Please specify at least one argument for this redis lib call"), 0)
-    } else if words.len() < args.len() {
-        (values::error("ERR Lua redis lib command arguments must be strings or integers"), 0)
-    } else {
-        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        carry_out(&words)
-    };
-    let bytes = reply.len() + words.iter().map(Vec::len).sum::<usize>();
-    shared.spend(CALL_INSTRUCTIONS + bytes as u64 / 16 + work / 64);
-    let value = values::read(lua, &reply, shared.speaks_resp3.get())?;
-    let has_failed = reply.first() == Some(&b'-');
-    if let Value::Table(table) = &value
-        && has_failed
-        && raises
-    {
-        // The function that asked stands above this one and `redis.call`.
-        let line = (1..8).find_map(|level| {
-            lua.inspect_stack(level, |frame| {
-                let is_script = frame.source().source.is_some_and(|source| source == "@user_script");
-                frame.current_line().filter(|_| is_script)
-            })
-            .flatten()
-        });
-        table.raw_set("line", line.unwrap_or(1))?;
-    }
-    Ok((value, has_failed))
 }
 
 fn random_numbers(lua: &Lua, shared: &Rc<Shared>) -> mlua::Result<Table> {
@@ -452,7 +311,7 @@ fn constants(lua: &Lua) -> mlua::Result<Table> {
 }
 
 /// The functions of `redis` that need no key.
-fn functions(lua: &Lua, shared: &Rc<Shared>) -> mlua::Result<Table> {
+fn helpers(lua: &Lua, shared: &Rc<Shared>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let single = |name: &'static str, make: fn(Vec<u8>) -> Vec<u8>| {
         fallible(lua, move |lua, args: Variadic<Value>| {
@@ -527,15 +386,6 @@ fn accept(lua: &Lua, table: &Table) -> mlua::Result<()> {
                 return Err("Invalid debug level.".into());
             }
             Ok(Vec::new().into())
-        })?,
-    )?;
-    table.set(
-        "acl_check_cmd",
-        fallible(lua, |_, args: Variadic<Value>| {
-            let name = text_at(&args, 0)
-                .map_err(|_| "Please specify at least one argument for this redis lib call")?;
-            crate::table::find(&name).ok_or("Invalid command passed to redis.acl_check_cmd()")?;
-            Ok(Value::Boolean(true).into())
         })?,
     )?;
     Ok(())

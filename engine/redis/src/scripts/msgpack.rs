@@ -70,6 +70,7 @@ fn put_len(
 }
 
 fn write(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<(), Failed> {
+    super::check_encoded(out)?;
     match value {
         Value::Boolean(is) => out.push(if *is { 0xc3 } else { 0xc2 }),
         Value::Integer(number) => write_number(as_float(*number), out),

@@ -1,5 +1,25 @@
 use super::*;
 
+/// Answers a command with its words.
+pub(super) struct Echo;
+
+impl Host for Echo {
+    fn call(&mut self, args: &[&[u8]]) -> (Vec<u8>, u64) {
+        let reply = match args {
+            [b"fail"] => b"-ERR it failed\r\n".to_vec(),
+            [b"map"] => b"%1\r\n$1\r\na\r\n:1\r\n".to_vec(),
+            [b"nothing"] => b"$-1\r\n".to_vec(),
+            [b"score"] => b",1.5\r\n".to_vec(),
+            args => [b"+", &args.concat()[..], b"\r\n"].concat(),
+        };
+        (reply, 0)
+    }
+
+    fn permits(&self, args: &[&[u8]]) -> bool {
+        args[0] == b"get"
+    }
+}
+
 fn run(text: &str) -> String {
     run_with(text, &[b"one"])
 }
@@ -10,16 +30,7 @@ fn run_with(text: &str, args: &[&[u8]]) -> String {
         Ok(source) => source,
         Err(words) => return words,
     };
-    let run = Run { source: &source, keys: &[], args, seed: 1 };
-    let answer = scripts.run(&run, &mut |args| {
-        let reply = match args {
-            [b"fail"] => b"-ERR it failed\r\n".to_vec(),
-            [b"map"] => b"%1\r\n$1\r\na\r\n:1\r\n".to_vec(),
-            [b"nothing"] => b"$-1\r\n".to_vec(),
-            args => [b"+", &args.concat()[..], b"\r\n"].concat(),
-        };
-        (reply, 0)
-    });
+    let answer = scripts.run(&source, &Run { keys: &[], args, seed: 1 }, &mut Echo);
     let answer = answer.unwrap_or_else(|| b"stopped".to_vec());
     String::from_utf8_lossy(&answer).replace("\r\n", "|")
 }
@@ -40,6 +51,9 @@ fn nothing_outlives_a_script() {
         ("cjson.encode = 1", "Attempt to modify a readonly table"),
         ("rawset(string, 'rep', 1)", "Attempt to modify a readonly table"),
         ("getmetatable('').__index = {}", "Attempt to modify a readonly table"),
+        ("table.insert(_G, 1)", "Attempt to modify a readonly table"),
+        ("setfenv(0, {})", "nonexistent global variable 'setfenv'"),
+        ("unpack({}, 0, 2^31 - 1)", "too many results to unpack"),
         ("dofile('x')", "nonexistent global variable 'dofile'"),
         ("print('x')", "nonexistent global variable 'print'"),
         ("return loadstring(string.dump(function() end))()", "attempt to call a nil value"),
@@ -52,7 +66,6 @@ fn nothing_outlives_a_script() {
     assert!(
         answer.starts_with("-ERR user_script:2: Script attempted") && answer.ends_with("on @user_script:2.|")
     );
-    holds("assert(getfenv(redis.call).redis == redis and getfenv(0) == _G)");
 }
 
 #[test]
@@ -67,7 +80,9 @@ fn commands_answer_values() {
     holds("assert(redis.pcall('fail').err == 'ERR it failed' and redis.call('x').ok == 'x')");
     holds("assert(redis.call('nothing') == false) redis.setresp(3) assert(redis.call('nothing') == nil)");
     holds("assert(redis.call('map')[2] == 1) redis.setresp(3) assert(redis.call('map').map.a == 1)");
-    holds("local ok, error = pcall(redis.call, 'fail') assert(not ok and error.err == 'ERR it failed')");
+    holds("local ok, error = pcall(redis.call, 'fail') assert(not ok and error == 'ERR it failed')");
+    holds("assert(redis.call('score') == '1.5') redis.setresp(3) assert(redis.call('score').double == 1.5)");
+    holds("assert(redis.acl_check_cmd('get', 'a') and not redis.acl_check_cmd('del', 'a'))");
     assert!(run("redis.call()").contains("at least one argument"));
     assert!(run("redis.call('a', {})").contains("must be strings or integers"));
 }
@@ -171,8 +186,8 @@ fn memory_has_an_end_and_the_next_script_runs() {
     let mut scripts = Scripts::default();
     let mut run = |text: &str| {
         let source = scripts.keep(text.as_bytes()).unwrap();
-        let run = Run { source: &source, keys: &[], args: &[], seed: 1 };
-        scripts.run(&run, &mut |_| (b"+OK\r\n".to_vec(), 0)).map(|answer| String::from_utf8(answer).unwrap())
+        let run = Run { keys: &[], args: &[], seed: 1 };
+        scripts.run(&source, &run, &mut Echo).map(|answer| String::from_utf8(answer).unwrap())
     };
     let answer =
         run("local all = {} for at = 1, 1000 do all[at] = ('x'):rep(2^20) .. at end return #all").unwrap();
@@ -201,4 +216,23 @@ fn random_numbers_begin_with_the_seed() {
         "math.randomseed(10) local a = math.random() math.randomseed('10') assert(math.random() == a and a < 1)
         for _ = 1, 100 do local n = math.random(3, 5) assert(n >= 3 and n <= 5 and n % 1 == 0) end",
     );
+}
+
+#[test]
+fn a_full_stack_is_no_crash() {
+    let all = "local all = {} for at = 1, 7999 do all[at] = 'x' end";
+    assert_eq!(run(&format!("{all} return #redis.call('a', 'b', unpack(all)).ok")), ":8001|");
+    holds(&format!("{all} pcall(cmsgpack.pack, unpack(all))"));
+    holds(r"assert(not pcall(cmsgpack.unpack, ('\161x'):rep(9000)))");
+    holds("assert(not pcall(struct.unpack, ('c1'):rep(9000), ('x'):rep(9000)))");
+    let mut scripts = Scripts::default();
+    (0..8100).for_each(|number| drop(scripts.keep(format!("return {number}").as_bytes()).unwrap()));
+    assert_eq!(scripts.count(), 8100);
+}
+
+#[test]
+fn a_table_that_repeats_another_has_a_bounded_text() {
+    let table = "local a = ('x'):rep(2^20) for _ = 1, 15 do a = {a, a, a, a} end";
+    assert!(run(&format!("{table} return a")).contains("longer than 32 MiB"));
+    assert!(run(&format!("{table} return cmsgpack.pack(a)")).contains("more than 64 MiB"));
 }

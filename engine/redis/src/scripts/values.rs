@@ -5,7 +5,8 @@ use net::resp::{Proto, reply};
 
 use super::numbers::{general, truncated};
 use super::{as_float, first_line};
-use crate::proto::split;
+use crate::proto::{split, to_proto};
+use crate::work::{RESULT_BYTES_MAX, TOO_MUCH};
 
 /// Tables below so many others are not answered.
 const DEPTH_MAX: usize = 500;
@@ -33,9 +34,9 @@ pub(super) fn error_text(text: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// What a client is told of an error that a script has not caught.
-pub(super) fn raised(raised: &Value, sha: &[u8]) -> String {
-    let (words, line) = match raised {
+/// The text and the line of an error that the code of `chunk` has not caught.
+pub(super) fn raised(raised: &Value, chunk: &str) -> (String, u32) {
+    match raised {
         Value::Table(table) => {
             let words = table.raw_get::<Value>("err").ok();
             let words = words.as_ref().and_then(Value::as_string).map(|words| words.to_string_lossy());
@@ -44,20 +45,20 @@ pub(super) fn raised(raised: &Value, sha: &[u8]) -> String {
         Value::Error(error) => (format!("ERR {}", first_line(error)), 1),
         other => {
             let words = other.to_string().unwrap_or_default();
-            let line =
-                words.strip_prefix("user_script:").and_then(|rest| rest.split(':').next()?.parse().ok());
+            let line = words.strip_prefix(&chunk[1..]).and_then(|rest| rest.split(':').nth(1)?.parse().ok());
             (format!("ERR {words}"), line.unwrap_or(1))
         }
-    };
-    format!("{words} script: {}, on @user_script:{line}.", String::from_utf8_lossy(sha))
+    }
 }
 
 /// A reply of a group as a value.
 pub(super) fn read(lua: &Lua, reply: &[u8], is_resp3: bool) -> mlua::Result<Value> {
-    Ok(read_one(lua, reply, is_resp3)?.map_or(Value::Boolean(false), |(value, _)| value))
+    let mut spoken = Vec::with_capacity(reply.len());
+    to_proto(reply, if is_resp3 { Proto::Resp3 } else { Proto::Resp2 }, &mut spoken);
+    Ok(read_one(lua, &spoken)?.map_or(Value::Boolean(false), |(value, _)| value))
 }
 
-fn read_one<'r>(lua: &Lua, reply: &'r [u8], is_resp3: bool) -> mlua::Result<Option<(Value, &'r [u8])>> {
+fn read_one<'r>(lua: &Lua, reply: &'r [u8]) -> mlua::Result<Option<(Value, &'r [u8])>> {
     let Some((element, mut rest)) = split(reply) else { return Ok(None) };
     let line = &element[1..element.len() - 2];
     let number = || net::resp::parse_integer(line).unwrap_or(0);
@@ -71,37 +72,32 @@ fn read_one<'r>(lua: &Lua, reply: &'r [u8], is_resp3: bool) -> mlua::Result<Opti
         b'+' => named("ok", text(line)?)?,
         b'-' => named("err", text(line)?)?,
         b':' => Value::Number(as_float(number())),
-        b'$' | b'*' if line.starts_with(b"-") => {
-            if is_resp3 {
-                Value::Nil
-            } else {
-                Value::Boolean(false)
-            }
-        }
+        b'$' | b'*' if line.starts_with(b"-") => Value::Boolean(false),
+        b'_' => Value::Nil,
+        b'#' => Value::Boolean(line == b"t"),
+        b',' => named("double", Value::Number(String::from_utf8_lossy(line).parse().unwrap_or(f64::NAN)))?,
         b'$' => {
             let start = element.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
             text(&element[start..element.len() - 2])?
         }
         kind @ (b'*' | b'~' | b'%') => {
             let table = lua.create_table()?;
-            let is_map = kind == b'%' && is_resp3;
-            let len = if kind == b'%' && !is_map { number() * 2 } else { number() };
-            for at in 1..=len {
-                let Some((first, behind)) = read_one(lua, rest, is_resp3)? else { return Ok(None) };
+            for at in 1..=number() {
+                let Some((first, behind)) = read_one(lua, rest)? else { return Ok(None) };
                 rest = behind;
-                if is_map {
-                    let Some((second, behind)) = read_one(lua, rest, is_resp3)? else { return Ok(None) };
+                if kind == b'%' {
+                    let Some((second, behind)) = read_one(lua, rest)? else { return Ok(None) };
                     rest = behind;
                     table.raw_set(first, second)?;
-                } else if kind == b'~' && is_resp3 {
+                } else if kind == b'~' {
                     table.raw_set(first, true)?;
                 } else {
                     table.raw_set(at, first)?;
                 }
             }
             match kind {
-                b'%' if is_resp3 => named("map", Value::Table(table))?,
-                b'~' if is_resp3 => named("set", Value::Table(table))?,
+                b'%' => named("map", Value::Table(table))?,
+                b'~' => named("set", Value::Table(table))?,
                 _ => Value::Table(table),
             }
         }
@@ -111,66 +107,87 @@ fn read_one<'r>(lua: &Lua, reply: &'r [u8], is_resp3: bool) -> mlua::Result<Opti
 }
 
 /// Writes what a script returns as a reply of a group.
-pub(super) fn write(value: &Value, is_resp3: bool, out: &mut Vec<u8>) {
-    let start = out.len();
-    if write_one(value, is_resp3, 0, out).is_err() {
-        out.truncate(start);
-        reply::error(out, format_args!("ERR the script returns something that Lua has no memory for"));
+pub(super) fn write(lua: &Lua, value: &Value, is_resp3: bool) -> Vec<u8> {
+    let mut out = Vec::new();
+    match write_all(lua, value, is_resp3, &mut out) {
+        _ if out.len() > RESULT_BYTES_MAX => error(TOO_MUCH),
+        Ok(()) => out,
+        Err(_) => error("ERR the script returns something that Lua has no memory for"),
     }
 }
 
-fn write_one(value: &Value, is_resp3: bool, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
-    if depth > DEPTH_MAX {
-        reply::error(out, format_args!("ERR reached lua stack limit"));
-        return Ok(());
+/// A sequence whose elements from these indexes are still to be written.
+type Open = (Table, std::ops::RangeInclusive<usize>);
+
+/// Keeps the open tables in a list, so that deep ones take none of the thread's stack.
+fn write_all(lua: &Lua, value: &Value, is_resp3: bool, out: &mut Vec<u8>) -> mlua::Result<()> {
+    let mut open = Vec::from_iter(write_one(lua, value, is_resp3, out)?);
+    while out.len() <= RESULT_BYTES_MAX
+        && let Some((table, indexes)) = open.last_mut()
+    {
+        match indexes.next().map(|at| table.raw_get(at)).transpose()? {
+            None => drop(open.pop()),
+            Some(_) if open.len() > DEPTH_MAX => {
+                reply::error(out, format_args!("ERR reached lua stack limit"))
+            }
+            Some(value) => open.extend(write_one(lua, &value, is_resp3, out)?),
+        }
     }
+    Ok(())
+}
+
+fn write_one(lua: &Lua, value: &Value, is_resp3: bool, out: &mut Vec<u8>) -> mlua::Result<Option<Open>> {
     match value {
         Value::String(text) => reply::bulk(out, &text.as_bytes()),
         Value::Integer(number) => reply::integer(out, *number),
         Value::Number(number) => reply::integer(out, truncated(*number)),
         Value::Boolean(is) if is_resp3 => out.extend_from_slice(if *is { b"#t\r\n" } else { b"#f\r\n" }),
         Value::Boolean(true) => reply::integer(out, 1),
-        Value::Table(table) => return write_table(table, is_resp3, depth, out),
+        Value::Table(table) if write_scalar(table, out)? => {}
+        Value::Table(table) => return write_header(lua, table, out).map(Some),
         _ => reply::null(out, Proto::Resp2),
     }
-    Ok(())
+    Ok(None)
 }
 
-fn write_table(table: &Table, is_resp3: bool, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+/// Writes a table that stands for a single value.
+fn write_scalar(table: &Table, out: &mut Vec<u8>) -> mlua::Result<bool> {
     for (name, head) in [("err", b'-'), ("ok", b'+')] {
         if let Value::String(text) = table.raw_get(name)? {
             out.push(head);
             put_line(text.as_bytes().strip_prefix(b"-").unwrap_or(&text.as_bytes()), out);
-            return Ok(());
+            return Ok(true);
         }
     }
-    if let Value::Number(number) = table.raw_get("double")? {
+    let double: Value = table.raw_get("double")?;
+    if let Some(number) = double.as_number().or(double.as_integer().map(as_float)) {
         out.extend_from_slice(format!(",{}\r\n", general(number, 17)).as_bytes());
-        return Ok(());
+        return Ok(true);
     }
     if let Value::String(number) = table.raw_get("big_number")? {
         out.push(b'(');
         put_line(&number.as_bytes(), out);
-        return Ok(());
+        return Ok(true);
     }
-    for (name, head) in [("map", b'%'), ("set", b'~')] {
+    Ok(false)
+}
+
+/// Writes the header of a map, a set or an array, and answers its elements.
+fn write_header(lua: &Lua, table: &Table, out: &mut Vec<u8>) -> mlua::Result<Open> {
+    for (name, head, width) in [("map", b'%', 2), ("set", b'~', 1)] {
         let Value::Table(inner) = table.raw_get(name)? else { continue };
-        out.push(head);
-        out.extend_from_slice(format!("{}\r\n", inner.pairs::<Value, Value>().count()).as_bytes());
-        for pair in inner.pairs::<Value, Value>() {
-            let (key, value) = pair?;
-            write_one(&key, is_resp3, depth + 1, out)?;
-            if head == b'%' {
-                write_one(&value, is_resp3, depth + 1, out)?;
-            }
-        }
-        return Ok(());
+        let flat = lua.create_table()?;
+        inner.for_each(|key: Value, value| {
+            [key, value].into_iter().take(width).try_for_each(|item| flat.raw_push(item))
+        })?;
+        let len = flat.raw_len();
+        crate::answer::header(out, head, len / width);
+        return Ok((flat, 1..=len));
     }
-    // One element at a time: Lua has room for eight thousand that are held here.
     let mut len = 0;
     while !table.raw_get::<Value>(len + 1)?.is_nil() {
         len += 1;
     }
     reply::array_header(out, len);
-    (1..=len).try_for_each(|at| write_one(&table.raw_get(at)?, is_resp3, depth + 1, out))
+    Ok((table.clone(), 1..=len))
 }

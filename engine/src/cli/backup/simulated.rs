@@ -204,7 +204,7 @@ pub fn read(dir: &Path) -> Result<Vec<GroupState>, String> {
     let mut states = Vec::new();
     for group in &source.groups {
         let mut keys = Vec::new();
-        let taken = group.each_key(|saved| {
+        let taken = group.each_key(|saved, _| {
             keys.push((saved.key.to_vec(), saved.value.to_vec()));
             Ok(())
         });
@@ -255,7 +255,7 @@ impl Restore {
             }
             bytes = &bytes[used..];
         }
-        let _bytes = self.0.keep_unstored(&stored);
+        self.0.keep_unstored(&stored);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! SETs that are repeated until they are acknowledged, without the connections that carry them.
+//! Requests that are repeated until they are acknowledged, without the connections that carry them.
 
 use crate::cli::resp::{self, Reply};
 use crate::kv::{SavedKey, key_slot};
@@ -8,15 +8,13 @@ const BATCH_KEYS_MAX: usize = 512;
 /// Or once it has so many bytes: what a node takes of one connection at a time. One key may go beyond it.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// An encoded SET.
-struct Set {
+/// An encoded request.
+struct Request {
     slot: u16,
     request: Vec<u8>,
-    /// Of key and value.
-    bytes: u64,
 }
 
-/// What became of a SET.
+/// What became of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Answer {
     /// It is acknowledged.
@@ -27,15 +25,15 @@ pub(in crate::cli) enum Answer {
     Refused(String),
 }
 
-/// SETs that are not acknowledged so far.
+/// Requests that are not acknowledged so far.
 #[derive(Default)]
 pub(in crate::cli) struct Batch {
-    sets: Vec<Set>,
+    left: Vec<Request>,
     bytes: usize,
 }
 
 impl Batch {
-    /// Adds a key. Whether the batch is full.
+    /// Adds a string. Whether the batch is full.
     pub(in crate::cli) fn add(&mut self, SavedKey { db, key, value, expires, .. }: SavedKey<'_>) -> bool {
         let mut request = Vec::with_capacity(key.len() + value.len() + 64);
         let (db, at) = (db.to_string(), expires.map(|at| at.to_string()));
@@ -46,48 +44,47 @@ impl Batch {
             Some(at) => resp::encode(&mut request, &[words, &[b"PXAT", at.as_bytes()]].concat()),
             None => resp::encode(&mut request, words),
         }
+        self.add_request(key_slot(key), request)
+    }
+
+    /// Adds a request that may be applied twice. Whether the batch is full.
+    pub(super) fn add_request(&mut self, slot: u16, request: Vec<u8>) -> bool {
         self.bytes += request.len();
-        self.sets.push(Set { slot: key_slot(key), request, bytes: (key.len() + value.len()) as u64 });
-        self.sets.len() >= BATCH_KEYS_MAX || self.bytes >= BATCH_BYTES_MAX
+        self.left.push(Request { slot, request });
+        self.left.len() >= BATCH_KEYS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
 
     /// How many are left.
     pub(in crate::cli) fn len(&self) -> usize {
-        self.sets.len()
+        self.left.len()
     }
 
     /// The hash slot of the key at a place.
     pub(in crate::cli) fn slot(&self, place: usize) -> u16 {
-        self.sets[place].slot
+        self.left[place].slot
     }
 
     /// The requests at these places, in this order.
     pub(in crate::cli) fn requests(&self, places: &[usize]) -> Vec<u8> {
-        let requests: Vec<&[u8]> = places.iter().map(|place| &self.sets[*place].request[..]).collect();
+        let requests: Vec<&[u8]> = places.iter().map(|place| &self.left[*place].request[..]).collect();
         requests.concat()
     }
 
-    /// Keeps what is not `stored`, by its place. Answers the bytes of keys and values that are.
-    pub(in crate::cli) fn keep_unstored(&mut self, stored: &[bool]) -> u64 {
-        let (mut place, mut done) = (0, 0);
-        self.sets.retain(|set| {
-            let is_stored = stored.get(place).copied().unwrap_or(false);
-            place += 1;
-            done += if is_stored { set.bytes } else { 0 };
-            !is_stored
-        });
-        if self.sets.is_empty() {
+    /// Keeps what is not `stored`, by its place.
+    pub(in crate::cli) fn keep_unstored(&mut self, stored: &[bool]) {
+        let mut stored = stored.iter();
+        self.left.retain(|_| stored.next() != Some(&true));
+        if self.left.is_empty() {
             self.bytes = 0;
         }
-        done
     }
 }
 
-/// Reads the answer to a SET.
+/// Reads the answer to a request.
 pub(in crate::cli) fn answer(reply: Reply<'_>) -> Answer {
     let Reply::Error(text) = reply else {
         return match reply {
-            Reply::Simple(b"OK") => Answer::Stored,
+            Reply::Simple(b"OK") | Reply::Integer(_) => Answer::Stored,
             other => Answer::Refused(format!("OK was expected, not {other:?}")),
         };
     };
@@ -107,10 +104,10 @@ mod tests {
         for key in [b"a", b"b", b"c"] {
             assert!(!batch.add(SavedKey::plain(key, b"12")));
         }
-        assert_eq!(batch.keep_unstored(&[false, true]), 3);
+        batch.keep_unstored(&[false, true]);
         assert_eq!(batch.len(), 2);
         assert_eq!(batch.requests(&[1]), b"*3\r\n$3\r\nSET\r\n$1\r\nc\r\n$2\r\n12\r\n");
-        assert_eq!(batch.keep_unstored(&[true, true]), 6);
+        batch.keep_unstored(&[true, true]);
         assert_eq!(batch.len(), 0);
     }
 

@@ -1,9 +1,10 @@
 //! `ringraft restore`: a backup, or what a stopped node has, key by key into a running cluster.
 
 pub(super) mod batch;
+pub(super) mod replayer;
 pub(super) mod source;
 mod stopped_node;
-mod writer;
+pub(super) mod writer;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use redis::rdb::Rebuild;
 use serde::Serialize;
 
 use crate::cli::client::{Client, ClientError};
@@ -22,11 +24,14 @@ use crate::cli::progress::Amount;
 use crate::cli::quantity::grouped;
 use crate::cli::resp::Reply;
 use crate::cli::settings::Address;
+use crate::cli::snapshot::values::ValueParts;
 use crate::cli::{Failure, output, status};
+use crate::kv::{SavedKey, SlotMap};
+use replayer::Replayer;
 use source::{Content, Source};
 use writer::Writer;
 
-/// Groups of the backup that are restored at a time. Each has a batch and a megabyte of each of its files in memory.
+/// Groups of the backup that are restored at a time. Each has a batch, one value and a megabyte of each of its files in memory.
 const WORKERS_MAX: usize = 4;
 /// How long the target may take to find its leaders, and later to count its keys.
 const TARGET_WAIT: Duration = Duration::from_secs(30);
@@ -69,6 +74,7 @@ struct Summary<'a> {
     keys: u64,
     /// Of keys and values.
     bytes: u64,
+    libraries: usize,
     restored: bool,
     seconds: f64,
 }
@@ -89,19 +95,19 @@ pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
     checked.clear();
     if !args.check {
         let targets = status::resolve(&args.target)?;
-        restore(&source, content, &targets, args.into_existing)?;
+        restore(&source, &content, &targets, args.into_existing)?;
     }
-    report(&source, content, args, begun.elapsed())
+    report(&source, &content, args, begun.elapsed())
 }
 
-fn restore(
-    source: &Source,
-    content: Content,
-    targets: &[SocketAddr],
-    into_existing: bool,
-) -> Result<(), Failure> {
+/// Waits for the target's leaders. Answers its groups, and how many keys it has.
+pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result<(SlotMap, u64), Failure> {
     status::fetch(targets)?; // nobody there is another error than no leader
-    status::wait_for_leaders(targets, TARGET_WAIT, || false)?;
+    let status = status::wait_for_leaders(targets, TARGET_WAIT, || false)?;
+    let groups = u16::try_from(status.groups.iter().filter(|group| !group.slots.is_empty()).count()).ok();
+    let groups = groups
+        .filter(|groups| (1..=redis::SLOT_COUNT).contains(groups))
+        .ok_or_else(|| Failure::failed("the target has no groups of keys"))?;
     let before = count_keys(targets)?;
     if before > 0 && !into_existing {
         let keys = grouped(before);
@@ -109,11 +115,24 @@ fn restore(
             "the target has {keys} keys: give one that is empty, or --into-existing to write over what it has"
         )));
     }
-    write_all(source, content, targets)?;
+    Ok((SlotMap::new(groups), before))
+}
+
+fn restore(
+    source: &Source,
+    content: &Content,
+    targets: &[SocketAddr],
+    into_existing: bool,
+) -> Result<(), Failure> {
+    let (map, before) = open_target(targets, into_existing)?;
+    let mut target = Replayer::new(Writer::new(targets), map, source.cluster.clone());
+    let loaded = content.libraries.values().try_for_each(|code| target.add_library(code));
+    target.finish(loaded)?;
+    write_all(source, content, targets, map)?;
     let written_at = Instant::now();
     loop {
         let after = count_keys(targets)?;
-        if after == content.keys || before > 0 && after > content.keys {
+        if after >= content.keys - content.expiring && (before > 0 || after <= content.keys) {
             return Ok(());
         }
         let counting = if after < content.keys { content.bytes / COUNTED_BYTES_PER_SECOND } else { 0 };
@@ -127,18 +146,24 @@ fn restore(
 }
 
 /// Writes all groups, some at a time; the first failure ends all.
-fn write_all(source: &Source, content: Content, targets: &[SocketAddr]) -> Result<(), Failure> {
+fn write_all(
+    source: &Source,
+    content: &Content,
+    targets: &[SocketAddr],
+    map: SlotMap,
+) -> Result<(), Failure> {
     let amount = Amount::new("restored");
     amount.more(content.bytes);
     let (next, over, failed) = (AtomicUsize::new(0), AtomicBool::new(false), Mutex::new(None));
     let work = || {
-        let mut writer = Writer::new(targets, &amount);
         while let Some(group) = source.groups.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let written = group.each_key(|saved| match over.load(Ordering::Relaxed) {
+            let mut target =
+                Replayer::new(Writer::new(targets), map, format!("{}:{}", source.cluster, group.id));
+            let written = group.each_key(|saved, parts| match over.load(Ordering::Relaxed) {
                 true => Err(Failure::failed("another group has failed")),
-                false => writer.set(saved),
+                false => write(saved, parts, &mut target, &amount),
             });
-            let Err(failure) = written.and_then(|()| writer.flush()) else { continue };
+            let Err(failure) = target.finish(written.map(drop)) else { continue };
             // Only the first is news.
             if !over.swap(true, Ordering::Relaxed) {
                 *failed.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
@@ -150,6 +175,26 @@ fn write_all(source: &Source, content: Content, targets: &[SocketAddr]) -> Resul
     thread::scope(|scope| (0..workers).for_each(|_| drop(scope.spawn(work))));
     amount.clear();
     failed.into_inner().unwrap_or_else(PoisonError::into_inner).map_or(Ok(()), Err)
+}
+
+fn write(
+    saved: SavedKey<'_>,
+    parts: &ValueParts,
+    target: &mut Replayer<'_>,
+    amount: &Amount,
+) -> Result<(), Failure> {
+    // A SET may be repeated, and clusters of the first release know it.
+    if saved.kind == redis::Type::String {
+        amount.done((saved.key.len() + saved.value.len()) as u64);
+        return target.writer.set(saved);
+    }
+    amount.done(saved.key.len() as u64);
+    let mut rebuild = Rebuild::new(saved.key, |command| target.add(saved.db, saved.key, command));
+    parts.each_element(saved, &mut |element| {
+        amount.done(element.bytes() as u64);
+        rebuild.add(element)
+    })?;
+    rebuild.finish(saved.expires.map(u64::from))
 }
 
 /// How many keys the whole cluster has.
@@ -181,7 +226,22 @@ fn count_by(target: SocketAddr) -> Result<u64, ClientError> {
         other => Err(format!("odd: {other:?}")),
     })?;
     if !is_cluster {
-        return database_size(&mut client);
+        let mut keys = database_size(&mut client)?;
+        for db in 1..redis::DATABASES {
+            keys += match client
+                .ask(&[b"SELECT", db.to_string().as_bytes()], |_| Ok(()))
+                .and_then(|()| database_size(&mut client))
+            {
+                // A cluster of the first release has one database.
+                Err(ClientError::Refused(words))
+                    if words.starts_with("ERR") || words.starts_with("LEVEL") =>
+                {
+                    break;
+                }
+                size => size?,
+            };
+        }
+        return Ok(keys);
     }
     let owners = client.ask(&[b"CLUSTER", b"SLOTS"], |reply| owners(reply, target))?;
     let ports: BTreeSet<SocketAddr> = owners.into_iter().map(|(_, _, owner)| owner).collect();
@@ -195,13 +255,14 @@ fn database_size(client: &mut Client) -> Result<u64, ClientError> {
     })
 }
 
-fn report(source: &Source, content: Content, args: &RestoreArgs, took: Duration) -> Result<(), Failure> {
+fn report(source: &Source, content: &Content, args: &RestoreArgs, took: Duration) -> Result<(), Failure> {
     let summary = Summary {
         cluster: &source.cluster,
         groups: source.groups.len(),
         files: source.groups.iter().map(|group| group.files.len()).sum(),
         keys: content.keys,
         bytes: content.bytes,
+        libraries: content.libraries.len(),
         restored: !args.check,
         seconds: took.as_secs_f64(),
     };
@@ -209,7 +270,7 @@ fn report(source: &Source, content: Content, args: &RestoreArgs, took: Duration)
     if args.json {
         return output::print_json(&summary);
     }
-    let Summary { cluster, groups, files, keys, bytes, restored, seconds } = summary;
+    let Summary { cluster, groups, files, keys, bytes, restored, seconds, .. } = summary;
     let done = if restored { "restored" } else { "all as written" };
     let (keys, bytes) = (grouped(keys), grouped(bytes));
     output::print(format!(

@@ -10,6 +10,7 @@ use snapshot::{FileReference, FileStream, Merge, SnapshotError};
 use super::stopped_node::{self, Newer};
 use crate::cli::backup::catalog::{Catalog, CatalogError};
 use crate::cli::progress::Amount;
+use crate::cli::snapshot::values::{Libraries, ValueParts, Visit, each_value};
 use crate::cli::{Exit, Failure};
 use crate::kv::{SavedKey, SavedKeys, key_slot};
 
@@ -45,11 +46,15 @@ pub(in crate::cli) struct Group {
 const NODE_FILE_NAME: &str = "node.toml";
 
 /// What is in it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::cli) struct Content {
     pub(in crate::cli) keys: u64,
     /// Of keys and values.
     pub(in crate::cli) bytes: u64,
+    /// Keys that have a deadline.
+    pub(super) expiring: u64,
+    /// Those of all groups.
+    pub(super) libraries: Libraries,
 }
 
 impl Source {
@@ -95,26 +100,51 @@ impl Source {
                 ReadDisk::answer(run.verify()).map_err(failure)?;
                 amount.done(reference.bytes);
             }
-            group.each_key(|saved| {
+            let libraries = group.each_key(|saved, parts| {
                 content.keys += 1;
-                content.bytes += (saved.key.len() + saved.value.len()) as u64;
-                Ok(())
+                content.expiring += u64::from(saved.expires.is_some());
+                content.bytes += saved.key.len() as u64;
+                parts.each_element(saved, &mut |element| {
+                    content.bytes += element.bytes() as u64;
+                    Ok(())
+                })
             })?;
+            content.libraries.extend(libraries);
         }
         Ok(content)
     }
 }
 
 impl Group {
-    /// Hands out its keys and their values, each key once, with a megabyte of each file in memory, and the keys that its log changes.
+    /// Hands out its keys and their values, each key once, and answers its libraries. Memory holds a megabyte of each file, one value,
+    /// and what its log may change.
     ///
     /// # Errors
     /// As for [`Source::verify`], and what `take` says.
     pub(in crate::cli) fn each_key(
         &self,
-        mut take: impl FnMut(SavedKey<'_>) -> Result<(), Failure>,
+        mut take: impl FnMut(SavedKey<'_>, &ValueParts) -> Result<(), Failure>,
+    ) -> Result<Libraries, Failure> {
+        let is_live =
+            |saved: &SavedKey<'_>| saved.is_live || runtime::mutant!("restore.deleted_keys_come_back");
+        let Some(mut newer) = Newer::of(self)? else {
+            let pass = |visit: &mut Visit<'_>| self.each_entry(|_, key, value| visit(key, value));
+            return each_value(pass, is_live, take);
+        };
+        self.each_entry(|saved, key, value| match newer.takes(saved, key, value)? {
+            true => Ok(()),
+            false => saved.filter(is_live).map_or(Ok(()), |saved| take(saved, &ValueParts::default())),
+        })?;
+        let entries = newer.into_entries(self)?;
+        each_value(|visit| entries.iter().try_for_each(|(key, value)| visit(key, value)), is_live, take)
+    }
+
+    /// Goes through the entries of its files, each with the key that it is.
+    fn each_entry(
+        &self,
+        mut visit: impl FnMut(Option<SavedKey<'_>>, &[u8], &[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (mut newer, mut keys) = (Newer::of(self)?, SavedKeys::default());
+        let mut keys = SavedKeys::default();
         let mut scans = Vec::new();
         for (path, reference) in &self.files {
             scans.push(ReadDisk::answer(open(path, reference)?.scan()).map_err(failure)?);
@@ -127,14 +157,10 @@ impl Group {
             if !self.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)) {
                 return Err(odd(&format!("a key of slot {slot}, which is not of group {}", self.id)));
             }
-            let is_live =
-                |saved: &SavedKey<'_>| saved.is_live || runtime::mutant!("restore.deleted_keys_come_back");
-            if !newer.takes(saved, item.key, item.value)? {
-                saved.filter(is_live).map_or(Ok(()), &mut take)?;
-            }
+            visit(saved, item.key, item.value)?;
             merge.pass();
         }
-        newer.each_key(self, take)
+        Ok(())
     }
 }
 

@@ -13,7 +13,7 @@ use snapshot::Manifest;
 use super::source::{Group, Source};
 use crate::cli::stopped::{Of, Stopped};
 use crate::cli::{Exit, Failure};
-use crate::kv::{Command, Kv, SLOT_COUNT, SavedKey, SavedKeys, SlotMap};
+use crate::kv::{Command, Kv, SLOT_COUNT, SavedKey, SlotMap};
 use crate::node::snapshots_dir;
 use crate::state_machine::{Progress, StateMachine};
 
@@ -63,13 +63,13 @@ pub(super) fn open(dir: &Path) -> Result<Source, Failure> {
 pub(super) struct Newer {
     kv: Kv,
     changed: HashSet<(u8, Vec<u8>)>,
-    /// Some command changes whole databases.
+    /// Some command changes or reads keys that it does not name.
     changes_all: bool,
 }
 
 impl Newer {
-    /// Looks which keys the log of a group changes.
-    pub(super) fn of(group: &Group) -> Result<Newer, Failure> {
+    /// Looks which keys the log of a group changes. `None`: it has no command.
+    pub(super) fn of(group: &Group) -> Result<Option<Newer>, Failure> {
         let mut newer = Newer { kv: Kv::new(0..SLOT_COUNT), changed: HashSet::new(), changes_all: false };
         each_command(group, |command| {
             let mut names_keys = false;
@@ -78,8 +78,13 @@ impl Newer {
                 newer.changed.insert((db, key.to_vec()));
             });
             newer.changes_all |= !names_keys && !matches!(command, Command::Time { .. });
+            newer.changes_all |= match command {
+                Command::Call(call) => uses_unnamed_keys(call),
+                Command::Batch(batch) => batch.calls().any(|call| uses_unnamed_keys(&call)),
+                _ => false,
+            };
         })?;
-        Ok(newer)
+        Ok((newer.changes_all || !newer.changed.is_empty()).then_some(newer))
     }
 
     /// Whether the log may change what a save has here: a key, or (`None`) what is said of all. Then it starts from that.
@@ -89,7 +94,10 @@ impl Newer {
         key: &[u8],
         value: &[u8],
     ) -> Result<bool, Failure> {
-        let is_changed = |saved: SavedKey<'_>| self.changed.contains(&(saved.db, saved.key.to_vec()));
+        // A blocked command may change a collection that no later entry names.
+        let is_changed = |saved: SavedKey<'_>| {
+            saved.kind != redis::Type::String || self.changed.contains(&(saved.db, saved.key.to_vec()))
+        };
         let takes = self.changes_all || saved.is_none_or(is_changed);
         if takes {
             self.kv.restore_entry(key, value).map_err(Failure::failed)?;
@@ -97,30 +105,24 @@ impl Newer {
         Ok(takes)
     }
 
-    /// Applies the log, and hands out the keys that it leaves.
-    pub(super) fn each_key(
-        mut self,
-        group: &Group,
-        mut take: impl FnMut(SavedKey<'_>) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+    /// Applies the log, and answers the entries of a save behind it.
+    pub(super) fn into_entries(mut self, group: &Group) -> Result<Entries, Failure> {
         let mut reply = Vec::new();
         each_command(group, |command| {
             reply.clear();
             self.kv.execute(command, &mut reply);
         })?;
-        let (mut image, mut keys) = (self.kv.freeze(), SavedKeys::default());
-        loop {
-            let mut entries: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
-            let progress = image.write(&mut entries, 1 << 20);
-            for (key, value) in &entries {
-                let saved = keys.read(key, value).map_err(Failure::failed)?;
-                saved.filter(|saved| saved.is_live).map_or(Ok(()), &mut take)?;
-            }
-            if progress == Progress::Done {
-                return Ok(());
-            }
-        }
+        let (mut image, mut entries) = (self.kv.freeze(), Entries::new());
+        while image.write(&mut entries, 1 << 20) != Progress::Done {}
+        Ok(entries)
     }
+}
+
+type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+fn uses_unnamed_keys(call: &redis::Call<'_>) -> bool {
+    redis::table::by_number(call.number)
+        .is_none_or(|row| matches!(row.name, "sort" | "flushall" | "flushdb" | "swapdb"))
 }
 
 fn each_command(group: &Group, mut each: impl FnMut(&Command<'_>)) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! Keys into a cluster: SETs in batches, each to who owns its slot, repeated until it is acknowledged.
+//! Requests that may be repeated, into a cluster: in batches, each to who owns its slot, repeated until it is acknowledged.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -8,8 +8,8 @@ use super::batch::{Answer, Batch, answer};
 use crate::cli::Failure;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::load::routes::{moved, owners};
-use crate::cli::progress::Amount;
-use crate::kv::{SLOT_COUNT, SavedKey};
+use crate::cli::resp::{self, Reply};
+use crate::kv::{SLOT_COUNT, SavedKey, key_slot};
 
 /// A node takes a connection, and says who owns what, at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,9 +23,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 const PASS_BY: Duration = Duration::from_secs(2);
 
 /// Writes into one cluster over connections of its own.
-pub(super) struct Writer<'a> {
+pub(in crate::cli) struct Writer<'a> {
     targets: &'a [SocketAddr],
-    amount: &'a Amount,
     /// Who owns each slot, as far as that is known.
     owners: Vec<Option<SocketAddr>>,
     links: HashMap<SocketAddr, Client>,
@@ -35,10 +34,9 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(targets: &'a [SocketAddr], amount: &'a Amount) -> Writer<'a> {
+    pub(in crate::cli) fn new(targets: &'a [SocketAddr]) -> Writer<'a> {
         let mut writer = Writer {
             targets,
-            amount,
             owners: vec![None; usize::from(SLOT_COUNT)],
             links: HashMap::new(),
             unreachable: HashMap::new(),
@@ -49,12 +47,47 @@ impl<'a> Writer<'a> {
         writer
     }
 
-    /// Adds a key; a full batch is written.
+    /// Adds a string; a full batch is written.
     ///
     /// # Errors
     /// As for [`Writer::flush`].
     pub(super) fn set(&mut self, saved: SavedKey<'_>) -> Result<(), Failure> {
         if self.batch.add(saved) { self.flush() } else { Ok(()) }
+    }
+
+    /// Adds an encoded request for the owner of a slot.
+    pub(super) fn request(&mut self, slot: u16, request: Vec<u8>) -> Result<(), Failure> {
+        if self.batch.add_request(slot, request) { self.flush() } else { Ok(()) }
+    }
+
+    /// Adds a command whose first argument is its key.
+    pub(super) fn command(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
+        let mut request = Vec::new();
+        resp::encode(&mut request, words);
+        self.request(key_slot(words[1]), request)
+    }
+
+    /// Forgets the requests that are not acknowledged.
+    pub(super) fn discard(&mut self) {
+        self.batch = Batch::default();
+    }
+
+    /// Sends one command to the owner of a slot until `read` accepts its reply.
+    pub(in crate::cli) fn ask<T>(
+        &mut self,
+        slot: u16,
+        words: &[&[u8]],
+        read: fn(Reply<'_>) -> Option<T>,
+    ) -> Result<T, Failure> {
+        self.flush()?;
+        let (mut request, mut result) = (Vec::new(), None);
+        resp::encode(&mut request, words);
+        self.batch.add_request(slot, request);
+        self.flush_by(&mut |reply| {
+            result = read(reply);
+            if result.is_some() { Answer::Stored } else { answer(reply) }
+        })?;
+        result.ok_or_else(|| Failure::failed(format!("{} has an unexpected reply", words[0].escape_ascii())))
     }
 
     /// Returns once all keys are acknowledged, which means: on the disks of a majority.
@@ -63,10 +96,14 @@ impl<'a> Writer<'a> {
     /// [`Exit::Timeout`](crate::cli::Exit::Timeout): for a minute nothing was. [`Exit::Failed`](crate::cli::Exit::Failed): the
     /// cluster refuses a key, and says why.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
+        self.flush_by(&mut answer)
+    }
+
+    fn flush_by(&mut self, judge: &mut dyn FnMut(Reply<'_>) -> Answer) -> Result<(), Failure> {
         let mut deadline = Instant::now() + REPEAT_FOR;
         while self.batch.len() > 0 {
             let before = self.batch.len();
-            let Some(why) = self.write_once()? else { break };
+            let Some(why) = self.write_once(judge)? else { break };
             if self.batch.len() < before {
                 deadline = Instant::now() + REPEAT_FOR;
             }
@@ -80,7 +117,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends the batch, and keeps of it what is not acknowledged. Some: why that is.
-    fn write_once(&mut self) -> Result<Option<String>, Failure> {
+    fn write_once(&mut self, judge: &mut dyn FnMut(Reply<'_>) -> Answer) -> Result<Option<String>, Failure> {
         let mut parts: BTreeMap<SocketAddr, Vec<usize>> = BTreeMap::new();
         for place in 0..self.batch.len() {
             let address = self.address_of(self.batch.slot(place));
@@ -98,7 +135,7 @@ impl<'a> Writer<'a> {
         let (mut stored, mut refused) = (vec![false; self.batch.len()], None);
         for (address, places, mut client) in sent {
             let mut news = Vec::new();
-            let outcome = client.replies(places.len(), |at, reply| match answer(reply) {
+            let outcome = client.replies(places.len(), |at, reply| match judge(reply) {
                 Answer::Stored => stored[places[at]] = true,
                 Answer::Again(text) => {
                     news.extend(moved(text.as_bytes(), address));
@@ -114,7 +151,7 @@ impl<'a> Writer<'a> {
                 self.owners[usize::from(slot)] = Some(owner);
             }
         }
-        self.amount.done(self.batch.keep_unstored(&stored));
+        self.batch.keep_unstored(&stored);
         match refused {
             Some(what) => Err(Failure::failed(format!("a key is refused: {what}"))),
             None => Ok(why),

@@ -3,11 +3,13 @@
 use std::num::NonZeroU64;
 
 use clap::Args;
+use redis::rdb::Element;
 use runtime::ReadDisk;
 use serde::Serialize;
-use snapshot::{Item, Merge};
+use snapshot::Merge;
 
 use super::files::{Files, Found, State, failure, missing};
+use super::values::{ValueParts, Visit, each_value};
 use crate::cli::stopped::{Of, Stopped};
 use crate::cli::{Failure, output};
 use crate::kv::{SavedKey, SavedKeys, key_slot};
@@ -46,6 +48,9 @@ struct Line {
     value_bytes: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
+    /// The words of each element of a collection.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    elements: Vec<Vec<String>>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes it so")]
@@ -53,17 +58,40 @@ fn is_first(db: &u8) -> bool {
     *db == 0
 }
 
+fn words(element: Element<'_>) -> Vec<String> {
+    let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
+    match element {
+        Element::String(item) | Element::Item(item) | Element::Member(item) => vec![text(item)],
+        Element::Scored(member, score) => vec![text(member), score.to_string()],
+        Element::Field(field, value) => vec![text(field), text(value)],
+        Element::Entry(id, words) => {
+            [id.to_string()].into_iter().chain(words.iter().copied().map(text)).collect()
+        }
+        Element::State(state) => vec![text(b"last"), state.last.to_string()],
+        Element::Group(name, last, _) => vec![text(b"group"), text(name), last.to_string()],
+        Element::Consumer(name, _) => vec![text(b"consumer"), text(name)],
+        Element::Pending(id, _) => vec![text(b"pending"), id.to_string()],
+    }
+}
+
 impl Line {
-    fn of(group: u32, saved: SavedKey<'_>, values: bool) -> Line {
-        let SavedKey { db, key, value, expires, .. } = saved;
-        let expires_ms = expires.map(NonZeroU64::get);
-        Line {
+    fn of(group: u32, saved: SavedKey<'_>, parts: &ValueParts, values: bool) -> Result<Line, Failure> {
+        let SavedKey { db, key, kind, value, expires, .. } = saved;
+        let is_string = kind == redis::Type::String;
+        let mut line = Line {
             slot: Some(key_slot(key)),
             db,
-            expires_ms,
-            kind: "string",
-            ..Line::raw(group, key, value, values)
-        }
+            expires_ms: expires.map(NonZeroU64::get),
+            kind: kind.name(),
+            value_bytes: 0,
+            ..Line::raw(group, key, value, values && is_string)
+        };
+        parts.each_element(saved, &mut |element| {
+            line.value_bytes += element.bytes();
+            line.elements.extend((values && !is_string).then(|| words(element)));
+            Ok(())
+        })?;
+        Ok(line)
     }
 
     fn raw(group: u32, key: &[u8], value: &[u8], values: bool) -> Line {
@@ -74,60 +102,69 @@ impl Line {
             expires_ms: None,
             key: key.escape_ascii().to_string(),
             kind: "raw",
+            elements: Vec::new(),
             value_bytes: value.len(),
             value: values.then(|| value.escape_ascii().to_string()),
         }
     }
 
-    fn show(&self) -> Result<(), Failure> {
-        let Line { group, slot, db, key, expires_ms, kind, value_bytes, value } = self;
+    fn show(&self, json: bool) -> Result<(), Failure> {
+        if json {
+            return output::print(serde_json::to_string(self).map_err(Failure::failed)?);
+        }
+        let Line { group, slot, db, key, expires_ms, kind, value_bytes, value, elements } = self;
         let db = if *db == 0 { String::new() } else { format!(" db {db}") };
         let expires = expires_ms.map_or(String::new(), |at| format!(", expires at {at} ms"));
         let value = value.as_ref().map_or(String::new(), |value| format!(": \"{value}\""));
         let slot = slot.map_or(String::new(), |slot| format!(" slot {slot}"));
         output::print(format!(
             "group {group}{slot}{db} \"{key}\" {kind}, {value_bytes} bytes{expires}{value}"
-        ))
+        ))?;
+        elements.iter().try_for_each(|words| output::print(format!("  \"{}\"", words.join("\" \""))))
     }
 }
 
 impl DumpArgs {
-    /// The line of an item, if it is asked for.
-    fn line(&self, group: u32, keys: &mut SavedKeys, item: &Item<'_>) -> Option<Line> {
-        let is_wanted = |key: &[u8]| self.key.as_ref().is_none_or(|wanted| wanted.as_bytes() == key);
-        match keys.read(item.key, item.value) {
-            Ok(saved) => {
-                let saved = saved.filter(|saved| saved.is_live && is_wanted(saved.key))?;
-                Some(Line::of(group, saved, self.values))
-            }
-            Err(_) => is_wanted(item.key).then(|| Line::raw(group, item.key, item.value, self.values)),
-        }
-    }
-
-    /// The state that the files of a group make together, newest first: of each key the newest entry, unless that says that
-    /// it was deleted.
+    /// The state that the files of a group make together: of each key the newest entry, unless that says that it was deleted.
     fn dump(&self, files: &[&Found]) -> Result<(), Failure> {
-        let mut scans = Vec::new();
-        for found in files {
-            if found.state == State::Missing {
-                return Err(missing(found));
-            }
-            scans.push(ReadDisk::answer(found.open().map_err(failure)?.scan()).map_err(failure)?);
-        }
-        let mut keys = SavedKeys::default();
-        let mut merge = ReadDisk::answer(Merge::new(scans)).map_err(failure)?;
-        while let Some(item) = ReadDisk::answer(merge.peek()).map_err(failure)? {
-            match self.line(files[0].name.group.0, &mut keys, &item) {
-                Some(line) if self.of.json => {
-                    output::print(serde_json::to_string(&line).map_err(Failure::failed)?)?;
-                }
-                Some(line) => line.show()?,
-                None => {}
-            }
-            merge.pass();
-        }
-        Ok(())
+        let (group, mut passes) = (files[0].name.group.0, 0);
+        let is_wanted = |key: &[u8]| self.key.as_ref().is_none_or(|wanted| wanted.as_bytes() == key);
+        let show_raw = |kind, key: &[u8], value: &[u8]| match is_wanted(key) {
+            true => Line { kind, ..Line::raw(group, key, value, self.values) }.show(self.of.json),
+            false => Ok(()),
+        };
+        let pass = |visit: &mut Visit<'_>| {
+            let mut keys = SavedKeys::default();
+            passes += 1;
+            each_entry(files, &mut |key, value| match passes == 1 && keys.read(key, value).is_err() {
+                true => show_raw("raw", key, value),
+                false => visit(key, value),
+            })
+        };
+        let libraries = each_value(
+            pass,
+            |saved| saved.is_live && is_wanted(saved.key),
+            |saved, parts| Line::of(group, saved, parts, self.values)?.show(self.of.json),
+        )?;
+        libraries.iter().try_for_each(|(name, code)| show_raw("library", name, code))
     }
+}
+
+/// Goes through the entries that files make together, the newest file first.
+fn each_entry(files: &[&Found], visit: &mut Visit<'_>) -> Result<(), Failure> {
+    let mut scans = Vec::new();
+    for found in files {
+        if found.state == State::Missing {
+            return Err(missing(found));
+        }
+        scans.push(ReadDisk::answer(found.open().map_err(failure)?.scan()).map_err(failure)?);
+    }
+    let mut merge = ReadDisk::answer(Merge::new(scans)).map_err(failure)?;
+    while let Some(item) = ReadDisk::answer(merge.peek()).map_err(failure)? {
+        visit(item.key, item.value)?;
+        merge.pass();
+    }
+    Ok(())
 }
 
 pub(super) fn run(args: &DumpArgs) -> Result<(), Failure> {

@@ -4,6 +4,7 @@ mod dump;
 mod files;
 mod ls;
 mod take;
+pub(super) mod values;
 mod verify;
 
 use clap::{Args, Subcommand};

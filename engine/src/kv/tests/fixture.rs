@@ -130,6 +130,7 @@ impl FakeCluster {
                         let line = client_line(&self.session, self.view.unix_time());
                         reply::bulk(&mut answer, if is_listed { line.as_bytes() } else { b"" });
                     }
+                    ClientsAsk::Unblock(..) | ClientsAsk::Invalidate(..) => reply::integer(&mut answer, 0),
                     ClientsAsk::Kill(filter) => {
                         self.closed = filter.takes(&self.session, self.view.unix_time());
                         reply::integer(&mut answer, self.closed.into());
@@ -144,6 +145,7 @@ impl FakeCluster {
                 gather.add(0, &carry_out(&mut self.groups, self.view.now, group, way, bytes));
                 gather.finish(self.session.proto, &mut out);
             }
+            Plan::Block(_) | Plan::Migrate(_) => reply::bulk(&mut out, b"suspended"),
             Plan::Push => {}
             Plan::Broadcast(_, mut gather) => {
                 gather.add(0, &SubscriberCounts::received(0).encode());

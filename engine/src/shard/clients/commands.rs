@@ -9,7 +9,7 @@ use raft::{GroupId, Time};
 use super::{Arrival, Clients, FilesAsked, STOPPING};
 use crate::kv::Command;
 use crate::resp::{Asked, Gather, Login, Plan, Request, Way, plan};
-use crate::shard::client::LARGE_REQUEST_BYTES;
+use crate::shard::client::{LARGE_REQUEST_BYTES, Suspension};
 use crate::shard::control::{replicas_request, replicas_told};
 use crate::shard::dispatch::Requests;
 use crate::shard::request::{Kind, ReplyTo, RequestBody, RequestHead};
@@ -29,6 +29,8 @@ struct ParsedCommand {
     client: usize,
     words: Range<usize>,
     quoted: bool,
+    /// Where it ends in its arrival.
+    end: usize,
     /// As sent.
     bytes: usize,
     /// It was too large, and is thrown away.
@@ -106,7 +108,14 @@ impl Clients {
                     break;
                 }
             };
-            parsed.commands.push(ParsedCommand { client: slot, words, quoted, bytes: consumed, refused });
+            parsed.commands.push(ParsedCommand {
+                client: slot,
+                words,
+                quoted,
+                end: used + consumed,
+                bytes: consumed,
+                refused,
+            });
             used += consumed;
             commands_left -= 1;
             if consumed >= LARGE_REQUEST_BYTES {
@@ -128,22 +137,48 @@ impl Clients {
         quoted: &'t [&'t [u8]],
         requests: &mut Requests<'t>,
     ) {
+        self.take_steps(requests);
         if parsed.commands.is_empty() {
             return self.answer_failed();
         }
         self.view.refresh(now);
         let deadline = Time(now.0 + self.deadline_us);
+        let mut commands = 0;
         for command in &parsed.commands {
+            let client = self.table[command.client].as_ref().expect("parsed this turn");
+            if client.resumes_at.is_some() {
+                continue;
+            }
+            let was_tracking = client.session.tracking.is_some();
+            commands += 1;
             let words = if command.quoted {
                 &quoted[command.words.clone()]
             } else {
                 &parsed.words[command.words.clone()]
             };
             self.plan_one(command, words, deadline, requests);
+            if was_tracking
+                || self.table[command.client].as_ref().is_some_and(|client| client.session.tracking.is_some())
+            {
+                self.track(command.client);
+            }
         }
-        let commands = parsed.commands.len() as u64;
+        self.trim_caches();
+        self.take_steps(requests);
         self.directory.metrics(self.shard).commands_total.add(commands);
         self.answer_failed();
+    }
+
+    fn take_steps(&mut self, requests: &mut Requests<'_>) {
+        self.steps.drain(..).for_each(|step| requests.push(step.head, RequestBody::Owned(step.bytes)));
+    }
+
+    fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {
+        let (group, number) = (blocked.group, self.block(command.client, blocked));
+        let client = self.table[command.client].as_mut().expect("parsed this turn");
+        client.wrote.note_group(group);
+        client.suspend(Suspension::Blocked(number), command.end);
+        self.advance_waiter(number);
     }
 
     fn plan_one<'t>(
@@ -178,10 +213,16 @@ impl Clients {
         if !is_wanted && matches!(plan, Plan::Done) {
             return;
         }
-        match refusal(&plan, command.bytes, self.is_stopping) {
-            Some(error) if is_wanted => client.replies.push(error, &mut client.out),
-            Some(_) => return,
-            None => self.carry_out(command, plan, deadline, requests),
+        match (refusal(&plan, command.bytes, self.is_stopping), plan) {
+            (Some(error), _) if is_wanted => client.replies.push(error, &mut client.out),
+            (Some(_), _) => return,
+            (None, Plan::Block(blocked)) => self.begin_blocking(command, *blocked),
+            (None, Plan::Migrate(migration)) => {
+                client.suspend(Suspension::Migrating(None), command.end);
+                let step = migration.start();
+                self.migrate(command.client, migration, step);
+            }
+            (None, plan) => self.carry_out(command, plan, deadline, requests),
         }
         if !is_wanted && let Some(client) = &mut self.table[command.client] {
             client.drop_last_reply();
@@ -199,6 +240,7 @@ impl Clients {
         let client = self.table[command.client].as_mut().expect("parsed this turn");
         match plan {
             Plan::Done | Plan::Push => client.replies.push(&self.scratch, &mut client.out),
+            Plan::Block(_) | Plan::Migrate(_) => unreachable!("these suspend their client"),
             Plan::Broadcast(what, gather) => {
                 let reply = client.replies.open();
                 client.gathering.push((reply, gather));
@@ -316,9 +358,16 @@ fn is_lookup(request: &Request<'_>) -> bool {
 
 /// Why what is planned is not done: the node stops, or an entry of the log cannot hold it.
 fn refusal(plan: &Plan<'_>, bytes: usize, is_stopping: bool) -> Option<&'static [u8]> {
-    let is_asked = matches!(plan, Plan::One(_) | Plan::Scatter(..) | Plan::Ask(..) | Plan::Files(_));
+    let is_asked = matches!(
+        plan,
+        Plan::One(_) | Plan::Scatter(..) | Plan::Ask(..) | Plan::Files(_) | Plan::Block(_) | Plan::Migrate(_)
+    );
     if is_stopping && is_asked {
         return Some(STOPPING);
+    }
+    // A step adds some numbers to its command.
+    if matches!(plan, Plan::Block(_) | Plan::Migrate(_)) && bytes > raft::COMMAND_BYTES_MAX / 8 {
+        return Some(b"-ERR the arguments of a blocking command or of MIGRATE have at most 4 MiB\r\n");
     }
     // What is sent is never smaller than what is written down.
     let is_too_large = |request: &Request<'_>| request.command.encoded_bytes() > raft::COMMAND_BYTES_MAX;
@@ -335,7 +384,7 @@ fn refusal(plan: &Plan<'_>, bytes: usize, is_stopping: bool) -> Option<&'static 
 const TOO_LARGE: &[u8] =
     b"-ERR the keys and values of one command have at most 32 MiB; nothing was applied\r\n";
 
-fn kind(way: Way) -> Kind {
+pub(super) fn kind(way: Way) -> Kind {
     match way {
         Way::Write => Kind::Write,
         Way::Read => Kind::Read,

@@ -4,6 +4,7 @@
 
 mod generator;
 mod server;
+mod types;
 
 use super::fixture::FakeCluster;
 use generator::Generator;
@@ -185,7 +186,8 @@ fn commands_are_described_as_redis_does() {
     for hello in [&[&b"HELLO"[..], b"3"][..], &[b"HELLO", b"2"]] {
         redis.run(hello);
         ours.run(hello);
-        let rows: Vec<_> = redis::table::all(&ours.view).filter(|row| row.name != "ringraft").collect();
+        let rows: Vec<_> =
+            redis::table::all(&ours.view).filter(|row| !row.name.starts_with("ringraft")).collect();
         for spec in rows {
             let described = |reply: &[u8]| match parsed(reply) {
                 Reply::Array(mut rows) => match rows.pop() {

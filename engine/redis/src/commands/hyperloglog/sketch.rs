@@ -1,0 +1,221 @@
+//! A HyperLogLog in Redis's string format: a header, and 16,384 registers as six bits each (dense) or as runs (sparse).
+
+use std::ops::Range;
+
+const INDEX_BITS: u32 = 14;
+pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
+/// The highest value of a register: one more than the bits of a hash beside the index.
+const RANK_MAX: usize = 51;
+const HASH_SEED: u64 = 0xadc8_3b19;
+
+const MAGIC: &[u8] = b"HYLL";
+const ENCODING_AT: usize = 4;
+/// The cached count. Its highest bit says that it is stale.
+pub(super) const CACHE: Range<usize> = 8..HEADER_BYTES;
+const STALE: u64 = 1 << 63;
+const HEADER_BYTES: usize = 16;
+const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+/// Redis's default of `hll-sparse-max-bytes`.
+const SPARSE_BYTES_MAX: usize = 3000;
+const SPARSE_RANK_MAX: u8 = 32;
+
+const CORRUPTED: &str = "INVALIDOBJ Corrupted HLL object detected";
+
+/// A sparse sketch of no element.
+const EMPTY: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff";
+
+/// The register that an element falls into, and the value that it asks for.
+pub(super) fn place(element: &[u8]) -> (usize, u8) {
+    let hash = murmur2::murmur64a(element, HASH_SEED);
+    let zeros = (hash >> INDEX_BITS).trailing_zeros().min(64 - INDEX_BITS);
+    (usize::try_from(hash % REGISTERS as u64).expect("14 bits"), u8::try_from(zeros + 1).expect("at most 51"))
+}
+
+/// Registers in a row that have one value.
+#[derive(Clone, Copy)]
+pub(super) struct Run {
+    pub(super) rank: u8,
+    pub(super) len: usize,
+}
+
+/// A string whose header is that of a HyperLogLog.
+#[derive(Clone, Copy)]
+pub(super) struct Sketch<'a>(&'a [u8]);
+
+impl<'a> Sketch<'a> {
+    /// The sketch in a string; an empty one where there is no string.
+    pub(super) fn open(string: Option<&'a [u8]>) -> Result<Sketch<'a>, &'static str> {
+        let bytes = string.unwrap_or(EMPTY);
+        match (bytes.get(ENCODING_AT), bytes.len()) {
+            (Some(0), DENSE_BYTES) | (Some(1), HEADER_BYTES..) if bytes.starts_with(MAGIC) => {
+                Ok(Sketch(bytes))
+            }
+            _ => Err("WRONGTYPE Key is not a valid HyperLogLog string value."),
+        }
+    }
+
+    pub(super) fn is_dense(self) -> bool {
+        self.0[ENCODING_AT] == 0
+    }
+
+    fn cache(self) -> u64 {
+        u64::from_le_bytes(self.0[CACHE].try_into().expect("eight bytes"))
+    }
+
+    pub(super) fn cached_count(self) -> Option<i64> {
+        self.cache().try_into().ok()
+    }
+
+    /// The bytes of the cache once a register has changed.
+    pub(super) fn stale_cache(self) -> [u8; 8] {
+        (self.cache() | STALE).to_le_bytes()
+    }
+
+    /// The runs of a sparse sketch, one for each opcode.
+    pub(super) fn runs(self) -> Result<Vec<Run>, &'static str> {
+        let (mut rest, mut runs, mut left) = (&self.0[HEADER_BYTES..], Vec::new(), REGISTERS);
+        while let Some(&head) = rest.split_off_first() {
+            let (rank, more) = match head {
+                0..0x40 => (0, usize::from(head)),
+                0x40..0x80 => (
+                    0,
+                    usize::from(head & 0x3f) << 8 | usize::from(*rest.split_off_first().ok_or(CORRUPTED)?),
+                ),
+                _ => ((head >> 2 & 31) + 1, usize::from(head & 3)),
+            };
+            left = left.checked_sub(more + 1).ok_or(CORRUPTED)?;
+            runs.push(Run { rank, len: more + 1 });
+        }
+        if left == 0 { Ok(runs) } else { Err(CORRUPTED) }
+    }
+
+    /// Raises each of `registers` to its value here.
+    pub(super) fn merge_into(self, registers: &mut [u8]) -> Result<(), &'static str> {
+        if self.is_dense() {
+            for (four, bytes) in registers.chunks_exact_mut(4).zip(self.0[HEADER_BYTES..].chunks_exact(3)) {
+                four.iter_mut()
+                    .zip(unpack(bytes))
+                    .for_each(|(register, rank)| *register = rank.max(*register));
+            }
+            return Ok(());
+        }
+        let mut at = 0;
+        for Run { rank, len } in self.runs()? {
+            if rank > 0 {
+                registers[at..at + len].iter_mut().for_each(|register| *register = rank.max(*register));
+            }
+            at += len;
+        }
+        Ok(())
+    }
+
+    /// The offset and the bytes that raise a register of a dense sketch. `None`: it is high enough.
+    pub(super) fn patch(self, (index, rank): (usize, u8)) -> Option<(usize, [u8; 3])> {
+        let offset = HEADER_BYTES + index / 4 * 3;
+        let mut four = unpack(&self.0[offset..]);
+        (std::mem::replace(&mut four[index % 4], rank) < rank).then(|| (offset, pack(&four)))
+    }
+
+    /// A string with this header, its cache stale, and other registers. It is sparse if that is allowed and they fit.
+    pub(super) fn with(self, registers: &[u8], may_be_sparse: bool) -> Vec<u8> {
+        let mut out = [&self.0[..CACHE.start], &self.stale_cache()].concat();
+        let is_sparse = may_be_sparse && write_sparse(registers, &mut out);
+        if !is_sparse {
+            out.truncate(HEADER_BYTES);
+            registers.chunks_exact(4).for_each(|four| out.extend_from_slice(&pack(four)));
+        }
+        out[ENCODING_AT] = is_sparse.into();
+        out
+    }
+}
+
+/// Four registers from three bytes.
+fn unpack(bytes: &[u8]) -> [u8; 4] {
+    [bytes[0] & 63, (bytes[0] >> 6 | bytes[1] << 2) & 63, (bytes[1] >> 4 | bytes[2] << 4) & 63, bytes[2] >> 2]
+}
+
+fn pack(four: &[u8]) -> [u8; 3] {
+    [four[0] | four[1] << 6, four[1] >> 2 | four[2] << 4, four[2] >> 4 | four[3] << 2]
+}
+
+/// False: the registers do not fit.
+fn write_sparse(mut registers: &[u8], out: &mut Vec<u8>) -> bool {
+    while let Some(&rank) = registers.first() {
+        // Most registers are zero, and are skipped 16 at a time.
+        let skipped = 16 * registers.chunks_exact(16).take_while(|chunk| **chunk == [0; 16]).count();
+        let most = if rank == 0 { REGISTERS } else { 4 };
+        let len = skipped + registers[skipped..].iter().take(most).take_while(|next| **next == rank).count();
+        let [low, high, ..] = (len - 1).to_le_bytes();
+        match rank {
+            0 if len <= 64 => out.push(low),
+            0 => out.extend([0x40 | high, low]),
+            1..=SPARSE_RANK_MAX => out.push(0x80 | (rank - 1) << 2 | low),
+            _ => return false,
+        }
+        registers = &registers[len..];
+    }
+    out.len() <= SPARSE_BYTES_MAX
+}
+
+/// The count of distinct elements, by Ertl's improved raw estimator. It needs only operations that IEEE 754 defines exactly.
+#[expect(clippy::cast_possible_truncation, reason = "the number is rounded, and the cast saturates")]
+pub(super) fn estimate(registers: &[u8]) -> i64 {
+    let mut histogram = [0_u32; 256];
+    registers.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
+    let all = f64::from(1 << INDEX_BITS);
+    let share = |rank: usize| f64::from(histogram[rank]) / all;
+    let sum = (1..RANK_MAX).rev().fold(tau(1.0 - share(RANK_MAX)), |sum, rank| (sum + share(rank)) / 2.0)
+        + sigma(share(0));
+    (std::f64::consts::LOG2_E / 2.0 * all / sum).round() as i64
+}
+
+/// The correction for empty registers: x plus the sum of x^(2^k) 2^(k-1) over k > 0.
+fn sigma(x: f64) -> f64 {
+    let terms =
+        std::iter::successors(Some((x * x, 1.0)), |(power, weight)| Some((power * power, weight * 2.0)));
+    terms.take(64).fold(x, |sum, (power, weight)| sum + power * weight)
+}
+
+/// The correction for full registers: a third of 1 - x minus the sum of (1 - x^(2^-k))^2 2^-k over k > 0.
+fn tau(x: f64) -> f64 {
+    let terms =
+        std::iter::successors(Some((x.sqrt(), 0.5)), |(root, weight)| Some((root.sqrt(), weight / 2.0)));
+    terms.take(64).fold(1.0 - x, |sum, (root, weight)| sum - (1.0 - root) * (1.0 - root) * weight) / 3.0
+}
+
+/// Whether sketches of growing size read back from both encodings, and count within 5 %.
+pub(super) fn self_test() -> bool {
+    let mut registers = vec![0; REGISTERS];
+    (1..=1_i64 << 16).all(|count| {
+        let (index, rank) = place(&count.to_le_bytes());
+        registers[index] = registers[index].max(rank);
+        let reads_back = |sparse| {
+            let mut back = vec![0; REGISTERS];
+            Sketch(&Sketch(EMPTY).with(&registers, sparse)).merge_into(&mut back).is_ok() && back == registers
+        };
+        count.count_ones() > 1
+            || reads_back(true) && reads_back(false) && (estimate(&registers) - count).abs() <= 1 + count / 20
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_encodings_hold_the_registers_and_counts_are_close() {
+        assert!(self_test());
+        assert_eq!(estimate(&[0; REGISTERS]), 0);
+        let mut registers = [0; REGISTERS];
+        registers[7] = SPARSE_RANK_MAX + 1;
+        assert_eq!(Sketch(EMPTY).with(&registers, true).len(), DENSE_BYTES);
+    }
+
+    #[test]
+    fn runs_must_cover_the_registers_exactly() {
+        for body in [&b""[..], b"\x7f", b"\x7f\xfe", b"\x7f\xff\x80", b"\x7f\xfe\x81"] {
+            let string = [&EMPTY[..HEADER_BYTES], body].concat();
+            assert_eq!(Sketch::open(Some(&string)).unwrap().merge_into(&mut [0; REGISTERS]), Err(CORRUPTED));
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Adding, listing and removing the entries of a stream.
+
+use net::resp::reply;
+
+use super::{bound, id, ids, number, row, write_entry, write_id};
+use crate::SYNTAX;
+use crate::answer::no_array;
+use crate::args::{Options, element, integer, is, magnitude};
+use crate::commands::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES, WRITES_FAST, length};
+use crate::keyspace::Keyspace;
+use crate::notice::Class;
+use crate::table::Row;
+use crate::types::End::{self, Back, Front};
+use crate::types::{Collection, Stream, StreamId};
+use crate::work::{Job, Stop, value};
+
+pub(in crate::commands) const ROWS: &[Row] = &[
+    row("xadd", -5, GROWS_FAST, "RW update").tips(RANDOM).since("5.0.0", "Appends an entry").work(154, add),
+    row("xdel", -3, WRITES_FAST, "RW delete").since("5.0.0", "Deletes entries").work(155, delete),
+    row("xlen", 2, READS_FAST, "RO").since("5.0.0", "The length of a stream").work(156, length::<Stream>),
+    row("xrange", -4, READS, "RO access")
+        .since("5.0.0", "The entries between two ids")
+        .work(157, |job| range(job, Front)),
+    row("xrevrange", -4, READS, "RO access")
+        .since("5.0.0", "The entries between two ids, descending")
+        .work(158, |job| range(job, Back)),
+    row("xsetid", -3, GROWS_FAST, "RW update").since("5.0.0", "Sets a stream's last id").work(159, set_id),
+    row("xtrim", -4, WRITES, "RW delete")
+        .tips(RANDOM)
+        .since("5.0.0", "Removes the oldest entries")
+        .work(160, trim),
+];
+
+/// With `~` entries go so many at a time, as in a Redis with its default settings.
+pub(super) const BATCH_LEN: usize = 100;
+
+#[derive(Clone, Copy)]
+enum Keep {
+    Len(usize),
+    From(StreamId),
+}
+
+/// The options of XTRIM.
+#[derive(Default)]
+struct Trim {
+    keep: Option<Keep>,
+    is_approximate: bool,
+    limit: Option<usize>,
+}
+
+impl Trim {
+    /// Takes an option if one comes next.
+    fn take(&mut self, options: &mut Options<'_, '_>) -> Result<bool, Stop> {
+        let not_negative = |arg, name| {
+            usize::try_from(integer(arg)?)
+                .map_err(|_| Stop::from(format!("ERR The {name} argument must be >= 0.")))
+        };
+        if let Some([limit]) = options.take("LIMIT") {
+            self.limit = Some(not_negative(limit, "LIMIT")?);
+            return Ok(true);
+        }
+        let (word, how, arg, rest) = match *options.0 {
+            [word, how @ (b"~" | b"="), arg, ref rest @ ..] => (word, how, arg, rest),
+            [word, arg, ref rest @ ..] => (word, &b"="[..], arg, rest),
+            _ => return Ok(false),
+        };
+        if !is(word, "MAXLEN") && !is(word, "MINID") {
+            return Ok(false);
+        }
+        if self.keep.is_some() {
+            return Err(
+                "ERR syntax error, MAXLEN and MINID options at the same time are not compatible".into()
+            );
+        }
+        self.keep = Some(if is(word, "MINID") {
+            Keep::From(id(arg)?)
+        } else {
+            Keep::Len(not_negative(arg, "MAXLEN")?)
+        });
+        (self.is_approximate, options.0) = (how == b"~", rest);
+        Ok(true)
+    }
+
+    fn check(&self, is_required: bool) -> Result<(), Stop> {
+        Err(Stop::from(match (self.keep, self.limit) {
+            (None, Some(1..)) => {
+                "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
+            }
+            (None, _) if is_required => "ERR syntax error, XTRIM must be called with a trimming strategy",
+            (_, Some(_)) if !self.is_approximate => {
+                "ERR syntax error, LIMIT cannot be used without the special ~ option"
+            }
+            _ => return Ok(()),
+        }))
+    }
+
+    /// Answers how many entries went.
+    fn apply(&self, stream: &mut Stream, keys: &mut dyn Keyspace) -> usize {
+        let mut excess = match self.keep {
+            None => return 0,
+            Some(Keep::Len(len)) => stream.len().saturating_sub(len),
+            Some(Keep::From(id)) => stream.entry(keys, id).0,
+        };
+        if self.is_approximate {
+            let limit = self.limit.unwrap_or(100 * BATCH_LEN);
+            excess = if limit == 0 { excess } else { excess.min(limit) };
+            if excess < stream.len() {
+                excess -= excess % if (1..BATCH_LEN).contains(&limit) { limit } else { BATCH_LEN };
+            }
+        }
+        stream.remove(keys, 0..excess);
+        excess
+    }
+}
+
+/// The id of a new entry, of which XADD was given the time, or all, or nothing.
+fn next_id(last: StreamId, given: (Option<u64>, Option<u64>), now_ms: u64) -> Result<StreamId, Stop> {
+    let next = last
+        .successor()
+        .ok_or("ERR The stream has exhausted the last possible ID, unable to add more items")?;
+    let id = match given {
+        (None, _) => next.max(StreamId { ms: now_ms, seq: 0 }),
+        (Some(ms), None) if ms == next.ms => next,
+        (Some(ms), seq) => StreamId { ms, seq: seq.unwrap_or(0) },
+    };
+    let too_low = "ERR The ID specified in XADD is equal or smaller than the target stream top item";
+    if id > last { Ok(id) } else { Err(too_low.into()) }
+}
+
+fn add(job: &mut Job<'_>) -> Result<(), Stop> {
+    let (mut options, mut trim, mut creates) = (Options(&job.args[2..]), Trim::default(), true);
+    loop {
+        if options.flag("NOMKSTREAM") {
+            creates = false;
+        } else if !trim.take(&mut options)? {
+            break;
+        }
+    }
+    let given = match options.0.first().copied() {
+        None | Some(b"*") => (None, None),
+        Some([ms @ .., b'-', b'*']) => (Some(number(ms)?), None),
+        Some(whole) => id(whole).map(|id| (Some(id.ms), Some(id.seq)))?,
+    };
+    trim.check(false)?;
+    let fields = options.0.get(1..).filter(|fields| !fields.is_empty() && fields.len().is_multiple_of(2));
+    let fields = fields.ok_or_else(|| job.wrong_arity())?;
+    if given == (Some(0), Some(0)) {
+        return Err("ERR The ID specified in XADD must be greater than 0-0".into());
+    }
+    element(fields)?;
+    let (mut stream, at, keys, out) = job.edit::<Stream>()?;
+    if !creates && !keys.exists(at.0, at.1) {
+        value(None, out);
+        return Ok(());
+    }
+    let id = next_id(stream.last_id, given, keys.now_ms())?;
+    stream.add(keys, id, fields);
+    let trimmed = trim.apply(&mut stream, keys);
+    stream.save(keys, at, "xadd");
+    if trimmed > 0 {
+        keys.notify(Class::Stream, "xtrim", at.0, at.1);
+    }
+    write_id(out, id);
+    Ok(())
+}
+
+fn trim(job: &mut Job<'_>) -> Result<(), Stop> {
+    let (mut options, mut trim) = (Options(&job.args[2..]), Trim::default());
+    while trim.take(&mut options)? {}
+    options.end()?;
+    trim.check(true)?;
+    let (mut stream, at, keys, out) = job.edit::<Stream>()?;
+    let trimmed = trim.apply(&mut stream, keys);
+    stream.save_counted(keys, at, "xtrim", trimmed, out);
+    Ok(())
+}
+
+fn delete(job: &mut Job<'_>) -> Result<(), Stop> {
+    let ids = ids(&job.args[2..])?;
+    let (mut stream, at, keys, out) = job.edit::<Stream>()?;
+    let mut deleted = 0;
+    for id in ids {
+        if let (rank, Some(_)) = stream.entry(keys, id) {
+            stream.remove(keys, rank..rank + 1);
+            stream.max_deleted_id = stream.max_deleted_id.max(id);
+            deleted += 1;
+        }
+    }
+    stream.save_counted(keys, at, "xdel", deleted, out);
+    Ok(())
+}
+
+fn range(job: &mut Job<'_>, from: End) -> Result<(), Stop> {
+    let (first, last) = if from == Front { (job.args[2], job.args[3]) } else { (job.args[3], job.args[2]) };
+    let (first, last) = (bound(first, Front)?, bound(last, Back)?);
+    let (mut options, mut most) = (Options(&job.args[4..]), usize::MAX);
+    while !options.is_empty() {
+        let [count] = options.take("COUNT").ok_or(SYNTAX)?;
+        most = magnitude(integer(count)?.max(0));
+    }
+    let ((db, key), room) = (job.key_in(1)?, job.room);
+    let (stream, keys, out) = job.view::<Stream>()?;
+    let ranks = stream.entry(keys, first).0..stream.behind(keys, last).start;
+    if most == 0 && keys.exists(db, key) {
+        no_array(out)
+    } else {
+        reply::array_header(out, ranks.len().min(most))
+    }
+    let steps = from.ranks(most, ranks.len());
+    room.each(out, stream.range(keys, ranks.start + steps.start..ranks.start + steps.end, from), write_entry)
+}
+
+fn set_id(job: &mut Job<'_>) -> Result<(), Stop> {
+    let (at, last_id, mut options) = (job.key_in(1)?, id(job.args[2])?, Options(&job.args[3..]));
+    let (mut added, mut deleted) = (None, StreamId::MIN);
+    while !options.is_empty() {
+        if let Some([arg]) = options.take("ENTRIESADDED") {
+            added = Some(u64::try_from(integer(arg)?).map_err(|_| "ERR entries_added must be positive")?);
+        } else {
+            let [arg] = options.take("MAXDELETEDID").ok_or(SYNTAX)?;
+            let too_high = "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id";
+            deleted = Some(id(arg)?).filter(|deleted| *deleted <= last_id).ok_or(too_high)?;
+        }
+    }
+    let (keys, out) = job.write()?;
+    let mut stream = Stream::find(keys, at)?.ok_or("ERR no such key")?;
+    if stream.outermost(keys, Back).is_some_and(|(top, _)| last_id < top) {
+        return Err("ERR The ID specified in XSETID is smaller than the target stream top item".into());
+    }
+    if added.is_some_and(|added| added < stream.len() as u64) {
+        return Err(
+            "ERR The entries_added specified in XSETID is smaller than the target stream length".into()
+        );
+    }
+    (stream.last_id, stream.entries_added) = (last_id, added.unwrap_or(stream.entries_added));
+    if deleted != StreamId::MIN {
+        stream.max_deleted_id = deleted;
+    }
+    stream.save(keys, at, "xsetid");
+    reply::ok(out);
+    Ok(())
+}

@@ -1,0 +1,86 @@
+//! Packs: numbers and byte strings one behind the other. A number is LEB128; a string stands behind its length.
+
+/// Appends a number.
+pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push((number & 0x7f) as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push((number & 0x7f) as u8);
+}
+
+/// Appends a string.
+pub fn put(out: &mut Vec<u8>, string: &[u8]) {
+    put_number(out, string.len() as u64);
+    out.extend_from_slice(string);
+}
+
+/// The pack of some strings.
+pub fn of<S: AsRef<[u8]>>(strings: impl IntoIterator<Item = S>) -> Vec<u8> {
+    let mut out = Vec::new();
+    strings.into_iter().for_each(|string| put(&mut out, string.as_ref()));
+    out
+}
+
+/// Puts other bytes in the place of some.
+pub(crate) fn replace(bytes: &mut Vec<u8>, range: std::ops::Range<usize>, with: &[u8]) {
+    let (old_len, behind) = (bytes.len(), range.start + with.len());
+    let new_len = old_len - range.len() + with.len();
+    bytes.resize(old_len.max(new_len), 0);
+    bytes.copy_within(range.end..old_len, behind);
+    bytes[range.start..behind].copy_from_slice(with);
+    bytes.truncate(new_len);
+}
+
+/// A copy with room for a small element more.
+pub(crate) fn editable(bytes: &[u8]) -> Vec<u8> {
+    let mut copy = Vec::with_capacity(bytes.len() + 64);
+    copy.extend_from_slice(bytes);
+    copy
+}
+
+/// The unread rest of a pack. As an iterator it yields strings.
+#[derive(Clone, Debug, Default)]
+pub struct Pack<'a>(pub &'a [u8]);
+
+impl<'a> Pack<'a> {
+    /// The next number; `None`: the pack is cut short, or the number does not fit.
+    #[inline]
+    pub fn number<N: TryFrom<u64>>(&mut self) -> Option<N> {
+        let (mut number, mut shift) = (0, 0);
+        while shift < u64::BITS {
+            let (byte, rest) = self.0.split_first()?;
+            self.0 = rest;
+            number |= u64::from(byte & 0x7f) << shift;
+            if *byte < 0x80 {
+                return N::try_from(number).ok();
+            }
+            shift += 7;
+        }
+        None
+    }
+
+    /// The strings two by two.
+    pub fn pairs(mut self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        std::iter::from_fn(move || Some((self.next()?, self.next()?)))
+    }
+
+    /// How many bytes the next `count` strings take.
+    pub(crate) fn bytes_of(mut self, count: usize) -> usize {
+        let before = self.0.len();
+        self.by_ref().take(count).for_each(drop);
+        before - self.0.len()
+    }
+}
+
+impl<'a> Iterator for Pack<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let len = self.number()?;
+        let (string, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(string)
+    }
+}

@@ -1,0 +1,184 @@
+//! Writes a value as a DUMP payload that Redis 7.0 and later read.
+
+use std::collections::BTreeMap;
+
+use super::packed::Listpack;
+use super::{Delivery, Element, StreamId, StreamState, codes, output, payload};
+
+/// A node of a stream is closed at this size, which is Redis's default.
+const NODE_BYTES: usize = 4096;
+
+/// Collects the elements of one value.
+#[derive(Default, Debug)]
+pub struct Encoder {
+    code: u8,
+    /// The encoded elements; of a stream, the closed nodes.
+    body: Vec<u8>,
+    /// How many of them `body` has.
+    count: u64,
+    node: Option<Node>,
+    entries: u64,
+    first: Option<StreamId>,
+    state: StreamState,
+    groups: Vec<Group>,
+}
+
+/// Stream entries that share a listpack. Ids and fields are relative to the first entry.
+#[derive(Debug)]
+struct Node {
+    base: StreamId,
+    fields: Vec<Vec<u8>>,
+    entries: Listpack,
+    count: i64,
+}
+
+#[derive(Default, Debug)]
+struct Group {
+    /// Name, last id and read count, encoded.
+    head: Vec<u8>,
+    pending: BTreeMap<StreamId, Delivery>,
+    /// Name and time, encoded, and the pending ids.
+    consumers: Vec<(Vec<u8>, Vec<StreamId>)>,
+}
+
+impl Encoder {
+    /// Adds the next element.
+    pub fn add(&mut self, element: Element<'_>) {
+        match element {
+            Element::String(text) => self.begin(codes::STRING, text),
+            Element::Item(item) => self.begin(codes::LIST, item),
+            Element::Member(member) => self.begin(codes::SET, member),
+            Element::Scored(member, score) => {
+                self.begin(codes::SORTED, member);
+                self.body.extend(score.to_le_bytes());
+            }
+            Element::Field(field, value) => {
+                self.begin(codes::HASH, field);
+                output::string(&mut self.body, value);
+            }
+            Element::Entry(id, words) => self.entry(id, words),
+            Element::State(state) => {
+                self.close_node();
+                (self.code, self.state) = (codes::STREAM_COUNTERS, state);
+            }
+            Element::Group(name, last, read) => {
+                let mut head = Vec::new();
+                output::string(&mut head, name);
+                output::id(&mut head, last);
+                output::number(&mut head, read.unwrap_or(u64::MAX));
+                self.groups.push(Group { head, ..Group::default() });
+            }
+            Element::Consumer(name, seen_ms) => {
+                let mut head = Vec::new();
+                output::string(&mut head, name);
+                head.extend(seen_ms.to_le_bytes());
+                self.groups
+                    .last_mut()
+                    .expect("a consumer follows its group")
+                    .consumers
+                    .push((head, Vec::new()));
+            }
+            Element::Pending(id, delivery) => {
+                let group = self.groups.last_mut().expect("a pending entry follows its group");
+                group.pending.insert(id, delivery);
+                group.consumers.last_mut().expect("a pending entry follows its consumer").1.push(id);
+            }
+        }
+    }
+
+    fn begin(&mut self, code: u8, text: &[u8]) {
+        (self.code, self.count) = (code, self.count + 1);
+        output::string(&mut self.body, text);
+    }
+
+    fn entry(&mut self, id: StreamId, words: &[&[u8]]) {
+        self.first.get_or_insert(id);
+        self.entries += 1;
+        let fields = || words.iter().step_by(2).copied();
+        let node = self.node.get_or_insert_with(|| Node {
+            base: id,
+            fields: fields().map(<[u8]>::to_vec).collect(),
+            entries: Listpack::default(),
+            count: 0,
+        });
+        let (shares, pairs) = (fields().eq(&node.fields), signed(words.len() / 2));
+        node.count += 1;
+        node.entries.integer(if shares { codes::ENTRY_SHARES_FIELDS } else { 0 });
+        node.entries.integer(id.ms.wrapping_sub(node.base.ms).cast_signed());
+        node.entries.integer(id.seq.wrapping_sub(node.base.seq).cast_signed());
+        // The last integer counts the items of the entry before it.
+        if shares {
+            words.iter().skip(1).step_by(2).for_each(|value| node.entries.text(value));
+            node.entries.integer(3 + pairs);
+        } else {
+            node.entries.integer(pairs);
+            words.iter().for_each(|word| node.entries.text(word));
+            node.entries.integer(4 + 2 * pairs);
+        }
+        if node.entries.bytes() >= NODE_BYTES {
+            self.close_node();
+        }
+    }
+
+    fn close_node(&mut self) {
+        let Some(node) = self.node.take() else { return };
+        let mut header = Listpack::default();
+        header.integer(node.count);
+        header.integer(0); // deleted entries
+        header.integer(signed(node.fields.len()));
+        node.fields.iter().for_each(|field| header.text(field));
+        header.integer(0);
+        self.begin(codes::STREAM_COUNTERS, &node.base.to_bytes());
+        output::string(&mut self.body, &header.finish(&node.entries));
+    }
+
+    /// The payload of the elements so far.
+    pub fn payload(&self) -> Vec<u8> {
+        let mut out = vec![self.code];
+        if self.code != codes::STRING {
+            output::number(&mut out, self.count);
+        }
+        out.extend_from_slice(&self.body);
+        if self.code == codes::STREAM_COUNTERS {
+            output::number(&mut out, self.entries);
+            for id in [self.state.last, self.first.unwrap_or_default(), self.state.max_deleted] {
+                output::id(&mut out, id);
+            }
+            output::number(&mut out, self.state.added);
+            output::number(&mut out, self.groups.len() as u64);
+            self.groups.iter().for_each(|group| group.write(&mut out));
+        }
+        payload::seal(out)
+    }
+
+    /// Forgets the groups of a stream, except the last group and its last consumer: later elements may belong to them.
+    pub(super) fn forget_groups(&mut self) {
+        self.groups.drain(..self.groups.len().saturating_sub(1));
+        for group in &mut self.groups {
+            group.pending.clear();
+            group.consumers = group.consumers.pop().map(|(head, _)| (head, Vec::new())).into_iter().collect();
+        }
+    }
+}
+
+impl Group {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.head);
+        output::number(out, self.pending.len() as u64);
+        for (id, delivery) in &self.pending {
+            out.extend(id.to_bytes());
+            out.extend(delivery.at_ms.to_le_bytes());
+            output::number(out, delivery.count);
+        }
+        output::number(out, self.consumers.len() as u64);
+        for (head, ids) in &self.consumers {
+            out.extend_from_slice(head);
+            output::number(out, ids.len() as u64);
+            out.extend(ids.iter().copied().flat_map(StreamId::to_bytes));
+        }
+    }
+}
+
+fn signed(count: usize) -> i64 {
+    (count as u64).cast_signed()
+}

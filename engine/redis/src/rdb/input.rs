@@ -1,0 +1,132 @@
+//! Reads the numbers and strings of the RDB format.
+#![expect(clippy::big_endian_bytes, reason = "the RDB format has them")]
+
+use std::io::{self, Read};
+
+use super::codes::CHECKSUM;
+use super::{RdbError, StreamId, lzf};
+
+/// The longest string that is read. It is above the limit of a value, because one string may pack several elements.
+const STRING_BYTES_MAX: usize = 64 << 20;
+
+const CUT_OFF: RdbError = RdbError::Damaged("it ends too early");
+
+/// RDB bytes, with the count and the checksum of those read.
+pub(crate) struct Input<R> {
+    source: R,
+    offset: u64,
+    digest: crc::Digest<'static, u64, crc::Table<16>>,
+}
+
+impl Input<&[u8]> {
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.source.is_empty()
+    }
+}
+
+impl<R: Read> Input<R> {
+    pub(crate) fn new(source: R) -> Input<R> {
+        Input { source, offset: 0, digest: CHECKSUM.digest() }
+    }
+
+    pub(super) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    pub(super) fn checksum(&self) -> u64 {
+        self.digest.clone().finalize()
+    }
+
+    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), RdbError> {
+        self.source.read_exact(bytes).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => CUT_OFF,
+            _ => RdbError::Io(error),
+        })?;
+        self.digest.update(bytes);
+        self.offset += bytes.len() as u64;
+        Ok(())
+    }
+
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], RdbError> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    pub(crate) fn byte(&mut self) -> Result<u8, RdbError> {
+        Ok(self.array::<1>()?[0])
+    }
+
+    /// Reads in steps, so that a false length takes no memory.
+    pub(super) fn bytes(&mut self, len: u64) -> Result<Vec<u8>, RdbError> {
+        let (len, mut bytes) = (bounded(len)?, Vec::new());
+        while bytes.len() < len {
+            let start = bytes.len();
+            bytes.resize(len.min(start + (64 << 10)), 0);
+            self.fill(&mut bytes[start..])?;
+        }
+        Ok(bytes)
+    }
+
+    /// A number in the encoding of lengths.
+    pub(crate) fn number(&mut self) -> Result<u64, RdbError> {
+        let first = self.byte()?;
+        self.number_from(first)
+    }
+
+    fn number_from(&mut self, first: u8) -> Result<u64, RdbError> {
+        Ok(match first {
+            0..0x40 => first.into(),
+            0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.byte()?]).into(),
+            0x80 => u32::from_be_bytes(self.array()?).into(),
+            0x81 => u64::from_be_bytes(self.array()?),
+            _ => return Err(RdbError::Damaged("a length has an unknown encoding")),
+        })
+    }
+
+    pub(super) fn skip_numbers(&mut self, count: usize) -> Result<(), RdbError> {
+        (0..count).try_for_each(|_| self.number().map(drop))
+    }
+
+    pub(crate) fn string(&mut self) -> Result<Vec<u8>, RdbError> {
+        let integer: i32 = match self.byte()? {
+            0xc0 => i8::from_le_bytes(self.array()?).into(),
+            0xc1 => i16::from_le_bytes(self.array()?).into(),
+            0xc2 => i32::from_le_bytes(self.array()?),
+            0xc3 => {
+                let (compressed, len) = (self.number()?, bounded(self.number()?)?);
+                return lzf::expand(&self.bytes(compressed)?, len)
+                    .ok_or(RdbError::Damaged("a compressed string is malformed"));
+            }
+            first => return self.number_from(first).and_then(|len| self.bytes(len)),
+        };
+        Ok(integer.to_string().into_bytes())
+    }
+
+    /// Milliseconds since 1970; an earlier time reads as 0.
+    pub(super) fn time(&mut self) -> Result<u64, RdbError> {
+        Ok(u64::try_from(i64::from_le_bytes(self.array()?)).unwrap_or(0))
+    }
+
+    /// An id as two numbers.
+    pub(super) fn id(&mut self) -> Result<StreamId, RdbError> {
+        Ok(StreamId { ms: self.number()?, seq: self.number()? })
+    }
+
+    /// An id as 16 bytes.
+    pub(super) fn fixed_id(&mut self) -> Result<StreamId, RdbError> {
+        Ok(StreamId { ms: u64::from_be_bytes(self.array()?), seq: u64::from_be_bytes(self.array()?) })
+    }
+
+    /// The name of a module's type: nine letters of six bits above a version of ten bits.
+    pub(super) fn module_name(&mut self) -> Result<String, RdbError> {
+        const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+        let id = self.number()?;
+        Ok((0..9).map(|at| char::from(LETTERS[(id >> (58 - 6 * at) & 63) as usize])).collect())
+    }
+}
+
+fn bounded(len: u64) -> Result<usize, RdbError> {
+    let too_long = || RdbError::Unsupported(format!("a string of more than {} MiB", STRING_BYTES_MAX >> 20));
+    usize::try_from(len).ok().filter(|len| *len <= STRING_BYTES_MAX).ok_or_else(too_long)
+}

@@ -1,0 +1,56 @@
+//! The payloads of DUMP and FUNCTION DUMP: RDB data, a version and a checksum.
+
+use super::input::Input;
+use super::{RdbError, Sink, codes, output, values};
+
+/// A payload whose version and checksum are right.
+#[derive(Clone, Copy, Debug)]
+pub struct Payload<'a>(&'a [u8]);
+
+impl<'a> Payload<'a> {
+    /// Checks version and checksum. The error is Redis's reply.
+    pub fn open(bytes: &'a [u8]) -> Result<Payload<'a>, &'static str> {
+        const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
+        let (summed, checksum) = bytes.split_last_chunk().ok_or(WRONG)?;
+        let (body, version) = summed.split_last_chunk().ok_or(WRONG)?;
+        let is_known = matches!(u16::from_le_bytes(*version), 0..=codes::VERSION_MAX | codes::VERSION_VALKEY);
+        (is_known && codes::CHECKSUM.checksum(summed) == u64::from_le_bytes(*checksum))
+            .then_some(Payload(body))
+            .ok_or(WRONG)
+    }
+
+    /// Hands the elements of its value to `sink`.
+    pub fn value<E: From<RdbError>>(self, sink: &mut Sink<'_, E>) -> Result<(), E> {
+        let mut input = Input::new(self.0);
+        let code = input.byte()?;
+        values::read(&mut input, code, sink)
+    }
+
+    /// The code of each of its function libraries, or Redis's error.
+    pub(crate) fn libraries(self) -> impl Iterator<Item = Result<Vec<u8>, &'static str>> {
+        let mut input = Input::new(self.0);
+        std::iter::from_fn(move || {
+            Some(match input.byte().ok()? {
+                codes::LIBRARY => input.string().map_err(|_| "ERR Failed loading library payload"),
+                _ => Err("ERR given type is not a function"),
+            })
+        })
+    }
+
+    /// Writes the payload of function libraries.
+    pub(crate) fn of_libraries(libraries: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+        let mut body = Vec::new();
+        for code in libraries {
+            body.push(codes::LIBRARY);
+            output::string(&mut body, code);
+        }
+        seal(body)
+    }
+}
+
+/// Appends version and checksum.
+pub(super) fn seal(mut body: Vec<u8>) -> Vec<u8> {
+    body.extend(codes::VERSION.to_le_bytes());
+    body.extend(codes::CHECKSUM.checksum(&body).to_le_bytes());
+    body
+}

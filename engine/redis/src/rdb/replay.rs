@@ -1,0 +1,53 @@
+//! `RINGRAFT-REPLAY marker number [db count word ...] ...`: a batch of commands that takes effect once, however often it is sent.
+//!
+//! The marker is a key of database 0 that holds the number of the last batch. A batch is applied, whole or not at all, if its number is
+//! the next one, and is only acknowledged if it is the last one.
+
+use net::resp::{parse_integer, reply};
+
+use crate::commands::keys::database;
+
+/// The command's name.
+pub const REPLAY: &str = "ringraft-replay";
+
+/// The commands of a batch, encoded.
+#[derive(Default, Debug)]
+pub struct Replay {
+    bytes: Vec<u8>,
+    words: usize,
+}
+
+impl Replay {
+    /// Adds a command.
+    pub fn add(&mut self, db: u8, command: &[&[u8]]) {
+        reply::bulk_integer(&mut self.bytes, db.into());
+        reply::bulk(&mut self.bytes, command.len().to_string().as_bytes());
+        command.iter().for_each(|word| reply::bulk(&mut self.bytes, word));
+        self.words += 2 + command.len();
+    }
+
+    /// The request that carries the batch.
+    pub fn request(&self, marker: &[u8], number: i64) -> Vec<u8> {
+        let mut out = Vec::new();
+        reply::array_header(&mut out, 3 + self.words);
+        reply::bulk(&mut out, REPLAY.as_bytes());
+        reply::bulk(&mut out, marker);
+        reply::bulk_integer(&mut out, number);
+        out.extend_from_slice(&self.bytes);
+        out
+    }
+}
+
+/// A database, and a command for it.
+type Step<'a> = (u8, &'a [&'a [u8]]);
+
+/// The number and the commands of a request.
+pub(crate) fn parse<'a>(args: &'a [&'a [u8]]) -> Option<(i64, Vec<Step<'a>>)> {
+    let (mut rest, mut steps) = (args.get(3..)?, Vec::new());
+    while let Some(db) = rest.split_off_first() {
+        let count =
+            usize::try_from(parse_integer(rest.split_off_first()?)?).ok().filter(|count| *count > 0)?;
+        steps.push((database(db).ok()?, rest.split_off(..count)?));
+    }
+    Some((parse_integer(args[2])?, steps))
+}

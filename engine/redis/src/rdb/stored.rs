@@ -1,0 +1,234 @@
+//! Stored values as elements, and back.
+
+use super::{Delivery, Element, Encoder, Payload, RdbError, Sink, StreamState};
+use crate::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::keyspace::{Expires, Keyspace, Parts, Type, Value};
+use crate::types::{Collection, End, Hash, KeyIn, List, Set, SortedSet, Stream, StreamId};
+use crate::work::{RESULT_BYTES_MAX, Stop};
+
+/// What the value of one payload may expand to.
+const RESTORED_BYTES_MAX: usize = 64 << 20;
+
+pub(crate) const BAD_FORMAT: &str = "ERR Bad data format";
+
+impl From<RdbError> for Stop {
+    fn from(error: RdbError) -> Stop {
+        match error {
+            RdbError::Unsupported(_) => format!("{BAD_FORMAT}: {error}").into(),
+            _ => BAD_FORMAT.into(),
+        }
+    }
+}
+
+impl Element<'_> {
+    /// Refuses an element that is too long to be stored.
+    pub fn check(&self) -> Result<(), RdbError> {
+        let words = match *self {
+            Element::String(text)
+            | Element::Item(text)
+            | Element::Member(text)
+            | Element::Scored(text, _) => &[text][..],
+            Element::Field(field, value) => &[field, value],
+            Element::Entry(_, words) => words,
+            Element::Group(name, ..) | Element::Consumer(name, _) if name.len() > KEY_BYTES_MAX => {
+                return Err(RdbError::Unsupported(format!("a name of more than {KEY_BYTES_MAX} bytes")));
+            }
+            _ => &[],
+        };
+        if words.iter().any(|word| word.len() > VALUE_BYTES_MAX) || crate::args::element(words).is_err() {
+            return Err(RdbError::Unsupported(format!(
+                "a string or an element of more than {} MiB",
+                VALUE_BYTES_MAX >> 20
+            )));
+        }
+        Ok(())
+    }
+
+    fn kind(&self) -> Type {
+        match self {
+            Element::String(_) => Type::String,
+            Element::Item(_) => Type::List,
+            Element::Member(_) => Type::Set,
+            Element::Scored(..) => Type::SortedSet,
+            Element::Field(..) => Type::Hash,
+            _ => Type::Stream,
+        }
+    }
+}
+
+fn open<C: Collection>(value: Value<'_>) -> Result<C, RdbError> {
+    C::of(value).map_err(|_| RdbError::Damaged("a stored value has an unknown form"))
+}
+
+/// Hands on all of `len` elements.
+fn hand<T, E: From<RdbError>>(
+    len: usize,
+    mut elements: impl Iterator<Item = T>,
+    mut take: impl FnMut(T) -> Result<(), E>,
+) -> Result<(), E> {
+    let count = elements.try_fold(0, |count, element| take(element).map(|()| count + 1))?;
+    if count == len { Ok(()) } else { Err(RdbError::Damaged("a stored value lacks elements").into()) }
+}
+
+/// Hands the elements of a stored value to `sink`.
+pub fn each_element<E: From<RdbError>>(
+    value: Value<'_>,
+    parts: &dyn Parts,
+    sink: &mut Sink<'_, E>,
+) -> Result<(), E> {
+    match value.kind {
+        Type::String => sink(Element::String(value.bytes)),
+        Type::List => {
+            let list: List = open(value)?;
+            hand(list.len(), list.iter(parts), |item| sink(Element::Item(item)))
+        }
+        Type::Set => {
+            let set: Set = open(value)?;
+            hand(set.len(), set.iter(parts), |member| sink(Element::Member(member)))
+        }
+        Type::SortedSet => {
+            let set: SortedSet = open(value)?;
+            hand(set.len(), set.iter(parts), |(member, score)| sink(Element::Scored(member, score)))
+        }
+        Type::Hash => {
+            let hash: Hash = open(value)?;
+            hand(hash.len(), hash.iter(parts), |(field, value)| sink(Element::Field(field, value)))
+        }
+        Type::Stream => each_of_stream(&open(value)?, parts, sink),
+    }
+}
+
+fn each_of_stream<E: From<RdbError>>(
+    stream: &Stream,
+    parts: &dyn Parts,
+    sink: &mut Sink<'_, E>,
+) -> Result<(), E> {
+    let entries = stream.range(parts, 0..stream.len(), End::Front);
+    hand(stream.len(), entries, |(id, words)| sink(Element::Entry(id, &words.collect::<Vec<_>>())))?;
+    sink(Element::State(StreamState {
+        last: stream.last_id,
+        max_deleted: stream.max_deleted_id,
+        added: stream.entries_added,
+    }))?;
+    for group in stream.groups(parts) {
+        sink(Element::Group(&group.name, group.last_id, group.entries_read))?;
+        for consumer in stream.consumers(parts, &group) {
+            sink(Element::Consumer(&consumer.name, consumer.seen_ms))?;
+            for pending in stream.pending(parts, &group, Some(&consumer), StreamId::MIN..=StreamId::MAX) {
+                sink(Element::Pending(
+                    pending.id,
+                    Delivery { at_ms: pending.delivered_ms, count: pending.deliveries },
+                ))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The payload of a stored value.
+pub(crate) fn dump(value: Value<'_>, parts: &dyn Parts) -> Result<Vec<u8>, Stop> {
+    let (mut encoder, mut bytes) = (Encoder::default(), 0);
+    each_element::<Stop>(value, parts, &mut |element| {
+        bytes += element.bytes() + 1;
+        if bytes > RESULT_BYTES_MAX {
+            return Err(format!("ERR the payload would be longer than {} MiB", RESULT_BYTES_MAX >> 20).into());
+        }
+        encoder.add(element);
+        Ok(())
+    })?;
+    Ok(encoder.payload())
+}
+
+/// A payload that was read to its end, so that storing it cannot fail half way.
+pub(crate) struct Checked<'a> {
+    payload: Payload<'a>,
+    kind: Type,
+    /// The counters of a stream without entries.
+    bare_state: Option<StreamState>,
+}
+
+impl<'a> Checked<'a> {
+    pub(crate) fn new(payload: Payload<'a>) -> Result<Checked<'a>, Stop> {
+        let (mut checked, mut bytes) = (None, 0);
+        payload.value(&mut |element| {
+            let bare_state = if let Element::State(state) = element { Some(state) } else { None };
+            checked.get_or_insert(Checked { payload, kind: element.kind(), bare_state });
+            bytes +=
+                element.bytes() + 8 * if let Element::Entry(_, words) = element { words.len() } else { 1 };
+            if bytes > RESTORED_BYTES_MAX {
+                return Err(RdbError::Unsupported(format!(
+                    "a payload that expands to more than {} MiB",
+                    RESTORED_BYTES_MAX >> 20
+                )));
+            }
+            element.check()
+        })?;
+        checked.ok_or(BAD_FORMAT.into())
+    }
+
+    fn each(&self, mut take: impl FnMut(Element<'_>)) {
+        let read = self.payload.value::<RdbError>(&mut |element| {
+            take(element);
+            Ok(())
+        });
+        read.expect("it was read before");
+    }
+
+    /// Puts the value under a key.
+    pub(crate) fn store(&self, keys: &mut dyn Keyspace, at: KeyIn<'_>, expires: Expires) {
+        if self.kind == Type::Stream {
+            return self.extend(keys, Stream::default()).put(keys, at, expires);
+        }
+        let (mut list, mut set, mut sorted, mut hash) = <(List, Set, SortedSet, Hash)>::default();
+        self.each(|element| match element {
+            Element::String(text) => keys.put(at.0, at.1, text, expires),
+            Element::Item(item) => list.push(keys, End::Back, &[item]),
+            Element::Member(member) => drop(set.add(keys, member)),
+            Element::Field(field, value) => drop(hash.set(keys, field, value)),
+            Element::Scored(member, score) => {
+                let old = sorted.score(keys, member);
+                sorted.set(keys, member, old, score);
+            }
+            _ => {}
+        });
+        match self.kind {
+            Type::List => list.put(keys, at, expires),
+            Type::Set => set.put(keys, at, expires),
+            Type::SortedSet => sorted.put(keys, at, expires),
+            Type::Hash => hash.put(keys, at, expires),
+            Type::String | Type::Stream => {}
+        }
+    }
+
+    /// Adds the counters and groups of a stream without entries to the stream under a key.
+    pub(crate) fn store_groups(&self, keys: &mut dyn Keyspace, at: KeyIn<'_>) -> Result<(), Stop> {
+        let stream = Stream::open(keys, at)?;
+        self.bare_state
+            .filter(|state| state.last >= stream.last_id && state.added >= stream.entries_added)
+            .ok_or(BAD_FORMAT)?;
+        self.extend(keys, stream).put(keys, at, Expires::AsBefore);
+        Ok(())
+    }
+
+    fn extend(&self, keys: &mut dyn Keyspace, mut stream: Stream) -> Stream {
+        let (mut group, mut consumer) = (None, None);
+        self.each(|element| match (element, &group, &consumer) {
+            (Element::Entry(id, words), ..) => stream.add(keys, id, words),
+            (Element::State(state), ..) => {
+                (stream.last_id, stream.max_deleted_id, stream.entries_added) =
+                    (state.last, state.max_deleted, state.added);
+            }
+            (Element::Group(name, last, read), ..) => {
+                group = stream.group(keys, name).or_else(|| Some(stream.add_group(keys, name, last, read)));
+            }
+            (Element::Consumer(name, seen_ms), Some(group), _) => {
+                consumer = Some(stream.see_consumer(keys, group, name, seen_ms).0)
+            }
+            (Element::Pending(id, delivery), Some(group), Some(consumer)) => {
+                stream.deliver(keys, (group, consumer), id, delivery.at_ms, delivery.count);
+            }
+            _ => {}
+        });
+        stream
+    }
+}

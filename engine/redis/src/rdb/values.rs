@@ -1,0 +1,118 @@
+//! Reads a value in any of its RDB encodings.
+
+use std::io::Read;
+
+use super::input::Input;
+use super::packed::{Packed, Packing};
+use super::{Element, RdbError, Sink, codes, streams};
+
+/// Hands the elements of a value of type `code` to `sink`.
+pub(super) fn read<E: From<RdbError>>(
+    input: &mut Input<impl Read>,
+    code: u8,
+    sink: &mut Sink<'_, E>,
+) -> Result<(), E> {
+    if matches!(code, codes::HASH_TTLS | codes::HASH_TTLS_LISTPACK) {
+        input.time()?; // the earliest deadline of a field
+    }
+    let packing = match code {
+        codes::STRING => return sink(Element::String(&input.string()?)),
+        codes::LIST..=codes::SORTED | codes::LIST_ZIPLISTS | codes::LIST_LISTPACKS | codes::HASH_TTLS => {
+            return (0..input.number()?).try_for_each(|_| counted(input, code, sink));
+        }
+        codes::STREAM
+        | codes::STREAM_COUNTERS
+        | codes::STREAM_ACTIVE_TIMES
+        | codes::STREAM_PRODUCERS
+        | codes::STREAM_RELEASED => {
+            return streams::read(input, code, sink);
+        }
+        codes::HASH_ZIPMAP => Packing::Zipmap,
+        codes::SET_INTSET => Packing::Intset,
+        codes::LIST_ZIPLIST | codes::SORTED_ZIPLIST | codes::HASH_ZIPLIST => Packing::Ziplist,
+        codes::SET_LISTPACK | codes::SORTED_LISTPACK | codes::HASH_LISTPACK | codes::HASH_TTLS_LISTPACK => {
+            Packing::Listpack
+        }
+        codes::HASH_TTLS_VALKEY => return Err(field_ttl().into()),
+        codes::MODULE | codes::MODULE_OLD => {
+            return Err(RdbError::Unsupported(format!("the module type {}", input.module_name()?)).into());
+        }
+        _ => return Err(RdbError::Unsupported(format!("RDB type {code}")).into()),
+    };
+    unpack(&input.string()?, packing, code, sink)
+}
+
+/// Reads one of the parts that follow a count.
+fn counted<E: From<RdbError>>(
+    input: &mut Input<impl Read>,
+    code: u8,
+    sink: &mut Sink<'_, E>,
+) -> Result<(), E> {
+    match code {
+        codes::LIST => sink(Element::Item(&input.string()?)),
+        codes::SET => sink(Element::Member(&input.string()?)),
+        codes::SORTED => {
+            sink(Element::Scored(&input.string()?, score(Some(f64::from_le_bytes(input.array()?)))?))
+        }
+        codes::SORTED_TEXT_SCORES => {
+            let member = input.string()?;
+            let number = match input.byte()? {
+                253 => None,
+                254 => Some(f64::INFINITY),
+                255 => Some(f64::NEG_INFINITY),
+                len => parse_float(&input.bytes(len.into())?),
+            };
+            sink(Element::Scored(&member, score(number)?))
+        }
+        codes::LIST_ZIPLISTS => unpack(&input.string()?, Packing::Ziplist, code, sink),
+        codes::LIST_LISTPACKS => match input.number()? {
+            1 => sink(Element::Item(&input.string()?)),
+            2 => unpack(&input.string()?, Packing::Listpack, code, sink),
+            _ => Err(RdbError::Damaged("a list has an unknown kind of node").into()),
+        },
+        _ => {
+            if code == codes::HASH_TTLS && input.number()? != 0 {
+                return Err(field_ttl().into());
+            }
+            sink(Element::Field(&input.string()?, &input.string()?))
+        }
+    }
+}
+
+fn unpack<E: From<RdbError>>(
+    bytes: &[u8],
+    packing: Packing,
+    code: u8,
+    sink: &mut Sink<'_, E>,
+) -> Result<(), E> {
+    let mut packed = Packed::open(packing, bytes)?;
+    while packed.has_more() {
+        let first = packed.text()?;
+        match code {
+            codes::LIST_ZIPLIST | codes::LIST_ZIPLISTS | codes::LIST_LISTPACKS => {
+                sink(Element::Item(&first))?
+            }
+            codes::SET_INTSET | codes::SET_LISTPACK => sink(Element::Member(&first))?,
+            codes::SORTED_ZIPLIST | codes::SORTED_LISTPACK => {
+                sink(Element::Scored(&first, score(parse_float(&packed.text()?))?))?
+            }
+            _ => sink(Element::Field(&first, &packed.text()?))?,
+        }
+        if code == codes::HASH_TTLS_LISTPACK && packed.integer()? != 0 {
+            return Err(field_ttl().into());
+        }
+    }
+    Ok(())
+}
+
+fn parse_float(text: &[u8]) -> Option<f64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+fn score(number: Option<f64>) -> Result<f64, RdbError> {
+    number.filter(|number| !number.is_nan()).ok_or(RdbError::Damaged("a score is not a number"))
+}
+
+fn field_ttl() -> RdbError {
+    RdbError::Unsupported("a hash field with a time to live".to_owned())
+}

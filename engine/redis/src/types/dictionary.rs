@@ -1,0 +1,219 @@
+//! Fields with values. A small dictionary is one pack, in the order of insertion. A large one has a part for each field,
+//! numbered by the field's hash, so its size has no bearing on the cost of a change.
+
+use std::ops::Range;
+
+use super::extent::{FIRST_PAGE, Reader, Writer};
+use crate::hash::sip13;
+use crate::pack::{self, Pack, put_number};
+
+/// A small dictionary has at most so many fields.
+const SMALL_LEN_MAX: usize = 128;
+/// Beyond so many bytes it takes only short fields with short values, as Redis's compact form does.
+const SMALL_BYTES_MAX: usize = 2048;
+const SHORT_BYTES_MAX: usize = 128;
+
+/// Fields of one hash have consecutive numbers. The 53 bits above these are a cursor, which a double holds exactly.
+const CHAIN_BITS: u32 = 10;
+/// Tests have few bits, and so have chains.
+const HASH_BITS: u32 = if cfg!(test) { 10 } else { 53 };
+
+/// A random field is one of so many behind a random hash: the gaps between hashes differ widely.
+const CANDIDATES: usize = 16;
+
+pub(super) type Pair<'a> = (&'a [u8], &'a [u8]);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Dictionary {
+    len: usize,
+    /// Empty in a large one.
+    pack: Vec<u8>,
+}
+
+/// A part: whether another field of this hash follows, the field behind its length, the value.
+struct Element<'p> {
+    number: u64,
+    part: &'p [u8],
+    has_next: bool,
+    pair: Pair<'p>,
+}
+
+impl<'p> Element<'p> {
+    fn decode(number: u64, part: &'p [u8]) -> Option<Element<'p>> {
+        let mut pack = Pack(part);
+        Some(Element { number, part, has_next: pack.number::<u8>()? == 1, pair: (pack.next()?, pack.0) })
+    }
+
+    fn encode(has_next: bool, (field, value): Pair<'_>) -> Vec<u8> {
+        let mut part = Vec::with_capacity(6 + field.len() + value.len());
+        part.push(has_next.into());
+        pack::put(&mut part, field);
+        part.extend_from_slice(value);
+        part
+    }
+}
+
+fn first_number(field: &[u8]) -> u64 {
+    sip13(field) >> (u64::BITS - HASH_BITS) << (63 - HASH_BITS)
+}
+
+/// The element of a number, and those of its hash behind it.
+fn chain(parts: Reader<'_>, first: u64) -> impl Iterator<Item = Element<'_>> {
+    let at = move |number| Element::decode(number, parts.get(number));
+    std::iter::successors(at(first), move |last| last.has_next.then(|| at(last.number + 1))?)
+}
+
+fn set_has_next(parts: &mut Writer<'_>, number: u64, has_next: bool) {
+    let Some(element) = Element::decode(number, parts.reader().get(number)) else { return };
+    let part = Element::encode(has_next, element.pair);
+    parts.put(number, part.len(), &part);
+}
+
+fn elements(parts: Reader<'_>, from: u64) -> impl Iterator<Item = Element<'_>> {
+    let parts = parts.walk(from).take_while(|(number, _)| *number < FIRST_PAGE);
+    parts.filter_map(|(number, part)| Element::decode(number, part))
+}
+
+/// Sets a field of a large dictionary. Answers whether it is new.
+fn set_element(parts: &mut Writer<'_>, pair: Pair<'_>) -> bool {
+    let first = first_number(pair.0);
+    let mut end = first;
+    let found = chain(parts.reader(), first).inspect(|_| end += 1).find(|element| element.pair.0 == pair.0);
+    if let Some(Element { number, part, has_next, .. }) = found {
+        parts.put(number, part.len(), &Element::encode(has_next, pair));
+        return false;
+    }
+    if end > first {
+        set_has_next(parts, end - 1, true);
+    }
+    parts.put(end, 0, &Element::encode(false, pair));
+    true
+}
+
+/// Removes a field of a large dictionary. The last of its chain takes its number.
+fn remove_element(parts: &mut Writer<'_>, field: &[u8]) -> bool {
+    let first = first_number(field);
+    let mut rest = chain(parts.reader(), first);
+    let Some(found) = rest.find(|element| element.pair.0 == field) else { return false };
+    let (mut number, mut len) = (found.number, found.part.len());
+    if let Some(last) = rest.last() {
+        let (last, moved) = (last.number, Element::encode(true, last.pair));
+        parts.put(number, len, &moved);
+        (number, len) = (last, moved.len());
+    }
+    parts.put(number, len, &[]);
+    if number > first {
+        set_has_next(parts, number - 1, false);
+    }
+    true
+}
+
+impl Dictionary {
+    pub(super) fn decode(pack: &mut Pack<'_>) -> Option<Dictionary> {
+        Some(Dictionary { len: pack.number::<isize>()?.unsigned_abs(), pack: pack::editable(pack.next()?) })
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_number(out, self.len as u64);
+        pack::put(out, &self.pack);
+    }
+
+    pub(super) fn inline_bytes(&self) -> usize {
+        self.pack.len()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    fn is_large(&self) -> bool {
+        self.len > 0 && self.pack.is_empty()
+    }
+
+    /// Where a field stands in the pack, with its value.
+    fn locate(&self, field: &[u8]) -> Option<(Range<usize>, &[u8])> {
+        let mut rest = Pack(&self.pack);
+        loop {
+            let start = self.pack.len() - rest.0.len();
+            let (name, value) = (rest.next()?, rest.next()?);
+            if name == field {
+                return Some((start..self.pack.len() - rest.0.len(), value));
+            }
+        }
+    }
+
+    pub(super) fn get<'a>(&'a self, parts: Reader<'a>, field: &[u8]) -> Option<&'a [u8]> {
+        if !self.is_large() {
+            return Some(self.locate(field)?.1);
+        }
+        Some(chain(parts, first_number(field)).find(|element| element.pair.0 == field)?.pair.1)
+    }
+
+    /// Answers whether the field is new.
+    pub(super) fn set(&mut self, parts: &mut Writer<'_>, field: &[u8], value: &[u8]) -> bool {
+        if self.is_large() {
+            let is_new = set_element(parts, (field, value));
+            self.len += usize::from(is_new);
+            return is_new;
+        }
+        let old = self.locate(field).map(|(range, _)| range);
+        let is_new = old.is_none();
+        match old {
+            Some(old) => pack::replace(&mut self.pack, old, &pack::of([field, value])),
+            None => [field, value].iter().for_each(|string| pack::put(&mut self.pack, string)),
+        }
+        self.len += usize::from(is_new);
+        let is_long = field.len() + value.len() > SHORT_BYTES_MAX;
+        if self.len > SMALL_LEN_MAX || is_long && self.pack.len() > SMALL_BYTES_MAX {
+            for pair in Pack(&std::mem::take(&mut self.pack)).pairs() {
+                set_element(parts, pair);
+            }
+        }
+        is_new
+    }
+
+    /// Answers whether the field was there.
+    pub(super) fn remove(&mut self, parts: &mut Writer<'_>, field: &[u8]) -> bool {
+        let was_there = match self.locate(field) {
+            Some((range, _)) => {
+                self.pack.drain(range);
+                true
+            }
+            None => self.is_large() && remove_element(parts, field),
+        };
+        self.len = self.len.saturating_sub(was_there.into());
+        was_there
+    }
+
+    pub(super) fn iter<'a>(&'a self, parts: Reader<'a>) -> impl Iterator<Item = Pair<'a>> {
+        let large = self.is_large().then(|| elements(parts, 0)).into_iter().flatten();
+        Pack(&self.pack).pairs().chain(large.map(|element| element.pair))
+    }
+
+    /// About `count` fields from a cursor on, and the next cursor: 0 at the end. A small dictionary comes whole.
+    pub(super) fn scan<'a>(&'a self, parts: Reader<'a>, cursor: u64, count: usize) -> (u64, Vec<Pair<'a>>) {
+        if !self.is_large() {
+            return (0, self.iter(parts).collect());
+        }
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for Element { number, part, pair, .. } in elements(parts, cursor.saturating_mul(1 << CHAIN_BITS)) {
+            let is_enough = found.len() >= count || bytes > crate::VALUE_BYTES_MAX / 2;
+            if is_enough && number.trailing_zeros() >= CHAIN_BITS {
+                return (number >> CHAIN_BITS, found);
+            }
+            bytes += part.len();
+            found.push(pair);
+        }
+        (0, found)
+    }
+
+    /// The field that a random number picks.
+    pub(super) fn pick<'a>(&'a self, parts: Reader<'a>, random: u64) -> Option<Pair<'a>> {
+        let nth = |len: usize| ((random & 0xffff_ffff) as usize).checked_rem(len);
+        if !self.is_large() {
+            return self.iter(parts).nth(nth(self.len)?);
+        }
+        let around = [random >> 1, 0].into_iter().flat_map(|from| elements(parts, from));
+        around.map(|element| element.pair).nth(nth(self.len.min(CANDIDATES))?)
+    }
+}

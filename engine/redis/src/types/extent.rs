@@ -1,0 +1,102 @@
+//! The parts of one value.
+
+use crate::keyspace::{Keyspace, Parts};
+use crate::pack::{Pack, put_number};
+
+/// The number of the first page of sequences. Lower ones are the elements of a dictionary.
+pub(super) const FIRST_PAGE: u64 = 1 << 63;
+
+/// What a part takes in memory beside its bytes, about.
+const PART_BYTES: u64 = 56;
+
+/// Which parts a value has. It stands at the front of every collection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Extent {
+    /// The id of the parts; 0: the value is small and has none.
+    pub id: u64,
+    /// What the parts take.
+    pub bytes: u64,
+    /// How many page numbers were given out.
+    pages: u64,
+}
+
+impl Extent {
+    pub(crate) fn decode(pack: &mut Pack<'_>) -> Option<Extent> {
+        match pack.number()? {
+            0 => Some(Extent::default()),
+            id => Some(Extent { id, bytes: pack.number()?, pages: pack.number()? }),
+        }
+    }
+
+    /// Begins a collection's encoded form, of which about `more_bytes` follow.
+    pub(super) fn encode(&self, more_bytes: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(32 + more_bytes);
+        let numbers = if self.id == 0 { &[0][..] } else { &[self.id, self.bytes, self.pages] };
+        numbers.iter().for_each(|number| put_number(&mut out, *number));
+        out
+    }
+
+    /// Copies the parts of an encoded collection, and answers the copy's encoded form.
+    pub(crate) fn duplicate(keys: &mut dyn Keyspace, encoded: &[u8]) -> Vec<u8> {
+        let mut rest = Pack(encoded);
+        let Some(old) = Extent::decode(&mut rest).filter(|old| old.id != 0) else { return encoded.to_vec() };
+        let new = Extent { id: keys.draw(), ..old };
+        let parts: Vec<_> = keys.parts(old.id, 0).map(|(number, part)| (number, part.to_vec())).collect();
+        parts.into_iter().for_each(|(number, part)| keys.put_part(new.id, number, Some(&part)));
+        [&new.encode(0), rest.0].concat()
+    }
+
+    pub(super) fn reader<'p>(&self, parts: &'p dyn Parts) -> Reader<'p> {
+        Reader { parts, id: self.id }
+    }
+
+    pub(super) fn writer<'w>(&'w mut self, keys: &'w mut dyn Keyspace) -> Writer<'w> {
+        Writer { keys, extent: self }
+    }
+}
+
+/// Reads the parts of a value.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'p> {
+    parts: &'p dyn Parts,
+    id: u64,
+}
+
+impl<'p> Reader<'p> {
+    /// A part; empty if it is absent.
+    pub(super) fn get(self, number: u64) -> &'p [u8] {
+        self.parts.part(self.id, number).unwrap_or_default()
+    }
+
+    pub(super) fn walk(self, from: u64) -> impl Iterator<Item = (u64, &'p [u8])> {
+        self.parts.parts(self.id, from)
+    }
+}
+
+/// Changes the parts of a value, and keeps its extent right.
+pub(super) struct Writer<'w> {
+    keys: &'w mut dyn Keyspace,
+    extent: &'w mut Extent,
+}
+
+impl Writer<'_> {
+    pub(super) fn reader(&self) -> Reader<'_> {
+        self.extent.reader(self.keys)
+    }
+
+    pub(super) fn new_page(&mut self) -> u64 {
+        self.extent.pages = self.extent.pages.wrapping_add(1);
+        FIRST_PAGE | self.extent.pages
+    }
+
+    /// Replaces a part that had `old_len` bytes. An empty part is an absent one.
+    pub(super) fn put(&mut self, number: u64, old_len: usize, part: &[u8]) {
+        if self.extent.id == 0 {
+            self.extent.id = self.keys.draw();
+        }
+        let bytes = |len: usize| if len == 0 { 0 } else { len as u64 + PART_BYTES };
+        self.extent.bytes =
+            self.extent.bytes.saturating_add(bytes(part.len())).saturating_sub(bytes(old_len));
+        self.keys.put_part(self.extent.id, number, Some(part).filter(|part| !part.is_empty()));
+    }
+}

@@ -1,0 +1,120 @@
+//! Values that have elements: how they are stored, read and changed. docs/TYPES.md has the formats.
+//!
+//! A small value stands whole under its key. A large one keeps its elements in [parts](crate::Parts), and its key has
+//! their id. All types are made of two structures: a dictionary and a sequence.
+//!
+//! A part that is not in memory reads as absent. The command then comes to some end, its result is dropped, and it runs
+//! again.
+
+mod consumers;
+mod dictionary;
+mod extent;
+mod hash;
+mod list;
+mod sequence;
+mod sorted_set;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+pub use consumers::{Consumer, ConsumerGroup, Pending};
+pub use extent::Extent;
+pub use hash::{Hash, Set};
+pub use list::{End, List};
+pub use sorted_set::SortedSet;
+pub use stream::{Stream, StreamId};
+
+use crate::keyspace::{Expires, Keyspace, Type, Value};
+use crate::notice::Class;
+use crate::pack::Pack;
+use crate::work::Stop;
+
+/// A database and a key in it.
+pub type KeyIn<'k> = (u8, &'k [u8]);
+
+/// A copy of what stands under a key. Its methods change parts at once, so a changed one must be [saved](Self::save).
+pub trait Collection: Default {
+    /// Its type.
+    const TYPE: Type;
+
+    /// Reads what [`encode`](Self::encode) wrote.
+    fn decode(pack: &mut Pack<'_>) -> Option<Self>;
+
+    /// What stands under its key, beginning with its [`Extent`].
+    fn encode(&self) -> Vec<u8>;
+
+    /// How many elements it has.
+    fn len(&self) -> usize;
+
+    /// Whether it has no element.
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The collection that a value is.
+    ///
+    /// # Errors
+    /// The value has another type.
+    fn of(value: Value<'_>) -> Result<Self, Stop> {
+        let bytes = value.bytes_of(Self::TYPE)?;
+        Self::decode(&mut Pack(bytes)).ok_or("ERR the stored value has an unknown form".into())
+    }
+
+    /// The collection under a key, if the key exists.
+    ///
+    /// # Errors
+    /// The key has another type.
+    fn find(keys: &dyn Keyspace, (db, key): KeyIn<'_>) -> Result<Option<Self>, Stop> {
+        keys.value(db, key).map(Self::of).transpose()
+    }
+
+    /// The collection under a key, or an empty one.
+    ///
+    /// # Errors
+    /// The key has another type.
+    fn open(keys: &dyn Keyspace, at: KeyIn<'_>) -> Result<Self, Stop> {
+        Ok(Self::find(keys, at)?.unwrap_or_default())
+    }
+
+    /// Puts it under a key, without an event.
+    fn put(&self, keys: &mut dyn Keyspace, (db, key): KeyIn<'_>, expires: Expires) {
+        keys.put_value(db, key, Self::TYPE, &self.encode(), expires);
+    }
+
+    /// Puts it back under its key, and tells of the event. Only a stream outlives its last element.
+    fn save(&self, keys: &mut dyn Keyspace, (db, key): KeyIn<'_>, event: &'static str) {
+        let is_gone = self.is_empty() && Self::TYPE != Type::Stream;
+        if !is_gone {
+            self.put(keys, (db, key), Expires::AsBefore);
+        }
+        keys.notify(Class::of(Self::TYPE), event, db, key);
+        if is_gone {
+            keys.delete(db, key);
+        }
+    }
+
+    /// Answers how many elements have changed, and saves it if any has.
+    fn save_counted(
+        &self,
+        keys: &mut dyn Keyspace,
+        at: KeyIn<'_>,
+        event: &'static str,
+        count: usize,
+        out: &mut Vec<u8>,
+    ) {
+        if count > 0 {
+            self.save(keys, at, event);
+        }
+        crate::work::count(out, count);
+    }
+
+    /// Puts a new one in the place of whatever a key has, as the commands that store a result do.
+    fn store(&self, keys: &mut dyn Keyspace, (db, key): KeyIn<'_>, event: &'static str) {
+        if self.is_empty() {
+            keys.delete(db, key);
+        } else {
+            self.put(keys, (db, key), Expires::Never);
+            keys.notify(Class::of(Self::TYPE), event, db, key);
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! Byte strings in a row, found by rank and, where they are sorted, by their bytes: a B+ tree whose inner pages count.
+//!
+//! A leaf is a pack of entries. An inner page has a [`Child`] for each page below. The root stands under the key, so a
+//! small sequence has no parts.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::extent::{Reader, Writer};
+use crate::pack::{self, Pack, put_number};
+
+/// A page has at most so many bytes, unless it is one entry. Tests have small pages, and so have high trees.
+const PAGE_BYTES_MAX: usize = if cfg!(test) { 200 } else { 2048 };
+/// A leaf has at most so many entries, since it is searched from its front.
+const LEAF_LEN_MAX: usize = 128;
+const HEIGHT_MAX: u8 = 32;
+
+const PREFIX_BYTES: usize = 23;
+const CHILD_BYTES: usize = 17 + PREFIX_BYTES;
+
+/// A page as its parent knows it: how many entries lie below, its number, and how its first entry begins.
+#[derive(Clone, Copy)]
+struct Child<'p>(&'p [u8; CHILD_BYTES]);
+
+impl<'p> Child<'p> {
+    fn word(self, at: usize) -> u64 {
+        u64::from_le_bytes(self.0.as_chunks().0[at])
+    }
+
+    fn len(self) -> usize {
+        usize::try_from(self.word(0) & 0xffff_ffff_ffff).unwrap_or(0)
+    }
+
+    fn number(self) -> u64 {
+        self.word(1)
+    }
+
+    fn prefix(self) -> &'p [u8] {
+        &self.0[17..][..usize::from(self.0[16]).min(PREFIX_BYTES)]
+    }
+
+    fn encode(number: u64, page: &[u8], len: usize, height: u8) -> [u8; CHILD_BYTES] {
+        let first = if height == 0 { Pack(page).next() } else { children(page).next().map(Child::prefix) };
+        let prefix = first.map_or(&[][..], |first| &first[..first.len().min(PREFIX_BYTES)]);
+        let mut child = [0; CHILD_BYTES];
+        child[..8].copy_from_slice(&(len as u64).to_le_bytes());
+        child[8..16].copy_from_slice(&number.to_le_bytes());
+        child[16] = u8::try_from(prefix.len()).expect("a prefix is short");
+        child[17..][..prefix.len()].copy_from_slice(prefix);
+        child
+    }
+
+    /// Whether its first entry sorts before `key`. The page, which is of this height, is read only if the prefix ties.
+    fn starts_before(self, parts: Reader<'_>, height: u8, key: &[u8]) -> bool {
+        match self.prefix().cmp(&key[..key.len().min(PREFIX_BYTES)]) {
+            Ordering::Equal if key.len() > PREFIX_BYTES => {
+                let (_, leaf) = leaf_at(parts, parts.get(self.number()), height, 0..self.len(), 0);
+                Pack(leaf).next().is_some_and(|first| first < key)
+            }
+            order => order.is_lt(),
+        }
+    }
+}
+
+fn children(page: &[u8]) -> impl Iterator<Item = Child<'_>> {
+    page.as_chunks().0.iter().map(Child)
+}
+
+/// The leaf below a page that has the entry of a rank, with the ranks of its entries.
+fn leaf_at<'p>(
+    parts: Reader<'p>,
+    mut page: &'p [u8],
+    height: u8,
+    mut ranks: Range<usize>,
+    rank: usize,
+) -> (Range<usize>, &'p [u8]) {
+    for _ in 0..height {
+        let mut end = ranks.start;
+        let found = children(page).find(|child| {
+            end += child.len();
+            rank < end
+        });
+        let Some(child) = found else { return (ranks, &[]) };
+        (ranks, page) = (end - child.len()..end, parts.get(child.number()));
+    }
+    (ranks, page)
+}
+
+/// A tree: the whole sequence, or a page with all that lies below it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sequence {
+    len: usize,
+    /// 0: the page is a leaf.
+    height: u8,
+    page: Vec<u8>,
+}
+
+/// Entries to insert: how many, and their pack.
+type New<'n> = (usize, &'n [u8]);
+
+/// The children that take the place of some.
+type Children = SmallVec<[[u8; CHILD_BYTES]; 2]>;
+
+impl Sequence {
+    pub(super) fn decode(pack: &mut Pack<'_>) -> Option<Sequence> {
+        let len = pack.number::<isize>()?.unsigned_abs();
+        let height = pack.number().filter(|height| *height < HEIGHT_MAX)?;
+        Some(Sequence { len, height, page: pack::editable(pack.next()?) })
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_number(out, self.len as u64);
+        out.push(self.height);
+        pack::put(out, &self.page);
+    }
+
+    pub(super) fn inline_bytes(&self) -> usize {
+        self.page.len()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn is_small(&self) -> bool {
+        self.height == 0
+    }
+
+    pub(super) fn get<'a>(&'a self, parts: Reader<'a>, rank: usize) -> Option<&'a [u8]> {
+        let (ranks, leaf) = leaf_at(parts, &self.page, self.height, 0..self.len, rank);
+        Pack(leaf).nth(rank - ranks.start)
+    }
+
+    /// The entries of some ranks, ascending or `descending`.
+    pub(super) fn range<'a>(
+        &'a self,
+        parts: Reader<'a>,
+        ranks: Range<usize>,
+        descending: bool,
+    ) -> Entries<'a> {
+        let unread = ranks.start..ranks.end.min(self.len);
+        Entries { sequence: self, parts, unread, descending, leaf: Pack(&[]).take(0), stack: SmallVec::new() }
+    }
+
+    /// How many entries of a sorted sequence stand before `key`.
+    pub(super) fn rank(&self, parts: Reader<'_>, key: &[u8]) -> usize {
+        let (mut page, mut rank) = (&self.page[..], 0);
+        for below in (0..self.height).rev() {
+            let all = page.as_chunks().0;
+            let before = all.partition_point(|child| Child(child).starts_before(parts, below, key));
+            let Some(last) = before.checked_sub(1) else { return rank.min(self.len) };
+            rank += children(page).take(last).map(Child::len).sum::<usize>();
+            page = parts.get(Child(&all[last]).number());
+        }
+        (rank + Pack(page).take_while(|entry| *entry < key).count()).min(self.len)
+    }
+
+    /// How many entries of a sorted sequence stand before `prefix` or begin with it.
+    pub(super) fn rank_behind(&self, parts: Reader<'_>, prefix: &[u8]) -> usize {
+        let Some(last) = prefix.iter().rposition(|byte| *byte != 0xff) else { return self.len };
+        let mut behind = SmallVec::<[u8; 32]>::from_slice(&prefix[..=last]);
+        behind[last] += 1;
+        self.rank(parts, &behind)
+    }
+
+    /// The rank for `prefix` in a sorted sequence, and the rest of the entry there if it begins so.
+    pub(super) fn find<'a>(&'a self, parts: Reader<'a>, prefix: &[u8]) -> (usize, Option<&'a [u8]>) {
+        let rank = self.rank(parts, prefix);
+        (rank, self.get(parts, rank).and_then(|entry| entry.strip_prefix(prefix)))
+    }
+
+    pub(super) fn remove(&mut self, parts: &mut Writer<'_>, ranks: Range<usize>) {
+        self.splice::<&[u8]>(parts, ranks, []);
+    }
+
+    /// Puts entries in the place of those of some ranks.
+    pub(super) fn splice<E: AsRef<[u8]>>(
+        &mut self,
+        parts: &mut Writer<'_>,
+        ranks: Range<usize>,
+        entries: impl IntoIterator<Item = E>,
+    ) {
+        let mut count = 0;
+        let new = pack::of(entries.into_iter().inspect(|_| count += 1));
+        let end = ranks.end.min(self.len);
+        let (ranks, is_append) = (ranks.start.min(end)..end, ranks.start >= self.len);
+        if ranks.is_empty() && count == 0 {
+            return;
+        }
+        self.edit(parts, ranks, (count, &new), is_append);
+        while !self.fits() {
+            let mut below = Children::new();
+            self.write(parts, None, is_append, &mut below);
+            (self.page, self.height) = (below.concat(), self.height + 1);
+        }
+        while self.height > 0 && self.page.len() <= CHILD_BYTES {
+            let Some(only) = children(&self.page).next() else { return *self = Sequence::default() };
+            if parts.reader().get(only.number()).len() > PAGE_BYTES_MAX {
+                break;
+            }
+            let below = self.load(parts, only);
+            parts.put(only.number(), below.page.len(), &[]);
+            *self = below;
+        }
+    }
+
+    fn fits(&self) -> bool {
+        self.page.len() <= PAGE_BYTES_MAX && (self.height > 0 || self.len <= LEAF_LEN_MAX)
+    }
+
+    fn load(&self, parts: &Writer<'_>, child: Child<'_>) -> Sequence {
+        let page = pack::editable(parts.reader().get(child.number()));
+        Sequence { len: child.len(), height: self.height - 1, page }
+    }
+
+    /// Changes the pages below, and this one in memory, where it may get any size.
+    fn edit(&mut self, parts: &mut Writer<'_>, ranks: Range<usize>, new: New<'_>, is_append: bool) {
+        if self.height > 0 {
+            self.edit_children(parts, &ranks, new, is_append);
+        } else {
+            let skip = |from: usize, count: usize, rank: usize| match rank == self.len {
+                true => self.page.len(),
+                false => from + Pack(&self.page[from..]).bytes_of(count),
+            };
+            let start = skip(0, ranks.start, ranks.start);
+            let end = skip(start, ranks.len(), ranks.end);
+            pack::replace(&mut self.page, start..end, new.1);
+        }
+        self.len = self.len - ranks.len() + new.0;
+    }
+
+    fn edit_children(
+        &mut self,
+        parts: &mut Writer<'_>,
+        ranks: &Range<usize>,
+        mut new: New<'_>,
+        is_append: bool,
+    ) {
+        let all = self.page.as_chunks().0;
+        let (mut first, mut start) = (0, 0);
+        while first + 1 < all.len() && start + Child(&all[first]).len() <= ranks.start {
+            start += Child(&all[first]).len();
+            first += 1;
+        }
+        let (mut next, mut written) = (first, Children::new());
+        while let Some(child) = all.get(next).map(Child).filter(|_| next == first || start < ranks.end) {
+            let within = |rank: usize| rank.saturating_sub(start).min(child.len());
+            let mut below = self.load(parts, child);
+            let old_bytes = below.page.len();
+            below.edit(parts, within(ranks.start)..within(ranks.end), std::mem::take(&mut new), is_append);
+            (start, next) = (start + child.len(), next + 1);
+            let has_shrunk = (1..old_bytes).contains(&below.page.len()) && start >= ranks.end;
+            if has_shrunk && all.get(next).is_some_and(|sibling| below.absorb(parts, Child(sibling))) {
+                next += 1;
+            }
+            below.write(parts, Some((child.number(), old_bytes)), is_append, &mut written);
+        }
+        pack::replace(&mut self.page, first * CHILD_BYTES..next * CHILD_BYTES, written.as_flattened());
+    }
+
+    /// Takes in the page behind it, if both together are at most half full.
+    fn absorb(&mut self, parts: &mut Writer<'_>, sibling: Child<'_>) -> bool {
+        let room = (PAGE_BYTES_MAX / 2).saturating_sub(self.page.len());
+        if room == 0 || self.height == 0 && self.len + sibling.len() > LEAF_LEN_MAX / 2 {
+            return false;
+        }
+        let page = parts.reader().get(sibling.number());
+        if page.len() > room {
+            return false;
+        }
+        self.page.extend_from_slice(page);
+        self.len += sibling.len();
+        parts.put(sibling.number(), page.len(), &[]);
+        true
+    }
+
+    /// Writes the page as none, one or several, in the place of the part of an `old` number and length.
+    fn write(
+        &self,
+        parts: &mut Writer<'_>,
+        mut old: Option<(u64, usize)>,
+        is_append: bool,
+        out: &mut Children,
+    ) {
+        let mut rest = &self.page[..];
+        while !rest.is_empty() {
+            let (bytes, len) = if self.fits() { (rest.len(), self.len) } else { self.piece(rest, is_append) };
+            let (number, old_bytes) = old.take().unwrap_or_else(|| (parts.new_page(), 0));
+            parts.put(number, old_bytes, &rest[..bytes]);
+            out.push(Child::encode(number, rest, len, self.height));
+            rest = &rest[bytes..];
+        }
+        if let Some((number, old_bytes)) = old {
+            parts.put(number, old_bytes, &[]);
+        }
+    }
+
+    /// The bytes and entries that `rest` gives to the next page of a split. Appends leave full pages behind.
+    fn piece(&self, rest: &[u8], is_append: bool) -> (usize, usize) {
+        let share = |max: usize| if is_append { max } else { max * 5 / 8 };
+        if self.height > 0 {
+            let bytes = (share(PAGE_BYTES_MAX / CHILD_BYTES) * CHILD_BYTES).min(rest.len());
+            return (bytes, children(&rest[..bytes]).map(Child::len).sum());
+        }
+        let (mut entries, mut piece) = (Pack(rest), (rest.len(), 0));
+        while piece.1 < share(LEAF_LEN_MAX) && entries.next().is_some() {
+            let bytes = rest.len() - entries.0.len();
+            if piece.1 > 0 && bytes > share(PAGE_BYTES_MAX) {
+                break;
+            }
+            piece = (bytes, piece.1 + 1);
+        }
+        piece
+    }
+}
+
+/// Entries of a sequence. A leaf that is not in memory is passed over, so that one run asks for all such leaves.
+pub(super) struct Entries<'a> {
+    sequence: &'a Sequence,
+    parts: Reader<'a>,
+    /// The ranks whose leaves are still to be read.
+    unread: Range<usize>,
+    descending: bool,
+    /// The rest of the current leaf: ascending, and descending.
+    leaf: std::iter::Take<Pack<'a>>,
+    stack: SmallVec<[&'a [u8]; 1]>,
+}
+
+impl Entries<'_> {
+    fn read_leaf(&mut self) {
+        let (Range { start, end }, Sequence { len, height, page }) = (self.unread.clone(), self.sequence);
+        let rank = if self.descending { end - 1 } else { start };
+        let (ranks, leaf) = leaf_at(self.parts, page, *height, 0..*len, rank);
+        let wanted = ranks.start.max(start)..ranks.end.min(end);
+        let skipped = Pack(leaf).bytes_of(wanted.start - ranks.start);
+        self.leaf = Pack(&leaf[skipped..]).take(wanted.len());
+        if self.descending {
+            self.stack.extend(&mut self.leaf);
+            self.unread.end = wanted.start;
+        } else {
+            self.unread.start = wanted.end;
+        }
+    }
+}
+
+impl<'a> Iterator for Entries<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        loop {
+            let entry = self.leaf.next().or_else(|| self.stack.pop());
+            if entry.is_some() || self.unread.is_empty() {
+                return entry;
+            }
+            self.read_leaf();
+        }
+    }
+}

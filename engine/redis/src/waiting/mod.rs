@@ -1,0 +1,130 @@
+//! Blocking commands.
+//!
+//! A client that finds nothing takes a place in a queue of each of its keys. The [`Queues`] are replicated state, so
+//! their order outlives leaders. When a client's turn comes, its node learns so from its own replica and tries again, by
+//! an entry of its own. So no element is taken for a client whose node has died: its turn lapses instead.
+
+mod blocked;
+mod queues;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub use blocked::Blocked;
+pub use queues::Queues;
+
+use crate::command::Call;
+use crate::keyspace::Keyspace;
+use crate::types::{Collection, KeyIn, List, SortedSet, Stream, StreamId};
+use crate::work::Stop;
+
+/// The shard that serves a client, in one life of its node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Home {
+    /// The node.
+    pub node: u64,
+    /// The shard.
+    pub shard: u16,
+    /// Differs with each start of the node.
+    pub start: u64,
+}
+
+/// One blocking command of one client.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Waiter {
+    /// Where the client is.
+    pub home: Home,
+    /// Its number there.
+    pub number: u64,
+}
+
+/// An entry about a waiter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait<'a> {
+    /// The time, as the leader wrote it down.
+    pub time_ms: u64,
+    /// The waiter.
+    pub waiter: Waiter,
+    /// Voids all attempts of this home that have a lower epoch and are not applied yet.
+    pub epoch: u64,
+    /// What it does.
+    pub step: Step<'a>,
+}
+
+/// What a waiter does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step<'a> {
+    /// It tries its command, with the ticket that it was given before, or 0.
+    Attempt(u64, Call<'a>),
+    /// It gives up its place.
+    Leave,
+    /// It asks for [`News::Fenced`], as the outcome of its attempt is unknown.
+    Fence,
+}
+
+/// What a waiter's node learns from its own replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum News {
+    /// It is to try again.
+    Turn,
+    /// An attempt has ended its command with this reply.
+    Served(Vec<u8>),
+    /// No attempt before this epoch will serve it.
+    Fenced(u64),
+}
+
+/// What a command waits for under a key. Each kind has its own queue.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Want {
+    /// An element of a list.
+    Element,
+    /// A member of a sorted set.
+    Member,
+    /// An entry of a stream behind an id; `None`: behind its last one. Readers take nothing from each other.
+    EntryBehind(Option<StreamId>),
+    /// An entry of a stream that the group of this name was not given.
+    EntryFor(Vec<u8>),
+}
+
+/// What a command waits for, by its arguments.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wants<'a> {
+    /// Its keys, in its order.
+    pub keys: Vec<(&'a [u8], Want)>,
+    /// `None`: for ever.
+    pub timeout: Option<Duration>,
+}
+
+/// Reads a command's arguments. `None`: with these it does not block.
+pub type Blocks = for<'a> fn(&[&'a [u8]]) -> Result<Option<Wants<'a>>, Stop>;
+
+/// As much as any number of waiters want.
+const PLENTY: usize = usize::MAX;
+
+/// The first byte of the reply to an attempt that has to wait. Its ticket and the ids of its streams follow.
+const WAITS: u8 = b'@';
+
+impl Want {
+    /// How many waiters a key could serve.
+    ///
+    /// # Errors
+    /// What they wait on is gone.
+    fn supply(&self, keys: &dyn Keyspace, at: KeyIn<'_>) -> Result<usize, &'static str> {
+        let stream = || Stream::find(keys, at).ok().flatten();
+        Ok(match self {
+            Want::Element => List::open(keys, at).map_or(0, |list| list.len()),
+            Want::Member => SortedSet::open(keys, at).map_or(0, |set| set.len()),
+            Want::EntryBehind(id) => {
+                let has_more =
+                    stream().zip(*id).is_some_and(|(stream, id)| !stream.behind(keys, id).is_empty());
+                if has_more { PLENTY } else { 0 }
+            }
+            Want::EntryFor(name) => {
+                let stream = stream().ok_or("UNBLOCKED the stream key no longer exists")?;
+                let gone = "NOGROUP the consumer group this client was blocked on no longer exists";
+                stream.behind(keys, stream.group(keys, name).ok_or(gone)?.last_id).len()
+            }
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! Random commands on collections, small and large.
+
+use fastrand::Rng;
+
+use super::{FakeCluster, Redirect, Redis, parsed, show, sorted};
+
+/// A capital letter is a random argument, `a|b` a choice, `_` a blank within one, and `x*` many of `x`.
+const SHAPES: &str = "hset H W W; hset H W_N*; hsetnx H W W; hget H W; hmget H W W; hdel H W W; hincrby H W N; hlen H; hgetall H; \
+hkeys H; hvals H; hstrlen H W; hexists H W; lpush|rpush L W*; lpush|rpushx L W; lpop|rpop L; lpop|rpop L P; lrange L N N; \
+lindex L N; lset L N W; linsert L before|after W W; lrem L N W; ltrim L P N; lpos L W rank N count P; llen L; rpoplpush L L; \
+lmove L L left|right left|right; lmpop 2 L L left|right count P; sadd S W*; sadd|srem S W W; smembers S; smismember S W W; \
+sinter|sunion|sdiff S S; sinterstore|sunionstore|sdiffstore S S S; sintercard 2 S S limit P; smove S S W; scard S; zadd Z F_W*; \
+zadd Z nx|xx|gt|lt ch|incr F W; zincrby Z F W; zrem Z W W; zscore|zrank|zrevrank Z W; zrange|zrevrange Z N N withscores; \
+zrangebyscore|zrevrangebyscore Z B B limit P N; zcount|zremrangebyscore Z B B; zremrangebyrank Z N N; zpopmin|zpopmax Z P; \
+zpopmin Z; zmpop 2 Z Z min|max count P; zrangestore Z Z B B byscore; zunion|zinter|zdiff 2 Z Z|S withscores; \
+zunionstore|zinterstore Z 2 Z Z|S weights 2 1 aggregate sum|min|max; zadd lex 0_W*; zrangebylex|zlexcount|zremrangebylex lex M M; \
+sort L|S|Z alpha asc|desc limit P N; xadd X T W W; xadd X T W W; xadd X T W W; xadd X T W W; xadd X maxlen 90 T W W; xdel X I I; \
+xrange|xrevrange X I|- I|+ count P; xtrim X minid I; xlen X; xread count P streams x1 x2 I I; xgroup create|setid X G 0|I|$; \
+xreadgroup group G G count P streams X >|>|I; xack X G I I I; xpending X G; xclaim X G G 0 I justid|force; \
+xautoclaim X G G 0 I count 3; xgroup createconsumer|delconsumer X G G; xinfo groups X; type|strlen|hlen|llen H|L|S|Z|X; \
+copy H_H|L_L|Z_Z|X_X replace; rename H_H|L_L|S_S|Z_Z; del H|L|S|Z";
+
+fn expand(shape: &str, rng: &mut Rng, step: u32, args: &mut Vec<String>) {
+    let chosen = rng.choice(shape.split('|').collect::<Vec<_>>()).unwrap();
+    if let Some(one) = chosen.strip_suffix('*') {
+        return (0..rng.usize(1..150)).for_each(|_| expand(one, rng, step, args));
+    }
+    for letter in chosen.split('_') {
+        let word = rng.usize(..400);
+        let word = format!("{}{word}", "w".repeat([1, 1, 1, 1, 30, 30, 200][word % 7]));
+        args.push(match letter {
+            "H" | "L" | "S" | "Z" | "X" | "G" => format!("{}{}", letter.to_lowercase(), rng.u8(1..3)),
+            "W" => word,
+            "M" => format!("{}{word}", rng.choice(["[", "("]).unwrap()),
+            "N" => (rng.i32(-200..200) / rng.i32(1..30)).to_string(),
+            "P" => rng.u8(..12).to_string(),
+            "F" => (f64::from(rng.i8(-40..40)) / 4.0).to_string(),
+            "B" => format!("{}{}", rng.choice(["", "("]).unwrap(), rng.i8(-10..10)),
+            "T" => format!("{}-*", step / 20),
+            "I" => (step / 20).saturating_sub(rng.u32(..60)).to_string(),
+            word => word.to_owned(),
+        });
+    }
+}
+
+#[test]
+fn collections_answer_as_redis_does() {
+    let Some(mut redis) = Redis::start() else { return };
+    let shapes: Vec<&str> = SHAPES.split("; ").collect();
+    for seed in [2, 3] {
+        let (mut ours, mut rng) = (FakeCluster::new(1, Redirect::Proxy), Rng::with_seed(seed));
+        redis.run(&[b"FLUSHALL"]);
+        redis.run(&[b"HELLO", seed.to_string().as_bytes()]);
+        ours.line(&format!("HELLO {seed}"));
+        for step in 0..15_000 {
+            let mut words = Vec::new();
+            rng.choice(&shapes)
+                .unwrap()
+                .split(' ')
+                .for_each(|shape| expand(shape, &mut rng, step, &mut words));
+            let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+            let is_unordered =
+                ["hgetall", "hkeys", "hvals", "smembers", "sinter", "sunion", "sdiff"].contains(&&*words[0]);
+            let (theirs, ours) = (redis.run(&args), ours.run(&args));
+            let is_same = theirs == ours
+                || is_unordered && sorted(parsed(&theirs), true) == sorted(parsed(&ours), true);
+            assert!(
+                is_same,
+                "seed {seed} step {step}: {}\nRedis: {}\nours:  {}",
+                show(&args),
+                theirs.escape_ascii(),
+                ours.escape_ascii()
+            );
+        }
+    }
+}
