@@ -346,7 +346,8 @@ fn all_types_and_libraries_are_restored_from_a_backup_and_from_a_stopped_node() 
     );
     let logged = contents(source.address(1), &[]);
     source.kill(1);
-    let (target, data) = (start(Options { nodes: 1, groups: Some(3), ..Options::default() }), source.data(1));
+    let (target, data) =
+        (start(Options { nodes: 1, groups: Some(3), is_beside: true, ..Options::default() }), source.data(1));
     for (from, wanted) in [(&out, saved), (&data, logged)] {
         lines(&mut connect(target.address(1)), "FLUSHALL; FUNCTION FLUSH");
         assert_eq!(succeeded(&restore(target.address(1), from, &[]))["keys"], wanted.len() - 1);

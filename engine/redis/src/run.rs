@@ -44,11 +44,6 @@ pub struct Decider {
 }
 
 impl Decider {
-    /// How many scripts EVALSHA finds.
-    pub fn cached_scripts(&self) -> usize {
-        self.scripts.count()
-    }
-
     /// Carries out commands in their order, each as if the log had what those before it came to. Fewer than there are if the rest has to
     /// wait until that is so.
     pub fn decide(

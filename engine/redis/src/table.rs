@@ -348,10 +348,27 @@ mod tests {
         assert_eq!(named.join(", "), PINNED);
     }
 
-    const PINNED: &str = "1 append, 2 decr, 3 decrby, 4 get, 5 getdel, 6 getex, 7 getrange, 8 getset, 9 incr, 10 incrby, \
-11 incrbyfloat, 12 lcs, 13 mget, 14 mset, 15 msetnx, 16 psetex, 17 set, 18 setex, 19 setnx, 20 setrange, 21 strlen, 22 substr, \
-23 bitcount, 24 bitfield, 25 bitfield_ro, 26 bitop, 27 bitpos, 28 getbit, 29 setbit, 30 copy, 31 del, 32 exists, 33 expire, \
-34 expireat, 35 expiretime, 36 keys, 37 move, 38 persist, 39 pexpire, 40 pexpireat, 41 pexpiretime, 42 pttl, 43 randomkey, \
-44 rename, 45 renamenx, 46 scan, 47 touch, 48 ttl, 49 type, 50 unlink, 51 dbsize, 52 flushall, 53 flushdb, 54 swapdb, \
-55 object, 56 memory, 57 eval, 58 evalsha, 59 eval_ro, 60 evalsha_ro, 61 script, 62 publish, 63 spublish";
+    const PINNED: &str = "\
+1 append, 2 decr, 3 decrby, 4 get, 5 getdel, 6 getex, 7 getrange, 8 getset, 9 incr, 10 incrby, 11 incrbyfloat, 12 lcs, \
+13 mget, 14 mset, 15 msetnx, 16 psetex, 17 set, 18 setex, 19 setnx, 20 setrange, 21 strlen, 22 substr, 23 bitcount, \
+24 bitfield, 25 bitfield_ro, 26 bitop, 27 bitpos, 28 getbit, 29 setbit, 30 copy, 31 del, 32 exists, 33 expire, \
+34 expireat, 35 expiretime, 36 keys, 37 move, 38 persist, 39 pexpire, 40 pexpireat, 41 pexpiretime, 42 pttl, \
+43 randomkey, 44 rename, 45 renamenx, 46 scan, 47 touch, 48 ttl, 49 type, 50 unlink, 51 dbsize, 52 flushall, \
+53 flushdb, 54 swapdb, 55 object, 56 memory, 57 eval, 58 evalsha, 59 eval_ro, 60 evalsha_ro, 61 script, 62 publish, \
+63 spublish, 64 hdel, 65 hexists, 66 hget, 67 hgetall, 68 hincrby, 69 hincrbyfloat, 70 hkeys, 71 hlen, 72 hmget, \
+73 hmset, 74 hrandfield, 75 hscan, 76 hset, 77 hsetnx, 78 hstrlen, 79 hvals, 80 blmove, 81 blmpop, 82 blpop, 83 brpop, \
+84 brpoplpush, 85 lindex, 86 linsert, 87 llen, 88 lmove, 89 lmpop, 90 lpop, 91 lpos, 92 lpush, 93 lpushx, 94 lrange, \
+95 lrem, 96 lset, 97 ltrim, 98 rpop, 99 rpoplpush, 100 rpush, 101 rpushx, 102 sadd, 103 scard, 104 sdiff, \
+105 sdiffstore, 106 sinter, 107 sintercard, 108 sinterstore, 109 sismember, 110 smembers, 111 smismember, 112 smove, \
+113 spop, 114 srandmember, 115 srem, 116 sscan, 117 sunion, 118 sunionstore, 119 bzmpop, 120 bzpopmax, 121 bzpopmin, \
+122 zadd, 123 zcard, 124 zincrby, 125 zmpop, 126 zmscore, 127 zpopmax, 128 zpopmin, 129 zrandmember, 130 zrank, \
+131 zrem, 132 zrevrank, 133 zscan, 134 zscore, 135 zcount, 136 zlexcount, 137 zrange, 138 zrangebylex, \
+139 zrangebyscore, 140 zrangestore, 141 zremrangebylex, 142 zremrangebyrank, 143 zremrangebyscore, 144 zrevrange, \
+145 zrevrangebylex, 146 zrevrangebyscore, 147 zdiff, 148 zdiffstore, 149 zinter, 150 zintercard, 151 zinterstore, \
+152 zunion, 153 zunionstore, 154 xadd, 155 xdel, 156 xlen, 157 xrange, 158 xrevrange, 159 xsetid, 160 xtrim, \
+161 xread, 162 xreadgroup, 163 xgroup, 164 xack, 165 xautoclaim, 166 xclaim, 167 xpending, 168 xinfo, 169 sort, \
+170 sort_ro, 200 fcall, 201 fcall_ro, 202 function, 203 dump, 204 restore, 205 restore-asking, 206 migrate, \
+207 ringraft-replay, 208 pfadd, 209 pfcount, 210 pfmerge, 211 pfdebug, 212 geoadd, 213 geodist, 214 geohash, \
+215 geopos, 216 georadius, 217 georadius_ro, 218 georadiusbymember, 219 georadiusbymember_ro, 220 geosearch, \
+221 geosearchstore";
 }

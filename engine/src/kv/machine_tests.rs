@@ -324,7 +324,7 @@ fn restoring_refuses_what_no_save_wrote() {
     assert!(kv.restore_entry(b"\0\0\0\0\0\0key", b"\x01\x00v").is_err());
     let key = [&Position::of(b"key").to_sort_bytes()[..], b"key"].concat();
     assert!(kv.restore_entry(&key, b"\x01\x01\0\0\0\0\0\0\0\0v").is_err(), "nothing expires at 0");
-    assert!(kv.restore_entry(&key, b"\x07\x00v").is_err());
+    assert!(kv.restore_entry(&key, b"\x70\x00v").is_err());
     kv.restore_entry(&key, b"\x01\x00v").unwrap();
     assert_eq!(read(&kv, &Command::Get { key: b"key" }), bulk(b"v"));
 }

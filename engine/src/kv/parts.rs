@@ -3,7 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | `0x80` plus the id's length, the id, the part's number | the part |
-//! | the same with the id 0, and a deleted value's id as the number | nothing: its parts are still to be freed |
+//! | the same with the id 0, and a deleted value's id as the number | the number from which its parts are still to be freed |
 //! | `0xa0`, the key of a large value | its id, for a SET that does not read what it replaces |
 
 use std::ops::Bound;
@@ -79,7 +79,6 @@ impl Parts for Kv {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sweep {
     id: u64,
-    from: u64,
     /// Slices in a row that missed a block and came no further.
     rounds: u32,
 }
@@ -109,9 +108,9 @@ impl Kv {
         }
     }
 
-    /// The numbers of the next parts in memory, and whether those are all.
-    fn some_parts(&self, id: u64, from: u64) -> (Vec<u64>, bool) {
-        let walk = || self.parts(id, from).map(|(number, _)| number).take(FREED_MAX).collect::<Vec<_>>();
+    /// The numbers of the first parts in memory, and whether those are all.
+    fn some_parts(&self, id: u64) -> (Vec<u64>, bool) {
+        let walk = || self.parts(id, 0).map(|(number, _)| number).take(FREED_MAX).collect::<Vec<_>>();
         let walked = self.store.resident_only(walk);
         let is_all = walked.as_ref().is_ok_and(|numbers| numbers.len() < FREED_MAX);
         (walked.unwrap_or_else(|numbers| numbers), is_all)
@@ -119,14 +118,14 @@ impl Kv {
 
     /// Frees the parts of a value that the current command deletes: a few at once, many in the background.
     pub(super) fn discard(&mut self, id: u64) {
-        match self.some_parts(id, 0) {
+        match self.some_parts(id) {
             (numbers, true) => numbers.into_iter().for_each(|number| self.write_part(id, number, None)),
             (_, false) => self.discard_later(id),
         }
     }
 
     pub(super) fn discard_later(&mut self, id: u64) {
-        self.write_part(DELETED_VALUES, id, Some(b""));
+        self.write_part(DELETED_VALUES, id, Some(&0_u64.to_le_bytes()));
         self.sweep =
             Some(self.sweep.filter(|sweep| sweep.id < id).unwrap_or(Sweep { id, ..Sweep::default() }));
     }
@@ -135,8 +134,8 @@ impl Kv {
     pub(super) fn sweep_some(&mut self, sweep: Sweep) {
         let waits = sweep.rounds >= super::expiry::ROUNDS_MAX;
         let look = || {
-            let (id, _) = self.parts(DELETED_VALUES, sweep.id).next()?;
-            let parts = self.parts(id, if id == sweep.id { sweep.from } else { 0 });
+            let (id, from) = self.parts(DELETED_VALUES, sweep.id).next()?;
+            let parts = self.parts(id, from.try_into().map_or(0, u64::from_le_bytes));
             Some((
                 id,
                 parts.map(|(number, _)| number).take(if waits { 1 } else { FREED_MAX }).collect::<Vec<_>>(),
@@ -147,7 +146,8 @@ impl Kv {
             Ok(None) => None,
             Ok(Some((id, numbers))) | Err(Some((id, numbers))) if !numbers.is_empty() => {
                 numbers.iter().for_each(|number| self.write_part(id, *number, None));
-                Some(Sweep { id, from: numbers[numbers.len() - 1], rounds: 0 })
+                self.write_part(DELETED_VALUES, id, Some(&numbers[numbers.len() - 1].to_le_bytes()));
+                Some(Sweep { id, rounds: 0 })
             }
             Ok(Some((id, _))) => {
                 self.write_part(DELETED_VALUES, id, None);

@@ -190,6 +190,10 @@ impl World {
         let client = &mut self.typed.clients[at];
         let expected = client.asked.as_ref().map_or(0, |(request, _)| request.replies());
         let replies = &mut client.inbox.replies;
+        // A node that stops says so to a new connection without being asked, and hangs up.
+        if expected == 0 && matches!(&replies[..], [reply] if reply.error_code() == Some("CLUSTERDOWN")) {
+            return self.typed_hangs_up(at);
+        }
         violated_if(replies.len() > expected, "replies", || {
             format!("typed client {at} got too many: {replies:?}")
         });

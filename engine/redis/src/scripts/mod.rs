@@ -188,6 +188,7 @@ impl Scripts {
     }
 
     /// How many scripts are kept.
+    #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
         self.sources.len()
     }

@@ -157,6 +157,7 @@ impl Clients {
                 &parsed.words[command.words.clone()]
             };
             self.plan_one(command, words, deadline, requests);
+            self.take_steps(requests);
             if was_tracking
                 || self.table[command.client].as_ref().is_some_and(|client| client.session.tracking.is_some())
             {
@@ -164,13 +165,14 @@ impl Clients {
             }
         }
         self.trim_caches();
-        self.take_steps(requests);
         self.directory.metrics(self.shard).commands_total.add(commands);
         self.answer_failed();
     }
 
     fn take_steps(&mut self, requests: &mut Requests<'_>) {
-        self.steps.drain(..).for_each(|step| requests.push(step.head, RequestBody::Owned(step.bytes)));
+        if !self.steps.is_empty() {
+            self.steps.drain(..).for_each(|step| requests.push(step.head, RequestBody::Owned(step.bytes)));
+        }
     }
 
     fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {

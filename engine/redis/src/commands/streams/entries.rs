@@ -105,7 +105,8 @@ impl Trim {
             let limit = self.limit.unwrap_or(100 * BATCH_LEN);
             excess = if limit == 0 { excess } else { excess.min(limit) };
             if excess < stream.len() {
-                excess -= excess % if (1..BATCH_LEN).contains(&limit) { limit } else { BATCH_LEN };
+                let gone = usize::try_from(stream.entries_added).unwrap_or(0).saturating_sub(stream.len());
+                excess = excess.saturating_sub((gone + excess) % BATCH_LEN);
             }
         }
         stream.remove(keys, 0..excess);

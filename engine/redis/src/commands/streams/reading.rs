@@ -193,18 +193,18 @@ fn read(job: &mut Job<'_>) -> Result<(), Stop> {
     for (place, (key, id)) in asked.keys.iter().zip(ids).enumerate() {
         // A key that is named twice gives its new entries once.
         if skipped.get(place) != Some(&true) && (id.is_some() || seen.insert(key)) {
-            shown.push((key, id.is_none(), asked.show(keys, (db, key), id, room, out)?));
+            shown.extend(asked.show(keys, (db, key), id, room, out)?.map(|ids| (key, id.is_none(), ids)));
         }
     }
     let streams = out.split_off(start);
-    match shown.iter().filter(|(.., ids)| ids.is_some()).count() {
+    match shown.len() {
         0 => no_array(out),
         len => header(out, NAMED, len),
     }
     out.extend_from_slice(&streams);
     room.check(out)?;
     for (key, are_new, ids) in shown.into_iter().filter(|_| has_group) {
-        asked.deliver(job.write()?.0, (db, key), &ids.unwrap_or_default(), are_new);
+        asked.deliver(job.write()?.0, (db, key), &ids, are_new);
     }
     Ok(())
 }
