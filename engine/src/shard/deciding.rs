@@ -130,8 +130,8 @@ impl<D: Disk> Shard<D> {
         let replica = &mut self.replicas[number];
         let (count, term) = (decided.len(), replica.raft.term());
         let (mut commands, mut answers, mut published) = (Vec::new(), Vec::new(), Vec::new());
-        let mut index = replica.raft.last();
-        for ((head, _), decided) in requests.iter().zip(decided) {
+        let (mut index, mut only_read) = (replica.raft.last(), Vec::new());
+        for ((head, body), decided) in requests.iter().zip(decided) {
             let (kind, command) = match decided {
                 Decided::Write { command, reply, published } => {
                     index = Index(index.0 + 1);
@@ -140,6 +140,7 @@ impl<D: Disk> Shard<D> {
                 }
                 Decided::Read { query, published: more } => {
                     published.extend(more);
+                    only_read.push(encoded(*body));
                     (Kind::Read, query)
                 }
             };
@@ -150,6 +151,7 @@ impl<D: Disk> Shard<D> {
             (self.lacked_room, replica.route.is_crowded) = (true, true);
             return 0;
         }
+        replica.reads.note_commands(only_read);
         // The machine may have left some for later.
         replica.decisions.is_awaited = count < requests.len();
         replica.decisions.answers.extend(answers);

@@ -21,14 +21,17 @@ use super::request::{Outcome, ReplyTo, Request};
 #[derive(Default)]
 pub(crate) struct LeftReads(VecDeque<(EntryId, Request)>);
 
+fn has_write_behind(at: EntryId, newest: Option<EntryId>) -> bool {
+    newest.is_some_and(|newest| newest.term == at.term && newest.index > at.index)
+}
+
 impl LeftReads {
     /// Keeps those of `reads` that have an entry of their term behind them, up to `newest`, which somebody waits for;
     /// returns the others. Each comes with the term and the last index when it arrived.
     fn keep(&mut self, reads: Vec<(EntryId, Request)>, newest: Option<EntryId>) -> Vec<Request> {
         let mut rest = Vec::new();
         for (at, request) in reads {
-            let waits = newest.is_some_and(|newest| newest.term == at.term && newest.index > at.index);
-            if waits && !runtime::mutant!("read.behind_later_writes") {
+            if has_write_behind(at, newest) && !runtime::mutant!("read.behind_later_writes") {
                 runtime::mark!("read.left_behind");
                 // Some of an earlier leadership may wait for places that were given again since.
                 let place = self.0.partition_point(|(other, _)| other.index <= at.index);
@@ -82,7 +85,9 @@ impl Replica {
     /// Reads in front of writes wait with them; the others can be asked elsewhere.
     pub(crate) fn stepped_down(&mut self) {
         self.disks.clear();
-        let reads = self.left.keep(self.reads.take_all(), self.waiters.newest());
+        let newest = self.waiters.newest();
+        self.reads.undecide(|at| has_write_behind(at, newest));
+        let reads = self.left.keep(self.reads.take_all(), newest);
         self.route.hold_in_front(reads);
     }
 

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 use raft::{EntryId, Index, ReadId, Time};
 
-use super::request::{ReplyTo, Request, RequestHead};
+use super::request::{Kind, ReplyTo, Request, RequestHead};
 use crate::state_machine::PREFETCHED_MAX;
 
 /// The reads of one group that wait, in order of arrival.
@@ -42,6 +42,8 @@ struct WaitingRead {
     at: EntryId,
     start: usize,
     end: usize,
+    /// The command whose [decided](super::deciding) answer the query is.
+    command: Option<Box<[u8]>>,
 }
 
 impl ReadQueue {
@@ -55,7 +57,32 @@ impl ReadQueue {
     ) {
         let start = self.bytes.len();
         fill(&mut self.bytes);
-        self.queue.push_back(WaitingRead { head, id, by_lease, at, start, end: self.bytes.len() });
+        self.queue.push_back(WaitingRead {
+            head,
+            id,
+            by_lease,
+            at,
+            start,
+            end: self.bytes.len(),
+            command: None,
+        });
+    }
+
+    /// The newest reads are the decided answers of these commands.
+    pub(crate) fn note_commands(&mut self, commands: Vec<Vec<u8>>) {
+        for (read, command) in self.queue.iter_mut().rev().zip(commands.into_iter().rev()) {
+            read.command = Some(command.into());
+        }
+    }
+
+    /// Turns decided answers back into their commands, unless they `stay` here. Another leader would confirm a stale answer.
+    pub(crate) fn undecide(&mut self, stays: impl Fn(EntryId) -> bool) {
+        for read in self.queue.iter_mut().filter(|read| !stays(read.at)) {
+            let Some(command) = read.command.take() else { continue };
+            (read.head.kind, read.start) = (Kind::Run, self.bytes.len());
+            self.bytes.extend_from_slice(&command);
+            read.end = self.bytes.len();
+        }
     }
 
     /// All reads up to and with `id` are confirmed by a round.
@@ -168,7 +195,6 @@ impl ReadQueue {
 mod tests {
     use raft::{GroupId, Term};
 
-    use super::super::request::Kind;
     use super::*;
 
     fn push(reads: &mut ReadQueue, call: u64, by_lease: bool, at: u64) {
@@ -194,6 +220,28 @@ mod tests {
     }
 
     const NONE: [u8; 0] = [];
+
+    #[test]
+    fn a_decided_answer_goes_to_the_next_leader_as_its_command() {
+        let mut reads = ReadQueue::default();
+        let head = RequestHead {
+            group: GroupId(1),
+            kind: Kind::Read,
+            reply_to: ReplyTo::Nobody,
+            deadline: Time(0),
+            proxied: false,
+        };
+        for (index, query) in [(1, "answer 1"), (2, "answer 2")] {
+            reads.push(head, (ReadId(1), false), EntryId { term: Term(1), index: Index(index) }, |out| {
+                out.extend(query.bytes())
+            });
+        }
+        reads.note_commands(vec!["script 1".into(), "script 2".into()]);
+        reads.undecide(|at| at.index == Index(1));
+        let all: Vec<_> =
+            reads.take_all().into_iter().map(|(_, read)| (read.head.kind, read.bytes)).collect();
+        assert_eq!(all, [(Kind::Read, "answer 1".into()), (Kind::Run, "script 2".into())]);
+    }
 
     #[test]
     fn reads_wait_for_their_proof_and_for_the_writes_before_them() {
