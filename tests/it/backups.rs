@@ -335,10 +335,10 @@ fn all_types_and_libraries_are_restored_from_a_backup_and_from_a_stopped_node() 
     );
     let (out, client) = (home.path().join("backup"), &mut connect(source.address(1)));
     fill_types(source.address(1));
-    lines(client, "COPY hash {hash}gone; COPY hash {hash}kept; DEL {hash}gone");
+    lines(client, "SET named 1; COPY hash {hash}gone; COPY hash {hash}kept; DEL {hash}gone");
     succeeded(&backup(source.address(1), &out));
     let saved = contents(source.address(1), &[]);
-    lines(client, "HSET hash new 1; LPOP list 700; RENAME zset {zset}2; SPOP set 5; SUNIONSTORE {set}2 set; XACK stream g 1-1;
+    lines(client, "SETNX named 2; HSET hash new 1; LPOP list 700; RENAME zset {zset}2; SPOP set 5; SUNIONSTORE {set}2 set; XACK stream g 1-1;
         SORT l BY nosort STORE {l}2; FUNCTION FLUSH");
     call(
         client,

@@ -94,7 +94,7 @@ impl Newer {
         key: &[u8],
         value: &[u8],
     ) -> Result<bool, Failure> {
-        // A blocked command may change a collection that no later entry names.
+        // Parts are taken, so the keys that own them must be.
         let is_changed = |saved: SavedKey<'_>| {
             saved.kind != redis::Type::String || self.changed.contains(&(saved.db, saved.key.to_vec()))
         };
@@ -112,6 +112,7 @@ impl Newer {
             reply.clear();
             self.kv.execute(command, &mut reply);
         })?;
+        self.kv.forget_saved(); // else the image has only what the log has changed
         let (mut image, mut entries) = (self.kv.freeze(), Entries::new());
         while image.write(&mut entries, 1 << 20) != Progress::Done {}
         Ok(entries)
