@@ -34,15 +34,20 @@ pub fn commands(data: &[u8]) {
         assert_one_reply(&reply);
         reply.clear();
         let applied = kv.apply(EntryId::default(), bytes, &mut reply);
-        assert_eq!(applied == Applied::Done, decoded.is_ok());
-        assert_one_reply(&reply);
+        assert!(if applied == Applied::Done { decoded.is_ok() } else { !kv.knows(bytes) });
+        // A waiter's reply is for its node, and a call that is not known has none.
+        if decoded.is_err() || applied == Applied::Done && !matches!(decoded, Ok(Command::Wait(_))) {
+            assert_one_reply(&reply);
+        }
     }
     drop(frozen);
     assert_saves(&mut kv, &[]);
 }
 
-fn assert_one_reply(reply: &[u8]) {
-    let read = net::resp::read_reply(reply);
+fn assert_one_reply(of_group: &[u8]) {
+    let mut reply = Vec::new();
+    ringraft::resp::to_proto(of_group, net::resp::Proto::Resp3, &mut reply);
+    let read = net::resp::read_reply(&reply);
     let whole = matches!(&read, Ok(Some((_, consumed))) if *consumed == reply.len());
     assert!(whole, "not one whole reply: {}", reply[..reply.len().min(200)].escape_ascii());
 }
