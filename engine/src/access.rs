@@ -1,6 +1,6 @@
-//! Who may use the client ports of this node: the cluster's passwords, and what holds without any.
+//! Who may use the client ports of this node: the cluster's users, and what holds without a password.
 //!
-//! Passwords belong to the cluster, in group 0 (`members/passwords.rs`). What a node was started with (`--password`) holds there at
+//! Users belong to the cluster, in group 0. What a node was started with (`--password`) holds there at
 //! once, and becomes the cluster's if that has none. From then on group 0 alone says what is valid.
 
 use std::net::{IpAddr, SocketAddr};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use net::link::LogBudget;
 use raft::Time;
-use redis::{Password, PasswordChange};
+use redis::{Password, PasswordChange, Setup};
 
 /// What shards and pages ask about passwords.
 #[derive(Debug)]
@@ -28,12 +28,12 @@ pub(crate) struct Access {
     refusals: Mutex<LogBudget>,
 }
 
-/// The passwords that hold.
+/// The users and settings that hold.
 #[derive(Clone, Default, Debug, PartialEq, Eq)]
 pub(crate) struct Valid {
     /// The newest change of group 0 that they follow from; 0: none.
     pub(crate) version: u64,
-    pub(crate) passwords: Arc<Vec<Password>>,
+    pub(crate) setup: Arc<Setup>,
 }
 
 impl Default for Access {
@@ -45,9 +45,11 @@ impl Default for Access {
 
 impl Access {
     pub(crate) fn new(own: Vec<Password>, is_insecure: bool) -> Access {
+        let mut setup = Setup::default();
+        setup.set_passwords(own.clone());
         Access {
             needs_login: AtomicBool::new(!own.is_empty()),
-            valid: RwLock::new(Valid { version: 0, passwords: Arc::new(own.clone()) }),
+            valid: RwLock::new(Valid { version: 0, setup: Arc::new(setup) }),
             own,
             is_insecure,
             is_cluster_s: AtomicBool::new(false),
@@ -61,43 +63,41 @@ impl Access {
         self.needs_login.load(Ordering::Relaxed)
     }
 
-    /// What one may log in with.
-    pub(crate) fn passwords(&self) -> Arc<Vec<Password>> {
-        Arc::clone(&self.valid.read().unwrap_or_else(PoisonError::into_inner).passwords)
+    pub(crate) fn valid(&self) -> Valid {
+        self.valid.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether somebody at `from` may log in with this; if nobody must, anything will do.
-    pub(crate) fn is_password(&self, now: Time, from: SocketAddr, clear: &[u8]) -> bool {
-        // Digests are compared: how long that takes tells nothing of the password.
-        if !self.needs_login() || self.passwords().contains(&Password::of(clear)) {
-            return true;
-        }
+    /// Somebody at `from` has failed to log in.
+    pub(crate) fn note_wrong_password(&self, now: Time, from: SocketAddr) {
         let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(suppressed) = refusals.allow(now) {
             tracing::warn!(%from, suppressed, "a client gave a wrong password");
         }
-        false
     }
 
-    /// Whether connections from there are served at all.
-    pub(crate) fn welcomes(&self, from: IpAddr) -> bool {
-        self.is_insecure || self.needs_login() || from.to_canonical().is_loopback()
+    /// Whether connections from there are served while there is no password.
+    pub(crate) fn welcomes_without_login(&self, from: IpAddr) -> bool {
+        self.is_insecure || from.to_canonical().is_loopback()
     }
 
-    /// Group 0 has these passwords. A start reads older states of it first, which say nothing new.
-    pub(crate) fn adopt(&self, Valid { version, passwords: cluster }: Valid) {
+    /// Group 0 has this setup. A start reads older states of it first, which say nothing new.
+    pub(crate) fn adopt(&self, Valid { version, mut setup }: Valid) {
         let mut valid = self.valid.write().unwrap_or_else(PoisonError::into_inner);
-        if version < valid.version || cluster.is_empty() && !self.is_cluster_s.load(Ordering::Relaxed) {
-            return; // what this node was started with holds on, if anything
+        if version < valid.version {
+            return;
         }
-        let is_first = !self.is_cluster_s.swap(true, Ordering::Relaxed);
-        if is_first && !self.own.iter().all(|password| cluster.contains(password)) {
-            tracing::warn!(
-                "the cluster has another password than this node was started with: the cluster's holds"
-            );
+        let was_cluster_s = self.is_cluster_s.fetch_or(setup.needs_login(), Ordering::Relaxed);
+        if !was_cluster_s && !self.own.iter().all(|own| setup.default_user().passwords().contains(own)) {
+            if setup.needs_login() {
+                tracing::warn!(
+                    "the cluster has another password than this node was started with: the cluster's holds"
+                );
+            } else {
+                Arc::make_mut(&mut setup).set_passwords(self.own.clone());
+            }
         }
-        self.needs_login.store(!cluster.is_empty(), Ordering::Relaxed);
-        *valid = Valid { version, passwords: cluster };
+        self.needs_login.store(setup.needs_login(), Ordering::Relaxed);
+        *valid = Valid { version, setup };
     }
 
     /// What the cluster is to take, as it has no password and this node was started with one.
@@ -123,12 +123,13 @@ mod tests {
     const CLIENT: ([u8; 4], u16) = ([10, 0, 0, 9], 5000);
 
     fn is_password(access: &Access, clear: &str) -> bool {
-        access.is_password(Time(0), CLIENT.into(), clear.as_bytes())
+        access.valid().setup.default_user().accepts(clear.as_bytes())
     }
 
     fn adopt(access: &Access, clear: &[&str]) {
-        let passwords = Arc::new(clear.iter().map(|clear| Password::of(clear.as_bytes())).collect());
-        access.adopt(Valid { version: 1, passwords });
+        let mut setup = Setup::default();
+        setup.set_passwords(clear.iter().map(|clear| Password::of(clear.as_bytes())).collect());
+        access.adopt(Valid { version: 1, setup: Arc::new(setup) });
     }
 
     #[test]
@@ -152,12 +153,10 @@ mod tests {
     fn without_a_password_only_this_machine_is_served() {
         let access = Access::new(Vec::new(), false);
         let outside = SocketAddr::from(CLIENT).ip();
-        assert!(!access.welcomes(outside));
+        assert!(!access.welcomes_without_login(outside));
         for here in ["127.0.0.1", "127.3.2.1", "::1", "::ffff:127.0.0.1"] {
-            assert!(access.welcomes(here.parse().unwrap()), "{here}");
+            assert!(access.welcomes_without_login(here.parse().unwrap()), "{here}");
         }
-        adopt(&access, &["one"]);
-        assert!(access.welcomes(outside));
-        assert!(Access::default().welcomes(outside));
+        assert!(Access::default().welcomes_without_login(outside));
     }
 }

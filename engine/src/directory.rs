@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use raft::{Config, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term, Time};
-use redis::notice::Events;
+use redis::activity::{CallStatistics, Journal};
 
 use crate::access::Access;
 use crate::addresses::{Addresses, Way};
@@ -100,6 +100,7 @@ pub(crate) struct ShardFacts {
     pub(crate) metrics: ShardMetrics,
     pub(crate) transfers: TransferFacts,
     key_counts: Mutex<Vec<KeyCount>>,
+    call_statistics: Mutex<CallStatistics>,
 }
 
 /// The node's shared knowledge.
@@ -112,8 +113,7 @@ pub(crate) struct Directory {
     calls: Box<[Arc<CallQueue>]>,
     nodes: RwLock<Arc<Vec<NodeFacts>>>,
     members: RwLock<Arc<Members>>,
-    /// The keyspace events of their settings.
-    events: AtomicU16,
+    journal: Mutex<Journal>,
     /// The [`GroupMembers`] that was published last without followers.
     common: RwLock<Arc<GroupMembers>>,
     cluster: RwLock<[u8; 16]>,
@@ -157,7 +157,7 @@ impl Directory {
             calls: (0..placement.shards).map(|_| Arc::default()).collect(),
             nodes: RwLock::default(),
             members: RwLock::default(),
-            events: AtomicU16::new(0),
+            journal: Mutex::default(),
             common: RwLock::default(),
             cluster: RwLock::default(),
             epoch: AtomicU64::new(1),
@@ -359,13 +359,20 @@ impl Directory {
         Arc::clone(&self.members.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) fn events(&self) -> Events {
-        Events(self.events.load(Ordering::Relaxed))
+    /// What the keys of all groups take at this node.
+    pub(crate) fn dataset_bytes(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.metrics.dataset_bytes.get()).sum()
+    }
+
+    pub(crate) fn journal(&self) -> MutexGuard<'_, Journal> {
+        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn call_statistics(&self, shard: u16) -> MutexGuard<'_, CallStatistics> {
+        self.shard(shard).call_statistics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set_members(&self, members: &Arc<Members>) {
-        let events = members.settings.get(Events::SETTING).and_then(|letters| Events::parse(letters));
-        self.events.store(events.unwrap_or_default().0, Ordering::Relaxed);
         self.access.adopt(members.valid());
         *self.members.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(members);
     }
@@ -391,6 +398,7 @@ impl Directory {
 
     /// Counts from zero again what Redis does.
     pub(crate) fn reset_statistics(&self) {
+        (0..self.placement.shards).for_each(|shard| *self.call_statistics(shard) = CallStatistics::default());
         for ShardFacts { metrics, .. } in &self.shards {
             metrics.connections_total.reset();
             metrics.commands_total.reset();

@@ -287,16 +287,36 @@ pub trait StateMachine: 'static {
         Vec::new()
     }
 
-    /// Which notices the clients of this node want.
+    /// What its node wants of it beside the log.
     #[doc(hidden)]
     fn tune(&mut self, tuning: redis::notice::Tuning) {
         let _ = tuning;
+    }
+
+    /// What its keys take.
+    #[doc(hidden)]
+    fn dataset(&self) -> Dataset {
+        Dataset::default()
     }
 
     /// How many keys it has removed since its start as they had expired.
     fn expired_total(&self) -> u64 {
         0
     }
+}
+
+/// What the keys of a group take.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Dataset {
+    /// What they would take in memory.
+    pub bytes: u64,
+    /// How many have a deadline.
+    pub expiring: u64,
+    /// How many it has evicted.
+    pub evicted: u64,
+    /// Large values were deleted, whose room a flush gives back.
+    pub wants_flush: bool,
 }
 
 /// How many keys a database has.

@@ -1,18 +1,18 @@
 //! The cluster as the clients of one shard see it, made from the node's directory.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raft::{GroupId, NodeId, Time};
-use redis::notice::Events;
-use redis::{Password, PasswordChange};
+use redis::Setup;
+use redis::activity::{CallStatistics, Journal};
 
 use crate::directory::{Directory, NodeFacts};
 use crate::kv::SlotMap;
 use crate::level::Level;
 use crate::metrics;
 use crate::placement::Placement;
-use crate::resp::{ClusterView, Leader, Node, Place, Plan, Redirect, Session, Statistics};
+use crate::resp::{ClusterView, Leader, Node, Place, Redirect, Session, Statistics};
 use crate::shard::ShardSettings;
 use crate::state_machine::KeyCount;
 
@@ -29,6 +29,9 @@ pub(crate) struct View {
     /// When the turn began.
     now: Time,
     input_bytes_max: u64,
+    /// The users and settings that are in force on this shard.
+    pub(crate) valid: crate::access::Valid,
+    is_out_of_memory: bool,
 }
 
 impl View {
@@ -45,12 +48,20 @@ impl View {
             started: runtime::now(),
             now: Time(0),
             input_bytes_max,
+            valid: settings.directory.access.valid(),
+            is_out_of_memory: false,
         }
     }
 
     /// Brings the node table up to date; called before a turn's commands are planned.
     pub(crate) fn refresh(&mut self, now: Time) {
         self.now = now;
+        let settings = &self.valid.setup.settings;
+        let some_expire =
+            || self.directory.shards().iter().any(|shard| shard.metrics.expiring_keys.get() > 0);
+        self.is_out_of_memory = settings.dataset_bytes_max > 0
+            && self.directory.dataset_bytes() > settings.dataset_bytes_max
+            && settings.policy.is_none_or(|policy| policy.is_volatile && !some_expire());
         let epoch = self.directory.epoch();
         if epoch != self.seen_epoch {
             self.seen_epoch = epoch;
@@ -117,28 +128,27 @@ impl ClusterView for View {
         self.directory.level()
     }
 
-    fn needs_login(&self) -> bool {
-        self.directory.access.needs_login()
+    fn setup(&self) -> &Setup {
+        &self.valid.setup
     }
 
-    fn is_password(&self, from: &Session, password: &[u8]) -> bool {
-        self.directory.access.is_password(self.now, from.address, password)
+    fn note_wrong_password(&self, from: &Session) {
+        self.directory.access.note_wrong_password(self.now, from.address);
     }
 
-    fn passwords(&self) -> Vec<Password> {
-        self.directory.access.passwords().to_vec()
+    fn is_out_of_memory(&self) -> bool {
+        self.is_out_of_memory
     }
 
-    fn change_passwords(&self, change: PasswordChange) -> Result<Plan<'static>, String> {
-        crate::admin::change_passwords(self.level(), change)
+    fn journal(&self) -> MutexGuard<'_, Journal> {
+        self.directory.journal()
     }
 
-    fn events(&self) -> Events {
-        self.directory.events()
-    }
-
-    fn change_events(&self, events: Events) -> Result<Plan<'static>, String> {
-        crate::admin::change_events(self.level(), events)
+    fn call_statistics(&self) -> CallStatistics {
+        let mut all = CallStatistics::default();
+        (0..self.directory.placement.shards)
+            .for_each(|shard| all.add(&self.directory.call_statistics(shard)));
+        all
     }
 
     fn own_commands(&self) -> &'static [redis::table::Row] {

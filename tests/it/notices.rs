@@ -1,9 +1,6 @@
 //! Keyspace notifications and client-side caching on a cluster.
 
-use std::time::{Duration, Instant};
-
 use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
 use ringraft_tests::process::Options;
 
 use super::backups::start;
@@ -23,8 +20,6 @@ fn a_write_at_one_node_reaches_the_listeners_and_caches_of_another() {
     let [mut writer, mut listener, mut reader, mut cache] =
         [1, 2, 3, 3].map(|node| connect(cluster.address(node)));
     lines(&mut writer, "CONFIG SET notify-keyspace-events KA");
-    let is_known = || last(&lines(&mut listener, "CONFIG GET notify-keyspace-events")) == "AK";
-    assert!(poll::until(Instant::now() + Duration::from_secs(60), is_known));
     lines(&mut listener, "SUBSCRIBE __keyspace@0__:h");
     let Value::Integer(id) = lines(&mut cache, "CLIENT ID") else { panic!("an id") };
     lines(&mut cache, "SUBSCRIBE __redis__:invalidate");

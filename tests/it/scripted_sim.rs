@@ -6,7 +6,7 @@ use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
-use ringraft_tests::node_sim::scripts;
+use ringraft_tests::node_sim::{redis_scripts, scripts};
 
 /// Seeds of each script in a test run; `RINGRAFT_SCRIPT_SEEDS` for more.
 const SEEDS: u64 = 15;
@@ -242,4 +242,19 @@ fn leadership_follows_the_load() {
 #[test]
 fn a_level_is_raised_while_a_node_sleeps() {
     on_many_seeds(scripts::a_level_is_raised_while_a_node_sleeps);
+}
+
+#[test]
+fn users_hold_on_all_nodes() {
+    on_many_seeds(redis_scripts::users_hold_on_all_nodes);
+}
+
+#[test]
+fn all_replicas_evict_the_same_keys() {
+    on_many_seeds(redis_scripts::all_replicas_evict_the_same_keys);
+}
+
+#[test]
+fn waiters_keep_their_order() {
+    on_many_seeds(redis_scripts::waiters_keep_their_order);
 }

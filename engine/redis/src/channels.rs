@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use net::resp::{Proto, reply};
 
+use crate::activity::Denied;
 use crate::codec::Reader;
 use crate::glob;
 use crate::proto;
@@ -136,7 +137,6 @@ impl<Id: Copy + PartialEq> Channels<Id> {
     /// What this shard answers to a question about its connections.
     pub fn answer(&self, broadcast: &Broadcast) -> SubscriberCounts {
         match broadcast {
-            Broadcast::Publish { .. } => SubscriberCounts::default(),
             Broadcast::Names { sort, pattern } => {
                 let is_wanted = |name: &[u8]| pattern.as_ref().is_none_or(|glob| glob::matches(glob, name));
                 let names = self.by_name[*sort as usize].iter().filter(|(name, _)| is_wanted(name));
@@ -146,6 +146,7 @@ impl<Id: Copy + PartialEq> Channels<Id> {
                 let count = |name| self.by_name[*sort as usize].get(name).map_or(0, Vec::len) as u64;
                 SubscriberCounts(names.iter().map(|name| (name.clone(), count(name))).collect())
             }
+            _ => SubscriberCounts::default(),
         }
     }
 }
@@ -200,15 +201,36 @@ pub enum Broadcast {
         /// The channels.
         names: Vec<Vec<u8>>,
     },
+    /// CLIENT PAUSE.
+    Pause {
+        /// For how long; 0 ends it.
+        ms: u64,
+        /// Whether all commands wait, or writes only.
+        holds_reads: bool,
+    },
+    /// Answer once this version of the [setup](crate::Setup) is in force.
+    AwaitSetup(u64),
+    /// A script has called what its user may not.
+    Denied(Denied),
 }
 
 impl Broadcast {
     /// As bytes for another node: `[what 1][sort 1]`, then strings as in [logs](crate::codec).
     pub fn encode(&self) -> Vec<u8> {
+        let number;
         let (what, sort, strings): (u8, Sort, Vec<&[u8]>) = match self {
             Broadcast::Publish { sort, channel, message } => (0, *sort, vec![channel, message]),
             Broadcast::Names { sort, pattern } => (1, *sort, pattern.iter().map(Vec::as_slice).collect()),
             Broadcast::Counts { sort, names } => (2, *sort, names.iter().map(Vec::as_slice).collect()),
+            Broadcast::Pause { ms, holds_reads } => {
+                number = ms.to_le_bytes();
+                (3 + u8::from(*holds_reads), Sort::Channel, vec![&number])
+            }
+            Broadcast::AwaitSetup(version) => {
+                number = version.to_le_bytes();
+                (5, Sort::Channel, vec![&number])
+            }
+            Broadcast::Denied(denied) => (6, Sort::Channel, denied.0.iter().map(Vec::as_slice).collect()),
         };
         let mut out = vec![what, sort as u8];
         crate::codec::put_strings(&mut out, &strings);
@@ -223,6 +245,7 @@ impl Broadcast {
         while !reader.is_empty() {
             strings.push(reader.bytes().ok()?.to_vec());
         }
+        let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
         Some(match (what, strings.len()) {
             (0, 2) => {
                 let message = strings.pop()?;
@@ -230,6 +253,9 @@ impl Broadcast {
             }
             (1, 0 | 1) => Broadcast::Names { sort, pattern: strings.pop() },
             (2, _) => Broadcast::Counts { sort, names: strings },
+            (3 | 4, 1) => Broadcast::Pause { ms: number(&strings[0])?, holds_reads: *what == 4 },
+            (5, 1) => Broadcast::AwaitSetup(number(&strings[0])?),
+            (6, _) => Broadcast::Denied(Denied(strings.try_into().ok()?)),
             _ => return None,
         })
     }

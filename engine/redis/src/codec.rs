@@ -42,11 +42,13 @@ mod op {
     pub const CALL: u8 = 11;
     pub const BATCH: u8 = 12;
     pub const WAIT: u8 = 13;
+    pub const EVICT: u8 = 14;
     /// The last one that begins with the time.
     pub const TIMED_LAST: u8 = 15;
     /// The first one that no log has: leaders carry these out, and log what they write.
     pub const RUN: u8 = 32;
     pub const EXEC: u8 = 33;
+    pub const RESTRICTED: u8 = 34;
     pub const GET: u8 = 64;
     pub const M_GET: u8 = 65;
     pub const EXISTS: u8 = 66;
@@ -208,6 +210,15 @@ impl<'a> Command<'a> {
                 out.put(batch.bytes);
             }
             Self::Wait(wait) => out.wait(wait),
+            Self::Evict { ms, is_volatile, keys } => {
+                out.put(&[op::EVICT]);
+                out.put(&ms.to_le_bytes());
+                out.op_list((*is_volatile).into(), keys);
+            }
+            Self::Restricted { user, is_out_of_memory, command } => {
+                out.put(&[op::RESTRICTED, (*is_out_of_memory).into()]);
+                out.strings(&[user, command]);
+            }
             read => read.write_read(out),
         }
     }
@@ -321,6 +332,14 @@ impl<'a> Command<'a> {
                 Self::Exec { watch, batch: reader.batch(time_ms)? }
             }
             op::WAIT => Self::Wait(Box::new(reader.wait()?)),
+            op::EVICT => {
+                Self::Evict { ms: reader.number()?, is_volatile: reader.flag()?, keys: reader.list()? }
+            }
+            op::RESTRICTED => Self::Restricted {
+                is_out_of_memory: reader.flag()?,
+                user: reader.bytes()?,
+                command: reader.bytes()?,
+            },
             _ => Self::decode_read(op, reader)?,
         };
         if reader.rest.is_empty() { Ok(command) } else { Err(reader.malformed()) }
@@ -491,6 +510,11 @@ impl<'a> Reader<'a> {
 
     fn byte(&mut self) -> Result<u8, DecodeError> {
         self.array().map(|[byte]| byte)
+    }
+
+    fn flag(&mut self) -> Result<bool, DecodeError> {
+        let byte = self.byte()?;
+        if byte > 1 { Err(self.malformed()) } else { Ok(byte == 1) }
     }
 
     fn number<N: TryFrom<u64>>(&mut self) -> Result<N, DecodeError> {

@@ -71,6 +71,11 @@ pub enum Command<'a> {
     Run(Call<'a>),
     /// EXEC, where only the leader can decide: if nothing has changed that is watched under this number; 0: nothing is.
     Exec { watch: u64, batch: Batch<'a> },
+    /// An encoded `Run` or `Exec` whose scripts have the rights of a user, and may find memory full.
+    Restricted { user: &'a [u8], is_out_of_memory: bool, command: &'a [u8] },
+    /// `Time`, and keys that the leader has chosen for eviction, each behind a byte for its database. With `is_volatile` a key
+    /// stays that has lost its deadline since.
+    Evict { ms: u64, is_volatile: bool, keys: List<'a> },
     /// It is so late: what a leader says of its own accord when a key expires.
     Time { ms: u64 },
     /// A step of a blocking command.
@@ -139,7 +144,7 @@ impl<'a> Batch<'a> {
 impl Command<'_> {
     /// Whether the group's leader must carry it out, who decides what goes through the log.
     pub fn is_run(&self) -> bool {
-        matches!(self, Command::Run(_) | Command::Exec { .. })
+        matches!(self, Command::Run(_) | Command::Exec { .. } | Command::Restricted { .. })
     }
 
     /// Whether it may change the state and so goes through the log.
@@ -162,6 +167,7 @@ impl Command<'_> {
                 | Batch(_)
                 | Time { .. }
                 | Command::Wait(_)
+                | Command::Evict { .. }
         )
     }
 }
@@ -190,6 +196,7 @@ impl<'a> Command<'a> {
             | Command::SetRange { key, .. }
             | Command::IncrBy { key, .. }
             | Command::GetDel { key } => name(0, key, true),
+            Command::Evict { keys, .. } => keys.in_databases().for_each(|(db, key)| name(db, key, true)),
             Command::Del { keys } => keys.iter().for_each(|key| name(0, key, true)),
             _ => {}
         }
@@ -275,6 +282,14 @@ impl<'a> List<'a> {
             Items::Picked(args, picked) => ListIter::Picked(args, picked.iter()),
             Items::Encoded(bytes, _) => ListIter::Encoded(Reader::new(bytes)),
         }
+    }
+
+    /// The keys of an eviction, with their databases.
+    pub fn in_databases(&self) -> impl Iterator<Item = (u8, &'a [u8])> {
+        self.iter()
+            .filter_map(<[u8]>::split_first)
+            .map(|(db, key)| (*db, key))
+            .filter(|(db, _)| *db < crate::DATABASES)
     }
 
     /// The arguments two by two.

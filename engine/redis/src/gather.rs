@@ -107,6 +107,14 @@ impl Gather {
         Self::new(Merge::Transaction(answered), parts)
     }
 
+    /// The reply of the only part.
+    pub(crate) fn only() -> Self {
+        Self::words(|reply, out| {
+            out.extend_from_slice(reply);
+            Some(())
+        })
+    }
+
     /// An answer that is no RESP, in words.
     pub fn words(worded: Worded) -> Self {
         Self::new(Merge::Words(worded), 1)

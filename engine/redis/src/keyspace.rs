@@ -125,6 +125,17 @@ impl Expires {
     }
 }
 
+/// How a key is used, as far as the eviction policy asks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Usage {
+    /// Nothing is noted.
+    Unknown,
+    /// Milliseconds since its last use.
+    Idle(u64),
+    /// Redis's logarithmic counter.
+    Frequency(u8),
+}
+
 /// A key that is watched.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watched {
@@ -223,6 +234,12 @@ pub trait Keyspace: Parts {
     /// Tells of a keyspace event, if this node wants those of its class.
     fn notify(&mut self, class: Class, event: &'static str, db: u8, key: &[u8]) {
         let _ = (class, event, db, key);
+    }
+
+    /// What this replica has noted of a key's use. It must not be written.
+    fn usage(&self, db: u8, key: &[u8]) -> Usage {
+        let _ = (db, key);
+        Usage::Unknown
     }
 
     /// The libraries of functions, encoded. They belong to no database.

@@ -10,6 +10,7 @@
 //! Write its row and its function in the file of its kind, and a test beside it. A command on keys gets the next free number of
 //! the table: that is what stands in logs, for ever.
 
+pub mod activity;
 mod answer;
 mod args;
 pub mod channels;
@@ -30,11 +31,14 @@ mod rehearsal;
 mod run;
 mod scripts;
 mod session;
+pub mod settings;
+mod setup;
 pub mod slot;
 pub mod table;
 #[cfg(test)]
 mod test_keys;
 pub mod types;
+pub mod users;
 mod view;
 pub mod waiting;
 mod work;
@@ -49,13 +53,16 @@ pub use commands::files::{FilesAsk, READ_BYTES_MAX};
 pub use commands::tracking::Tracking;
 pub use gather::{Gather, Worded};
 pub use hash::Position;
-pub use keyspace::{Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Value, Watched};
+pub use keyspace::{Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Usage, Value, Watched};
 pub use password::{Password, PasswordChange};
-pub use plan::{Ask, Asked, CALLS, Plan, Request, Way, container, plan, refuse, refuse_bytes, syntax_error};
+pub use plan::{
+    Ask, Asked, CALLS, Plan, Request, Way, container, is_paused, plan, refuse, refuse_bytes, syntax_error,
+};
 pub use proto::to_proto;
 pub use rehearsal::rehearse;
 pub use run::{Decided, Decider};
 pub use session::{Login, Session};
+pub use setup::{Setup, SetupChange, USERS_BYTES_MAX};
 pub use slot::{SLOT_COUNT, SlotMap, key_slot};
 pub use view::{ClusterView, Leader, Node, Place, Redirect, Statistics};
 pub use work::{Job, Stop, execute, knows, read};
@@ -72,5 +79,7 @@ pub const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-b
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 /// Redis's words for a command on a key of another type.
 pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+/// Redis's words for a command that would take memory beyond `maxmemory`.
+pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 /// Redis's words for options that make no sense.
 pub const SYNTAX: &str = "ERR syntax error";

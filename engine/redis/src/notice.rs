@@ -23,10 +23,21 @@ pub enum Notice {
 /// What a node asks of its replicas beside the log. No replicated state depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tuning {
-    /// The events to tell.
-    pub events: Events,
+    /// The cluster's settings.
+    pub settings: crate::settings::Settings,
+    /// What the keys of all groups take at this node; 0 where there is no limit.
+    pub dataset_bytes: u64,
+    /// This node's monotonic clock.
+    pub now_ms: u64,
     /// Whether to tell which keys change.
     pub tells_changes: bool,
+}
+
+impl Tuning {
+    /// How many bytes all groups together are to evict.
+    pub fn excess_bytes(&self) -> u64 {
+        self.settings.policy.map_or(0, |_| self.dataset_bytes.saturating_sub(self.settings.dataset_bytes_max))
+    }
 }
 
 /// A class of keyspace events, as its letter in `notify-keyspace-events`.
@@ -41,6 +52,7 @@ pub enum Class {
     Hash = b'h',
     SortedSet = b'z',
     Expired = b'x',
+    Evicted = b'e',
     Stream = b't',
     New = b'n',
 }
@@ -72,9 +84,6 @@ fn bit(letter: u8) -> Option<u16> {
 }
 
 impl Events {
-    /// The name of the setting.
-    pub const SETTING: &str = "notify-keyspace-events";
-
     /// Reads the letters.
     pub fn parse(letters: &str) -> Option<Events> {
         letters.replace('A', ALL).bytes().try_fold(0, |bits, letter| Some(bits | bit(letter)?)).map(Events)

@@ -1,4 +1,4 @@
-//! Passwords of the one user there is, `default`. Servers keep and tell each other digests only.
+//! Passwords. Servers keep and tell each other digests only.
 
 use std::fmt;
 
@@ -55,7 +55,7 @@ impl fmt::Debug for Password {
     }
 }
 
-/// A change of the cluster's passwords, which happens at once or not at all.
+/// A change of the passwords of the user `default`, which happens at once or not at all.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct PasswordChange {
     /// All that there were are gone first.

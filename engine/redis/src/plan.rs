@@ -7,6 +7,7 @@ use net::level::Feature;
 use net::resp::reply;
 use raft::GroupId;
 
+use crate::activity::Denied;
 use crate::channels::Broadcast;
 use crate::command::{Call, Command, KEY_BYTES_MAX, List};
 use crate::commands::client::ClientsAsk;
@@ -14,8 +15,10 @@ use crate::commands::files::FilesAsk;
 use crate::commands::{cluster, transactions};
 use crate::gather::Gather;
 use crate::session::{Login, Session};
+use crate::setup::SetupChange;
 use crate::slot::key_slot;
 use crate::table::{self, Row};
+use crate::users::Denial;
 use crate::view::{ClusterView, Leader, Redirect};
 use crate::waiting::Blocked;
 use crate::work::check;
@@ -36,6 +39,8 @@ pub enum Plan<'a> {
     Block(Box<Blocked>),
     /// MIGRATE. The client's next commands wait for its reply.
     Migrate(Box<crate::rdb::migrate::Migration>),
+    /// A change of users or settings, for group 0. The client's next commands wait until it is in force on all nodes.
+    ChangeSetup(SetupChange),
     /// WAIT: answer, as an integer, how many replicas besides the leader hold all writes of this connection, once
     /// there are `replicas` of them or after `timeout` (none: wait for as long as it takes).
     Wait {
@@ -138,8 +143,8 @@ pub fn plan<'a>(
     out: &mut Vec<u8>,
 ) -> Plan<'a> {
     let Some(&name) = args.first() else { return Plan::Done };
-    let own = || view.own_commands().iter().find(|row| row.name.as_bytes().eq_ignore_ascii_case(name));
-    let Some(row) = table::find(name).or_else(own) else {
+    session.planned = None;
+    let Some(row) = table::find_in(view, name) else {
         transactions::refused(session);
         return unknown_command(args, out);
     };
@@ -157,36 +162,110 @@ pub fn plan<'a>(
         },
         _ => row,
     };
-    if !row.takes(args.len()) {
+    let is_out_of_memory = view.is_out_of_memory();
+    if let Err(words) = admit(session, row, args, view, is_out_of_memory) {
+        session.planned = Some((row, false));
+        if row.name == "exec" && session.transaction.take().is_some() {
+            session.watch = None;
+            let words = words.trim_start_matches("ERR ");
+            return refuse(out, format_args!("EXECABORT Transaction discarded because of: {words}"));
+        }
         transactions::refused(session);
-        return wrong_arity(out, row.full_name);
+        return refuse(out, format_args!("{words}"));
     }
-    if session.login == Login::Missing && !row.has("no_auth") && view.needs_login() {
-        return refuse(out, format_args!("NOAUTH Authentication required."));
-    }
-    if transactions::queue(session, args, row, out) {
+    session.planned = Some((row, true));
+    if session.transaction.is_some() && transactions::queue(session, args, row, out) {
         return Plan::Done;
-    }
-    if session.only_listens() && !is_for_listeners(row) {
-        let name = row.full_name;
-        return refuse(
-            out,
-            format_args!(
-                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-            ),
-        );
     }
     session.asking = false;
     session.last_command = row.full_name;
-    if session.tracking.is_none() {
+    if session.tracking.is_none() && !row.is_led && row.name != "exec" {
         return (row.front)(Ask { row, args, session, view, out });
     }
     let plan = (row.front)(Ask { row, args, session, view, out });
+    session.planned = Some((row, true)); // EXEC plans other commands
     if let Some(tracking) = &mut session.tracking {
         tracking.note(row, args);
         tracking.end(row);
     }
-    plan
+    if is_out_of_memory || !session.user.has_all_rights() {
+        restricted(plan, session, is_out_of_memory)
+    } else {
+        plan
+    }
+}
+
+/// Says why a connection may not run a command now.
+#[inline]
+fn admit(
+    session: &Session,
+    row: &Row,
+    args: &[&[u8]],
+    view: &dyn ClusterView,
+    is_out_of_memory: bool,
+) -> Result<(), String> {
+    let name = row.full_name;
+    if !row.takes(args.len()) {
+        return Err(format!("ERR wrong number of arguments for '{name}' command"));
+    }
+    if session.login == Login::Missing && !row.has("no_auth") && view.setup().needs_login() {
+        return Err("NOAUTH Authentication required.".into());
+    }
+    if !session.user.has_all_rights() {
+        let context = if session.transaction.is_some() { "multi" } else { "toplevel" };
+        check_rights(session, row, args, view, context).map_err(Denial::to_client)?;
+    }
+    if is_out_of_memory && transactions::runs_any(session, row, |row| row.has("denyoom")) {
+        return Err(crate::OUT_OF_MEMORY.into());
+    }
+    if session.only_listens() && !is_for_listeners(row) {
+        return Err(format!(
+            "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks the rights of a connection's user, and notes a denial.
+pub(crate) fn check_rights<'a>(
+    session: &Session,
+    row: &Row,
+    args: &'a [&'a [u8]],
+    view: &dyn ClusterView,
+    context: &str,
+) -> Result<(), Denial<'a>> {
+    let Some(denial) = session.user.denial(row, args) else { return Ok(()) };
+    view.note_denial(session, Denied::new(denial.reason.word(), context, denial.object, &session.user.name));
+    Err(denial)
+}
+
+/// Tells the leader that runs a plan's scripts what they may not call.
+fn restricted<'a>(plan: Plan<'a>, session: &Session, is_out_of_memory: bool) -> Plan<'a> {
+    let (group, command, gather) = match plan {
+        Plan::One(Request { group, command, .. }) if command.is_run() => {
+            (group, command.to_vec(), Gather::only())
+        }
+        // RINGRAFT IN has planned its command already.
+        Plan::Ask(Asked { group, way: Way::Run, bytes }, gather)
+            if !matches!(Command::decode(&bytes), Ok(Command::Restricted { .. })) =>
+        {
+            (group, bytes, gather)
+        }
+        other => return other,
+    };
+    let user = session.user.with_passwords(Vec::new()).encode();
+    let bytes = Command::Restricted { user: &user, is_out_of_memory, command: &command }.to_vec();
+    Plan::Ask(Asked { group, way: Way::Run, bytes }, gather)
+}
+
+/// Whether a request waits during CLIENT PAUSE. What it takes to end a pause does not.
+pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, holds_reads: bool) -> bool {
+    let row = args.first().and_then(|name| table::find_in(view, name)).map(|row| row.called(args));
+    let may_write = |row: &Row| row.writes() || row.is_led && !row.has("readonly");
+    row.is_some_and(|row| match holds_reads {
+        true => row.full_name != "client|unpause" && !row.has("no_auth"),
+        false => transactions::runs_any(session, row, may_write),
+    })
 }
 
 /// Whether a connection that gets messages may ask for it in RESP2, where nothing tells a reply from a message.
@@ -239,6 +318,23 @@ pub(crate) const CROSSED: &str = "CROSSSLOT Keys in request don't hash to the sa
 pub const CALLS: Feature = Feature { what: "this command", needs: net::level::Level(2) };
 
 impl<'a> Ask<'a, '_> {
+    /// Answers OK.
+    pub(crate) fn ok(self) -> Plan<'a> {
+        reply::ok(self.out);
+        Plan::Done
+    }
+
+    /// Has the whole cluster take a change, if its level allows that.
+    pub(crate) fn change_setup(self, change: SetupChange) -> Plan<'a> {
+        match CALLS.allowed_at(self.view.level()) {
+            Ok(()) if change.0.len() > crate::USERS_BYTES_MAX => {
+                refuse(self.out, format_args!("ERR a change of users or settings has at most 1 MiB"))
+            }
+            Ok(()) => Plan::ChangeSetup(change),
+            Err(too_low) => refuse(self.out, format_args!("LEVEL {too_low}")),
+        }
+    }
+
     /// What groups shall do, in its shortest form. `None`: the arguments make no sense, or the cluster's level is too low, and that is
     /// answered.
     pub(crate) fn command(&mut self) -> Option<Command<'a>> {
@@ -300,6 +396,12 @@ pub fn refuse_bytes<'a>(out: &mut Vec<u8>, parts: &[&[u8]]) -> Plan<'a> {
 /// Options that make no sense.
 pub fn syntax_error<'a>(out: &mut Vec<u8>) -> Plan<'a> {
     refuse(out, format_args!("ERR syntax error"))
+}
+
+/// A subcommand with too many arguments.
+pub(crate) fn misused<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let start = b"ERR unknown subcommand or wrong number of arguments for '";
+    refuse_bytes(ask.out, &[start, ask.args[1], b"'. Try ", &ask.args[0].to_ascii_uppercase(), b" HELP."])
 }
 
 pub(crate) fn wrong_arity<'a>(out: &mut Vec<u8>, name: &str) -> Plan<'a> {

@@ -319,6 +319,10 @@ impl Keyspace for Rehearsal<'_> {
         }))
     }
 
+    fn usage(&self, db: u8, key: &[u8]) -> crate::Usage {
+        self.base.usage(db, key)
+    }
+
     fn random(&self) -> u64 {
         self.base.random()
     }

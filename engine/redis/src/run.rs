@@ -17,6 +17,7 @@ use crate::keyspace::Keyspace;
 use crate::rehearsal::Rehearsal;
 use crate::scripts::{Flags, Functions, Host, INSTRUCTIONS_MAX, Run, Scripts, Sha};
 use crate::table::{by_number, find};
+use crate::users::User;
 use crate::work::execute_call;
 use caller::Caller;
 
@@ -57,11 +58,7 @@ impl Decider {
         for command in commands.take(RUNS_MAX) {
             let mut act = Act::new(self, &mut rehearsal);
             let mut reply = Vec::new();
-            match Command::decode(command) {
-                Ok(Command::Run(call)) => act.carry_out(&call, &mut reply),
-                Ok(Command::Exec { watch, batch }) => act.execute(watch, &batch, &mut reply),
-                _ => reply::error(&mut reply, format_args!("ERR no leader carries this out")),
-            }
+            act.decide(command, &mut reply);
             let Act { writes, published, refused, .. } = act;
             if let Some(words) = &refused {
                 reply.clear();
@@ -89,11 +86,37 @@ struct Act<'a, 'k> {
     published: Vec<Vec<u8>>,
     /// It went beyond a limit, and nothing of it counts.
     refused: Option<String>,
+    /// Whose rights its scripts have; `None`: all.
+    user: Option<User>,
+    is_out_of_memory: bool,
 }
 
 impl<'a, 'k> Act<'a, 'k> {
     fn new(leader: &'a mut Decider, keys: &'a mut Rehearsal<'k>) -> Act<'a, 'k> {
-        Act { leader, keys, writes: Calls::default(), reply_bytes: 0, published: Vec::new(), refused: None }
+        Act {
+            leader,
+            keys,
+            writes: Calls::default(),
+            reply_bytes: 0,
+            published: Vec::new(),
+            refused: None,
+            user: None,
+            is_out_of_memory: false,
+        }
+    }
+
+    fn decide(&mut self, command: &[u8], out: &mut Vec<u8>) {
+        match Command::decode(command) {
+            Ok(Command::Run(call)) => self.carry_out(&call, out),
+            Ok(Command::Exec { watch, batch }) => self.execute(watch, &batch, out),
+            Ok(Command::Restricted { user, is_out_of_memory, command }) if self.user.is_none() => {
+                // Rules that cannot be read allow nothing.
+                (self.user, self.is_out_of_memory) =
+                    (Some(User::decode(user).unwrap_or_default()), is_out_of_memory);
+                self.decide(command, out);
+            }
+            _ => reply::error(out, format_args!("ERR no leader carries this out")),
+        }
     }
 
     /// EXEC.
@@ -219,9 +242,13 @@ impl<'a, 'k> Act<'a, 'k> {
         if is_read_only && may_write {
             return Err("ERR Can not execute a script with write flag using *_ro command.".to_owned());
         }
+        if self.is_out_of_memory && may_write && flags.is_some_and(|flags| !flags.has("allow-oom")) {
+            return Err(crate::OUT_OF_MEMORY.to_owned());
+        }
+        let may_grow = !self.is_out_of_memory || flags.is_some();
         self.leader.count += 1;
         let run = Run { keys, args: rest, seed: self.leader.count.rotate_left(32) ^ self.keys.now_ms() };
-        start(&run, &mut Caller { act: self, db, may_write })
+        start(&run, &mut Caller { act: self, db, may_write, may_grow, was_denied: false })
             .ok_or_else(|| self.refused.get_or_insert(beyond_budget(name)).clone())
     }
 }

@@ -1,9 +1,13 @@
 //! What a connection has told about itself.
 
-use crate::channels::{Change, Subscriptions};
+use crate::channels::{Change, Sort, Subscriptions};
 use crate::commands::transactions::{Transaction, Watch};
+use crate::setup::Setup;
+use crate::table::Row;
+use crate::users::User;
 use net::resp::Proto;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How a connection stands to the password.
@@ -17,13 +21,6 @@ pub enum Login {
     Given,
 }
 
-impl Login {
-    /// Of a connection that has just come.
-    pub fn at_first(needs_login: bool) -> Login {
-        if needs_login { Login::Missing } else { Login::NotNeeded }
-    }
-}
-
 /// The state of one client connection that commands read and change.
 #[derive(Clone, Debug)]
 pub struct Session {
@@ -31,6 +28,14 @@ pub struct Session {
     pub id: u64,
     /// Whether it may ask for anything.
     pub login: Login,
+    /// Whose rights it has.
+    pub(crate) user: Arc<User>,
+    /// Set by MONITOR.
+    pub is_monitor: bool,
+    /// Whether it waits in a blocking command or a pause. Its shard says so for CLIENT LIST.
+    pub is_blocked: bool,
+    /// The command that was planned last, if it exists, and whether it was admitted.
+    pub planned: Option<(&'static Row, bool)>,
     /// The protocol it speaks.
     pub proto: Proto,
     /// The name it gave itself; empty for none.
@@ -75,6 +80,10 @@ impl Session {
         Self {
             id,
             login: Login::NotNeeded,
+            user: Arc::clone(User::first()),
+            is_monitor: false,
+            is_blocked: false,
+            planned: None,
             proto: Proto::Resp2,
             name: Vec::new(),
             readonly: false,
@@ -96,10 +105,31 @@ impl Session {
         }
     }
 
+    /// Makes it the user `default`, who may have to log in.
+    pub fn begin(&mut self, setup: &Setup) {
+        self.user = Arc::clone(setup.default_user());
+        self.login = if setup.needs_login() { Login::Missing } else { Login::NotNeeded };
+    }
+
+    /// Takes its user's new rights. False: it must end, as the user is gone or may not hear what it listens to.
+    pub fn follow(&mut self, setup: &Setup) -> bool {
+        let Some(user) = setup.user(&self.user.name).filter(|user| user.since == self.user.since) else {
+            return false;
+        };
+        if *user == self.user {
+            return true;
+        }
+        self.user = Arc::clone(user);
+        let may_listen = |sort| self.subscriptions.names(sort).iter().all(|name| user.may_listen(sort, name));
+        [Sort::Channel, Sort::Pattern, Sort::Shard].into_iter().all(may_listen)
+            && (!self.is_monitor || user.permits(&[b"monitor"]))
+    }
+
     /// RESET: as the connection was when accepted, but for what its library is.
     pub(crate) fn reset(&mut self) {
         self.proto = Proto::Resp2;
         self.name.clear();
+        self.is_monitor = false;
         self.readonly = false;
         self.asking = false;
         self.db = 0;
@@ -129,7 +159,9 @@ impl Session {
     /// The letters of CLIENT LIST.
     pub(crate) fn flags(&self) -> String {
         let letters = [
+            (self.is_monitor, 'O'),
             (self.transaction.is_some(), 'x'),
+            (self.is_blocked, 'b'),
             (!self.subscriptions.is_empty(), 'P'),
             (self.tracking.is_some(), 't'),
             (self.readonly, 'r'),

@@ -179,27 +179,34 @@ impl Row {
 
     /// Whether it has a flag.
     pub fn has(&self, flag: &str) -> bool {
-        self.flags.split(' ').any(|has| has == flag)
+        has_word(self.flags, flag)
     }
 
     /// All its categories, each with its `@`, in Redis's order.
     pub fn all_categories(&self) -> impl Iterator<Item = &'static str> {
-        CATEGORIES.split(' ').filter(|category| {
-            let follows = match *category {
-                // Scripts that change nothing read nothing either, as far as rights go.
-                "@read" => self.has("readonly") && !self.has("no_mandatory_keys"),
-                "@dangerous" => self.has("admin"),
-                "@slow" => !self.has("fast"),
-                flag => self.has(&flag[1..]),
-            };
-            follows || self.categories.split(' ').any(|named| named == *category)
-        })
+        CATEGORIES.split(' ').filter(|category| self.is_in(category))
+    }
+
+    /// Whether it is in a category, which is named with its `@`.
+    pub fn is_in(&self, category: &str) -> bool {
+        let follows = match category {
+            // Scripts that change nothing read nothing either, as far as rights go.
+            "@read" => self.has("readonly") && !self.has("no_mandatory_keys"),
+            "@dangerous" => self.has("admin"),
+            "@slow" => !self.has("fast"),
+            flag => self.has(&flag[1..]),
+        };
+        follows || has_word(self.categories, category)
     }
 
     /// The subcommand of a name in any case.
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static Row> {
         self.subcommands.iter().find(|sub| sub.name.as_bytes().eq_ignore_ascii_case(name))
     }
+}
+
+fn has_word(words: &str, word: &str) -> bool {
+    words.as_bytes().split(|byte| *byte == b' ').any(|has| has == word.as_bytes())
 }
 
 /// The categories of access rights.
@@ -252,6 +259,12 @@ pub fn find(name: &[u8]) -> Option<&'static Row> {
         at = NEXT[usize::from(at)];
     }
     None
+}
+
+/// The same, or one that the server brings.
+#[inline]
+pub fn find_in(view: &dyn ClusterView, name: &[u8]) -> Option<&'static Row> {
+    find(name).or_else(|| view.own_commands().iter().find(|row| crate::args::is(name, row.name)))
 }
 
 /// The command that has this number in logs.
@@ -319,6 +332,7 @@ mod tests {
                 find(row.name.to_ascii_uppercase().as_bytes()).map(|found| found.name),
                 Some(row.name)
             );
+            assert_eq!(COMMANDS.iter().filter(|other| other.name == row.name).count(), 1, "{}", row.name);
             assert!(find(format!("{}x", row.name).as_bytes()).is_none_or(|other| other.name != row.name));
             for sub in row.subcommands {
                 assert_eq!(sub.full_name, format!("{}|{}", row.name, sub.name));

@@ -1,13 +1,13 @@
 //! What the cluster looks like from a connection: all that answering clients needs to know about it.
 
-use crate::notice::Events;
-use crate::password::{Password, PasswordChange};
-use crate::plan::Plan;
+use crate::activity::{CallStatistics, Denied, Journal};
 use crate::session::Session;
+use crate::setup::Setup;
 use crate::slot::SlotMap;
 use crate::table::Row;
 use net::level::Level;
 use raft::{GroupId, NodeId};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How clients reach keys that another shard leads.
@@ -81,32 +81,27 @@ pub trait ClusterView {
     fn level(&self) -> Level {
         Level::FIRST
     }
-    /// Whether who connects now must log in.
-    fn needs_login(&self) -> bool {
+    /// The users and settings.
+    fn setup(&self) -> &Setup {
+        static FIRST: LazyLock<Setup> = LazyLock::new(Setup::default);
+        &FIRST
+    }
+    /// A client has failed to log in.
+    fn note_wrong_password(&self, from: &Session) {
+        let _ = from;
+    }
+    /// Whether the keys take more than `maxmemory`, and none can be evicted.
+    fn is_out_of_memory(&self) -> bool {
         false
     }
-    /// Whether the user `default` may log in with this password; if nobody must, any will do.
-    fn is_password(&self, from: &Session, password: &[u8]) -> bool {
-        let _ = (from, password);
-        true
+    /// This node's slow commands, spikes and denials.
+    fn journal(&self) -> MutexGuard<'_, Journal> {
+        static OF_PROCESS: LazyLock<Mutex<Journal>> = LazyLock::new(Mutex::default);
+        OF_PROCESS.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    /// The passwords of the user `default`.
-    fn passwords(&self) -> Vec<Password> {
-        Vec::new()
-    }
-    /// What has the whole cluster take other passwords, or why that cannot be.
-    fn change_passwords(&self, change: PasswordChange) -> Result<Plan<'static>, String> {
-        let _ = change;
-        Err("ERR passwords are changed at a node of a cluster".to_owned())
-    }
-    /// The keyspace events that are published.
-    fn events(&self) -> Events {
-        Events::default()
-    }
-    /// What has the whole cluster publish other events, or why that cannot be.
-    fn change_events(&self, events: Events) -> Result<Plan<'static>, String> {
-        let _ = events;
-        Err("ERR keyspace events are chosen at a node of a cluster".to_owned())
+    /// This node's calls, by command.
+    fn call_statistics(&self) -> CallStatistics {
+        CallStatistics::default()
     }
     /// Commands that the server has beside those of the table.
     fn own_commands(&self) -> &'static [Row] {
@@ -124,6 +119,13 @@ pub trait ClusterView {
     fn unix_time(&self) -> Duration;
     /// Numbers for INFO.
     fn statistics(&self) -> Statistics;
+}
+
+impl dyn ClusterView + '_ {
+    /// Notes a denial for ACL LOG.
+    pub(crate) fn note_denial(&self, of: &Session, what: Denied) {
+        self.journal().note_denial(&self.setup().settings, self.unix_time(), what, Some(of));
+    }
 }
 
 /// Numbers for INFO, of this node unless said otherwise.

@@ -194,6 +194,8 @@ pub fn knows(command: &Command<'_>) -> bool {
         Command::Call(call) => knows_call(call),
         Command::Batch(batch) | Command::Exec { batch, .. } => batch.calls().all(|call| knows_call(&call)),
         Command::Run(call) => knows_call(call),
+        Command::Restricted { command, .. } => Command::decode(command)
+            .is_ok_and(|inner| matches!(inner, Command::Run(_) | Command::Exec { .. }) && knows(&inner)),
         Command::Wait(wait) => !matches!(&wait.step, Step::Attempt(_, call) if wants_of(call).is_none()),
         _ => true,
     }

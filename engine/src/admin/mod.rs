@@ -3,17 +3,16 @@
 mod files;
 
 use crate::error::SkipError;
-use crate::level::{Level, PASSWORDS, SKIP};
-use crate::members::{Ask as Question, Command, Members, PASSWORDS_MAX, Verdict, names_behind};
+use crate::level::{Level, SKIP};
+use crate::members::{Ask as Question, Command, Members, Verdict, names_behind};
 use crate::node::parse_member;
 use crate::shard::{Handover, OLDER_LEADER, raise_request, transfer_request};
 use net::forming::MEMBERS_MAX;
 use net::handshake::Address;
 use net::resp::{parse_integer, reply};
 use raft::{GroupId, Index, NodeId};
-use redis::notice::Events;
 use redis::table::Row;
-use redis::{Ask, Asked, ClusterView, Gather, PasswordChange, Plan, Way, refuse, syntax_error};
+use redis::{Ask, Asked, ClusterView, Gather, Plan, Way, refuse, syntax_error};
 
 /// The node directory.
 const DIRECTORY: GroupId = GroupId(0);
@@ -68,6 +67,9 @@ fn within<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let Some(db) = db.filter(|db| *db < redis::DATABASES) else {
         return refuse(ask.out, format_args!("ERR DB index is out of range"));
     };
+    if ask.args[3].eq_ignore_ascii_case(b"ringraft") {
+        return refuse(ask.out, format_args!("ERR RINGRAFT IN takes a command of Redis"));
+    }
     let chosen = std::mem::replace(&mut ask.session.db, db);
     let plan = redis::plan(ask.session, &ask.args[3..], ask.view, ask.out);
     if ask.session.db == db {
@@ -123,38 +125,6 @@ fn skip<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     }
     let bytes = Command::Skip { group, index: Index(index) }.encode();
     Plan::Ask(Asked { group: DIRECTORY, way: Way::Write, bytes }, Gather::words(verdict_in_words))
-}
-
-/// What has all nodes let clients in with other passwords.
-pub(crate) fn change_passwords(level: Level, change: PasswordChange) -> Result<Plan<'static>, String> {
-    PASSWORDS.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
-    let bytes = Command::Passwords(change).encode();
-    let asked = Asked { group: DIRECTORY, way: Way::Write, bytes };
-    Ok(Plan::Ask(asked, Gather::words(passwords_in_words)))
-}
-
-/// What has all nodes publish these keyspace events.
-pub(crate) fn change_events(level: Level, events: Events) -> Result<Plan<'static>, String> {
-    crate::level::CALLS.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
-    let bytes = Command::Set { name: Events::SETTING.into(), value: events.to_string() }.encode();
-    let words = Gather::words(|answer, out| {
-        match Verdict::from_byte(*answer.first()?)? {
-            Verdict::TooMany => reply::error(out, format_args!("ERR the cluster has too many settings")),
-            _ => reply::ok(out),
-        }
-        Some(())
-    });
-    Ok(Plan::Ask(Asked { group: DIRECTORY, way: Way::Write, bytes }, words))
-}
-
-fn passwords_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    match Verdict::from_byte(*answer.first()?)? {
-        Verdict::TooMany => {
-            reply::error(out, format_args!("ERR there may be {PASSWORDS_MAX} passwords at a time"))
-        }
-        _ => reply::ok(out),
-    }
-    Some(())
 }
 
 /// The group that a command names, from `first` on.

@@ -18,6 +18,9 @@ use crate::tls::{certificates, private_key, roots};
 /// Flags that every command has which connects to a cluster.
 #[derive(Debug, Clone, Default, Args)]
 pub struct AccessArgs {
+    /// The user whom a tool logs in as, in place of default
+    #[arg(long, global = true, env = "RINGRAFT_USER", value_name = "NAME")]
+    pub user: Option<String>,
     /// The password of the cluster
     #[arg(long, global = true, env = "RINGRAFT_PASSWORD", hide_env_values = true, value_name = "PASSWORD")]
     pub password: Option<String>,
@@ -65,7 +68,12 @@ pub fn set(args: &AccessArgs) -> Result<(), Failure> {
     let mut login = Vec::new();
     let password = passwords.into_iter().next();
     if let Some(password) = &password {
-        resp::encode(&mut login, &[b"AUTH", b"default", password.reveal().as_bytes()]);
+        resp::encode(
+            &mut login,
+            &[b"AUTH", args.user.as_deref().unwrap_or("default").as_bytes(), password.reveal().as_bytes()],
+        );
+    } else if args.user.is_some() {
+        return Err(Failure::usage("--user needs --password or --password-file"));
     }
     let tls = if args.tls || args.tls_ca.is_some() { Some(configuration(args)?) } else { None };
     let name = args.tls_name.clone().map(ServerName::try_from).transpose();

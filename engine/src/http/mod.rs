@@ -136,15 +136,22 @@ fn is_open(path: &str) -> bool {
     matches!(path, "/healthz" | "/readyz")
 }
 
-/// Where clients need a password, pages do: that of the user default, as browsers and Prometheus send it.
+/// Where clients need a password, pages do: that of a user who may run INFO, as browsers and Prometheus send it.
 fn is_login(directory: &Directory, from: SocketAddr, login: Option<&str>) -> bool {
-    if !directory.access.needs_login() {
+    let setup = directory.access.valid().setup;
+    if !setup.needs_login() && setup.default_user().permits(&[b"info"]) {
         return true;
     }
     let given =
         login.and_then(|login| login.strip_prefix("Basic ")).and_then(|login| STANDARD.decode(login).ok());
-    let password = given.as_deref().and_then(|given| given.strip_prefix(b"default:"));
-    password.is_some_and(|password| directory.access.is_password(now(), from, password))
+    let Some(given) = given else { return false };
+    let mut halves = given.splitn(2, |byte| *byte == b':');
+    let user = halves.next().and_then(|name| setup.user(name));
+    let user = user.filter(|user| halves.next().is_some_and(|password| user.accepts(password)));
+    if user.is_none() {
+        directory.access.note_wrong_password(now(), from);
+    }
+    user.is_some_and(|user| user.permits(&[b"info"]))
 }
 
 /// A request; `None`: it is none.

@@ -14,13 +14,27 @@ const COUNTED_MAX: usize = 512;
 /// A pass is given up after so many slices in vain: the block cache cannot hold a block of each file.
 const ROUNDS_MAX: u32 = 16;
 
+/// What is counted of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Weight {
+    pub(super) expires: Option<NonZeroU64>,
+    pub(super) bytes: u64,
+}
+
+impl Weight {
+    #[inline]
+    pub(super) fn of(key: &[u8], value: redis::Value<'_>) -> Weight {
+        Weight { expires: value.expires, bytes: value.memory_bytes().saturating_add(key.len() as u64) }
+    }
+}
+
 /// What a write found under its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Change {
     /// Nothing.
     New,
-    /// A value that expires then, if at all.
-    Was(Option<NonZeroU64>),
+    /// A value.
+    Was(Weight),
     /// It was not in memory. By the files' filters it is there: they err in one of a hundred keys.
     Unknown,
 }
@@ -29,6 +43,8 @@ pub(super) enum Change {
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     pub(super) is_estimate: bool,
+    /// So many keys may have other bytes than are counted.
+    pub(super) unweighed: usize,
     /// A client got the estimate, so a pass is worth reading the disk.
     is_asked_for: Cell<bool>,
     pass: Option<Box<Pass>>,
@@ -47,20 +63,15 @@ struct Pass {
 }
 
 impl Kv {
-    /// A key has changed that is now there (`after`, with its deadline) or not.
-    pub(super) fn count(
-        &mut self,
-        db: u8,
-        position: Position,
-        change: Change,
-        after: Option<Option<NonZeroU64>>,
-    ) {
+    /// A key has changed that is now there (`after`) or not.
+    pub(super) fn count(&mut self, db: u8, position: Position, change: Change, after: Option<Weight>) {
         let before = match change {
             Change::New => None,
-            Change::Was(expires) => Some(expires),
+            Change::Was(weight) => Some(weight),
             Change::Unknown => {
                 self.counting.is_estimate = true;
-                Some(None)
+                self.counting.unweighed = self.counting.unweighed.saturating_add(1);
+                Some(Weight { expires: None, ..after.unwrap_or_default() })
             }
         };
         let mut all = [Some(&mut self.counts), None];
@@ -68,12 +79,13 @@ impl Kv {
             pass.is_estimate |= change == Change::Unknown;
             all[1] = Some(&mut pass.counts);
         }
-        let expires = |state: Option<Option<NonZeroU64>>| state.flatten().is_some();
+        let (old, new) = (before.unwrap_or_default(), after.unwrap_or_default());
         for counts in all.into_iter().flatten() {
             counts.count(db, position, before.is_some(), after.is_some());
-            counts.count_expiring(db, expires(before), expires(after));
+            counts.count_expiring(db, old.expires.is_some(), new.expires.is_some());
+            counts.weigh(db, old.bytes, new.bytes);
         }
-        self.change_deadline(position, before.flatten(), after.flatten());
+        self.change_deadline(position, old.expires, new.expires);
     }
 
     /// Whether the numbers of keys are right.
@@ -92,7 +104,10 @@ impl Kv {
     }
 
     pub(super) fn wants_counting(&self) -> bool {
-        self.counting.is_estimate && (self.counting.is_asked_for.get() || self.store.is_resident())
+        let limit_needs_it =
+            self.tuning.settings.dataset_bytes_max > 0 && self.counting.unweighed > self.len() / 8;
+        self.counting.is_estimate
+            && (self.counting.is_asked_for.get() || limit_needs_it || self.store.is_resident())
     }
 
     /// One slice of a pass.
@@ -103,22 +118,27 @@ impl Kv {
             Box::new(Pass { to: Position::slot_start(0), counts, is_estimate: false, rounds: 0 })
         });
         let walked = self.store.resident_only(|| {
-            let keys = self.all_from(pass.to).take_while(|(position, _, _)| *position < Position::DEADLINES);
+            let keys =
+                self.values_from(pass.to).take_while(|(position, _, _)| *position < Position::DEADLINES);
             let mut behind = 0;
             let keys = keys.take_while(|(position, _, _)| {
                 behind += usize::from(*position > pass.to);
                 behind <= COUNTED_MAX
             });
-            (keys.map(|(position, _, expires)| (position, expires.is_some())).collect::<Vec<_>>(), behind)
+            (
+                keys.map(|(position, key, value)| (position, Weight::of(key, value))).collect::<Vec<_>>(),
+                behind,
+            )
         });
         let is_all = walked.as_ref().is_ok_and(|(_, behind)| *behind <= COUNTED_MAX);
         let (Ok((keys, _)) | Err((keys, _))) = walked;
         // The last position may have more keys, so the next slice begins with it.
         let to = if is_all { Position::END } else { keys.last().map_or(pass.to, |(position, _)| *position) };
-        for (position, expires) in keys.into_iter().filter(|(position, _)| *position < to) {
+        for (position, weight) in keys.into_iter().filter(|(position, _)| *position < to) {
             if let Some(db) = self.databases.of(position) {
                 pass.counts.count(db, position, false, true);
-                pass.counts.count_expiring(db, false, expires);
+                pass.counts.count_expiring(db, false, weight.expires.is_some());
+                pass.counts.weigh(db, 0, weight.bytes);
             }
         }
         (pass.rounds, pass.to) = (if to == pass.to { pass.rounds + 1 } else { 0 }, to);
@@ -129,6 +149,7 @@ impl Kv {
             self.counting.pass = Some(pass);
         } else {
             self.counting.is_asked_for.set(false);
+            self.counting.unweighed = 0;
         }
     }
 }

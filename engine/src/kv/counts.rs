@@ -25,6 +25,8 @@ struct OfDatabase {
     len: usize,
     /// How many of them expire.
     expiring: usize,
+    /// What they would take in memory. It is not saved: a start counts again.
+    bytes: u64,
     /// By slot; empty until there is a key.
     slot_lens: Vec<u32>,
 }
@@ -43,6 +45,22 @@ impl Counts {
     /// How many of them a database has.
     pub(super) fn len_of(&self, db: u8) -> usize {
         self.databases[usize::from(db)].len
+    }
+
+    /// What all keys would take in memory.
+    pub(super) fn bytes(&self) -> u64 {
+        self.databases.iter().fold(0, |sum, database| sum.saturating_add(database.bytes))
+    }
+
+    /// How many of them expire.
+    pub(super) fn expiring(&self) -> u64 {
+        self.databases.iter().map(|database| database.expiring.min(database.len) as u64).sum()
+    }
+
+    /// A key takes other bytes than before.
+    pub(super) fn weigh(&mut self, db: u8, before: u64, after: u64) {
+        let bytes = &mut self.databases[usize::from(db)].bytes;
+        *bytes = bytes.saturating_add(after).saturating_sub(before);
     }
 
     fn some_expire(&self) -> bool {
@@ -195,7 +213,7 @@ impl OfDatabase {
             return Err(wrong("do not add up"));
         }
         let slot_lens = if len == 0 { Vec::new() } else { slot_lens };
-        Ok((Self { len, expiring: 0, slot_lens }, rest))
+        Ok((Self { len, expiring: 0, bytes: 0, slot_lens }, rest))
     }
 }
 

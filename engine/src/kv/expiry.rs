@@ -150,6 +150,7 @@ impl Kv {
                 self.discard_later(id);
             }
             self.store.delete(&map_key(position, &key));
+            self.eviction.usages(|usages| usages.forget(position));
             if let Some(at) = expires {
                 self.store.delete(&map_key(Position::deadline(at.get(), position), &position.to_saved()));
             }

@@ -8,7 +8,7 @@ use redis::notice::{Class, Notice};
 use redis::{Expires, KeysAt, Keyspace, Type, Value, Watched};
 use snapshot::{NotYet, ValueMut};
 
-use super::counting::Change;
+use super::counting::{Change, Weight};
 use super::entry::{head, head_bytes, map_key, saved_value};
 use super::hash::Position;
 use super::machine::Kv;
@@ -33,6 +33,15 @@ impl Keyspace for Kv {
         self.found(self.databases.position(db, key), key)
     }
 
+    fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
+        let position = self.databases.position(db, key);
+        self.found(position, key).inspect(|_| self.note_use(position))
+    }
+
+    fn usage(&self, db: u8, key: &[u8]) -> redis::Usage {
+        self.usage_at(self.databases.position(db, key))
+    }
+
     fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {
         let position = self.databases.position(db, key);
         let expires = expires.or_before(|| self.found(position, key)?.expires);
@@ -40,7 +49,7 @@ impl Keyspace for Kv {
         let (map_key, id) = (map_key(position, key), id_of(kind, bytes));
         let (before, old_id) = self.store.put(&map_key, (&head(kind, expires), bytes), |seen| {
             match seen.map(|seen| seen.and_then(saved_value)) {
-                Ok(Some(old)) => (Change::Was(old.expires), Some(old.extent().id)),
+                Ok(Some(old)) => (Change::Was(Weight::of(key, old)), Some(old.extent().id)),
                 Ok(None) => (Change::New, Some(0)),
                 Err(NotYet) => (Change::Unknown, None),
             }
@@ -52,14 +61,16 @@ impl Keyspace for Kv {
                 self.discard(old_id);
             }
         }
-        let had_expired = matches!(before, Change::Was(at) if !self.databases.is_alive(at));
+        let had_expired = matches!(before, Change::Was(old) if !self.databases.is_alive(old.expires));
         if had_expired {
             self.notify(Class::Expired, "expired", db, key);
         }
         if had_expired || before == Change::New {
             self.notify(Class::New, "new", db, key);
         }
-        self.count(db, position, before, Some(expires));
+        self.count(db, position, before, Some(Weight::of(key, Value { kind, bytes, expires })));
+        self.note_use(position);
+        self.eviction.writes += 1;
     }
 
     fn put_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
@@ -77,7 +88,7 @@ impl Keyspace for Kv {
 
     #[inline]
     fn notify(&mut self, class: Class, name: &'static str, db: u8, key: &[u8]) {
-        if self.tuning.events.wants(class) {
+        if self.tuning.settings.events.wants(class) {
             self.notices.push(Notice::Event { name, db, key: key.to_vec() });
         }
     }
@@ -92,7 +103,10 @@ impl Keyspace for Kv {
 
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {
         let position = self.databases.position(db, key);
-        let head_bytes = head_bytes(self.found(position, key)?.expires);
+        let old = self.found(position, key)?;
+        let (head_bytes, before) = (head_bytes(old.expires), Weight::of(key, old));
+        let bytes = before.bytes + (offset + part.len()).saturating_sub(old.bytes.len()) as u64;
+        self.count(db, position, Change::Was(before), Some(Weight { bytes, ..before }));
         self.changed(db, key);
         let written = self.store.change(&map_key(position, key), |mut value| {
             value.write_at(head_bytes + offset, part);
@@ -103,11 +117,14 @@ impl Keyspace for Kv {
 
     fn expire(&mut self, db: u8, key: &[u8], at_ms: Option<NonZeroU64>) -> bool {
         let position = self.databases.position(db, key);
-        let Some(Value { kind, expires: before, .. }) = self.found(position, key) else { return false };
+        let Some(old) = self.found(position, key) else { return false };
+        let (kind, before) = (old.kind, Weight::of(key, old));
+        self.note_use(position);
         self.changed(db, key);
-        let change = |mut value: ValueMut<'_>| value.splice(0..head_bytes(before), &head(kind, at_ms));
+        let change =
+            |mut value: ValueMut<'_>| value.splice(0..head_bytes(before.expires), &head(kind, at_ms));
         let _changed = self.store.change(&map_key(position, key), change);
-        self.count(db, position, Change::Was(before), Some(at_ms));
+        self.count(db, position, Change::Was(before), Some(Weight { expires: at_ms, ..before }));
         true
     }
 
@@ -203,6 +220,11 @@ impl Keyspace for Kv {
 }
 
 impl Kv {
+    #[inline]
+    fn note_use(&self, position: Position) {
+        self.eviction.usages(|usages| usages.touch(position, &self.tuning));
+    }
+
     /// Tells watchers, waiters and caches of a key's change.
     #[inline]
     pub(super) fn changed(&mut self, db: u8, key: &[u8]) {
@@ -257,14 +279,16 @@ impl Kv {
 
     /// The same, but leaves the value's parts and answers their id, too.
     fn unlink(&mut self, db: u8, position: Position, key: &[u8]) -> Option<(Option<NonZeroU64>, u64)> {
-        let (before, id) = self.stored(position, key).map(|value| (value.expires, value.extent().id))?;
+        let (before, id) =
+            self.stored(position, key).map(|value| (Weight::of(key, value), value.extent().id))?;
+        self.eviction.usages(|usages| usages.forget(position));
         let map_key = map_key(position, key);
         self.store.delete(&map_key);
         if id != 0 {
             self.set_owned_id(&map_key, 0);
         }
         self.count(db, position, Change::Was(before), None);
-        Some((before, id))
+        Some((before.expires, id))
     }
 
     /// The keys, or the deadlines, from a position on, each with when it expires.

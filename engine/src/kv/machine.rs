@@ -4,12 +4,13 @@ use super::counting::Counting;
 use super::counts::{Counts, HEAD_KEY};
 use super::databases::{Databases, restore_head, save_head};
 use super::entry::{self, map_key, restore_key};
+use super::eviction::Eviction;
 use super::expiry::Freeing;
 use super::parts::{Sweep, is_of_parts};
 use super::watches::Watches;
 use crate::level::{ESTIMATES, Level};
 use crate::state_machine::{
-    Applied, CheckEntry, Decided, Frozen, KeyCount, Progress, RestoreError, Saved, StateMachine,
+    Applied, CheckEntry, Dataset, Decided, Frozen, KeyCount, Progress, RestoreError, Saved, StateMachine,
 };
 use net::resp::reply;
 use raft::EntryId;
@@ -40,6 +41,7 @@ pub struct Kv {
     pub(super) watches: RefCell<Watches>,
     /// Parts of deleted values may be left.
     pub(super) sweep: Option<Sweep>,
+    pub(super) eviction: Eviction,
     pub(super) tuning: Tuning,
     pub(super) notices: Vec<Notice>,
     decider: RefCell<Decider>,
@@ -64,6 +66,7 @@ impl Kv {
             freeing: None,
             watches: RefCell::default(),
             sweep: None,
+            eviction: Eviction::default(),
             tuning: Tuning::default(),
             notices: Vec::new(),
             decider: RefCell::default(),
@@ -99,7 +102,13 @@ impl Kv {
 
     /// Runs a command, and calls the waiters whose turn has come. False: this version does not know it.
     fn run(&mut self, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
+        self.eviction.usages(|usages| usages.last = None);
         let is_known = match command {
+            Command::Evict { ms, is_volatile, keys } => {
+                let is_known = redis::execute(self, &Command::Time { ms: *ms }, out);
+                self.evict(keys, *is_volatile);
+                is_known
+            }
             Command::Wait(wait) => self.with_queues(|queues, keys| queues.apply(keys, wait, out)),
             command => redis::execute(self, command, out),
         };
@@ -119,12 +128,14 @@ impl Kv {
 
     /// Takes the head of a checkpoint.
     fn restore(&mut self, (counts, databases): (Counts, Databases)) {
+        self.counting.unweighed = usize::MAX;
         self.sweep = (databases.drawn > 0).then(Sweep::default);
         (self.counts, self.databases, self.notices) = (counts, databases, vec![Notice::Restored]);
     }
 
     /// Answers a reading command. A writing one is refused and changes nothing.
     pub fn read(&self, command: &Command<'_>, out: &mut Vec<u8>) {
+        self.eviction.usages(|usages| usages.last = None);
         if !redis::read(self, command, out) {
             refuse(DecodeError::Malformed { offset: 0 }, out);
         }
@@ -137,6 +148,12 @@ impl Kv {
         self.counting = Counting::default();
         self.databases.clear();
         self.freeing = None;
+        self.eviction.forget_all(&self.tuning);
+    }
+
+    /// When the next key expires, or the turn of a waiter lapses.
+    fn deadline_ms(&self) -> u64 {
+        self.databases.first_due.deadline_ms().min(self.databases.queues.due_ms())
     }
 
     /// Whether a database that was emptied has keys left to free.
@@ -163,13 +180,15 @@ impl StateMachine for Kv {
     }
 
     fn due_ms(&self) -> u64 {
-        self.databases.first_due.deadline_ms().min(self.databases.queues.due_ms())
+        if self.due_eviction().is_some() { 0 } else { self.deadline_ms() }
     }
 
     fn timely(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
-        let is_timely =
-            self.due_ms() <= unix_ms && request.is_none_or(|request| self.expires_for(request, unix_ms));
-        is_timely.then(|| Command::Time { ms: unix_ms }.to_vec())
+        let time = || Command::Time { ms: unix_ms }.to_vec();
+        // What an idle leader proposes comes here again as a request, and gets the eviction in front of it.
+        let Some(request) = request else { return (self.due_ms() <= unix_ms).then(time) };
+        self.choose_eviction(unix_ms)
+            .or_else(|| (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(time))
     }
 
     fn apply(&mut self, _entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied {
@@ -191,6 +210,12 @@ impl StateMachine for Kv {
         let reads_all = level < ESTIMATES.needs;
         match Command::decode(command) {
             Ok(Command::Time { ms }) => self.look_at_due(ms),
+            Ok(Command::Evict { ms, keys, .. }) => {
+                self.look_at_due(ms);
+                for (db, key) in keys.in_databases() {
+                    self.stored(self.databases.position(db, key), key);
+                }
+            }
             Ok(command) => {
                 let mut has_collections = false;
                 command.for_each_written(|db, key, is_read| {
@@ -326,7 +351,18 @@ impl StateMachine for Kv {
     }
 
     fn tune(&mut self, tuning: Tuning) {
+        self.eviction.tune(&tuning);
         self.tuning = tuning;
+    }
+
+    fn dataset(&self) -> Dataset {
+        let bytes = self.counts.bytes();
+        Dataset {
+            bytes,
+            wants_flush: self.sweep.is_none() && self.store.wants_flush(bytes),
+            expiring: self.counts.expiring(),
+            evicted: self.eviction.total,
+        }
     }
 
     fn expired_total(&self) -> u64 {

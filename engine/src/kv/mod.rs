@@ -26,6 +26,7 @@ mod counting;
 mod counts;
 mod databases;
 pub mod entry;
+mod eviction;
 mod expiry;
 mod keys;
 mod machine;
@@ -37,6 +38,7 @@ mod saved;
 pub(crate) mod test_files;
 #[cfg(test)]
 pub(crate) mod tests;
+mod usage;
 mod watches;
 
 /// Deprecated: the machine keeps its keys in an ordered map.

@@ -14,16 +14,17 @@
 //! | 8 | stop | node 2, incarnation 8, group 4, index 8, term 8, boot 8 |
 //! | 9 | skip | group 4, index 8 |
 //! | 10 | passwords | whether the old ones go 1, how many are added 1, each 32, how many are removed 1, each 32 |
+//! | 11 | setup | length 4, a [`SetupChange`]; its answer is its index, 8 bytes, and the reply for its client |
 //!
 //! Those from 7 on need [level](crate::level) 2.
 //!
 //! An address is its host as text and its port, 2 bytes; a text is its length, 2 bytes, and its UTF-8. A version, kind
 //! or field that this program does not know stops the group: to skip it would fork the replicas. The answer is one byte,
-//! a [`Verdict`]. The only question is `[version]`, list; it is answered with the state, as it is saved.
+//! a [`Verdict`]. The only question is `[version]`, list; it is answered with the saved state up to its setup.
 
 use net::handshake::Address;
 use raft::{EntryId, GroupId, Index, NodeId, Term};
-use redis::{Password, PasswordChange};
+use redis::{Password, PasswordChange, SetupChange};
 
 #[cfg(feature = "simulation")]
 use crate::level::{Level, PASSWORDS, SKIP, UNSET};
@@ -56,6 +57,8 @@ pub(crate) enum Command {
     Skip { group: GroupId, index: Index },
     /// Clients log in with other passwords. Needs [`crate::level::PASSWORDS`].
     Passwords(PasswordChange),
+    /// Users or settings change. Needs [`crate::level::CALLS`].
+    Setup(SetupChange),
 }
 
 impl Command {
@@ -116,6 +119,7 @@ impl Command {
                 put_u32(&mut out, group.0);
                 put_u64(&mut out, index.0);
             }
+            Command::Setup(change) => put_change(&mut out, change),
             Command::Passwords(PasswordChange { clear, add, remove }) => {
                 out.extend([10, u8::from(*clear)]);
                 for passwords in [add, remove] {
@@ -162,11 +166,18 @@ impl Command {
                 }
                 Command::Passwords(PasswordChange { clear, add, remove })
             }
+            11 => Command::Setup(SetupChange(fields.long_bytes()?.to_vec())),
             _ => return Err(Malformed),
         };
         fields.end()?;
         Ok(command)
     }
+}
+
+fn put_change(out: &mut Vec<u8>, change: &SetupChange) {
+    out.push(11);
+    put_u32(out, u32::try_from(change.0.len()).expect("a change is bounded"));
+    out.extend(&change.0);
 }
 
 /// The feature level that a command needs to be in a log.
@@ -176,6 +187,7 @@ pub(crate) fn level_needed(command: &[u8]) -> Level {
         Ok(Command::Unset { .. }) => UNSET.needs,
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
         Ok(Command::Passwords(_)) => PASSWORDS.needs,
+        Ok(Command::Setup(_)) => crate::level::CALLS.needs,
         _ => Level::FIRST,
     }
 }
@@ -281,6 +293,7 @@ mod tests {
                 add: vec![Password::from_bytes([0xab; 32])],
                 remove: Vec::new(),
             }),
+            Command::Setup(SetupChange(vec![3, 2, 1, b'u'])),
         ]
     }
 
@@ -300,6 +313,7 @@ mod tests {
             "01080400efcdab896745230105000000070000000000000006000000000000000800000000000000",
             "0109050000000700000000000000",
             "010a0101abababababababababababababababababababababababababababababababab00",
+            "010b0400000003020175",
         ];
         for (command, expected) in all().iter().zip(expected) {
             assert_eq!(hex(command), expected, "{command:?}");

@@ -56,6 +56,11 @@ impl<'a> Fields<'a> {
         self.take(8)?.try_into().map(u64::from_le_bytes).map_err(|_| Malformed)
     }
 
+    pub(super) fn long_bytes(&mut self) -> Result<&'a [u8], Malformed> {
+        let len = self.u32()?;
+        self.take(len as usize)
+    }
+
     pub(super) fn digest(&mut self) -> Result<[u8; 32], Malformed> {
         self.take(32)?.try_into().map_err(|_| Malformed)
     }

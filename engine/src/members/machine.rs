@@ -18,6 +18,10 @@ impl StateMachine for Members {
     fn apply(&mut self, entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied {
         let Ok(command) = Command::decode(command) else { return Applied::Unknown };
         tracing::debug!(?command, %entry, "the directory changes");
+        if let Command::Setup(change) = &command {
+            self.change_setup(entry.index.0, change, reply);
+            return Applied::Done;
+        }
         let asked = command.clone();
         let verdict = self.carry_out(entry.index.0, command);
         reply.push(verdict as u8);
@@ -30,7 +34,7 @@ impl StateMachine for Members {
     fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
         // A question of a newer version is answered with nothing, which is no state.
         if let Ok(Ask::List) = Ask::decode(query) {
-            reply.extend_from_slice(&self.encode());
+            reply.extend_from_slice(&self.encode_before_setup());
         }
     }
 
@@ -52,7 +56,7 @@ impl StateMachine for Members {
     }
 
     fn state_bytes(&self) -> u64 {
-        self.encode().len() as u64
+        self.encode_before_setup().len() as u64
     }
 }
 

@@ -30,7 +30,6 @@ pub use command::command_again;
 pub(crate) use command::level_needed;
 pub(crate) use command::{Ask, Command, Verdict};
 pub(crate) use levels::Release;
-pub(crate) use passwords::PASSWORDS_MAX;
 pub(crate) use reconcile::{Follower, Situation, is_as_wanted, is_done_with, reconcile};
 pub(crate) use skips::{GroupEntry, Stop, names_behind, read_words, write_words};
 pub use state::{Member, MemberState};

@@ -1,28 +1,30 @@
-//! The passwords of the cluster's clients: a setting of group 0, as digests parted by spaces.
+//! The passwords of the user `default`, as a node brings them into its cluster.
 
 use std::sync::Arc;
 
+use redis::users::PASSWORDS_MAX;
 use redis::{Password, PasswordChange};
 
 use super::command::Verdict;
 use super::state::Members;
 use crate::access::Valid;
 
-const NAME: &str = "passwords";
-
-/// A change of passwords takes two at a time; nobody needs more than a few.
-pub(crate) const PASSWORDS_MAX: usize = 16;
-
 impl Members {
-    /// What clients may log in with; none: whoever may connect may ask.
-    pub(crate) fn passwords(&self) -> Vec<Password> {
-        let words = self.settings.get(NAME).map(String::as_str).unwrap_or_default().split_ascii_whitespace();
-        words.filter_map(|word| Password::from_hex(word.as_bytes())).collect()
+    fn passwords(&self) -> Vec<Password> {
+        self.setup.default_user().passwords().to_vec()
     }
 
-    /// The same, and how new that is.
+    /// The users and settings, and how new they are.
     pub(crate) fn valid(&self) -> Valid {
-        Valid { version: self.version, passwords: Arc::new(self.passwords()) }
+        Valid { version: self.version, setup: Arc::clone(&self.setup) }
+    }
+
+    /// A state from before there were users has the passwords as a setting.
+    pub(super) fn migrate_passwords(&mut self) {
+        if let Some(words) = self.settings.remove("passwords") {
+            let passwords = words.split(' ').filter_map(|word| Password::from_hex(word.as_bytes()));
+            Arc::make_mut(&mut self.setup).set_passwords(passwords.collect());
+        }
     }
 
     pub(super) fn change_passwords(&mut self, change: &PasswordChange) -> Verdict {
@@ -36,8 +38,8 @@ impl Members {
         if passwords.len() > PASSWORDS_MAX {
             return Verdict::TooMany;
         }
-        let words: Vec<String> = passwords.iter().map(Password::to_string).collect();
-        self.set(NAME.to_owned(), words.join(" "))
+        Arc::make_mut(&mut self.setup).set_passwords(passwords);
+        Verdict::Done
     }
 }
 
@@ -45,6 +47,13 @@ impl Members {
 mod tests {
     use super::*;
     use crate::members::Command;
+
+    #[test]
+    fn passwords_of_an_older_state_become_those_of_default() {
+        let mut old = Members::default();
+        old.set("passwords".into(), Password::of(b"a").to_string());
+        assert_eq!(Members::decode(&old.encode()).unwrap().passwords(), [Password::of(b"a")]);
+    }
 
     #[test]
     fn two_passwords_may_be_valid_during_a_change() {

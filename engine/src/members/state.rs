@@ -1,10 +1,12 @@
 //! The directory itself: the nodes, who was removed, what holds for the whole cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use net::forming::{MEMBERS_MAX, REMOVED_MAX, Record, Roster, Tombstone};
 use net::handshake::Address;
 use raft::NodeId;
+use redis::{Setup, SetupChange};
 
 use super::command::{Command, Verdict};
 use super::encoding::{Fields, Malformed, put_address, put_text, put_u16, put_u64};
@@ -88,6 +90,8 @@ pub(crate) struct Members {
     /// Disks that were removed, the newest last.
     pub(crate) removed: Vec<Tombstone>,
     pub(crate) settings: BTreeMap<String, String>,
+    /// The users, and the settings of CONFIG SET.
+    pub(crate) setup: Arc<Setup>,
 }
 
 impl Members {
@@ -168,11 +172,19 @@ impl Members {
             Command::Stop { node, incarnation, stop } => self.stop(node, incarnation, stop),
             Command::Skip { group, index } => self.skip(group, index),
             Command::Passwords(change) => self.change_passwords(&change),
+            Command::Setup(_) => unreachable!("its answer is no verdict"),
         };
         if *self != before {
             self.version = index;
         }
         verdict
+    }
+
+    /// Carries out such a command of entry `index`, and writes its answer.
+    pub(super) fn change_setup(&mut self, index: u64, change: &SetupChange, out: &mut Vec<u8>) {
+        self.version = index;
+        put_u64(out, index);
+        Arc::make_mut(&mut self.setup).apply(index, change, out);
     }
 
     fn node_mut(&mut self, node: NodeId) -> Option<&mut Node> {
@@ -265,9 +277,13 @@ impl Members {
         Verdict::Done
     }
 
-    /// `[version 1][index 8][format 2][nodes 2 ..][removed 2 ..][settings 2 ..]`; a node is its id 2, incarnation 8,
+    /// `[version 1][index 8][format 2][nodes 2 ..][removed 2 ..][settings 2 ..][setup ..]`; a node is its id 2, incarnation 8,
     /// shards 2, peer address, client address (empty: none), state 1.
     pub(crate) fn encode(&self) -> Vec<u8> {
+        [self.encode_before_setup(), self.setup.encode()].concat()
+    }
+
+    pub(super) fn encode_before_setup(&self) -> Vec<u8> {
         let count = |len: usize| u16::try_from(len).expect("every list of the directory is bounded");
         let mut out = vec![VERSION];
         put_u64(&mut out, self.version);
@@ -330,7 +346,8 @@ impl Members {
         for _ in 0..fields.u16()? {
             members.settings.insert(fields.text()?.to_owned(), fields.text()?.to_owned());
         }
-        fields.end()?;
+        members.setup = Arc::new(Setup::decode(fields.0).ok_or(Malformed)?);
+        members.migrate_passwords();
         let sound = members.nodes.is_sorted_by(|one, next| one.node < next.node)
             && members.nodes.len() <= MEMBERS_MAX
             && members.removed.len() <= REMOVED_MAX

@@ -51,6 +51,7 @@ metrics! {
         blocking_commands: Gauge, "blocking commands that are under way";
         blocked_clients: Gauge, "those of them that have found nothing and wait";
         tracking_clients: Gauge, "connections with CLIENT TRACKING on";
+        monitors: Gauge, "connections in MONITOR";
         connections_total: Counter, "connections of clients that were accepted";
         rejected_total: Counter, "connections that were turned away: there were too many, or the node was stopping";
         commands_total: Counter, "commands that were answered, or will be";
@@ -62,6 +63,9 @@ metrics! {
         keys: Gauge, "keys in the states of this node: of all groups, as far as they are applied here; none of a state machine that is not ours";
         keys_led: Gauge, "the same of the groups that it leads";
         expired_keys: Gauge, "keys that the states of this node have removed since its start as they had expired";
+        evicted_keys: Gauge, "the same of keys that were evicted";
+        expiring_keys: Gauge, "keys that have a deadline";
+        dataset_bytes: Gauge, "what all keys would take in memory: what `maxmemory` limits";
     }
     "Times"
     "Each with a count, the sum of all in microseconds, and the times that half of them and 99 of 100 were within, up to the next power of two. `/metrics` has them as histograms." {

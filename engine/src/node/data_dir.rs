@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raft::NodeId;
-use redis::Password;
+use redis::Setup;
 use runtime::{DirLock, LockError};
 
 use super::address::NODES_MAX;
@@ -207,10 +207,9 @@ impl DataDir {
     ///
     /// `Io`.
     pub(crate) fn store_passwords(&mut self, valid: &Valid) -> Result<(), DataDirError> {
-        if self.passwords.version < valid.version && self.passwords.passwords != valid.passwords {
-            let mut lines = format!("{}\n", valid.version);
-            valid.passwords.iter().for_each(|password| lines += &format!("{password}\n"));
-            durable::replace(&self.dir, PASSWORDS_FILE_NAME, lines.as_bytes())?;
+        if self.passwords.version < valid.version && self.passwords.setup != valid.setup {
+            let lines = [format!("{}\n", valid.version).into_bytes(), valid.setup.encode()].concat();
+            durable::replace(&self.dir, PASSWORDS_FILE_NAME, &lines)?;
             self.passwords = valid.clone();
         }
         Ok(())
@@ -261,17 +260,17 @@ impl DataDir {
     }
 }
 
-/// The version of the node directory that the cluster's passwords are from, and their digests, line by line.
+/// A line with a version of the node directory, and the [users and settings](Setup::encode) of that version.
 const PASSWORDS_FILE_NAME: &str = "passwords";
 
 fn read_passwords(dir: &Path) -> Result<Valid, DataDirError> {
-    let Some(text) = durable::read(dir, PASSWORDS_FILE_NAME, 64 << 10)? else { return Ok(Valid::default()) };
-    let text = String::from_utf8_lossy(&text);
-    let mut lines = text.lines();
-    let version = lines.next().and_then(|line| line.parse().ok());
-    let passwords: Option<Vec<Password>> = lines.map(|line| Password::from_hex(line.as_bytes())).collect();
-    match version.zip(passwords) {
-        Some((version, passwords)) => Ok(Valid { version, passwords: Arc::new(passwords) }),
+    let Some(text) = durable::read(dir, PASSWORDS_FILE_NAME, 2 * redis::USERS_BYTES_MAX as u64)? else {
+        return Ok(Valid::default());
+    };
+    let mut halves = text.splitn(2, |byte| *byte == b'\n');
+    let version = halves.next().and_then(|line| String::from_utf8_lossy(line).parse().ok());
+    match version.zip(halves.next().and_then(Setup::decode)) {
+        Some((version, setup)) => Ok(Valid { version, setup: Arc::new(setup) }),
         None => {
             Err(DataDirError::damaged(&dir.join(PASSWORDS_FILE_NAME), "it holds no passwords".to_owned()))
         }

@@ -52,6 +52,7 @@ impl<D: Disk> Shard<D> {
                 }
             }
             self.follow_time(number);
+            self.follow_dataset(number);
             self.follow_decisions(number);
             self.follow_notices(number);
             self.replicas[number].tell_replicas(self.now, &mut self.answers);
@@ -72,6 +73,9 @@ impl<D: Disk> Shard<D> {
             if self.more {
                 self.mark_dirty(number);
             }
+        }
+        if self.has_memory_limit() {
+            dirty.iter().for_each(|number| self.offer_eviction(*number));
         }
         self.measure_times(began, &dirty);
         self.load_entries();

@@ -1,4 +1,4 @@
-//! What all shards of all nodes are told or asked about channels ([`redis::Broadcast`]): each adds its part to the answer.
+//! What all shards of all nodes are told or asked ([`redis::Broadcast`]): each adds its part to the answer.
 //!
 //! Only shard 0 of each node surely has a link to every other node: what is for other nodes goes from there to theirs.
 
@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft::Time;
 use runtime::Disk;
 
 use super::Shard;
@@ -39,6 +40,8 @@ pub(super) struct Reach {
 pub(super) struct Broadcasts {
     next: u64,
     waiting: HashMap<u64, Waiting>,
+    /// Those that this shard answers once it has a version of the setup, or at a time.
+    awaiting_setup: Vec<(u64, u64, Time)>,
 }
 
 struct Waiting {
@@ -68,6 +71,13 @@ impl<D: Disk> Shard<D> {
         let number = self.broadcasts.next;
         self.broadcasts.next += 1;
         let mut missing = 0;
+        if let Broadcast::AwaitSetup(version) = **what
+            && self.clients.valid().version < version
+            && !runtime::mutant!("setup.answered_early")
+        {
+            self.broadcasts.awaiting_setup.push((number, version, self.now + ANSWER_TIME));
+            missing += 1;
+        }
         let others = self.mesh.others(self.shard).filter(|_| reach.shards);
         for shard in others {
             let reply_to = ReplyTo::Shard { shard: self.shard, number };
@@ -82,6 +92,16 @@ impl<D: Disk> Shard<D> {
             return self.answers.push(reply_to, Outcome::Done, |out| out.extend_from_slice(&counts.encode()));
         }
         self.broadcasts.waiting.insert(number, Waiting { reply_to, counts, missing });
+    }
+
+    /// Answers those who wait for a setup that is in force now, or have waited long enough.
+    pub(super) fn confirm_setup(&mut self) {
+        let (in_force, now) = (self.clients.valid().version, self.now);
+        let due = self
+            .broadcasts
+            .awaiting_setup
+            .extract_if(.., |(_, version, until)| *version <= in_force || *until <= now);
+        due.collect::<Vec<_>>().into_iter().for_each(|(number, ..)| self.add_counts(number, b""));
     }
 
     /// Tells every other node that is there, and answers how many.

@@ -134,6 +134,10 @@ pub(super) enum Suspension {
     Blocked(u64),
     /// MIGRATE; `None` while a thread has it.
     Migrating(Option<Box<redis::rdb::migrate::Migration>>),
+    /// A change of users or settings, on its way to group 0.
+    ChangingSetup,
+    /// The same on its way to all nodes, with its reply.
+    AwaitingSetup(Vec<u8>),
 }
 
 pub(super) struct Client {
@@ -141,6 +145,9 @@ pub(super) struct Client {
     pub(super) suspended: Option<(u64, Suspension)>,
     /// Where that command ends in this turn's arrival. What follows is parsed again later.
     pub(super) resumes_at: Option<usize>,
+    /// Its next command waits for the end of CLIENT PAUSE.
+    pub(super) is_paused: bool,
+    pub(super) timings: super::timings::Timings,
     since: Time,
     pub(super) socket: SocketId,
     pub(super) session: Session,
@@ -205,6 +212,8 @@ impl Client {
         Client {
             suspended: None,
             resumes_at: None,
+            is_paused: false,
+            timings: super::timings::Timings::default(),
             since: now,
             socket,
             session,
@@ -239,7 +248,13 @@ impl Client {
 
     /// Has its input wait behind a command that ends there in this turn's arrival.
     pub(super) fn suspend(&mut self, suspension: Suspension, command_end: usize) {
-        (self.suspended, self.resumes_at) = (Some((self.replies.open(), suspension)), Some(command_end));
+        self.suspended = Some((self.replies.open(), suspension));
+        self.rewind(command_end);
+    }
+
+    /// Has this turn's arrival parsed again later, from a place on.
+    pub(super) fn rewind(&mut self, to: usize) {
+        self.resumes_at = Some(to);
         (self.parser, self.failed) = (net::resp::Parser::new(), None);
         self.input.set_need(0);
     }
@@ -292,7 +307,11 @@ impl Client {
     pub(super) fn room(&self) -> (usize, usize) {
         let large_bytes: usize = self.large.iter().map(|(_, bytes)| bytes).sum();
         let bytes = UNANSWERED_BYTES_MAX.saturating_sub(large_bytes);
-        if self.closing || self.suspended.is_some() || self.unwritten() > UNWRITTEN_BYTES_MAX {
+        if self.closing
+            || self.is_paused
+            || self.suspended.is_some()
+            || self.unwritten() > UNWRITTEN_BYTES_MAX
+        {
             return (0, bytes);
         }
         (self.pace.unanswered_max().saturating_sub(self.replies.len()), bytes)
@@ -407,6 +426,7 @@ impl Client {
 
     /// Time has passed. True if its flush may do something now.
     pub(super) fn tick(&mut self, now: Time, actions: &mut Vec<Action>) -> bool {
+        self.timings.trim();
         let is_blocked = !self.has_room() && !self.closing;
         let Some(sending) = &mut self.sending else { return false };
         if now >= sending.measure_at {

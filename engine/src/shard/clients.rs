@@ -1,9 +1,12 @@
 //! The clients of one shard: their bytes in, their commands planned, their replies out.
 
+mod activity;
 mod blocking;
 mod caches;
 mod commands;
 mod migrating;
+mod pausing;
+mod setup;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -26,7 +29,7 @@ use super::request::{Kind, Outcome, ReplyTo, Request, RequestHead};
 use super::settings::ShardSettings;
 use super::transfers::Asked as FilesAsked;
 use crate::directory::Directory;
-use crate::resp::{Broadcast, Channels, ClientsAsk, Login, Session, SubscriberCounts, to_proto};
+use crate::resp::{Broadcast, Channels, ClientsAsk, ClusterView, Login, Session, SubscriberCounts, to_proto};
 use crate::view::View;
 
 /// Bytes of one client's input in one turn.
@@ -95,7 +98,9 @@ pub(super) struct Clients {
     now: Time,
     blocking: blocking::Blocking,
     caches: caches::Caches,
-    /// Invalidations for connections that any shard may have.
+    monitors: activity::Monitors,
+    pause: Option<pausing::Pause>,
+    /// Invalidations and lines of MONITOR, for connections that any shard may have.
     redirected: Vec<ClientsAsk>,
     exchanges: Vec<migrating::Exchange>,
     /// What the commands of suspended clients ask of groups next.
@@ -141,6 +146,8 @@ impl Clients {
                 start: settings.seed,
             }),
             caches: caches::Caches::default(),
+            monitors: activity::Monitors::default(),
+            pause: None,
             redirected: Vec::new(),
             exchanges: Vec::new(),
             steps: Vec::new(),
@@ -166,14 +173,16 @@ impl Clients {
         self.accepted += 1;
         let shards = u64::from(self.directory.placement.shards);
         let id = self.accepted * shards + u64::from(self.shard);
-        let since = crate::resp::ClusterView::unix_time(&self.view);
+        let since = self.view.unix_time();
         let mut session = Session::new(id, addresses[0], addresses[1], since);
-        session.login = Login::at_first(self.directory.access.needs_login());
+        session.begin(self.view.setup());
         self.make_room_for(session.login, actions);
         let mut client = Box::new(Client::new(now, socket, session));
         let refusal = if self.is_stopping {
             Some(STOPPING)
-        } else if !self.directory.access.welcomes(addresses[0].ip()) {
+        } else if client.session.login != Login::Missing
+            && !self.directory.access.welcomes_without_login(addresses[0].ip())
+        {
             Some(PROTECTED)
         } else {
             (self.count >= self.directory.clients_max()).then_some(TOO_MANY)
@@ -299,6 +308,7 @@ impl Clients {
             client.session.end().into_iter().for_each(|change| self.channels.change(client.socket, change));
             client.waiter().into_iter().for_each(|number| self.abandon(number, b""));
             self.untrack(client.session.id);
+            self.set_monitor(slot, false);
             actions.push(Action::Close { socket: client.socket });
             self.held.change(client.counted, Held::default());
             self.count -= 1;
@@ -371,6 +381,11 @@ impl Clients {
                     migration.take().and_then(|mut migration| Some((migration.hear(bytes)?, migration)));
                 return heard.into_iter().for_each(|(step, migration)| self.migrate(slot, migration, step));
             }
+            Some((_, Suspension::ChangingSetup)) => return self.setup_changed(slot, outcome, bytes),
+            Some((_, Suspension::AwaitingSetup(reply))) => {
+                let reply = std::mem::take(reply);
+                return self.resume(slot, &reply);
+            }
             None => client.answered(bytes.len()),
         }
         let unread_max = if self.held.unread_bytes > SHARD_UNREAD_BYTES_MAX {
@@ -397,6 +412,9 @@ impl Clients {
                 client.fill(reply, |out| gather.finish(proto, out));
             }
         }
+        if bytes.starts_with(b"-") && matches!(part, 0 | ReplyTo::WHOLE | ReplyTo::LOOKUP) {
+            self.note_error(slot, reply, bytes);
+        }
         self.touch(slot);
     }
 
@@ -417,6 +435,9 @@ impl Clients {
         let Some((place, _)) = client.suspended.take() else { return };
         let proto = client.session.proto;
         client.fill(place, |out| to_proto(reply, proto, out));
+        if reply.starts_with(b"-") {
+            self.note_error(slot, place, reply);
+        }
         self.touch(slot);
     }
 
@@ -433,7 +454,7 @@ impl Clients {
                 Notice::Changed(key) => changed.extend([&key[..]]),
                 Notice::AllChanged => self.all_keys_changed(),
                 Notice::Event { name, db, key } => {
-                    for (channel, message) in self.directory.events().messages(name, *db, key) {
+                    for (channel, message) in self.view.setup().settings.events.messages(name, *db, key) {
                         self.hear(&Broadcast::Publish {
                             sort: redis::channels::Sort::Channel,
                             channel,
@@ -504,6 +525,7 @@ impl Clients {
     /// The node stops: nothing new is asked of groups.
     pub(super) fn begin_stop(&mut self) {
         self.is_stopping = true;
+        self.end_pause_if_due();
         self.advance_waiters();
     }
 
@@ -547,6 +569,7 @@ impl Clients {
         self.settle_logins();
         self.advance_waiters();
         self.take_exchanges();
+        self.end_pause_if_due();
         let needs_login = self.directory.access.needs_login();
         for slot in 0..self.table.len() {
             let Some(client) = self.table[slot].as_mut() else { continue };
@@ -615,6 +638,18 @@ impl Clients {
 
     /// Clients are told something, if they have subscribed to it, or are asked about that.
     pub(super) fn hear(&mut self, what: &Broadcast) -> SubscriberCounts {
+        match what {
+            Broadcast::Pause { ms, holds_reads } => self.pause(*ms, *holds_reads),
+            Broadcast::Denied(denied) if self.shard == 0 => {
+                self.directory.journal().note_denial(
+                    &self.view.setup().settings,
+                    self.view.unix_time(),
+                    denied.clone(),
+                    None,
+                );
+            }
+            _ => {}
+        }
         let Broadcast::Publish { sort, channel, message } = what else { return self.channels.answer(what) };
         let receivers = self.channels.receivers(*sort, channel);
         let receivers: Vec<(Option<Vec<u8>>, SocketId)> =
@@ -633,11 +668,17 @@ impl Clients {
 
     /// Answers, as RESP, what is asked of the clients of this shard.
     pub(super) fn asked(&mut self, ask: &ClientsAsk, asker: ReplyTo, actions: &mut Vec<Action>) -> Vec<u8> {
-        let now = crate::resp::ClusterView::unix_time(&self.view);
-        let (ClientsAsk::List(filter)
-        | ClientsAsk::Kill(filter)
-        | ClientsAsk::Unblock(filter, _)
-        | ClientsAsk::Invalidate(filter, _)) = ask;
+        let now = self.view.unix_time();
+        let filter = match ask {
+            ClientsAsk::List(filter)
+            | ClientsAsk::Kill(filter)
+            | ClientsAsk::Unblock(filter, _)
+            | ClientsAsk::Invalidate(filter, _) => filter,
+            ClientsAsk::Monitor(lines) => {
+                self.tell_monitors(lines);
+                return Vec::new();
+            }
+        };
         let is_taken = |client: &Client| !client.closing && filter.takes(&client.session, now);
         let taken =
             self.table.iter().enumerate().filter_map(|(slot, client)| Some((slot, client.as_deref()?)));
@@ -645,6 +686,9 @@ impl Clients {
             taken.filter(|(_, client)| is_taken(client)).map(|(slot, _)| slot).collect();
         let mut answer = Vec::new();
         if let ClientsAsk::List(_) = ask {
+            for client in self.table.iter_mut().flatten() {
+                client.session.is_blocked = client.is_paused || client.waiter().is_some();
+            }
             let lines = taken.iter().filter_map(|slot| self.table[*slot].as_ref());
             let lines: String = lines.map(|client| redis::client_line(&client.session, now)).collect();
             net::resp::reply::bulk(&mut answer, lines.as_bytes());
@@ -655,7 +699,7 @@ impl Clients {
             ClientsAsk::Invalidate(_, keys) => {
                 taken.iter().for_each(|slot| self.tell_invalidation(*slot, keys.as_deref()))
             }
-            ClientsAsk::List(_) | ClientsAsk::Kill(_) => {}
+            _ => {}
         }
         net::resp::reply::integer(&mut answer, i64::try_from(taken.len()).unwrap_or(i64::MAX));
         for slot in taken.into_iter().filter(|_| matches!(ask, ClientsAsk::Kill(_))) {

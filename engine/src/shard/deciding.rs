@@ -116,7 +116,17 @@ impl<D: Disk> Shard<D> {
             self.answers.fail(head.reply_to, Outcome::NoSpace);
             return 1;
         }
-        self.propose_decided(number, unix_ms, some, decided)
+        let count = self.propose_decided(number, unix_ms, some, decided);
+        // A group that only runs scripts is never idle, and must free keys all the same.
+        let replica = &self.replicas[number];
+        let has_written = count > 0 && !replica.decisions.answers.is_empty();
+        if has_written && let Some(time) = replica.timely(unix_ms, std::iter::once(None)) {
+            self.lead_plain(
+                number,
+                std::iter::once((super::clocks::own_head(replica.group, self.now), &time as &dyn Encode)),
+            );
+        }
+        count
     }
 
     /// Proposes what was decided on: all or, for lack of room, nothing.

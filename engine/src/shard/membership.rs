@@ -86,6 +86,12 @@ impl<D: Disk> Shard<D> {
         {
             tracing::warn!(%error, "the next start may serve clients before it knows their new passwords");
         }
+        let had_memory_limit = self.has_memory_limit();
+        self.clients.adopt_setup(&mut self.actions);
+        if had_memory_limit || self.has_memory_limit() {
+            (0..self.replicas.len()).for_each(|number| self.offer_eviction(number));
+        }
+        self.confirm_setup();
         let awaited =
             members.nodes.iter().filter(|node| !node.is_identified()).map(|node| node.node).collect();
         let told =

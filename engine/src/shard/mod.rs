@@ -21,6 +21,7 @@ mod demand;
 mod dispatch;
 mod driver;
 mod events;
+mod evicting;
 mod forming;
 mod frames;
 mod gathering;
@@ -63,6 +64,7 @@ mod stopped;
 mod stopping;
 mod ticking;
 mod timers;
+mod timings;
 mod transfers;
 mod waiters;
 mod waiting;
@@ -351,6 +353,7 @@ impl<D: Disk> Shard<D> {
     fn flush(&mut self) {
         self.links.flush(self.now, self.durable, &mut self.replicas, &self.log, &mut self.loads);
         self.follow_links();
+        self.clients.note_answered(|| (self.clock)());
         self.clients.flush(self.now, &mut self.actions);
     }
 

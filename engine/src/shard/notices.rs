@@ -9,11 +9,16 @@ use super::Shard;
 use super::message::ShardMessage;
 
 impl<D: Disk> Shard<D> {
-    /// The notices that the clients of this node want.
+    /// What the replicas are to know of this node.
     pub(super) fn tuning(&self) -> Tuning {
         let tracks = |shard| self.directory.metrics(shard).tracking_clients.get() > 0;
+        let settings = self.clients.valid().setup.settings;
+        // After a start the limit may be an old one.
+        let has_limit = settings.dataset_bytes_max > 0 && self.directory.access.is_settled();
         Tuning {
-            events: self.directory.events(),
+            settings,
+            dataset_bytes: if has_limit { self.directory.dataset_bytes() } else { 0 },
+            now_ms: self.now.0 / 1000,
             tells_changes: (0..self.directory.placement.shards).any(tracks),
         }
     }

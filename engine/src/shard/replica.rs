@@ -79,6 +79,8 @@ pub(crate) struct Replica {
     pub(super) replicas_waiters: Vec<ReplicasWaiter>,
     /// Before this time, in milliseconds since 1970, its state does not change by itself.
     pub(super) due_ms: u64,
+    /// What the node's sums have of it.
+    pub(super) dataset: crate::state_machine::Dataset,
     pub(super) time: Told,
     /// What of its log is in memory only.
     pub(super) unsaved: Unsaved,
@@ -154,6 +156,7 @@ impl Replica {
             attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
             due_ms: 0,
+            dataset: crate::state_machine::Dataset::default(),
             time: Told::default(),
             unsaved: Unsaved::default(),
             damaged_to: Index::ZERO,

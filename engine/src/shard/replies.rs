@@ -36,6 +36,11 @@ impl ReplyQueue {
         self.first
     }
 
+    /// The number that the next reply gets.
+    pub(crate) fn next(&self) -> u64 {
+        self.first + self.slots.len() as u64
+    }
+
     /// The number of the newest reply, if it is not there yet.
     pub(crate) fn last_open(&self) -> Option<u64> {
         let is_open = matches!(self.slots.back(), Some(Slot::Open));

@@ -164,6 +164,12 @@ impl<D: Disk> Shard<D> {
             return;
         }
         self.save_damaged();
+        let wasteful = (0..self.replicas.len()).filter(|number| self.replicas[*number].dataset.wants_flush);
+        let wasteful: Vec<_> = wasteful
+            .map(|number| (number, self.unsaved(number)))
+            .filter(|(_, unsaved)| *unsaved > 0)
+            .collect();
+        self.saves.plan.add(wasteful.into_iter());
         if self.saves.plan.is_crowded(facts) {
             let pinning = self.log.pinning(PINNING_MAX);
             let pinning = pinning.into_iter().filter_map(|group| self.local(group));

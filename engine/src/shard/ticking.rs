@@ -97,6 +97,8 @@ impl<D: Disk> Shard<D> {
             self.follow_names();
             self.say_who_is_missing();
             self.measure();
+            self.confirm_setup();
+            self.evict_if_due();
             self.tell_time();
             self.stop_if_due();
         }

@@ -10,6 +10,9 @@ use super::tombstones::{RangeTombstones, is_deleted};
 use crate::compaction::plan::OLDEST_PARTS;
 use crate::frozen::{Frozen, Progress};
 
+/// Fewer dead bytes wait for the next flush.
+const DEAD_BYTES_MIN: u64 = 1 << 20;
+
 /// The background work that a state has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Maintenance {
@@ -63,10 +66,21 @@ impl Store {
             (std::mem::take(&mut self.is_whole), std::mem::take(&mut self.has_tombstones));
         let (tombstones, bytes) =
             (self.rows.tombstones.clone(), table.saved_bytes() + self.reclaimed_bytes());
+        let bytes = bytes + std::mem::take(&mut self.dead_bytes);
         let index = tombstones.newest();
         self.immutable =
             Some(Immutable { table: Rc::clone(&table), index, is_whole, has_tombstones, is_kept: None });
         Box::new(Image::new(table, tombstones, bytes, is_whole))
+    }
+
+    /// Entries of so many bytes were deleted. The next flush counts them as changes, and so merges the files that they fill.
+    pub fn note_dead(&mut self, bytes: u64) {
+        self.dead_bytes += if self.is_whole { 0 } else { bytes };
+    }
+
+    /// Whether those are worth a flush of their own, beside so many bytes that live.
+    pub fn wants_flush(&self, live_bytes: u64) -> bool {
+        self.dead_bytes >= DEAD_BYTES_MIN.max(live_bytes / OLDEST_PARTS)
     }
 
     /// The bytes of all files, once deleted ranges are so much of them that all are to be merged; else 0.

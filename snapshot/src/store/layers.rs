@@ -34,6 +34,8 @@ pub struct Store {
     pub(super) has_tombstones: bool,
     /// Nothing was opened, restored or frozen yet.
     pub(super) is_fresh: bool,
+    /// Bytes of deleted entries that the machine has told of since the last freeze.
+    pub(super) dead_bytes: u64,
     /// Items that are gone, and are freed slice by slice.
     pub(super) garbage: Vec<Segment>,
     /// A cleared immutable memtable that a flush may still read.
@@ -63,6 +65,7 @@ impl Store {
             is_whole: true,
             has_tombstones: false,
             is_fresh: true,
+            dead_bytes: 0,
             garbage: Vec::new(),
             cleared: None,
         }
@@ -223,6 +226,7 @@ impl Store {
 
     /// Deletes every key, and lets go of the files. Memory is freed later.
     pub fn clear(&mut self) {
+        self.dead_bytes = 0;
         self.garbage.extend(self.memtable.take_all());
         self.garbage.extend(self.rows.clear().take_all());
         self.cleared = self.immutable.take().map(|immutable| immutable.table).or(self.cleared.take());

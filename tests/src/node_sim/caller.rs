@@ -70,6 +70,13 @@ impl World {
         self.send(connection, 0, vec![Part::Bytes(request)]);
     }
 
+    /// It asks on a connection that stays open, and whose replies nobody reads.
+    pub fn caller_leaves_asked(&mut self, address: SocketAddr, line: &str) {
+        self.caller_calls(address);
+        self.caller_asks(format!("{line}\r\n").into_bytes());
+        self.caller = Caller::default();
+    }
+
     /// It leaves.
     pub fn caller_hangs_up(&mut self) {
         self.caller.is_waiting = false;

@@ -26,6 +26,7 @@ mod net;
 mod operator;
 mod process;
 pub mod profile;
+pub mod redis_scripts;
 mod restored;
 pub mod run;
 pub mod script;

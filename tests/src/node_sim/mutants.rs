@@ -1,7 +1,7 @@
 //! Known bugs of nodes, to be injected on purpose (`runtime::mutant!`): the simulation is worth what it catches. The
 //! binary `mutants` lives lives with each until one goes wrong.
 
-use super::scripts;
+use super::{redis_scripts, scripts};
 use crate::core_sim::trace::Trace;
 
 /// One bug: its name where it bites, and what it does.
@@ -65,6 +65,9 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("store.evicted_rows_are_lost", "a table counts as complete although keys were put out of it"),
     ("store.flushed_items_dropped", "what a save has written is lost to reads after it"),
     ("types.old_score_stays", "a member that gets a new score keeps its old one, too"),
+    ("waiting.last_is_first", "blocked clients are served against their order"),
+    ("setup.answered_early", "a change of users is answered before all nodes have it"),
+    ("evict.takes_lasting_key", "a volatile policy evicts keys without a deadline"),
     ("store.delete_leaves_no_tombstone", "what is deleted after a save comes back at once"),
     ("store.flush_forgets_tombstones", "what is deleted between two saves comes back at a restart"),
     ("store.compaction_keeps_deleted_range", "keys of a deleted range come back when their file is merged"),
@@ -103,6 +106,9 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("skip.promise_forgotten", scripts::an_entry_is_stepped_over),
     ("read.behind_later_writes", scripts::leaders_step_down_amid_pipelines),
     ("read.without_round", scripts::deposed_leaders_are_read),
+    ("waiting.last_is_first", redis_scripts::waiters_keep_their_order),
+    ("setup.answered_early", redis_scripts::users_hold_on_all_nodes),
+    ("evict.takes_lasting_key", redis_scripts::all_replicas_evict_the_same_keys),
     ("address.first_only", scripts::snapshot_for_a_node_that_moved),
 ];
 

@@ -108,6 +108,12 @@ impl Script {
         })
     }
 
+    /// Sends a blocking command through a machine, and gives it the time to take its place.
+    pub fn block(&mut self, machine: usize, line: &str) {
+        self.world.caller_leaves_asked(super::machine::client_address(machine, 0), line);
+        self.pass(SILENCE_US);
+    }
+
     /// The clients of the profile begin.
     pub fn begin_clients(&mut self) {
         self.world.begin_clients();

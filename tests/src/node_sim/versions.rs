@@ -76,6 +76,14 @@ macro_rules! passes_on_commands {
             self.machine.take_notices()
         }
 
+        fn tune(&mut self, tuning: redis::notice::Tuning) {
+            self.machine.tune(tuning);
+        }
+
+        fn dataset(&self) -> ringraft::state_machine::Dataset {
+            self.machine.dataset()
+        }
+
         fn due_ms(&self) -> u64 {
             self.machine.due_ms()
         }

@@ -1,45 +1,62 @@
-//! AUTH and ACL: the user `default` and its passwords, which hold for the whole cluster.
+//! AUTH and ACL: the [users](crate::users) of the cluster.
 
-use net::resp::reply;
+use std::sync::Arc;
 
-use crate::password::{Password, PasswordChange};
-use crate::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error};
-use crate::session::Login;
-use crate::table::{Front, Row};
+use net::resp::{parse_integer, reply};
 
-/// The one user there is.
-pub(super) const USER: &[u8] = b"default";
+use super::docs::named;
+use super::{ADMIN, help, sub};
+use crate::answer::{field, number};
+use crate::args::{is, text};
+use crate::plan::{Ask, Plan, container, misused, refuse, syntax_error, wrong_arity};
+use crate::session::{Login, Session};
+use crate::setup::{Edit, SetupChange};
+use crate::table::{self, CATEGORIES, Row};
+use crate::users::{DEFAULT, Selector, bad_rule, inner_rules, join_selectors, without_password};
+use crate::view::ClusterView;
 
-const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
-    Row::sub(name, full_name, arity, front).flags("admin noscript loading stale")
-}
+const OPEN: &str = "noscript loading stale";
 
 pub(super) const ROWS: &[Row] = &[
     Row::new("acl", -2, container).about("server", "6.0.0", "Commands about users").with(&[
-        row("getuser", "acl|getuser", 3, get_user).about("", "6.0.0", "The rules of a user"),
-        row("help", "acl|help", 2, super::docs::help).flags("loading stale").about(
-            "",
-            "6.0.0",
-            "Lists the subcommands",
-        ),
-        row("list", "acl|list", 2, list).about("", "6.0.0", "All users with their rules"),
-        row("setuser", "acl|setuser", -3, set_user).about(
-            "",
-            "6.0.0",
-            "Changes the passwords of the user default: >NEW, <OLD, nopass",
-        ),
-        row("users", "acl|users", 2, |ask| {
-            reply::array_header(ask.out, 1);
-            reply::bulk(ask.out, USER);
+        sub("acl|cat", -2, OPEN, categories).since("6.0.0", "The categories, or the commands of one"),
+        sub("acl|deluser", -3, ADMIN, |ask| {
+            let change = SetupChange::default().and(Edit::DeleteUsers, &ask.args[2..]);
+            ask.change_setup(change)
+        })
+        .since("6.0.0", "Deletes users and ends their connections"),
+        sub("acl|dryrun", -4, ADMIN, dry_run).since("7.0.0", "Whether a user may run a command"),
+        sub("acl|genpass", -2, OPEN, generate_password).since("6.0.0", "A random password"),
+        sub("acl|getuser", 3, ADMIN, get_user).since("6.0.0", "The rules of a user"),
+        help("acl|help", "6.0.0"),
+        sub("acl|list", 2, ADMIN, |ask| {
+            let lines = ask.view.setup().users().map(|user| [b"user ", &user.name[..], b" ", &user.rules().join(&b' ')].concat());
+            strings(ask.out, lines);
             Plan::Done
         })
-        .about("", "6.0.0", "The names of all users"),
-        row("whoami", "acl|whoami", 2, |ask| {
-            reply::bulk(ask.out, USER);
+        .since("6.0.0", "All users with their rules"),
+        sub("acl|load", 2, ADMIN, |ask| {
+            let words = "ERR This Redis instance is not configured to use an ACL file. The cluster keeps what ACL SETUSER says.";
+            refuse(ask.out, format_args!("{words}"))
+        })
+        .since("6.0.0", "Refused: users come from no file"),
+        sub("acl|log", -2, ADMIN, log).since("6.0.0", "The last denials at this node"),
+        sub("acl|save", 2, ADMIN, |ask| ask.ok()).since("6.0.0", "Accepted: each change is saved"),
+        sub("acl|setuser", -3, ADMIN, |ask| match set_user(&ask) {
+            Ok(change) => ask.change_setup(change),
+            Err(words) => refuse(ask.out, format_args!("{words}")),
+        })
+        .since("6.0.0", "Makes or changes a user"),
+        sub("acl|users", 2, ADMIN, |ask| {
+            strings(ask.out, ask.view.setup().users().map(|user| &user.name));
             Plan::Done
         })
-        .flags("noscript loading stale")
-        .about("", "6.0.0", "The user of this connection"),
+        .since("6.0.0", "The names of all users"),
+        sub("acl|whoami", 2, OPEN, |ask| {
+            reply::bulk(ask.out, &ask.session.user.name);
+            Plan::Done
+        })
+        .since("6.0.0", "The user of this connection"),
     ]),
     Row::new("auth", -2, auth)
         .flags("noscript loading stale fast no_auth allow_busy")
@@ -47,9 +64,19 @@ pub(super) const ROWS: &[Row] = &[
         .about("connection", "1.0.0", "Authenticates the connection"),
 ];
 
+/// Commands of Redis that are missing here, or some of whose subcommands are. Rules that were written for Redis name them.
+const ABSENT: &str = "bgrewriteaof bgsave cluster debug failover lastsave lolwut memory module psync replconf replicaof save \
+shutdown slaveof sync";
+
+fn strings(out: &mut Vec<u8>, strings: impl IntoIterator<Item = impl AsRef<[u8]>>) {
+    let strings: Vec<_> = strings.into_iter().collect();
+    reply::array_header(out, strings.len());
+    strings.iter().for_each(|string| reply::bulk(out, string.as_ref()));
+}
+
 fn auth<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let (user, password) = match ask.args[1..] {
-        [_] if !ask.view.needs_login() => {
+    let (name, password) = match ask.args[1..] {
+        [_] if !ask.view.setup().needs_login() => {
             return refuse(
                 ask.out,
                 format_args!(
@@ -58,135 +85,167 @@ fn auth<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
                 ),
             );
         }
-        [password] => (USER, password),
-        [user, password] => (user, password),
+        [password] => (DEFAULT, password),
+        [name, password] => (name, password),
         _ => return syntax_error(ask.out),
     };
-    let Ask { session, view, out, .. } = ask;
-    if user == USER && view.is_password(session, password) {
-        session.login = Login::Given;
-        reply::ok(out);
+    match log_in(ask.session, ask.view, name, password) {
+        Ok(()) => ask.ok(),
+        Err(words) => refuse(ask.out, format_args!("{words}")),
+    }
+}
+
+pub(super) fn log_in(
+    session: &mut Session,
+    view: &dyn ClusterView,
+    name: &[u8],
+    password: &[u8],
+) -> Result<(), &'static str> {
+    let Some(user) = view.setup().user(name).filter(|user| user.accepts(password)) else {
+        view.note_wrong_password(session);
+        view.note_denial(session, crate::activity::Denied::new("auth", "toplevel", b"AUTH", name));
+        return Err("WRONGPASS invalid username-password pair or user is disabled.");
+    };
+    // A node that has just started may not know yet that `default` has a password.
+    session.login = if name == DEFAULT && user.is_open() { Login::NotNeeded } else { Login::Given };
+    session.user = Arc::clone(user);
+    Ok(())
+}
+
+/// Tries the rules here first: so an error quotes them as they were given, and no mistyped password reaches a log.
+fn set_user(ask: &Ask<'_, '_>) -> Result<SetupChange, String> {
+    let (name, rules) = (ask.args[2], join_selectors(&ask.args[3..])?);
+    ask.view.setup().user_after(name, 0, &rules)?;
+    for rule in &rules {
+        let mut all = inner_rules(rule).into_iter().flatten().chain([&rule[..]]);
+        all.try_for_each(|rule| check_name(rule, ask.view)).map_err(|problem| bad_rule(rule, problem))?;
+    }
+    let words = std::iter::once(name.to_vec()).chain(rules.iter().map(|rule| without_password(rule)));
+    Ok(SetupChange::default().and(Edit::SetUser, words))
+}
+
+/// Whether a rule about commands names some.
+fn check_name(rule: &[u8], view: &dyn ClusterView) -> Result<(), &'static str> {
+    let [sign @ (b'+' | b'-'), name @ ..] = rule else { return Ok(()) };
+    let is_among = |name: &[u8], names: &str| names.split(' ').any(|known| is(name, known));
+    let (command, first) = name.split_at(name.iter().rposition(|byte| *byte == b'|').unwrap_or(name.len()));
+    if is(name, "@all")
+        || is_among(name, CATEGORIES)
+        || is_among(command, ABSENT)
+        || named(name, view).is_some()
+    {
+        return Ok(());
+    }
+    match named(command, view).filter(|row| *sign == b'+' && row.subcommands.is_empty()) {
+        Some(row) if row.name != row.full_name => Err("Allowing first-arg of a subcommand is not supported"),
+        Some(_) if first == b"|" => Err("Syntax error"),
+        Some(_) => Ok(()),
+        None => Err("Unknown command or category name in ACL"),
+    }
+}
+
+fn get_user<'a>(Ask { args, view, session, out, .. }: Ask<'a, '_>) -> Plan<'a> {
+    let Some(user) = view.setup().user(args[2]) else {
+        reply::null(out, session.proto);
         return Plan::Done;
-    }
-    refuse(out, format_args!("{WRONG_PASSWORD}"))
-}
-
-pub(super) const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-
-fn get_user<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let (out, proto) = (ask.out, ask.session.proto);
-    if ask.args[2] != USER {
-        reply::null(out, proto);
-        return Plan::Done;
-    }
-    let passwords = ask.view.passwords();
-    reply::map_header(out, 6, proto);
-    reply::bulk(out, b"flags");
-    let flags: &[&[u8]] = if ask.view.needs_login() { &[b"on"] } else { &[b"on", b"nopass"] };
-    reply::array_header(out, flags.len());
-    flags.iter().for_each(|flag| reply::bulk(out, flag));
-    reply::bulk(out, b"passwords");
-    reply::array_header(out, passwords.len());
-    passwords.iter().for_each(|password| reply::bulk(out, password.to_string().as_bytes()));
-    for (name, value) in [("commands", "+@all"), ("keys", "~*"), ("channels", "&*")] {
-        reply::bulk(out, name.as_bytes());
-        reply::bulk(out, value.as_bytes());
-    }
-    reply::bulk(out, b"selectors");
-    reply::array_header(out, 0);
-    Plan::Done
-}
-
-fn list<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let passwords: String = ask.view.passwords().iter().map(|password| format!(" #{password}")).collect();
-    let passwords = if ask.view.needs_login() { passwords } else { " nopass".to_owned() };
-    reply::array_header(ask.out, 1);
-    reply::bulk(ask.out, format!("user default on{passwords} ~* &* +@all").as_bytes());
-    Plan::Done
-}
-
-/// Rules that say what is so for the user default.
-const NO_CHANGE: [&[u8]; 9] = [
-    b"on",
-    b"~*",
-    b"allkeys",
-    b"&*",
-    b"allchannels",
-    b"+@all",
-    b"allcommands",
-    b"sanitize-payload",
-    b"clearselectors",
-];
-
-fn set_user<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    if ask.args[2] != USER {
-        return refuse(ask.out, format_args!("ERR there is one user yet, default, with all rights"));
-    }
-    let known = ask.view.passwords();
-    let mut change = PasswordChange::default();
-    let mut is_open = !ask.view.needs_login();
-    for rule in &ask.args[3..] {
-        let bad_hash = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
-        let problem = match rule {
-            [b'>', clear @ ..] => add(&mut change, Some(Password::of(clear)), bad_hash),
-            [b'#', hex @ ..] => add(&mut change, Password::from_hex(hex), bad_hash),
-            [b'<', clear @ ..] => remove(&mut change, &known, Some(Password::of(clear)), bad_hash),
-            [b'!', hex @ ..] => remove(&mut change, &known, Password::from_hex(hex), bad_hash),
-            rule if rule.eq_ignore_ascii_case(b"nopass") || rule.eq_ignore_ascii_case(b"resetpass") => {
-                change = PasswordChange { clear: true, ..PasswordChange::default() };
-                is_open = rule.eq_ignore_ascii_case(b"nopass");
-                None
-            }
-            rule if NO_CHANGE.iter().any(|known| known.eq_ignore_ascii_case(rule)) => None,
-            _ => Some("Syntax error"),
-        };
-        if let Some(problem) = problem {
-            let error = b"ERR Error in ACL SETUSER modifier '";
-            return refuse_bytes(ask.out, &[error, rule, b"': ", problem.as_bytes()]);
+    };
+    let describe = |out: &mut Vec<u8>, of: &Selector| {
+        for (name, rules) in
+            [("commands", of.command_rules()), ("keys", of.key_rules()), ("channels", of.channel_rules())]
+        {
+            reply::bulk(field(out, name), &rules.join(&b' '));
         }
+    };
+    reply::map_header(out, 6, session.proto);
+    reply::set_header(field(out, "flags"), user.flags().count(), session.proto);
+    user.flags().for_each(|flag| reply::bulk(out, flag.as_bytes()));
+    strings(field(out, "passwords"), user.passwords().iter().map(ToString::to_string));
+    describe(out, &user.root);
+    reply::array_header(field(out, "selectors"), user.selectors.len());
+    for selector in &user.selectors {
+        reply::map_header(out, 3, session.proto);
+        describe(out, selector);
     }
-    if change == PasswordChange::default() {
-        reply::ok(ask.out);
-        return Plan::Done;
+    Plan::Done
+}
+
+fn categories<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    match ask.args[2..] {
+        [] => strings(ask.out, CATEGORIES.split(' ').map(|category| &category[1..])),
+        [name] => {
+            let Some(category) = CATEGORIES.split(' ').find(|category| is(name, &category[1..])) else {
+                return refuse(ask.out, format_args!("ERR Unknown category '{:.128}'", text(name)));
+            };
+            let rows = table::all(ask.view).flat_map(|row| std::iter::once(row).chain(row.subcommands));
+            strings(ask.out, rows.filter(|row| row.is_in(category)).map(|row| row.full_name));
+        }
+        _ => return misused(ask),
     }
-    let stays = |password: &&Password| !change.clear && !change.remove.contains(password);
-    let is_none_left = change.add.is_empty() && known.iter().filter(stays).count() == 0;
-    if is_none_left && !is_open {
-        return refuse(
-            ask.out,
-            format_args!("ERR nobody could log in any more: give another password with it, or nopass"),
+    Plan::Done
+}
+
+fn dry_run<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let Some(user) = ask.view.setup().user(ask.args[2]) else {
+        return refuse(ask.out, format_args!("ERR User '{}' not found", text(ask.args[2])));
+    };
+    let args = &ask.args[3..];
+    let Some(row) = table::find_in(ask.view, args[0]).map(|row| row.called(args)) else {
+        return refuse(ask.out, format_args!("ERR Command '{}' not found", text(args[0])));
+    };
+    if !row.takes(args.len()) {
+        return wrong_arity(ask.out, row.full_name);
+    }
+    let Some(denial) = user.denial(row, args) else { return ask.ok() };
+    reply::bulk(ask.out, denial.to_dry_run().as_bytes());
+    Plan::Done
+}
+
+fn generate_password<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let bits = match ask.args[2..] {
+        [] => Some(256),
+        [bits] => parse_integer(bits).and_then(|bits| usize::try_from(bits).ok()),
+        _ => return misused(ask),
+    };
+    let Some(bits @ 1..=4096) = bits else {
+        let words = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096";
+        return refuse(ask.out, format_args!("{words}"));
+    };
+    let mut digits = vec![0; bits.div_ceil(4)];
+    if aws_lc_rs::rand::fill(&mut digits).is_err() {
+        return refuse(ask.out, format_args!("ERR the system gives no random numbers"));
+    }
+    digits.iter_mut().for_each(|digit| *digit = b"0123456789abcdef"[usize::from(*digit % 16)]);
+    reply::bulk(ask.out, &digits);
+    Plan::Done
+}
+
+fn log<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let wanted = match ask.args[2..] {
+        [] => 10,
+        [word] if is(word, "reset") => {
+            ask.view.journal().denials.clear();
+            return ask.ok();
+        }
+        [count] => match parse_integer(count) {
+            Some(count) => usize::try_from(count).unwrap_or(0),
+            None => return refuse(ask.out, format_args!("{}", crate::NOT_AN_INTEGER)),
+        },
+        _ => return misused(ask),
+    };
+    let (journal, out, proto) = (ask.view.journal(), ask.out, ask.session.proto);
+    reply::array_header(out, wanted.min(journal.denials.len()));
+    for entry in journal.denials.iter().take(wanted) {
+        reply::map_header(out, 7, proto);
+        number(field(out, "count"), Some(entry.count));
+        for (name, value) in ["reason", "context", "object", "username"].into_iter().zip(&entry.what.0) {
+            reply::bulk(field(out, name), value);
+        }
+        reply::double(
+            field(out, "age-seconds"),
+            ask.view.unix_time().saturating_sub(entry.at).as_secs_f64(),
+            proto,
         );
+        reply::bulk(field(out, "client-info"), &entry.client);
     }
-    change_passwords(ask, change)
-}
-
-fn add(change: &mut PasswordChange, password: Option<Password>, else_: &'static str) -> Option<&'static str> {
-    let Some(password) = password else { return Some(else_) };
-    change.remove.retain(|removed| *removed != password);
-    change.add.push(password);
-    None
-}
-
-fn remove(
-    change: &mut PasswordChange,
-    known: &[Password],
-    password: Option<Password>,
-    else_: &'static str,
-) -> Option<&'static str> {
-    let Some(password) = password else { return Some(else_) };
-    let is_added = change.add.contains(&password);
-    if !is_added && (change.clear || !known.contains(&password)) {
-        return Some("The password you are trying to remove from the user does not exist");
-    }
-    change.add.retain(|added| *added != password);
-    change.remove.push(password);
-    None
-}
-
-/// Has the whole cluster take other passwords.
-pub(super) fn change_passwords<'a>(ask: Ask<'a, '_>, change: PasswordChange) -> Plan<'a> {
-    match ask.view.change_passwords(change) {
-        Ok(plan) => plan,
-        Err(reason) => refuse(ask.out, format_args!("{reason}")),
-    }
+    Plan::Done
 }

@@ -3,7 +3,7 @@
 use super::tracking;
 use super::transactions::Transaction;
 use crate::args::is;
-use crate::channels::Sort;
+use crate::channels::{Broadcast, Sort};
 use crate::gather::Gather;
 use crate::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error};
 use crate::session::Session;
@@ -53,6 +53,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         })
         .about("", "5.0.0", "The number of the connection"),
         row("info", "client|info", 2, |ask| {
+            ask.session.is_blocked = false;
             let line = line(ask.session, ask.view.unix_time());
             reply::verbatim(ask.out, *b"txt", line.as_bytes(), ask.session.proto);
             Plan::Done
@@ -76,6 +77,9 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             "7.2.0",
             "Accepted: accesses leave no trace on keys",
         ),
+        row("pause", "client|pause", -3, pause)
+            .flags(super::ADMIN)
+            .since("2.9.50", "Holds the commands, or the writes, of all clients for a time"),
         row("reply", "client|reply", 3, |ask| {
             let is = |word: &str| ask.args[2].eq_ignore_ascii_case(word.as_bytes());
             match () {
@@ -108,7 +112,33 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         row("unblock", "client|unblock", -3, unblock)
             .flags("admin noscript loading stale")
             .since("5.0.0", "Ends the blocking command of a connection"),
+        row("unpause", "client|unpause", 2, |_| pause_all(0, false))
+            .flags(super::ADMIN)
+            .since("6.2.0", "Ends a pause"),
     ])];
+
+fn pause<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let holds_reads = match ask.args[3..] {
+        [] => true,
+        [mode] if is(mode, "ALL") || is(mode, "WRITE") => is(mode, "ALL"),
+        [_] => return refuse(ask.out, format_args!("ERR CLIENT PAUSE mode must be WRITE or ALL")),
+        _ => return crate::plan::misused(ask),
+    };
+    match parse_integer(ask.args[2]).map(u64::try_from) {
+        Some(Ok(0)) => ask.ok(),
+        Some(Ok(ms)) => pause_all(ms, holds_reads),
+        Some(Err(_)) => refuse(ask.out, format_args!("ERR timeout is negative")),
+        None => refuse(ask.out, format_args!("ERR timeout is not an integer or out of range")),
+    }
+}
+
+fn pause_all<'a>(ms: u64, holds_reads: bool) -> Plan<'a> {
+    let gather = Gather::words(|_, out| {
+        reply::ok(out);
+        Some(())
+    });
+    Plan::Broadcast(Broadcast::Pause { ms, holds_reads }, gather)
+}
 
 fn unblock<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let reply = match ask.args[3..] {
@@ -159,7 +189,8 @@ pub struct ClientFilter {
     ids: Option<Vec<i64>>,
     address: Option<String>,
     local_address: Option<String>,
-    /// Of a kind that there is not, or of another user.
+    user: Option<Vec<u8>>,
+    /// Of a kind that there is not.
     is_empty: bool,
     /// Not this one.
     skipped: Option<u64>,
@@ -178,6 +209,8 @@ pub enum ClientsAsk {
     Kill(ClientFilter),
     /// To end a blocking command with this reply.
     Unblock(ClientFilter, &'static [u8]),
+    /// Those in MONITOR: to be told these lines.
+    Monitor(Vec<u8>),
     /// To be told that keys have changed, or all of them.
     Invalidate(ClientFilter, Option<Vec<Vec<u8>>>),
 }
@@ -196,6 +229,7 @@ impl ClientFilter {
         !self.is_empty
             && self.skipped != Some(session.id)
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&session.id.cast_signed()))
+            && self.user.as_ref().is_none_or(|name| *name == session.user.name)
             && is(&self.address, session.address)
             && is(&self.local_address, session.local_address)
             && self.listens.is_none_or(|listens| listens != session.subscriptions.is_empty())
@@ -261,7 +295,7 @@ fn kill<'a>(own: u64, args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
                     return refuse_bytes(out, &[&error]);
                 }
             }
-            b"USER" => filter.is_empty |= value != b"default",
+            b"USER" => filter.user = Some(value.to_vec()),
             b"MAXAGE" => match parse_integer(value).and_then(|age| u64::try_from(age).ok()) {
                 Some(age) => filter.age_min = Some(age),
                 None => return refuse(out, format_args!("ERR maxage is not an integer or out of range")),
@@ -283,7 +317,7 @@ pub fn line(session: &Session, now: Duration) -> String {
     let mut line = format!(
         "id={} addr={} laddr={} fd=0 name={name} age={age} idle=0 flags={} db={} sub={} psub={} ssub={} multi={} \
          qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
-         user=default redir={} resp={resp}",
+         user={} redir={} resp={resp}",
         session.id,
         session.address,
         session.local_address,
@@ -294,6 +328,7 @@ pub fn line(session: &Session, now: Duration) -> String {
         count(Sort::Shard),
         session.transaction.as_ref().map_or(-1, Transaction::len),
         session.last_command,
+        String::from_utf8_lossy(&session.user.name),
         session.redirect(),
     );
     let library = [("lib-name", &session.lib_name), ("lib-ver", &session.lib_version)];

@@ -1,9 +1,10 @@
 //! CONFIG: the settings that Redis's clients and tools ask for.
 
-use super::acl::change_passwords;
-use crate::notice::Events;
-use crate::password::{Password, PasswordChange};
-use crate::plan::{Ask, Plan, container, refuse_bytes, syntax_error};
+use crate::args::{is, text};
+use crate::password::Password;
+use crate::plan::{Ask, CALLS, Plan, container, refuse, syntax_error};
+use crate::settings::Settings;
+use crate::setup::{Edit, SetupChange};
 use crate::table::{Front, Row};
 use crate::view::{ClusterView, Redirect};
 use crate::{DATABASES, VALUE_BYTES_MAX, glob};
@@ -11,16 +12,13 @@ use net::resp::{Proto, reply};
 use std::borrow::Cow;
 
 /// Settings that are as they are: what tools decide on, answered truthfully.
-const FIXED: [(&str, &str); 16] = [
+const FIXED: [(&str, &str); 13] = [
     ("appendfsync", "always"),
     ("appendonly", "yes"),
     ("bind", ""),
     ("dbfilename", ""),
     ("dir", ""),
     ("io-threads", "1"),
-    ("maxmemory", "0"),
-    ("maxmemory-policy", "noeviction"),
-    ("maxmemory-samples", "5"),
     ("min-replicas-max-lag", "10"),
     ("min-replicas-to-write", "0"),
     ("protected-mode", "yes"),
@@ -30,11 +28,11 @@ const FIXED: [(&str, &str); 16] = [
     ("unixsocket", ""),
 ];
 
-/// The setting that holds for the whole cluster.
+/// The password of the user `default`.
 const PASSWORD: &str = "requirepass";
 
 /// Settings of things that are not there, with Redis's values. Setting them is accepted and changes nothing.
-const HARMLESS: [(&str, &str); 36] = [
+const HARMLESS: [(&str, &str); 31] = [
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
     ("auto-aof-rewrite-percentage", "100"),
@@ -47,23 +45,18 @@ const HARMLESS: [(&str, &str); 36] = [
     ("hash-max-ziplist-value", "64"),
     ("hll-sparse-max-bytes", "3000"),
     ("hz", "10"),
-    ("latency-monitor-threshold", "0"),
     ("latency-tracking", "yes"),
     ("lazyfree-lazy-eviction", "no"),
     ("lazyfree-lazy-expire", "no"),
     ("lazyfree-lazy-server-del", "no"),
     ("lazyfree-lazy-user-del", "no"),
     ("lazyfree-lazy-user-flush", "no"),
-    ("lfu-decay-time", "1"),
-    ("lfu-log-factor", "10"),
     ("list-compress-depth", "0"),
     ("list-max-listpack-size", "-2"),
     ("list-max-ziplist-size", "-2"),
     ("loglevel", "notice"),
     ("lua-time-limit", "5000"),
     ("set-max-intset-entries", "512"),
-    ("slowlog-log-slower-than", "10000"),
-    ("slowlog-max-len", "128"),
     ("stream-node-max-bytes", "4096"),
     ("stream-node-max-entries", "100"),
     ("tracking-table-max-keys", "1000000"),
@@ -94,6 +87,7 @@ pub(super) const ROWS: &[Row] =
             Plan::ResetStatistics
         })
         .about("", "2.0.0", "Starts the counters of INFO anew"),
+        row("rewrite", "config|rewrite", 2, |ask| ask.ok()).since("2.8.0", "Accepted: each change is saved"),
         row("set", "config|set", -4, set)
             .hints("", "request_policy:all_nodes response_policy:all_succeeded")
             .about("", "2.0.0", "Changes settings"),
@@ -131,63 +125,55 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         ("databases", Cow::from(databases.to_string())),
         ("cluster-enabled", Cow::Borrowed(cluster)),
         ("maxclients", view.statistics().clients_max.to_string().into()),
-        (Events::SETTING, view.events().to_string().into()),
         ("port", port.to_string().into()),
         ("tcp-keepalive", runtime::KEEPALIVE.as_secs().to_string().into()),
         // Servers know digests only.
-        (PASSWORD, if view.needs_login() { "(hidden)" } else { "" }.into()),
+        (PASSWORD, if view.setup().default_user().passwords().is_empty() { "" } else { "(hidden)" }.into()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string().into()),
     ];
-    fixed.chain(variable).collect()
+    let replicated = view.setup().settings.all().into_iter().map(|(name, value)| (name, value.into()));
+    fixed.chain(variable).chain(replicated).collect()
 }
 
-const FAILED: &[u8] = b"ERR CONFIG SET failed (possibly related to argument '";
-
 fn set<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let (pairs, out) = (&ask.args[2..], &mut *ask.out);
-    if !pairs.len().is_multiple_of(2) {
-        return syntax_error(out);
+    let (pairs, []) = ask.args[2..].as_chunks() else { return syntax_error(ask.out) };
+    match change(pairs, ask.view) {
+        Ok(change) if change.0.is_empty() => ask.ok(),
+        Ok(change) => ask.change_setup(change),
+        Err(words) => refuse(ask.out, format_args!("{words}")),
     }
-    let all = all(ask.view);
-    let find = |name: &[u8]| all.iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
-    let (mut password, mut events) = (None, None);
-    for pair in pairs.chunks(2) {
-        let Some((name, value)) = find(pair[0]) else {
-            let text = b"ERR Unknown option or number of arguments for CONFIG SET - '";
-            return refuse_bytes(out, &[text, pair[0], b"'"]);
+}
+
+fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, String> {
+    let (all, mut change) = (all(view), SetupChange::default());
+    let is_first_level = CALLS.allowed_at(view.level()).is_err();
+    for [asked, value] in pairs {
+        let failed = |why: &str| {
+            format!("ERR CONFIG SET failed (possibly related to argument '{}') - {why}", text(asked))
         };
-        let harmless = HARMLESS.iter().any(|(known, _)| known == name);
+        let Some((name, current)) = all.iter().find(|(name, _)| is(asked, name)) else {
+            return Err(format!(
+                "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
+                text(asked)
+            ));
+        };
+        let is_current = current.as_bytes() == *value;
+        // The first release accepts these, without an effect.
+        if is_first_level
+            && (is_current || ["latency-", "lfu-", "slowlog-"].iter().any(|start| name.starts_with(start)))
+        {
+            continue;
+        }
         if *name == PASSWORD {
-            password = Some(pair[1]);
-        } else if *name == Events::SETTING {
-            events = Events::parse(&String::from_utf8_lossy(pair[1]));
-            if events.is_none() {
-                return refuse_bytes(
-                    out,
-                    &[FAILED, pair[0], b"') - Invalid event class character. Use 'Ag$lshzxeKEtmdn'."],
-                );
-            }
-        } else if !harmless && value.as_bytes() != pair[1] {
-            return refuse_bytes(out, &[FAILED, pair[0], b"') - can't set immutable config"]);
+            let rule =
+                if value.is_empty() { "nopass".to_owned() } else { format!("#{}", Password::of(value)) };
+            change = change.and(Edit::SetUser, ["default", "resetpass", &rule]);
+        } else if let Some(tried) = Settings::default().set(name, &text(value)) {
+            tried.map_err(|why| failed(&why))?;
+            change = change.and(Edit::Set, [name.as_bytes(), value]);
+        } else if !is_current && HARMLESS.iter().all(|(known, _)| known != name) {
+            return Err(failed("can't set immutable config"));
         }
     }
-    // The first release accepts the setting's one value.
-    let is_first = ask.view.level() == net::level::Level::FIRST;
-    if let Some(events) = events.filter(|events| !is_first || *events != Events::default()) {
-        let plan = match password {
-            Some(_) => Err(format!("ERR set {PASSWORD} and {} one after the other", Events::SETTING)),
-            None => ask.view.change_events(events),
-        };
-        return plan.unwrap_or_else(|reason| refuse_bytes(out, &[reason.as_bytes()]));
-    }
-    match password {
-        Some(clear) if !clear.is_empty() || ask.view.needs_login() => {
-            let add = if clear.is_empty() { Vec::new() } else { vec![Password::of(clear)] };
-            change_passwords(ask, PasswordChange { clear: true, add, remove: Vec::new() })
-        }
-        _ => {
-            reply::ok(out);
-            Plan::Done
-        }
-    }
+    Ok(change)
 }

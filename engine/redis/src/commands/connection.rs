@@ -6,7 +6,7 @@ use net::resp::{Proto, parse_integer, reply};
 
 use super::keys::database;
 use super::{acl, client};
-use crate::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error, wrong_arity};
+use crate::plan::{Ask, Plan, refuse, refuse_bytes, syntax_error, wrong_arity};
 use crate::session::Login;
 use crate::table::Row;
 use crate::view::Redirect;
@@ -20,7 +20,7 @@ const fn row(name: &'static str, arity: i8, front: crate::table::Front) -> Row {
 pub(super) const ROWS: &[Row] = &[
     row("asking", 1, |ask| {
         ask.session.asking = true;
-        done(ask)
+        ask.ok()
     })
     .flags("fast")
     .about("cluster", "3.0.0", "Announces that an -ASK redirect is being followed"),
@@ -30,18 +30,6 @@ pub(super) const ROWS: &[Row] = &[
     })
     .flags("loading stale fast")
     .about("connection", "1.0.0", "Answers its argument"),
-    Row::new("function", -2, container)
-        .about("scripting", "7.0.0", "There are no functions; flushing them succeeds")
-        .with(&[
-            Row::sub("flush", "function|flush", -2, |ask| function_flush(&ask.args[2..], ask.out))
-                .flags("write noscript")
-                .hints("@scripting", "request_policy:all_shards response_policy:all_succeeded")
-                .about("", "7.0.0", "Deletes all functions, of which there are none"),
-            Row::sub("help", "function|help", 2, super::docs::help)
-                .flags("loading stale")
-                .hints("@scripting", "")
-                .about("", "7.0.0", "Lists the subcommands"),
-        ]),
     row("hello", -1, hello).flags("noscript loading stale fast no_auth allow_busy").about(
         "connection",
         "6.0.0",
@@ -71,19 +59,19 @@ pub(super) const ROWS: &[Row] = &[
     .about("connection", "1.0.0", "Closes the connection"),
     row("readonly", 1, |ask| {
         ask.session.readonly = true;
-        done(ask)
+        ask.ok()
     })
     .flags("loading stale fast")
     .about("cluster", "3.0.0", "Accepted: reads are answered by leaders all the same"),
     row("readwrite", 1, |ask| {
         ask.session.readonly = false;
-        done(ask)
+        ask.ok()
     })
     .flags("loading stale fast")
     .about("cluster", "3.0.0", "Takes READONLY back"),
     row("reset", 1, |ask| {
         ask.session.reset();
-        ask.session.login = Login::at_first(ask.view.needs_login());
+        ask.session.begin(ask.view.setup());
         reply::simple(ask.out, "RESET");
         Plan::Done
     })
@@ -116,11 +104,6 @@ pub(super) const ROWS: &[Row] = &[
         .about("generic", "3.0.0", "Waits until replicas hold the writes of this connection"),
 ];
 
-fn done<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    reply::ok(ask.out);
-    Plan::Done
-}
-
 fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let Ask { args, session, view, out, .. } = ask;
     let proto = match args.get(1).map(|version| parse_integer(version)) {
@@ -136,10 +119,9 @@ fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     while let [option, rest @ ..] = options {
         options = match rest {
             [user, password, rest @ ..] if option.eq_ignore_ascii_case(b"AUTH") => {
-                if *user != acl::USER || !view.is_password(session, password) {
-                    return refuse(out, format_args!("{}", acl::WRONG_PASSWORD));
+                if let Err(words) = acl::log_in(session, view, user, password) {
+                    return refuse(out, format_args!("{words}"));
                 }
-                session.login = Login::Given;
                 rest
             }
             [given, rest @ ..] if option.eq_ignore_ascii_case(b"SETNAME") => {
@@ -152,7 +134,7 @@ fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
             _ => return refuse_bytes(out, &[b"ERR Syntax error in HELLO option '", option, b"'"]),
         };
     }
-    if session.login == Login::Missing && view.needs_login() {
+    if session.login == Login::Missing && view.setup().needs_login() {
         return refuse(
             out,
             format_args!(
@@ -188,7 +170,7 @@ fn select<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         }
         Ok(db) => {
             ask.session.db = db;
-            done(ask)
+            ask.ok()
         }
         Err(Stop::Refused(words)) => refuse(ask.out, format_args!("{words}")),
         Err(Stop::Checked) => syntax_error(ask.out),
@@ -210,21 +192,4 @@ fn wait<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
             Plan::Wait { replicas, timeout }
         }
     }
-}
-
-fn function_flush<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
-    match args {
-        [] => reply::ok(out),
-        [how] if how.eq_ignore_ascii_case(b"ASYNC") || how.eq_ignore_ascii_case(b"SYNC") => reply::ok(out),
-        [_] => return refuse(out, format_args!("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
-        _ => {
-            return refuse(
-                out,
-                format_args!(
-                    "ERR unknown subcommand or wrong number of arguments for 'FLUSH'. Try FUNCTION HELP."
-                ),
-            );
-        }
-    }
-    Plan::Done
 }

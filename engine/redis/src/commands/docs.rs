@@ -1,5 +1,7 @@
 //! COMMAND: what clients can learn about commands, and the HELP of every command with subcommands.
 
+mod arguments;
+
 use net::resp::{Proto, reply};
 
 use crate::answer::field;
@@ -65,11 +67,8 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
     ])];
 
 /// The command `get`, or the subcommand `client|id`.
-fn named(name: &[u8], view: &dyn ClusterView) -> Option<&'static Row> {
-    let known = |name: &[u8]| {
-        let own = || view.own_commands().iter().find(|row| row.name.as_bytes().eq_ignore_ascii_case(name));
-        find(name).or_else(own)
-    };
+pub(super) fn named(name: &[u8], view: &dyn ClusterView) -> Option<&'static Row> {
+    let known = |name| crate::table::find_in(view, name);
     match name.iter().position(|&byte| byte == b'|') {
         None => known(name),
         Some(at) => known(&name[..at])?.subcommand(&name[at + 1..]),
@@ -150,13 +149,23 @@ fn docs(names: &[&[u8]], view: &dyn ClusterView, proto: Proto, out: &mut Vec<u8>
 }
 
 fn document(row: &Row, proto: Proto, out: &mut Vec<u8>) {
+    let container = row.full_name.split('|').next().and_then(|name| find(name.as_bytes()));
+    let group = container.map_or("server", |container| container.group);
     reply::bulk(out, row.full_name.as_bytes());
-    let fields = [("summary", row.summary), ("since", row.since), ("group", row.group)];
+    let fields = [("summary", row.summary), ("since", row.since), ("group", group)];
+    let arguments = arguments::of(row.full_name);
     let known = fields.iter().filter(|(_, text)| !text.is_empty());
-    reply::map_header(out, known.clone().count() + usize::from(!row.subcommands.is_empty()), proto);
+    reply::map_header(
+        out,
+        known.clone().count() + usize::from(arguments.is_some()) + usize::from(!row.subcommands.is_empty()),
+        proto,
+    );
     for (field, text) in known {
         reply::bulk(out, field.as_bytes());
         reply::bulk(out, text.as_bytes());
+    }
+    if let Some(mut words) = arguments {
+        arguments::write(&mut words, proto, field(out, "arguments"));
     }
     if !row.subcommands.is_empty() {
         reply::bulk(out, b"subcommands");

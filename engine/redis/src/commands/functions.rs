@@ -73,6 +73,10 @@ const SUBCOMMANDS: &[Row] = &[
 ];
 
 fn change<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    // The first release has no functions, and flushes them.
+    if ask.row.name == "flush" && crate::CALLS.allowed_at(ask.view.level()).is_err() {
+        return ask.ok();
+    }
     let gather = if ask.row.name == "load" { Gather::alike } else { Gather::ok };
     on_all_leaders(as_container(ask), gather)
 }

@@ -1,7 +1,9 @@
 //! INFO: the state of the server as text, in Redis's sections and under Redis's names.
 
 use super::cluster;
+use crate::activity::CallStatistics;
 use crate::plan::{Ask, Plan};
+use crate::settings::{Settings, policy_name};
 use crate::table::Row;
 use crate::view::{ClusterView, Redirect, Statistics};
 use crate::{DATABASES, REDIS_VERSION};
@@ -15,7 +17,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("info", -1, info)
     .about("server", "1.0.0", "The state of the server")];
 
 /// Section names in the order in which they come.
-const SECTIONS: [&str; 10] = [
+const SECTIONS: [&str; 13] = [
     "server",
     "clients",
     "memory",
@@ -23,6 +25,9 @@ const SECTIONS: [&str; 10] = [
     "stats",
     "replication",
     "cpu",
+    "commandstats",
+    "errorstats",
+    "latencystats",
     "cluster",
     "ringraft",
     "keyspace",
@@ -32,11 +37,12 @@ const SECTIONS: [&str; 10] = [
 fn info<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let Ask { args, view, session, out, .. } = ask;
     let asked = |section: &str| {
-        let all = [section, "all", "everything", "default"];
-        args.len() == 1
+        let is_default = !matches!(section, "commandstats" | "latencystats");
+        let all = [section, "all", "everything", if is_default { "default" } else { section }];
+        args.len() == 1 && is_default
             || args[1..].iter().any(|arg| all.iter().any(|name| arg.eq_ignore_ascii_case(name.as_bytes())))
     };
-    let statistics = view.statistics();
+    let (statistics, calls) = (view.statistics(), view.call_statistics());
     let mut text = String::new();
     for section in SECTIONS.into_iter().filter(|section| asked(section)) {
         if !text.is_empty() {
@@ -48,6 +54,7 @@ fn info<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         for (name, value) in fields(section, &statistics, view) {
             write!(text, "{name}:{value}\r\n").expect("writing to memory cannot fail");
         }
+        text.extend(call_lines(section, &calls));
     }
     reply::verbatim(out, *b"txt", text.as_bytes(), session.proto);
     Plan::Done
@@ -57,6 +64,64 @@ const DATABASE_NAMES: [&str; DATABASES as usize] = [
     "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12", "db13",
     "db14", "db15",
 ];
+
+/// The lines of a section that come from the calls of commands.
+fn call_lines(section: &str, statistics: &CallStatistics) -> Vec<String> {
+    let commands = || statistics.by_name().into_iter();
+    match section {
+        "stats" => vec![format!("total_error_replies:{}\r\n", statistics.errors_total)],
+        "errorstats" => {
+            let line = |(code, count): (&Vec<u8>, _)| {
+                format!(
+                    "errorstat_{}:count={count}\r\n",
+                    code.escape_ascii().to_string().replace([':', '#'], "_")
+                )
+            };
+            statistics.errors.iter().map(line).collect()
+        }
+        "commandstats" => commands()
+            .map(|(name, calls)| {
+                let (count, us, rejected, failed) =
+                    (calls.count(), calls.total_us, calls.rejected, calls.failed);
+                let each = us.saturating_mul(100) / count.max(1);
+                let times = format!("usec={us},usec_per_call={}.{:02}", each / 100, each % 100);
+                format!(
+                    "cmdstat_{name}:calls={count},{times},rejected_calls={rejected},failed_calls={failed}\r\n"
+                )
+            })
+            .collect(),
+        "latencystats" => commands()
+            .filter_map(|(name, calls)| {
+                let within = |permille| {
+                    Some(calls.histogram().find(|(_, count)| count * 1000 >= calls.count() * permille)?.0)
+                };
+                let (half, most, nearly_all) = (within(500)?, within(990)?, within(999)?);
+                Some(format!(
+                    "latency_percentiles_usec_{name}:p50={half}.000,p99={most}.000,p99.9={nearly_all}.000\r\n"
+                ))
+            })
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn metric(statistics: &Statistics, name: &str) -> String {
+    statistics.metrics.iter().find(|(known, _)| *known == name).map_or(0, |(_, value)| *value).to_string()
+}
+
+fn memory(statistics: &Statistics, settings: &Settings) -> Fields {
+    vec![
+        ("used_memory", statistics.memory_bytes.to_string()),
+        ("used_memory_human", human(statistics.memory_bytes)),
+        ("used_memory_rss", statistics.memory_bytes.to_string()),
+        ("used_memory_peak", statistics.memory_bytes_peak.to_string()),
+        ("used_memory_peak_human", human(statistics.memory_bytes_peak)),
+        ("used_memory_dataset", metric(statistics, "ringraft_dataset_bytes")),
+        ("maxmemory", settings.dataset_bytes_max.to_string()),
+        ("maxmemory_human", human(settings.dataset_bytes_max)),
+        ("maxmemory_policy", policy_name(&settings.policy)),
+    ]
+}
 
 type Fields = Vec<(&'static str, String)>;
 
@@ -69,17 +134,9 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
             ("cluster_connections", "0".into()),
             ("maxclients", statistics.clients_max.to_string()),
             ("blocked_clients", statistics.blocked_clients.to_string()),
+            ("tracking_clients", metric(statistics, "ringraft_tracking_clients")),
         ],
-        "memory" => vec![
-            ("used_memory", statistics.memory_bytes.to_string()),
-            ("used_memory_human", human(statistics.memory_bytes)),
-            ("used_memory_rss", statistics.memory_bytes.to_string()),
-            ("used_memory_peak", statistics.memory_bytes_peak.to_string()),
-            ("used_memory_peak_human", human(statistics.memory_bytes_peak)),
-            ("maxmemory", "0".into()),
-            ("maxmemory_human", "0B".into()),
-            ("maxmemory_policy", "noeviction".into()),
-        ],
+        "memory" => memory(statistics, &view.setup().settings),
         "persistence" => vec![
             ("loading", "0".into()),
             ("rdb_changes_since_last_save", "0".into()),
@@ -96,7 +153,7 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
             ("total_net_output_bytes", statistics.sent_bytes_total.to_string()),
             ("rejected_connections", statistics.rejected_total.to_string()),
             ("expired_keys", statistics.expired_keys.to_string()),
-            ("evicted_keys", "0".into()),
+            ("evicted_keys", metric(statistics, "ringraft_evicted_keys")),
             ("keyspace_hits", statistics.hits_total.to_string()),
             ("keyspace_misses", statistics.misses_total.to_string()),
         ],

@@ -5,7 +5,7 @@ use net::resp::{parse_integer, reply};
 use super::strings::on_many_keys;
 use crate::answer::number;
 use crate::command::Command;
-use crate::keyspace::{Expires, Keyspace, Type, Value};
+use crate::keyspace::{Expires, Keyspace, Type, Usage, Value};
 use crate::notice::Class;
 use crate::plan::{Ask, Plan, on_keys, refuse};
 use crate::table::{Keys, Row};
@@ -78,12 +78,17 @@ pub(super) const ROWS: &[Row] = &[
                 "2.2.3",
                 "What Redis calls the way in which it would store the value",
             ),
-            of_object("freq", "object|freq", "4.0.0", "Refused: accesses are not counted"),
+            of_object("freq", "object|freq", "4.0.0", "How often the key is used, under an LFU policy"),
             Row::sub("help", "object|help", 2, super::docs::help)
                 .flags("loading stale")
                 .hints("@keyspace", "")
                 .about("", "6.2.0", "Lists the subcommands"),
-            of_object("idletime", "object|idletime", "2.2.3", "Refused: accesses are not timed"),
+            of_object(
+                "idletime",
+                "object|idletime",
+                "2.2.3",
+                "Seconds since the key was used, under an LRU policy",
+            ),
             of_object("refcount", "object|refcount", "2.2.3", "How many keys share the value"),
         ]),
     Row::new("rename", 3, on_keys)
@@ -141,8 +146,10 @@ fn del(job: &mut Job<'_>) -> Result<(), Stop> {
 fn exists(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, args) = (job.db, job.args);
     (1..args.len()).try_for_each(|at| job.key(at).map(drop))?;
+    let is_use = job.name == "touch";
     let (keys, out) = job.read()?;
-    count(out, args[1..].iter().filter(|key| keys.exists(db, key)).count());
+    let is_there = |key| if is_use { keys.value(db, key).is_some() } else { keys.exists(db, key) };
+    count(out, args[1..].iter().filter(|key| is_there(key)).count());
     Ok(())
 }
 
@@ -286,8 +293,16 @@ fn object(job: &mut Job<'_>) -> Result<(), Stop> {
                 if integer.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number)) { SHARED } else { 1 },
             );
         }
-        (_, "freq") => return Err("ERR access frequency is not tracked".into()),
-        _ => return Err("ERR idle time is not tracked".into()),
+        _ => match (keys.usage(db, key), asked) {
+            (Usage::Frequency(counter), "freq") => reply::integer(out, counter.into()),
+            (Usage::Idle(ms), "idletime") => number(out, Some(ms / 1000)),
+            (_, "freq") => {
+                return Err(
+                    "ERR An LFU maxmemory policy is not selected, access frequency not tracked.".into()
+                );
+            }
+            _ => return Err("ERR An LRU maxmemory policy is not selected, idle time not tracked.".into()),
+        },
     }
     Ok(())
 }

@@ -25,14 +25,15 @@ pub(crate) mod pubsub;
 mod sampling;
 pub(crate) mod scripting;
 mod sets;
-mod sort;
+pub(crate) mod sort;
 mod sorted_sets;
 mod streams;
 pub(crate) mod strings;
 pub(crate) mod tracking;
 pub(crate) mod transactions;
+mod watching;
 
-use crate::table::{Keys, Row};
+use crate::table::{Front, Keys, Row};
 use crate::types::Collection;
 use crate::work::{Job, Stop};
 pub(crate) use keys::other_database;
@@ -72,9 +73,11 @@ pub(crate) const FILES: &[&[Row]] = &[
     streams::reading::ROWS,
     strings::ROWS,
     transactions::ROWS,
+    watching::ROWS,
 ];
 
 /// Flags that many commands have.
+const ADMIN: &str = "admin noscript loading stale";
 const READS: &str = "readonly";
 const READS_FAST: &str = "readonly fast";
 const WRITES: &str = "write";
@@ -89,6 +92,15 @@ const UNORDERED: &str = "nondeterministic_output_order";
 /// A command on the key that is its first argument.
 const fn on_key(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     Row::new(name, arity, crate::plan::on_keys).flags(flags).keys(Keys::ONE, key_flags)
+}
+
+/// A subcommand, by its full name.
+const fn sub(full_name: &'static str, arity: i8, flags: &'static str, front: Front) -> Row {
+    let mut bar = 0;
+    while full_name.as_bytes()[bar] != b'|' {
+        bar += 1;
+    }
+    Row::sub(full_name.split_at(bar + 1).1, full_name, arity, front).flags(flags)
 }
 
 /// The subcommand HELP.

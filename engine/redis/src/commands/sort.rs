@@ -36,6 +36,12 @@ fn keys(args: &[&[u8]]) -> Places {
     std::iter::once(1).chain(Sorting::parse(args, true).ok().and_then(|sorting| sorting.store_at)).collect()
 }
 
+/// The first option whose pattern names keys.
+pub(crate) fn option_with_keys(args: &[&[u8]]) -> Option<&'static str> {
+    let sorting = Sorting::parse(args, true).ok()?;
+    sorting.by.map(|_| "BY").or(sorting.gets.iter().find(|pattern| pattern.contains(&b'*')).map(|_| "GET"))
+}
+
 #[derive(Default)]
 struct Sorting<'a> {
     by: Option<&'a [u8]>,

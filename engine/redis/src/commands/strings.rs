@@ -648,6 +648,7 @@ impl<'a> Ask<'a, '_> {
     fn on_list(&mut self, keys: List<'a>) -> Option<Command<'a>> {
         Some(match self.row.name {
             _ if self.session.db != 0 => Command::Call(self.call(keys)?),
+            "touch" if self.view.setup().settings.policy.is_some() => Command::Call(self.call(keys)?),
             "mget" => Command::MGet { keys },
             "del" | "unlink" => Command::Del { keys },
             _ => Command::Exists { keys },

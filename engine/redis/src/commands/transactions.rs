@@ -9,7 +9,7 @@ use raft::GroupId;
 use crate::codec::{encode_batch, encode_exec};
 use crate::command::{Call, Command, List};
 use crate::gather::Gather;
-use crate::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, plan, refuse};
+use crate::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, check_rights, plan, refuse};
 use crate::session::Session;
 use crate::slot::key_slot;
 use crate::table::{Front, Keys, Row, find};
@@ -56,7 +56,7 @@ pub(super) const ROWS: &[Row] = &[
 /// The commands since MULTI.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transaction {
-    queued: Vec<Vec<Vec<u8>>>,
+    queued: Vec<(&'static Row, Vec<Vec<u8>>)>,
     bytes: usize,
     /// One of them was refused.
     is_broken: bool,
@@ -79,7 +79,7 @@ pub(crate) struct Watch {
 const QUEUED_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
 
 /// Keeps a command between MULTI and EXEC, or refuses it, and answers so. False: the command is to be carried out at once.
-pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &Row, out: &mut Vec<u8>) -> bool {
+pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &'static Row, out: &mut Vec<u8>) -> bool {
     let Some(transaction) = &mut session.transaction else { return false };
     match row.name {
         "exec" | "discard" | "quit" | "reset" => return false,
@@ -92,11 +92,18 @@ pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &Row, out: &mut 
                 reply::error(out, format_args!("ERR the commands of one transaction have at most 32 MiB"));
                 return true;
             }
-            transaction.queued.push(args.iter().map(|arg| arg.to_vec()).collect());
+            transaction.queued.push((row, args.iter().map(|arg| arg.to_vec()).collect()));
             reply::simple(out, "QUEUED");
         }
     }
     true
+}
+
+/// Whether a command is of some kind or, if it is EXEC, one of those that wait for it.
+pub(crate) fn runs_any(session: &Session, row: &Row, is_wanted: impl Fn(&Row) -> bool) -> bool {
+    let transaction = session.transaction.as_ref().filter(|_| row.name == "exec");
+    is_wanted(row)
+        || transaction.is_some_and(|transaction| transaction.queued.iter().any(|(row, _)| is_wanted(row)))
 }
 
 /// A command was refused before it could wait.
@@ -127,6 +134,12 @@ fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 /// What stands in the reply of EXEC: what this node answered, or (`None`) the next answer of the group.
 pub(crate) type Answered = Vec<Option<Vec<u8>>>;
 
+fn error(words: &str) -> Option<Vec<u8>> {
+    let mut answer = Vec::new();
+    reply::error(&mut answer, format_args!("{words}"));
+    Some(answer)
+}
+
 fn exec<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let Ask { session, view, out, .. } = ask;
     let (transaction, watch) = (session.transaction.take(), session.watch.take());
@@ -137,25 +150,23 @@ fn exec<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let map = view.slot_map();
     let mut group = watch.map(|watch| watch.group);
     let (mut answered, mut calls, mut needs_leader) = (Answered::new(), Vec::new(), watch.is_some());
-    for words in &transaction.queued {
+    for (called, words) in &transaction.queued {
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let row = find(args[0]).map(|row| if row.is_led { row } else { row.called(&args) });
-        let Some((row, (number, work))) = row.and_then(|row| Some((row, row.work?))) else {
+        if let Err(denial) = check_rights(session, called, &args, view, "multi") {
+            answered.push(error(&denial.to_exec()));
+            continue;
+        }
+        let row = find(args[0]).filter(|row| row.is_led).unwrap_or(called);
+        let Some((number, work)) = row.work else {
             let mut answer = Vec::new();
-            if !matches!(plan(session, &args, view, &mut answer), Plan::Done) {
-                answer.clear();
-                reply::error(
-                    &mut answer,
-                    format_args!("ERR this command is not carried out within a transaction"),
-                );
-            }
-            answered.push(Some(answer));
+            answered.push(match plan(session, &args, view, &mut answer) {
+                Plan::Done => Some(answer),
+                _ => error("ERR this command is not carried out within a transaction"),
+            });
             continue;
         };
         if let Err(words) = check(row.name, work, &args) {
-            let mut answer = Vec::new();
-            reply::error(&mut answer, format_args!("{words}"));
-            answered.push(Some(answer));
+            answered.push(error(&words));
             continue;
         }
         // A command on no key is on all: then there must be no other group.

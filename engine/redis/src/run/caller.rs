@@ -3,6 +3,8 @@
 use net::resp::reply;
 
 use super::Act;
+use crate::activity::Denied;
+use crate::channels::Broadcast;
 use crate::command::{Call, List};
 use crate::commands::keys::database;
 use crate::keyspace::Keyspace;
@@ -17,6 +19,10 @@ pub(super) struct Caller<'c, 'a, 'k> {
     /// The database that it has chosen.
     pub(super) db: u8,
     pub(super) may_write: bool,
+    /// False while memory is full and it has not written: a script is not stopped half way.
+    pub(super) may_grow: bool,
+    /// Its first denial is told to all nodes, for ACL LOG.
+    pub(super) was_denied: bool,
 }
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
@@ -30,8 +36,8 @@ impl Host for Caller<'_, '_, '_> {
         (out, self.act.keys.take_work())
     }
 
-    fn permits(&self, _args: &[&[u8]]) -> bool {
-        true
+    fn permits(&self, args: &[&[u8]]) -> bool {
+        self.act.user.as_ref().is_none_or(|user| user.permits(args))
     }
 }
 
@@ -49,9 +55,14 @@ impl Caller<'_, '_, '_> {
         if called.has("noscript") {
             return Err(NOT_ALLOWED.into());
         }
+        self.check_rights(called, args)?;
         if (called.writes() || row.is_led) && !self.may_write {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
+        if !self.may_grow && called.has("denyoom") {
+            return Err(crate::OUT_OF_MEMORY.into());
+        }
+        self.may_grow |= called.writes();
         let Some((number, work)) = row.work else { return Ok(self.call_without_keys(row.name, args, out)?) };
         if matches!(row.name, "xread" | "xreadgroup") && asks_to_block(&args[1..]) {
             return Err(format!(
@@ -74,6 +85,16 @@ impl Caller<'_, '_, '_> {
         let call = Call { time_ms: 0, writes: true, db: self.db, number, args: List::slice(&args[1..]) };
         self.act.write(&call, out);
         Ok(())
+    }
+
+    fn check_rights(&mut self, row: &Row, args: &[&[u8]]) -> Result<(), String> {
+        let Some(user) = &self.act.user else { return Ok(()) };
+        let Some(denial) = user.denial(row, args) else { return Ok(()) };
+        if !std::mem::replace(&mut self.was_denied, true) {
+            let denied = Denied::new(denial.reason.word(), "lua", denial.object, &user.name);
+            self.act.published.push(Broadcast::Denied(denied).encode());
+        }
+        Err(denial.to_script())
     }
 
     fn call_without_keys(

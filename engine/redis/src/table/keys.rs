@@ -45,7 +45,8 @@ pub enum Movable {
 /// The keys behind their number.
 fn counted<const AT: usize>(args: &[&[u8]]) -> Places {
     let count = args.get(AT).and_then(|count| usize::try_from(net::resp::parse_integer(count)?).ok());
-    (AT + 1..args.len()).take(count.unwrap_or(0)).collect()
+    let behind = AT + 1..args.len();
+    behind.clone().take(count.filter(|count| *count <= behind.len()).unwrap_or(0)).collect()
 }
 
 impl Keys {

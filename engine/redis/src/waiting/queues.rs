@@ -141,6 +141,7 @@ impl Queues {
             out.truncate(start);
             if self.bytes + place.bytes() <= BYTES_MAX {
                 let ticket = ticket.unwrap_or_else(|| keys.draw());
+                let ticket = if runtime::mutant!("waiting.last_is_first") { !ticket } else { ticket };
                 return self.enqueue(keys, ticket, place, out);
             }
             reply::error(out, format_args!("{TOO_MANY}"));

@@ -23,6 +23,7 @@ pub(crate) struct FakeView {
     pub leaders: Vec<Option<Leader>>,
     pub statistics: Statistics,
     pub level: Level,
+    pub setup: redis::Setup,
     pub now: Duration,
 }
 
@@ -45,6 +46,7 @@ impl FakeView {
             leaders: (0..groups).map(|group| Some(Leader { place: place(group), current: true })).collect(),
             statistics: Statistics { clients_max: 10_000, ..Statistics::default() },
             level: Level::NEWEST,
+            setup: redis::Setup::default(),
             now: Duration::from_micros(1_700_000_000_123_456),
         }
     }
@@ -68,6 +70,9 @@ impl ClusterView for FakeView {
     }
     fn level(&self) -> Level {
         self.level
+    }
+    fn setup(&self) -> &redis::Setup {
+        &self.setup
     }
     fn own_commands(&self) -> &'static [redis::table::Row] {
         &crate::admin::COMMANDS
@@ -130,7 +135,9 @@ impl FakeCluster {
                         let line = client_line(&self.session, self.view.unix_time());
                         reply::bulk(&mut answer, if is_listed { line.as_bytes() } else { b"" });
                     }
-                    ClientsAsk::Unblock(..) | ClientsAsk::Invalidate(..) => reply::integer(&mut answer, 0),
+                    ClientsAsk::Unblock(..) | ClientsAsk::Invalidate(..) | ClientsAsk::Monitor(_) => {
+                        reply::integer(&mut answer, 0)
+                    }
                     ClientsAsk::Kill(filter) => {
                         self.closed = filter.takes(&self.session, self.view.unix_time());
                         reply::integer(&mut answer, self.closed.into());
@@ -147,6 +154,10 @@ impl FakeCluster {
             }
             Plan::Block(_) | Plan::Migrate(_) => reply::bulk(&mut out, b"suspended"),
             Plan::Push => {}
+            Plan::ChangeSetup(change) => {
+                self.view.setup.apply(1, &change, &mut out);
+                self.closed = !self.session.follow(&self.view.setup);
+            }
             Plan::Broadcast(_, mut gather) => {
                 gather.add(0, &SubscriberCounts::received(0).encode());
                 gather.finish(self.session.proto, &mut out);

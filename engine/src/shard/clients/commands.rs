@@ -142,6 +142,7 @@ impl Clients {
             return self.answer_failed();
         }
         self.view.refresh(now);
+        self.begin_monitor_lines();
         let deadline = Time(now.0 + self.deadline_us);
         let mut commands = 0;
         for command in &parsed.commands {
@@ -165,6 +166,7 @@ impl Clients {
             }
         }
         self.trim_caches();
+        self.send_monitor_lines();
         self.directory.metrics(self.shard).commands_total.add(commands);
         self.answer_failed();
     }
@@ -207,11 +209,20 @@ impl Clients {
             client.closing = true;
             return;
         }
+        if self
+            .pause
+            .is_some_and(|pause| redis::is_paused(&client.session, words, &self.view, pause.holds_reads))
+        {
+            client.is_paused = true;
+            return client.rewind(command.end - command.bytes);
+        }
         self.scratch.clear();
         let plan = plan(&mut client.session, words, &self.view, &mut self.scratch);
         let changes = client.session.take_subscription_changes();
         changes.into_iter().for_each(|change| self.channels.change(client.socket, change));
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
+        self.note_planned(command.client, words, &plan, is_wanted);
+        let client = self.table[command.client].as_mut().expect("parsed this turn");
         if !is_wanted && matches!(plan, Plan::Done) {
             return;
         }
@@ -219,6 +230,7 @@ impl Clients {
             (Some(error), _) if is_wanted => client.replies.push(error, &mut client.out),
             (Some(_), _) => return,
             (None, Plan::Block(blocked)) => self.begin_blocking(command, *blocked),
+            (None, Plan::ChangeSetup(change)) => self.change_setup(command.client, command.end, change),
             (None, Plan::Migrate(migration)) => {
                 client.suspend(Suspension::Migrating(None), command.end);
                 let step = migration.start();
@@ -242,7 +254,7 @@ impl Clients {
         let client = self.table[command.client].as_mut().expect("parsed this turn");
         match plan {
             Plan::Done | Plan::Push => client.replies.push(&self.scratch, &mut client.out),
-            Plan::Block(_) | Plan::Migrate(_) => unreachable!("these suspend their client"),
+            Plan::Block(_) | Plan::Migrate(_) | Plan::ChangeSetup(_) => unreachable!("they suspend"),
             Plan::Broadcast(what, gather) => {
                 let reply = client.replies.open();
                 client.gathering.push((reply, gather));
@@ -272,7 +284,7 @@ impl Clients {
                 }
             }
             Plan::Ask(Asked { group, way, bytes }, gather) => {
-                let reply = client.replies.open();
+                let reply = client.open(bytes.len());
                 client.gathering.push((reply, gather));
                 if matches!(way, Way::Write | Way::Run) {
                     client.wrote.note_group(group);
@@ -362,7 +374,13 @@ fn is_lookup(request: &Request<'_>) -> bool {
 fn refusal(plan: &Plan<'_>, bytes: usize, is_stopping: bool) -> Option<&'static [u8]> {
     let is_asked = matches!(
         plan,
-        Plan::One(_) | Plan::Scatter(..) | Plan::Ask(..) | Plan::Files(_) | Plan::Block(_) | Plan::Migrate(_)
+        Plan::One(_)
+            | Plan::Scatter(..)
+            | Plan::Ask(..)
+            | Plan::ChangeSetup(_)
+            | Plan::Files(_)
+            | Plan::Block(_)
+            | Plan::Migrate(_)
     );
     if is_stopping && is_asked {
         return Some(STOPPING);
@@ -370,6 +388,9 @@ fn refusal(plan: &Plan<'_>, bytes: usize, is_stopping: bool) -> Option<&'static 
     // A step adds some numbers to its command.
     if matches!(plan, Plan::Block(_) | Plan::Migrate(_)) && bytes > raft::COMMAND_BYTES_MAX / 8 {
         return Some(b"-ERR the arguments of a blocking command or of MIGRATE have at most 4 MiB\r\n");
+    }
+    if matches!(plan, Plan::Ask(asked, _) if asked.bytes.len() > raft::COMMAND_BYTES_MAX) {
+        return Some(TOO_LARGE);
     }
     // What is sent is never smaller than what is written down.
     let is_too_large = |request: &Request<'_>| request.command.encoded_bytes() > raft::COMMAND_BYTES_MAX;

@@ -1,0 +1,93 @@
+//! How often each command was called, how long it took, and which errors came.
+
+use std::collections::BTreeMap;
+
+/// So many kinds of errors are told apart: scripts can make up any.
+const ERROR_CODES_MAX: usize = 128;
+const ERROR_CODE_BYTES_MAX: usize = 32;
+
+/// How a command ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// Without an error.
+    Done,
+    /// It was refused before it ran.
+    Rejected,
+    /// It ran into an error.
+    Failed,
+}
+
+/// The calls of one command.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Calls {
+    /// Those that ran, by the power of two of microseconds that they were within.
+    within: [u64; 32],
+    pub(crate) total_us: u64,
+    pub(crate) rejected: u64,
+    pub(crate) failed: u64,
+}
+
+impl Calls {
+    pub(crate) fn count(&self) -> u64 {
+        self.within.iter().sum()
+    }
+
+    /// Times in microseconds, each with how many calls took no longer.
+    pub(crate) fn histogram(&self) -> impl Iterator<Item = (u64, u64)> {
+        (0..).zip(self.within).filter(|(_, count)| *count > 0).scan(0, |sum, (power, count): (u32, u64)| {
+            *sum += count;
+            Some((1 << power, *sum))
+        })
+    }
+}
+
+/// Those of a shard or of a node.
+#[derive(Clone, Debug, Default)]
+pub struct CallStatistics {
+    commands: foldhash::HashMap<&'static str, Calls>,
+    pub(crate) errors: BTreeMap<Vec<u8>, u64>,
+    pub(crate) errors_total: u64,
+}
+
+impl CallStatistics {
+    /// Counts calls of a command that ended alike.
+    pub fn count(&mut self, name: &'static str, count: u64, took_us: u64, ending: Ending) {
+        let calls = self.commands.entry(name).or_default();
+        match ending {
+            Ending::Rejected => return calls.rejected += count,
+            Ending::Failed => calls.failed += count,
+            Ending::Done => {}
+        }
+        calls.total_us = calls.total_us.saturating_add(count.saturating_mul(took_us));
+        calls.within[took_us.min(1 << 31).next_power_of_two().ilog2() as usize] += count;
+    }
+
+    /// Counts an error reply.
+    pub fn count_error(&mut self, reply: &[u8]) {
+        self.errors_total += 1;
+        let end = reply.iter().take(ERROR_CODE_BYTES_MAX).position(|byte| *byte == b' ');
+        let code = end.and_then(|end| reply.get(1..end)).unwrap_or(b"ERR");
+        if let Some(count) = self.errors.get_mut(code) {
+            *count += 1;
+        } else if self.errors.len() < ERROR_CODES_MAX {
+            self.errors.insert(code.to_vec(), 1);
+        }
+    }
+
+    /// Adds those of another shard.
+    pub fn add(&mut self, other: &CallStatistics) {
+        for (name, more) in &other.commands {
+            let calls = self.commands.entry(name).or_default();
+            calls.within.iter_mut().zip(more.within).for_each(|(count, more)| *count += more);
+            calls.total_us = calls.total_us.saturating_add(more.total_us);
+            calls.rejected += more.rejected;
+            calls.failed += more.failed;
+        }
+        other.errors.iter().for_each(|(code, more)| *self.errors.entry(code.clone()).or_default() += more);
+        self.errors_total += other.errors_total;
+    }
+
+    pub(crate) fn by_name(&self) -> BTreeMap<&'static str, &Calls> {
+        self.commands.iter().map(|(name, calls)| (*name, calls)).collect()
+    }
+}

@@ -1,0 +1,177 @@
+//! SLOWLOG, LATENCY and MONITOR: what the clients of this node ask, and how long they wait.
+
+use net::resp::{parse_integer, reply};
+
+use super::{ADMIN, help, sub};
+use crate::answer::{field, number};
+use crate::args::{is, text};
+use crate::pack::Pack;
+use crate::plan::{Ask, Plan, container, misused, refuse};
+use crate::table::Row;
+use crate::work::count;
+
+const SLOWLOG: &str = "admin loading stale";
+const OF_ALL: &str = "nondeterministic_output request_policy:all_nodes response_policy:special";
+const ON_ALL: &str = "request_policy:all_nodes response_policy:all_succeeded";
+
+pub(super) const ROWS: &[Row] = &[
+    Row::new("latency", -2, container)
+        .about("server", "2.8.13", "Commands about how long clients wait")
+        .with(&[
+            sub("latency|doctor", 2, ADMIN, doctor).tips(OF_ALL).since("2.8.13", "The spikes, in words"),
+            sub("latency|graph", 3, ADMIN, graph).tips(OF_ALL).since("2.8.13", "The spikes, as bars"),
+            help("latency|help", "2.8.13"),
+            sub("latency|histogram", -2, ADMIN, histogram)
+                .tips(OF_ALL)
+                .since("7.0.0", "How long the calls of commands took"),
+            sub("latency|history", 3, ADMIN, history)
+                .tips(OF_ALL)
+                .since("2.8.13", "The spikes, second by second"),
+            sub("latency|latest", 2, ADMIN, latest)
+                .tips(OF_ALL)
+                .since("2.8.13", "The last spike and the highest"),
+            sub("latency|reset", -2, ADMIN, reset_spikes).tips(ON_ALL).since("2.8.13", "Forgets the spikes"),
+        ]),
+    Row::new("monitor", 1, monitor).flags(ADMIN).about(
+        "server",
+        "1.0.0",
+        "Shows the commands that come to this node",
+    ),
+    Row::new("slowlog", -2, container).about("server", "2.2.12", "Commands about slow commands").with(&[
+        sub("slowlog|get", -2, SLOWLOG, slow_commands)
+            .tips("request_policy:all_nodes nondeterministic_output")
+            .since("2.2.12", "The last slow commands"),
+        help("slowlog|help", "6.2.0"),
+        sub("slowlog|len", 2, SLOWLOG, |ask| {
+            count(ask.out, ask.view.journal().slow.len());
+            Plan::Done
+        })
+        .tips("request_policy:all_nodes response_policy:agg_sum nondeterministic_output")
+        .since("2.2.12", "How many are kept"),
+        sub("slowlog|reset", 2, SLOWLOG, |ask| {
+            ask.view.journal().slow.clear();
+            ask.ok()
+        })
+        .tips(ON_ALL)
+        .since("2.2.12", "Forgets them"),
+    ]),
+];
+
+/// The one event of LATENCY.
+const EVENT: &str = "command";
+
+fn monitor<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    ask.session.is_monitor = true;
+    ask.ok()
+}
+
+fn slow_commands<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let wanted = match ask.args[2..] {
+        [] => 10,
+        [count] => match parse_integer(count).filter(|count| *count >= -1) {
+            Some(count) => usize::try_from(count).unwrap_or(usize::MAX),
+            None => return refuse(ask.out, format_args!("ERR count should be greater than or equal to -1")),
+        },
+        _ => return misused(ask),
+    };
+    let (journal, out) = (ask.view.journal(), ask.out);
+    reply::array_header(out, wanted.min(journal.slow.len()));
+    for slow in journal.slow.iter().take(wanted) {
+        reply::array_header(out, 6);
+        numbers(out, [slow.id, slow.at.as_secs(), slow.took_us]);
+        reply::array_header(out, Pack(&slow.words).count());
+        Pack(&slow.words).for_each(|word| reply::bulk(out, word));
+        reply::bulk(out, slow.address.to_string().as_bytes());
+        reply::bulk(out, &slow.client_name);
+    }
+    Plan::Done
+}
+
+fn numbers<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
+    numbers.into_iter().for_each(|one| number(out, Some(one)));
+}
+
+fn latest<'a>(Ask { view, out, .. }: Ask<'a, '_>) -> Plan<'a> {
+    let journal = view.journal();
+    reply::array_header(out, journal.spikes.len().min(1));
+    if let Some(&(second, ms)) = journal.spikes.front() {
+        reply::array_header(out, 4);
+        numbers(field(out, EVENT), [second, ms, journal.highest_spike_ms]);
+    }
+    Plan::Done
+}
+
+/// The spikes of the event that is named, the oldest first.
+fn spikes(ask: &Ask<'_, '_>) -> Vec<(u64, u64)> {
+    let is_named = ask.args.len() == 2 || ask.args.contains(&EVENT.as_bytes());
+    ask.view.journal().spikes.iter().rev().copied().filter(|_| is_named).collect()
+}
+
+fn history<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let spikes = spikes(&ask);
+    reply::array_header(ask.out, spikes.len());
+    for spike in spikes {
+        reply::array_header(ask.out, 2);
+        numbers(ask.out, spike.into());
+    }
+    Plan::Done
+}
+
+fn reset_spikes<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let has_spikes = !spikes(&ask).is_empty();
+    if has_spikes {
+        let mut journal = ask.view.journal();
+        (journal.spikes, journal.highest_spike_ms) = Default::default();
+    }
+    count(ask.out, has_spikes.into());
+    Plan::Done
+}
+
+fn graph<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let spikes = spikes(&ask);
+    let times = spikes.iter().map(|(_, ms)| *ms);
+    let Some((high, low)) = times.clone().max().zip(times.min()) else {
+        return refuse(ask.out, format_args!("ERR No samples available for event '{}'", text(ask.args[2])));
+    };
+    let (now, highest) = (ask.view.unix_time().as_secs(), ask.view.journal().highest_spike_ms);
+    let mut lines = format!("{EVENT} - high {high} ms, low {low} ms (all time high {highest} ms)\n");
+    for (second, ms) in spikes {
+        let bar: String = (0..(ms * 60).div_ceil(high.max(1))).map(|_| '#').collect();
+        lines += &format!("{:>6} s ago {bar} {ms}\n", now.saturating_sub(second));
+    }
+    reply::verbatim(ask.out, *b"txt", lines.as_bytes(), ask.session.proto);
+    Plan::Done
+}
+
+fn doctor<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let (spikes, threshold) = (spikes(&ask), ask.view.setup().settings.spike_ms);
+    let report = match spikes.iter().map(|(_, ms)| ms).max() {
+        None if threshold == 0 => {
+            "No spikes are noted: CONFIG SET latency-monitor-threshold MILLISECONDS starts that.\n".into()
+        }
+        None => format!("No command has taken {threshold} ms.\n"),
+        Some(highest) => format!(
+            "{EVENT}: {} spikes, the highest of {highest} ms.\nSLOWLOG GET names the commands. In INFO ringraft, \
+             ringraft_sync_us_p99 is the time of the disk and ringraft_apply_us_p99 that of the commands' work.\n",
+            spikes.len()
+        ),
+    };
+    reply::verbatim(ask.out, *b"txt", report.as_bytes(), ask.session.proto);
+    Plan::Done
+}
+
+fn histogram<'a>(Ask { args, view, session, out, .. }: Ask<'a, '_>) -> Plan<'a> {
+    let statistics = view.call_statistics();
+    let is_named = |name: &str| args.len() == 2 || args[2..].iter().any(|arg| is(arg, name));
+    let mut found = statistics.by_name();
+    found
+        .retain(|name, calls| calls.count() > 0 && (is_named(name) || name.split('|').take(1).any(is_named)));
+    reply::map_header(out, found.len(), session.proto);
+    for (name, calls) in found {
+        reply::map_header(field(out, name), 2, session.proto);
+        numbers(field(out, "calls"), [calls.count()]);
+        reply::map_header(field(out, "histogram_usec"), calls.histogram().count(), session.proto);
+        calls.histogram().for_each(|bucket| numbers(out, bucket.into()));
+    }
+    Plan::Done
+}

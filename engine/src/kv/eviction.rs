@@ -1,0 +1,250 @@
+//! Eviction: a group's leader chooses keys from a sample, and its log has all replicas remove them.
+
+use std::cell::{Cell, RefCell};
+
+use redis::notice::{Class, Tuning};
+use redis::settings::{Order, Policy};
+use redis::{Command, DATABASES, Keyspace, List, SLOT_COUNT, Usage, Value};
+
+use super::counting::Weight;
+use super::hash::Position;
+use super::machine::Kv;
+use super::usage::Usages;
+
+/// One eviction takes so many keys, and two more for each write since the last: so it keeps up with any load.
+const KEYS_MIN: u64 = 512;
+const KEYS_MAX: u64 = 32 << 10;
+const KEY_BYTES_MAX: usize = 4 << 20;
+
+/// A sample has at least so many keys for each of `maxmemory-samples`.
+const SAMPLED_MIN: u64 = 4;
+
+/// Keys with a deadline are looked for among all keys while one in so many has one.
+const SPARSE: u64 = 16;
+
+/// A leader that has found no key tries again after so long.
+const RETRY_MS: u64 = 50;
+
+#[derive(Debug, Default)]
+pub(super) struct Eviction {
+    usages: Option<Box<RefCell<Usages>>>,
+    /// The cursors at which the next sample begins: in each database, and among the deadlines.
+    hands: [Cell<u64>; DATABASES as usize],
+    deadline_hand: Cell<u64>,
+    retry_at_ms: Cell<u64>,
+    /// Writes since the last eviction.
+    pub(super) writes: u64,
+    pub(super) total: u64,
+}
+
+type Candidate<'k> = (Position, &'k [u8], Value<'k>);
+
+impl Eviction {
+    /// Begins or ends noting the use of keys, as the policy asks.
+    pub(super) fn tune(&mut self, tuning: &Tuning) {
+        let order = tuning.settings.policy.map(|policy| policy.order);
+        let order = order.filter(|order| matches!(order, Order::Recency | Order::Frequency));
+        if self.usages.as_mut().map(|usages| usages.get_mut().order) != order {
+            self.usages = order.map(|order| Box::new(RefCell::new(Usages::new(order, tuning.now_ms))));
+        }
+    }
+
+    pub(super) fn forget_all(&mut self, tuning: &Tuning) {
+        self.usages = None;
+        self.tune(tuning);
+    }
+
+    /// Works on the usages, if they are noted.
+    #[inline]
+    pub(super) fn usages<R>(&self, work: impl FnOnce(&mut Usages) -> R) -> Option<R> {
+        self.usages.as_ref().map(|usages| work(&mut usages.borrow_mut()))
+    }
+}
+
+fn share(of: u64, part: u64, whole: u64) -> u64 {
+    (u128::from(of) * u128::from(part)).div_ceil(whole.max(1).into()).try_into().unwrap_or(u64::MAX)
+}
+
+impl Kv {
+    /// The policy, if this group is to evict. While any key may go, a group within its share of the limit keeps all.
+    pub(super) fn due_eviction(&self) -> Option<Policy> {
+        let Tuning { settings, now_ms, .. } = &self.tuning;
+        let policy = settings
+            .policy
+            .filter(|_| self.tuning.excess_bytes() > 0 && *now_ms >= self.eviction.retry_at_ms.get())?;
+        let own_share = share(settings.dataset_bytes_max, self.slots().len() as u64, SLOT_COUNT.into());
+        let has_keys =
+            if policy.is_volatile { self.counts.expiring() > 0 } else { self.counts.bytes() >= own_share };
+        has_keys.then_some(policy)
+    }
+
+    /// The command that evicts this group's part of the excess.
+    pub(super) fn choose_eviction(&self, unix_ms: u64) -> Option<Vec<u8>> {
+        let mut policy = self.due_eviction()?;
+        policy.is_volatile &= !runtime::mutant!("evict.takes_lasting_key");
+        let mut wanted_bytes =
+            share(self.tuning.excess_bytes(), self.counts.bytes(), self.tuning.dataset_bytes).max(1);
+        let count = share(self.len() as u64, wanted_bytes, self.counts.bytes());
+        let count = count.clamp(SAMPLED_MIN, (KEYS_MIN + 2 * self.eviction.writes).min(KEYS_MAX));
+        let each = self.eviction.usages(|_| self.tuning.settings.samples as u64).unwrap_or(1);
+        let (Ok(mut sample) | Err(mut sample)) =
+            self.store.resident_only(|| self.sample(policy, count * each));
+        sample.sort_by_cached_key(|(position, ..)| match self.usage_at(*position) {
+            Usage::Idle(ms) => u64::MAX - ms,
+            Usage::Frequency(count) => count.into(),
+            Usage::Unknown if policy.order == Order::Random => position.cursor().reverse_bits(),
+            Usage::Unknown => 0,
+        });
+        let (mut keys, mut key_bytes) = (Vec::new(), 0);
+        for (position, key, value) in sample {
+            keys.extend(self.databases.of(position).map(|db| [&[db], key].concat()));
+            wanted_bytes = wanted_bytes.saturating_sub(Weight::of(key, value).bytes);
+            key_bytes += key.len();
+            if wanted_bytes == 0 || keys.len() as u64 == count || key_bytes > KEY_BYTES_MAX {
+                break;
+            }
+        }
+        if keys.is_empty() {
+            self.eviction.retry_at_ms.set(self.tuning.now_ms + RETRY_MS);
+            return None;
+        }
+        let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+        Some(
+            Command::Evict { ms: unix_ms, is_volatile: policy.is_volatile, keys: List::slice(&keys) }
+                .to_vec(),
+        )
+    }
+
+    pub(super) fn usage_at(&self, position: Position) -> Usage {
+        self.eviction.usages(|usages| usages.of(position, &self.tuning)).unwrap_or(Usage::Unknown)
+    }
+
+    /// About `count` keys that may go. Keys stand in the order of their hashes, so neighbours are a random sample.
+    fn sample(&self, policy: Policy, count: u64) -> Vec<Candidate<'_>> {
+        let may_go = |(.., value): &Candidate<'_>| !policy.is_volatile || value.expires.is_some();
+        let eligible = if policy.is_volatile { self.counts.expiring() } else { self.len() as u64 };
+        if policy.order == Order::Deadline || eligible * SPARSE < self.len() as u64 {
+            // The soonest deadlines are the first, unless those led to no key.
+            let was_in_vain = self.tuning.now_ms
+                < self.eviction.retry_at_ms.get().saturating_add(10 * RETRY_MS)
+                && self.eviction.retry_at_ms.get() > 0;
+            if policy.order == Order::Deadline && !was_in_vain {
+                self.eviction.deadline_hand.set(0);
+            }
+            let deadlines =
+                self.go_round(&self.eviction.deadline_hand, self.databases.first_due..Position::END, count);
+            let positions = deadlines.filter_map(|(_, of, _)| Some(Position::from_saved(of)?.0));
+            return positions
+                .flat_map(|at| self.values_from(at).take_while(move |found| found.0 == at))
+                .filter(may_go)
+                .collect();
+        }
+        let of_databases = self.counts.by_database().flat_map(|of| {
+            let [start, end] = [0, SLOT_COUNT]
+                .map(|slot| Position::slot_start(slot).within(self.databases.space(of.database)));
+            self.go_round(
+                &self.eviction.hands[usize::from(of.database)],
+                start..end,
+                share(count, of.keys, eligible),
+            )
+        });
+        of_databases.filter(may_go).collect()
+    }
+
+    /// The next `count` entries of a range behind a hand, which moves on and goes round.
+    fn go_round<'k>(
+        &'k self,
+        hand: &'k Cell<u64>,
+        range: std::ops::Range<Position>,
+        count: u64,
+    ) -> impl Iterator<Item = Candidate<'k>> {
+        let at =
+            Some(Position::from_cursor(hand.get())).filter(|at| range.contains(at)).unwrap_or(range.start);
+        let halves = [at..range.end, range.start..at].into_iter();
+        let entries =
+            halves.flat_map(|half| self.values_from(half.start).take_while(move |found| found.0 < half.end));
+        entries
+            .take(count.try_into().unwrap_or(usize::MAX))
+            .inspect(|found| hand.set(found.0.next().cursor()))
+    }
+
+    pub(super) fn evict(&mut self, keys: &List<'_>, is_volatile: bool) {
+        self.eviction.writes = 0;
+        for (db, key) in keys.in_databases() {
+            let must_stay = is_volatile && self.expires(db, key) == Some(None);
+            if !must_stay && self.remove(db, key) {
+                self.eviction.total += 1;
+                self.notify(Class::Evicted, "evicted", db, key);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::tests::fixture::FakeCluster;
+    use crate::state_machine::StateMachine;
+
+    /// Runs commands 10 ms apart, and tells the group what its node would.
+    fn run(cluster: &mut FakeCluster, lines: &str) -> String {
+        let run = |line| {
+            let kv = &mut cluster.groups[0];
+            let (settings, now_ms) = (cluster.view.setup.settings, kv.tuning.now_ms + 10);
+            kv.tune(Tuning { settings, dataset_bytes: kv.counts.bytes(), now_ms, tells_changes: false });
+            cluster.line(line)
+        };
+        lines.split(';').map(run).fold(String::new(), |_, reply| reply)
+    }
+
+    #[test]
+    fn each_policy_keeps_the_limit_and_the_keys_that_it_prefers() {
+        for (policy, expiry) in [
+            ("allkeys-lru", ""),
+            ("allkeys-lfu", ""),
+            ("volatile-lru", "EX 9"),
+            ("volatile-ttl", "EX 999"),
+            ("volatile-random", ""),
+        ] {
+            let cluster = &mut FakeCluster::new(1, redis::Redirect::Proxy);
+            run(
+                cluster,
+                &format!(
+                    "CONFIG SET maxmemory 10k maxmemory-policy {policy}; SET a v {expiry}; SET b v {expiry}"
+                ),
+            );
+            for key in 0..2000 {
+                run(cluster, &format!("GET a; TOUCH b; SELECT {}; SET {key} v EX 99; SELECT 0", key % 2));
+            }
+            assert_eq!(run(cluster, "EXISTS a b"), ":2\r\n", "{policy}");
+            assert!((9_900..=10_000).contains(&cluster.groups[0].counts.bytes()), "{policy}");
+        }
+    }
+
+    #[test]
+    fn a_chosen_key_that_has_lost_its_deadline_stays() {
+        let cluster = &mut FakeCluster::new(1, redis::Redirect::Proxy);
+        run(cluster, "SET a v EX 9; SET b v EX 9; PERSIST a");
+        cluster.groups[0].evict(&List::slice(&[b"\0a", b"\0b", b"\xffb", b""]), true);
+        assert_eq!(run(cluster, "KEYS *"), "*1\r\n$1\r\na\r\n");
+    }
+
+    #[test]
+    fn the_bytes_follow_every_kind_of_write() {
+        let cluster = &mut FakeCluster::new(1, redis::Redirect::Proxy);
+        (0..300).for_each(|at| drop(run(cluster, &format!("HSET h {at} v; RPUSH l {at}; APPEND s {at}"))));
+        for line in
+            "SETRANGE s 5000 x;EXPIRE h 9;COPY h g;RENAME g s;LTRIM l 9 99;MOVE l 1;SWAPDB 0 1;SET l v;DEL l"
+                .split(';')
+        {
+            run(cluster, line);
+            let kv = &cluster.groups[0];
+            let keys = kv.values_from(Position::slot_start(0));
+            assert_eq!(
+                kv.counts.bytes(),
+                keys.map(|(_, key, value)| Weight::of(key, value).bytes).sum::<u64>(),
+                "{line}"
+            );
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The commands of one connection whose replies have not left, for INFO commandstats, SLOWLOG and LATENCY.
+
+use raft::Time;
+use redis::activity::{Ending, put_shortened};
+use redis::table::Row;
+
+/// An idle connection keeps so much memory for words.
+const SPARE_BYTES_MAX: usize = 16 << 10;
+
+pub(super) struct Timing {
+    /// The number of its reply.
+    reply: u64,
+    pub(super) row: &'static Row,
+    /// When it was read; `NEVER` for one that is meant to wait.
+    pub(super) since: Time,
+    pub(super) ending: Ending,
+    pub(super) words_bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Timings {
+    commands: Vec<Timing>,
+    /// Their shortened words.
+    words: Vec<u8>,
+    /// So many of both are done with.
+    taken: (usize, usize),
+}
+
+impl Timings {
+    #[inline]
+    pub(super) fn begin(
+        &mut self,
+        reply: u64,
+        row: &'static Row,
+        since: Time,
+        ending: Ending,
+        words: &[&[u8]],
+    ) {
+        let before = self.words.len();
+        put_shortened(words, &mut self.words);
+        self.commands.push(Timing { reply, row, since, ending, words_bytes: self.words.len() - before });
+    }
+
+    /// The reply of this number is an error.
+    pub(super) fn fail(&mut self, reply: u64) {
+        let behind = self.commands.partition_point(|command| command.reply <= reply);
+        if let Some(command) = self.commands[..behind].last_mut().filter(|command| command.reply == reply) {
+            command.ending = Ending::Failed;
+        }
+    }
+
+    /// Takes out the commands whose replies stand before this one, and shows them with their words.
+    pub(super) fn take_before(&mut self, reply: u64, look: impl FnOnce(&[Timing], &[u8])) {
+        let open = &self.commands[self.taken.0..];
+        let done = &open[..open.partition_point(|command| command.reply < reply)];
+        look(done, &self.words[self.taken.1..]);
+        self.taken.0 += done.len();
+        self.taken.1 += done.iter().map(|command| command.words_bytes).sum::<usize>();
+        if 2 * self.taken.0 >= self.commands.len() {
+            self.commands.drain(..std::mem::take(&mut self.taken.0));
+            self.words.drain(..std::mem::take(&mut self.taken.1));
+        }
+    }
+
+    /// Gives back the memory of a long pipeline.
+    pub(super) fn trim(&mut self) {
+        if self.commands.is_empty() && self.words.capacity() > SPARE_BYTES_MAX {
+            *self = Timings::default();
+        }
+    }
+}

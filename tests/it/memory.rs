@@ -1,0 +1,65 @@
+//! `maxmemory` on a cluster, and the room of deleted values.
+
+use std::time::{Duration, Instant};
+
+use ringraft_tests::client::{Client, Value};
+use ringraft_tests::poll;
+use ringraft_tests::process::Options;
+
+use super::backups::start;
+use super::import::{connect, lines};
+use super::users::refused;
+
+#[track_caller]
+fn await_info(client: &mut Client, name: &str, wanted: impl std::ops::RangeBounds<u64>) {
+    let mut last = None;
+    let is_so = poll::until(Instant::now() + Duration::from_secs(60), || {
+        let info = lines(client, "INFO").text().unwrap_or_default();
+        last = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
+        last.is_some_and(|last| wanted.contains(&last))
+    });
+    assert!(is_so, "{name}: {last:?}");
+}
+
+#[test]
+fn a_full_cluster_refuses_to_grow_until_a_policy_evicts() {
+    let cluster = start(Options { groups: Some(4), shards: 2, ..Options::default() });
+    let (client, value) = (&mut connect(cluster.address(2)), "v".repeat(1000));
+    lines(client, &(0..1000).map(|key| format!("SET {key} {value};")).collect::<String>());
+    await_info(client, "used_memory_dataset", 1_000_000..);
+    for policy in ["noeviction", "volatile-lru"] {
+        lines(client, &format!("CONFIG SET maxmemory 500k maxmemory-policy {policy}; GET 1; DEL 1"));
+        refused(client, "SET k v", "OOM");
+        refused(client, "EVAL redis.call('set','k',1) 1 k", "OOM");
+    }
+    lines(client, "CONFIG SET maxmemory-policy allkeys-lru; SET k v");
+    for node in 1..=3 {
+        let client = &mut connect(cluster.address(node));
+        await_info(client, "used_memory_dataset", 400_000..=500_000);
+        await_info(client, "evicted_keys", 500..);
+    }
+}
+
+fn snapshot_bytes(path: &std::path::Path) -> u64 {
+    match path.read_dir() {
+        Ok(entries) => entries.flatten().map(|entry| snapshot_bytes(&entry.path())).sum(),
+        Err(_) if path.extension().is_some_and(|end| end == "snap") => {
+            path.metadata().map_or(0, |file| file.len())
+        }
+        Err(_) => 0,
+    }
+}
+
+#[test]
+fn the_room_of_a_large_value_comes_back_without_another_write() {
+    let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
+    let client = &mut connect(cluster.address(1));
+    let members: String = (0..60_000).map(|member| format!(" {member}")).collect();
+    assert_eq!(lines(client, &format!("SADD s{members}")), Value::Integer(60_000));
+    lines(client, "RINGRAFT SNAPSHOT");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    assert!(poll::until(deadline, || snapshot_bytes(&cluster.data(1)) > 1_000_000));
+    lines(client, "DEL s");
+    assert!(poll::until(deadline, || snapshot_bytes(&cluster.data(1)) < 200_000));
+    await_info(client, "ringraft_states_bytes", ..200_000);
+}

@@ -1,0 +1,61 @@
+//! What tools ask: MONITOR, SLOWLOG, LATENCY, the statistics of commands, CLIENT PAUSE.
+
+use std::time::{Duration, Instant};
+
+use ringraft_tests::client::{Client, Value};
+use ringraft_tests::poll;
+use ringraft_tests::process::Options;
+
+use super::backups::start;
+use super::import::{connect, lines};
+use super::users::refused;
+
+/// All strings of a reply.
+fn flat(value: &Value) -> String {
+    value.items().map_or_else(
+        || value.text().unwrap_or_default(),
+        |items| items.iter().map(flat).collect::<Vec<_>>().join(" "),
+    )
+}
+
+#[track_caller]
+fn shows(client: &mut Client, line: &str, part: &str) {
+    let mut last = String::new();
+    let is_shown = poll::until(Instant::now() + Duration::from_secs(30), || {
+        last = flat(&lines(client, line));
+        last.contains(part)
+    });
+    assert!(is_shown, "{line}: {last}");
+}
+
+#[test]
+fn tools_see_the_commands_of_a_node_and_pause_those_of_all() {
+    let cluster = start(Options { groups: Some(1), shards: 2, ..Options::default() });
+    let [tool, monitor, client, far] = &mut [1, 1, 1, 2].map(|node| connect(cluster.address(node)));
+    lines(tool, "CONFIG SET slowlog-log-slower-than 0 latency-monitor-threshold 1; CONFIG RESETSTAT");
+    lines(monitor, "MONITOR");
+    lines(client, "AUTH default secret; SET k a\"b");
+    for end in [r#""AUTH" "(redacted)" "(redacted)""#, r#""SET" "k" "a\"b""#] {
+        assert_eq!(
+            flat(&monitor.receive().expect("a line")).split_once("] ").map(|(_, words)| words),
+            Some(end)
+        );
+    }
+    shows(tool, "SLOWLOG GET", "AUTH (redacted) (redacted)");
+    refused(client, "LPUSH k x", "WRONGTYPE");
+    refused(client, "LPUSH k", "ERR wrong number");
+    shows(tool, "INFO commandstats", "rejected_calls=1,failed_calls=1");
+    shows(tool, "INFO errorstats", "errorstat_WRONGTYPE:count=1");
+    shows(tool, "LATENCY HISTOGRAM lpush", "lpush calls");
+    shows(tool, "SETRANGE large 16000000 x; DEL large; LATENCY LATEST", "command");
+
+    lines(tool, "CLIENT PAUSE 600000 WRITE");
+    far.send(b"EXISTS k\r\nINCR n\r\nINCR n\r\n").expect("it is sent");
+    assert_eq!(far.receive().expect("a read goes on"), Value::Integer(1));
+    shows(&mut connect(cluster.address(2)), "CLIENT LIST", "flags=b");
+    assert_eq!(lines(tool, "EXISTS n"), Value::Integer(0));
+    lines(tool, "CLIENT UNPAUSE");
+    assert_eq!([(); 2].map(|()| far.receive().expect("a reply")), [1, 2].map(Value::Integer));
+    lines(tool, "CLIENT PAUSE 50");
+    assert_eq!(lines(far, "INCR n"), Value::Integer(3));
+}

@@ -1,0 +1,83 @@
+//! Scripts about what holds over all nodes: users, eviction, and the order of blocked clients.
+
+use fastrand::Rng;
+
+use super::script::Script;
+use crate::client::Value;
+use crate::core_sim::trace::Trace;
+
+/// Three nodes at the newest level, on links that lose nothing.
+fn three(random: &mut Rng, trace: Trace) -> Script {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.snapshot_after_bytes, profile.links.lost_per_mille) = (4 << 10, 0);
+    });
+    (0..3).for_each(|machine| script.until_done(machine, "HDEL h f"));
+    script
+}
+
+fn may_read(script: &mut Script, machine: usize, key: usize) -> bool {
+    script.ask(machine, &format!("ACL DRYRUN u GET {key}")) == Some(Value::Simple("OK".into()))
+}
+
+/// A change is in force on a slow node when it is answered, reaches one that was away, and outlasts restarts.
+pub fn users_hold_on_all_nodes(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for slow in 0..3 {
+        // Group 0's leader is late, and the node that asks is not.
+        for through in [(slow + 1) % 3, (slow + 2) % 3] {
+            let key = 3 * slow + through;
+            script.hear_late(slow, through, 100_000);
+            script.until_done(through, &format!("ACL SETUSER u reset +get ~{key}"));
+            let is_in_force = may_read(&mut script, slow, key);
+            script.claim(is_in_force, "a change that is answered is in force");
+        }
+    }
+    script.heal();
+    let away = random.usize(..3);
+    script.cut(&[away]);
+    script.until_done((away + 1) % 3, "ACL SETUSER u resetkeys ~99");
+    (0..3).for_each(|machine| script.save(machine));
+    script.pass(random.u64(..2_000_000));
+    script.heal();
+    for machine in 0..3 {
+        script.restart(machine);
+        script
+            .wait("the last rules", |script| may_read(script, machine, 99) && !may_read(script, machine, 7));
+    }
+    script.end();
+}
+
+/// Through restarts and new leaders the keys stay within the limit, and those without a deadline stay.
+pub fn all_replicas_evict_the_same_keys(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let (order, value) = (["lru", "lfu", "random", "ttl"][random.usize(..4)], "v".repeat(460));
+    script.until_done(0, &format!("CONFIG SET maxmemory 10000 maxmemory-policy volatile-{order}"));
+    for key in 0..60 {
+        let expiry = if key % 6 == 0 { "" } else { " EX 9999" };
+        script.put(random.usize(..3), &format!("k{key}"), &format!("{value}{expiry}"));
+        match random.u8(..20) {
+            0 => script.restart(random.usize(..3)),
+            1 => script.lead(random.usize(..3)),
+            _ => {}
+        }
+    }
+    script.wait("the limit", |script| matches!(script.ask(0, "DBSIZE"), Some(Value::Integer(18..=20))));
+    (0..60).step_by(6).for_each(|key| script.wait_holds(random.usize(..3), &format!("k{key}"), Some(&value)));
+    script.end();
+}
+
+/// Clients of two nodes are served in the order of their coming, though the third, which led, is killed.
+pub fn waiters_keep_their_order(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    script.lead(2);
+    (0..5).for_each(|nth| script.block(random.usize(..2), &format!("BLMOVE q got{nth} LEFT LEFT 0")));
+    script.until_done(2, "RPUSH q 0 1 2 3 4");
+    script.pass(random.u64(..20_000));
+    script.restart(2);
+    for nth in 0..5 {
+        let own = Some(Value::Array(vec![Value::Bulk(nth.to_string().into())]));
+        script
+            .wait("each to get its element", |script| script.ask(0, &format!("LRANGE got{nth} 0 -1")) == own);
+    }
+    script.end();
+}
