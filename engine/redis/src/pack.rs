@@ -1,6 +1,7 @@
 //! Packs: numbers and byte strings one behind the other. A number is LEB128; a string stands behind its length.
 
 /// Appends a number.
+#[inline]
 pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push((number & 0x7f) as u8 | 0x80);
@@ -10,6 +11,7 @@ pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
 }
 
 /// Appends a string.
+#[inline]
 pub fn put(out: &mut Vec<u8>, string: &[u8]) {
     put_number(out, string.len() as u64);
     out.extend_from_slice(string);
@@ -18,7 +20,10 @@ pub fn put(out: &mut Vec<u8>, string: &[u8]) {
 /// The pack of some strings.
 pub fn of<S: AsRef<[u8]>>(strings: impl IntoIterator<Item = S>) -> Vec<u8> {
     let mut out = Vec::new();
-    strings.into_iter().for_each(|string| put(&mut out, string.as_ref()));
+    for string in strings {
+        out.reserve(string.as_ref().len() + 16);
+        put(&mut out, string.as_ref());
+    }
     out
 }
 
@@ -33,7 +38,11 @@ pub(crate) fn replace(bytes: &mut Vec<u8>, range: std::ops::Range<usize>, with: 
 }
 
 /// A copy with room for a small element more.
+#[inline]
 pub(crate) fn editable(bytes: &[u8]) -> Vec<u8> {
+    if bytes.is_empty() {
+        return Vec::new();
+    }
     let mut copy = Vec::with_capacity(bytes.len() + 64);
     copy.extend_from_slice(bytes);
     copy

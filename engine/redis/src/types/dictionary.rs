@@ -156,10 +156,13 @@ impl Dictionary {
             self.len += usize::from(is_new);
             return is_new;
         }
-        let old = self.locate(field).map(|(range, _)| range);
+        let old = self.locate(field).map(|(range, old)| (range, old.len()));
         let is_new = old.is_none();
         match old {
-            Some(old) => pack::replace(&mut self.pack, old, &pack::of([field, value])),
+            Some((old, len)) if len == value.len() => {
+                self.pack[old.end - len..old.end].copy_from_slice(value)
+            }
+            Some((old, _)) => pack::replace(&mut self.pack, old, &pack::of([field, value])),
             None => [field, value].iter().for_each(|string| pack::put(&mut self.pack, string)),
         }
         self.len += usize::from(is_new);

@@ -21,6 +21,7 @@ pub struct Extent {
 }
 
 impl Extent {
+    #[inline]
     pub(crate) fn decode(pack: &mut Pack<'_>) -> Option<Extent> {
         match pack.number()? {
             0 => Some(Extent::default()),
@@ -29,6 +30,7 @@ impl Extent {
     }
 
     /// Begins a collection's encoded form, of which about `more_bytes` follow.
+    #[inline]
     pub(super) fn encode(&self, more_bytes: usize) -> Vec<u8> {
         let mut out = Vec::with_capacity(32 + more_bytes);
         let numbers = if self.id == 0 { &[0][..] } else { &[self.id, self.bytes, self.pages] };
@@ -86,7 +88,8 @@ impl Writer<'_> {
 
     pub(super) fn new_page(&mut self) -> u64 {
         self.extent.pages = self.extent.pages.wrapping_add(1);
-        FIRST_PAGE | self.extent.pages
+        // The store searches by the first bytes of a key.
+        FIRST_PAGE | self.extent.pages.rotate_left(24)
     }
 
     /// Replaces a part that had `old_len` bytes. An empty part is an absent one.

@@ -1,11 +1,22 @@
-//! Lists: a sequence.
+//! Lists: a sequence. A large one has a short one at each end, which stands under its key: so most pushes and pops touch
+//! no part.
 
 use std::ops::Range;
 
-use super::sequence::Sequence;
+use super::extent::Writer;
+use super::sequence::{PAGE_BYTES_MAX, Sequence};
 use super::{Collection, Extent};
 use crate::keyspace::{Keyspace, Parts, Type};
-use crate::pack::Pack;
+use crate::pack::{self, Pack};
+
+/// The sequence at an end has at most so many elements, and bytes.
+const END_LEN_MAX: usize = 48;
+const END_BYTES_MAX: usize = PAGE_BYTES_MAX / 2;
+
+/// The places of the sequences.
+const FRONT: usize = 0;
+const MIDDLE: usize = 1;
+const BACK: usize = 2;
 
 /// An end of a list or of a sorted set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,25 +41,45 @@ impl End {
 #[derive(Clone, Debug, Default)]
 pub struct List {
     extent: Extent,
-    elements: Sequence,
+    pieces: [Sequence; 3],
 }
 
 impl Collection for List {
     const TYPE: Type = Type::List;
 
     fn decode(pack: &mut Pack<'_>) -> Option<List> {
-        Some(List { extent: Extent::decode(pack)?, elements: Sequence::decode(pack)? })
+        let (extent, middle) = (Extent::decode(pack)?, Sequence::decode(pack)?);
+        let [front, back] = if pack.0.is_empty() {
+            Default::default()
+        } else {
+            [Sequence::decode(pack)?, Sequence::decode(pack)?]
+        };
+        Some(List { extent, pieces: [front, middle, back] })
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut out = self.extent.encode(self.elements.inline_bytes());
-        self.elements.encode(&mut out);
+        let [front, middle, back] = &self.pieces;
+        let mut out = self.extent.encode(self.pieces.iter().map(Sequence::inline_bytes).sum());
+        middle.encode(&mut out);
+        if front.len() + back.len() > 0 {
+            front.encode(&mut out);
+            back.encode(&mut out);
+        }
         out
     }
 
     fn len(&self) -> usize {
-        self.elements.len()
+        self.pieces.iter().map(Sequence::len).fold(0, usize::saturating_add)
     }
+}
+
+/// Moves elements from one end of a sequence to the other end of its neighbour.
+fn shift(parts: &mut Writer<'_>, from: &mut Sequence, end: End, count: usize, to: &mut Sequence) {
+    let ranks = end.ranks(count, from.len());
+    let moved = pack::of(from.range(parts.reader(), ranks.clone(), false));
+    from.remove(parts, ranks);
+    let at = if end == End::Front { to.len() } else { 0 };
+    to.splice(parts, at..at, Pack(&moved));
 }
 
 impl List {
@@ -59,7 +90,22 @@ impl List {
         ranks: Range<usize>,
         from: End,
     ) -> impl Iterator<Item = &'a [u8]> {
-        self.elements.range(self.extent.reader(parts), ranks, from == End::Back)
+        let (parts, within) = (self.extent.reader(parts), self.split(&ranks));
+        let order = if from == End::Front { [FRONT, MIDDLE, BACK] } else { [BACK, MIDDLE, FRONT] };
+        let pieces =
+            order.into_iter().map(move |at| (at, within[at].clone())).filter(|(_, ranks)| !ranks.is_empty());
+        pieces.flat_map(move |(at, ranks)| self.pieces[at].range(parts, ranks, from == End::Back))
+    }
+
+    /// Ranks of the list as ranks of each sequence.
+    #[inline]
+    fn split(&self, ranks: &Range<usize>) -> [Range<usize>; 3] {
+        let Range { mut start, mut end } = *ranks;
+        self.pieces.each_ref().map(|piece| {
+            let within = start.min(piece.len())..end.min(piece.len());
+            (start, end) = (start - within.start, end - within.end);
+            within
+        })
     }
 
     /// All elements.
@@ -74,19 +120,48 @@ impl List {
         ranks: Range<usize>,
         new: impl IntoIterator<Item = E>,
     ) {
-        self.elements.splice(&mut self.extent.writer(keys), ranks, new);
+        let ([front, middle, back], parts) = (&mut self.pieces, &mut self.extent.writer(keys));
+        shift(parts, front, End::Back, usize::MAX, middle);
+        shift(parts, back, End::Front, usize::MAX, middle);
+        middle.splice(parts, ranks, new);
     }
 
     /// Removes the elements of some ranks.
     pub fn remove(&mut self, keys: &mut dyn Keyspace, ranks: Range<usize>) {
-        self.splice::<&[u8]>(keys, ranks, []);
+        let (within, len) = (self.split(&ranks), self.len());
+        let (is_of_middle, parts) = (!within[MIDDLE].is_empty(), &mut self.extent.writer(keys));
+        for (piece, ranks) in self.pieces.iter_mut().zip(within).filter(|(_, ranks)| !ranks.is_empty()) {
+            piece.remove(parts, ranks);
+        }
+        // An end that was emptied is filled for the next pops.
+        let [front, middle, back] = &mut self.pieces;
+        if is_of_middle && !middle.is_small() && (ranks.start == 0 || ranks.end >= len) {
+            let (end, piece) = if ranks.start == 0 { (End::Front, front) } else { (End::Back, back) };
+            let next =
+                middle.range(parts.reader(), end.ranks(END_LEN_MAX * 3 / 4, middle.len()), end == End::Back);
+            let fitting = next.scan(END_BYTES_MAX * 3 / 4, |room, element| {
+                room.checked_sub(element.len() + 2).map(|left| *room = left)
+            });
+            let count = fitting.count();
+            shift(parts, middle, end, count, piece);
+        }
     }
 
     /// Adds elements at an end, one after the other.
     pub fn push<E: AsRef<[u8]>>(&mut self, keys: &mut dyn Keyspace, end: End, new: &[E]) {
+        let ([front, middle, back], parts) = (&mut self.pieces, &mut self.extent.writer(keys));
+        let (piece, inner_end) = if end == End::Front { (front, End::Back) } else { (back, End::Front) };
+        let bytes: usize = new.iter().map(|element| element.as_ref().len() + 2).sum();
+        let fits = |piece: &Sequence| {
+            piece.len() + new.len() <= END_LEN_MAX && piece.inline_bytes() + bytes <= END_BYTES_MAX
+        };
+        if !fits(piece) {
+            shift(parts, piece, inner_end, usize::MAX, middle);
+        }
+        let target = if piece.len() > 0 || !middle.is_small() && fits(piece) { piece } else { middle };
         match end {
-            End::Front => self.splice(keys, 0..0, new.iter().rev()),
-            End::Back => self.splice(keys, self.len()..self.len(), new),
+            End::Front => target.splice(parts, 0..0, new.iter().rev()),
+            End::Back => target.splice(parts, target.len()..target.len(), new),
         }
     }
 }

@@ -12,7 +12,7 @@ use super::extent::{Reader, Writer};
 use crate::pack::{self, Pack, put_number};
 
 /// A page has at most so many bytes, unless it is one entry. Tests have small pages, and so have high trees.
-const PAGE_BYTES_MAX: usize = if cfg!(test) { 200 } else { 2048 };
+pub(super) const PAGE_BYTES_MAX: usize = if cfg!(test) { 200 } else { 2048 };
 /// A leaf has at most so many entries, since it is searched from its front.
 const LEAF_LEN_MAX: usize = 128;
 const HEIGHT_MAX: u8 = 32;
@@ -104,6 +104,7 @@ type New<'n> = (usize, &'n [u8]);
 type Children = SmallVec<[[u8; CHILD_BYTES]; 2]>;
 
 impl Sequence {
+    #[inline]
     pub(super) fn decode(pack: &mut Pack<'_>) -> Option<Sequence> {
         let len = pack.number::<isize>()?.unsigned_abs();
         let height = pack.number().filter(|height| *height < HEIGHT_MAX)?;

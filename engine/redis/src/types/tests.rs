@@ -32,8 +32,25 @@ fn a_list_is_a_vector() {
         let start = [0, model.len(), rng.usize(..=model.len())][rng.usize(..3)];
         let end = (start + rng.usize(..most * (1 + step / 3000))).min(model.len());
         let new: Vec<_> = (0..rng.usize(..most)).map(|_| word(&mut rng)).collect();
-        list.splice(&mut keys, start..end, &new);
-        model.splice(start..end, new);
+        match step % 20 {
+            0 => {
+                list.splice(&mut keys, start..end, &new);
+                model.splice(start..end, new);
+            }
+            _ if rng.bool() => {
+                let ranks = if start == model.len() { End::Back.ranks(new.len(), start) } else { start..end };
+                list.remove(&mut keys, ranks.clone());
+                model.drain(ranks);
+            }
+            _ if start == 0 => {
+                list.push(&mut keys, End::Front, &new);
+                model.splice(0..0, new.into_iter().rev());
+            }
+            _ => {
+                list.push(&mut keys, End::Back, &new);
+                model.extend(new);
+            }
+        }
         list = reopened(&keys, &list);
         let ranks = start.saturating_sub(20)..(start + 20).min(model.len());
         assert!(list.range(&keys, ranks.clone(), End::Back).eq(model[ranks].iter().rev()), "{step}");
