@@ -469,6 +469,7 @@ impl Write for Length {
 struct Rest<'o>(&'o mut [u8]);
 
 impl Write for Rest<'_> {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         let (here, rest) = std::mem::take(&mut self.0).split_at_mut(bytes.len());
         here.copy_from_slice(bytes);
@@ -498,16 +499,19 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
+    #[cold]
     fn malformed(&self) -> DecodeError {
         DecodeError::Malformed { offset: self.size - self.rest.len() }
     }
 
+    #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let (array, rest) = self.rest.split_first_chunk().ok_or(self.malformed())?;
+        let (array, rest) = self.rest.split_first_chunk().ok_or_else(|| self.malformed())?;
         self.rest = rest;
         Ok(*array)
     }
 
+    #[inline]
     fn byte(&mut self) -> Result<u8, DecodeError> {
         self.array().map(|[byte]| byte)
     }
@@ -523,14 +527,21 @@ impl<'a> Reader<'a> {
     }
 
     /// A length: at most 32 bits, in its shortest form.
+    #[inline]
     fn length(&mut self) -> Result<usize, DecodeError> {
+        let [short @ ..0x80, rest @ ..] = self.rest else { return self.long_length() };
+        self.rest = rest;
+        Ok((*short).into())
+    }
+
+    fn long_length(&mut self) -> Result<usize, DecodeError> {
         let mut value = 0_u64;
         for shift in (0..35).step_by(7) {
             let byte = self.byte()?;
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 let shortest = shift == 0 || byte != 0;
-                let value = u32::try_from(value).ok().filter(|_| shortest).ok_or(self.malformed())?;
+                let value = u32::try_from(value).ok().filter(|_| shortest).ok_or_else(|| self.malformed())?;
                 return Ok(value as usize);
             }
         }
@@ -568,9 +579,10 @@ impl<'a> Reader<'a> {
         Ok(Batch { time_ms, len, bytes: &start[..start.len() - self.rest.len()] })
     }
 
+    #[inline]
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.length()?;
-        let (bytes, rest) = self.rest.split_at_checked(len).ok_or(self.malformed())?;
+        let (bytes, rest) = self.rest.split_at_checked(len).ok_or_else(|| self.malformed())?;
         self.rest = rest;
         Ok(bytes)
     }

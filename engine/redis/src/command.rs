@@ -105,6 +105,9 @@ impl<'a> Call<'a> {
     /// Names each of its keys, with its database.
     pub(crate) fn for_each_key(&self, mut name: impl FnMut(u8, &'a [u8])) {
         let Some(row) = by_number(self.number) else { return };
+        if row.keys.is_one() && row.name != "move" {
+            return self.args.iter().take(1).for_each(|key| name(self.db, key));
+        }
         let args: SmallVec<[&'a [u8]; 8]> = std::iter::once(&b""[..]).chain(self.args.iter()).collect();
         let other = other_database(row.name, &args);
         for at in row.called(&args).keys.places(&args) {
@@ -321,6 +324,7 @@ pub enum ListIter<'l, 'a> {
 impl<'a> Iterator for ListIter<'_, 'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         match self {
             Self::Slice(args) => args.next().copied(),

@@ -152,9 +152,8 @@ pub fn sip13(bytes: &[u8]) -> u64 {
         round(&mut v);
         v[0] ^= word;
     }
-    let mut last = [0; 8];
-    last[..words.remainder().len()].copy_from_slice(words.remainder());
-    let last = u64::from_le_bytes(last) | (bytes.len() as u64) << 56;
+    let last = words.remainder().iter().rfold(0, |last, byte| last << 8 | u64::from(*byte))
+        | (bytes.len() as u64) << 56;
     v[3] ^= last;
     round(&mut v);
     v[0] ^= last;

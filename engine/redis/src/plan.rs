@@ -262,7 +262,7 @@ fn restricted<'a>(plan: Plan<'a>, session: &Session, is_out_of_memory: bool) -> 
 pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, holds_reads: bool) -> bool {
     let row = args.first().and_then(|name| table::find_in(view, name)).map(|row| row.called(args));
     let may_write = |row: &Row| row.writes() || row.is_led && !row.has("readonly");
-    row.is_some_and(|row| match holds_reads {
+    row.filter(|row| row.takes(args.len())).is_some_and(|row| match holds_reads {
         true => row.full_name != "client|unpause" && !row.has("no_auth"),
         false => transactions::runs_any(session, row, may_write),
     })
@@ -281,6 +281,9 @@ pub fn container<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 /// A command on one key, or on several that must be in one slot.
 pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
     let keys = ask.row.keys;
+    if keys.is_one() && ask.row.blocks.is_none() && ask.args[1].len() <= KEY_BYTES_MAX {
+        return ask.command().map_or(Plan::Done, |command| ask.at_slot(key_slot(ask.args[1]), command));
+    }
     let mut places = keys.places(ask.args);
     let Some(first) = places.next() else {
         return if ask.command().is_some() { syntax_error(ask.out) } else { Plan::Done };

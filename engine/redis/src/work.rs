@@ -178,14 +178,15 @@ pub(crate) fn check(name: &'static str, work: Work, args: &[&[u8]]) -> Result<()
     }
 }
 
-fn known<'a>(call: &'a Call<'_>) -> Option<(&'static Row, Work, Args<'a>)> {
+/// The row and the work of a call, whose name and arguments go into `args`.
+#[inline]
+fn known<'a>(call: &Call<'a>, args: &mut Args<'a>) -> Option<(&'static Row, Work)> {
     let row = by_number(call.number)?;
     let (_, work) = row.work?;
-    let mut args = Args::new();
     args.push(row.name.as_bytes());
-    args.extend(call.args.iter());
-    let called = row.called(&args);
-    (called.takes(args.len()) && (call.writes || !called.writes())).then_some((row, work, args))
+    call.args.iter().for_each(|arg| args.push(arg));
+    let called = row.called(args);
+    (called.takes(args.len()) && (call.writes || !called.writes())).then_some((row, work))
 }
 
 /// Whether this version knows a command: the numbers of its calls, and their arguments.
@@ -202,7 +203,8 @@ pub fn knows(command: &Command<'_>) -> bool {
 }
 
 fn knows_call(call: &Call<'_>) -> bool {
-    known(call).is_some_and(|(row, work, args)| check(row.name, work, &args).is_ok())
+    let mut args = Args::new();
+    known(call, &mut args).is_some_and(|(row, work)| check(row.name, work, &args).is_ok())
 }
 
 /// Carries out a command that the keys may be changed by. False: this version does not know it, and nothing was done.
@@ -212,7 +214,8 @@ pub(crate) fn execute_call(call: &Call<'_>, keys: &mut dyn Keyspace, out: &mut V
 
 /// What a blocking command waits for under each of its keys. `None`: it is no such command.
 pub(crate) fn wants_of(call: &Call<'_>) -> Option<Vec<(Vec<u8>, Want)>> {
-    let (row, work, args) = known(call)?;
+    let mut args = Args::new();
+    let (row, work) = known(call, &mut args)?;
     check(row.name, work, &args).ok()?;
     Some(row.blocks?(&args).ok()??.keys.into_iter().map(|(key, want)| (key.to_vec(), want)).collect())
 }
@@ -225,7 +228,8 @@ pub(crate) fn attempt_call(call: &Call<'_>, keys: &mut dyn Keyspace, skipped: &[
 
 /// False: this version does not know the command, and nothing was done.
 fn run(call: &Call<'_>, keys: Access<'_>, room: Room, skipped: &[bool], out: &mut Vec<u8>) -> bool {
-    let Some((row, work, args)) = known(call) else { return false };
+    let mut args = Args::new();
+    let Some((row, work)) = known(call, &mut args) else { return false };
     let start = out.len();
     let (done, has_looked) = {
         let (keys, log_ms) = match keys {

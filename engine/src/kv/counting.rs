@@ -64,7 +64,17 @@ struct Pass {
 
 impl Kv {
     /// A key has changed that is now there (`after`) or not.
+    #[inline]
     pub(super) fn count(&mut self, db: u8, position: Position, change: Change, after: Option<Weight>) {
+        match (change, after) {
+            (Change::Was(old), Some(new)) if old.expires == new.expires && self.counting.pass.is_none() => {
+                self.counts.weigh(db, old.bytes, new.bytes);
+            }
+            _ => self.count_any(db, position, change, after),
+        }
+    }
+
+    fn count_any(&mut self, db: u8, position: Position, change: Change, after: Option<Weight>) {
         let before = match change {
             Change::New => None,
             Change::Was(weight) => Some(weight),

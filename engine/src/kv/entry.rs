@@ -56,11 +56,41 @@ pub(super) fn map_key(position: Position, key: &[u8]) -> MapKey {
     MapKey::from_vec(long)
 }
 
+/// The key that a command used last, as the map has it. A command that reads and writes its key hashes it once.
+#[derive(Debug)]
+pub(super) struct LastKey {
+    position: Position,
+    /// Eight bytes that end with the saved position, and the key.
+    bytes: Vec<u8>,
+}
+
+impl Default for LastKey {
+    fn default() -> LastKey {
+        LastKey { position: Position::END, bytes: vec![0; 8] }
+    }
+}
+
+impl LastKey {
+    /// The position of a key in a space, and its key of the map.
+    #[inline]
+    #[expect(clippy::big_endian_bytes, reason = "keys are compared as bytes")]
+    pub(super) fn locate(&mut self, space: u16, key: &[u8]) -> (Position, &[u8]) {
+        if self.position.space() != Some(space) || self.bytes[8..] != *key {
+            self.bytes.truncate(8);
+            self.bytes.extend_from_slice(key);
+            self.position = Position::of(key).within(space);
+            self.bytes[..8].copy_from_slice(&self.position.cursor().to_be_bytes());
+        }
+        (self.position, &self.bytes[8 - self.position.to_saved_start().1..])
+    }
+}
+
 /// The head of an entry.
+#[inline]
 pub(super) fn head(kind: Type, expires: Option<NonZeroU64>) -> Head {
-    let mut head = Head::from_slice(&[kind as u8, u8::from(expires.is_some())]);
-    head.extend(expires.into_iter().flat_map(|at| at.get().to_le_bytes()));
-    head
+    let mut head = [kind as u8, u8::from(expires.is_some()), 0, 0, 0, 0, 0, 0, 0, 0];
+    head[2..].copy_from_slice(&expires.map_or(0, NonZeroU64::get).to_le_bytes());
+    Head::from_buf_and_len(head, head_bytes(expires))
 }
 
 /// Saved flag: eight bytes of expiry follow the flags.

@@ -34,8 +34,12 @@ impl Keyspace for Kv {
     }
 
     fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
-        let position = self.databases.position(db, key);
-        self.found(position, key).inspect(|_| self.note_use(position))
+        let mut last_key = self.last_key.borrow_mut();
+        let (position, map_key) = last_key.locate(self.databases.space(db), key);
+        let found = saved_value(self.store.get(map_key).ok()??)
+            .filter(|found| self.databases.is_alive(found.expires))?;
+        self.note_use(position);
+        Some(found)
     }
 
     fn usage(&self, db: u8, key: &[u8]) -> redis::Usage {
@@ -43,20 +47,21 @@ impl Keyspace for Kv {
     }
 
     fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {
-        let position = self.databases.position(db, key);
-        let expires = expires.or_before(|| self.found(position, key)?.expires);
+        let may_expire = self.databases.first_due != Position::END;
+        let expires = expires.or_before(|| may_expire.then(|| self.value(db, key)?.expires)?);
         self.changed(db, key);
-        let (map_key, id) = (map_key(position, key), id_of(kind, bytes));
-        let (before, old_id) = self.store.put(&map_key, (&head(kind, expires), bytes), |seen| {
+        let (position, located) = self.last_key.get_mut().locate(self.databases.space(db), key);
+        let id = id_of(kind, bytes);
+        let (before, old_id) = self.store.put(located, (&head(kind, expires), bytes), |seen| {
             match seen.map(|seen| seen.and_then(saved_value)) {
                 Ok(Some(old)) => (Change::Was(Weight::of(key, old)), Some(old.extent().id)),
                 Ok(None) => (Change::New, Some(0)),
                 Err(NotYet) => (Change::Unknown, None),
             }
         });
-        let old_id = old_id.unwrap_or_else(|| self.owned_id(&map_key));
+        let old_id = old_id.unwrap_or_else(|| self.owned_id(&map_key(position, key)));
         if old_id != id {
-            self.set_owned_id(&map_key, id);
+            self.set_owned_id(&map_key(position, key), id);
             if old_id != 0 {
                 self.discard(old_id);
             }

@@ -3,7 +3,7 @@
 use super::counting::Counting;
 use super::counts::{Counts, HEAD_KEY};
 use super::databases::{Databases, restore_head, save_head};
-use super::entry::{self, map_key, restore_key};
+use super::entry::{self, LastKey, map_key, restore_key};
 use super::eviction::Eviction;
 use super::expiry::Freeing;
 use super::parts::{Sweep, is_of_parts};
@@ -26,10 +26,14 @@ pub(crate) const NAME: &str = "ringraft.kv";
 /// So many keys are fetched ahead at a time. More would push the first ones out of the processor's caches again.
 const TOUCHED_MAX: usize = 256;
 
+/// So many keys stay in the processor's caches, and are not fetched ahead.
+const CACHED_KEYS: usize = 2048;
+
 /// The keys of one group.
 #[derive(Debug)]
 pub struct Kv {
     pub(super) store: Store,
+    pub(super) last_key: RefCell<LastKey>,
     pub(super) counts: Counts,
     pub(super) counting: Counting,
     pub(super) databases: Databases,
@@ -58,6 +62,7 @@ impl Kv {
     pub fn with_memory(slots: Range<u16>, saved_bytes_max: u64) -> Self {
         Self {
             store: Store::new(saved_bytes_max),
+            last_key: RefCell::default(),
             counts: Counts::new(slots),
             counting: Counting::default(),
             databases: Databases::default(),
@@ -236,6 +241,10 @@ impl StateMachine for Kv {
     }
 
     fn prefetch(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
+        // Where there are many groups, they push each other out.
+        if self.len() * usize::from(redis::SLOT_COUNT) < CACHED_KEYS * self.slots().len() {
+            return;
+        }
         let mut spots = Spots::new();
         for command in requests.filter_map(|request| Command::decode(request).ok()) {
             command.for_each_key(|db, key| {

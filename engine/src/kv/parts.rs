@@ -30,10 +30,11 @@ type PartKey = SmallVec<[u8; 24]>;
 #[expect(clippy::big_endian_bytes, reason = "keys are compared as bytes")]
 fn part_key(id: u64, number: u64) -> PartKey {
     let zeros = u8::try_from(id.leading_zeros() / 8).expect("at most 8");
-    let mut key = PartKey::from_slice(&[PARTS + 8 - zeros]);
-    key.extend_from_slice(&id.to_be_bytes()[zeros.into()..]);
-    key.extend_from_slice(&number.to_be_bytes());
-    key
+    let (mut key, at) = ([0; 24], usize::from(9 - zeros));
+    key[0] = PARTS + 8 - zeros;
+    key[1..9].copy_from_slice(&id.wrapping_shl(8 * u32::from(zeros)).to_be_bytes());
+    key[at..at + 8].copy_from_slice(&number.to_be_bytes());
+    PartKey::from_buf_and_len(key, at + 8)
 }
 
 fn owner_key(map_key: &[u8]) -> Vec<u8> {

@@ -118,6 +118,46 @@ impl Parser {
     pub fn next<'a>(&mut self, input: &'a [u8], limits: &Limits) -> Parse<'a> {
         self.progress.run(input, limits)
     }
+
+    /// The quick way for a command that is whole, regular and within the limits: appends its arguments, and answers the
+    /// bytes that it took. `None`: ask [`next`](Self::next).
+    #[inline]
+    pub fn next_whole<'a>(
+        &self,
+        input: &'a [u8],
+        limits: &Limits,
+        args: &mut Vec<&'a [u8]>,
+    ) -> Option<usize> {
+        if self.progress.at + self.progress.searched > 0 || self.progress.skip.is_some() {
+            return None;
+        }
+        let input = &input[..input.len().min(limits.command_bytes_max as usize)];
+        let (count, rest) = short_line(b'*', input).filter(|(count, _)| *count <= limits.args_max)?;
+        let before = args.len();
+        let rest = (0..count).try_fold(rest, |rest, _| {
+            let (len, rest) = short_line(b'$', rest).filter(|(len, _)| *len <= limits.bulk_bytes_max)?;
+            let (arg, rest) = rest.split_at_checked(len as usize)?;
+            args.push(arg);
+            rest.get(2..)
+        });
+        if rest.is_none() {
+            args.truncate(before);
+        }
+        Some(input.len() - rest?.len())
+    }
+}
+
+/// The positive number on a line behind its mark, and what follows the line.
+#[inline]
+fn short_line(mark: u8, input: &[u8]) -> Option<(u32, &[u8])> {
+    let (mut number, mut rest) = (0, input.strip_prefix(&[mark])?);
+    while let [digit @ b'0'..=b'9', behind @ ..] = rest {
+        (number, rest) = (number * 10 + u32::from(digit - b'0'), behind);
+        if !(1..1_000_000).contains(&number) {
+            return None;
+        }
+    }
+    Some((number, rest.strip_prefix(b"\r\n").filter(|_| number > 0)?))
 }
 
 /// Positions of one argument in the input. 32 bits suffice, as [`Limits::command_bytes_max`] has 32.

@@ -24,6 +24,12 @@ fn feed<'a>(pieces: impl IntoIterator<Item = &'a [u8]>, limits: &Limits) -> Outc
     for piece in pieces {
         input.extend_from_slice(piece);
         loop {
+            let mut args = Vec::new();
+            let whole = parser.next_whole(&input, limits, &mut args);
+            assert_eq!(whole.is_none(), args.is_empty());
+            if let Some(consumed) = whole {
+                assert_eq!(parse(&input, limits), Parse::Command { args: args.into(), consumed });
+            }
             let consumed = match parser.next(&input, limits) {
                 Parse::Command { args, consumed } => {
                     outcome.commands.push(args.iter().map(|arg| arg.to_vec()).collect());

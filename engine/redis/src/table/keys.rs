@@ -89,6 +89,12 @@ impl Keys {
         self.first == 0 && self.finder.is_none()
     }
 
+    /// Whether the first argument is the only key.
+    #[inline]
+    pub(crate) fn is_one(&self) -> bool {
+        (self.first, self.last) == (1, 1) && self.finder.is_none()
+    }
+
     /// The keys among a command's arguments.
     pub fn of<'a>(self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + Clone {
         self.places(args).map(|at| args[at])

@@ -81,10 +81,14 @@ impl Clients {
         }
         let (mut used, mut need) = (0, 0);
         while commands_left.min(room.0) > 0 && bytes_left.min(room.1) > 0 && used < input.len() {
-            let (words, quoted, consumed, refused) = match client.parser.next(&input[used..], limits) {
+            let start = parsed.words.len();
+            let parse = match client.parser.next_whole(&input[used..], limits, &mut parsed.words) {
+                Some(consumed) => Parse::Command { args: Default::default(), consumed },
+                None => client.parser.next(&input[used..], limits),
+            };
+            let (words, quoted, consumed, refused) = match parse {
                 Parse::Command { args, consumed } => {
-                    let start = parsed.words.len();
-                    parsed.words.extend_from_slice(&args);
+                    args.iter().for_each(|arg| parsed.words.push(arg));
                     (start..parsed.words.len(), false, consumed, None)
                 }
                 Parse::Quoted { words, consumed } => {
