@@ -101,6 +101,7 @@ pub(crate) struct ShardFacts {
     pub(crate) transfers: TransferFacts,
     key_counts: Mutex<Vec<KeyCount>>,
     call_statistics: Mutex<CallStatistics>,
+    client_ids: Mutex<BTreeSet<u64>>,
 }
 
 /// The node's shared knowledge.
@@ -362,6 +363,12 @@ impl Directory {
     /// What the keys of all groups take at this node.
     pub(crate) fn dataset_bytes(&self) -> u64 {
         self.shards.iter().map(|shard| shard.metrics.dataset_bytes.get()).sum()
+    }
+
+    /// The ids of the open connections of the shard that gives out this one.
+    pub(crate) fn client_ids(&self, id: u64) -> MutexGuard<'_, BTreeSet<u64>> {
+        let shard = u16::try_from(id % u64::from(self.placement.shards)).expect("it is below the shards");
+        self.shard(shard).client_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn journal(&self) -> MutexGuard<'_, Journal> {

@@ -136,6 +136,10 @@ impl ClusterView for View {
         self.directory.access.note_wrong_password(self.now, from.address);
     }
 
+    fn has_client(&self, id: u64) -> bool {
+        self.directory.client_ids(id).contains(&id)
+    }
+
     fn is_out_of_memory(&self) -> bool {
         self.is_out_of_memory
     }
@@ -181,7 +185,7 @@ impl ClusterView for View {
         Statistics {
             uptime: runtime::now().saturating_sub(self.started),
             clients: of("ringraft_clients"),
-            blocked_clients: of("ringraft_blocked_clients"),
+            blocked_clients: of("ringraft_blocked_clients") + of("ringraft_paused_clients"),
             clients_max: self.directory.clients_max(),
             connections_total: of("ringraft_connections_total"),
             rejected_total: of("ringraft_rejected_total"),

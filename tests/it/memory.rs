@@ -43,7 +43,7 @@ fn a_full_cluster_refuses_to_grow_until_a_policy_evicts() {
 fn snapshot_bytes(path: &std::path::Path) -> u64 {
     match path.read_dir() {
         Ok(entries) => entries.flatten().map(|entry| snapshot_bytes(&entry.path())).sum(),
-        Err(_) if path.extension().is_some_and(|end| end == "snap") => {
+        Err(_) if path.extension().is_some_and(|end| end == "run") => {
             path.metadata().map_or(0, |file| file.len())
         }
         Err(_) => 0,

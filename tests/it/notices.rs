@@ -27,4 +27,6 @@ fn a_write_at_one_node_reaches_the_listeners_and_caches_of_another() {
     lines(&mut writer, "SET {h}unread 1; HSET h f v; HDEL h f; SADD h m; PEXPIRE h 50; SET {h}last 1");
     assert_eq!([(); 6].map(|()| next(&mut listener)), ["hset", "hdel", "del", "sadd", "expire", "expired"]);
     assert_eq!([next(&mut cache), next(&mut cache)], ["h", "{h}last"], "a reader is told once");
+    lines(&mut reader, &format!("GET k; CLIENT KILL ID {id}"));
+    super::users::refused(&mut reader, &format!("CLIENT TRACKING ON REDIRECT {id}"), "ERR The client ID");
 }

@@ -61,7 +61,7 @@ fn rights_hold_at_once_on_all_nodes_in_scripts_and_after_a_restart() {
     }
     lines(&mut connect(cluster.address(1)), "AUTH root root-secret; GET a");
     let target = cluster.address(1).to_string();
-    let arguments = ["member", "list", "--user", "root", "--password", "root-secret", "--target", &target];
+    let arguments = ["member", "ls", "--user", "root", "--password", "root-secret", "--target", &target];
     let listed = Command::new(cluster.binary()).args(arguments).output().expect("it runs");
     assert!(listed.status.success(), "{listed:?}");
 }

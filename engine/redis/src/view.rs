@@ -90,6 +90,11 @@ pub trait ClusterView {
     fn note_wrong_password(&self, from: &Session) {
         let _ = from;
     }
+    /// Whether this node has a connection of this id.
+    fn has_client(&self, id: u64) -> bool {
+        let _ = id;
+        true
+    }
     /// Whether the keys take more than `maxmemory`, and none can be evicted.
     fn is_out_of_memory(&self) -> bool {
         false

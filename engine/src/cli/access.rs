@@ -19,7 +19,7 @@ use crate::tls::{certificates, private_key, roots};
 #[derive(Debug, Clone, Default, Args)]
 pub struct AccessArgs {
     /// The user whom a tool logs in as, in place of default
-    #[arg(long, global = true, env = "RINGRAFT_USER", value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME")]
     pub user: Option<String>,
     /// The password of the cluster
     #[arg(long, global = true, env = "RINGRAFT_PASSWORD", hide_env_values = true, value_name = "PASSWORD")]

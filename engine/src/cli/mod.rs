@@ -105,6 +105,9 @@ pub fn main() -> ExitCode {
 }
 
 fn run(command: Command, access: &access::AccessArgs) -> Result<(), Failure> {
+    if access.user.is_some() && matches!(command, Command::Serve(_) | Command::Dev(_) | Command::Demo(_)) {
+        return Err(Failure::usage("--user is for tools that log in to a cluster; ACL SETUSER makes users"));
+    }
     if let Command::Serve(args) = command {
         return serve::run(&args); // it has settings of the same names
     }

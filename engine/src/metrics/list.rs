@@ -51,6 +51,7 @@ metrics! {
         blocking_commands: Gauge, "blocking commands that are under way";
         blocked_clients: Gauge, "those of them that have found nothing and wait";
         tracking_clients: Gauge, "connections with CLIENT TRACKING on";
+        paused_clients: Gauge, "connections whose next command waits for the end of CLIENT PAUSE";
         monitors: Gauge, "connections in MONITOR";
         connections_total: Counter, "connections of clients that were accepted";
         rejected_total: Counter, "connections that were turned away: there were too many, or the node was stopping";

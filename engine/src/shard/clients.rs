@@ -175,6 +175,7 @@ impl Clients {
         let id = self.accepted * shards + u64::from(self.shard);
         let since = self.view.unix_time();
         let mut session = Session::new(id, addresses[0], addresses[1], since);
+        self.directory.client_ids(id).insert(id);
         session.begin(self.view.setup());
         self.make_room_for(session.login, actions);
         let mut client = Box::new(Client::new(now, socket, session));
@@ -308,6 +309,7 @@ impl Clients {
             client.session.end().into_iter().for_each(|change| self.channels.change(client.socket, change));
             client.waiter().into_iter().for_each(|number| self.abandon(number, b""));
             self.untrack(client.session.id);
+            self.directory.client_ids(client.session.id).remove(&client.session.id);
             self.set_monitor(slot, false);
             actions.push(Action::Close { socket: client.socket });
             self.held.change(client.counted, Held::default());

@@ -60,9 +60,11 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         })
         .hints("@connection", "nondeterministic_output")
         .about("", "6.2.0", "A line about this connection"),
-        row("kill", "client|kill", -3, |ask| kill(ask.session.id, &ask.args[2..], ask.out))
-            .flags("admin noscript loading stale")
-            .about("", "2.4.0", "Ends connections, by their address, number, age or kind"),
+        row("kill", "client|kill", -3, kill).flags("admin noscript loading stale").about(
+            "",
+            "2.4.0",
+            "Ends connections, by their address, number, age or kind",
+        ),
         row("list", "client|list", -2, |ask| list(&ask.args[2..], ask.out))
             .flags("admin noscript loading stale")
             .hints("@connection", "nondeterministic_output")
@@ -268,7 +270,8 @@ fn list<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
 }
 
 /// CLIENT KILL: by its old form one connection by its address, and OK; else all that the filters take, and their number.
-fn kill<'a>(own: u64, args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
+fn kill<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let (own, args, out) = (ask.session.id, &ask.args[2..], ask.out);
     if let [address] = *args {
         let address = Some(String::from_utf8_lossy(address).into_owned());
         return Plan::Clients(
@@ -294,6 +297,9 @@ fn kill<'a>(own: u64, args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
                 if let Err(error) = filter.of_kind(value) {
                     return refuse_bytes(out, &[&error]);
                 }
+            }
+            b"USER" if ask.view.setup().user(value).is_none() => {
+                return refuse_bytes(out, &[b"ERR No such user '", value, b"'"]);
             }
             b"USER" => filter.user = Some(value.to_vec()),
             b"MAXAGE" => match parse_integer(value).and_then(|age| u64::try_from(age).ok()) {

@@ -147,7 +147,7 @@ fn set<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, String> {
     let (all, mut change) = (all(view), SetupChange::default());
     let is_first_level = CALLS.allowed_at(view.level()).is_err();
-    for [asked, value] in pairs {
+    for (at, [asked, value]) in pairs.iter().enumerate() {
         let failed = |why: &str| {
             format!("ERR CONFIG SET failed (possibly related to argument '{}') - {why}", text(asked))
         };
@@ -157,6 +157,9 @@ fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, S
                 text(asked)
             ));
         };
+        if pairs[..at].iter().any(|[before, _]| is(before, name)) {
+            return Err(failed("duplicate parameter"));
+        }
         let is_current = current.as_bytes() == *value;
         // The first release accepts these, without an effect.
         if is_first_level

@@ -3,6 +3,7 @@
 use net::resp::reply;
 
 use super::scripting::{FLAGS, READS, as_container, eval, kill, on_all_leaders, on_leader_of};
+use crate::args::is;
 use crate::gather::Gather;
 use crate::plan::{Ask, Plan, container};
 use crate::table::{Front, Keys, Row};
@@ -20,10 +21,7 @@ const fn sub(
     tips: &'static str,
     summary: &'static str,
 ) -> Row {
-    Row::sub(full_name.split_at("function|".len()).1, full_name, arity, front)
-        .flags("noscript")
-        .hints("@scripting", tips)
-        .about("", "7.0.0", summary)
+    super::sub(full_name, arity, "noscript", front).hints("@scripting", tips).about("", "7.0.0", summary)
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -74,7 +72,11 @@ const SUBCOMMANDS: &[Row] = &[
 
 fn change<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     // The first release has no functions, and flushes them.
-    if ask.row.name == "flush" && crate::CALLS.allowed_at(ask.view.level()).is_err() {
+    let is_mode = |arg: &&[u8]| is(arg, "sync") || is(arg, "async");
+    if ask.row.name == "flush"
+        && ask.args[2..].iter().all(is_mode)
+        && crate::CALLS.allowed_at(ask.view.level()).is_err()
+    {
         return ask.ok();
     }
     let gather = if ask.row.name == "load" { Gather::alike } else { Gather::ok };

@@ -40,6 +40,8 @@ pub struct Tracking {
     mode: Mode,
     /// NOLOOP. It hears of its own writes all the same: an entry does not name its client.
     has_no_loop: bool,
+    /// The connection of `redirect` has missed an invalidation, as it is gone.
+    has_lost_redirect: bool,
     /// CLIENT CACHING came before.
     has_opted: bool,
 }
@@ -62,12 +64,14 @@ impl Tracking {
         self.has_opted &= row.name == "multi" || row.full_name.starts_with("client|");
     }
 
-    fn parse(mut options: Options<'_, '_>) -> Result<Tracking, Stop> {
+    fn parse(mut options: Options<'_, '_>, view: &dyn crate::ClusterView) -> Result<Tracking, Stop> {
         let mut asked = Tracking::default();
         while !options.is_empty() {
             if let Some([id]) = options.take("REDIRECT") {
                 let id = u64::try_from(integer(id)?)
-                    .map_err(|_| "ERR The client ID you want redirect to does not exist")?;
+                    .ok()
+                    .filter(|id| view.has_client(*id))
+                    .ok_or("ERR The client ID you want redirect to does not exist")?;
                 if asked.redirect.replace(id).is_some() {
                     return Err("ERR A client can only redirect to a single other client".into());
                 }
@@ -150,6 +154,17 @@ impl Session {
         keys.iter().for_each(|key| reply::bulk(out, key));
     }
 
+    /// The connection that gets its invalidations is gone. Answers what it is told of that.
+    pub fn lose_redirect(&mut self) -> Vec<u8> {
+        self.tracking.iter_mut().for_each(|tracking| tracking.has_lost_redirect = true);
+        let mut out = Vec::new();
+        if self.proto == Proto::Resp3 {
+            reply::push_header(&mut out, 2, self.proto);
+            reply::integer(field(&mut out, "tracking-redir-broken"), self.redirect());
+        }
+        out
+    }
+
     /// What CLIENT GETREDIR answers.
     pub(super) fn redirect(&self) -> i64 {
         self.tracking.as_ref().map_or(-1, |tracking| tracking.redirect.unwrap_or(0).cast_signed())
@@ -164,8 +179,8 @@ fn done<'a>(result: Result<(), Stop>, out: &mut Vec<u8>) -> Plan<'a> {
     Plan::Done
 }
 
-pub(super) fn switch<'a>(Ask { args, session, out, .. }: Ask<'a, '_>) -> Plan<'a> {
-    let asked = Tracking::parse(Options(&args[3..])).and_then(|asked| match args[2] {
+pub(super) fn switch<'a>(Ask { args, session, view, out, .. }: Ask<'a, '_>) -> Plan<'a> {
+    let asked = Tracking::parse(Options(&args[3..]), view).and_then(|asked| match args[2] {
         on if is(on, "ON") => Ok(Some(Box::new(asked.follow(session.tracking.as_deref())?))),
         off if is(off, "OFF") => Ok(None),
         _ => Err(SYNTAX.into()),
@@ -202,6 +217,7 @@ pub(super) fn describe<'a>(Ask { session, out, .. }: Ask<'a, '_>) -> Plan<'a> {
         Mode::OptOut => &["optout", "caching-no"][..=tracking.has_opted.into()],
     });
     flags.extend(tracking.has_no_loop.then_some("noloop"));
+    flags.extend(tracking.has_lost_redirect.then_some("broken_redirect"));
     reply::map_header(out, 3, session.proto);
     reply::set_header(field(out, "flags"), flags.len(), session.proto);
     flags.iter().for_each(|flag| reply::bulk(out, flag.as_bytes()));

@@ -425,7 +425,10 @@ fn keys_that_do_not_expire_say_so() {
         ["number", "short", "long", "none"].map(|key| cluster.line(&format!("OBJECT ENCODING {key}")));
     assert_eq!(encodings, ["$3\r\nint\r\n", "$6\r\nembstr\r\n", "$3\r\nraw\r\n", "$-1\r\n"]);
     assert_eq!(cluster.line("OBJECT REFCOUNT long"), ":1\r\n");
-    assert_eq!(cluster.line("OBJECT IDLETIME long"), "-ERR idle time is not tracked\r\n");
+    assert_eq!(
+        cluster.line("OBJECT IDLETIME long"),
+        "-ERR An LRU maxmemory policy is not selected, idle time not tracked.\r\n"
+    );
     assert_eq!(cluster.line("MEMORY USAGE long SAMPLES 0"), ":132\r\n");
     assert_eq!(cluster.line("MEMORY USAGE none"), "$-1\r\n");
     assert_eq!(cluster.line("MEMORY USAGE long SAMPLES"), "-ERR syntax error\r\n");
@@ -484,7 +487,7 @@ fn help_lists_the_subcommands_that_exist() {
         let title = format!("+{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n");
         assert!(help.contains(&title) && help.contains("\r\n+HELP\r\n"), "{help}");
     }
-    assert!(cluster.line("COMMAND DOCS get").starts_with("*2\r\n$3\r\nget\r\n*6\r\n$7\r\nsummary\r\n"));
+    assert!(cluster.line("COMMAND DOCS get").starts_with("*2\r\n$3\r\nget\r\n*8\r\n$7\r\nsummary\r\n"));
     let count = redis::table::all(&cluster.view).count();
     assert_eq!(cluster.line("COMMAND COUNT"), format!(":{count}\r\n"));
     assert!(cluster.line("COMMAND").starts_with(&format!("*{count}\r\n*10\r\n")));

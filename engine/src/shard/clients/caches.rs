@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redis::{ClientFilter, ClientsAsk};
+use redis::{ClientFilter, ClientsAsk, ClusterView};
 
 use super::Clients;
 
@@ -95,6 +95,12 @@ impl Clients {
     fn invalidate(&mut self, id: u64, keys: Option<Vec<Vec<u8>>>) {
         let Some(&slot) = self.caches.slots.get(&id) else { return };
         match self.table[slot].as_ref().and_then(|client| client.session.tracking.as_ref()?.redirect) {
+            Some(to) if !self.view.has_client(to) => {
+                let Some(client) = &mut self.table[slot] else { return };
+                let message = client.session.lose_redirect();
+                client.tell(&message);
+                self.touch(slot);
+            }
             Some(to) => self.redirected.push(ClientsAsk::Invalidate(ClientFilter::of(to), keys)),
             None => self.tell_invalidation(slot, keys.as_deref()),
         }

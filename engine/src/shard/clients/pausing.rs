@@ -21,9 +21,14 @@ impl Clients {
     }
 
     pub(super) fn end_pause_if_due(&mut self) {
-        if self.pause.take_if(|pause| pause.until <= self.now || self.is_stopping).is_none() {
-            return;
+        let Some(pause) = self.pause else { return };
+        let paused_clients = &self.directory.metrics(self.shard).paused_clients;
+        if self.now < pause.until && !self.is_stopping {
+            return paused_clients
+                .set(self.table.iter().flatten().filter(|client| client.is_paused).count() as u64);
         }
+        paused_clients.set(0);
+        self.pause = None;
         for slot in 0..self.table.len() {
             if self.table[slot].as_mut().is_some_and(|client| std::mem::take(&mut client.is_paused)) {
                 self.touch(slot);
