@@ -18,7 +18,7 @@ use crate::session::{Login, Session};
 use crate::setup::SetupChange;
 use crate::slot::key_slot;
 use crate::table::{self, Row};
-use crate::users::Denial;
+use crate::users::{Denial, User};
 use crate::view::{ClusterView, Leader, Redirect};
 use crate::waiting::Blocked;
 use crate::work::check;
@@ -182,16 +182,18 @@ pub fn plan<'a>(
     if session.tracking.is_none() && !row.is_led && row.name != "exec" {
         return (row.front)(Ask { row, args, session, view, out });
     }
+    // A transaction may log in as somebody else.
+    let user =
+        (is_out_of_memory || !session.user.has_all_rights()).then(|| session.user.with_passwords(Vec::new()));
     let plan = (row.front)(Ask { row, args, session, view, out });
     session.planned = Some((row, true)); // EXEC plans other commands
     if let Some(tracking) = &mut session.tracking {
         tracking.note(row, args);
         tracking.end(row);
     }
-    if is_out_of_memory || !session.user.has_all_rights() {
-        restricted(plan, session, is_out_of_memory)
-    } else {
-        plan
+    match user {
+        Some(user) => restricted(plan, &user, is_out_of_memory),
+        None => plan,
     }
 }
 
@@ -240,7 +242,7 @@ pub(crate) fn check_rights<'a>(
 }
 
 /// Tells the leader that runs a plan's scripts what they may not call.
-fn restricted<'a>(plan: Plan<'a>, session: &Session, is_out_of_memory: bool) -> Plan<'a> {
+fn restricted<'a>(plan: Plan<'a>, user: &User, is_out_of_memory: bool) -> Plan<'a> {
     let (group, command, gather) = match plan {
         Plan::One(Request { group, command, .. }) if command.is_run() => {
             (group, command.to_vec(), Gather::only())
@@ -253,8 +255,7 @@ fn restricted<'a>(plan: Plan<'a>, session: &Session, is_out_of_memory: bool) -> 
         }
         other => return other,
     };
-    let user = session.user.with_passwords(Vec::new()).encode();
-    let bytes = Command::Restricted { user: &user, is_out_of_memory, command: &command }.to_vec();
+    let bytes = Command::Restricted { user: &user.encode(), is_out_of_memory, command: &command }.to_vec();
     Plan::Ask(Asked { group, way: Way::Run, bytes }, gather)
 }
 
@@ -270,7 +271,7 @@ pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, hold
 
 /// Whether a connection that gets messages may ask for it in RESP2, where nothing tells a reply from a message.
 fn is_for_listeners(row: &Row) -> bool {
-    row.name.ends_with("subscribe") || matches!(row.name, "ping" | "quit" | "reset")
+    row.name.ends_with("subscribe") || matches!(row.full_name, "ping" | "quit" | "reset")
 }
 
 /// A command that consists of subcommands only.

@@ -30,6 +30,8 @@ const FIXED: [(&str, &str); 13] = [
 
 /// The password of the user `default`.
 const PASSWORD: &str = "requirepass";
+/// What CONFIG GET shows in its place.
+const HIDDEN: &str = "(hidden)";
 
 /// Settings of things that are not there, with Redis's values. Setting them is accepted and changes nothing.
 const HARMLESS: [(&str, &str); 31] = [
@@ -128,7 +130,7 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         ("port", port.to_string().into()),
         ("tcp-keepalive", runtime::KEEPALIVE.as_secs().to_string().into()),
         // Servers know digests only.
-        (PASSWORD, if view.setup().default_user().passwords().is_empty() { "" } else { "(hidden)" }.into()),
+        (PASSWORD, if view.setup().default_user().passwords().is_empty() { "" } else { HIDDEN }.into()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string().into()),
     ];
     let replicated = view.setup().settings.all().into_iter().map(|(name, value)| (name, value.into()));
@@ -166,6 +168,9 @@ fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, S
             && (is_current || ["latency-", "lfu-", "slowlog-"].iter().any(|start| name.starts_with(start)))
         {
             continue;
+        }
+        if *name == PASSWORD && *value == HIDDEN.as_bytes() {
+            continue; // a tool writes back what it has read
         }
         if *name == PASSWORD {
             let rule =

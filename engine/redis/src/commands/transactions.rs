@@ -81,7 +81,7 @@ const QUEUED_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
 /// Keeps a command between MULTI and EXEC, or refuses it, and answers so. False: the command is to be carried out at once.
 pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &'static Row, out: &mut Vec<u8>) -> bool {
     let Some(transaction) = &mut session.transaction else { return false };
-    match row.name {
+    match row.full_name {
         "exec" | "discard" | "quit" | "reset" => return false,
         "multi" => reply::error(out, format_args!("ERR MULTI calls can not be nested")),
         "watch" => reply::error(out, format_args!("ERR WATCH inside MULTI is not allowed")),

@@ -52,7 +52,7 @@ impl Caller<'_, '_, '_> {
         if !called.takes(args.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
-        if called.has("noscript") {
+        if called.has("noscript") || row.is_led && !row.has("pubsub") {
             return Err(NOT_ALLOWED.into());
         }
         self.check_rights(called, args)?;
@@ -76,7 +76,7 @@ impl Caller<'_, '_, '_> {
         }
         check(row.name, work, args)?;
         let slots = self.act.keys.slots();
-        if row.keys.of(args).any(|key| !slots.contains(&key_slot(key))) {
+        if called.keys.of(args).any(|key| !slots.contains(&key_slot(key))) {
             return Err(
                 "ERR Script attempted to access a key of another group: name all keys behind the script"
                     .into(),

@@ -600,3 +600,22 @@ fn scripts_run_on_the_keys() {
     let reply = many.run(&[b"EVAL", script.as_bytes(), b"1", a.as_bytes()]);
     assert!(reply.starts_with(b"-ERR Script attempted to access a key of another group"));
 }
+
+#[test]
+fn a_script_stays_within_its_user_and_its_group() {
+    let mut cluster = FakeCluster::new(2, Redirect::Proxy);
+    for (script, refusal) in [
+        ("'script','help'", "not allowed"),
+        ("'function','a','b'", "not allowed"),
+        ("'xgroup','create','b','g',0,'mkstream'", "another group"),
+    ] {
+        assert!(cluster.line(&format!("EVAL redis.call({script}) 1 a")).contains(refusal), "{script}");
+    }
+    cluster.line("ACL SETUSER u on nopass ~a +@all");
+    cluster.line("AUTH u any");
+    cluster.line("MULTI");
+    for line in ["EVAL redis.call('get','{a}secret') 1 a", "SLOWLOG RESET", "RINGRAFT IN 0 RESET"] {
+        assert_eq!(cluster.line(line), "+QUEUED\r\n");
+    }
+    assert!(cluster.line("EXEC").starts_with("*3\r\n-ERR The user executing the script"));
+}
