@@ -315,6 +315,8 @@ pub struct Dataset {
     pub expiring: u64,
     /// How many it has evicted.
     pub evicted: u64,
+    /// It is above its share of `maxmemory`, and has keys that may go.
+    pub can_spare: bool,
     /// Large values were deleted, whose room a flush gives back.
     pub wants_flush: bool,
 }

@@ -27,6 +27,8 @@ pub struct Tuning {
     pub settings: crate::settings::Settings,
     /// What the keys of all groups take at this node; 0 where there is no limit.
     pub dataset_bytes: u64,
+    /// Whether some group is above its share of the limit and has keys that may go.
+    pub some_can_spare: bool,
     /// This node's monotonic clock.
     pub now_ms: u64,
     /// Whether to tell which keys change.

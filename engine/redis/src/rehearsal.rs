@@ -132,8 +132,17 @@ impl<'k> Rehearsal<'k> {
     }
 
     /// The value of a key of the base that is still there.
-    fn of_base(&self, base: u8, key: &[u8]) -> Option<Value<'_>> {
-        let value = self.base.value(base, key)?;
+    fn find(&self, db: u8, key: &[u8], is_use: bool) -> Option<Value<'_>> {
+        let database = &self.databases[usize::from(db)];
+        let Some(changed) = database.find(Position::of(key), key) else {
+            return self.of_base(database.base?, key, is_use);
+        };
+        let kept = changed.value.as_ref().filter(|kept| self.is_alive(kept.expires))?;
+        Some(Value { kind: kept.kind, bytes: &kept.value, expires: kept.expires })
+    }
+
+    fn of_base(&self, base: u8, key: &[u8], is_use: bool) -> Option<Value<'_>> {
+        let value = if is_use { self.base.value(base, key) } else { self.base.peek(base, key) }?;
         if !self.is_alive(value.expires) {
             self.missed_expired.set(true);
             return None;
@@ -172,7 +181,7 @@ impl<'k> Rehearsal<'k> {
     fn at<'s>(&'s self, db: u8, position: Position, base: KeysAt<'s>) -> KeysAt<'s> {
         let database = &self.databases[usize::from(db)];
         let is_left = |key: &&[u8]| {
-            let of_base = || database.base.and_then(|base| self.of_base(base, key)).is_some();
+            let of_base = || database.base.and_then(|base| self.of_base(base, key, false)).is_some();
             database.find(position, key).is_none() && of_base()
         };
         let mut keys: KeysAt<'_> = base.into_iter().filter(is_left).collect();
@@ -220,16 +229,11 @@ impl Keyspace for Rehearsal<'_> {
     fn remove_expired(&mut self) {}
 
     fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
-        let database = &self.databases[usize::from(db)];
-        let Some(changed) = database.find(Position::of(key), key) else {
-            return self.of_base(database.base?, key);
-        };
-        let kept = changed.value.as_ref().filter(|kept| self.is_alive(kept.expires))?;
-        Some(Value { kind: kept.kind, bytes: &kept.value, expires: kept.expires })
+        self.find(db, key, false)
     }
 
     fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
-        self.peek(db, key).inspect(|value| self.works(value.bytes.len() as u64))
+        self.find(db, key, true).inspect(|value| self.works(value.bytes.len() as u64))
     }
 
     fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {

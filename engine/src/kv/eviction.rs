@@ -66,16 +66,23 @@ fn share(of: u64, part: u64, whole: u64) -> u64 {
 }
 
 impl Kv {
-    /// The policy, if this group is to evict. While any key may go, a group within its share of the limit keeps all.
+    /// The policy, if this group is to evict. It keeps its share of the limit while another one can spare keys.
     pub(super) fn due_eviction(&self) -> Option<Policy> {
         let Tuning { settings, now_ms, .. } = &self.tuning;
         let policy = settings
             .policy
             .filter(|_| self.tuning.excess_bytes() > 0 && *now_ms >= self.eviction.retry_at_ms.get())?;
-        let own_share = share(settings.dataset_bytes_max, self.slots().len() as u64, SLOT_COUNT.into());
-        let has_keys =
-            if policy.is_volatile { self.counts.expiring() > 0 } else { self.counts.bytes() >= own_share };
-        has_keys.then_some(policy)
+        let has_keys = !policy.is_volatile || self.counts.expiring() > 0;
+        (self.can_spare() || has_keys && !self.tuning.some_can_spare).then_some(policy)
+    }
+
+    /// Whether it takes more than its even share of the limit, and has keys that may go.
+    pub(super) fn can_spare(&self) -> bool {
+        let settings = &self.tuning.settings;
+        settings.dataset_bytes_max > 0
+            && settings.policy.is_some_and(|policy| !policy.is_volatile || self.counts.expiring() > 0)
+            && self.counts.bytes()
+                >= share(settings.dataset_bytes_max, self.slots().len() as u64, SLOT_COUNT.into())
     }
 
     /// The command that evicts this group's part of the excess.
@@ -87,8 +94,8 @@ impl Kv {
         let count = share(self.len() as u64, wanted_bytes, self.counts.bytes());
         let count = count.clamp(SAMPLED_MIN, (KEYS_MIN + 2 * self.eviction.writes).min(KEYS_MAX));
         let each = self.eviction.usages(|_| self.tuning.settings.samples as u64).unwrap_or(1);
-        let (Ok(mut sample) | Err(mut sample)) =
-            self.store.resident_only(|| self.sample(policy, count * each));
+        let mut sample = self.sample(policy, count * each);
+        let count = count.min((sample.len() as u64).div_ceil(each));
         sample.sort_by_cached_key(|(position, ..)| match self.usage_at(*position) {
             Usage::Idle(ms) => u64::MAX - ms,
             Usage::Frequency(count) => count.into(),
@@ -133,11 +140,11 @@ impl Kv {
             }
             let deadlines =
                 self.go_round(&self.eviction.deadline_hand, self.databases.first_due..Position::END, count);
-            let positions = deadlines.filter_map(|(_, of, _)| Some(Position::from_saved(of)?.0));
-            return positions
+            let positions = deadlines.into_iter().filter_map(|(_, of, _)| Some(Position::from_saved(of)?.0));
+            let keys = positions
                 .flat_map(|at| self.values_from(at).take_while(move |found| found.0 == at))
-                .filter(may_go)
-                .collect();
+                .filter(may_go);
+            return self.store.resident_only(|| keys.collect()).unwrap_or_else(|some| some);
         }
         let of_databases = self.counts.by_database().flat_map(|of| {
             let [start, end] = [0, SLOT_COUNT]
@@ -151,21 +158,22 @@ impl Kv {
         of_databases.filter(may_go).collect()
     }
 
-    /// The next `count` entries of a range behind a hand, which moves on and goes round.
-    fn go_round<'k>(
-        &'k self,
-        hand: &'k Cell<u64>,
-        range: std::ops::Range<Position>,
-        count: u64,
-    ) -> impl Iterator<Item = Candidate<'k>> {
+    /// The next `count` entries of a range behind a hand, which moves on and goes round. They end at a block that is not in memory.
+    fn go_round(&self, hand: &Cell<u64>, range: std::ops::Range<Position>, count: u64) -> Vec<Candidate<'_>> {
         let at =
             Some(Position::from_cursor(hand.get())).filter(|at| range.contains(at)).unwrap_or(range.start);
-        let halves = [at..range.end, range.start..at].into_iter();
-        let entries =
-            halves.flat_map(|half| self.values_from(half.start).take_while(move |found| found.0 < half.end));
-        entries
-            .take(count.try_into().unwrap_or(usize::MAX))
-            .inspect(|found| hand.set(found.0.next().cursor()))
+        let mut found = Vec::new();
+        for half in [at..range.end, range.start..at] {
+            let left = usize::try_from(count).unwrap_or(usize::MAX) - found.len();
+            let walk = || {
+                found.extend(self.values_from(half.start).take_while(|entry| entry.0 < half.end).take(left))
+            };
+            if left == 0 || self.store.resident_only(walk).is_err() {
+                break;
+            }
+        }
+        hand.set(found.last().map_or(at, |last| last.0.next()).cursor());
+        found
     }
 
     pub(super) fn evict(&mut self, keys: &List<'_>, is_volatile: bool) {
@@ -191,7 +199,7 @@ mod tests {
         let run = |line| {
             let kv = &mut cluster.groups[0];
             let (settings, now_ms) = (cluster.view.setup.settings, kv.tuning.now_ms + 10);
-            kv.tune(Tuning { settings, dataset_bytes: kv.counts.bytes(), now_ms, tells_changes: false });
+            kv.tune(Tuning { settings, dataset_bytes: kv.counts.bytes(), now_ms, ..Tuning::default() });
             cluster.line(line)
         };
         lines.split(';').map(run).fold(String::new(), |_, reply| reply)

@@ -212,7 +212,7 @@ impl StateMachine for Kv {
     }
 
     fn look_ahead_at(&self, _entry: EntryId, level: Level, command: &[u8]) {
-        let reads_all = level < ESTIMATES.needs;
+        let reads_all = level < ESTIMATES.needs || self.tuning.settings.dataset_bytes_max > 0;
         match Command::decode(command) {
             Ok(Command::Time { ms }) => self.look_at_due(ms),
             Ok(Command::Evict { ms, keys, .. }) => {
@@ -371,6 +371,7 @@ impl StateMachine for Kv {
             wants_flush: self.sweep.is_none() && self.store.wants_flush(bytes),
             expiring: self.counts.expiring(),
             evicted: self.eviction.total,
+            can_spare: self.can_spare(),
         }
     }
 

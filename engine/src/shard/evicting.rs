@@ -11,12 +11,13 @@ impl<D: Disk> Shard<D> {
         let now = replica.machine.look(|machine| machine.dataset()).unwrap_or_default();
         let before = std::mem::replace(&mut replica.dataset, now);
         let metrics = self.directory.metrics(self.shard);
-        metrics
-            .dataset_bytes
-            .set(metrics.dataset_bytes.get().wrapping_sub(before.bytes).wrapping_add(now.bytes));
-        metrics
-            .expiring_keys
-            .set(metrics.expiring_keys.get().wrapping_sub(before.expiring).wrapping_add(now.expiring));
+        for (sum, before, now) in [
+            (&metrics.dataset_bytes, before.bytes, now.bytes),
+            (&metrics.expiring_keys, before.expiring, now.expiring),
+            (&metrics.groups_over_share, before.can_spare.into(), now.can_spare.into()),
+        ] {
+            sum.set(sum.get().wrapping_sub(before).wrapping_add(now));
+        }
         metrics.evicted_keys.set(metrics.evicted_keys.get() + now.evicted.saturating_sub(before.evicted));
     }
 
@@ -32,9 +33,19 @@ impl<D: Disk> Shard<D> {
             && replica.due_ms == 0
             && replica.raft.is_leader()
             && replica.time.index.0 == 0
+            && !self.log.is_stuck()
         {
             self.late.push(number);
             self.more = true;
+        }
+    }
+
+    /// Tells all replicas of another limit. None evicts by it before the sums say who can spare keys.
+    pub(super) fn retune(&mut self) {
+        let tuning = redis::notice::Tuning { dataset_bytes: 0, ..self.tuning() };
+        for number in 0..self.replicas.len() {
+            self.replicas[number].machine.change(|machine| machine.tune(tuning));
+            self.follow_dataset(number);
         }
     }
 
@@ -42,7 +53,7 @@ impl<D: Disk> Shard<D> {
         self.clients.valid().setup.settings.dataset_bytes_max > 0
     }
 
-    /// Both for the groups that apply nothing.
+    /// Looks after the groups that apply nothing.
     pub(super) fn evict_if_due(&mut self) {
         (0..self.replicas.len()).for_each(|number| self.follow_dataset(number));
         if self.has_memory_limit() {

@@ -85,6 +85,7 @@ impl Replica {
     /// Reads in front of writes wait with them; the others can be asked elsewhere.
     pub(crate) fn stepped_down(&mut self) {
         self.disks.clear();
+        self.time.index = raft::Index::ZERO; // that entry may never be applied
         let newest = self.waiters.newest();
         self.reads.undecide(|at| has_write_behind(at, newest));
         let reads = self.left.keep(self.reads.take_all(), newest);

@@ -89,7 +89,7 @@ impl<D: Disk> Shard<D> {
         let had_memory_limit = self.has_memory_limit();
         self.clients.adopt_setup(&mut self.actions);
         if had_memory_limit || self.has_memory_limit() {
-            (0..self.replicas.len()).for_each(|number| self.offer_eviction(number));
+            self.retune();
         }
         self.confirm_setup();
         let awaited =

@@ -18,6 +18,8 @@ impl<D: Disk> Shard<D> {
         Tuning {
             settings,
             dataset_bytes: if has_limit { self.directory.dataset_bytes() } else { 0 },
+            some_can_spare: has_limit
+                && self.directory.shards().iter().any(|shard| shard.metrics.groups_over_share.get() > 0),
             now_ms: self.now.0 / 1000,
             tells_changes: (0..self.directory.placement.shards).any(tracks),
         }
