@@ -54,6 +54,11 @@ fn tools_see_the_commands_of_a_node_and_pause_those_of_all() {
     assert_eq!(far.receive().expect("a read goes on"), Value::Integer(1));
     shows(&mut connect(cluster.address(2)), "CLIENT LIST", "flags=b");
     assert_eq!(lines(tool, "EXISTS n"), Value::Integer(0));
+    let mut leaving = connect(cluster.address(1));
+    leaving.send(b"INCR n\r\n").expect("it is sent");
+    shows(tool, "INFO clients", "blocked_clients:1");
+    drop(leaving);
+    shows(tool, "INFO clients", "blocked_clients:0");
     lines(tool, "CLIENT UNPAUSE");
     assert_eq!([(); 2].map(|()| far.receive().expect("a reply")), [1, 2].map(Value::Integer));
     lines(tool, "CLIENT PAUSE 50");

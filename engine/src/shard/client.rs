@@ -391,8 +391,9 @@ impl Client {
         let input_bytes = if self.session.login == Login::Missing { STRANGER_BYTES } else { INPUT_BYTES };
         let waits_for_more = self.input.len() < self.input.need().max(input_bytes);
         // A suspended client is read, so that its leaving is noticed.
-        let read =
-            self.lingers || self.is_deaf || (self.has_room() || self.suspended.is_some()) && waits_for_more;
+        let read = self.lingers
+            || self.is_deaf
+            || (self.has_room() || self.suspended.is_some() || self.is_paused) && waits_for_more;
         if read != self.reading && (!self.closing || self.lingers) && !self.ended {
             self.reading = read;
             let socket = self.socket;
@@ -444,7 +445,7 @@ impl Client {
 
     /// True when everything owed is sent and the connection was to be closed then.
     pub(super) fn is_done(&self) -> bool {
-        let asked_all = self.ended && !self.input.is_ready();
+        let asked_all = self.ended && (!self.input.is_ready() || self.is_paused);
         (self.closing || asked_all) && self.is_owed_nothing()
     }
 
