@@ -294,3 +294,17 @@ fn hyperloglogs_and_places_are_those_of_redis() {
         GEORADIUS_RO g 0 0 1 m STORE x; GEORADIUSBYMEMBER g x 1 m; GEORADIUSBYMEMBER none x 1 m; GEOSEARCH g BYBOX 1 1 m ASC;
         GEOADD g 180 85.05112878 edge; GEOPOS g edge; GEOHASH g edge; GEOSEARCHSTORE out none FROMMEMBER x BYRADIUS 1 m; EXISTS out");
 }
+
+#[test]
+fn a_key_that_migrates_onto_itself_stays() {
+    let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
+    let (client, port) = (&mut connect(cluster.address(1)), cluster.address(1).port());
+    lines(client, "SET k v");
+    super::users::refused(
+        client,
+        &format!("MIGRATE 127.0.0.1 {port} k 0 9000 REPLACE"),
+        "ERR a key or its leader changed",
+    );
+    assert_eq!(lines(client, &format!("MIGRATE 127.0.0.1 {port} k 1 9000; EXISTS k")), Value::Integer(0));
+    assert_eq!(lines(client, "SELECT 1; EXISTS k"), Value::Integer(1));
+}

@@ -1,6 +1,7 @@
 //! MIGRATE, without I/O: the group dumps the keys, the target restores them, the group removes them.
 //!
-//! The group serves other clients meanwhile. So it removes a key only if value and deadline are still those that were sent.
+//! The group serves other clients meanwhile. So the keys are watched, and stay if one is written: by a client, or by
+//! the target, if that is this cluster.
 
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use raft::GroupId;
 use super::stored::dump;
 use crate::args::{Options, integer};
 use crate::command::{Call, Command, List};
-use crate::keyspace::Value;
 use crate::plan::{Ask, Asked, Plan, Way, on_keys};
 use crate::table::{Keys, Movable, Places};
 use crate::work::{Job, Stop};
@@ -20,12 +20,12 @@ pub(crate) const NUMBER: u16 = 206;
 pub(crate) const KEYS: Keys =
     Keys::range(3, 3, 1).found_by(places, &[Movable::Keyword { word: "KEYS", from: -2, last: -1, limit: 0 }]);
 
-/// The group's two steps. Their names stand in the place of the port, and the keys' fingerprints in that of the host.
+/// Stands in the place of the port when the group is to dump the keys.
 const READ: &[u8] = b"read";
-const REMOVE: &[u8] = b"remove";
 
-/// The checksum of a key's payload, and its deadline.
-const FINGERPRINT_BYTES: usize = 16;
+const CHANGED: &[u8] =
+    b"-ERR a key or its leader changed while it was sent, and all were kept: repeat with REPLACE\r\n";
+
 /// The longest line that the target may answer.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -69,44 +69,24 @@ fn places(args: &[&[u8]]) -> Places {
     Choices::parse(args).map_or(3..args.len().min(4), |choices| choices.keys).collect()
 }
 
-fn fingerprint(value: Value<'_>, payload: &[u8]) -> Vec<u8> {
-    [&payload[payload.len() - 8..], &value.expires.map_or(0, u64::from).to_le_bytes()].concat()
-}
-
-/// The group's steps. READ answers name, time to live, payload and fingerprint of each key that exists.
+/// Answers name, time to live and payload of each key that exists.
 pub(crate) fn work(job: &mut Job<'_>) -> Result<(), Stop> {
     let (args, db, now_ms, room) = (job.args, job.db, job.now_ms, job.room);
     let names: Vec<&[u8]> = Choices::parse(args)?.keys.map(|at| job.key(at)).collect::<Result<_, _>>()?;
     let (_target_db, _timeout) = (job.integer(4)?, job.integer(5)?);
-    let (keys, out) = job.write()?;
-    match args[2] {
-        READ => {
-            let found: Vec<_> = names.iter().filter_map(|name| Some((name, keys.value(db, name)?))).collect();
-            reply::array_header(out, 4 * found.len());
-            found.into_iter().try_for_each(|(name, value)| {
-                let ttl = value.expires.map_or(0, |at| at.get().saturating_sub(now_ms).max(1)).to_string();
-                let payload = dump(value, keys)?;
-                for word in [name, ttl.as_bytes(), &payload, &fingerprint(value, &payload)] {
-                    reply::bulk(out, word);
-                }
-                room.check(out)
-            })
-        }
-        REMOVE => {
-            let mut outcome = Ok(());
-            for (name, sent) in names.iter().zip(args[1].chunks(FINGERPRINT_BYTES)) {
-                let Some(value) = keys.peek(db, name) else { continue };
-                if dump(value, keys).is_ok_and(|payload| fingerprint(value, &payload) == sent) {
-                    keys.delete(db, name);
-                } else {
-                    outcome =
-                        Err("ERR a key changed while it was sent, and was kept: repeat with REPLACE".into());
-                }
-            }
-            outcome.map(|()| reply::ok(out))
-        }
-        _ => Err("ERR MIGRATE is not allowed in a transaction or a script".into()),
+    let (keys, out) = job.read()?;
+    if args[2] != READ {
+        return Err("ERR MIGRATE is not allowed in a transaction or a script".into());
     }
+    let found: Vec<_> = names.iter().filter_map(|name| Some((name, keys.value(db, name)?))).collect();
+    reply::array_header(out, 3 * found.len());
+    found.into_iter().try_for_each(|(name, value)| {
+        let ttl = value.expires.map_or(0, |at| at.get().saturating_sub(now_ms).max(1)).to_string();
+        for word in [name, ttl.as_bytes(), &dump(value, keys)?[..]] {
+            reply::bulk(out, word);
+        }
+        room.check(out)
+    })
 }
 
 /// What a node does next for a migration.
@@ -134,6 +114,7 @@ pub enum Fault {
 #[derive(Debug, Default)]
 enum Phase {
     #[default]
+    Watching,
     Reading,
     Sending,
     Removing,
@@ -150,15 +131,17 @@ pub struct Migration {
     pub timeout: Duration,
     group: GroupId,
     db: u8,
+    /// The number of its watch.
+    token: u64,
     names: Vec<Vec<u8>>,
     copies: bool,
     replaces: bool,
     phase: Phase,
     /// AUTH and SELECT, and how many of their replies are missing.
     greeting: (Vec<u8>, usize),
-    /// The names and fingerprints of the keys whose replies are missing, the last one first.
-    sent: Vec<(Vec<u8>, Vec<u8>)>,
-    restored: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The keys whose replies are missing, the last one first.
+    sent: Vec<Vec<u8>>,
+    restored: Vec<Vec<u8>>,
     /// The target's incomplete line.
     line: Vec<u8>,
     error: Option<String>,
@@ -172,12 +155,12 @@ fn encode(out: &mut Vec<u8>, words: &[&[u8]]) {
 impl Migration {
     /// Reads a client's command. `None`: it is refused or redirected, and the reply is written.
     pub fn plan(ask: Ask<'_, '_>) -> Option<Migration> {
-        let (args, db) = (ask.args, ask.session.db);
+        let (args, db, token) = (ask.args, ask.session.db, ask.session.next_token());
         let Plan::One(request) = on_keys(ask) else { return None };
-        Some(Migration::new(request.group, db, args).expect("the arguments were checked"))
+        Some(Migration::new(request.group, db, token, args).expect("the arguments were checked"))
     }
 
-    fn new(group: GroupId, db: u8, args: &[&[u8]]) -> Result<Migration, Stop> {
+    fn new(group: GroupId, db: u8, token: u64, args: &[&[u8]]) -> Result<Migration, Stop> {
         let Choices { copies, replaces, login, keys } = Choices::parse(args)?;
         let mut greeting = (Vec::new(), 0);
         for command in [&login[..], &[b"SELECT", args[4]]].into_iter().filter(|command| !command.is_empty()) {
@@ -196,6 +179,7 @@ impl Migration {
             names: args[keys].iter().map(|name| name.to_vec()).collect(),
             group,
             db,
+            token,
             copies,
             replaces,
             greeting,
@@ -209,13 +193,16 @@ impl Migration {
 
     /// The first step.
     pub fn start(&self) -> Step {
-        self.ask(READ, b"", &self.names)
+        let names: Vec<&[u8]> = self.names.iter().map(Vec::as_slice).collect();
+        let bytes = Command::Watch { token: self.token, db: self.db, keys: List::slice(&names) }.to_vec();
+        Step::Ask(Asked { group: self.group, way: Way::Read, bytes })
     }
 
-    fn ask(&self, step: &[u8], fingerprints: &[u8], names: &[Vec<u8>]) -> Step {
-        let args: Vec<&[u8]> = [fingerprints, step, b"", b"0", b"0", b"KEYS"]
+    fn read(&mut self) -> Step {
+        self.phase = Phase::Reading;
+        let args: Vec<&[u8]> = [b"", READ, b"", b"0", b"0", b"KEYS"]
             .into_iter()
-            .chain(names.iter().map(Vec::as_slice))
+            .chain(self.names.iter().map(Vec::as_slice))
             .collect();
         let call = Call { time_ms: 0, writes: true, db: self.db, number: NUMBER, args: List::slice(&args) };
         Step::Ask(Asked { group: self.group, way: Way::Run, bytes: Command::Run(call).to_vec() })
@@ -224,11 +211,13 @@ impl Migration {
     /// Takes the group's reply, or the next bytes from the target. `None`: more must arrive from the target.
     pub fn hear(&mut self, bytes: &[u8]) -> Option<Step> {
         match self.phase {
+            Phase::Watching | Phase::Removing if bytes.starts_with(b"-") => Some(self.reply(bytes)),
+            Phase::Watching => Some(self.read()),
             Phase::Reading => Some(self.send(bytes)),
             Phase::Sending => {
                 bytes.split_inclusive(|byte| *byte == b'\n').find_map(|piece| self.hear_target(piece))
             }
-            Phase::Removing => Some(self.reply(bytes)),
+            Phase::Removing => Some(self.reply(if bytes == b"*-1\r\n" { CHANGED } else { b"+OK\r\n" })),
         }
     }
 
@@ -246,12 +235,11 @@ impl Migration {
     fn send(&mut self, dumped: &[u8]) -> Step {
         let Ok(Some((Reply::Array(words), _))) = read_reply(dumped) else { return self.reply(dumped) };
         let mut request = std::mem::take(&mut self.greeting.0);
-        for key in words.chunks(4) {
-            if let [Reply::Bulk(name), Reply::Bulk(ttl), Reply::Bulk(payload), Reply::Bulk(fingerprint)] = key
-            {
+        for key in words.chunks(3) {
+            if let [Reply::Bulk(name), Reply::Bulk(ttl), Reply::Bulk(payload)] = key {
                 let command: [&[u8]; 5] = [b"RESTORE", name, ttl, payload, b"REPLACE"];
                 encode(&mut request, &command[..4 + usize::from(self.replaces)]);
-                self.sent.push((name.clone(), fingerprint.clone()));
+                self.sent.push(name.clone());
             }
         }
         self.sent.reverse();
@@ -284,12 +272,15 @@ impl Migration {
 
     fn remove(&mut self) -> Step {
         self.phase = Phase::Removing;
-        let (names, fingerprints): (Vec<_>, Vec<_>) = self.restored.drain(..).unzip();
+        let names: Vec<&[u8]> = self.restored.iter().map(Vec::as_slice).collect();
         if self.copies || names.is_empty() {
-            self.reply(b"+OK\r\n")
-        } else {
-            self.ask(REMOVE, &fingerprints.concat(), &names)
+            return self.reply(b"+OK\r\n");
         }
+        let (number, _) =
+            crate::table::find(b"del").and_then(|row| row.work).expect("it stands in the table");
+        let delete = Call { time_ms: 0, writes: true, db: self.db, number, args: List::slice(&names) };
+        let bytes = crate::codec::encode_exec(self.token, std::iter::once(delete));
+        Step::Ask(Asked { group: self.group, way: Way::Run, bytes })
     }
 
     /// The first error, or else `otherwise`.
@@ -308,31 +299,34 @@ mod tests {
     use super::*;
     use crate::test_keys::TestKeys;
 
-    /// Migrates the keys a and b while `meanwhile` runs. Answers the client's reply and the keys that are left.
-    fn migrate(options: &str, target: &str, meanwhile: &str) -> (String, String) {
+    /// Migrates the keys a and b while one `is_written`, or none. Answers the client's reply and the keys that are left.
+    fn migrate(options: &str, target: &str, is_written: bool) -> (String, String) {
         let mut keys = TestKeys::default();
         keys.run("mset a 1 b 2");
         let line = format!("migrate localhost 1  0 10 {options}");
         let mut migration =
-            Migration::new(GroupId(1), 0, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap();
+            Migration::new(GroupId(1), 0, 7, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+                .unwrap();
         let mut step = migration.start();
         loop {
             step = match step {
                 Step::Ask(asked) => {
-                    let (Ok(Command::Run(call)), mut out) = (Command::decode(&asked.bytes), Vec::new())
-                    else {
-                        panic!("no run")
-                    };
-                    assert!(crate::work::execute_call(&call, &mut keys, &mut out));
+                    let mut out = Vec::new();
+                    match Command::decode(&asked.bytes).unwrap() {
+                        Command::Watch { token: 7, .. } => reply::ok(&mut out),
+                        Command::Run(call) => assert!(crate::work::execute_call(&call, &mut keys, &mut out)),
+                        Command::Exec { watch: 7, .. } if is_written => out.extend(b"*-1\r\n"),
+                        Command::Exec { watch: 7, batch } => {
+                            assert!(crate::execute(&mut keys, &Command::Batch(batch), &mut out))
+                        }
+                        other => panic!("{other:?}"),
+                    }
                     migration.hear(&out).unwrap()
                 }
-                Step::Send(_) => {
-                    keys.run(meanwhile);
-                    target
-                        .bytes()
-                        .find_map(|byte| migration.hear(&[byte]))
-                        .unwrap_or_else(|| migration.fail(Fault::Reading))
-                }
+                Step::Send(_) => target
+                    .bytes()
+                    .find_map(|byte| migration.hear(&[byte]))
+                    .unwrap_or_else(|| migration.fail(Fault::Reading)),
                 Step::Reply(reply) => {
                     let left =
                         ["a", "b"].into_iter().filter(|key| keys.run(&format!("exists {key}")) == ":1\r\n");
@@ -345,24 +339,23 @@ mod tests {
     #[test]
     fn a_key_is_removed_only_if_the_target_has_it_as_it_is() {
         let all = "+OK\r\n+OK\r\n+OK\r\n";
-        for (options, target, meanwhile, reply, left) in [
-            ("keys a c b", all, "get a", "+OK", ""),
-            ("copy keys a b", all, "get a", "+OK", "ab"),
-            ("keys c", "", "get a", "+NOKEY", "ab"),
-            ("keys a b", all, "incr a", "-ERR a key changed", "a"),
-            ("keys a b", all, "expire b 9", "-ERR a key changed", "b"),
+        for (options, target, is_written, reply, left) in [
+            ("keys a c b", all, false, "+OK", ""),
+            ("copy keys a b", all, false, "+OK", "ab"),
+            ("keys c", "", false, "+NOKEY", "ab"),
+            ("keys a b", all, true, "-ERR a key or its leader changed", "ab"),
             (
                 "keys a b",
                 "+OK\r\n-BUSYKEY\r\n+OK\r\n",
-                "get a",
+                false,
                 "-ERR Target instance replied with error: BUSYKEY",
                 "a",
             ),
-            ("auth keys keys a", "+OK\r\n-ERR no\r\n+OK\r\n", "get a", "-ERR Target", "ab"),
-            ("keys a b", "+OK\r\n+OK\r\n", "get a", "-IOERR", "b"),
-            ("keys a", "HTTP/1.1 400\r\n\r\n", "get a", "-IOERR", "ab"),
+            ("auth keys keys a", "+OK\r\n-ERR no\r\n+OK\r\n", false, "-ERR Target", "ab"),
+            ("keys a b", "+OK\r\n+OK\r\n", false, "-IOERR", "b"),
+            ("keys a", "HTTP/1.1 400\r\n\r\n", false, "-IOERR", "ab"),
         ] {
-            let outcome = migrate(options, target, meanwhile);
+            let outcome = migrate(options, target, is_written);
             assert!(outcome.0.starts_with(reply) && outcome.1 == left, "{options}, {target:?}: {outcome:?}");
         }
     }
