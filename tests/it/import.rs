@@ -218,6 +218,23 @@ fn a_server_is_followed_through_a_broken_link_and_a_killed_node() {
 }
 
 #[test]
+fn short_commands_on_long_values_are_followed() {
+    let Some(redis) = Redis::start() else { return };
+    let (source, dir) = (&mut connect(redis.address()), data_dir().expect("a directory"));
+    lines(source, &format!("CONFIG SET repl-diskless-sync no; RPUSH jobs {}", "j".repeat(1 << 20)));
+    let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
+    let mut import = follow(&cluster, &format!("redis://{}", redis.address()), dir.path());
+    lines(source, &format!("MULTI; {} EXEC", "RPOPLPUSH jobs jobs; INCR count;".repeat(30)));
+    lines(source, &repeated(3, |key| format!("SETRANGE {key} 5000000 x; EXPIRE {key} 900;")));
+    lines(source, "XADD s MAXLEN ~ 5 LIMIT 100 * limit 1; XTRIM s MAXLEN ~ 0 LIMIT 100; XADD s * f v");
+    import.terminate();
+    let status = import.wait_exit(Instant::now() + PATIENCE);
+    assert!(status.is_some_and(|status| status.success()), "{}", import.explain("fails"));
+    let looks = "MULTI; GET count; PEXPIRETIME 0; PEXPIRETIME 1; PEXPIRETIME 2; XRANGE s - +; EXEC";
+    assert_eq!(lines(&mut connect(cluster.address(1)), looks), lines(source, looks));
+}
+
+#[test]
 fn a_change_that_cannot_be_applied_ends_the_import() {
     let Some(redis) = Redis::start() else { return };
     let (source, dir) = (&mut connect(redis.address()), data_dir().expect("a directory"));

@@ -174,7 +174,7 @@ impl<'a, 'k> Act<'a, 'k> {
             // Replicas give all calls of the batch one reply, and a pop that does not fit there takes nothing.
             self.reply_bytes += out.len() - start;
             if self.reply_bytes > 24 << 20 {
-                self.refused = Some("ERR its writes answer more than 24 MiB; nothing was changed".to_owned());
+                self.refused = Some(crate::rdb::Replay::ANSWERS_TOO_MUCH.to_owned());
             }
             if self.writes.bytes() > raft::COMMAND_BYTES_MAX - 64 {
                 self.refused = Some("ERR it writes more than 32 MiB; nothing was changed".to_owned());

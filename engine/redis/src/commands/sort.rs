@@ -30,7 +30,7 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 /// What SORT stores has at most so many bytes: GET can repeat a large value for each element.
-const STORED_BYTES_MAX: usize = 1 << 30;
+const STORED_BYTES_MAX: usize = 128 << 20;
 
 fn keys(args: &[&[u8]]) -> Places {
     std::iter::once(1).chain(Sorting::parse(args, true).ok().and_then(|sorting| sorting.store_at)).collect()
@@ -158,7 +158,7 @@ fn sort(job: &mut Job<'_>, may_store: bool) -> Result<(), Stop> {
     for found in results {
         pack::put(&mut stored, &found?.unwrap_or_default());
         if stored.len() > STORED_BYTES_MAX {
-            return Err("ERR SORT stores at most 1 GiB".into());
+            return Err("ERR SORT stores at most 128 MiB".into());
         }
     }
     let (keys, out) = job.write()?;

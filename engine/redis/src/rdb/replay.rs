@@ -15,11 +15,29 @@ pub const REPLAY: &str = "ringraft-replay";
 pub struct Replay {
     bytes: Vec<u8>,
     words: usize,
+    /// How many bytes and words stand before each command.
+    starts: Vec<(usize, usize)>,
 }
 
 impl Replay {
+    /// The refusal of a batch, or of a script, whose writes answer too much.
+    pub const ANSWERS_TOO_MUCH: &str = "ERR its writes answer more than 24 MiB; nothing was changed";
+
+    /// Takes out the second half of the commands, if there are several.
+    pub fn split_off_half(&mut self) -> Option<Replay> {
+        let half = Some(self.starts.len() / 2).filter(|half| *half > 0)?;
+        let (bytes, words) = self.starts[half];
+        let starts = self.starts.drain(half..).map(|start| (start.0 - bytes, start.1 - words)).collect();
+        Some(Replay {
+            bytes: self.bytes.split_off(bytes),
+            words: std::mem::replace(&mut self.words, words) - words,
+            starts,
+        })
+    }
+
     /// Adds a command.
     pub fn add(&mut self, db: u8, command: &[&[u8]]) {
+        self.starts.push((self.bytes.len(), self.words));
         reply::bulk_integer(&mut self.bytes, db.into());
         reply::bulk(&mut self.bytes, command.len().to_string().as_bytes());
         command.iter().for_each(|word| reply::bulk(&mut self.bytes, word));

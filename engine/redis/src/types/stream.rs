@@ -117,7 +117,8 @@ impl Stream {
         let (mut entry, len) = (pack::editable(&id.to_bytes()), self.len());
         fields.iter().for_each(|field| pack::put(&mut entry, field.as_ref()));
         self.entries.splice(&mut self.extent.writer(keys), len..len, [entry]);
-        (self.last_id, self.entries_added) = (id, self.entries_added.saturating_add(1));
+        (self.last_id, self.entries_added) =
+            (id, self.entries_added.saturating_add(1).min(i64::MAX.unsigned_abs()));
     }
 
     /// How many entries stand before an id, and the fields and values of the entry that has it.

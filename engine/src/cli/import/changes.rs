@@ -94,10 +94,22 @@ impl Changes {
     }
 }
 
-/// Redis 8 and Valkey 9 replicate HINCRBYFLOAT as HSETEX.
-fn in_redis_7(words: Vec<&[u8]>) -> Vec<&[u8]> {
+/// Redis 8 and Valkey 9 replicate HINCRBYFLOAT as HSETEX. An approximate trim comes as an exact one that keeps its LIMIT.
+fn in_redis_7(mut words: Vec<&[u8]>) -> Vec<&[u8]> {
     match words[..] {
         [b"hsetex", key, b"KEEPTTL", b"FIELDS", b"1", field, value] => vec![b"hset", key, field, value],
+        [b"xadd" | b"xtrim", ..] => {
+            let mut at = 2;
+            while at + 1 < words.len() {
+                match &words[at].to_ascii_lowercase()[..] {
+                    b"nomkstream" => at += 1,
+                    b"maxlen" | b"minid" => at += 2 + usize::from(words[at + 1] == b"="),
+                    b"limit" => drop(words.drain(at..at + 2)),
+                    _ => break,
+                }
+            }
+            words
+        }
         _ => words,
     }
 }

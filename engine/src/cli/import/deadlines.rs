@@ -15,12 +15,17 @@ use crate::kv::key_slot;
 const HOLD_MS: u64 = 1_000_000_000_000_000;
 
 /// Moves the deadlines of one page of a scan back. It may run twice, because a deadline that was moved back is not held.
+/// A script copies what it changes, so after 8 MB it answers no cursor and is run on the same page again.
 const RELEASE: &str = "
 redis.call('select', ARGV[1])
-local page, hold, count = redis.call('scan', ARGV[2], 'count', 2000), tonumber(ARGV[3]), 0
+local page, hold, count, bytes = redis.call('scan', ARGV[2], 'count', 2000), tonumber(ARGV[3]), 0, 0
 for _, key in ipairs(page[2]) do
     local at = redis.call('pexpiretime', key)
-    if at >= hold and at < 3 * hold then count = count + redis.call('pexpireat', key, at - hold) end
+    if at >= hold and at < 3 * hold then
+        if bytes > 8e6 then return {'', count} end
+        bytes = bytes + redis.call('memory', 'usage', key)
+        count = count + redis.call('pexpireat', key, at - hold)
+    end
 end
 return {page[1], count}";
 
@@ -66,6 +71,7 @@ pub(super) fn release(target: &mut Replayer<'_>) -> Result<u64, Failure> {
                     page,
                 )?;
                 released += count;
+                let Some(next) = next else { continue };
                 cursor = Some(next).filter(|next| {
                     *next != 0 && target.map.group(Position::from_cursor(*next).slot()) == group
                 });
@@ -75,10 +81,10 @@ pub(super) fn release(target: &mut Replayer<'_>) -> Result<u64, Failure> {
     Ok(released)
 }
 
-fn page(reply: Reply<'_>) -> Option<(u64, u64)> {
+fn page(reply: Reply<'_>) -> Option<(Option<u64>, u64)> {
     let Reply::Array(mut words) = reply else { return None };
     let (Reply::Bulk(cursor), Reply::Integer(count)) = (words.next()?, words.next()?) else { return None };
-    Some((number(cursor)?, count.unsigned_abs()))
+    Some((number(cursor), count.unsigned_abs()))
 }
 
 #[cfg(test)]

@@ -23,7 +23,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Imports from a server. After a signal it applies all that the server had at that time, and ends.
-pub(super) fn run(server: &Server, target: &mut Replayer<'_>, summary: &mut Summary) -> Result<(), Failure> {
+pub(super) fn run(
+    server: &Server,
+    into_existing: bool,
+    target: &mut Replayer<'_>,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
     let is_ending = signals::interrupted().exit(Exit::Failed)?;
     let mut follower = Follower::start(server).map_err(|error| server.failure(&error))?;
     let outcome = follower.copy(target, summary).and_then(|()| follower.follow(target, &is_ending));
@@ -34,7 +39,13 @@ pub(super) fn run(server: &Server, target: &mut Replayer<'_>, summary: &mut Summ
         Ok(()) => eprintln!(
             "ringraft: the cluster has all changes, and clients can switch to it; releasing deadlines"
         ),
-        Err(failure) if failure.exit == Exit::Timeout => return outcome,
+        // Other imports into the cluster may still need theirs held.
+        Err(failure) if failure.exit == Exit::Timeout || into_existing => {
+            eprintln!(
+                "ringraft: deadlines are still held: run `ringraft import --release-deadlines` once no import runs"
+            );
+            return outcome;
+        }
         Err(_) => {}
     }
     outcome.and(deadlines::release(target).map(|released| summary.deadlines = released))

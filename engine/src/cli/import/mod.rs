@@ -118,7 +118,7 @@ fn import(args: &ImportArgs, server: Option<&Server>, targets: &[SocketAddr]) ->
     let mut target = Replayer::new(Writer::new(targets), map, name.unwrap_or_default());
     let mut summary = Summary { imported: true, ..Summary::default() };
     if let Some(server) = server {
-        follow::run(server, &mut target, &mut summary)?;
+        follow::run(server, args.into_existing, &mut target, &mut summary)?;
     } else if let Some(path) = &args.file {
         let outcome = read_file(path, Some(&mut target), &mut summary);
         target.finish(outcome)?;

@@ -83,12 +83,38 @@ impl<'a> Replayer<'a> {
             }
         }
         self.writer.flush()?;
-        for (group, batch) in pending {
-            let marker = self.markers.get_mut(&group).expect("it was set above");
-            marker.number += 1;
+        pending.keys().for_each(|group| self.marker(*group).number += 1);
+        match self.send(pending.iter()) {
+            Err(failure) if answers_too_much(&failure) => {
+                pending.into_iter().try_for_each(|(group, batch)| self.send_in_halves(group, batch))
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn marker(&mut self, group: GroupId) -> &mut Marker {
+        self.markers.get_mut(&group).expect("it is set before the first batch")
+    }
+
+    /// Sends batches under their markers' numbers.
+    fn send<'b>(&mut self, batches: impl Iterator<Item = (&'b GroupId, &'b Replay)>) -> Result<(), Failure> {
+        self.writer.discard();
+        for (group, batch) in batches {
+            let marker = &self.markers[group];
             self.writer.request(key_slot(&marker.key), batch.request(&marker.key, marker.number))?;
         }
         self.writer.flush()
+    }
+
+    /// Sends a batch again, in as many pieces as its answers need: short pops can take long elements.
+    fn send_in_halves(&mut self, group: GroupId, mut batch: Replay) -> Result<(), Failure> {
+        let Err(failure) = self.send(std::iter::once((&group, &batch))) else { return Ok(()) };
+        let Some(rest) = batch.split_off_half().filter(|_| answers_too_much(&failure)) else {
+            return Err(failure);
+        };
+        self.send_in_halves(group, batch)?;
+        self.marker(group).number += 1;
+        self.send_in_halves(group, rest)
     }
 
     /// Ends a run: sends the rest if `outcome` is good, and removes the markers unless the cluster has stopped answering.
@@ -103,6 +129,10 @@ impl<'a> Replayer<'a> {
             .try_for_each(|marker| self.writer.command(&[b"DEL", &marker.key]));
         outcome.and(removed.and_then(|()| self.writer.flush()))
     }
+}
+
+fn answers_too_much(failure: &Failure) -> bool {
+    failure.error.to_string().contains(Replay::ANSWERS_TOO_MUCH)
 }
 
 /// This machine's time, in milliseconds since 1970.
