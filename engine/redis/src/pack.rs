@@ -56,13 +56,19 @@ impl<'a> Pack<'a> {
     /// The next number; `None`: the pack is cut short, or the number does not fit.
     #[inline]
     pub fn number<N: TryFrom<u64>>(&mut self) -> Option<N> {
+        let [short @ ..0x80, rest @ ..] = self.0 else { return N::try_from(self.long_number()?).ok() };
+        self.0 = rest;
+        N::try_from((*short).into()).ok()
+    }
+
+    fn long_number(&mut self) -> Option<u64> {
         let (mut number, mut shift) = (0, 0);
         while shift < u64::BITS {
             let (byte, rest) = self.0.split_first()?;
             self.0 = rest;
             number |= u64::from(byte & 0x7f) << shift;
             if *byte < 0x80 {
-                return N::try_from(number).ok();
+                return Some(number);
             }
             shift += 7;
         }

@@ -9,11 +9,11 @@ use super::{GROWS, GROWS_FAST, READS, READS_FAST, WRITES, WRITES_FAST, length, o
 use crate::SYNTAX;
 use crate::answer::{Room, no_array, number};
 use crate::args::{NOT_POSITIVE, Options, at_least, element, integer, magnitude, ranks, symmetric, timeout};
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Expires, Keyspace, Type};
 use crate::notice::Class;
 use crate::table::{Keys, Row};
 use crate::types::End::{self, Back, Front};
-use crate::types::{Collection, KeyIn, List};
+use crate::types::{Collection, KeyIn, List, Tip};
 use crate::waiting::{Want, Wants};
 use crate::work::{Job, Stop, count, value};
 
@@ -102,10 +102,26 @@ fn pop_event(end: End) -> &'static str {
     if end == Front { "lpop" } else { "rpop" }
 }
 
+/// Puts back what a [`Tip`] has made.
+fn put(keys: &mut dyn Keyspace, (db, key): KeyIn<'_>, list: &[u8], event: &'static str) {
+    keys.put_value(db, key, Type::List, list, Expires::AsBefore);
+    keys.notify(Class::List, event, db, key);
+}
+
 fn push(job: &mut Job<'_>, end: End, creates: bool) -> Result<(), Stop> {
     let elements = &job.args[2..];
     elements.chunks(1).try_for_each(element)?;
-    let (mut list, at, keys, out) = job.edit::<List>()?;
+    let (at, (keys, out)) = (job.key_in(1)?, job.write()?);
+    let found = keys.value(at.0, at.1);
+    if let [element] = elements
+        && let Some(tip) = found.and_then(|found| Tip::of(found, end))
+        && let Some(pushed) = tip.pushed(element)
+    {
+        count(out, tip.total + 1);
+        put(keys, at, &pushed, push_event(end));
+        return Ok(());
+    }
+    let mut list = found.map(List::of).transpose()?.unwrap_or_default();
     if creates || !list.is_empty() {
         list.push(keys, end, elements);
         list.save(keys, at, push_event(end));
@@ -140,7 +156,16 @@ fn pop(job: &mut Job<'_>, end: End) -> Result<(), Stop> {
     }
     let (count, room) =
         (job.args.get(2).map(|count| at_least(count, 0, NOT_POSITIVE)).transpose()?, job.room);
-    let (list, at, keys, out) = job.edit::<List>()?;
+    let (at, (keys, out)) = (job.key_in(1)?, job.write()?);
+    let found = keys.value(at.0, at.1);
+    if let Some((element, popped)) =
+        found.filter(|_| count.is_none()).and_then(|found| Tip::of(found, end)?.popped())
+    {
+        room.each(out, [element], reply::bulk)?;
+        put(keys, at, &popped, pop_event(end));
+        return Ok(());
+    }
+    let list = found.map(List::of).transpose()?.unwrap_or_default();
     match count {
         _ if !list.is_empty() => take((at, list), (end, count), keys, room, out)?,
         Some(_) => no_array(out),

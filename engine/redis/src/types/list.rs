@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::extent::Writer;
 use super::sequence::{PAGE_BYTES_MAX, Sequence};
 use super::{Collection, Extent};
-use crate::keyspace::{Keyspace, Parts, Type};
+use crate::keyspace::{Keyspace, Parts, Type, Value};
 use crate::pack::{self, Pack};
 
 /// The sequence at an end has at most so many elements, and bytes.
@@ -163,5 +163,70 @@ impl List {
             End::Front => target.splice(parts, 0..0, new.iter().rev()),
             End::Back => target.splice(parts, target.len()..target.len(), new),
         }
+    }
+}
+
+/// The leaf at one end of a list, as it stands under the key. The commonest commands change it without decoding the rest.
+pub(crate) struct Tip<'v> {
+    end: End,
+    /// The value before and behind the leaf's sequence.
+    around: (&'v [u8], &'v [u8]),
+    len: usize,
+    leaf: &'v [u8],
+    /// The length of the list.
+    pub(crate) total: usize,
+}
+
+impl<'v> Tip<'v> {
+    /// `None`: it is no list, or that end lies in a part or has no element.
+    #[inline]
+    pub(crate) fn of(value: Value<'v>, end: End) -> Option<Tip<'v>> {
+        let mut rest = Pack(value.bytes_of(Type::List).ok()?);
+        Extent::decode(&mut rest)?;
+        let (mut found, mut total) = (None, 0_usize);
+        for piece in [None, Some(End::Front), Some(End::Back)] {
+            let before = &value.bytes[..value.bytes.len() - rest.0.len()];
+            let (len, height, leaf) = Sequence::split(&mut rest)?;
+            total = total.checked_add(len)?;
+            if piece.map_or(rest.0.is_empty(), |piece| piece == end) && height == 0 && len > 0 {
+                found = Some(((before, rest.0), len, leaf));
+            }
+            if rest.0.is_empty() {
+                break;
+            }
+        }
+        found.map(|(around, len, leaf)| Tip { end, around, len, leaf, total })
+    }
+
+    /// The value with a leaf of `len` elements, which `write` makes of these many bytes.
+    #[inline]
+    fn with(&self, len: usize, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+        let mut value = Vec::with_capacity(self.around.0.len() + 8 + bytes + self.around.1.len());
+        value.extend_from_slice(self.around.0);
+        [len, 0, bytes].into_iter().for_each(|number| pack::put_number(&mut value, number as u64));
+        write(&mut value);
+        value.extend_from_slice(self.around.1);
+        value
+    }
+
+    /// The value with one more element, if the leaf has room.
+    pub(crate) fn pushed(&self, element: &[u8]) -> Option<Vec<u8>> {
+        let bytes = self.leaf.len() + 1 + usize::from(element.len() >= 0x80) + element.len();
+        let (before, behind) = self.leaf.split_at(if self.end == End::Front { 0 } else { self.leaf.len() });
+        let write = |value: &mut Vec<u8>| {
+            value.extend_from_slice(before);
+            pack::put(value, element);
+            value.extend_from_slice(behind);
+        };
+        (self.len < END_LEN_MAX && bytes <= END_BYTES_MAX).then(|| self.with(self.len + 1, bytes, write))
+    }
+
+    /// The element at the end and the value without it, unless it is the leaf's last.
+    pub(crate) fn popped(&self) -> Option<(&'v [u8], Vec<u8>)> {
+        let left = Some(self.len - 1).filter(|left| *left > 0)?;
+        let (front, back) =
+            self.leaf.split_at(Pack(self.leaf).bytes_of(if self.end == End::Front { 1 } else { left }));
+        let (taken, kept) = if self.end == End::Front { (front, back) } else { (back, front) };
+        Some((Pack(taken).next()?, self.with(left, kept.len(), |value| value.extend_from_slice(kept))))
     }
 }

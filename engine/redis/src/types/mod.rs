@@ -20,6 +20,7 @@ mod tests;
 pub use consumers::{Consumer, ConsumerGroup, Pending};
 pub use extent::Extent;
 pub use hash::{Hash, Set};
+pub(crate) use list::Tip;
 pub use list::{End, List};
 pub use sorted_set::SortedSet;
 pub use stream::{Stream, StreamId};

@@ -106,9 +106,18 @@ type Children = SmallVec<[[u8; CHILD_BYTES]; 2]>;
 impl Sequence {
     #[inline]
     pub(super) fn decode(pack: &mut Pack<'_>) -> Option<Sequence> {
-        let len = pack.number::<isize>()?.unsigned_abs();
-        let height = pack.number().filter(|height| *height < HEIGHT_MAX)?;
-        Some(Sequence { len, height, page: pack::editable(pack.next()?) })
+        let (len, height, page) = Sequence::split(pack)?;
+        Some(Sequence { len, height, page: pack::editable(page) })
+    }
+
+    /// The length, the height and the root page of an encoded one.
+    #[inline]
+    pub(super) fn split<'p>(pack: &mut Pack<'p>) -> Option<(usize, u8, &'p [u8])> {
+        Some((
+            pack.number::<isize>()?.unsigned_abs(),
+            pack.number().filter(|height| *height < HEIGHT_MAX)?,
+            pack.next()?,
+        ))
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

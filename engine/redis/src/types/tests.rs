@@ -152,3 +152,20 @@ fn stored_forms_are_pinned() {
         [&entries[..], b"\x05\x06\0\0\x01\x01\x01\0\x0a\x09G\0g\0\0\x01\0\0\0"].concat()
     );
 }
+
+#[test]
+fn single_pushes_and_pops_make_a_deque() {
+    let (mut rng, mut keys, mut model) =
+        (Rng::with_seed(5), TestKeys::default(), std::collections::VecDeque::new());
+    for step in 0..20_000 {
+        let (is_front, new) = (rng.bool(), String::from_utf8(word(&mut rng)).unwrap());
+        let side = if is_front { 'l' } else { 'r' };
+        if rng.u32(..10) < if step % 2000 < 900 { 6 } else { 4 } {
+            assert_eq!(keys.run(&format!("{side}push k {new}")), format!(":{}\r\n", model.len() + 1));
+            model.insert(if is_front { 0 } else { model.len() }, new);
+        } else {
+            let expected = if is_front { model.pop_front() } else { model.pop_back() };
+            assert_eq!(keys.run(&format!("{side}pop k")).lines().nth(1), expected.as_deref(), "{step}");
+        }
+    }
+}

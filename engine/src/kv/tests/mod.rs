@@ -619,3 +619,14 @@ fn a_script_stays_within_its_user_and_its_group() {
     }
     assert!(cluster.line("EXEC").starts_with("*3\r\n-ERR The user executing the script"));
 }
+
+#[test]
+fn pushed_elements_of_any_length_come_back() {
+    let mut cluster = FakeCluster::new(1, Redirect::Proxy);
+    cluster.line("RPUSH k first");
+    for element in (1..1100).map(|len| "x".repeat(len)) {
+        cluster.line(&format!("LPUSH k {element}"));
+        assert_eq!(cluster.line("LPOP k").lines().nth(1), Some(&element[..]));
+    }
+    assert_eq!(cluster.line("LRANGE k 0 -1"), "*1\r\n$5\r\nfirst\r\n");
+}
