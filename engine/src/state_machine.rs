@@ -293,6 +293,13 @@ pub trait StateMachine: 'static {
         let _ = tuning;
     }
 
+    /// Whether a command would change nothing now, and `query` answers it in this state.
+    #[doc(hidden)]
+    fn is_no_op(&self, command: &[u8]) -> bool {
+        let _ = command;
+        false
+    }
+
     /// What its keys take.
     #[doc(hidden)]
     fn dataset(&self) -> Dataset {

@@ -21,6 +21,7 @@ mod gather;
 pub mod glob;
 pub mod hash;
 mod keyspace;
+mod no_ops;
 pub mod notice;
 pub mod pack;
 mod password;
@@ -54,6 +55,7 @@ pub use commands::tracking::Tracking;
 pub use gather::{Gather, Worded};
 pub use hash::Position;
 pub use keyspace::{Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Usage, Value, Watched};
+pub use no_ops::no_op_reply;
 pub use password::{Password, PasswordChange};
 pub use plan::{
     Ask, Asked, CALLS, Plan, Request, Way, container, is_paused, plan, refuse, refuse_bytes, syntax_error,

@@ -314,7 +314,9 @@ fn execute_batch<K: Keyspace>(keys: &mut K, batch: &Batch<'_>, out: &mut Vec<u8>
     true
 }
 
-/// Answers a question about the keys. A writing command is refused and changes nothing. False: this version does not know the question.
+const NO_QUERY: &[u8] = b"-ERR a write was sent as a query\r\n";
+
+/// Answers a question about the keys. A writing command changes nothing, and is refused unless it is a no-op. False: this version does not know the question.
 #[must_use]
 pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
     match *command {
@@ -360,7 +362,8 @@ pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> 
         Command::Call(ref call) if !call.writes => {
             return run(call, Access::Read(keys), Room::behind(out), &[], out);
         }
-        _ => reply::error(out, format_args!("ERR a write was sent as a query")),
+        Command::Call(ref call) => out.extend_from_slice(crate::no_op_reply(keys, call).unwrap_or(NO_QUERY)),
+        _ => out.extend_from_slice(NO_QUERY),
     }
     true
 }

@@ -364,6 +364,11 @@ impl StateMachine for Kv {
         self.tuning = tuning;
     }
 
+    fn is_no_op(&self, command: &[u8]) -> bool {
+        let Ok(Command::Call(call)) = Command::decode(command) else { return false };
+        self.store.resident_only(|| redis::no_op_reply(self, &call).is_some()).unwrap_or(false)
+    }
+
     fn dataset(&self) -> Dataset {
         let bytes = self.counts.bytes();
         Dataset {

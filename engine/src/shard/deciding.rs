@@ -10,6 +10,7 @@ use runtime::Disk;
 
 use super::Shard;
 use super::answers::WALK_BLOCKS;
+use super::no_ops::Writes;
 use super::replica::{Led, Replica};
 use super::request::{Encode, Kind, Outcome, RequestHead, encoded};
 use crate::state_machine::Decided;
@@ -29,7 +30,7 @@ pub(crate) struct Decisions {
     /// What may be published.
     published: Vec<Vec<u8>>,
     /// Somebody waits until all is applied.
-    is_awaited: bool,
+    pub(super) is_awaited: bool,
 }
 
 impl Decisions {
@@ -48,7 +49,7 @@ impl Decisions {
 
 impl Replica {
     /// Whether the machine is where the log is, and nobody else can have written.
-    fn has_settled(&self) -> bool {
+    pub(super) fn has_settled(&self) -> bool {
         let applied = self.raft.applied_index();
         applied == self.raft.last() && self.raft.term_at(applied) == Some(self.raft.term())
     }
@@ -157,7 +158,7 @@ impl<D: Disk> Shard<D> {
             commands.push((RequestHead { kind, ..*head }, command));
         }
         let commands = commands.iter().map(|(head, command)| (*head, command as &dyn Encode));
-        if replica.lead(self.now, Some(unix_ms), &mut self.log, commands) != Led::All {
+        if replica.lead(self.now, Some(unix_ms), &mut self.log, Writes::Logged, commands) != Led::All {
             (self.lacked_room, replica.route.is_crowded) = (true, true);
             return 0;
         }

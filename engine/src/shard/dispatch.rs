@@ -6,6 +6,7 @@ use runtime::Disk;
 
 use super::Shard;
 use super::clocks::{Told, own_head};
+use super::no_ops::Writes;
 use super::replica::Led;
 use super::request::{Encode, Kind, Outcome, ReplyTo, Request, RequestBody, RequestHead, encoded};
 use crate::resp::Redirect;
@@ -181,12 +182,15 @@ impl<D: Disk> Shard<D> {
         let time_head = own_head(group.group, self.now);
         let group = &mut self.replicas[replica];
         let done = match &time {
-            None => group.lead(self.now, unix_ms, &mut self.log, led.clone()),
+            None => {
+                let Some(writes) = group.judge_writes(led.clone()) else { return 0 };
+                group.lead(self.now, unix_ms, &mut self.log, writes, led.clone())
+            }
             Some(time) => {
                 let told = Told { index: group.raft.last().next(), told_at: self.now };
                 let led = led.clone().map(|(head, body)| (head, body as &dyn Encode));
                 let all = std::iter::once((time_head, time as &dyn Encode)).chain(led);
-                let done = group.lead(self.now, unix_ms, &mut self.log, all);
+                let done = group.lead(self.now, unix_ms, &mut self.log, Writes::Logged, all);
                 if done == Led::All {
                     group.time = told;
                 }

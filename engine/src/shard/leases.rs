@@ -151,6 +151,7 @@ mod tests {
                 self.now,
                 None,
                 &mut self.log,
+                crate::shard::no_ops::Writes::Logged,
                 std::iter::once((head, &query as &dyn Encode)),
             );
             assert_eq!(led, Led::All);

@@ -43,6 +43,7 @@ mod membership;
 mod message;
 mod milestones;
 mod neighbours;
+mod no_ops;
 mod notices;
 mod opening;
 mod outbox;

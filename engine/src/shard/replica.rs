@@ -19,6 +19,7 @@ use super::control::ReplicasWaiter;
 use super::deciding::Decisions;
 use super::left_reads::LeftReads;
 use super::machine::Machine;
+use super::no_ops::Writes;
 use super::reads::ReadQueue;
 use super::request::{Encode, Kind, Outcome, ReplyTo, RequestHead};
 use super::routing::Route;
@@ -79,6 +80,8 @@ pub(crate) struct Replica {
     pub(super) replicas_waiters: Vec<ReplicasWaiter>,
     /// Before this time, in milliseconds since 1970, its state does not change by itself.
     pub(super) due_ms: u64,
+    /// Batches in a row that looked like no-ops while entries were not applied.
+    pub(super) no_op_streak: u8,
     /// What the node's sums have of it.
     pub(super) dataset: crate::state_machine::Dataset,
     pub(super) time: Told,
@@ -156,6 +159,7 @@ impl Replica {
             attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
             due_ms: 0,
+            no_op_streak: 0,
             dataset: crate::state_machine::Dataset::default(),
             time: Told::default(),
             unsaved: Unsaved::default(),
@@ -170,9 +174,11 @@ impl Replica {
         now: Time,
         unix_ms: Option<u64>,
         log: &mut Log<D>,
+        writes: Writes,
         requests: impl Iterator<Item = (RequestHead, &'a dyn Encode)> + Clone,
     ) -> Led {
-        let commands = requests.clone().filter(|(head, _)| head.kind == Kind::Write);
+        let commands =
+            requests.clone().filter(|(head, _)| head.kind == Kind::Write && writes == Writes::Logged);
         let (mut count, mut bytes) = (0_u64, 0_usize);
         for (_, body) in commands {
             count += 1;
@@ -196,7 +202,7 @@ impl Replica {
             rest.next();
             let machine = &self.machine;
             match head.kind {
-                Kind::Write => {
+                Kind::Write if writes == Writes::Logged => {
                     let id = EntryId { term, index: next };
                     let command_bytes = body.encoded_bytes();
                     if space.is_empty() {
@@ -224,13 +230,15 @@ impl Replica {
                     next = Index(next.0 + 1);
                 }
                 Kind::Control | Kind::Node | Kind::Run => {}
-                Kind::Read => {
+                Kind::Read | Kind::Write => {
                     let Ok(id) = self.raft.read(now) else { return Led::NotLeader };
                     self.reads.push(head, (id, leased), EntryId::new(term, next.previous()), |out| {
                         let start = out.len();
                         out.resize(start + body.encoded_bytes(), 0);
                         body.encode(&mut out[start..]);
-                        if let Some(unix_ms) = unix_ms.filter(|_| body.may_need_time()) {
+                        if let Some(unix_ms) =
+                            unix_ms.filter(|_| head.kind == Kind::Read && body.may_need_time())
+                        {
                             machine.look(|machine| machine.stamp(&mut out[start..], unix_ms));
                         }
                     });

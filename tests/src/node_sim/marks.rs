@@ -88,6 +88,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("maintenance.waits", BySeeds),
     ("transfer.beside_load", BySeeds),
     ("kv.counts_again", BySeeds),
+    ("no_op.read", Reached::ByTypedSeeds),
     ("waiting.enqueued", Reached::ByTypedSeeds),
     ("waiting.turn_lapsed", Reached::ByTypedSeeds),
     ("cache.filters_loaded", BySeeds),

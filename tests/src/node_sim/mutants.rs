@@ -65,6 +65,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("store.evicted_rows_are_lost", "a table counts as complete although keys were put out of it"),
     ("store.flushed_items_dropped", "what a save has written is lost to reads after it"),
     ("types.old_score_stays", "a member that gets a new score keeps its old one, too"),
+    ("no_op.before_all_is_applied", "a write is taken for a no-op by a state that lacks writes before it"),
     ("waiting.last_is_first", "blocked clients are served against their order"),
     ("setup.answered_early", "a change of users is answered before all nodes have it"),
     ("evict.takes_lasting_key", "a volatile policy evicts keys without a deadline"),
@@ -120,6 +121,7 @@ pub type Play = fn(fastrand::Rng, Trace);
 /// A bug with the seed of a typed life is looked for among those.
 pub const MET_BY: &[(&str, u64)] = &[
     ("types.old_score_stays", 1_000_000_000),
+    ("no_op.before_all_is_applied", 1_000_000_000),
     ("log.failed_write_ignored", 74),
     ("log.bodies_unverified", 103),
     ("log.seam_ignored", 96),

@@ -80,6 +80,10 @@ macro_rules! passes_on_commands {
             self.machine.tune(tuning);
         }
 
+        fn is_no_op(&self, command: &[u8]) -> bool {
+            self.machine.is_no_op(command)
+        }
+
         fn dataset(&self) -> ringraft::state_machine::Dataset {
             self.machine.dataset()
         }
