@@ -397,6 +397,7 @@ impl Clients {
         };
         let drop_it = bytes.len() > SMALL_REPLY_BYTES && client.unwritten() > unread_max;
         let bytes = if drop_it { UNREAD } else { bytes };
+        let is_new_error = bytes.starts_with(b"-") && client.replies.is_open(reply);
         if part == ReplyTo::LOOKUP && outcome == Outcome::Done {
             let is_missing = u64::from(bytes == b"$-1\r\n");
             self.directory.metrics(self.shard).count_lookups(1 - is_missing, is_missing);
@@ -414,7 +415,7 @@ impl Clients {
                 client.fill(reply, |out| gather.finish(proto, out));
             }
         }
-        if bytes.starts_with(b"-") && matches!(part, 0 | ReplyTo::WHOLE | ReplyTo::LOOKUP) {
+        if is_new_error && matches!(part, 0 | ReplyTo::WHOLE | ReplyTo::LOOKUP) {
             self.note_error(slot, reply, bytes);
         }
         self.touch(slot);

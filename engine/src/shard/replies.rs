@@ -36,6 +36,12 @@ impl ReplyQueue {
         self.first
     }
 
+    /// Whether a reply is still to come.
+    pub(crate) fn is_open(&self, slot: u64) -> bool {
+        let place = slot.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
+        matches!(place.and_then(|place| self.slots.get(place)), Some(Slot::Open))
+    }
+
     /// The number that the next reply gets.
     pub(crate) fn next(&self) -> u64 {
         self.first + self.slots.len() as u64
