@@ -16,6 +16,9 @@ use crate::resp::{ClusterView, Leader, Node, Place, Redirect, Session, Statistic
 use crate::shard::ShardSettings;
 use crate::state_machine::KeyCount;
 
+/// A `maxmemory` below this has room for no key.
+const SMALLEST_KEY_BYTES: u64 = 32;
+
 /// What the planner asks about the cluster.
 pub(crate) struct View {
     directory: Arc<Directory>,
@@ -60,7 +63,7 @@ impl View {
         let some_expire =
             || self.directory.shards().iter().any(|shard| shard.metrics.expiring_keys.get() > 0);
         self.is_out_of_memory = settings.dataset_bytes_max > 0
-            && self.directory.dataset_bytes() > settings.dataset_bytes_max
+            && self.directory.dataset_bytes().max(SMALLEST_KEY_BYTES) > settings.dataset_bytes_max
             && settings.policy.is_none_or(|policy| policy.is_volatile && !some_expire());
         let epoch = self.directory.epoch();
         if epoch != self.seen_epoch {

@@ -51,6 +51,16 @@ fn snapshot_bytes(path: &std::path::Path) -> u64 {
 }
 
 #[test]
+fn a_refusal_within_a_script_is_counted_once() {
+    let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
+    let client = &mut connect(cluster.address(1));
+    lines(client, "CONFIG SET maxmemory 1; EVAL redis.pcall('set','k',1) 0");
+    refused(client, "EVAL redis.call('set','k',1) 0", "OOM");
+    let info = lines(client, "CONFIG SET maxmemory 0; INFO all").text().unwrap_or_default();
+    assert!(info.contains("errorstat_OOM:count=2") && info.contains("rejected_calls=2"), "{info}");
+}
+
+#[test]
 fn the_room_of_a_large_value_comes_back_without_another_write() {
     let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
     let client = &mut connect(cluster.address(1));

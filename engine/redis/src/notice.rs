@@ -16,6 +16,8 @@ pub enum Notice {
     AllChanged,
     /// A snapshot has taken the place of entries, whose notices are lost.
     Restored,
+    /// The commands that scripts have called on this leader. It comes last.
+    Calls(Box<crate::activity::CallStatistics>),
     /// News for a blocked client.
     Waiter(Waiter, News),
 }

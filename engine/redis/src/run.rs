@@ -9,6 +9,7 @@ mod replay;
 
 use net::resp::reply;
 
+use crate::activity::CallStatistics;
 use crate::channels::{Broadcast, Sort};
 use crate::codec::Calls;
 use crate::command::{Batch, Call, Command, List};
@@ -42,9 +43,16 @@ pub struct Decider {
     functions: Functions,
     /// Scripts that ran.
     count: u64,
+    /// The commands that they have called, until the node takes them.
+    calls: Option<Box<CallStatistics>>,
 }
 
 impl Decider {
+    /// The commands that scripts have called since this was asked last.
+    pub fn take_calls(&mut self) -> Option<Box<CallStatistics>> {
+        self.calls.take()
+    }
+
     /// Carries out commands in their order, each as if the log had what those before it came to. Fewer than there are if the rest has to
     /// wait until that is so.
     pub fn decide(
@@ -248,8 +256,10 @@ impl<'a, 'k> Act<'a, 'k> {
         let may_grow = !self.is_out_of_memory || flags.is_some();
         self.leader.count += 1;
         let run = Run { keys, args: rest, seed: self.leader.count.rotate_left(32) ^ self.keys.now_ms() };
-        start(&run, &mut Caller { act: self, db, may_write, may_grow, was_denied: false })
-            .ok_or_else(|| self.refused.get_or_insert(beyond_budget(name)).clone())
+        let mut caller = Caller { may_write, may_grow, ..Caller::new(self, db) };
+        let answer = start(&run, &mut caller);
+        caller.count_last_error(answer.as_deref().unwrap_or_default());
+        answer.ok_or_else(|| self.refused.get_or_insert(beyond_budget(name)).clone())
     }
 }
 

@@ -356,6 +356,7 @@ impl StateMachine for Kv {
     }
 
     fn take_notices(&mut self) -> Vec<Notice> {
+        self.notices.extend(self.decider.get_mut().take_calls().map(Notice::Calls));
         std::mem::take(&mut self.notices)
     }
 

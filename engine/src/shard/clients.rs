@@ -456,6 +456,7 @@ impl Clients {
                 }
                 Notice::Changed(key) => changed.extend([&key[..]]),
                 Notice::AllChanged => self.all_keys_changed(),
+                Notice::Calls(_) => {}
                 Notice::Event { name, db, key } => {
                     for (channel, message) in self.view.setup().settings.events.messages(name, *db, key) {
                         self.hear(&Broadcast::Publish {

@@ -30,6 +30,9 @@ impl<D: Disk> Shard<D> {
         let replica = &mut self.replicas[number];
         let (group, notices) = (replica.group, replica.machine.change(|machine| machine.take_notices()));
         let Some(notices) = notices.filter(|notices| !notices.is_empty()) else { return };
+        if let Some(Notice::Calls(calls)) = notices.last() {
+            self.directory.call_statistics(self.shard).add(calls);
+        }
         self.clients.hear_notices(group, &notices);
         let notices: Arc<[Notice]> = notices.into();
         for shard in self.mesh.others(self.shard) {
@@ -41,6 +44,7 @@ impl<D: Disk> Shard<D> {
                 Notice::Restored => metrics.blocking_commands.get() + metrics.tracking_clients.get() > 0,
                 Notice::Changed(_) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
                 Notice::Event { .. } => true,
+                Notice::Calls(_) => false,
             };
             if notices.iter().any(is_wanted) {
                 self.mesh.send(shard, ShardMessage::Notices { group, notices: Arc::clone(&notices) });

@@ -18,7 +18,7 @@ pub enum Ending {
 }
 
 /// The calls of one command.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Calls {
     /// Those that ran, by the power of two of microseconds that they were within.
     within: [u64; 32],
@@ -42,7 +42,7 @@ impl Calls {
 }
 
 /// Those of a shard or of a node.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallStatistics {
     commands: foldhash::HashMap<&'static str, Calls>,
     pub(crate) errors: BTreeMap<Vec<u8>, u64>,
@@ -67,10 +67,14 @@ impl CallStatistics {
         self.errors_total += 1;
         let end = reply.iter().take(ERROR_CODE_BYTES_MAX).position(|byte| *byte == b' ');
         let code = end.and_then(|end| reply.get(1..end)).unwrap_or(b"ERR");
+        self.count_code(code, 1);
+    }
+
+    fn count_code(&mut self, code: &[u8], more: u64) {
         if let Some(count) = self.errors.get_mut(code) {
-            *count += 1;
+            *count += more;
         } else if self.errors.len() < ERROR_CODES_MAX {
-            self.errors.insert(code.to_vec(), 1);
+            self.errors.insert(code.to_vec(), more);
         }
     }
 
@@ -83,7 +87,7 @@ impl CallStatistics {
             calls.rejected += more.rejected;
             calls.failed += more.failed;
         }
-        other.errors.iter().for_each(|(code, more)| *self.errors.entry(code.clone()).or_default() += more);
+        other.errors.iter().for_each(|(code, more)| self.count_code(code, *more));
         self.errors_total += other.errors_total;
     }
 

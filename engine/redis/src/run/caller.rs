@@ -3,7 +3,7 @@
 use net::resp::reply;
 
 use super::Act;
-use crate::activity::Denied;
+use crate::activity::{Denied, Ending};
 use crate::channels::Broadcast;
 use crate::command::{Call, List};
 use crate::commands::keys::database;
@@ -23,6 +23,8 @@ pub(super) struct Caller<'c, 'a, 'k> {
     pub(super) may_grow: bool,
     /// Its first denial is told to all nodes, for ACL LOG.
     pub(super) was_denied: bool,
+    /// The error of its last failed call, which is not counted yet.
+    pub(super) last_error: Option<Vec<u8>>,
 }
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
@@ -30,8 +32,21 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 impl Host for Caller<'_, '_, '_> {
     fn call(&mut self, args: &[&[u8]]) -> (Vec<u8>, u64) {
         let mut out = Vec::new();
-        if let Err(words) = self.try_call(args, &mut out) {
+        let rows = find(args[0]).map(|row| (row, row.called(args)));
+        let known = rows.ok_or_else(|| "ERR Unknown Redis command called from script".to_owned());
+        let admitted = known.and_then(|(row, called)| self.admit(row, called, args).map(|()| (row, called)));
+        let mut ending = if admitted.is_ok() { Ending::Failed } else { Ending::Rejected };
+        if let Err(words) = admitted.and_then(|(row, called)| self.carry_out(row, called, args, &mut out)) {
             reply::error(&mut out, format_args!("{words}"));
+        }
+        if out.starts_with(b"-") {
+            self.count_last_error(b"");
+            self.last_error = Some(out.clone());
+        } else {
+            ending = Ending::Done;
+        }
+        if let Some((_, called)) = rows {
+            self.act.leader.calls.get_or_insert_default().count(called.full_name, 1, 0, ending);
         }
         (out, self.act.keys.take_work())
     }
@@ -41,14 +56,25 @@ impl Host for Caller<'_, '_, '_> {
     }
 }
 
-impl Caller<'_, '_, '_> {
-    fn try_call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
+impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
+    pub(super) fn new(act: &'c mut Act<'a, 'k>, db: u8) -> Self {
+        Caller { act, db, may_write: true, may_grow: true, was_denied: false, last_error: None }
+    }
+
+    /// Counts it, unless it is the script's `answer`, which the client's node counts.
+    pub(super) fn count_last_error(&mut self, answer: &[u8]) {
+        if let Some(error) =
+            self.last_error.take().filter(|error| !answer.starts_with(error.trim_ascii_end()))
+        {
+            self.act.leader.calls.get_or_insert_default().count_error(&error);
+        }
+    }
+
+    /// Says why the script may not call a command, whose subcommand or self is `called`.
+    fn admit(&mut self, row: &Row, called: &Row, args: &[&[u8]]) -> Result<(), String> {
         if let Some(words) = &self.act.refused {
             return Err(words.clone());
         }
-        let row = find(args[0]).ok_or("ERR Unknown Redis command called from script")?;
-        let sub = args.get(1).and_then(|name| row.subcommand(name));
-        let called: &Row = sub.unwrap_or(row);
         if !called.takes(args.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
@@ -63,6 +89,16 @@ impl Caller<'_, '_, '_> {
             return Err(crate::OUT_OF_MEMORY.into());
         }
         self.may_grow |= called.writes();
+        Ok(())
+    }
+
+    fn carry_out(
+        &mut self,
+        row: &Row,
+        called: &Row,
+        args: &[&[u8]],
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
         let Some((number, work)) = row.work else { return Ok(self.call_without_keys(row.name, args, out)?) };
         if matches!(row.name, "xread" | "xreadgroup") && asks_to_block(&args[1..]) {
             return Err(format!(

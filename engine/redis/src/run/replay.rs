@@ -40,7 +40,7 @@ impl Act<'_, '_> {
     }
 
     fn step(&mut self, db: u8, command: &[&[u8]]) -> Result<(), String> {
-        let mut caller = Caller { act: self, db, may_write: true, may_grow: true, was_denied: false };
+        let mut caller = Caller::new(self, db);
         if command.len() > 1 && command[0].eq_ignore_ascii_case(b"function") && caller.permits(command) {
             return self.function(command, &mut Vec::new());
         }
