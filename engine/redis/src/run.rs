@@ -41,9 +41,7 @@ pub struct Decided {
 pub struct Decider {
     scripts: Scripts,
     functions: Functions,
-    /// Scripts that ran.
-    count: u64,
-    /// The commands that they have called, until the node takes them.
+    /// The commands that scripts have called, until the node takes them.
     calls: Option<Box<CallStatistics>>,
 }
 
@@ -254,8 +252,7 @@ impl<'a, 'k> Act<'a, 'k> {
             return Err(crate::OUT_OF_MEMORY.to_owned());
         }
         let may_grow = !self.is_out_of_memory || flags.is_some();
-        self.leader.count += 1;
-        let run = Run { keys, args: rest, seed: self.leader.count.rotate_left(32) ^ self.keys.now_ms() };
+        let run = Run { keys, args: rest, seed: self.keys.random() ^ self.keys.now_ms() };
         let mut caller = Caller { may_write, may_grow, ..Caller::new(self, db) };
         let answer = start(&run, &mut caller);
         caller.count_last_error(answer.as_deref().unwrap_or_default());

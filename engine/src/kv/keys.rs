@@ -201,7 +201,8 @@ impl Keyspace for Kv {
 
     fn random(&self) -> u64 {
         self.random.set(self.random.get() + 1);
-        self.random.get()
+        // Seeds that count up make a generator repeat its remainders.
+        redis::hash::sip13(&self.random.get().to_le_bytes())
     }
 
     fn slots(&self) -> Range<u16> {

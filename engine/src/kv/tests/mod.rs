@@ -630,3 +630,13 @@ fn pushed_elements_of_any_length_come_back() {
     }
     assert_eq!(cluster.line("LRANGE k 0 -1"), "*1\r\n$5\r\nfirst\r\n");
 }
+
+#[test]
+fn random_members_come_in_no_long_runs() {
+    let mut cluster = FakeCluster::new(1, Redirect::Proxy);
+    cluster.line("ZADD k 1 a 2 b 3 c");
+    for round in 0..200 {
+        let seen: std::collections::BTreeSet<_> = (0..50).map(|_| cluster.line("ZRANDMEMBER k")).collect();
+        assert_eq!(seen.len(), 3, "{round}");
+    }
+}
