@@ -121,7 +121,7 @@ pub type Play = fn(fastrand::Rng, Trace);
 /// A bug with the seed of a typed life is looked for among those.
 pub const MET_BY: &[(&str, u64)] = &[
     ("types.old_score_stays", 1_000_000_000),
-    ("no_op.before_all_is_applied", 1_000_000_000),
+    ("no_op.before_all_is_applied", 1_000_000_001),
     ("log.failed_write_ignored", 74),
     ("log.bodies_unverified", 103),
     ("log.seam_ignored", 96),
@@ -134,7 +134,7 @@ pub const MET_BY: &[(&str, u64)] = &[
     ("save.ahead_of_log", 12),
     ("save.merge_forgets_deletes", 92),
     ("store.fill_ends_at_a_gap", 12),
-    ("blocks.unreadable_is_empty", 373),
+    ("blocks.unreadable_is_empty", 732),
     ("store.evicted_rows_are_lost", 58),
     ("start.refused_is_lost", 22),
     ("apply.unknown_is_skipped", 24),

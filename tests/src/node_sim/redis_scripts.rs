@@ -16,7 +16,7 @@ fn three(random: &mut Rng, trace: Trace) -> Script {
 }
 
 fn may_read(script: &mut Script, machine: usize, key: usize) -> bool {
-    script.ask(machine, &format!("ACL DRYRUN u GET {key}")) == Some(Value::Simple("OK".into()))
+    script.ask_at_once(machine, &format!("ACL DRYRUN u GET {key}")) == Some(Value::Simple("OK".into()))
 }
 
 /// A change is in force on a slow node when it is answered, reaches one that was away, and outlasts restarts.

@@ -108,6 +108,15 @@ impl Script {
         })
     }
 
+    /// Sends one command without the operator's pauses.
+    pub fn ask_at_once(&mut self, machine: usize, line: &str) -> Option<Value> {
+        self.world.caller_calls(super::machine::client_address(machine, 0));
+        self.world.caller_asks(format!("{line}\r\n").into_bytes());
+        self.world.run_while(self.world.now_us + SILENCE_US, |world| world.caller.replies.is_empty());
+        self.world.caller_hangs_up();
+        self.world.caller.replies.pop()
+    }
+
     /// Sends a blocking command through a machine, and gives it the time to take its place.
     pub fn block(&mut self, machine: usize, line: &str) {
         self.world.caller_leaves_asked(super::machine::client_address(machine, 0), line);
