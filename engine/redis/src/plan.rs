@@ -262,7 +262,9 @@ fn restricted<'a>(plan: Plan<'a>, user: &User, is_out_of_memory: bool) -> Plan<'
 /// Whether a request waits during CLIENT PAUSE. What it takes to end a pause does not.
 pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, holds_reads: bool) -> bool {
     let row = args.first().and_then(|name| table::find_in(view, name)).map(|row| row.called(args));
-    let may_write = |row: &Row| row.writes() || row.is_led && !row.has("readonly");
+    // Redis holds these too, since it replicates them.
+    let is_replicated = |row: &Row| matches!(row.full_name, "pfcount" | "publish" | "spublish");
+    let may_write = |row: &Row| row.writes() || row.is_led && !row.has("readonly") || is_replicated(row);
     row.filter(|row| row.takes(args.len())).is_some_and(|row| match holds_reads {
         true => row.full_name != "client|unpause" && !row.has("no_auth"),
         false => transactions::runs_any(session, row, may_write),
