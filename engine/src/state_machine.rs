@@ -322,6 +322,10 @@ pub struct Dataset {
     pub expiring: u64,
     /// How many it has evicted.
     pub evicted: u64,
+    /// Queries that found their key, but for GET and MGET.
+    pub hits: u64,
+    /// Those that did not.
+    pub misses: u64,
     /// It is above its share of `maxmemory`, and has keys that may go.
     pub can_spare: bool,
     /// Large values were deleted, whose room a flush gives back.

@@ -64,3 +64,19 @@ fn tools_see_the_commands_of_a_node_and_pause_those_of_all() {
     lines(tool, "CLIENT PAUSE 50");
     assert_eq!(lines(far, "INCR n"), Value::Integer(3));
 }
+
+#[test]
+fn reads_of_all_types_count_as_hits_and_misses() {
+    let cluster = start(Options { groups: Some(1), ..Options::default() });
+    let nodes = &mut [1, 2, 3].map(|node| connect(cluster.address(node)));
+    lines(&mut nodes[0], "HSET h f v; RPUSH l a; SET s v; LPOP none");
+    lines(&mut nodes[0], "HGETALL h; HGET h none; LRANGE l 0 -1; GET s; ZCARD none; GET none");
+    let mut total = |name: &str| -> u64 {
+        let count = |node: &mut Client| {
+            let info = flat(&lines(node, "INFO stats"));
+            info.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
+        };
+        nodes.iter_mut().filter_map(count).sum()
+    };
+    assert_eq!((total("keyspace_hits:"), total("keyspace_misses:")), (4, 2));
+}

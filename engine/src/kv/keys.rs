@@ -36,10 +36,10 @@ impl Keyspace for Kv {
     fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
         let mut last_key = self.last_key.borrow_mut();
         let (position, map_key) = last_key.locate(self.databases.space(db), key);
-        let found = saved_value(self.store.get(map_key).ok()??)
-            .filter(|found| self.databases.is_alive(found.expires))?;
-        self.note_use(position);
-        Some(found)
+        let stored = self.store.get(map_key).ok()?;
+        let found = stored.and_then(saved_value).filter(|found| self.databases.is_alive(found.expires));
+        self.last_found.set(Some(found.is_some()));
+        found.inspect(|_| self.note_use(position))
     }
 
     fn usage(&self, db: u8, key: &[u8]) -> redis::Usage {

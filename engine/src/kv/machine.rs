@@ -41,6 +41,11 @@ pub struct Kv {
     pub(super) random: Cell<u64>,
     /// Keys that were removed as they had expired.
     pub(super) expired_total: u64,
+    /// Whether the last key that was looked up exists. `None`: its block is not in memory.
+    pub(super) last_found: Cell<Option<bool>>,
+    /// Queries that found their key, and queries that did not.
+    hits: Cell<u64>,
+    misses: Cell<u64>,
     pub(super) freeing: Option<Freeing>,
     pub(super) watches: RefCell<Watches>,
     /// Parts of deleted values may be left.
@@ -68,6 +73,9 @@ impl Kv {
             databases: Databases::default(),
             random: Cell::new(0),
             expired_total: 0,
+            last_found: Cell::new(None),
+            hits: Cell::new(0),
+            misses: Cell::new(0),
             freeing: None,
             watches: RefCell::default(),
             sweep: None,
@@ -143,6 +151,17 @@ impl Kv {
         self.eviction.usages(|usages| usages.last = None);
         if !redis::read(self, command, out) {
             refuse(DecodeError::Malformed { offset: 0 }, out);
+        }
+    }
+
+    /// Answers a query, and counts it as a hit or a miss. Writes that change nothing are neither.
+    fn read_and_count(&self, command: &Command<'_>, out: &mut Vec<u8>) {
+        self.last_found.set(None);
+        self.read(command, out);
+        let is_write = matches!(command, Command::Call(call) if call.writes);
+        if let Some(is_found) = self.last_found.get().filter(|_| !is_write) {
+            let count = if is_found { &self.hits } else { &self.misses };
+            count.set(count.get() + 1);
         }
     }
 
@@ -258,7 +277,9 @@ impl StateMachine for Kv {
 
     fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
         match Command::decode(query) {
-            Ok(command) => self.read(&command, reply),
+            // The client's node counts these by their replies.
+            Ok(command @ (Command::Get { .. } | Command::MGet { .. })) => self.read(&command, reply),
+            Ok(command) => self.read_and_count(&command, reply),
             Err(error) => refuse(error, reply),
         }
     }
@@ -377,6 +398,8 @@ impl StateMachine for Kv {
             wants_flush: self.sweep.is_none() && self.store.wants_flush(bytes),
             expiring: self.counts.expiring(),
             evicted: self.eviction.total,
+            hits: self.hits.get(),
+            misses: self.misses.get(),
             can_spare: self.can_spare(),
         }
     }

@@ -19,6 +19,7 @@ impl<D: Disk> Shard<D> {
             sum.set(sum.get().wrapping_sub(before).wrapping_add(now));
         }
         metrics.evicted_keys.set(metrics.evicted_keys.get() + now.evicted.saturating_sub(before.evicted));
+        metrics.count_lookups(now.hits.saturating_sub(before.hits), now.misses.saturating_sub(before.misses));
     }
 
     /// Tells a replica how much the node has now. It proposes an eviction in the next turn, if it leads and one is due.
