@@ -16,6 +16,7 @@ use net::resp::reply;
 use raft::EntryId;
 use redis::notice::{Notice, Tuning};
 use redis::{Command, Decider, DecodeError};
+use smallvec::SmallVec;
 use snapshot::{Maintenance, RangeTombstones, Spots, Store};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -261,18 +262,28 @@ impl StateMachine for Kv {
 
     fn prefetch(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
         // Where there are many groups, they push each other out.
-        if self.len() * usize::from(redis::SLOT_COUNT) < CACHED_KEYS * self.slots().len() {
+        let has_many_keys = self.len() * usize::from(redis::SLOT_COUNT) >= CACHED_KEYS * self.slots().len();
+        let has_many_parts = self.may_have_many_parts();
+        if !has_many_keys && !has_many_parts {
             return;
         }
-        let mut spots = Spots::new();
+        let (mut spots, mut calls) = (Spots::new(), SmallVec::<[_; TOUCHED_MAX]>::new());
         for command in requests.filter_map(|request| Command::decode(request).ok()) {
-            command.for_each_key(|db, key| {
-                if spots.len() < TOUCHED_MAX {
-                    spots.push(self.store.spot(&map_key(self.databases.position(db, key), key)));
-                }
-            });
+            if has_many_keys {
+                command.for_each_key(|db, key| {
+                    if spots.len() < TOUCHED_MAX {
+                        spots.push(self.store.spot(&map_key(self.databases.position(db, key), key)));
+                    }
+                });
+            }
+            if let (true, Command::Call(call)) = (has_many_parts, command) {
+                calls.push(call);
+            }
         }
         self.store.touch(spots);
+        if !calls.is_empty() {
+            self.store.touch(calls.iter().filter_map(|call| self.spot_of_field(call)).collect());
+        }
     }
 
     fn query(&self, query: &[u8], reply: &mut Vec<u8>) {

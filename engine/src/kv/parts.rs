@@ -8,8 +8,9 @@
 
 use std::ops::Bound;
 
-use redis::{Parts, Type, Value};
+use redis::{Call, Keyspace, Parts, Type, Value};
 use smallvec::SmallVec;
+use snapshot::Spot;
 
 use super::machine::Kv;
 
@@ -23,6 +24,9 @@ const PART_HEAD: &[u8] = &[9];
 
 /// So many parts are freed one by one: with their value, or in a slice of background work.
 const FREED_MAX: usize = 256;
+
+/// A store of this size stays in the processor's caches.
+const CACHED_BYTES: u64 = 1 << 20;
 
 type PartKey = SmallVec<[u8; 24]>;
 
@@ -85,6 +89,18 @@ pub(super) struct Sweep {
 }
 
 impl Kv {
+    /// Whether parts are worth prefetching. That looks keys up, and must not wait for a block.
+    pub(super) fn may_have_many_parts(&self) -> bool {
+        self.databases.drawn > 0 && self.store.bytes() > CACHED_BYTES && self.store.is_resident()
+    }
+
+    /// Where the store has the field that a call looks up in a large value.
+    pub(super) fn spot_of_field(&self, call: &Call<'_>) -> Option<Spot> {
+        let (key, field) = call.field()?;
+        let id = Some(self.peek(call.db, key)?.extent().id).filter(|id| *id != 0)?;
+        Some(self.store.spot(&part_key(id, redis::types::first_number(field))))
+    }
+
     pub(super) fn write_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
         match part {
             Some(part) => self.store.put(&part_key(id, number), (PART_HEAD, part), |_| ()),

@@ -53,7 +53,8 @@ impl<'p> Element<'p> {
     }
 }
 
-fn first_number(field: &[u8]) -> u64 {
+/// The number of the part where the search for a field begins.
+pub fn first_number(field: &[u8]) -> u64 {
     sip13(field) >> (u64::BITS - HASH_BITS) << (63 - HASH_BITS)
 }
 

@@ -18,6 +18,7 @@ mod stream;
 mod tests;
 
 pub use consumers::{Consumer, ConsumerGroup, Pending};
+pub use dictionary::first_number;
 pub use extent::Extent;
 pub use hash::{Hash, Set};
 pub(crate) use list::Tip;
