@@ -3,8 +3,6 @@
 //! Nothing is changed, by construction: files are opened for reading only, and what recovery asks of the disk beyond reads
 //! is refused or left undone. It is recovery's own code that decides what counts, so tool and start agree.
 
-mod verify;
-
 use std::{
     collections::BTreeMap,
     io,
@@ -17,15 +15,18 @@ use runtime::{File, ReadDisk, ReadFile};
 use crate::{
     OpenError, Options, Recovered,
     format::{BLOCK, BLOCK_U64, RecordHeader, RecordKind, record_flags, usize_of},
-    group::GroupLog,
-    open::describe,
-    records::Record,
-    recover::{Extent, extent},
-    replay::replay,
-    salvage,
-    scan::Scanned,
-    survey::Survey,
+    index::{group::GroupLog, records::Record},
+    recovery::{
+        log_end::{Extent, extent},
+        open::describe,
+        replay::replay,
+        salvage,
+        scan::Scanned,
+        survey::Survey,
+    },
 };
+
+mod verify;
 
 pub use verify::{Damage, Verified};
 
@@ -250,7 +251,7 @@ impl Inspection {
     }
 }
 
-fn blank<F>(slot: &crate::segments::Slot<F>) -> SlotView {
+fn blank<F>(slot: &crate::writer::segments::Slot<F>) -> SlotView {
     SlotView {
         path: slot.path.clone(),
         slot: slot.number,

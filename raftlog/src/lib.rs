@@ -1,61 +1,32 @@
 #![doc = include_str!("../FORMAT.md")]
 
-mod build;
-mod cache;
-mod checkpoint;
-mod damages;
-mod doubt;
 mod error;
-mod extents;
 mod format;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-mod group;
-mod groups;
-mod holes;
-mod indexed;
+mod index;
 pub mod inspect;
-mod issue;
-mod listing;
 mod log;
-mod lost;
 mod measures;
-mod memory;
-mod open;
 mod options;
-mod pipeline;
-mod promises;
-mod read;
-mod records;
-mod recover;
-mod relocate;
-mod replay;
-mod rewrite;
-mod room;
-mod salvage;
-mod scan;
-mod scrub;
-mod segment_index;
-mod segments;
-mod spare;
+mod recovery;
 mod stats;
-mod survey;
-mod window;
+mod writer;
 
 use std::fmt;
 
 pub use error::{LogError, Loss, OpenError, ReadError};
+pub use index::read::Cached;
+pub use index::scrub::{ScrubJob, Scrubbed};
 pub use log::Log;
-pub use lost::Lost;
 pub use measures::{Spread, Took};
-pub use open::{Phases, Recovered, RecoveredGroup, Report};
 pub use options::{Options, Progress};
-pub use read::Cached;
-pub use relocate::{Relocation, RelocationJob};
-pub use scrub::{ScrubJob, Scrubbed};
-pub use segments::{PreparedSegment, SegmentJob};
+pub use recovery::damage::Lost;
+pub use recovery::open::{Phases, Recovered, RecoveredGroup, Report};
 pub use stats::Stats;
+pub use writer::relocate::{Relocation, RelocationJob};
+pub use writer::segments::{PreparedSegment, SegmentJob};
 
 /// The number of a batch of one shard's log. Grows for ever, across starts, with gaps at starts; 0 is before the
 /// first.

@@ -8,28 +8,28 @@ use std::{
     time::Duration,
 };
 
-use bytemuck::Zeroable;
-use raft::{EntryId, GroupId, Index, Time};
+use raft::{GroupId, Index, Time};
 use runtime::Disk;
 
 use crate::{
     BatchSeq, LogError, Options, PreparedSegment, SegmentJob, Stats,
-    build::{Builder, Shape},
-    cache::{Cache, Need},
-    checkpoint::CheckpointState,
-    damages::Damages,
-    extents::Recent,
-    format::{Identity, RecordHeader, RecordKind, record_flags},
-    groups::Groups,
-    issue::Waiting,
-    listing::Listing,
+    format::{Identity, batch_flags},
+    index::{
+        cache::{Cache, Need},
+        extents::Recent,
+        groups::Groups,
+        scrub::{Damages, Scrub},
+    },
     measures::Reads,
-    pipeline::Pipeline,
-    records::Record,
-    scrub::Scrub,
-    segment_index::Indexings,
-    segments::Segments,
-    spare::Spare,
+    writer::{
+        batch::{Builder, Shape},
+        buffers::Spare,
+        checkpoint::CheckpointState,
+        issue::Waiting,
+        pipeline::Pipeline,
+        segment_index::{Indexings, Listing},
+        segments::Segments,
+    },
 };
 
 /// A batch that finds the pipeline full is closed at this size, so that the next write is not a giant.
@@ -98,110 +98,6 @@ pub struct Log<D: Disk> {
 }
 
 impl<D: Disk> Log<D> {
-    /// The place for `count` consecutive entries of one term, `first` on, as [`raft::encode_entry`] makes them, of
-    /// `bytes` in all. The caller fills all of it before it calls the log again. Those that [`raft::encode_unsummed`] made get
-    /// their checksums when the batch is written. If the group's log already reaches `first`, that suffix is dropped; otherwise
-    /// `first` must be the next index.
-    ///
-    /// # Panics
-    /// If the entries would leave a hole, overlap what is compacted, or not fit a segment: bugs of the caller.
-    pub fn entries_space(
-        &mut self,
-        group: GroupId,
-        incarnation: u32,
-        first: EntryId,
-        count: u32,
-        bytes: usize,
-    ) -> &mut [u8] {
-        assert!(count > 0 && bytes.is_multiple_of(raft::ENTRY_ALIGN), "{count} entries of {bytes} bytes");
-        self.entries_bytes += bytes as u64;
-        self.open_batch(bytes);
-        let builder = self.building.as_mut().expect("open_batch made it");
-        let log = self.groups.get_or_new(group);
-        if log.incarnation != incarnation || first.index != log.last.index.next() {
-            let mut deaths = self.segments.deaths(builder.seq);
-            log.make_way(group, incarnation, first, &mut |record| deaths.add(record));
-        } else if builder.continues(group, incarnation, first) {
-            log.extend_newest(count, crate::format::u32_of(bytes));
-            return builder.extend_newest(count, bytes);
-        }
-        let header = RecordHeader {
-            group: u64::from(group.0),
-            first_index: first.index.0,
-            term: first.term.0,
-            commit: log.last.term.0,
-            incarnation,
-            count,
-            kind: RecordKind::Entries.byte(),
-            ..RecordHeader::zeroed()
-        };
-        let batch = builder.seq;
-        let (body_offset, space) = builder.push(header, bytes);
-        log.push(Record {
-            first: first.index,
-            count,
-            cut: false,
-            moved: false,
-            memberships: false,
-            term: first.term,
-            batch,
-            body_offset,
-            body_bytes: crate::format::u32_of(bytes),
-        });
-        space
-    }
-
-    /// Records that `body` names the group's snapshot at `id` and compacts to it. `reset` says that the snapshot was
-    /// installed over a log that does not hold `id`: the log then restarts after it. A snapshot older than what is
-    /// compacted changes nothing.
-    ///
-    /// # Panics
-    /// If `body` does not fit a segment.
-    pub fn snapshot(&mut self, group: GroupId, id: EntryId, body: &[u8], reset: bool) {
-        if !reset && self.groups.get(group).is_some_and(|log| id.index < log.compacted.index) {
-            return;
-        }
-        self.open_batch(body.len());
-        let builder = self.building.as_mut().expect("open_batch made it");
-        let log = self.groups.get_or_new(group);
-        let header = RecordHeader {
-            group: u64::from(group.0),
-            first_index: id.index.0,
-            term: id.term.0,
-            incarnation: log.incarnation,
-            kind: RecordKind::Snapshot.byte(),
-            flags: if reset { record_flags::RESET } else { 0 },
-            ..RecordHeader::zeroed()
-        };
-        let seq = builder.seq;
-        builder.push(header, body.len()).1.copy_from_slice(body);
-        let mut deaths = self.segments.deaths(seq);
-        let released = &mut |record: &Record| deaths.add(record);
-        log.set_snapshot(id, Rc::from(body), reset, released);
-    }
-
-    /// Records that entries up to `id` are no longer needed, without naming a snapshot: for logs that are kept longer
-    /// than their snapshots require. Never goes back.
-    pub fn compact(&mut self, group: GroupId, id: EntryId) {
-        if self.groups.get(group).is_none_or(|log| id.index <= log.compacted.index) {
-            return;
-        }
-        self.open_batch(0);
-        let builder = self.building.as_mut().expect("open_batch made it");
-        let log = self.groups.get_or_new(group);
-        let header = RecordHeader {
-            group: u64::from(group.0),
-            first_index: id.index.0,
-            term: id.term.0,
-            incarnation: log.incarnation,
-            kind: RecordKind::Compact.byte(),
-            ..RecordHeader::zeroed()
-        };
-        builder.push(header, 0);
-        let mut deaths = self.segments.deaths(builder.seq);
-        log.compact(id, &mut |record| deaths.add(record));
-    }
-
     /// The state machine of `group` has what it needs of entries up to `applied`, and every peer has those up to `held`
     /// ([`Index`]`(u64::MAX)` if there is nobody to send to): the cache may let go what nobody needs. Its memory is written next,
     /// while the processor still has it.
@@ -265,6 +161,27 @@ impl<D: Disk> Log<D> {
             Ok(durable) => std::task::Poll::Ready(Ok(durable)),
         })
         .await
+    }
+
+    /// A clean end: everything is durable, and the next start finds a checkpoint and indexes of all segments, and need not look at
+    /// anything else. A log that is short of segments does without, and its next start reads more.
+    ///
+    /// # Errors
+    /// As [`Log::drain`].
+    pub async fn close(&mut self) -> Result<BatchSeq, LogError> {
+        let durable = self.drain().await?;
+        if self.segments.is_full() || self.segments.ready_len() == 0 {
+            runtime::mark!("log.close.short");
+            return Ok(durable);
+        }
+        self.segments.close_active();
+        self.checkpoint.wanted();
+        self.listing = Listing::default(); // one that was begun does without the newest segment
+        self.list_on(usize::MAX);
+        self.drain().await?;
+        runtime::mark!("log.close.listed");
+        self.enqueue_empty(batch_flags::SEAL | batch_flags::LAST);
+        self.drain().await
     }
 
     /// Everything up to here is durable, as of the last [`Log::poll`].

@@ -133,7 +133,7 @@ impl<D: Disk> Log<D> {
     /// Advice: snapshot and compact them, and segments become free.
     pub fn pinning(&self, max: usize) -> Vec<GroupId> {
         let active = self.segments.live().next_back().map_or(0, |segment| segment.seq);
-        let oldest = |(group, log): (GroupId, &crate::group::GroupLog)| {
+        let oldest = |(group, log): (GroupId, &crate::index::group::GroupLog)| {
             let segment = self.segments.home(log.records().next()?.batch)?;
             (segment < active).then_some((segment, group))
         };

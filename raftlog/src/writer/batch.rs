@@ -1,0 +1,396 @@
+//! The batch being built: entries are encoded straight into the memory that is written, cached and sent.
+//!
+//! That memory may have been a batch before: what is not overwritten is zeroed, gap by gap. Bodies stay where they are put, unless
+//! they outgrow the memory; the sizes of recent batches make that rare. The directory comes behind them when the batch is complete.
+
+use std::task::{Context, Waker};
+
+use raft::{EntryId, GroupId};
+use runtime::Disk;
+
+use crate::{
+    BatchSeq, Log,
+    format::{
+        BATCH_HEADER_BYTES, BLOCK, BODY_ALIGN, Extent, RECORDS_MAX, ROW_BYTES_MAX, RecordHeader, RecordKind,
+        encode_rows, record_flags, seal_bodies, u32_of, usize_of,
+    },
+    log::BATCH_BYTES_SOFT,
+    writer::buffers::{BatchMemory, Spare},
+};
+
+/// What recent batches were like: decaying peaks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Shape {
+    records: usize,
+    bytes: usize,
+}
+
+/// Memory of a new batch is not more than this, however large recent ones were: a full batch and room for its directory.
+const INITIAL_BYTES_MAX: usize = BATCH_BYTES_SOFT + (256 << 10);
+
+impl Shape {
+    /// Learns from a finished batch.
+    fn learn(&mut self, records: usize, bytes: usize) {
+        self.records = records.max(self.records - self.records / 8);
+        self.bytes = bytes.max(self.bytes - self.bytes / 8);
+    }
+}
+
+/// So many bytes of a batch that waits for the disk get their checksums at a time: less takes a few microseconds.
+const SEALED_BYTES_MIN: usize = 64 << 10;
+
+/// A batch that records are still added to.
+pub(crate) struct Builder {
+    pub(crate) seq: BatchSeq,
+    pub(crate) flags: u16,
+    /// The turn that filled it has ended: it may be issued.
+    pub(crate) submitted: bool,
+    /// It was begun while the disk had nothing to do, which soon takes it.
+    pub(crate) begun_idle: bool,
+    /// Has room for the directory, too, however long its rows are.
+    buffer: BatchMemory,
+    records: Vec<RecordHeader>,
+    /// Where the last body ends.
+    bodies_end: usize,
+    /// So many records have their checksums and do not grow any more, and where bodies end that have theirs.
+    sealed: (usize, usize),
+}
+
+/// A batch that is complete but for what only its place in the log can tell.
+pub(crate) struct Closed {
+    pub(crate) seq: BatchSeq,
+    pub(crate) flags: u16,
+    pub(crate) buffer: BatchMemory,
+    pub(crate) records: Vec<RecordHeader>,
+    pub(crate) extent: Extent,
+}
+
+impl Closed {
+    /// What it takes on disk: whole blocks.
+    pub(crate) fn bytes(&self) -> usize {
+        self.extent.bytes()
+    }
+
+    /// Has `write` write the body of the first record anew, for what is known only now. That is no ENTRIES record.
+    pub(crate) fn rewrite_first(&mut self, write: impl FnOnce(&mut [u8])) {
+        let first = self.records.first_mut().expect("the caller put it there");
+        let start = usize_of(first.body_offset);
+        write(&mut self.buffer[start..start + usize_of(first.body_bytes)]);
+        seal_bodies(&mut self.buffer, std::slice::from_mut(first));
+        // Only its checksum is another now: the row is as long as it was.
+        let row = encode_rows(std::slice::from_ref(first));
+        self.buffer[self.extent.bodies_end..][..row.len()].copy_from_slice(&row);
+    }
+}
+
+impl Builder {
+    pub(crate) fn new(seq: BatchSeq, shape: Shape, spare: &mut Spare) -> Builder {
+        let bytes = shape.bytes.clamp(BLOCK, INITIAL_BYTES_MAX);
+        Builder {
+            seq,
+            flags: 0,
+            submitted: false,
+            begun_idle: false,
+            buffer: BatchMemory::take(bytes, spare),
+            records: Vec::with_capacity(shape.records),
+            bodies_end: BATCH_HEADER_BYTES,
+            sealed: (0, BATCH_HEADER_BYTES),
+        }
+    }
+
+    /// Whether it takes `bytes_max` on disk at most with one more record of `body_bytes`.
+    #[inline]
+    pub(crate) fn fits(&self, body_bytes: usize, bytes_max: usize) -> bool {
+        let records = self.records.len();
+        records < RECORDS_MAX && self.bytes_for(records + 1, body_bytes) <= bytes_max
+    }
+
+    /// What it takes on disk at most once it has so many `records`, and bodies of `more_bytes` more.
+    #[inline]
+    fn bytes_for(&self, records: usize, more_bytes: usize) -> usize {
+        let bodies_end = self.bodies_end.next_multiple_of(BODY_ALIGN) + more_bytes;
+        (bodies_end + records * ROW_BYTES_MAX).next_multiple_of(BLOCK)
+    }
+
+    /// What it takes now, roughly.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes_for(self.records.len(), 0)
+    }
+
+    /// Whether the newest record ends where `first` of the same group, incarnation and term goes on.
+    #[inline]
+    pub(crate) fn continues(&self, group: GroupId, incarnation: u32, first: EntryId) -> bool {
+        self.records.last().is_some_and(|record| {
+            record.kind == RecordKind::Entries.byte()
+                && record.flags & record_flags::RELOCATED == 0
+                && record.group == u64::from(group.0)
+                && record.incarnation == incarnation
+                && record.term == first.term.0
+                && record.first_index + u64::from(record.count) == first.index.0
+        })
+    }
+
+    /// Grows the newest record by `count` entries; answers the place for them.
+    #[inline]
+    pub(crate) fn extend_newest(&mut self, count: u32, body_bytes: usize) -> &mut [u8] {
+        self.make_room(0, body_bytes);
+        let record = self.records.last_mut().expect("checked by continues()");
+        record.count += count;
+        record.body_bytes += u32_of(body_bytes);
+        self.take(body_bytes)
+    }
+
+    /// Adds a record; answers where its body starts, from the start of the batch, and the place for it.
+    #[inline(always)] // else `record` is handed over in memory: what is stored in pieces and loaded as a whole waits for the stores
+    pub(crate) fn push(&mut self, record: RecordHeader, body_bytes: usize) -> (u32, &mut [u8]) {
+        self.make_room(1, body_bytes);
+        let start = self.bodies_end.next_multiple_of(BODY_ALIGN);
+        if start > self.bodies_end {
+            self.buffer[self.bodies_end..start].fill(0);
+            self.bodies_end = start;
+        }
+        let (body_offset, body_bytes_u32) = (u32_of(start), u32_of(body_bytes));
+        self.records.push(RecordHeader { body_offset, body_bytes: body_bytes_u32, ..record });
+        (body_offset, self.take(body_bytes))
+    }
+
+    #[inline]
+    fn take(&mut self, body_bytes: usize) -> &mut [u8] {
+        let start = self.bodies_end;
+        self.bodies_end += body_bytes;
+        &mut self.buffer[start..start + body_bytes]
+    }
+
+    #[inline]
+    fn make_room(&mut self, records: usize, body_bytes: usize) {
+        let wanted = self.bytes_for(self.records.len() + records, body_bytes);
+        if wanted > self.buffer.len() {
+            self.grow(wanted);
+        }
+    }
+
+    #[cold]
+    fn grow(&mut self, wanted: usize) {
+        let mut larger = BatchMemory::zeroed(wanted.max(self.buffer.len() * 2));
+        larger[..self.bodies_end].copy_from_slice(&self.buffer[..self.bodies_end]);
+        self.buffer = larger;
+    }
+
+    /// Gives what a waiting batch holds its checksums, so that the disk does not wait for them later.
+    pub(crate) fn seal_ahead(&mut self) {
+        let (sealed, sealed_end) = self.sealed;
+        // A record that grew since is summed again from its start: only once there is as much more, or a long one would be again and again.
+        let start = self.records.get(sealed).map_or(sealed_end, |record| usize_of(record.body_offset));
+        let again = sealed_end.saturating_sub(start);
+        if self.bodies_end - sealed_end >= again.max(SEALED_BYTES_MIN) {
+            seal_bodies(&mut self.buffer, &mut self.records[sealed..]);
+            self.sealed = (self.records.len() - 1, self.bodies_end); // the newest may grow
+        }
+    }
+
+    /// No more records: their bodies get their checksums, and the directory comes behind them.
+    pub(crate) fn close(mut self, shape: &mut Shape) -> Closed {
+        shape.learn(self.records.len(), self.bytes());
+        seal_bodies(&mut self.buffer, &mut self.records[self.sealed.0..]);
+        let directory = encode_rows(&self.records);
+        let end = self.bodies_end + directory.len();
+        let extent = Extent { bodies_end: self.bodies_end, end };
+        self.buffer[self.bodies_end..end].copy_from_slice(&directory);
+        self.buffer[end..extent.bytes()].fill(0);
+        Closed { seq: self.seq, flags: self.flags, buffer: self.buffer, records: self.records, extent }
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Makes sure a batch is being built that one more record with a body of `body_bytes` fits.
+    #[inline]
+    pub(crate) fn open_batch(&mut self, body_bytes: usize) {
+        let bytes_max = self.batch_bytes_max();
+        let is_early =
+            self.building.as_ref().is_some_and(|builder| builder.bytes() >= self.options.early_bytes)
+                && self.is_idle()
+                && !self.segments.are_short(); // more batches take more blocks
+        match &mut self.building {
+            Some(builder) if builder.fits(body_bytes, bytes_max) && !is_early => builder.submitted = false,
+            _ => self.open_next_batch(body_bytes, bytes_max),
+        }
+    }
+
+    /// The disk has nothing to do, and nothing waits for it.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.pipeline.len() == 0 && self.queue.is_empty()
+    }
+
+    #[cold]
+    fn open_next_batch(&mut self, body_bytes: usize, bytes_max: usize) {
+        if self.building.as_ref().is_some_and(|builder| builder.fits(body_bytes, bytes_max)) {
+            runtime::mark!("log.written_early");
+        }
+        // Twice at most: a batch that is full of what it repeats is followed by one that repeats nothing.
+        loop {
+            self.close_building();
+            self.issue(&mut Context::from_waker(Waker::noop()));
+            self.building_since = self.now;
+            let begun_idle = self.is_idle();
+            let shape = self.shapes[usize::from(begun_idle)];
+            let mut builder = Builder::new(self.next_seq, shape, &mut self.spare);
+            builder.begun_idle = begun_idle;
+            assert!(
+                builder.fits(body_bytes, bytes_max),
+                "a record of {body_bytes} bytes does not fit a segment of {} bytes",
+                self.options.segment_bytes
+            );
+            self.next_seq = BatchSeq(self.next_seq.0 + 1);
+            self.repeat_promises(&mut builder);
+            let has_room = builder.fits(body_bytes, bytes_max);
+            self.building = Some(builder);
+            if has_room {
+                return;
+            }
+        }
+    }
+
+    /// A batch fits an empty segment behind its header.
+    pub(crate) fn batch_bytes_max(&self) -> usize {
+        usize::try_from(self.options.segment_bytes).expect("checked by Options") - BLOCK
+    }
+
+    pub(crate) fn close_building(&mut self) {
+        if let Some(builder) = self.building.take() {
+            self.enqueue(builder);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytemuck::Zeroable;
+    use raft::{EntryKind, EntrySpec, Index, Term, encode_unsummed, entry_bytes};
+    use runtime::BufferMut;
+
+    use super::*;
+    use crate::format::verify_bodies;
+
+    fn fill(builder: &mut Builder, bodies: &[usize]) -> Vec<(u32, Vec<u8>)> {
+        let mut written = Vec::new();
+        for (number, bytes) in bodies.iter().enumerate() {
+            let (offset, place) = builder.push(RecordHeader::zeroed(), *bytes);
+            let body: Vec<u8> = (1..=255).cycle().skip(number).take(*bytes).collect();
+            place.copy_from_slice(&body);
+            written.push((offset, body));
+        }
+        written
+    }
+
+    /// Memory that was something else before.
+    fn used(bytes: usize) -> Spare {
+        let mut spare = Spare::default();
+        let mut buffer = BufferMut::zeroed(BLOCK + bytes);
+        buffer.fill(0xa5);
+        spare.give_back(buffer);
+        spare
+    }
+
+    /// Bodies survive every relocation, stay aligned and disjoint, and all else is zero.
+    fn check(bodies: &[usize]) {
+        check_in(bodies, &mut Spare::default());
+        check_in(bodies, &mut used(BLOCK));
+        check_in(bodies, &mut used(2 * BLOCK));
+    }
+
+    fn check_in(bodies: &[usize], spare: &mut Spare) {
+        let mut builder = Builder::new(BatchSeq(1), Shape::default(), spare);
+        let written = fill(&mut builder, bodies);
+        let closed = builder.close(&mut Shape::default());
+        let mut rest = closed.buffer[..closed.bytes()].to_vec();
+        let mut free_from = BATCH_HEADER_BYTES;
+        rest[..free_from].fill(0); // the header, which is written when the batch is sealed
+        for (record, (offset, body)) in closed.records.iter().zip(&written) {
+            let start = usize_of(record.body_offset);
+            assert_eq!(record.body_offset, *offset);
+            assert!(start.is_multiple_of(BODY_ALIGN) && start >= free_from);
+            assert_eq!(&closed.buffer[start..start + body.len()], &body[..]);
+            rest[start..start + body.len()].fill(0);
+            free_from = start + body.len();
+        }
+        let Extent { bodies_end, end, .. } = closed.extent;
+        assert_eq!(bodies_end, free_from);
+        assert_eq!(encode_rows(&closed.records), rest[bodies_end..end]);
+        rest[bodies_end..end].fill(0);
+        assert!(rest.iter().all(|byte| *byte == 0), "nothing stale between or after the bodies");
+    }
+
+    #[test]
+    fn bodies_survive_growth() {
+        check(&[]);
+        check(&[0, 0]);
+        check(&[48; 10]);
+        check(&[64; 29]);
+        check(&[16; 500]);
+        check(&[4096, 10, 70_000, 3]);
+        check(&[100_000]);
+        let many: Vec<usize> = (0..200).map(|n| n * 7 % 300).collect();
+        check(&many);
+    }
+
+    #[test]
+    fn a_batch_after_one_of_many_records_without_bodies_is_built() {
+        let mut shape = Shape::default();
+        for records in [3300, 1, RECORDS_MAX, 2] {
+            let mut builder = Builder::new(BatchSeq(1), shape, &mut Spare::default());
+            let written = fill(&mut builder, &vec![0; records]);
+            assert_eq!(written.len(), records);
+            assert_eq!(builder.close(&mut shape).records.len(), records);
+            let mut builder = Builder::new(BatchSeq(2), shape, &mut Spare::default());
+            fill(&mut builder, &[16, 0, 100]);
+            assert_eq!(builder.close(&mut Shape::default()).records.len(), 3);
+        }
+    }
+
+    /// The record goes on after its first entries got their checksums.
+    #[test]
+    fn entries_sealed_ahead_are_as_sound_as_the_others() {
+        let mut builder = Builder::new(BatchSeq(1), Shape::default(), &mut Spare::default());
+        let add = |builder: &mut Builder, group: u32, index: u64, command_bytes: usize| {
+            let (group, id) = (GroupId(group), EntryId::new(Term(1), Index(index)));
+            let header = RecordHeader {
+                group: u64::from(group.0),
+                first_index: index,
+                term: 1,
+                incarnation: 1,
+                count: 1,
+                kind: RecordKind::Entries.byte(),
+                ..RecordHeader::zeroed()
+            };
+            let bytes = entry_bytes(command_bytes);
+            let space = match builder.continues(group, 1, id) {
+                true => builder.extend_newest(1, bytes),
+                false => builder.push(header, bytes).1,
+            };
+            let spec = EntrySpec { group, incarnation: 1, id, kind: EntryKind::Command };
+            encode_unsummed(space, spec, command_bytes, |out| out.fill(7));
+        };
+        for (index, command_bytes) in
+            [(1, 100), (2, SEALED_BYTES_MIN), (3, 100), (4, SEALED_BYTES_MIN), (5, 9)]
+        {
+            add(&mut builder, 1, index, command_bytes);
+            builder.seal_ahead();
+        }
+        assert!(builder.sealed.1 > 2 * SEALED_BYTES_MIN && builder.sealed.1 < builder.bodies_end);
+        add(&mut builder, 2, 1, 3 * SEALED_BYTES_MIN);
+        builder.seal_ahead();
+        assert_eq!(builder.sealed, (1, builder.bodies_end));
+        let closed = builder.close(&mut Shape::default());
+        assert_eq!(closed.records.iter().map(|record| record.count).collect::<Vec<_>>(), [5, 1]);
+        verify_bodies(&closed.buffer, &closed.records).unwrap();
+    }
+
+    #[test]
+    fn a_small_batch_is_one_block() {
+        let mut builder = Builder::new(BatchSeq(1), Shape::default(), &mut Spare::default());
+        fill(&mut builder, &[3800]);
+        let closed = builder.close(&mut Shape::default());
+        assert_eq!(closed.bytes(), BLOCK, "the unused directory gave its room to the body");
+    }
+}
