@@ -17,11 +17,11 @@ use crate::{
     format::{BLOCK, BLOCK_U64, RecordHeader, RecordKind, record_flags, usize_of},
     index::{group::GroupLog, records::Record},
     recovery::{
-        log_end::{Extent, extent},
+        log_end::{ValidLog, find_valid_log},
         open::describe,
         replay::replay,
         salvage,
-        scan::Scanned,
+        scan::ScannedBatch,
         survey::Survey,
     },
 };
@@ -33,7 +33,7 @@ pub use verify::{Damage, Verified};
 /// A log as it lies on the disk.
 pub struct Inspection {
     survey: Survey<ReadFile>,
-    extent: Extent,
+    valid_log: ValidLog,
     recovered: Recovered,
     groups: BTreeMap<GroupId, GroupLog>,
 }
@@ -172,10 +172,10 @@ impl Inspection {
     pub fn of(dir: &Path, options: &Options) -> Result<Inspection, OpenError> {
         let mut survey = ReadDisk::answer(Survey::of(&ReadDisk, dir, options))?;
         survey.use_indexes = false; // all of it is looked at
-        let extent = ReadDisk::answer(extent(&mut survey, dir))?;
-        let mut replayed = replay(&survey, &extent);
-        let recovered = describe(dir, &mut replayed, &survey, &extent)?;
-        Ok(Inspection { survey, extent, recovered, groups: replayed.groups })
+        let valid_log = ReadDisk::answer(find_valid_log(&mut survey, dir))?;
+        let mut replayed = replay(&survey, &valid_log);
+        let recovered = describe(dir, &mut replayed, &survey, &valid_log)?;
+        Ok(Inspection { survey, valid_log, recovered, groups: replayed.groups })
     }
 
     /// Every group as of the end of the log, and what recovery saw.
@@ -188,7 +188,7 @@ impl Inspection {
     #[must_use]
     pub fn slots(&self) -> Vec<SlotView> {
         let live: BTreeMap<u64, u64> =
-            self.extent.segments.iter().map(|counted| (counted.segment, counted.limit)).collect();
+            self.valid_log.segments.iter().map(|valid| (valid.segment, valid.limit)).collect();
         let mut slots = Vec::new();
         for (segment, found) in &self.survey.segments {
             let end = live.get(segment).map(|limit| self.survey.walk(*segment).end_at(&found.header, *limit));
@@ -223,7 +223,7 @@ impl Inspection {
     pub fn entries_behind(&self, group: GroupId, after: Index) -> Vec<RecordView> {
         let Some(log) = self.groups.get(&group) else { return Vec::new() };
         let batches = self.batches().map(|(path, _, batch)| (batch.header.batch_seq, (path, batch)));
-        let batches: BTreeMap<u64, (&Path, &Scanned)> = batches.collect();
+        let batches: BTreeMap<u64, (&Path, &ScannedBatch)> = batches.collect();
         let place = |record: &Record| {
             let (path, batch) = batches[&record.batch.0];
             let batch_offset = u64::from(batch.header.block) * BLOCK_U64;
@@ -242,10 +242,10 @@ impl Inspection {
     }
 
     /// Every batch that counts, with its file.
-    fn batches(&self) -> impl Iterator<Item = (&Path, &ReadFile, &Scanned)> {
-        self.extent.segments.iter().flat_map(|counted| {
-            let slot = &self.survey.segments[&counted.segment].slot;
-            let batches = self.survey.batches(*counted).iter();
+    fn batches(&self) -> impl Iterator<Item = (&Path, &ReadFile, &ScannedBatch)> {
+        self.valid_log.segments.iter().flat_map(|valid| {
+            let slot = &self.survey.segments[&valid.segment].slot;
+            let batches = self.survey.batches(*valid).iter();
             batches.map(move |batch| (slot.path.as_path(), &slot.file, batch))
         })
     }
@@ -264,7 +264,7 @@ fn blank<F>(slot: &crate::writer::segments::Slot<F>) -> SlotView {
     }
 }
 
-fn view(path: &Path, batch: &Scanned, record: &RecordHeader) -> RecordView {
+fn view(path: &Path, batch: &ScannedBatch, record: &RecordHeader) -> RecordView {
     let batch_offset = u64::from(batch.header.block) * BLOCK_U64;
     let id = EntryId::new(Term(record.term), Index(record.first_index));
     let vote = (record.flags & record_flags::HAS_VOTE != 0).then_some(NodeId(record.aux));
@@ -295,7 +295,7 @@ fn view(path: &Path, batch: &Scanned, record: &RecordHeader) -> RecordView {
 }
 
 /// The whole batch, as it is on the disk.
-fn batch_bytes(file: &ReadFile, batch: &Scanned) -> io::Result<runtime::Buffer> {
+fn batch_bytes(file: &ReadFile, batch: &ScannedBatch) -> io::Result<runtime::Buffer> {
     let offset = u64::from(batch.header.block) * BLOCK_U64;
     let read = salvage::read(file, offset, usize_of(batch.header.blocks) * BLOCK, usize::MAX);
     Ok(ReadDisk::answer(read)?.bytes)

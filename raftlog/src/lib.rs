@@ -28,8 +28,8 @@ pub use stats::Stats;
 pub use writer::relocate::{Relocation, RelocationJob};
 pub use writer::segments::{PreparedSegment, SegmentJob};
 
-/// The number of a batch of one shard's log. Grows for ever, across starts, with gaps at starts; 0 is before the
-/// first.
+/// The number of a batch in one shard's log. Numbers only grow, and a start may skip some. 0 is before the
+/// first batch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchSeq(
     /// The bare number, as it stands in files and frames.

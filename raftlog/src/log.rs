@@ -1,4 +1,4 @@
-//! The log as its shard sees it: synchronous, one batch per turn, never waiting.
+//! The interface to the shard: synchronous calls that never wait, and one batch for each turn.
 
 use std::{
     collections::VecDeque,
@@ -16,40 +16,42 @@ use crate::{
     format::{Identity, batch_flags},
     index::{
         cache::{Cache, Need},
-        extents::Recent,
+        extents::RecentExtents,
         groups::Groups,
-        scrub::{Damages, Scrub},
+        scrub::{DamagedRecords, Scrub},
     },
     measures::Reads,
     writer::{
-        batch::{Builder, Shape},
-        buffers::Spare,
+        batch::{BatchBuilder, SizeHint},
+        buffers::BufferPool,
         checkpoint::CheckpointState,
-        issue::Waiting,
+        issue::QueuedBatch,
         pipeline::Pipeline,
-        segment_index::{Indexings, Listing},
+        segment_index::{IndexBuilder, QueuedIndexes},
         segments::Segments,
     },
 };
 
-/// A batch that finds the pipeline full is closed at this size, so that the next write is not a giant.
+/// While the pipeline is full, the open batch is closed at this size, so that no single write gets huge.
 pub(crate) const BATCH_BYTES_SOFT: usize = 1 << 20;
-/// How long the pipe must be empty before the last batch is sealed.
+/// How long the pipeline must be empty before a seal batch is written.
 const SEAL_AFTER: Duration = Duration::from_millis(2);
 
 /// One shard's log, for all its groups.
 ///
-/// What a turn adds ([`entries_space`](Log::entries_space), [`hard_state`](Log::hard_state),
-/// [`snapshot`](Log::snapshot)) goes into the batch being built; [`submit`](Log::submit) ends the turn and starts the
-/// write if the pipeline has a place, else the batch goes on filling over the next turns. [`poll`](Log::poll) tells
-/// what is durable. What one turn adds is one batch and recovered whole or not at all, except that a long turn is split, of more than
-/// 4095 records, a segment's bytes, or [`early_bytes`](Options::early_bytes): a prefix of it may then be all that survives, such as a
-/// group's entries without the hard state of their term, which came behind them.
+/// A turn adds records to the open batch ([`entries_space`](Log::entries_space),
+/// [`hard_state`](Log::hard_state), [`snapshot`](Log::snapshot)). [`submit`](Log::submit) ends the turn and
+/// starts the write. If the pipeline is full, later turns go on filling the batch. [`poll`](Log::poll)
+/// returns the newest durable batch.
+///
+/// A batch is recovered whole or not at all. A turn is split into several batches if it exceeds 4095 records,
+/// a segment, or [`early_bytes`](Options::early_bytes). A crash may then keep only a prefix of the turn, such
+/// as a group's entries without the hard state that followed them.
 ///
 /// Cursors: `durable <= issued <= building`. Per group: `compacted <= visible <= last`.
 ///
-/// Dropping a log with writes in flight leaves unknown whether they reach the disk, like a crash; a clean end awaits
-/// [`drain`](Log::drain).
+/// Dropping a log with writes in flight is like a crash: they may or may not reach the disk. For a clean
+/// shutdown, await [`drain`](Log::drain).
 pub struct Log<D: Disk> {
     pub(crate) dir: PathBuf,
     pub(crate) options: Options,
@@ -59,77 +61,76 @@ pub struct Log<D: Disk> {
     pub(crate) segments: Segments<D::File>,
     pub(crate) cache: Cache,
     pub(crate) pipeline: Pipeline,
-    pub(crate) building: Option<Builder>,
-    /// When the newest batch was begun.
+    pub(crate) building: Option<BatchBuilder>,
+    /// When the newest batch was opened.
     pub(crate) building_since: Time,
-    /// Groups whose term, vote or standing changed in the newest batch: the next one repeats them.
-    pub(crate) promised: Vec<GroupId>,
-    /// Complete batches that wait for a place in the pipeline or for a segment.
-    pub(crate) queue: VecDeque<Waiting>,
-    /// No segment is ready for the oldest of them, since then.
+    /// Groups whose term, vote or standing changed in the newest batch. The next batch repeats these.
+    pub(crate) hard_states_to_repeat: Vec<GroupId>,
+    /// Closed batches that wait for the pipeline or for a segment.
+    pub(crate) queue: VecDeque<QueuedBatch>,
+    /// Since when the oldest queued batch has waited for a segment.
     pub(crate) stalled_since: Option<Time>,
     pub(crate) queued_bytes: u64,
-    /// Of batches begun while the disk was busy, and while it was idle: those are written sooner.
-    pub(crate) shapes: [Shape; 2],
-    pub(crate) spare: Spare,
-    /// The number of the next batch to be built.
+    /// For batches opened while the disk was busy, and while it was idle. The latter are written sooner.
+    pub(crate) size_hints: [SizeHint; 2],
+    pub(crate) pool: BufferPool,
+    /// The number of the next batch to be opened.
     pub(crate) next_seq: BatchSeq,
     /// The newest batch that was handed to the disk.
     pub(crate) issued: BatchSeq,
     pub(crate) sealed: BatchSeq,
     pub(crate) seal_at: Option<Time>,
     pub(crate) checkpoint: CheckpointState,
-    pub(crate) listing: Listing,
-    pub(crate) indexings: Indexings,
-    /// A relocation job is out.
+    pub(crate) index_builder: IndexBuilder,
+    pub(crate) queued_indexes: QueuedIndexes,
+    /// A relocation job is running.
     pub(crate) relocating: bool,
-    /// What was relocated last is in batches up to this one: until it is issued, its old places are still in the index.
+    /// The last batch with relocated records. Until it is issued, the index points to their old locations.
     pub(crate) relocated_in: BatchSeq,
-    /// After a read that failed nothing is relocated before this moment.
+    /// The earliest time for the next relocation, after a failed read.
     pub(crate) relocation_due: Time,
     pub(crate) scrub: Scrub,
-    pub(crate) damages: Damages,
+    pub(crate) damaged_records: DamagedRecords,
     pub(crate) now: Time,
     pub(crate) stats: Stats,
     pub(crate) entries_bytes: u64,
     pub(crate) reads: Rc<Reads>,
-    /// What was read of segments last.
-    pub(crate) recent: Recent,
+    pub(crate) recent: RecentExtents,
 }
 
 impl<D: Disk> Log<D> {
-    /// The state machine of `group` has what it needs of entries up to `applied`, and every peer has those up to `held`
-    /// ([`Index`]`(u64::MAX)` if there is nobody to send to): the cache may let go what nobody needs. Its memory is written next,
-    /// while the processor still has it.
+    /// Tells the cache which entries of `group` it may evict. The state machine is done with entries up to
+    /// `applied`, and every peer has those up to `held` ([`Index`]`(u64::MAX)` without peers). Early eviction
+    /// lets the next batch reuse memory that is still in the CPU's cache.
     pub fn applied(&mut self, group: GroupId, applied: Index, held: Index) {
         if let Some(log) = self.groups.get_mut(group) {
             log.applied(applied, held);
         }
     }
 
-    /// The batch that what was just added belongs to; while none is being built, the last one that was.
+    /// The number of the open batch, or of the newest batch if none is open.
     pub fn building(&self) -> BatchSeq {
         self.building.as_ref().map_or(BatchSeq(self.next_seq.0 - 1), |builder| builder.seq)
     }
 
-    /// How many bytes the batch being built has, about.
+    /// The approximate size of the open batch.
     pub fn building_bytes(&self) -> usize {
-        self.building.as_ref().map_or(0, Builder::bytes)
+        self.building.as_ref().map_or(0, BatchBuilder::bytes)
     }
 
-    /// Ends the turn: the batch being built is issued if the pipeline permits, else when it next does.
+    /// Ends the turn. The open batch is issued as soon as the pipeline has room.
     pub fn submit(&mut self) {
         if let Some(builder) = &mut self.building {
             builder.submitted = true;
         }
         self.pump(&mut Context::from_waker(Waker::noop()));
-        self.building.iter_mut().for_each(Builder::seal_ahead);
+        self.building.iter_mut().for_each(BatchBuilder::checksum_ahead);
     }
 
-    /// Looks at the writes in flight and issues what waited for them. Everything up to the answer is durable.
+    /// Polls the writes in flight and issues queued batches. Returns the newest durable batch.
     ///
     /// # Errors
-    /// [`LogError`], from the first failed write on and for ever: end the process.
+    /// [`LogError`], in every call after a write has failed. The process must end.
     pub fn poll(&mut self) -> Result<BatchSeq, LogError> {
         self.poll_with(&mut Context::from_waker(Waker::noop()))
     }
@@ -141,30 +142,32 @@ impl<D: Disk> Log<D> {
         }
         self.checkpoint_progress();
         let groups = &self.groups;
-        let need = |group, index| groups.get(group).map_or(Need::Nobody, |log| log.need(index));
-        self.cache.evict(self.pipeline.durable(), need, &mut self.spare);
+        let need = |group, index| groups.get(group).map_or(Need::Nothing, |log| log.need(index));
+        self.cache.evict(self.pipeline.durable(), need, &mut self.pool);
         self.pump(context);
         Ok(self.pipeline.durable())
     }
 
-    /// Waits until everything submitted is durable: for a clean end, and for callers without a loop.
+    /// Waits until everything submitted is durable. For a clean shutdown, and for callers without a loop.
     ///
     /// # Errors
-    /// As [`Log::poll`]. `StorageFull` if batches wait for a segment that no one prepares, or for room on the disk.
+    /// As [`Log::poll`]. `StorageFull` if a batch needs a segment and none is ready, or if the disk is full.
     pub async fn drain(&mut self) -> Result<BatchSeq, LogError> {
         self.submit();
         std::future::poll_fn(|context| match self.poll_with(context) {
             Err(error) => std::task::Poll::Ready(Err(error)),
-            Ok(_) if self.pipeline.room.is_short() => std::task::Poll::Ready(Err(self.no_room())),
+            Ok(_) if self.pipeline.disk_full.has_refused_writes() => {
+                std::task::Poll::Ready(Err(self.disk_full_error()))
+            }
             Ok(_) if self.pipeline.len() > 0 => std::task::Poll::Pending,
-            Ok(_) if !self.queue.is_empty() => std::task::Poll::Ready(Err(self.no_segment())),
+            Ok(_) if !self.queue.is_empty() => std::task::Poll::Ready(Err(self.no_segment_error())),
             Ok(durable) => std::task::Poll::Ready(Ok(durable)),
         })
         .await
     }
 
-    /// A clean end: everything is durable, and the next start finds a checkpoint and indexes of all segments, and need not look at
-    /// anything else. A log that is short of segments does without, and its next start reads more.
+    /// Shuts down cleanly: makes everything durable, then writes a checkpoint that indexes all segments, so
+    /// that the next start reads little else. A log that is short of segments skips the checkpoint.
     ///
     /// # Errors
     /// As [`Log::drain`].
@@ -175,23 +178,23 @@ impl<D: Disk> Log<D> {
             return Ok(durable);
         }
         self.segments.close_active();
-        self.checkpoint.wanted();
-        self.listing = Listing::default(); // one that was begun does without the newest segment
-        self.list_on(usize::MAX);
+        self.checkpoint.request();
+        self.index_builder = IndexBuilder::default(); // a running build would miss the newest segment
+        self.build_indexes(usize::MAX);
         self.drain().await?;
         runtime::mark!("log.close.listed");
         self.enqueue_empty(batch_flags::SEAL | batch_flags::LAST);
         self.drain().await
     }
 
-    /// Everything up to here is durable, as of the last [`Log::poll`].
+    /// The newest durable batch, as of the last [`Log::poll`].
     pub fn durable(&self) -> BatchSeq {
         self.pipeline.durable()
     }
 
-    /// Whether more may be proposed: false while building and in-flight batches exceed their bound.
+    /// Whether more may be proposed: false while the bytes that are not durable yet exceed their bound.
     pub fn has_room(&self) -> bool {
-        // What is already under way when the log is full must fit the segments kept back.
+        // Bytes accepted before the log became full must fit the reserved segments.
         self.unsynced_bytes() < self.options.unsynced_bytes_max.min(self.options.segment_bytes)
     }
 
@@ -200,29 +203,30 @@ impl<D: Disk> Log<D> {
         building + self.queued_bytes + self.pipeline.bytes()
     }
 
-    /// Whether entries may be added: false when the log is full. Hard states and snapshots may always be added.
+    /// Whether entries may be added: false if the log is full. Hard states and snapshots are always accepted.
     pub fn has_room_for_entries(&self) -> bool {
         !self.is_full()
     }
 
-    /// The log is at its cap, or its disk is full: all but the segments reserved for hard states and snapshots are in use.
+    /// Whether only the segments reserved for hard states and snapshots are left, or the disk refuses writes.
     pub fn is_full(&self) -> bool {
-        self.segments.is_full() || self.pipeline.room.is_short()
+        self.segments.is_full() || self.pipeline.disk_full.has_refused_writes()
     }
 
-    /// The log is full and could not grow when it last tried, or could not write: the disk has no room. It tries again by itself.
+    /// Whether the disk is full: the log is full and failed to grow, or a write was refused. The log retries
+    /// by itself.
     pub fn is_stuck(&self) -> bool {
-        self.segments.is_full() && self.segments.has_failed() || self.pipeline.room.is_short()
+        self.segments.is_full() && self.segments.has_failed() || self.pipeline.disk_full.has_refused_writes()
     }
 
-    /// The moment is `now`, for what is measured; nothing follows from it. Called before a turn's first [`Log::poll`], and before
-    /// [`Log::submit`], since a turn may be longer than a write.
+    /// Sets the time that the statistics use. Call it before a turn's first [`Log::poll`], and again before
+    /// [`Log::submit`], since a turn may take longer than a write.
     pub fn note_time(&mut self, now: Time) {
         self.now = now;
     }
 
-    /// The moment is `now`: called once per turn, after [`Log::submit`]. Seals the last batch once the pipe has been
-    /// empty for 2 ms, so that damage to it can later be told from a torn tail.
+    /// Runs the timers. Call it once a turn, after [`Log::submit`]. Writes a seal batch once the pipeline has
+    /// been empty for 2 ms, so that a start can tell damage to the last batch from a torn tail.
     pub fn tick(&mut self, now: Time) {
         self.now = now;
         self.recent.tick(now);
@@ -241,17 +245,18 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The next turn is due at this moment, whatever else there is to do; [`Time::NEVER`] if it is not.
+    /// When the log needs its next turn, or [`Time::NEVER`].
     pub fn deadline(&self) -> Time {
-        if self.listing.is_under_way() {
-            return self.now; // what is listed a little in each turn
+        if self.index_builder.is_running() {
+            return self.now; // segment indexes are built a little in each turn
         }
-        self.seal_at.or(self.pipeline.room.retry_at()).unwrap_or(Time::NEVER)
+        self.seal_at.or(self.pipeline.disk_full.retry_at()).unwrap_or(Time::NEVER)
     }
 
-    /// Background work that is due: run it at low priority and hand the result to [`Log::prepared`].
+    /// The job that creates a segment file, if one is due. Run it at low priority and hand the result to
+    /// [`Log::prepared`].
     pub fn wanted(&mut self) -> Option<SegmentJob> {
-        self.segments.wanted(&self.dir, self.now)
+        self.segments.next_job(&self.dir, self.now)
     }
 
     /// Takes the result of a [`SegmentJob`]. Batches that waited for a segment are issued.
@@ -261,7 +266,8 @@ impl<D: Disk> Log<D> {
         self.pump(&mut Context::from_waker(Waker::noop()));
     }
 
-    /// This start's number: 1 at the first, durable before [`Log::open`] returned, greater at every later one.
+    /// The number of this start: 1 at first, and greater at each later one. It is durable before
+    /// [`Log::open`] returns.
     pub fn boot_epoch(&self) -> u64 {
         self.boot_epoch
     }

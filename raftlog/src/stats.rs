@@ -134,7 +134,7 @@ impl<D: Disk> Log<D> {
     pub fn pinning(&self, max: usize) -> Vec<GroupId> {
         let active = self.segments.live().next_back().map_or(0, |segment| segment.seq);
         let oldest = |(group, log): (GroupId, &crate::index::group::GroupLog)| {
-            let segment = self.segments.home(log.records().next()?.batch)?;
+            let segment = self.segments.segment_of(log.records().next()?.batch)?;
             (segment < active).then_some((segment, group))
         };
         let mut pinning: Vec<(u64, GroupId)> = self.groups.iter().filter_map(oldest).collect();

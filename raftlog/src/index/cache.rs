@@ -1,36 +1,36 @@
-//! The entry cache: the batch buffers themselves, oldest out first.
+//! The entry cache. It keeps the batch buffers themselves, and evicts the oldest first.
 
 use std::collections::VecDeque;
 
 use raft::{GroupId, Index};
 use runtime::Buffer;
 
-use crate::{BatchSeq, writer::buffers::Spare};
+use crate::{BatchSeq, writer::buffers::BufferPool};
 
-/// What is kept though nobody is known to need it, in bytes: for whoever was heard of late. A small part of a processor's own cache:
-/// the rest is for the memory that is written over next.
+/// Bytes kept even if no entry is known to be needed, for peers that ask late. This is a small part of the
+/// CPU's cache, so that the buffers that are reused next stay in it too.
 const KEPT_BYTES: u64 = 256 << 10;
 
-/// What entries are still needed for, the most urgent last.
+/// Why entries are still needed, the most urgent last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Need {
-    /// Nothing that is known.
-    Nobody,
+    /// They have no known use.
+    Nothing,
     /// A peer may lack them.
     Send,
     /// The state machine lacks them.
     Apply,
 }
 
-/// One issued batch, as it stands on disk.
+/// An issued batch, with the same bytes as on disk.
 struct Batch {
     seq: BatchSeq,
     /// From the batch's header on.
     bytes: Buffer,
-    /// What keeping it costs: its memory, not its size.
+    /// The size of its allocation, which may exceed that of the batch.
     cost_bytes: u64,
-    /// The newest entry of each group in it that may still be needed.
-    holds: Vec<(GroupId, Index)>,
+    /// The last index of each record that may still be needed.
+    last_entries: Vec<(GroupId, Index)>,
 }
 
 /// Issued batches, in order, bounded by bytes.
@@ -49,34 +49,34 @@ impl Cache {
         self.bytes
     }
 
-    /// Adds the batch `seq`, newer than all before. One without entries is not worth keeping.
+    /// Adds batch `seq`, which is newer than all others. A batch without entries is not kept.
     pub(crate) fn insert(
         &mut self,
         seq: BatchSeq,
         bytes: Buffer,
         cost_bytes: u64,
-        holds: Vec<(GroupId, Index)>,
+        last_entries: Vec<(GroupId, Index)>,
     ) {
-        if !holds.is_empty() {
+        if !last_entries.is_empty() {
             self.bytes += cost_bytes;
-            self.batches.push_back(Batch { seq, bytes, cost_bytes, holds });
+            self.batches.push_back(Batch { seq, bytes, cost_bytes, last_entries });
         }
     }
 
-    /// The bytes of batch `seq`, from its header on, if it is here.
+    /// The bytes of batch `seq`, from its header on, if it is cached.
     pub(crate) fn get(&self, seq: BatchSeq) -> Option<&Buffer> {
         let at = self.batches.binary_search_by_key(&seq, |batch| batch.seq).ok()?;
         Some(&self.batches[at].bytes)
     }
 
-    /// Lets go of the oldest batches that nobody needs, and of more if the rest does not fit. An un-durable batch always stays,
-    /// for its bytes cannot be read from anywhere else. One that a peer lacks stays up to the bound; one with unapplied entries
-    /// up to twice the bound: they are needed soon. The memory goes to `spare`.
+    /// Evicts the oldest batches into `pool`, until one must stay. A batch that is not durable always stays,
+    /// since it cannot be read from disk. One that a peer lacks stays while the cache is within its bound.
+    /// One with unapplied entries stays up to twice the bound.
     pub(crate) fn evict(
         &mut self,
         durable: BatchSeq,
         need: impl Fn(GroupId, Index) -> Need,
-        spare: &mut Spare,
+        pool: &mut BufferPool,
     ) {
         while self.bytes > KEPT_BYTES.min(self.bytes_max)
             && let Some(oldest) = self.batches.front_mut()
@@ -92,25 +92,26 @@ impl Cache {
             }
             self.bytes -= oldest.cost_bytes;
             if let Some(oldest) = self.batches.pop_front() {
-                spare.give(oldest.bytes);
+                pool.put_if_unique(oldest.bytes);
             }
         }
     }
 }
 
 impl Batch {
-    /// Whether an entry in it is needed as much as `least`. Entries that were found not to be are not looked at again.
+    /// Whether an entry has a need of at least `least`. Forgets records without any need, to skip them next
+    /// time.
     fn is_needed(&mut self, least: Need, need: impl Fn(GroupId, Index) -> Need) -> bool {
-        while let Some((group, last)) = self.holds.last() {
+        while let Some((group, last)) = self.last_entries.last() {
             let needed = need(*group, *last);
             if needed >= least {
                 return true;
             }
-            if needed > Need::Nobody {
-                // Needed less than that: it counts again once there is more room.
-                return self.holds.iter().any(|(group, last)| need(*group, *last) >= least);
+            if needed > Need::Nothing {
+                // Keep this record: its lesser need counts again once the cache has room.
+                return self.last_entries.iter().any(|(group, last)| need(*group, *last) >= least);
             }
-            self.holds.pop();
+            self.last_entries.pop();
         }
         false
     }
@@ -131,26 +132,26 @@ mod tests {
     }
 
     fn evict(cache: &mut Cache, durable: u64, need: impl Fn(Index) -> Need) -> u64 {
-        cache.evict(BatchSeq(durable), |_, index| need(index), &mut Spare::default());
+        cache.evict(BatchSeq(durable), |_, index| need(index), &mut BufferPool::default());
         cache.bytes() / EACH
     }
 
     #[test]
     fn undurable_batches_stay_whatever_the_bound() {
         let mut cache = filled();
-        assert_eq!(evict(&mut cache, 1, |_| Need::Nobody), 8);
+        assert_eq!(evict(&mut cache, 1, |_| Need::Nothing), 8);
         assert!(cache.get(BatchSeq(1)).is_none() && cache.get(BatchSeq(2)).is_some());
     }
 
     #[test]
     fn what_nobody_needs_goes_at_once_but_for_the_newest() {
-        assert_eq!(evict(&mut filled(), 9, |_| Need::Nobody), 0);
+        assert_eq!(evict(&mut filled(), 9, |_| Need::Nothing), 0);
         let mut cache = Cache::new(4 * EACH);
         for seq in 1..=9 {
-            let holds = vec![(GroupId(1), Index(seq))];
-            cache.insert(BatchSeq(seq), Buffer::copy_from(&[1]), KEPT_BYTES / 2, holds);
+            let last_entries = vec![(GroupId(1), Index(seq))];
+            cache.insert(BatchSeq(seq), Buffer::copy_from(&[1]), KEPT_BYTES / 2, last_entries);
         }
-        evict(&mut cache, 9, |_| Need::Nobody);
+        evict(&mut cache, 9, |_| Need::Nothing);
         assert!(cache.get(BatchSeq(7)).is_none() && cache.get(BatchSeq(8)).is_some());
     }
 
@@ -160,20 +161,23 @@ mod tests {
         assert_eq!(evict(&mut cache, 9, |_| Need::Apply), 8);
         assert_eq!(evict(&mut cache, 9, |index| if index < Index(4) { Need::Send } else { Need::Apply }), 6);
         assert_eq!(evict(&mut cache, 9, |_| Need::Send), 4);
-        assert_eq!(evict(&mut cache, 9, |index| if index < Index(7) { Need::Nobody } else { Need::Send }), 3);
+        assert_eq!(
+            evict(&mut cache, 9, |index| if index < Index(7) { Need::Nothing } else { Need::Send }),
+            3
+        );
         assert!(cache.get(BatchSeq(6)).is_none() && cache.get(BatchSeq(7)).is_some());
     }
 
     #[test]
     fn every_group_of_a_batch_counts() {
         let mut cache = Cache::new(20 * EACH);
-        let holds = vec![(GroupId(1), Index(1)), (GroupId(2), Index(1)), (GroupId(3), Index(1))];
-        cache.insert(BatchSeq(1), Buffer::copy_from(&[1]), 8 * EACH, holds);
+        let last_entries = vec![(GroupId(1), Index(1)), (GroupId(2), Index(1)), (GroupId(3), Index(1))];
+        cache.insert(BatchSeq(1), Buffer::copy_from(&[1]), 8 * EACH, last_entries);
         let needed = |group: u32| {
-            move |asked: GroupId, _: Index| if asked.0 == group { Need::Apply } else { Need::Nobody }
+            move |asked: GroupId, _: Index| if asked.0 == group { Need::Apply } else { Need::Nothing }
         };
         let mut is_kept_for = |group| {
-            cache.evict(BatchSeq(1), needed(group), &mut Spare::default());
+            cache.evict(BatchSeq(1), needed(group), &mut BufferPool::default());
             cache.get(BatchSeq(1)).is_some()
         };
         assert!(is_kept_for(3) && is_kept_for(2) && is_kept_for(1));

@@ -1,10 +1,10 @@
-//! What is near each other on the disk is read at once.
+//! Merges nearby disk reads into extents, and shares them between groups.
 //!
-//! A batch holds the entries of many groups, so what one group lacks lies in small pieces between those of others. A read
-//! for each piece takes a turn for each: slower than a busy group writes, and whoever lags would never catch up.
+//! A batch holds entries of many groups, so one group's entries lie in small pieces. One read for each piece
+//! takes one turn each. That is slower than a busy group writes, and a lagging replica would never catch up.
 //!
-//! Groups that lag do so side by side, after a start all of them. So what one of them reads, or has read right before, is there for the
-//! others, too: with sixteen groups a start read its log eight times over.
+//! Groups often lag together, and after a start all do. Without sharing, a start with sixteen groups reads
+//! its log about eight times.
 
 use std::{
     cell::RefCell,
@@ -24,47 +24,47 @@ use runtime::{Buffer, File};
 
 use crate::{ReadError, recovery::salvage};
 
-/// Pieces that are no further apart are read together: to read so much more costs hardly more than another read.
-const GAP_BYTES_MAX: u64 = 64 << 10;
+/// Pieces at most this far apart are read together: the extra bytes cost about as much as another read.
+const DISTANCE_BYTES_MAX: u64 = 64 << 10;
 /// The longest read of several pieces. One piece may be longer.
 const EXTENT_BYTES_MAX: u64 = 256 << 10;
-/// All extents of a read together, unless one piece alone is longer: so much a read may take off a disk for few entries.
+/// The limit for all extents of one read, unless a single piece is longer.
 const EXTENTS_BYTES_MAX: u64 = 1 << 20;
 
-/// So many extents are there for others: 8 MiB at most.
+/// The number of recent extents kept for other groups: 8 MiB at most.
 const RECENT_MAX: usize = 32;
 
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(1);
+const EXPIRE_AFTER: Duration = Duration::from_secs(1);
 
-/// A read that several wait for.
+/// A read that several futures may await.
 type Read = Shared<Pin<Box<dyn Future<Output = Result<Buffer, Rc<io::Error>>>>>>;
 
-/// The extents that were read last, or are being read. Clones are the same.
+/// The extents that were read last, or are being read. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Recent(Rc<RefCell<Known>>);
+pub(crate) struct RecentExtents(Rc<RefCell<RecentState>>);
 
 #[derive(Default)]
-struct Known {
-    extents: VecDeque<KnownExtent>,
-    /// Somebody asked for them since they were [looked at](Recent::tick).
+struct RecentState {
+    extents: VecDeque<RecentExtent>,
+    /// A lookup happened since the last check in [`RecentExtents::tick`].
     is_used: bool,
-    look_at: Time,
+    check_at: Time,
 }
 
-struct KnownExtent {
-    /// Whose entries were looked for: who asks again is given what the disk says then.
+struct RecentExtent {
+    /// The group that read it. That group never gets it again, so its retry reads the disk.
     group: GroupId,
-    /// Of the segment: an address that is not given again while this lives.
+    /// Identifies the segment: the address is not reused while this reference exists.
     pin: Weak<()>,
     range: Range<u64>,
     read: Read,
 }
 
-impl Recent {
+impl RecentExtents {
     fn find(&self, group: GroupId, pin: &Rc<()>, range: &Range<u64>) -> Option<(Range<u64>, Read)> {
         let mut known = self.0.borrow_mut();
         known.is_used = true;
-        let has = |known: &&KnownExtent| {
+        let has = |known: &&RecentExtent| {
             known.group != group
                 && std::ptr::eq(known.pin.as_ptr(), Rc::as_ptr(pin))
                 && known.range.start <= range.start
@@ -78,14 +78,14 @@ impl Recent {
         if extents.len() == RECENT_MAX {
             extents.pop_front();
         }
-        extents.push_back(KnownExtent { group, pin: Rc::downgrade(pin), range, read: read.clone() });
+        extents.push_back(RecentExtent { group, pin: Rc::downgrade(pin), range, read: read.clone() });
     }
 
-    /// Frees them once nobody has asked for a second.
+    /// Drops all extents after a second without a lookup.
     pub(crate) fn tick(&self, now: Time) {
         let mut known = self.0.borrow_mut();
-        if now >= known.look_at {
-            known.look_at = now + FORGOTTEN_AFTER;
+        if now >= known.check_at {
+            known.check_at = now + EXPIRE_AFTER;
             if !std::mem::take(&mut known.is_used) {
                 known.extents = VecDeque::new();
             }
@@ -97,11 +97,11 @@ impl Recent {
     }
 }
 
-/// A piece of an extent.
+/// The bytes of one record's body within an extent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct Span {
     extent: usize,
-    /// In the file.
+    /// The offset in the file.
     pub(crate) offset: u64,
     bytes: usize,
 }
@@ -112,9 +112,9 @@ struct Extent<F> {
     range: Range<u64>,
     /// Keeps the segment from being reused.
     pin: Rc<()>,
-    /// Begun already, by somebody else.
+    /// The read, once this or another group has started it.
     read: Option<Read>,
-    /// Its bytes are not counted yet, and nobody else counts them.
+    /// This read started the extent and has not counted its bytes yet.
     is_own: bool,
 }
 
@@ -123,18 +123,19 @@ pub(crate) struct Extents<F> {
     list: Vec<Extent<F>>,
     bytes: u64,
     group: GroupId,
-    recent: Recent,
-    /// What is read for this alone.
+    recent: RecentExtents,
+    /// The bytes read from disk, without extents that other groups started.
     read_bytes: u64,
 }
 
 impl<F: File> Extents<F> {
-    /// None yet. What others than `group` have in `recent` is not read again.
-    pub(crate) fn new(group: GroupId, recent: Recent) -> Extents<F> {
+    /// An empty list. Extents that other groups have in `recent` are not read again.
+    pub(crate) fn new(group: GroupId, recent: RecentExtents) -> Extents<F> {
         Extents { list: Vec::new(), bytes: 0, group, recent, read_bytes: 0 }
     }
 
-    /// Adds the piece of `bytes` at `offset` of a file; none if the read is long enough without it.
+    /// Adds the piece of `bytes` at `offset` of a file. Returns `None` if that would exceed the limit of a
+    /// read.
     pub(crate) fn add(
         &mut self,
         file: &F,
@@ -142,7 +143,7 @@ impl<F: File> Extents<F> {
         pin: &Rc<()>,
         offset: u64,
         bytes: usize,
-    ) -> Option<Spot> {
+    ) -> Option<Span> {
         let piece = offset..offset + bytes as u64;
         let in_last = |last: &Extent<F>| {
             Rc::ptr_eq(&last.pin, pin) && last.range.start <= piece.start && piece.end <= last.range.end
@@ -162,7 +163,7 @@ impl<F: File> Extents<F> {
                 self.list.push(Extent { file, path, range, pin, read, is_own: false });
             }
         }
-        Some(Spot { extent: self.list.len() - 1, offset, bytes })
+        Some(Span { extent: self.list.len() - 1, offset, bytes })
     }
 
     fn extend_last(&mut self, pin: &Rc<()>, piece: &Range<u64>) -> bool {
@@ -170,7 +171,7 @@ impl<F: File> Extents<F> {
         let Range { start, end } = last.range;
         let extends = last.read.is_none()
             && Rc::ptr_eq(&last.pin, pin)
-            && (end..=end + GAP_BYTES_MAX).contains(&piece.start)
+            && (end..=end + DISTANCE_BYTES_MAX).contains(&piece.start)
             && piece.end - start <= EXTENT_BYTES_MAX
             && self.bytes + (piece.end - end) <= EXTENTS_BYTES_MAX;
         if extends {
@@ -180,7 +181,7 @@ impl<F: File> Extents<F> {
         extends
     }
 
-    /// Begins to read what nobody else does.
+    /// Starts the reads of all extents that no other group has started.
     pub(crate) fn begin(&mut self) {
         for extent in self.list.iter_mut().filter(|extent| extent.read.is_none()) {
             let (file, pin, range) = (extent.file.clone(), Rc::clone(&extent.pin), extent.range.clone());
@@ -199,55 +200,55 @@ impl<F: File> Extents<F> {
         }
     }
 
-    /// Whether others' entries may be in the same extent.
-    pub(crate) fn is_shared(&self, spot: &Spot) -> bool {
-        let Range { start, end } = self.list[spot.extent].range;
-        end - start > spot.bytes as u64
+    /// Whether the extent holds more than this piece.
+    pub(crate) fn is_shared(&self, span: &Span) -> bool {
+        let Range { start, end } = self.list[span.extent].range;
+        end - start > span.bytes as u64
     }
 
-    /// The file.
-    pub(crate) fn path(&self, spot: &Spot) -> PathBuf {
-        self.list[spot.extent].path.clone()
+    /// The path of the piece's file.
+    pub(crate) fn path(&self, span: &Span) -> PathBuf {
+        self.list[span.extent].path.clone()
     }
 
-    /// What was read was not what was written: who asks again is given what the disk says then.
+    /// Drops all recent extents after a failed read, so that a retry reads the disk.
     pub(crate) fn forget(&self) {
         self.recent.forget();
     }
 
-    /// What was read so far.
+    /// The bytes read from disk so far.
     pub(crate) fn read_bytes(&self) -> u64 {
         self.read_bytes
     }
 
-    /// A piece, once its extent is read.
+    /// Waits for the piece's extent and returns the piece.
     ///
-    /// Blocks of the piece that the disk cannot give back, for good, are zeros, and so is all behind the first of them: that is
-    /// damage, and seen by whoever looks at what is in it.
+    /// From the first block that the disk cannot read, the piece is zeros. The caller's checks find that as
+    /// damage.
     ///
     /// # Errors
     /// [`ReadError::Io`], if the disk fails otherwise.
-    pub(crate) async fn body(&mut self, spot: &Spot) -> Result<Buffer, ReadError> {
-        let is_shared = self.is_shared(spot);
-        let extent = &mut self.list[spot.extent];
-        let failed = |source| ReadError::Io { path: extent.path.clone(), offset: spot.offset, source };
+    pub(crate) async fn body(&mut self, span: &Span) -> Result<Buffer, ReadError> {
+        let is_shared = self.is_shared(span);
+        let extent = &mut self.list[span.extent];
+        let failed = |source| ReadError::Io { path: extent.path.clone(), offset: span.offset, source };
         let read = extent.read.clone().expect("all are begun before the first is asked for");
         match read.await {
             Ok(buffer) => {
-                let start = usize::try_from(spot.offset - extent.range.start).expect("extents fit memory");
-                // A file that was cut ends early: then entries are missing, and that is seen.
+                let start = usize::try_from(span.offset - extent.range.start).expect("extents fit memory");
+                // A truncated file gives a short buffer, and the caller finds entries missing.
                 let len = buffer.len();
                 self.read_bytes += if std::mem::take(&mut extent.is_own) { len as u64 } else { 0 };
-                return Ok(buffer.slice(start.min(len)..(start + spot.bytes).min(len)));
+                return Ok(buffer.slice(start.min(len)..(start + span.bytes).min(len)));
             }
-            // What the disk refuses may be somebody else's: each piece is asked for alone.
+            // The bad block may be outside this piece, so read the piece alone.
             Err(error) if is_shared || runtime::is_unreadable(&error) => {}
             Err(error) => {
                 let copy = error.raw_os_error().map(io::Error::from_raw_os_error);
                 return Err(failed(copy.unwrap_or_else(|| error.kind().into())));
             }
         }
-        let salvaged = salvage::read(&extent.file, spot.offset, spot.bytes, 1).await.map_err(failed)?;
+        let salvaged = salvage::read(&extent.file, span.offset, span.bytes, 1).await.map_err(failed)?;
         if let (Some(offset), Some(error)) = (salvaged.refused.first(), &salvaged.error) {
             let path = extent.path.display();
             tracing::error!(%path, offset, %error, "the disk cannot read this block: it counts as damaged");

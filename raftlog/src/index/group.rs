@@ -1,8 +1,8 @@
-//! What the log knows about one group: cursors, hard state, and where its live entries stand.
+//! One group's part of the index: its cursors, its hard state, and the locations of its live entries.
 //!
-//! The same operations run when a record is written and when it is replayed, so that a recovered group is what the
-//! running one was. Replay may meet gaps, because segments whose entries were all dead are gone; what is left when it
-//! ends must have none ([`GroupLog::gap`]).
+//! Writing a record and replaying it run the same operations, so a recovered group equals the running one.
+//! Entries may be missing during replay, because segments with only dead entries are gone. At its end none
+//! may be missing ([`GroupLog::missing_range`]).
 
 use std::rc::Rc;
 
@@ -16,8 +16,8 @@ use crate::{
     },
 };
 
-/// One group's part of the log. What an append needs of it comes first, in one cache line: of a thousand groups that each add an
-/// entry none is in the processor's own cache.
+/// One group's part of the log. The fields that an append needs share the first cache line: with a thousand
+/// active groups, every append misses the CPU's cache.
 #[derive(Debug, Default)]
 #[repr(C, align(64))]
 pub(crate) struct GroupLog {
@@ -25,65 +25,67 @@ pub(crate) struct GroupLog {
     records: Records,
     /// The newest entry that the state machine no longer needs from the cache.
     applied: Index,
-    /// So many of those up to it some peer may lack. None, if all peers have more.
-    unheld: u32,
+    /// How many entries up to `applied` some peer may lack.
+    unreplicated: u32,
     pub(crate) incarnation: u32,
     pub(crate) compacted: EntryId,
     pub(crate) hard_state: HardState,
     pub(crate) snapshot: Option<(EntryId, Rc<[u8]>)>,
-    /// Configurations in `(compacted, last]`, ascending: kept while the log is replayed, for whoever opens it.
+    /// The configurations in `(compacted, last]`, ascending. Collected during replay, for the caller of
+    /// `open`.
     pub(crate) memberships: Vec<(Index, Rc<[u8]>)>,
 }
 
 const _: () = assert!(std::mem::offset_of!(GroupLog, compacted) <= 64, "what comes before it fits a line");
 
 impl GroupLog {
-    /// Reads what an append writes over.
+    /// Reads the memory that the next append overwrites.
     #[inline]
-    pub(crate) fn look(&self) -> Option<Record> {
-        self.records.next_place()
+    pub(crate) fn prefetch(&self) -> Option<Record> {
+        self.records.peek_next()
     }
 
-    /// The state machine says that it has what it needs up to `applied`, and every peer has the entries up to `held`.
+    /// Notes that the state machine is done with entries up to `applied`, and every peer has those up to
+    /// `held`.
     pub(crate) fn applied(&mut self, applied: Index, held: Index) {
         self.set_needs(self.applied.max(applied.min(self.last.index)), held);
     }
 
-    /// Nothing is needed any more but what stands behind these.
+    /// Sets both cursors. Entries up to the lower one are no longer needed in the cache.
     pub(crate) fn set_needs(&mut self, applied: Index, held: Index) {
         self.applied = applied;
-        self.unheld = u32::try_from(applied.0.saturating_sub(held.0)).unwrap_or(u32::MAX);
+        self.unreplicated = u32::try_from(applied.0.saturating_sub(held.0)).unwrap_or(u32::MAX);
     }
 
     fn set_applied(&mut self, applied: Index) {
-        self.set_needs(applied, Index(self.applied.0 - u64::from(self.unheld)));
+        self.set_needs(applied, Index(self.applied.0 - u64::from(self.unreplicated)));
     }
 
-    /// What the entry at `index` is still needed for, and with it those before it.
+    /// Why the entry at `index` is still needed. No earlier entry is needed more urgently.
     pub(crate) fn need(&self, index: Index) -> Need {
-        let index = index.min(self.last.index); // what was truncated since is nobody's
+        let index = index.min(self.last.index); // truncated entries are not needed
         if index > self.applied {
             Need::Apply
-        } else if index.0 + u64::from(self.unheld) > self.applied.0 {
+        } else if index.0 + u64::from(self.unreplicated) > self.applied.0 {
             Need::Send
         } else {
-            Need::Nobody
+            Need::Nothing
         }
     }
 
-    /// Where its live entries stand, in order.
+    /// The live records, in order.
     pub(crate) fn records(&self) -> impl DoubleEndedIterator<Item = &Record> {
         self.records.iter()
     }
 
     /// The records from the one that holds `index` on.
     pub(crate) fn records_from(&self, index: Index) -> impl Iterator<Item = &Record> {
-        self.records[self.place_of(index)..].iter()
+        self.records[self.position_of(index)..].iter()
     }
 
-    /// The first of the records that reaches to `index`. Each has an entry of its own, so as many at most can come behind as
-    /// there are entries: who reads what is new, as nearly all do, need not search through a long log.
-    fn place_of(&self, index: Index) -> usize {
+    /// The position of the first record that ends at or after `index`. Each record has at least one entry,
+    /// which bounds the search from below. So reading recent entries is fast even in a long log.
+    fn position_of(&self, index: Index) -> usize {
         let newest = self.records.last().map_or(index, Record::last);
         let behind = usize::try_from((newest.0 + 1).saturating_sub(index.0)).unwrap_or(usize::MAX);
         let (mut from, mut to) = (self.records.len().saturating_sub(behind), self.records.len());
@@ -95,13 +97,13 @@ impl GroupLog {
         from
     }
 
-    /// The newest entry in a batch up to `issued`. Between what is compacted and the last one.
+    /// The newest entry in a batch up to `issued`, or the compacted index if there is none.
     pub(crate) fn visible(&self, issued: BatchSeq) -> Index {
         let newest = self.records.iter().rev().find(|record| record.batch <= issued);
         newest.map_or(self.compacted.index, Record::last)
     }
 
-    /// The term of the entry at `index`, or of the last one that is compacted.
+    /// The term of the entry at `index`, which may be the last compacted one.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.compacted.index {
             return Some(self.compacted.term);
@@ -109,7 +111,7 @@ impl GroupLog {
         self.record_at(index).map(|record| record.term)
     }
 
-    /// The term of the entry before `first`, which must be in the log or compacted; 0 before the first of all.
+    /// The term of the entry before `first`; 0 if there is none, or for another incarnation.
     pub(crate) fn term_before(&self, incarnation: u32, first: Index) -> Term {
         if incarnation != self.incarnation {
             return Term(0);
@@ -122,26 +124,26 @@ impl GroupLog {
         self.records_from(index).next().filter(|record| record.first <= index)
     }
 
-    /// Adds `record` behind the entries before it; what it overlaps, and all after that, is dropped.
+    /// Appends `record`, after dropping all entries from its first index on.
     pub(crate) fn append(&mut self, incarnation: u32, record: Record, released: &mut impl FnMut(&Record)) {
         self.enter_incarnation(incarnation, released);
         self.truncate(record.first, released);
         self.push(record);
     }
 
-    /// Adds `record`, which goes on behind the last entry.
+    /// Appends `record`, which follows the last entry.
     #[inline]
     pub(crate) fn push(&mut self, record: Record) {
         self.last = EntryId::new(record.term, record.last());
         self.records.push(record);
     }
 
-    /// The next entry is to be `first`: what stands there, and all after that, is dropped.
+    /// Drops all entries from `first` on, so that `first` can be appended.
     ///
     /// # Panics
-    /// If that would leave a hole, or overlap what is compacted: a bug of who appends.
+    /// If the append would skip an index, overlap compacted entries, or belong to an earlier incarnation.
     #[cold]
-    pub(crate) fn make_way(
+    pub(crate) fn truncate_for_append(
         &mut self,
         group: GroupId,
         incarnation: u32,
@@ -159,9 +161,9 @@ impl GroupLog {
         self.truncate(first.index, released);
     }
 
-    /// While the log is replayed: the entries of `record`, which was relocated, are in their place, and nothing after them is
-    /// truncated. What it overlaps is an older place of the same entries, or is dead with all that followed in its record.
-    pub(crate) fn put_back(
+    /// Replays the relocated `record`: puts its entries at their indexes and keeps later records. A record
+    /// that it overlaps is an older copy of the same entries, or is dead from the overlap to its end.
+    pub(crate) fn replay_relocated(
         &mut self,
         incarnation: u32,
         record: Record,
@@ -172,13 +174,13 @@ impl GroupLog {
         }
         self.enter_incarnation(incarnation, &mut |_| {});
         let (first, last) = (record.first, record.last());
-        let mut at = self.place_of(first);
+        let mut at = self.position_of(first);
         if let Some(other) = self.records.get(at)
             && other.first <= first
             && other.term == record.term
             && other.last() > last
         {
-            return; // more of the same was appended again since it was read
+            return; // a longer copy was appended after the relocation read its entries
         }
         let mut dead_to = last;
         if let Some(other) = self.records.get_mut(at)
@@ -206,10 +208,10 @@ impl GroupLog {
         self.memberships.extend(tail);
     }
 
-    /// The relocated `record` was issued: if its entries still live, its place is theirs now. Answers the record that was
-    /// there.
+    /// Points the index at the issued, relocated `record`, if its entries are still live. Returns the old
+    /// record.
     pub(crate) fn move_to(&mut self, incarnation: u32, record: Record) -> Option<Record> {
-        let at = self.place_of(record.first);
+        let at = self.position_of(record.first);
         let live_from = self.compacted.index.next();
         let other = self.records.get_mut(at).filter(|_| incarnation == self.incarnation)?;
         let starts_there =
@@ -224,7 +226,7 @@ impl GroupLog {
         Some(before)
     }
 
-    /// The newest record goes on for `count` more entries of its term, directly behind it in its batch.
+    /// Grows the newest record by `count` entries that directly follow it in its batch.
     #[inline]
     pub(crate) fn extend_newest(&mut self, count: u32, bytes: u32) {
         let newest = self.records.last_mut().expect("the newest record was just written to");
@@ -234,8 +236,8 @@ impl GroupLog {
         self.last.index = newest.last();
     }
 
-    /// A removed and re-created group starts from nothing but its hard state. Before its first entries a group has
-    /// incarnation 0 and takes any.
+    /// Enters a newer incarnation: a re-created group keeps only its hard state. Before its first entries a
+    /// group has incarnation 0 and accepts any.
     pub(crate) fn enter_incarnation(&mut self, incarnation: u32, released: &mut impl FnMut(&Record)) {
         if incarnation > self.incarnation {
             if self.incarnation > 0 || !self.records.is_empty() {
@@ -251,7 +253,7 @@ impl GroupLog {
         if from > self.last.index {
             return;
         }
-        // When the live log starts at `from`, what a record holds before it is compacted: nothing of it lives.
+        // If `from` is the first live index, a record's earlier entries are compacted, so all records go.
         let all = from <= self.compacted.index.next();
         while self.records.last().is_some_and(|record| all || record.first >= from) {
             self.records.pop_last().iter().for_each(&mut *released);
@@ -270,7 +272,7 @@ impl GroupLog {
         self.memberships.retain(|(index, _)| *index < from);
     }
 
-    /// Everything up to `id` is no longer needed. What is already compacted stays so.
+    /// Drops the entries up to `id`. An older `id` is ignored.
     pub(crate) fn compact(&mut self, id: EntryId, released: &mut impl FnMut(&Record)) {
         if id.index <= self.compacted.index {
             return;
@@ -286,7 +288,7 @@ impl GroupLog {
         self.memberships.retain(|(index, _)| *index > id.index);
     }
 
-    /// The log is empty and starts after `id`, whatever it held.
+    /// Drops all entries, and restarts the log after `id`.
     pub(crate) fn restart_after(&mut self, id: EntryId, released: &mut impl FnMut(&Record)) {
         self.records.iter().for_each(released);
         self.records.clear();
@@ -296,7 +298,7 @@ impl GroupLog {
         self.set_needs(id.index, id.index);
     }
 
-    /// Everything from `from` on could not be read; if that is 0, the snapshot neither.
+    /// Drops the unreadable entries from `from` on. If `from` is 0, drops the snapshot too.
     pub(crate) fn lose(&mut self, from: Index, released: &mut impl FnMut(&Record)) {
         if from == Index::ZERO {
             self.restart_after(EntryId::ZERO, released);
@@ -306,7 +308,8 @@ impl GroupLog {
         }
     }
 
-    /// `body` names the group's snapshot at `id` from now on.
+    /// Sets the snapshot at `id`, named by `body`. Compacts the log to it, or with `reset` restarts the log
+    /// there.
     pub(crate) fn set_snapshot(
         &mut self,
         id: EntryId,
@@ -322,7 +325,7 @@ impl GroupLog {
         }
     }
 
-    /// Takes the cursors of a checkpoint: of the entries found so far, those in `(compacted, last]` count.
+    /// Applies the cursors of a checkpoint: keeps only the entries in `(compacted, last]`.
     pub(crate) fn clip(&mut self, incarnation: u32, compacted: EntryId, last: EntryId) {
         let released = &mut |_: &Record| {};
         if self.incarnation != incarnation {
@@ -335,9 +338,9 @@ impl GroupLog {
         self.last = last;
     }
 
-    /// There are configurations among the entries of its record of `batch` that holds `first`, if that still lives.
+    /// Notes that the record of `batch` that holds `first` has configurations, if it is still live.
     pub(crate) fn note_memberships(&mut self, batch: BatchSeq, first: Index) {
-        let at = self.place_of(first);
+        let at = self.position_of(first);
         if let Some(record) = self.records.get_mut(at).filter(|record| record.batch == batch) {
             record.memberships = true;
         }
@@ -356,7 +359,7 @@ impl GroupLog {
     }
 
     /// The first range of indexes in `(compacted, last]` that no record holds.
-    pub(crate) fn gap(&self) -> Option<(Index, Index)> {
+    pub(crate) fn missing_range(&self) -> Option<(Index, Index)> {
         let mut next = self.compacted.index.next();
         for record in self.records.iter() {
             if record.first > next {

@@ -1,4 +1,5 @@
-//! The groups of a log, found in one step: a batch of a thousand groups asks for each of them several times.
+//! The table of all groups. A lookup takes one step, because a batch looks up each of its groups several
+//! times.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +8,17 @@ use runtime::Disk;
 
 use crate::{Log, index::group::GroupLog};
 
-/// Groups below this number are found without a search, for four bytes each.
-const NEAR_MAX: u32 = 1 << 16;
+/// Groups below this number are looked up in an array, at four bytes each.
+const DIRECT_MAX: u32 = 1 << 16;
 
 /// All groups of a log, by number.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     logs: Vec<GroupLog>,
-    /// Places in `logs`; ascending when walked.
+    /// The position of each group in `logs`.
     places: BTreeMap<GroupId, u32>,
-    /// The same places, plus one, of low numbers; zero for none.
-    near: Vec<u32>,
+    /// The same positions plus one, indexed by low group numbers. Zero means none.
+    direct: Vec<u32>,
 }
 
 impl Groups {
@@ -27,8 +28,8 @@ impl Groups {
 
     #[inline]
     fn place(&self, group: GroupId) -> Option<usize> {
-        let place = if group.0 < NEAR_MAX {
-            self.near.get(group.0 as usize)?.checked_sub(1)?
+        let place = if group.0 < DIRECT_MAX {
+            self.direct.get(group.0 as usize)?.checked_sub(1)?
         } else {
             *self.places.get(&group)?
         };
@@ -50,7 +51,7 @@ impl Groups {
         self.places.range(from..).map(|(group, place)| (*group, &self.logs[*place as usize]))
     }
 
-    /// What is known of `group`; nothing, if it is new.
+    /// The log of `group`, which is created empty if the group is new.
     #[inline]
     pub(crate) fn get_or_new(&mut self, group: GroupId) -> &mut GroupLog {
         let place = self.place(group).unwrap_or_else(|| self.insert(group, GroupLog::default()));
@@ -62,29 +63,29 @@ impl Groups {
         self.logs.push(log);
         let place_u32 = u32::try_from(place).expect("no more groups than group numbers");
         self.places.insert(group, place_u32);
-        if group.0 < NEAR_MAX {
+        if group.0 < DIRECT_MAX {
             let at = group.0 as usize;
-            self.near.resize(self.near.len().max(at + 1), 0);
-            self.near[at] = place_u32 + 1;
+            self.direct.resize(self.direct.len().max(at + 1), 0);
+            self.direct[at] = place_u32 + 1;
         }
         place
     }
 
-    /// All, by number.
+    /// All groups, ascending.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (GroupId, &GroupLog)> {
         self.places.iter().map(|(group, place)| (*group, &self.logs[*place as usize]))
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// Entries of `groups`, a few of them, are added next: what is known of each is far away in memory, and comes all at once now instead
-    /// of one after the other. Changes nothing.
+    /// Loads the state of a few `groups` into the CPU's cache before entries are added to them, so that the
+    /// cache misses overlap. Changes nothing.
     pub fn prefetch(&self, groups: impl Iterator<Item = GroupId> + Clone) {
         for group in groups.clone() {
             std::hint::black_box(self.groups.get(group).map(|log| log.last.index));
         }
         for group in groups {
-            std::hint::black_box(self.groups.get(group).map(GroupLog::look));
+            std::hint::black_box(self.groups.get(group).map(GroupLog::prefetch));
         }
     }
 }
@@ -108,13 +109,13 @@ mod tests {
     #[test]
     fn near_and_far_groups_are_found_and_walked_in_order() {
         let mut groups: Groups = [(GroupId(9), GroupLog::default())].into_iter().collect();
-        for (number, group) in [NEAR_MAX + 5, 3, u32::MAX, NEAR_MAX - 1, 0].into_iter().enumerate() {
+        for (number, group) in [DIRECT_MAX + 5, 3, u32::MAX, DIRECT_MAX - 1, 0].into_iter().enumerate() {
             assert!(groups.get(GroupId(group)).is_none());
             groups.get_or_new(GroupId(group)).last.index = Index(number as u64);
             assert_eq!(groups.get_mut(GroupId(group)).unwrap().last.index, Index(number as u64));
         }
         let order: Vec<u32> = groups.iter().map(|(group, _)| group.0).collect();
-        assert_eq!(order, [0, 3, 9, NEAR_MAX - 1, NEAR_MAX + 5, u32::MAX]);
+        assert_eq!(order, [0, 3, 9, DIRECT_MAX - 1, DIRECT_MAX + 5, u32::MAX]);
         assert_eq!((groups.len(), groups.get(GroupId(3)).unwrap().last.index), (6, Index(1)));
     }
 }

@@ -1,4 +1,4 @@
-//! Entries back out of the log: from the cache in the turn, from the disk off it.
+//! Reads entries back: from the cache within the turn, or from the disk in the background.
 
 use std::{path::PathBuf, rc::Rc};
 
@@ -9,17 +9,17 @@ use crate::{
     Log, ReadError,
     format::{BLOCK_U64, usize_of},
     index::{
-        extents::{Extents, Recent, Spot},
+        extents::{Extents, RecentExtents, Span},
         group::GroupLog,
         records::Record,
     },
     measures,
 };
 
-/// Small buffers become one of so many bytes: several fit what a frame or a turn takes.
+/// Small pieces are copied into buffers of up to this size. Several of those fit a frame or a turn.
 const GATHERED_BYTES_MAX: usize = 64 << 10;
 
-/// What the entry cache had.
+/// The result of a lookup in the entry cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cached {
     /// Entries from the first asked for up to `last`, `bytes` in all.
@@ -47,9 +47,9 @@ struct Wanted {
     last: Index,
 }
 
-/// The part of `body` that holds the wanted entries, at most `bytes_max` but at least one entry if `must`. Answers the
-/// range and the last entry in it, or the first index that is not sound.
-fn part(
+/// Finds the wanted entries in `body`, up to `bytes_max`, but at least one if `must`. Returns their byte
+/// range and the last index. The error is the index of the first damaged entry.
+fn find_entries(
     body: &[u8],
     wanted: Wanted,
     check: Check,
@@ -92,16 +92,16 @@ enum Source {
     /// The body, from the cache.
     Memory(Buffer),
     /// The body, in one of the extents.
-    Disk(Spot),
+    Disk(Span),
 }
 
 impl<D: Disk> Log<D> {
-    /// The first index the log of `group` holds, were it to hold one: the one after what is compacted.
+    /// The first index of `group` after the compacted ones, whether that entry exists or not.
     pub fn first(&self, group: GroupId) -> Index {
         self.groups.get(group).map_or(Index(1), |log| log.compacted.index.next())
     }
 
-    /// The last entry of `group`, whether issued or not. What is compacted if the log is empty.
+    /// The last entry of `group`, issued or not. For an empty log, the last compacted entry.
     pub fn last(&self, group: GroupId) -> EntryId {
         self.groups.get(group).map_or(EntryId::ZERO, |log| log.last)
     }
@@ -111,17 +111,17 @@ impl<D: Disk> Log<D> {
         self.groups.get(group).map_or(Index::ZERO, |log| log.visible(self.issued))
     }
 
-    /// Where a visible entry stands, as if segments followed each other on the disk: in bytes, for comparisons. None: there is no such
-    /// entry.
+    /// The position of a visible entry in bytes, as if all segments were one file. Only for comparisons.
+    /// `None` if there is no such entry.
     pub fn place(&self, group: GroupId, index: Index) -> Option<u64> {
         let log = self.groups.get(group).filter(|log| index <= log.visible(self.issued))?;
         let (segment, block) = self.segments.find(log.records_from(index).next()?.batch);
         Some(segment.seq * self.segments.segment_bytes + u64::from(block) * BLOCK_U64)
     }
 
-    /// Entries `first..=last` of `group` that are in the entry cache: slices of batch buffers that hold whole
-    /// consecutive entries, as many as fit `bytes_max` and at least one. Stops at [`Log::visible`] and where the cache
-    /// has a hole. Pushes to `out` only on a hit.
+    /// Pushes the cached entries `first..=last` of `group` to `out`, as slices of batch buffers with whole
+    /// entries. Takes as many as fit `bytes_max`, and at least one. Stops at [`Log::visible`] and at the
+    /// first batch that is not cached. Pushes only on a hit.
     pub fn cached(
         &self,
         group: GroupId,
@@ -147,7 +147,7 @@ impl<D: Disk> Log<D> {
             let taken = if whole && body.len() <= bytes_max - bytes {
                 Some((0..body.len(), record.last()))
             } else {
-                part(&body, wanted, Check::Shape, bytes_max - bytes, reached.is_none())
+                find_entries(&body, wanted, Check::Shape, bytes_max - bytes, reached.is_none())
                     .expect("what the cache holds was whole when it was issued")
             };
             let Some((range, to)) = taken else { break };
@@ -163,12 +163,12 @@ impl<D: Disk> Log<D> {
         Cached::Hit { last, bytes }
     }
 
-    /// Entries `first..=last` of `group`, like [`Log::cached`] but from the disk where the cache has none; every
-    /// entry's checksum and identity is checked. The bytes are not put into the cache. The future is independent of
-    /// the log: run it off the turn. While it lives, the segments it reads stay.
+    /// Like [`Log::cached`], but reads uncached entries from the disk, and verifies their checksums and
+    /// identity. They are not added to the cache. The future does not borrow the log: run it in the
+    /// background. The segments that it reads are not reused while it lives.
     ///
     /// # Errors
-    /// [`ReadError`]: compacted, beyond what is visible, damaged, or refused by the disk.
+    /// [`ReadError`] if the entries are compacted, not visible or damaged, or if the disk fails.
     pub fn read(
         &self,
         group: GroupId,
@@ -180,20 +180,20 @@ impl<D: Disk> Log<D> {
         self.read_from(self.recent.clone(), group, first, last, bytes_max)
     }
 
-    /// As [`Log::read`], but not for want of something in the cache, and from the disk in any case.
-    pub(crate) fn read_beside(
+    /// Like [`Log::read`], for scrubbing and relocation: counts no cache miss, and shares no recent extents.
+    pub(crate) fn read_for_maintenance(
         &self,
         group: GroupId,
         first: Index,
         last: Index,
         bytes_max: usize,
     ) -> impl Future<Output = Result<Vec<Buffer>, ReadError>> + 'static + use<D> {
-        self.read_from(Recent::default(), group, first, last, bytes_max)
+        self.read_from(RecentExtents::default(), group, first, last, bytes_max)
     }
 
     fn read_from(
         &self,
-        recent: Recent,
+        recent: RecentExtents,
         group: GroupId,
         first: Index,
         last: Index,
@@ -204,7 +204,7 @@ impl<D: Disk> Log<D> {
         extents.begin();
         let reads = Rc::clone(&self.reads);
         async move {
-            let result = run(steps?, &mut extents, bytes_max).await;
+            let result = run_steps(steps?, &mut extents, bytes_max).await;
             if result.is_err() {
                 extents.forget();
             }
@@ -236,20 +236,20 @@ impl<D: Disk> Log<D> {
             let source = match self.cache.get(record.batch) {
                 Some(batch) => Source::Memory(body_of(batch, record)),
                 None => match self.on_disk(record, extents) {
-                    Some(spot) => Source::Disk(spot),
+                    Some(span) => Source::Disk(span),
                     None => break,
                 },
             };
             let wanted = wanted(group, log, record, first, last);
-            // A record entered in its middle may count for less than its size: never for the first, so the sum
-            // never stops short of what the bytes would allow by more than one record.
+            // The first record counts as zero bytes if the read starts in its middle. So this estimate never
+            // ends the read early, and `run_steps` enforces `bytes_max`.
             bytes += if wanted.first == record.first { usize_of(record.body_bytes) } else { 0 };
             steps.push(Step { wanted, source });
         }
         if steps.is_empty() { Err(absent) } else { Ok(steps) }
     }
 
-    fn on_disk(&self, record: &Record, extents: &mut Extents<D::File>) -> Option<Spot> {
+    fn on_disk(&self, record: &Record, extents: &mut Extents<D::File>) -> Option<Span> {
         let (segment, block) = self.segments.find(record.batch);
         let offset = u64::from(block) * BLOCK_U64 + u64::from(record.body_offset);
         extents.add(&segment.slot.file, &segment.slot.path, &segment.pin, offset, usize_of(record.body_bytes))
@@ -272,7 +272,7 @@ fn wanted(group: GroupId, log: &GroupLog, record: &Record, first: Index, last: I
     }
 }
 
-async fn run<F: File>(
+async fn run_steps<F: File>(
     steps: Vec<Step>,
     extents: &mut Extents<F>,
     bytes_max: usize,
@@ -281,19 +281,19 @@ async fn run<F: File>(
     let mut left = bytes_max;
     for step in steps {
         let wanted = step.wanted;
-        let (body, check, spot) = match step.source {
+        let (body, check, span) = match step.source {
             Source::Memory(body) => (body, Check::Shape, None),
-            Source::Disk(spot) => (extents.body(&spot).await?, Check::Checksum, Some(spot)),
+            Source::Disk(span) => (extents.body(&span).await?, Check::Checksum, Some(span)),
         };
-        let taken = part(&body, wanted, check, left, gathered.is_empty()).map_err(|index| {
-            let (path, offset) = spot.map_or((PathBuf::new(), 0), |spot| (extents.path(&spot), spot.offset));
-            // Behind an entry that is not sound nobody knows where the next one begins.
+        let taken = find_entries(&body, wanted, check, left, gathered.is_empty()).map_err(|index| {
+            let (path, offset) = span.map_or((PathBuf::new(), 0), |span| (extents.path(&span), span.offset));
+            // A damaged entry hides where the following ones start.
             ReadError::Damaged { group: wanted.group, index: index.max(wanted.first), path, offset }
         })?;
         let Some((range, to)) = taken else { break };
         left = left.saturating_sub(range.len());
-        // A slice keeps all of its buffer in memory: of an extent that holds others' entries too, it is copied.
-        if spot.is_some_and(|spot| extents.is_shared(&spot)) {
+        // A slice keeps its whole buffer alive, so entries are copied out of a shared extent.
+        if span.is_some_and(|span| extents.is_shared(&span)) {
             gathered.copy(&body[range]);
         } else {
             gathered.push(body.slice(range));
@@ -305,7 +305,7 @@ async fn run<F: File>(
     Ok(gathered.end())
 }
 
-/// Buffers of consecutive entries; small ones become one.
+/// Buffers of consecutive entries. Small pieces are copied into one buffer.
 #[derive(Default)]
 struct Gathered {
     buffers: Vec<Buffer>,

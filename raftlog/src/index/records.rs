@@ -1,4 +1,4 @@
-//! Where a group's live entries stand: records in the order of their entries, in one piece of memory.
+//! The records of one group, in the order of their entries, in one allocation.
 
 use std::ops::{Deref, DerefMut, Range};
 
@@ -6,7 +6,7 @@ use raft::{Index, Term};
 
 use crate::BatchSeq;
 
-/// Room for so many at first.
+/// The initial capacity.
 const ROOM_MIN: usize = 4;
 
 /// Consecutive entries of one term in one batch: the unit of the index.
@@ -18,13 +18,13 @@ pub(crate) struct Record {
     pub(crate) count: u32,
     /// Some entries at the end of the body were truncated.
     pub(crate) cut: bool,
-    /// It was relocated: it stands in a newer segment than its neighbours.
+    /// The record was relocated, so it is in a newer segment than its neighbours.
     pub(crate) moved: bool,
     /// There are configurations among its entries.
     pub(crate) memberships: bool,
-    /// Of all its entries.
+    /// The term of all its entries.
     pub(crate) term: Term,
-    /// The batch it was written with: where that stands, its segment knows.
+    /// The batch that holds it. The segment map gives the batch's location.
     pub(crate) batch: BatchSeq,
     /// Where the body starts, from the start of its batch.
     pub(crate) body_offset: u32,
@@ -40,12 +40,13 @@ impl Record {
     }
 }
 
-/// A slice of records that grows at its end and shrinks at both ends. Unlike a `VecDeque` it can say what the memory behind its last one
-/// holds, and so ask for that ahead: of a thousand groups that each add a record, none has it in the processor's own cache.
+/// A slice of records that grows at its end and shrinks at both ends. Unlike a `VecDeque` it can read the
+/// memory after its last element, which allows a prefetch. With a thousand active groups, that memory is
+/// rarely in the CPU's cache.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     places: Box<[Record]>,
-    /// Those of `places` that count.
+    /// `places[begin..end]` are in use.
     begin: u32,
     end: u32,
 }
@@ -67,9 +68,9 @@ impl DerefMut for Records {
 }
 
 impl Records {
-    /// What stands where the next record will.
+    /// Reads the memory that the next push overwrites.
     #[inline]
-    pub(crate) fn next_place(&self) -> Option<Record> {
+    pub(crate) fn peek_next(&self) -> Option<Record> {
         self.places.get(self.end as usize).copied()
     }
 
@@ -82,8 +83,8 @@ impl Records {
         self.end += 1;
     }
 
-    /// Moves all to the front, or to twice the memory if less than half of it would be free: so a record is moved once in the mean at
-    /// most.
+    /// Moves the records to the front, or doubles the capacity if more than half is in use. So each push
+    /// moves at most one record on average.
     #[cold]
     fn make_room(&mut self) {
         if self.len() > self.places.len() / 2 || self.places.is_empty() {
@@ -94,7 +95,7 @@ impl Records {
         }
     }
 
-    /// Moves all to twice the memory, behind so many free places.
+    /// Doubles the capacity, and leaves `free` places before the first record.
     fn grow(&mut self, free: usize) {
         let mut larger = vec![Record::default(); ROOM_MIN.max(self.places.len() * 2)];
         larger[free..free + self.len()].copy_from_slice(self);
@@ -115,8 +116,8 @@ impl Records {
         Some(first)
     }
 
-    /// Puts `record` in the place of those in `dead`, which may be none. Moves those before or those behind it, whichever are fewer:
-    /// what is put back when a log is opened stands near its front.
+    /// Replaces the records in `dead`, which may be empty, by `record`. Shifts the shorter side, because
+    /// replay inserts relocated records near the front.
     pub(crate) fn replace(&mut self, dead: Range<usize>, record: Record) {
         if dead.is_empty() && (self.begin == 0 || self.end as usize == self.places.len()) {
             self.grow(self.places.len() / 2 + 1);
@@ -148,7 +149,7 @@ mod tests {
         Record { first: Index(first), count: 1, ..Record::default() }
     }
 
-    /// Every mix of what can be done to it, against the queue of the standard library.
+    /// Random operations, compared with a `VecDeque`.
     #[test]
     fn it_is_a_queue() {
         let mut random = 1_u64;
@@ -193,6 +194,6 @@ mod tests {
             }
         }
         assert_eq!((records.places.len(), records.len(), records[0].first), (64, 24, Index(9976)));
-        assert!(records.next_place().is_some_and(|old| old.first < Index(9976)) || records.end == 64);
+        assert!(records.peek_next().is_some_and(|old| old.first < Index(9976)) || records.end == 64);
     }
 }

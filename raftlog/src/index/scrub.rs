@@ -1,5 +1,8 @@
-//! Looking at what nobody reads: all entries in segments that are no longer written to, again and again, so that rot is found while
-//! peers still have what it took.
+//! Finds and tracks damage while the log runs.
+//!
+//! The scrubber reads all entries of complete segments in regular passes, so that rot is found while peers
+//! still have the entries. A damaged record is counted once, however it was found. Its segment is not
+//! compacted until the record has been replaced.
 
 use std::{future::Future, pin::Pin, time::Duration};
 
@@ -8,31 +11,32 @@ use runtime::{Buffer, Disk};
 
 use crate::{Log, ReadError, index::records::Record, writer::segments::Segment};
 
-/// What one job reads at most, in bytes, or one record.
+/// The most bytes that a job reads, unless a single record is larger.
 const JOB_BYTES: usize = 1 << 20;
-/// Between two jobs of a pass: 4 MiB a second, a few thousandths of what a disk gives.
+/// The pause between two jobs of a pass: 4 MiB a second, a few thousandths of a disk's bandwidth.
 const JOB_EVERY: Duration = Duration::from_millis(250);
-/// Between two passes there is so much more time than before the first one after a start.
+/// The first pass after a start is due after the scrub interval divided by this.
 const FIRST_PASS_SOONER: u32 = 24;
 
 type Read = Pin<Box<dyn Future<Output = Result<Vec<Buffer>, ReadError>>>>;
 
-/// How far the pass is that is under way.
+/// The progress of the current pass.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
-    /// Nothing is read before this moment; `None` until the first turn.
+    /// The earliest time for the next job; `None` until the first turn.
     due: Option<Time>,
-    /// A job is out.
+    /// A job is running.
     running: bool,
-    /// What is looked at next.
+    /// The next entry to read.
     next: Option<(GroupId, Index)>,
-    /// What the pass has read.
+    /// The bytes that this pass has read.
     pub(crate) pass_bytes: u64,
-    /// When the last pass ended; until one did, the first turn.
+    /// When the last pass ended. Before that, the time of the first turn.
     pub(crate) passed: Option<Time>,
 }
 
-/// Background work that reads some entries: run it at low priority and hand the result to [`Log::scrubbed`].
+/// Background work that verifies some entries. Run it at low priority and hand the result to
+/// [`Log::scrubbed`].
 #[must_use = "run it and hand the result to Log::scrubbed, or nothing will be looked at any more"]
 pub struct ScrubJob {
     group: GroupId,
@@ -40,7 +44,7 @@ pub struct ScrubJob {
     read: Read,
 }
 
-/// What became of a [`ScrubJob`].
+/// The result of a [`ScrubJob`].
 #[must_use = "hand it to Log::scrubbed"]
 pub struct Scrubbed {
     group: GroupId,
@@ -57,7 +61,7 @@ impl ScrubJob {
 }
 
 impl<D: Disk> Log<D> {
-    /// The next piece to be looked at, if it is time to: at most one is out.
+    /// The next scrub job, if one is due. At most one runs at a time.
     pub fn scrub(&mut self, now: Time) -> Option<ScrubJob> {
         let every = self.options.scrub_every;
         self.scrub.passed.get_or_insert(now);
@@ -65,18 +69,18 @@ impl<D: Disk> Log<D> {
         if now < due || self.scrub.running || self.pipeline.error().is_some() {
             return None;
         }
-        let Some((group, first, last)) = self.next_piece() else {
+        let Some((group, first, last)) = self.next_scrub_range() else {
             self.stats.scrub_passes += 1;
             self.scrub = Scrub { due: Some(now + every), passed: Some(now), ..Scrub::default() };
             return None;
         };
-        let read = Box::pin(self.read_beside(group, first, last, usize::MAX));
+        let read = Box::pin(self.read_for_maintenance(group, first, last, usize::MAX));
         self.scrub.running = true;
         Some(ScrubJob { group, last, read })
     }
 
-    /// Consecutive entries in segments that are complete, from where the pass is on.
-    fn next_piece(&self) -> Option<(GroupId, Index, Index)> {
+    /// The pass's next range of entries in complete segments.
+    fn next_scrub_range(&self) -> Option<(GroupId, Index, Index)> {
         let active_from = self.segments.live().next_back()?.first_batch();
         let (from, mut first) = self.scrub.next.unwrap_or_default();
         for (group, log) in self.groups.iter_from(from) {
@@ -85,8 +89,8 @@ impl<D: Disk> Log<D> {
             }
             first = first.max(log.compacted.index.next());
             let (mut bytes, mut last) = (0, None);
-            let sealed = log.records_from(first).take_while(|record| record.batch < active_from);
-            for record in sealed {
+            let complete = log.records_from(first).take_while(|record| record.batch < active_from);
+            for record in complete {
                 if bytes > 0 && bytes + record.body_bytes as usize > JOB_BYTES {
                     break;
                 }
@@ -100,7 +104,7 @@ impl<D: Disk> Log<D> {
         None
     }
 
-    /// Takes the result of a [`ScrubJob`]: what was found damaged, and whose it is.
+    /// Takes the result of a [`ScrubJob`]. Returns the damage that it found, with its group.
     pub fn scrubbed(&mut self, now: Time, scrubbed: Scrubbed) -> Option<(GroupId, ReadError)> {
         self.scrub.running = false;
         self.scrub.due = Some(now + JOB_EVERY);
@@ -127,57 +131,56 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// One record that cannot be read.
+/// A record that cannot be read.
 #[derive(Clone, Copy, Debug)]
-struct Piece {
+struct DamagedRecord {
     group: GroupId,
-    /// The last of its entries that was found damaged.
+    /// Its highest entry that was found damaged.
     index: Index,
     record: Record,
 }
 
-/// The records that were found damaged and still live.
+/// The live records that were found damaged since the log was opened.
 #[derive(Debug, Default)]
-pub(crate) struct Damages {
-    pieces: Vec<Piece>,
+pub(crate) struct DamagedRecords {
+    records: Vec<DamagedRecord>,
 }
 
-impl Damages {
-    /// Whether one of them stands in `segment`: nothing is moved out of it then, since it could not be emptied.
-    pub(crate) fn are_in<F>(&self, segment: &Segment<F>) -> bool {
-        self.pieces.iter().any(|piece| segment.holds(piece.record.batch))
+impl DamagedRecords {
+    /// Whether one of them is in `segment`. Such a segment cannot be emptied, so it is not compacted.
+    pub(crate) fn any_in<F>(&self, segment: &Segment<F>) -> bool {
+        self.records.iter().any(|damaged| segment.holds(damaged.record.batch))
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// The entry at `index` of `group` was read, and is not what was written. Once for each piece of the log this is counted
-    /// ([`Stats::damages`](crate::Stats::damages)), and the answer is true.
+    /// Notes that the entry at `index` of `group` was read and found damaged. Returns true the first time for
+    /// each live record, and counts it in [`Stats::damages`](crate::Stats::damages).
     pub fn damaged(&mut self, group: GroupId, index: Index) -> bool {
         let found = self.groups.get(group).filter(|log| index > log.compacted.index);
         let Some(record) = found.and_then(|log| log.record_at(index)).copied() else { return false };
-        let same = |piece: &&mut Piece| piece.group == group && is_same(&piece.record, &record);
-        if let Some(piece) = self.damages.pieces.iter_mut().find(same) {
-            piece.index = piece.index.max(index);
+        let same = |damaged: &&mut DamagedRecord| damaged.group == group && is_same(&damaged.record, &record);
+        if let Some(damaged) = self.damaged_records.records.iter_mut().find(same) {
+            damaged.index = damaged.index.max(index);
             return false;
         }
-        self.damages.pieces.push(Piece { group, index, record });
+        self.damaged_records.records.push(DamagedRecord { group, index, record });
         self.stats.damages += 1;
         true
     }
 
-    /// What was found damaged and does not live any more, a snapshot or other entries having taken its place, keeps its segment no
-    /// longer.
+    /// Forgets the damaged records that a snapshot or other entries have replaced.
     pub(crate) fn forget_healed(&mut self) {
         let groups = &self.groups;
-        self.damages.pieces.retain(|piece| {
-            let log = groups.get(piece.group).filter(|log| piece.index > log.compacted.index);
-            let there = log.and_then(|log| log.record_at(piece.index));
-            there.is_some_and(|record| is_same(record, &piece.record))
+        self.damaged_records.records.retain(|damaged| {
+            let log = groups.get(damaged.group).filter(|log| damaged.index > log.compacted.index);
+            let there = log.and_then(|log| log.record_at(damaged.index));
+            there.is_some_and(|record| is_same(record, &damaged.record))
         });
     }
 }
 
-/// Whether both are the same bytes of the disk.
+/// Whether both records point to the same bytes on disk.
 fn is_same(one: &Record, other: &Record) -> bool {
     (one.batch, one.body_offset) == (other.batch, other.body_offset)
 }

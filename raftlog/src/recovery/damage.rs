@@ -1,11 +1,12 @@
-//! What may be wrong with a group because something of the log could not be read, and what is left of it then.
+//! Works out which entries a group has lost to damage, and what is left of the group.
 //!
-//! A hole is a run of batches that cannot be read. It lies before the checkpoint, whose rows say where each group's log
-//! begins and ends, but not what was replaced in between: entries that were dead may stand where the ones that took their place
-//! are lost. So from the row's last entry down each record must have the term that the one above it says was before it. Whoever
-//! holds an entry of a term holds what that term's leader had before it (Log Matching, Raft Figure 3), so a record that fits
-//! there is the group's, wherever it was found. Where none fits there is a **seam**: until everything below it is compacted,
-//! nothing of the group's entries is believed, and its peers give them back.
+//! A checkpoint row says where a group's log starts and ends, but not which entries were replaced in between.
+//! After a gap, replay may therefore show dead entries whose replacements are lost. So, from the row's last
+//! entry down, each record must have the term that its successor names as the previous term. Such a record is
+//! the right one wherever it was found (Log Matching, Raft Figure 3).
+//!
+//! The index at which this chain breaks is a **seam**. Unless everything below the seam is compacted, the
+//! group drops its entries and gets them back from its peers.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -20,25 +21,25 @@ use crate::{
 /// The term of the entry before a record's first one, by group, first index and batch.
 pub(crate) type TermsBefore = BTreeMap<(GroupId, Index, BatchSeq), Term>;
 
-/// A seam behind all entries, also behind those that nothing tells of any more.
+/// A seam after all entries, including unknown ones.
 const ALL: Index = Index(u64::MAX);
 
-/// What is doubtful about a group while its log is replayed.
+/// The possible damage to one group, tracked during replay.
 #[derive(Debug, Default)]
-pub(crate) struct Doubt {
-    /// Entries from here on are the group's; those before may be others, or missing.
+pub(crate) struct GroupDamage {
+    /// Entries from this index on are right. Earlier ones may be wrong or missing.
     seam: Option<Index>,
-    /// Its snapshot, or where its log began, cannot be read.
-    gone: bool,
-    /// Where that snapshot was.
-    gone_to: Index,
+    /// The group's snapshot or checkpoint row cannot be read.
+    is_snapshot_lost: bool,
+    /// The index of that snapshot.
+    lost_snapshot_index: Index,
     /// Records with configurations that cannot be read: each one's first index and batch.
     unreadable: Vec<(Index, BatchSeq)>,
 }
 
-impl Doubt {
-    /// The log of `group`, which was just clipped to a checkpoint's row, may lack what was in a hole.
-    pub(crate) fn at_row(&mut self, group: GroupId, log: &GroupLog, before: &TermsBefore) {
+impl GroupDamage {
+    /// Finds the seam of `group`, whose log was just clipped to a checkpoint row.
+    pub(crate) fn on_checkpoint_row(&mut self, group: GroupId, log: &GroupLog, before: &TermsBefore) {
         let live_from = log.compacted.index.next();
         let (mut from, mut term) = (log.last.index.next(), Some(log.last.term));
         for record in log.records().rev() {
@@ -54,42 +55,42 @@ impl Doubt {
         }
     }
 
-    /// Entries from `first` on take the place of what stands there.
-    pub(crate) fn at_append(&mut self, first: Index) {
+    /// Notes that entries from `first` on are replaced.
+    pub(crate) fn on_append(&mut self, first: Index) {
         self.seam = self.seam.map(|seam| seam.min(first));
     }
 
-    /// Any of its entries may be others, or missing.
+    /// Notes that any entry may be wrong or missing.
     pub(crate) fn lose_entries(&mut self) {
         self.seam = Some(ALL);
     }
 
-    /// The row of the group cannot be read, or its snapshot at `index`.
+    /// Notes that the group's checkpoint row, or its snapshot at `index`, cannot be read.
     pub(crate) fn lose_snapshot(&mut self, index: Index) {
-        self.gone = true;
-        self.gone_to = self.gone_to.max(index);
+        self.is_snapshot_lost = true;
+        self.lost_snapshot_index = self.lost_snapshot_index.max(index);
     }
 
-    /// The group has a snapshot that can be read. `resets`: the log starts anew behind it.
-    pub(crate) fn at_snapshot(&mut self, resets: bool) {
-        self.gone = false;
+    /// Notes a readable snapshot. `resets`: the log restarts after it.
+    pub(crate) fn on_snapshot(&mut self, resets: bool) {
+        self.is_snapshot_lost = false;
         if resets {
             self.seam = None;
         }
     }
 
-    /// The configurations in the record of `batch` that begins with `first` cannot be read.
+    /// Notes that the configurations in the record of `batch` that starts at `first` cannot be read.
     pub(crate) fn lose_configurations(&mut self, first: Index, batch: BatchSeq) {
         self.unreadable.push((first, batch));
     }
 
-    /// Whether what was lost matters to `log`, as it is in the end.
+    /// Whether the damage affects the fully replayed `log`.
     fn matters(&self, log: &GroupLog) -> bool {
         let live_from = log.compacted.index.next();
-        self.gone
+        self.is_snapshot_lost
             || self.seam.is_some_and(|seam| seam > live_from) && !runtime::mutant!("log.seam_ignored")
             || self.unreadable(log).next().is_some()
-            || log.gap().is_some()
+            || log.missing_range().is_some()
     }
 
     /// The records of `log` whose configurations cannot be read.
@@ -101,12 +102,12 @@ impl Doubt {
         })
     }
 
-    /// What of `log` was lost, which matters to it. `rows`: what was in the holes.
+    /// The needed entries that `log` has lost. `rows` are the records that were in the gaps.
     fn lost(&self, group: GroupId, log: &GroupLog, rows: &LostRows) -> Vec<Lost> {
         let (live_from, last) = (log.compacted.index.next(), log.last.index);
         let range = |first, last| Lost { group, first, last, term: None };
-        if self.gone {
-            let last = last.max(self.gone_to);
+        if self.is_snapshot_lost {
+            let last = last.max(self.lost_snapshot_index);
             return vec![range(Index(1), Some(last).filter(|last| *last > Index::ZERO))];
         }
         if self.seam == Some(ALL) {
@@ -121,17 +122,17 @@ impl Doubt {
             let known = rows.of(group, (live_from, last), log);
             lost.extend(known.unwrap_or_else(|| vec![range(live_from, Some(seam.previous()))]));
         }
-        if let (true, Some((first, last))) = (lost.is_empty(), log.gap()) {
+        if let (true, Some((first, last))) = (lost.is_empty(), log.missing_range()) {
             lost.push(range(first, Some(last)));
         }
         lost
     }
 
-    /// All is replayed. If what was lost matters, what is left of the group is its hard state and its snapshot, it knows that it
-    /// lacks entries, and the answer is which; if nothing, it is empty. `rows`: what was in the holes.
+    /// Ends the replay of a group. If the damage affects it, keeps only its hard state and snapshot, marks it
+    /// as recovering, and returns the lost entries. `rows` are the records that were in the gaps.
     pub(crate) fn settle(&self, group: GroupId, log: &mut GroupLog, rows: &LostRows) -> Vec<Lost> {
-        // What the snapshot holds nobody misses.
-        let snapshot = log.snapshot.as_ref().map(|(id, _)| *id).filter(|_| !self.gone);
+        // Entries that the snapshot covers are not needed.
+        let snapshot = log.snapshot.as_ref().map(|(id, _)| *id).filter(|_| !self.is_snapshot_lost);
         if let Some(id) = snapshot
             && log.term_at(id.index) == Some(id.term)
             && self.seam.is_none_or(|seam| seam <= id.index.next())
@@ -143,7 +144,7 @@ impl Doubt {
             return Vec::new();
         }
         let lost = self.lost(group, log, rows);
-        if self.gone {
+        if self.is_snapshot_lost {
             log.snapshot = None;
         }
         log.lose_from(snapshot.unwrap_or(EntryId::ZERO));
@@ -152,7 +153,7 @@ impl Doubt {
 }
 
 impl GroupLog {
-    /// The entries behind `id` cannot be read any more: what the group knows ends there.
+    /// Drops all entries, restarts the log after `id`, and marks the group as recovering.
     pub(crate) fn lose_from(&mut self, id: EntryId) {
         self.restart_after(id, &mut |_| {});
         self.hard_state.commit = id.index;
@@ -162,15 +163,16 @@ impl GroupLog {
     }
 }
 
-/// Entries of one group that were durable and cannot be read any more: each is in some range. Where no term is known, some may be
-/// there that cannot be believed without the others. (What stands in old segments is seen to be damaged when it is read.)
+/// A range of one group's entries that were durable and cannot be read any more. Every lost entry is in some
+/// range. A range without a term may include readable entries that cannot be trusted without the lost ones.
+/// Damage to entries in old segments shows only when they are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
     /// The first index.
     pub first: Index,
-    /// The last index; `None`: what said how far they went is gone, too.
+    /// The last index; `None` if the record of that is lost too.
     pub last: Option<Index>,
     /// The term of all of them, if it is known.
     pub term: Option<Term>,
@@ -196,31 +198,30 @@ impl Lost {
     }
 }
 
-/// What was in the holes of the log, as far as something tells.
+/// The records that were in the gaps, as far as they are known.
 #[derive(Debug, Default)]
 pub(crate) struct LostRows {
-    /// What lived in segments that are gone, by their indexes.
+    /// The live records of missing segments, from their indexes.
     pub(crate) rows: Vec<IndexRow>,
-    /// Of some hole no index tells what was in it.
-    pub(crate) are_some_missing: bool,
+    /// Some gap has no index.
+    pub(crate) is_incomplete: bool,
 }
 
 impl LostRows {
-    /// Of the entries `first..=last` of `log`, which is that of `group`, those that were in the holes and nowhere else; `None` if that
-    /// is not known.
+    /// The entries in `first..=last` of `group` that were only in the gaps; `None` if that is unknown.
     pub(crate) fn of(
         &self,
         group: GroupId,
         (first, last): (Index, Index),
         log: &GroupLog,
     ) -> Option<Vec<Lost>> {
-        if self.are_some_missing {
+        if self.is_incomplete {
             return None;
         }
         let mut lost: Vec<Lost> = Vec::new();
         for row in self.rows.iter().filter(|row| row.group == group) {
             let row_last = Index((row.first.0 + u64::from(row.count)).saturating_sub(1));
-            // The same entry once more, or one that took its place.
+            // Another copy of the entry, or an entry that replaced it.
             let is_here = |record: &Record| record.term == row.term || record.batch > row.batch;
             for index in (row.first.max(first).0..=row_last.min(last).0).map(Index) {
                 if !log.record_at(index).is_some_and(is_here) {

@@ -1,9 +1,8 @@
-//! What cannot be read though it was durable, and where a start goes on behind it.
+//! Gaps: consecutive batches that were durable and cannot be read. Decides whether a start may skip them.
 //!
-//! A **hole** is a run of batches that cannot be read. Before the checkpoint it takes entries only (see `doubt.rs`). Behind it,
-//! it may take everything that a batch can say. Of one batch that is not too much: the next one repeats the hard states that
-//! changed in it, so all groups know their terms and votes, and get the rest from their leaders. Of more it is: nobody can give
-//! back a vote.
+//! A gap before the checkpoint loses only entries (see `damage.rs`). A later gap may lose any kind of record.
+//! If it is one batch long, the next batch repeats its hard states, and the groups get the rest from their
+//! leaders. A longer one fails the start, because no peer can restore a vote.
 
 use std::path::Path;
 
@@ -13,25 +12,26 @@ use crate::{
     Loss, Lost, OpenError,
     format::{BLOCK_U64, BatchHeader, SegmentRow, batch_flags},
     recovery::{
-        log_end::{Counted, Extent},
+        log_end::{ValidLog, ValidSegment},
         survey::{Survey, io_error},
     },
     writer::segments::slot_name,
 };
 
-/// Batches that should be there and cannot be read.
+/// Consecutive durable batches that cannot be read.
 #[derive(Debug)]
-pub(crate) struct Hole {
-    /// The number of the first.
+pub(crate) struct Gap {
+    /// The number of the first missing batch.
     missing: u64,
-    /// The first batch behind them, if there is one.
+    /// The first batch after the gap, if there is one.
     next: Option<BatchHeader>,
     loss: Loss,
 }
 
-impl Hole {
-    /// Whether what comes next says all about terms and votes that was lost. (What a checkpoint's batches hold is repeated by
-    /// none; but they do not change anything, and the batch before them is there.)
+impl Gap {
+    /// Whether the next batch repeats all terms and votes that the gap lost. The first batch of a checkpoint
+    /// repeats none. If a later one follows the gap, the lost batch was part of the checkpoint and changed
+    /// nothing.
     fn is_repeated(&self) -> bool {
         let in_checkpoint = |flags: u16| flags & batch_flags::CHECKPOINT != 0;
         let begins = |flags: u16| flags & batch_flags::CHECKPOINT_BEGIN != 0;
@@ -41,84 +41,84 @@ impl Hole {
     }
 }
 
-/// What became of a segment that a checkpoint's table names.
-pub(crate) enum Older {
-    There,
+/// The state of a segment that a checkpoint's table names.
+pub(crate) enum TableSegment {
+    Present,
     Missing,
     TornAt(Option<u64>),
 }
 
 impl<F: File> Survey<F> {
-    /// Goes on behind what cannot be read in `segment` of the batches up to `limit`, all of which were durable. `successor` is what
-    /// comes behind the segment, if there is something.
-    pub(crate) async fn pass_holes(
+    /// Skips the gaps in `segment` up to batch `limit`, and adds them to `gaps`. All these batches were
+    /// durable. `successor` is the first batch after the segment, if there is one.
+    pub(crate) async fn skip_gaps(
         &mut self,
         segment: u64,
         limit: u64,
         successor: Option<BatchHeader>,
-        holes: &mut Vec<Hole>,
+        gaps: &mut Vec<Gap>,
     ) -> Result<(), OpenError> {
         let damage = self.check_not_durable(segment).err().and_then(Loss::of);
         let loss = damage.expect("the caller saw that something is missing");
         self.resume(segment, limit).await?;
         let walk = self.walk(segment);
-        let found = walk.holes.iter().map(|(missing, next)| (*missing, Some(*next)));
+        let found = walk.gaps.iter().map(|(missing, next)| (*missing, Some(*next)));
         let is_missing = walk.next.batch_seq <= limit || runtime::mutant!("log.torn_taken_for_damage");
         let at_end = is_missing.then_some((walk.next.batch_seq, successor));
         for (missing, next) in found.chain(at_end) {
-            holes.push(Hole { missing, next, loss: loss.clone() });
+            gaps.push(Gap { missing, next, loss: loss.clone() });
         }
         Ok(())
     }
 
-    /// Whether a start can go on though there are `holes`, now that the newest checkpoint is known.
-    pub(crate) fn judge_holes(&self, holes: Vec<Hole>, extent: &mut Extent) -> Result<(), OpenError> {
-        let begin = extent.checkpoint.map_or(0, |(begin, _)| begin);
-        for hole in holes {
-            if hole.missing < begin {
-                extent.has_holes = true;
-                extent.lost_rows.are_some_missing = true;
-            } else if hole.is_repeated() {
+    /// Notes `gaps` as losses, or fails if one may have lost a vote. The newest checkpoint must be known.
+    pub(crate) fn judge_gaps(&self, gaps: Vec<Gap>, valid_log: &mut ValidLog) -> Result<(), OpenError> {
+        let begin = valid_log.checkpoint.map_or(0, |(begin, _)| begin);
+        for gap in gaps {
+            if gap.missing < begin {
+                valid_log.has_gaps = true;
+                valid_log.lost_rows.is_incomplete = true;
+            } else if gap.is_repeated() {
                 runtime::mark!("log.late_hole");
-                extent.has_late_holes = true;
+                valid_log.has_late_gaps = true;
             } else {
-                return Err(hole.loss.into());
+                return Err(gap.loss.into());
             }
-            if !extent.losses.contains(&hole.loss) {
-                extent.losses.push(hole.loss);
+            if !valid_log.losses.contains(&gap.loss) {
+                valid_log.losses.push(gap.loss);
             }
         }
         Ok(())
     }
 
-    /// Cases 3 and 6: looks for the segment of `row`. What is lost of it is noted in `extent`.
-    pub(crate) async fn older(
+    /// Cases 3 and 6: finds the segment of `row`, and notes its losses in `valid_log`.
+    pub(crate) async fn find_table_segment(
         &mut self,
         dir: &Path,
         row: SegmentRow,
-        chain: &[Counted],
-        extent: &mut Extent,
-    ) -> Result<Older, OpenError> {
+        chain: &[ValidSegment],
+        valid_log: &mut ValidLog,
+    ) -> Result<TableSegment, OpenError> {
         let (segment, limit) = (row.segment_seq, row.last_batch_seq);
         let is_there = self.segments.get(&segment).is_some_and(|found| found.slot.number == row.slot);
         if !is_there {
             if self.durable_max < limit {
                 runtime::mark!("log.case6.torn");
-                return Ok(Older::TornAt(self.below(segment)));
+                return Ok(TableSegment::TornAt(self.below(segment)));
             }
             runtime::mark!("log.case6.hole");
             let what = format!("it does not hold segment {segment}, which was durable");
-            extent.losses.push(Loss { path: dir.join(slot_name(row.slot)), offset: 0, what });
-            extent.lost_slots.push(row.slot);
-            extent.has_holes = true;
-            let checkpoint = extent.checkpoint.expect("it has the row");
+            valid_log.losses.push(Loss { path: dir.join(slot_name(row.slot)), offset: 0, what });
+            valid_log.lost_slots.push(row.slot);
+            valid_log.has_gaps = true;
+            let checkpoint = valid_log.checkpoint.expect("it has the row");
             match self.index_rows(&row, chain, checkpoint).await? {
-                Some((rows, _)) => extent.lost_rows.rows.extend(rows),
-                None => extent.lost_rows.are_some_missing = true,
+                Some((rows, _)) => valid_log.lost_rows.rows.extend(rows),
+                None => valid_log.lost_rows.is_incomplete = true,
             }
-            return Ok(Older::Missing);
+            return Ok(TableSegment::Missing);
         }
-        let checkpoint = extent.checkpoint.expect("it has the row");
+        let checkpoint = valid_log.checkpoint.expect("it has the row");
         if self.durable_max >= limit
             && let Some(indexed) = self.read_index(&row, chain, checkpoint).await?
         {
@@ -129,29 +129,29 @@ impl<F: File> Survey<F> {
                 let offset = u64::from(at.block) * BLOCK_U64 + u64::from(at.body_offset);
                 let lost = Lost::record(at.group, at.first, at.count, at.term);
                 let what = format!("{lost}: the configurations among them cannot be read");
-                extent.losses.push(Loss { path, offset, what });
+                valid_log.losses.push(Loss { path, offset, what });
             }
-            extent.indexed.insert(segment, indexed);
-            return Ok(Older::There);
+            valid_log.indexed.insert(segment, indexed);
+            return Ok(TableSegment::Present);
         }
         if self.stops_before(segment, limit).await? {
             let Err(damage) = self.check_not_durable(segment) else {
                 runtime::mark!("log.case3.torn");
-                return Ok(Older::TornAt(Some(segment)));
+                return Ok(TableSegment::TornAt(Some(segment)));
             };
             runtime::mark!("log.case3.hole");
-            extent.losses.extend(Loss::of(damage));
-            extent.has_holes = true;
-            extent.lost_rows.are_some_missing = true;
+            valid_log.losses.extend(Loss::of(damage));
+            valid_log.has_gaps = true;
+            valid_log.lost_rows.is_incomplete = true;
             self.resume(segment, limit).await?;
         }
         if self.walk(segment).next.batch_seq > limit {
             self.check_end(segment, limit, row.end_offset, row.chain)?;
         }
-        Ok(Older::There)
+        Ok(TableSegment::Present)
     }
 
-    /// Goes on behind what cannot be read in `segment`, all of which was durable.
+    /// Walks on past the gaps of `segment`, whose batches up to `limit` were all durable.
     async fn resume(&mut self, segment: u64, limit: u64) -> Result<(), OpenError> {
         let found = self.segments.get_mut(&segment).expect("the caller saw it");
         let walk = found.walk.as_mut().expect("loaded before");

@@ -1,4 +1,4 @@
-//! A segment that is not walked: what lives in it is read from its index.
+//! Reads the live records of a segment from its index, in place of a walk.
 
 use std::io;
 
@@ -12,26 +12,26 @@ use crate::{
         decode_batch_header, decode_index, usize_of,
     },
     recovery::{
-        log_end::Counted,
+        log_end::ValidSegment,
         salvage,
-        scan::{Scanned, read_batch},
-        survey::{Found, Survey, io_error},
+        scan::{ScannedBatch, read_batch},
+        survey::{FoundSegment, Survey, io_error},
     },
-    writer::segments::{End, IndexPlace, Segment, Slot},
+    writer::segments::{IndexLocation, Segment, SegmentEnd, Slot},
 };
 
-/// What the index of a segment says.
+/// The content of a segment's index.
 #[derive(Debug)]
 pub(crate) struct Indexed {
     /// In the order in which they were written.
     pub(crate) rows: Vec<IndexedRow>,
-    pub(crate) end: End,
-    /// Where it stands, for the checkpoints to come.
-    place: Option<IndexPlace>,
+    pub(crate) end: SegmentEnd,
+    /// The location of the index, for later checkpoints.
+    place: Option<IndexLocation>,
 }
 
 impl Indexed {
-    /// Its segment, to go on with.
+    /// Makes the live segment that this index describes.
     pub(crate) fn adopt<F>(&self, header: &SegmentHeader, slot: Slot<F>) -> Segment<F> {
         let first = BatchSeq(header.first_batch_seq);
         let mut segment = Segment::new(header.segment_seq, slot, header.salt, first, self.end);
@@ -52,12 +52,12 @@ pub(crate) struct IndexedRow {
 }
 
 impl<F: File> Survey<F> {
-    /// The index of the segment of `row`: from the checkpoint that counts, whose batches are `begin..=end` of `chain`, or from where
-    /// the row says. `None`: there is none, or it is not what was written.
+    /// Reads the index of the segment of `row`: from the location in the row, or else from `checkpoint`,
+    /// whose batches are in `chain`. Returns `None` if the index is missing or damaged.
     pub(crate) async fn read_index(
         &mut self,
         row: &SegmentRow,
-        chain: &[Counted],
+        chain: &[ValidSegment],
         checkpoint: (u64, u64),
     ) -> Result<Option<Indexed>, OpenError> {
         if !self.use_indexes {
@@ -69,7 +69,7 @@ impl<F: File> Survey<F> {
         let fits = |at: &IndexRow| {
             let offset = u64::from(at.block) * BLOCK_U64 + u64::from(at.body_offset);
             let end = offset + u64::from(at.body_bytes);
-            // Each batch before it took a block at least, behind that of the header.
+            // The header and each earlier batch took at least one block.
             batches.contains(&at.batch.0)
                 && at.batch.0 - batches.start() < u64::from(at.block)
                 && end <= row.end_offset.min(found.slot.file_bytes)
@@ -90,22 +90,22 @@ impl<F: File> Survey<F> {
             indexed.push(IndexedRow { row, memberships });
         }
         self.count_read(read_bytes);
-        let end = End { offset: row.end_offset, last_seq: row.last_batch_seq, chain: row.chain };
+        let end = SegmentEnd { offset: row.end_offset, last_seq: row.last_batch_seq, chain: row.chain };
         Ok(Some(Indexed { rows: indexed, end, place }))
     }
 
-    /// The rows of the index of the segment of `row`, and where they stand, if that is one segment. `None`: as with
-    /// [`Survey::read_index`].
+    /// The rows of the index of the segment of `row`, and their location if they are all in one segment.
+    /// Returns `None` if the index is missing or damaged.
     pub(crate) async fn index_rows(
         &mut self,
         row: &SegmentRow,
-        chain: &[Counted],
+        chain: &[ValidSegment],
         (begin, end): (u64, u64),
-    ) -> Result<Option<(Vec<IndexRow>, Option<IndexPlace>)>, OpenError> {
+    ) -> Result<Option<(Vec<IndexRow>, Option<IndexLocation>)>, OpenError> {
         if row.index_segment != 0 {
             return self.read_index_batches(row).await;
         }
-        let here = chain.iter().flat_map(|counted| self.batches(*counted));
+        let here = chain.iter().flat_map(|valid| self.batches(*valid));
         let here = here.filter(|batch| (begin..=end).contains(&batch.header.batch_seq));
         Ok(rows_of(here, row.segment_seq))
     }
@@ -114,24 +114,24 @@ impl<F: File> Survey<F> {
     async fn read_index_batches(
         &mut self,
         row: &SegmentRow,
-    ) -> Result<Option<(Vec<IndexRow>, Option<IndexPlace>)>, OpenError> {
-        let Some(home) = self.segments.get(&row.index_segment) else { return Ok(None) };
+    ) -> Result<Option<(Vec<IndexRow>, Option<IndexLocation>)>, OpenError> {
+        let Some(holder) = self.segments.get(&row.index_segment) else { return Ok(None) };
         let mut place = Expected {
-            salt: home.header.salt,
-            segment_seq: home.header.segment_seq,
+            salt: holder.header.salt,
+            segment_seq: holder.header.segment_seq,
             batch_seq: row.index_batch,
-            boot_epoch: home.header.boot_epoch,
+            boot_epoch: holder.header.boot_epoch,
             block: row.index_block,
             chain: 0,
         };
         let (offset, bytes) =
             (u64::from(row.index_block) * BLOCK_U64, u64::from(row.index_blocks) * BLOCK_U64);
-        if offset + bytes > home.slot.file_bytes {
+        if offset + bytes > holder.slot.file_bytes {
             return Ok(None);
         }
         let len = usize::try_from(bytes).expect("a segment fits memory: Options::check");
-        let read = salvage::read(&home.slot.file, offset, len, 1).await;
-        let read = read.map_err(io_error("reading", &home.slot.path))?;
+        let read = salvage::read(&holder.slot.file, offset, len, 1).await;
+        let read = read.map_err(io_error("reading", &holder.slot.path))?;
         self.count_read(bytes);
         let mut rest = &read.bytes[..];
         let mut batches = Vec::new();
@@ -146,8 +146,8 @@ impl<F: File> Survey<F> {
     }
 }
 
-/// The batch of a checkpoint at the front of `bytes`, which stand at `place`; verified.
-fn batch_at(bytes: &[u8], place: &Expected) -> Option<Scanned> {
+/// Decodes and verifies the checkpoint batch at the start of `bytes`, which were read at `place`.
+fn batch_at(bytes: &[u8], place: &Expected) -> Option<ScannedBatch> {
     let header = decode_batch_header(bytes).ok()?;
     let is_its = place.is_in_place(&header)
         && header.batch_seq == place.batch_seq
@@ -156,14 +156,14 @@ fn batch_at(bytes: &[u8], place: &Expected) -> Option<Scanned> {
     read_batch(header, batch, true).ok()
 }
 
-/// The rows of `segment` in `batches`, and where they stand, if that is one segment; `None` if nothing is said of it there, or not
-/// all can be read.
+/// The index rows of `segment` in `batches`, and their location if they are all in one segment. Returns
+/// `None` if there is no such index, or if part of it is damaged.
 fn rows_of<'a>(
-    batches: impl Iterator<Item = &'a Scanned>,
+    batches: impl Iterator<Item = &'a ScannedBatch>,
     segment: u64,
-) -> Option<(Vec<IndexRow>, Option<IndexPlace>)> {
+) -> Option<(Vec<IndexRow>, Option<IndexLocation>)> {
     let mut rows = None;
-    let mut place: Option<IndexPlace> = None;
+    let mut place: Option<IndexLocation> = None;
     let mut is_one = true;
     for batch in batches {
         let header = &batch.header;
@@ -173,7 +173,7 @@ fn rows_of<'a>(
                     return None;
                 }
                 rows.get_or_insert_with(Vec::new).extend(decode_index(batch.body(at), record.count).ok()?);
-                let first = IndexPlace {
+                let first = IndexLocation {
                     segment: header.segment_seq,
                     batch: BatchSeq(header.batch_seq),
                     block: header.block,
@@ -188,10 +188,10 @@ fn rows_of<'a>(
     Some((rows?, place.filter(|_| is_one)))
 }
 
-/// The configurations among the entries of `row`; `None` if they are not what was written.
-async fn memberships<F: File>(found: &Found<F>, row: &IndexRow) -> io::Result<Option<Vec<u8>>> {
+/// Reads the configurations among the entries of `row`. Returns `None` if the entries are damaged.
+async fn memberships<F: File>(found: &FoundSegment<F>, row: &IndexRow) -> io::Result<Option<Vec<u8>>> {
     let offset = u64::from(row.block) * BLOCK_U64 + u64::from(row.body_offset);
-    // What the disk refuses to read is not what was written.
+    // Refused blocks are zeros, and fail the checks below.
     let body = salvage::read(&found.slot.file, offset, usize_of(row.body_bytes), 1).await?.bytes;
     let mut found = Vec::new();
     let mut index = row.first;

@@ -1,26 +1,28 @@
-//! Where the log ends, and what counts.
+//! Decides where the log ends, and which segments belong to it.
 //!
-//! The segments are followed from the newest back to one in which a complete checkpoint begins; the checkpoint's
-//! table names the older ones that count besides. Where the batches stop before they should, `s` is the number of the
-//! first that is missing and `M` the greatest `durable_seq` in any header that is sound in itself:
+//! The segments are followed from the newest back to one in which a complete checkpoint starts. The
+//! checkpoint's table names the older valid segments. Where batches stop early, `s` is the number of the
+//! first missing batch, and `M` is the greatest `durable_seq` in any intact header:
 //!
 //! | case | found                                                | M < s                          | M >= s |
 //! |-----:|------------------------------------------------------|--------------------------------|--------|
-//! |    1 | the newest segment stops                             | the end of the log             | a hole |
-//! |    2 | a segment stops before its successor's `previous_*`  | torn: successors are dropped   | a hole |
-//! |    3 | a segment stops before the table's `last_batch_seq`  | torn: successors are dropped   | a hole |
+//! |    1 | the newest segment stops                             | the end of the log             | a gap  |
+//! |    2 | a segment stops before its successor's `previous_*`  | torn: successors are dropped   | a gap  |
+//! |    3 | a segment stops before the table's `last_batch_seq`  | torn: successors are dropped   | a gap  |
 //! |    4 | a predecessor is not there (`s` = its last batch)    | torn: successors are dropped   | rot    |
 //! |    5 | no segment has a sound header (`s` = 1)              | a new log                      | rot    |
-//! |    6 | a segment in the table is not there (as case 4)      | torn: successors are dropped   | a hole |
+//! |    6 | a segment in the table is not there (as case 4)      | torn: successors are dropped   | a gap  |
 //! |    7 | history and chain do not match                       | rot                            | rot    |
 //! |    8 | the body of a record is not what was written         | as if its batch were missing   | a loss |
 //!
-//! Rot ends the start: votes may be gone, which no peer can give back. What is in a hole (`holes.rs`), or was in a body, they can.
-//! A table's body is as good as the hard states. A block that the disk refuses to read is not what was written; but no end is
-//! inferred from one: it may hold what was acknowledged last, or what tells that it was.
+//! Rot fails the start: votes may be lost, and no peer can restore them. Peers can restore the content of a
+//! gap (`gaps.rs`) or of a body. A damaged segment table is rot. A block that the disk refuses counts as
+//! damaged, but never as the end of the log: it may hold the last acknowledged batch, or the header that
+//! confirms it.
 //!
-//! After a torn end is found the search starts anew from there, for the checkpoint may lie behind it. That a segment
-//! is missing because it was used again cannot be: it is used again only when a durable checkpoint leaves it out.
+//! After a torn end the search starts again from there, because the checkpoint may be in the dropped part.
+//! Reuse never explains a missing segment: a segment is reused only after a durable checkpoint has left it
+//! out.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -32,59 +34,62 @@ use crate::{
     format::{BLOCK_U64, RecordHeader, RecordKind, SegmentRow, batch_flags},
     recovery::{
         damage::{Lost, LostRows},
-        gaps::{Hole, Older},
+        gaps::{Gap, TableSegment},
         indexed::Indexed,
-        scan::{Scanned, Walk},
-        survey::{Found, Survey, check_read, io_error},
+        scan::{ScannedBatch, Walk},
+        survey::{FoundSegment, Survey, check_read, io_error},
     },
 };
 
-/// A segment that counts, with the batches up to `limit`.
+/// A segment that belongs to the log, with its batches up to `limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Counted {
+pub(crate) struct ValidSegment {
     pub(crate) segment: u64,
     pub(crate) limit: u64,
 }
 
-/// What the log consists of.
+/// The segments and batches that make up the log, and its damage.
 #[derive(Debug, Default)]
-pub(crate) struct Extent {
+pub(crate) struct ValidLog {
     /// Oldest first; none for a new log.
-    pub(crate) segments: Vec<Counted>,
+    pub(crate) segments: Vec<ValidSegment>,
     /// The first and the last batch of the newest complete checkpoint.
     pub(crate) checkpoint: Option<(u64, u64)>,
     /// Bytes of batches that were never acknowledged and are dropped.
     pub(crate) torn_bytes: u64,
-    /// What should be there and cannot be read.
+    /// The durable parts that cannot be read.
     pub(crate) losses: Vec<Loss>,
-    /// Batches before the checkpoint cannot be read.
-    pub(crate) has_holes: bool,
-    /// What was in these.
+    /// There are gaps before the checkpoint.
+    pub(crate) has_gaps: bool,
+    /// The records that were in those gaps.
     pub(crate) lost_rows: LostRows,
-    /// Batches behind it cannot be read.
-    pub(crate) has_late_holes: bool,
-    /// Segments that were not walked.
+    /// There are gaps after the checkpoint's start.
+    pub(crate) has_late_gaps: bool,
+    /// The segments that were read from their index, without a walk.
     pub(crate) indexed: BTreeMap<u64, Indexed>,
-    /// Slots of segments that should be there and are not.
+    /// The slots of missing segments.
     pub(crate) lost_slots: Vec<u64>,
 }
 
 enum Attempt {
-    Complete(Extent),
-    /// Everything newer than this segment is torn off; none: everything.
+    Complete(ValidLog),
+    /// All segments newer than this one are torn off. `None`: all segments are.
     TornAt(Option<u64>),
 }
 
-/// Finds the extent of the log. Leaves in `survey` the walks of all segments that count.
-pub(crate) async fn extent<F: File>(survey: &mut Survey<F>, dir: &Path) -> Result<Extent, OpenError> {
+/// Finds the valid part of the log. The walks of its segments stay in `survey`.
+pub(crate) async fn find_valid_log<F: File>(
+    survey: &mut Survey<F>,
+    dir: &Path,
+) -> Result<ValidLog, OpenError> {
     let mut top = survey.segments.keys().next_back().copied();
     let mut torn_bytes = 0;
     while let Some(newest) = top {
         match attempt(survey, dir, newest).await? {
-            Attempt::Complete(mut extent) => {
-                extent.torn_bytes = torn_bytes + survey.walk(newest).stray_bytes;
-                survey.check_unreadable(&extent.lost_slots)?;
-                return Ok(extent);
+            Attempt::Complete(mut valid_log) => {
+                valid_log.torn_bytes = torn_bytes + survey.walk(newest).stray_bytes;
+                survey.check_unreadable(&valid_log.lost_slots)?;
+                return Ok(valid_log);
             }
             Attempt::TornAt(at) => {
                 runtime::mark!("log.torn.again");
@@ -105,30 +110,30 @@ pub(crate) async fn extent<F: File>(survey: &mut Survey<F>, dir: &Path) -> Resul
         return Err(OpenError::Damaged { path: path.to_owned(), offset: 0, what });
     }
     runtime::mark!("log.case5.new");
-    Ok(Extent { torn_bytes, ..Extent::default() })
+    Ok(ValidLog { torn_bytes, ..ValidLog::default() })
 }
 
 fn sound_bytes(walk: &Walk) -> u64 {
     walk.end_offset() - crate::format::BLOCK_U64 + walk.stray_bytes
 }
 
-/// Case 1: where the newest segment, `top`, ends, past what cannot be read but was durable.
-async fn find_end<F: File>(survey: &mut Survey<F>, top: u64, holes: &mut Vec<Hole>) -> Result<(), OpenError> {
+/// Case 1: finds the end of the newest segment, `top`, and skips gaps of durable batches.
+async fn find_end<F: File>(survey: &mut Survey<F>, top: u64, gaps: &mut Vec<Gap>) -> Result<(), OpenError> {
     survey.load(top).await?;
     if survey.walk(top).is_closed() {
         runtime::mark!("log.case1.closed");
     } else {
-        survey.look_behind(top).await?;
+        survey.scan_tail(top).await?;
     }
-    survey.tear(top);
+    survey.drop_torn(top);
     while survey.check_not_durable(top).is_err() {
         let before = survey.walk(top).next.batch_seq;
-        survey.pass_holes(top, survey.durable_max, None, holes).await?;
+        survey.skip_gaps(top, survey.durable_max, None, gaps).await?;
         if survey.walk(top).next.batch_seq == before {
-            break; // nothing more can be read: to be judged below
+            break; // nothing more is readable: `judge_gaps` decides
         }
-        survey.look_behind(top).await?;
-        survey.tear(top);
+        survey.scan_tail(top).await?;
+        survey.drop_torn(top);
     }
     survey.check_end_read(top)?;
     runtime::mark!("log.case1.end");
@@ -136,9 +141,9 @@ async fn find_end<F: File>(survey: &mut Survey<F>, top: u64, holes: &mut Vec<Hol
 }
 
 async fn attempt<F: File>(survey: &mut Survey<F>, dir: &Path, top: u64) -> Result<Attempt, OpenError> {
-    let mut holes = Vec::new();
-    find_end(survey, top, &mut holes).await?;
-    let mut chain = vec![Counted { segment: top, limit: u64::MAX }];
+    let mut gaps = Vec::new();
+    find_end(survey, top, &mut gaps).await?;
+    let mut chain = vec![ValidSegment { segment: top, limit: u64::MAX }];
     let checkpoint = loop {
         let oldest = *chain.last().expect("starts with the newest");
         if let Some(checkpoint) = survey.newest_checkpoint(&chain) {
@@ -167,33 +172,33 @@ async fn attempt<F: File>(survey: &mut Survey<F>, dir: &Path, top: u64) -> Resul
                 return Ok(Attempt::TornAt(Some(previous)));
             }
             let successor = survey.walk(oldest.segment).batches.first().map(|batch| batch.header);
-            survey.pass_holes(previous, limit, successor, &mut holes).await?;
+            survey.skip_gaps(previous, limit, successor, &mut gaps).await?;
         }
         if survey.walk(previous).next.batch_seq > limit {
             survey.check_end(previous, limit, header.previous_end_offset, header.previous_chain)?;
         }
-        chain.push(Counted { segment: previous, limit });
+        chain.push(ValidSegment { segment: previous, limit });
     };
-    let mut extent = Extent { checkpoint, ..Extent::default() };
-    survey.judge_holes(holes, &mut extent)?;
+    let mut valid_log = ValidLog { checkpoint, ..ValidLog::default() };
+    survey.judge_gaps(gaps, &mut valid_log)?;
     let table = survey.table(&chain, checkpoint)?;
     let oldest_in_chain = chain.last().expect("starts with the newest").segment;
     for row in table.into_iter().filter(|row| row.segment_seq < oldest_in_chain) {
-        match survey.older(dir, row, &chain, &mut extent).await? {
-            Older::TornAt(at) => return Ok(Attempt::TornAt(at)),
-            Older::Missing => {}
-            Older::There => {
-                extent.segments.push(Counted { segment: row.segment_seq, limit: row.last_batch_seq })
+        match survey.find_table_segment(dir, row, &chain, &mut valid_log).await? {
+            TableSegment::TornAt(at) => return Ok(Attempt::TornAt(at)),
+            TableSegment::Missing => {}
+            TableSegment::Present => {
+                valid_log.segments.push(ValidSegment { segment: row.segment_seq, limit: row.last_batch_seq })
             }
         }
     }
-    extent.segments.extend(chain.iter().rev());
-    survey.note_damaged_bodies(&mut extent);
-    Ok(Attempt::Complete(extent))
+    valid_log.segments.extend(chain.iter().rev());
+    survey.note_damaged_bodies(&mut valid_log);
+    Ok(Attempt::Complete(valid_log))
 }
 
-/// What `record` says, in words.
-fn said_of(record: &RecordHeader) -> String {
+/// Describes `record` for a message.
+fn describe_record(record: &RecordHeader) -> String {
     let group = GroupId(u32::try_from(record.group).expect("checked by decode_directory"));
     let (first, term) = (Index(record.first_index), Term(record.term));
     match RecordKind::from_byte(record.kind) {
@@ -209,11 +214,11 @@ impl<F: File> Survey<F> {
         self.segments[&segment].walk.as_ref().expect("every segment that counts was walked")
     }
 
-    /// The sound batches of `counted`.
-    pub(crate) fn batches(&self, counted: Counted) -> &[Scanned] {
-        // What has an index is not walked.
-        let walk = self.segments[&counted.segment].walk.as_ref();
-        walk.map_or(&[], |walk| walk.up_to(counted.limit))
+    /// The intact batches of a valid segment.
+    pub(crate) fn batches(&self, valid: ValidSegment) -> &[ScannedBatch] {
+        // A segment that was read from its index has no walk.
+        let walk = self.segments[&valid.segment].walk.as_ref();
+        walk.map_or(&[], |walk| walk.up_to(valid.limit))
     }
 
     /// The newest segment older than `segment`.
@@ -227,47 +232,47 @@ impl<F: File> Survey<F> {
         if found.walk.is_some() {
             return Ok(());
         }
-        let Found { slot, header, .. } = &*found;
-        // The newest segments are verified to the last byte. In older ones bodies known to be durable are not: their
-        // damage is found when they are read.
+        let FoundSegment { slot, header, .. } = &*found;
+        // Bodies not known to be durable are verified. Damage to the others is found when they are read.
         let walk = Walk::of(&slot.file, header, durable).await.map_err(io_error("reading", &slot.path))?;
         let (seq_max, durable_max, epoch) = (walk.seq_max, walk.durable_max, header.boot_epoch);
         let read = walk.read_bytes;
         found.walk = Some(walk);
         self.count_read(read);
-        self.see(segment, seq_max, durable_max, epoch);
+        self.raise_maxima(segment, seq_max, durable_max, epoch);
         Ok(())
     }
 
-    pub(crate) async fn look_behind(&mut self, segment: u64) -> Result<(), OpenError> {
+    pub(crate) async fn scan_tail(&mut self, segment: u64) -> Result<(), OpenError> {
         let found = self.segments.get_mut(&segment).expect("the caller saw it");
         let walk = found.walk.as_mut().expect("loaded before");
         let before = walk.read_bytes;
-        walk.look_behind(&found.slot.file, found.slot.file_bytes)
+        walk.scan_tail(&found.slot.file, found.slot.file_bytes)
             .await
             .map_err(io_error("reading", &found.slot.path))?;
         let (read, seq_max, durable_max) = (walk.read_bytes - before, walk.seq_max, walk.durable_max);
         self.count_read(read);
-        self.see(segment, seq_max, durable_max, 0);
+        self.raise_maxima(segment, seq_max, durable_max, 0);
         Ok(())
     }
 
-    /// Case 8: bodies that count and are not what was written.
-    fn note_damaged_bodies(&self, extent: &mut Extent) {
-        for counted in &extent.segments {
-            let path = &self.segments[&counted.segment].slot.path;
-            for batch in self.batches(*counted) {
+    /// Case 8: notes the damaged bodies in valid batches as losses.
+    fn note_damaged_bodies(&self, valid_log: &mut ValidLog) {
+        for valid in &valid_log.segments {
+            let path = &self.segments[&valid.segment].slot.path;
+            for batch in self.batches(*valid) {
                 for (record, invalid) in batch.damaged() {
                     runtime::mark!("log.case8.loss");
                     let offset = u64::from(batch.header.block) * BLOCK_U64 + u64::from(record.body_offset);
-                    let what = format!("{}: {}", said_of(record), invalid.what);
-                    extent.losses.push(Loss { path: path.clone(), offset, what });
+                    let what = format!("{}: {}", describe_record(record), invalid.what);
+                    valid_log.losses.push(Loss { path: path.clone(), offset, what });
                 }
             }
         }
     }
 
-    /// Files that are no segments, in other slots than those of segments that a hole leaves out. Nobody knows what they were.
+    /// Fails for a file with an unreadable header, unless its slot is that of a missing segment. Any other
+    /// such file could have held anything.
     fn check_unreadable(&self, lost_slots: &[u64]) -> Result<(), OpenError> {
         let unknown = self.unreadable.iter().find(|slot| !lost_slots.contains(&slot.number));
         let Some(slot) = unknown else { return Ok(()) };
@@ -275,37 +280,37 @@ impl<F: File> Survey<F> {
         Err(OpenError::Damaged { path: slot.path.clone(), offset: 0, what })
     }
 
-    /// That some blocks cannot be read says nothing about what is in them: an end of the log that they could hide is none.
+    /// Fails if refused blocks could hide the true end of `segment`.
     fn check_end_read(&self, segment: u64) -> Result<(), OpenError> {
         let walk = self.walk(segment);
         let path = &self.segments[&segment].slot.path;
         if walk.is_end_refused() { check_read(&walk.refused, path) } else { Ok(()) }
     }
 
-    /// As before a segment is torn off: all that could tell that it was durable was read.
+    /// Fails if any walk met a refused block, which could have shown that a torn segment was durable.
     fn check_all_read(&self) -> Result<(), OpenError> {
         let walks = self.segments.values().filter_map(|found| Some((found.walk.as_ref()?, &found.slot.path)));
         walks.into_iter().try_for_each(|(walk, path)| check_read(&walk.refused, path))
     }
 
-    pub(crate) fn tear(&mut self, segment: u64) {
+    pub(crate) fn drop_torn(&mut self, segment: u64) {
         let durable = self.durable_max;
         let found = self.segments.get_mut(&segment).expect("the caller saw it");
-        found.walk.as_mut().expect("loaded before").tear(durable);
+        found.walk.as_mut().expect("loaded before").drop_torn(durable);
     }
 
-    /// Whether `segment` stops before `last`. If so, what lies behind the stop was looked at.
+    /// Whether `segment` stops before batch `last`. If so, its tail has been scanned.
     pub(crate) async fn stops_before(&mut self, segment: u64, last: u64) -> Result<bool, OpenError> {
         self.load(segment).await?;
-        self.tear(segment);
+        self.drop_torn(segment);
         let stops = self.walk(segment).next.batch_seq <= last;
         if stops {
-            self.look_behind(segment).await?;
+            self.scan_tail(segment).await?;
         }
         Ok(stops)
     }
 
-    /// The batch where `segment` stops was never durable, or this is rot.
+    /// Fails if the batch at which `segment` stops was durable.
     pub(crate) fn check_not_durable(&self, segment: u64) -> Result<(), OpenError> {
         let walk = self.walk(segment);
         let missing = walk.next.batch_seq;
@@ -323,7 +328,7 @@ impl<F: File> Survey<F> {
         }
     }
 
-    /// Case 7: `segment` ends where others say it does.
+    /// Case 7: fails unless `segment` ends where its successor or the table says.
     pub(crate) fn check_end(
         &self,
         segment: u64,
@@ -344,11 +349,11 @@ impl<F: File> Survey<F> {
     }
 
     /// The newest complete checkpoint in `chain`, which runs from the newest segment back.
-    fn newest_checkpoint(&self, chain: &[Counted]) -> Option<(u64, u64)> {
+    fn newest_checkpoint(&self, chain: &[ValidSegment]) -> Option<(u64, u64)> {
         let mut end = None;
         let mut before = 0;
         for header in
-            chain.iter().flat_map(|counted| self.batches(*counted).iter().rev()).map(|batch| &batch.header)
+            chain.iter().flat_map(|valid| self.batches(*valid).iter().rev()).map(|batch| &batch.header)
         {
             if header.batch_seq + 1 != before {
                 end = None; // a batch of it may be missing
@@ -367,12 +372,16 @@ impl<F: File> Survey<F> {
     }
 
     /// The segment table of `checkpoint`, which begins in `chain`.
-    fn table(&self, chain: &[Counted], checkpoint: Option<(u64, u64)>) -> Result<Vec<SegmentRow>, OpenError> {
+    fn table(
+        &self,
+        chain: &[ValidSegment],
+        checkpoint: Option<(u64, u64)>,
+    ) -> Result<Vec<SegmentRow>, OpenError> {
         let Some((begin, _)) = checkpoint else { return Ok(Vec::new()) };
-        let is_begin = |batch: &&Scanned| batch.header.batch_seq == begin;
-        let found = chain.iter().find_map(|counted| {
-            let batch = self.batches(*counted).iter().find(is_begin)?;
-            Some((counted.segment, batch))
+        let is_begin = |batch: &&ScannedBatch| batch.header.batch_seq == begin;
+        let found = chain.iter().find_map(|valid| {
+            let batch = self.batches(*valid).iter().find(is_begin)?;
+            Some((valid.segment, batch))
         });
         let Some((segment, batch)) = found else { return Ok(Vec::new()) };
         let is_table = |kind: u8| kind == RecordKind::SegmentTable.byte();

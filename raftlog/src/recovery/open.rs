@@ -1,4 +1,4 @@
-//! Opening a log: survey, extent, replay, and a fresh segment with a checkpoint, durable before anyone writes.
+//! Opens a log: survey, find the end, replay, then a fresh segment with a durable checkpoint.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,36 +14,36 @@ use crate::{
     format::{BLOCK, BLOCK_U64, Identity, usize_of},
     index::{
         cache::Cache,
-        extents::Recent,
+        extents::RecentExtents,
         group::GroupLog,
-        scrub::{Damages, Scrub},
+        scrub::{DamagedRecords, Scrub},
     },
     measures::{Reads, Stopwatch, WriteTimes},
     recovery::{
-        log_end::{Extent, extent},
+        log_end::{ValidLog, find_valid_log},
         replay::{Replayed, replay},
-        survey::{Found, Survey, io_error},
+        survey::{FoundSegment, Survey, io_error},
     },
     writer::{
-        buffers::Spare,
+        buffers::BufferPool,
         checkpoint::CheckpointState,
         pipeline::Pipeline,
-        segment_index::{Indexings, Listing},
+        segment_index::{IndexBuilder, QueuedIndexes},
         segments::{Segment, Segments},
     },
 };
 
-/// So many damaged places are named, one a line; of a disk that is gone nobody wants to read more.
-const LOSSES_TOLD_MAX: usize = 20;
+/// The most losses that are logged one by one. A dead disk would flood the output.
+const LOSSES_LOGGED_MAX: usize = 20;
 
 /// What a log held when it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// Every group with a record, by number.
     pub groups: Vec<RecoveredGroup>,
-    /// What was durable and cannot be read: gone, unless nobody needs it any more.
+    /// The parts of the log that were durable and cannot be read, whether they are still needed or not.
     pub losses: Vec<Loss>,
-    /// Which entries that takes from groups that need them; of each group with [`RecoveredGroup::is_lost`] something is here.
+    /// The needed entries that were lost. Each group with [`RecoveredGroup::is_lost`] has at least one range.
     pub lost: Vec<Lost>,
     /// What recovery saw.
     pub report: Report,
@@ -68,17 +68,18 @@ pub struct RecoveredGroup {
     pub runs: Vec<TermRun>,
     /// The last entry; `compacted.index` if there is none.
     pub last: Index,
-    /// The configurations among the entries `compacted.index + 1 ..= last`, ascending: index and command. The one in
-    /// force before them is the snapshot's.
+    /// The configurations among the entries `compacted.index + 1 ..= last`, ascending, as index and command.
+    /// The snapshot has the one before them.
     pub memberships: Vec<(Index, Vec<u8>)>,
-    /// It held entries, or a snapshot, that cannot be read any more. What it knows ends before them, and it is
-    /// [`raft::Standing::Recovering`]; term and vote are whole. If nobody else has the group, its data is lost.
+    /// The group had entries or a snapshot that cannot be read any more. Its log now ends before them, and it
+    /// is [`raft::Standing::Recovering`]. Term and vote are intact. Without another replica, the data is
+    /// lost.
     pub is_lost: bool,
 }
 
 impl RecoveredGroup {
-    /// Nothing of what the group held can be read: its snapshot is gone, without which its entries say nothing. To be followed by
-    /// [`Log::lose`].
+    /// Drops all but term and vote, because the group's snapshot is lost and its entries are useless without
+    /// it. Call [`Log::lose`] next.
     pub fn lose_all(&mut self) {
         let mut hard_state = HardState { commit: Index::ZERO, ..self.hard_state };
         if hard_state.standing != Standing::Faulted {
@@ -95,16 +96,16 @@ impl RecoveredGroup {
 pub struct Report {
     /// Bytes read from segment files.
     pub bytes_read: u64,
-    /// Bytes of sound batches that were behind a torn one, never acknowledged, and dropped. (Of the torn batch itself
-    /// nothing can be said.)
+    /// The bytes of intact batches after a torn one, which were never acknowledged and are dropped. The torn
+    /// batch itself is not counted.
     pub torn_tail_bytes: u64,
-    /// Segments that count.
+    /// The number of valid segments.
     pub segments: usize,
-    /// The last batch that counts.
+    /// The last valid batch.
     pub last_batch: BatchSeq,
-    /// How many pieces of the log cannot be read that were durable.
+    /// The number of durable parts of the log that cannot be read.
     pub losses: usize,
-    /// How many groups miss what was in them.
+    /// The number of groups that lost data with them.
     pub groups_lost: usize,
     /// How long it took.
     pub phases: Phases,
@@ -114,22 +115,23 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Phases {
-    /// All files were opened, synced, and their first blocks read.
+    /// Opening and syncing all files, and reading their first blocks.
     pub survey_us: u64,
-    /// It was read what is in those that count.
+    /// Reading the valid segments.
     pub read_us: u64,
-    /// The groups were made of that.
+    /// Replaying the records.
     pub replay_us: u64,
-    /// What was not surely durable was written again, and the first segment of this start with its checkpoint.
+    /// Rewriting unconfirmed batches, and writing this start's first segment and checkpoint.
     pub write_us: u64,
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log in `dir`, making the directory and the first segment if there are none. Never appends to a
-    /// segment of an earlier start: a fresh one, with a checkpoint and a greater boot epoch in it, is durable when
-    /// this returns. So what this recovery dropped stays dropped.
+    /// Opens the log in `dir`, and creates the directory and the first segment if needed.
     ///
-    /// Takes as long as reading the live segments takes. A crash in the midst of it is harmless.
+    /// It never appends to a segment of an earlier start. A fresh segment with a checkpoint and a greater
+    /// boot epoch is durable when this returns, so batches that this recovery dropped stay dropped.
+    ///
+    /// Takes at most as long as reading the live segments. A crash during it is harmless.
     ///
     /// # Errors
     /// [`OpenError`]; file and offset are in it. A torn tail is not an error, see [`Report`].
@@ -139,22 +141,22 @@ impl<D: Disk> Log<D> {
         let (mut watch, mut phases) = (Stopwatch::new(options.clock), Phases::default());
         let mut survey = Survey::of(&disk, dir, &options).await?;
         phases.survey_us = watch.lap_us();
-        let extent = extent(&mut survey, dir).await?;
+        let valid_log = find_valid_log(&mut survey, dir).await?;
         phases.read_us = watch.lap_us();
-        let mut replayed = replay(&survey, &extent);
-        let mut recovered = describe(dir, &mut replayed, &survey, &extent)?;
+        let mut replayed = replay(&survey, &valid_log);
+        let mut recovered = describe(dir, &mut replayed, &survey, &valid_log)?;
         phases.replay_us = watch.lap_us();
-        tell(&recovered.losses);
+        log_losses(&recovered.losses);
         if let (false, true, Some(first)) =
             (options.heals, recovered.groups.iter().any(|group| group.is_lost), recovered.losses.first())
         {
             return Err(first.clone().into());
         }
         let groups = replayed.groups;
-        rewrite(&survey, &extent).await?;
+        rewrite_unconfirmed(&survey, &valid_log).await?;
         let last_batch = survey.batch_max;
         let boot_epoch = survey.epoch_max + 1;
-        let segments = adopt(&disk, dir, &options, survey, &extent, &groups).await?;
+        let segments = adopt_files(&disk, dir, &options, survey, &valid_log, &groups).await?;
         let mut log = Log {
             dir: dir.to_owned(),
             identity: Identity::of(&options),
@@ -165,32 +167,32 @@ impl<D: Disk> Log<D> {
             pipeline: Pipeline::new(recovered.report.last_batch),
             building: None,
             building_since: Time(0),
-            promised: Vec::new(),
+            hard_states_to_repeat: Vec::new(),
             queue: VecDeque::new(),
             queued_bytes: 0,
             stalled_since: None,
-            shapes: Default::default(),
-            spare: Spare::default(),
+            size_hints: Default::default(),
+            pool: BufferPool::default(),
             next_seq: BatchSeq(last_batch + 1),
             issued: recovered.report.last_batch,
             sealed: BatchSeq(0),
             seal_at: None,
             checkpoint: CheckpointState::due_now(),
-            listing: Listing::default(),
-            indexings: Indexings::default(),
+            index_builder: IndexBuilder::default(),
+            queued_indexes: QueuedIndexes::default(),
             relocating: false,
             relocated_in: BatchSeq(0),
             relocation_due: Time(0),
             scrub: Scrub::default(),
-            damages: Damages::default(),
+            damaged_records: DamagedRecords::default(),
             now: (options.clock)(),
             stats: Stats::default(),
             entries_bytes: 0,
             reads: Rc::new(Reads::default()),
-            recent: Recent::default(),
+            recent: RecentExtents::default(),
             options,
         };
-        log.begin(&disk).await?;
+        log.start_segment(&disk).await?;
         phases.write_us = watch.lap_us();
         recovered.report.phases = phases;
         let Report { bytes_read, torn_tail_bytes, segments, .. } = recovered.report;
@@ -202,13 +204,13 @@ impl<D: Disk> Log<D> {
     }
 
     /// Writes the fresh segment with its checkpoint.
-    async fn begin(&mut self, disk: &D) -> Result<(), OpenError> {
+    async fn start_segment(&mut self, disk: &D) -> Result<(), OpenError> {
         self.segments.close_active();
-        self.list_on(usize::MAX);
+        self.build_indexes(usize::MAX);
         self.submit();
         while !self.queue.is_empty() || self.pipeline.len() > 0 {
             if self.pipeline.len() == 0 && self.segments.ready_len() == 0 {
-                // Over the cap if need be: without it there is no log at all.
+                // Exceed the cap if necessary: the log cannot open without this segment.
                 let job = SegmentJob::new(&self.dir, self.segments.next_slot(), self.options.segment_bytes);
                 let slot = job.make(disk).await.map_err(io_error("making a segment in", &self.dir))?;
                 self.segments.set_next(self.segments.next_slot() + 1, self.segments.next_seq());
@@ -219,7 +221,7 @@ impl<D: Disk> Log<D> {
                 Err(error)
                     if error.kind == std::io::ErrorKind::StorageFull
                         && self.pipeline.error().is_none()
-                        && !self.pipeline.room.is_short() => {}
+                        && !self.pipeline.disk_full.has_refused_writes() => {}
                 Err(error) => {
                     let source = std::io::Error::new(error.kind, error.what);
                     return Err(OpenError::Io { what: "writing", path: error.path, source });
@@ -234,24 +236,24 @@ pub(crate) fn describe<F: runtime::File>(
     dir: &Path,
     replayed: &mut Replayed,
     survey: &Survey<F>,
-    extent: &Extent,
+    valid_log: &ValidLog,
 ) -> Result<Recovered, OpenError> {
-    let last_batch = extent.segments.last().map_or(0, |counted| {
-        survey.walk(counted.segment).end_at(&survey.segments[&counted.segment].header, counted.limit).last_seq
+    let last_batch = valid_log.segments.last().map_or(0, |valid| {
+        survey.walk(valid.segment).end_at(&survey.segments[&valid.segment].header, valid.limit).last_seq
     });
     let report = Report {
         bytes_read: survey.read_bytes,
-        torn_tail_bytes: extent.torn_bytes,
-        segments: extent.segments.len(),
+        torn_tail_bytes: valid_log.torn_bytes,
+        segments: valid_log.segments.len(),
         last_batch: BatchSeq(last_batch),
-        losses: extent.losses.len(),
+        losses: valid_log.losses.len(),
         ..Report::default()
     };
     let groups = Vec::with_capacity(replayed.groups.len());
     let lost = replayed.lost.values().flatten().copied().collect();
-    let mut recovered = Recovered { groups, losses: extent.losses.clone(), lost, report };
+    let mut recovered = Recovered { groups, losses: valid_log.losses.clone(), lost, report };
     for (group, log) in &mut replayed.groups {
-        if let Some((first, last)) = log.gap() {
+        if let Some((first, last)) = log.missing_range() {
             return Err(OpenError::Missing { dir: dir.to_owned(), group: *group, first, last });
         }
         recovered.groups.push(RecoveredGroup {
@@ -274,37 +276,38 @@ pub(crate) fn describe<F: runtime::File>(
     Ok(recovered)
 }
 
-/// Says where the log is damaged.
-fn tell(losses: &[Loss]) {
-    for loss in losses.iter().take(LOSSES_TOLD_MAX) {
+/// Logs where the log is damaged.
+fn log_losses(losses: &[Loss]) {
+    for loss in losses.iter().take(LOSSES_LOGGED_MAX) {
         tracing::error!("{loss}");
     }
-    if losses.len() > LOSSES_TOLD_MAX {
-        tracing::error!("the log is damaged in {} more places", losses.len() - LOSSES_TOLD_MAX);
+    if losses.len() > LOSSES_LOGGED_MAX {
+        tracing::error!("the log is damaged in {} more places", losses.len() - LOSSES_LOGGED_MAX);
     }
 }
 
-/// Segments that count are live, all other files are ready for their next use.
-async fn adopt<D: Disk>(
+/// Makes the valid segments live and all other files ready. Deletes unused files of another segment size.
+async fn adopt_files<D: Disk>(
     disk: &D,
     dir: &Path,
     options: &Options,
     mut survey: Survey<D::File>,
-    extent: &Extent,
+    valid_log: &ValidLog,
     groups: &BTreeMap<GroupId, GroupLog>,
 ) -> Result<Segments<D::File>, OpenError> {
     let mut segments = Segments::new(options);
-    for counted in &extent.segments {
-        let found = survey.segments.remove(&counted.segment).expect("it counts");
-        segments.push_live(match extent.indexed.get(&counted.segment) {
+    for valid in &valid_log.segments {
+        let found = survey.segments.remove(&valid.segment).expect("it counts");
+        segments.push_live(match valid_log.indexed.get(&valid.segment) {
             Some(indexed) => indexed.adopt(&found.header, found.slot),
-            None => walked(found, counted.limit),
+            None => walked_segment(found, valid.limit),
         });
     }
-    groups.values().flat_map(GroupLog::records).for_each(|record| segments.revive(record));
+    groups.values().flat_map(GroupLog::records).for_each(|record| segments.count_live(record));
     segments.set_next(survey.slot_max + 1, survey.segment_max + 1);
     for slot in &survey.unreadable {
-        // It is known what it was, for a checkpoint names it. The next one does not, and a start that finds it so would not know.
+        // Only the current checkpoint explains this file. The next one does not name it, so a later start
+        // would refuse its header.
         let zeros = BufferMut::zeroed(BLOCK).freeze();
         slot.file.write_durable(0, zeros).await.map_err(io_error("clearing", &slot.path))?;
     }
@@ -322,8 +325,8 @@ async fn adopt<D: Disk>(
     Ok(segments)
 }
 
-/// The segment that was walked, of which batches up to `limit` count.
-fn walked<F>(found: Found<F>, limit: u64) -> Segment<F> {
+/// The live segment for a walked file, with its batches up to `limit`.
+fn walked_segment<F>(found: FoundSegment<F>, limit: u64) -> Segment<F> {
     let (header, walk) = (&found.header, found.walk.as_ref().expect("it was walked"));
     let first = BatchSeq(header.first_batch_seq);
     let mut segment =
@@ -334,29 +337,37 @@ fn walked<F>(found: Found<F>, limit: u64) -> Segment<F> {
     segment
 }
 
-/// Bytes in one write.
-const PIECE_BYTES: u64 = 1 << 20;
+/// The size of one write of [`rewrite_unconfirmed`].
+const REWRITE_BYTES: u64 = 1 << 20;
 
-/// Writes all that counts behind the durable mark again, in its place: a few batches, what was under way when the last process
-/// ended. A power cut in the midst of it changes nothing, since every sector stays what it is.
+/// Writes the valid batches that no header confirms as durable again, in place. These are the few that were
+/// in flight when the last process ended. A power cut during this is harmless, since no sector changes its
+/// content.
+///
+/// A failed sync may drop its data while later syncs succeed (Rebello et al., "Can applications recover from
+/// fsync failures?", ATC 2020). This process could then read bytes that the next power cut takes away. Only a
+/// write of its own makes them durable.
 ///
 /// # Errors
-/// [`OpenError::Io`]: what the disk says.
-pub(crate) async fn rewrite<F: File>(survey: &Survey<F>, extent: &Extent) -> Result<(), OpenError> {
-    for counted in &extent.segments {
-        let found = &survey.segments[&counted.segment];
-        let Some(walk) = &found.walk else { continue }; // of an index, all of which was durable
+/// [`OpenError::Io`] if a read or a write fails.
+pub(crate) async fn rewrite_unconfirmed<F: File>(
+    survey: &Survey<F>,
+    valid_log: &ValidLog,
+) -> Result<(), OpenError> {
+    for valid in &valid_log.segments {
+        let found = &survey.segments[&valid.segment];
+        let Some(walk) = &found.walk else { continue }; // indexed, so all of it was durable
         let batches = walk.batches.iter().map(|batch| &batch.header);
-        let mut unsure = batches
-            .filter(|header| header.batch_seq > survey.durable_max && header.batch_seq <= counted.limit);
-        let Some(first) = unsure.next() else { continue };
-        // The header of a segment is as sure as its first batch.
+        let mut unconfirmed =
+            batches.filter(|header| header.batch_seq > survey.durable_max && header.batch_seq <= valid.limit);
+        let Some(first) = unconfirmed.next() else { continue };
+        // A segment's header was written together with its first batch.
         let is_whole = first.batch_seq == found.header.first_batch_seq;
         let mut offset = if is_whole { 0 } else { u64::from(first.block) * BLOCK_U64 };
-        let end = walk.end_at(&found.header, counted.limit).offset;
+        let end = walk.end_at(&found.header, valid.limit).offset;
         let (file, path) = (&found.slot.file, &found.slot.path);
         while offset < end {
-            let bytes = usize_of(u32::try_from(PIECE_BYTES.min(end - offset)).expect("a piece is small"));
+            let bytes = usize_of(u32::try_from(REWRITE_BYTES.min(end - offset)).expect("a piece is small"));
             let data = file.read_at(offset, bytes).await.map_err(io_error("reading", path))?;
             file.write_durable(offset, data).await.map_err(io_error("writing again", path))?;
             offset += bytes as u64;

@@ -1,4 +1,4 @@
-//! Reading a file from some place on, with pieces read ahead: a disk that is asked for one piece at a time rests in between.
+//! A sequential file reader with read-ahead. With one read at a time, the disk would idle between reads.
 
 use std::{
     collections::VecDeque,
@@ -14,52 +14,52 @@ use crate::recovery::salvage::{self, Salvaged};
 
 /// Files are read in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// How many pieces are on their way at most: enough for the fastest disks, 8 MiB of memory.
+/// The most reads in flight: enough for the fastest disks, and 8 MiB of memory.
 const AHEAD_MAX: usize = 8;
 
-/// So many blocks may be refused, and counted as zeros: with more the disk is gone, not a place of it.
+/// This many unreadable blocks fail the read: then the whole disk is bad. Fewer are read as zeros.
 const REFUSED_MAX: usize = 64;
 
-/// A piece on its way, or what came of it before anyone asked.
-enum Coming {
-    Reading(Pin<Box<dyn Future<Output = io::Result<Salvaged>>>>),
-    Here(io::Result<Salvaged>),
+/// A read that was started.
+enum PendingRead {
+    InFlight(Pin<Box<dyn Future<Output = io::Result<Salvaged>>>>),
+    Done(io::Result<Salvaged>),
 }
 
-impl Coming {
+impl PendingRead {
     fn poll(&mut self, context: &mut Context<'_>) {
-        if let Coming::Reading(future) = self
+        if let PendingRead::InFlight(future) = self
             && let Poll::Ready(result) = future.as_mut().poll(context)
         {
-            *self = Coming::Here(result);
+            *self = PendingRead::Done(result);
         }
     }
 }
 
-/// A sequential reader: what is asked for never lies before what was asked for last.
-pub(crate) struct Window<F> {
+/// A sequential reader. The offsets of its requests must not decrease.
+pub(crate) struct ReadAhead<F> {
     file: F,
     /// Pieces that may still be asked for, back to back.
     pieces: VecDeque<Buffer>,
     /// Where the first of them starts.
     start: u64,
-    coming: VecDeque<Coming>,
-    /// Where the next one to be asked of the disk starts.
+    pending: VecDeque<PendingRead>,
+    /// The offset of the next read to start.
     next: u64,
-    /// Grows piece by piece: of a file of which little is wanted, little is read.
+    /// The number of reads to keep in flight. It grows with each piece, so that a short scan reads little.
     ahead: usize,
     pub(crate) read_bytes: u64,
-    /// Where the disk refused blocks, for which zeros stand, ascending.
+    /// The offsets of unreadable blocks, ascending. They were read as zeros.
     pub(crate) refused: Vec<u64>,
 }
 
-impl<F: File> Window<F> {
-    pub(crate) fn new(file: &F, from: u64) -> Window<F> {
-        Window {
+impl<F: File> ReadAhead<F> {
+    pub(crate) fn new(file: &F, from: u64) -> ReadAhead<F> {
+        ReadAhead {
             file: file.clone(),
             pieces: VecDeque::new(),
             start: from,
-            coming: VecDeque::new(),
+            pending: VecDeque::new(),
             next: from,
             ahead: 1,
             read_bytes: 0,
@@ -67,11 +67,13 @@ impl<F: File> Window<F> {
         }
     }
 
-    /// The `len` bytes at `offset`; fewer at the end of the file, and zeros where the disk refuses some blocks.
+    /// The `len` bytes at `offset`, or fewer at the end of the file. Refused blocks are zeros.
     pub(crate) async fn get(&mut self, offset: u64, len: usize) -> io::Result<Buffer> {
         debug_assert!(offset >= self.start, "what was passed is gone");
         let end = (offset + len as u64).min(self.file.file_bytes());
-        while self.here_to() < end || self.pieces.front().is_some_and(|piece| self.is_passed(piece, offset)) {
+        while self.buffered_end() < end
+            || self.pieces.front().is_some_and(|piece| self.is_passed(piece, offset))
+        {
             match self.pieces.front() {
                 Some(piece) if self.is_passed(piece, offset) => {
                     self.start += piece.len() as u64;
@@ -86,20 +88,20 @@ impl<F: File> Window<F> {
                 }
             }
         }
-        let len = self.here_to().min(end).saturating_sub(offset);
-        Ok(self.cut(offset, usize::try_from(len).expect("at most what was asked for")))
+        let len = self.buffered_end().min(end).saturating_sub(offset);
+        Ok(self.slice(offset, usize::try_from(len).expect("at most what was asked for")))
     }
 
     fn is_passed(&self, piece: &Buffer, offset: u64) -> bool {
         self.start + piece.len() as u64 <= offset
     }
 
-    fn here_to(&self) -> u64 {
+    fn buffered_end(&self) -> u64 {
         self.start + self.pieces.iter().map(|piece| piece.len() as u64).sum::<u64>()
     }
 
-    /// `len` bytes at `offset`, which are here: copied only where they lie in two pieces.
-    fn cut(&self, offset: u64, len: usize) -> Buffer {
+    /// The `len` buffered bytes at `offset`. They are copied only if they span pieces.
+    fn slice(&self, offset: u64, len: usize) -> Buffer {
         let mut from = usize::try_from(offset - self.start).expect("in the first piece, or nothing is left");
         match self.pieces.front() {
             _ if len == 0 => return Buffer::empty(),
@@ -123,18 +125,18 @@ impl<F: File> Window<F> {
     async fn next_piece(&mut self) -> io::Result<Buffer> {
         std::future::poll_fn(|context| {
             self.read_ahead(context);
-            match self.coming.front_mut() {
+            match self.pending.front_mut() {
                 None => Poll::Ready(()),
                 Some(front) => {
                     front.poll(context);
-                    if matches!(front, Coming::Here(_)) { Poll::Ready(()) } else { Poll::Pending }
+                    if matches!(front, PendingRead::Done(_)) { Poll::Ready(()) } else { Poll::Pending }
                 }
             }
         })
         .await;
         self.ahead = (self.ahead + 1).min(AHEAD_MAX);
-        match self.coming.pop_front() {
-            Some(Coming::Here(result)) => {
+        match self.pending.pop_front() {
+            Some(PendingRead::Done(result)) => {
                 let Salvaged { bytes, refused, error } = result?;
                 self.read_bytes += bytes.len() as u64;
                 self.refused.extend(refused);
@@ -148,14 +150,13 @@ impl<F: File> Window<F> {
     }
 
     fn read_ahead(&mut self, context: &mut Context<'_>) {
-        while self.coming.len() < self.ahead && self.next < self.file.file_bytes() {
+        while self.pending.len() < self.ahead && self.next < self.file.file_bytes() {
             let (file, at) = (self.file.clone(), self.next);
-            let mut piece =
-                Coming::Reading(Box::pin(
-                    async move { salvage::read(&file, at, PIECE_BYTES, REFUSED_MAX).await },
-                ));
-            piece.poll(context); // it begins now
-            self.coming.push_back(piece);
+            let mut piece = PendingRead::InFlight(Box::pin(async move {
+                salvage::read(&file, at, PIECE_BYTES, REFUSED_MAX).await
+            }));
+            piece.poll(context); // submits the read
+            self.pending.push_back(piece);
             self.next += PIECE_BYTES as u64;
         }
     }

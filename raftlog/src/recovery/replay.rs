@@ -1,4 +1,4 @@
-//! From the batches that count to the state of every group.
+//! Rebuilds the state of every group from the valid batches.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -10,40 +10,40 @@ use crate::{
     format::{BatchHeader, CheckpointRow, RecordHeader, RecordKind, record_flags, standing},
     index::{group::GroupLog, records::Record},
     recovery::{
-        damage::{Doubt, LostRows, TermsBefore},
+        damage::{GroupDamage, LostRows, TermsBefore},
         indexed::IndexedRow,
-        log_end::Extent,
-        scan::Scanned,
+        log_end::ValidLog,
+        scan::ScannedBatch,
         survey::Survey,
     },
 };
 
-/// What the batches that count make.
+/// The result of a replay.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     pub(crate) groups: BTreeMap<GroupId, GroupLog>,
-    /// What groups lost and must get back from their peers.
+    /// The entries that groups lost and must get back from their peers.
     pub(crate) lost: BTreeMap<GroupId, Vec<Lost>>,
-    /// Of the groups that something was lost of, or may be.
-    doubts: BTreeMap<GroupId, Doubt>,
-    /// Of the records so far, if some segment has a hole.
+    /// The groups that may have lost something.
+    damaged_groups: BTreeMap<GroupId, GroupDamage>,
+    /// The previous term of each record so far. Kept only if there is a gap before the checkpoint.
     before: Option<TermsBefore>,
 }
 
-/// The groups as the batches of `extent` make them.
+/// Replays the batches of `valid_log`.
 ///
-/// Batches before the checkpoint bring entries only: what else they say is in its rows, which also clip the entries
-/// found so far. Entries that were dead at the checkpoint and lie in a segment that is still there do no harm: those
-/// that replaced them come later, and what lies outside the rows' cursors is clipped. Segments that held only dead
-/// entries may be gone, which leaves holes on the way but none at the end.
-pub(crate) fn replay<F: File>(survey: &Survey<F>, extent: &Extent) -> Replayed {
-    let mut replayed = Replayed { before: extent.has_holes.then(TermsBefore::new), ..Replayed::default() };
-    let (begin, end) = extent.checkpoint.unwrap_or((0, 0));
-    for counted in &extent.segments {
-        if let Some(indexed) = extent.indexed.get(&counted.segment) {
+/// Batches before the checkpoint contribute only entries. The checkpoint's rows hold the rest, and clip the
+/// entries found so far. Dead entries in surviving segments are harmless: their replacements come later, or a
+/// row clips them. Segments with only dead entries may be gone, so entries may be missing during replay, but
+/// not at its end.
+pub(crate) fn replay<F: File>(survey: &Survey<F>, valid_log: &ValidLog) -> Replayed {
+    let mut replayed = Replayed { before: valid_log.has_gaps.then(TermsBefore::new), ..Replayed::default() };
+    let (begin, end) = valid_log.checkpoint.unwrap_or((0, 0));
+    for valid in &valid_log.segments {
+        if let Some(indexed) = valid_log.indexed.get(&valid.segment) {
             indexed.rows.iter().for_each(|row| replayed.apply_row(row));
         }
-        for batch in survey.batches(*counted) {
+        for batch in survey.batches(*valid) {
             let seq = batch.header.batch_seq;
             let in_checkpoint = (begin..=end).contains(&seq);
             replayed.apply(batch, |kind| match kind {
@@ -53,25 +53,25 @@ pub(crate) fn replay<F: File>(survey: &Survey<F>, extent: &Extent) -> Replayed {
             });
         }
     }
-    if extent.has_late_holes {
-        replayed.doubt_all();
+    if valid_log.has_late_gaps {
+        replayed.mark_all_damaged();
     }
-    replayed.settle(&extent.lost_rows);
+    replayed.settle(&valid_log.lost_rows);
     replayed
 }
 
 impl Replayed {
-    /// Behind the checkpoint something is missing, of whatever group.
-    fn doubt_all(&mut self) {
+    /// A batch after the checkpoint is missing, and may have held entries of any group.
+    fn mark_all_damaged(&mut self) {
         for group in self.groups.keys() {
-            self.doubts.entry(*group).or_default().lose_entries();
+            self.damaged_groups.entry(*group).or_default().lose_entries();
         }
     }
 
     fn settle(&mut self, rows: &LostRows) {
-        for (group, doubt) in &self.doubts {
-            let log = self.groups.get_mut(group).expect("only what is there is doubted");
-            let lost = doubt.settle(*group, log, rows);
+        for (group, damage) in &self.damaged_groups {
+            let log = self.groups.get_mut(group).expect("only known groups are damaged");
+            let lost = damage.settle(*group, log, rows);
             if lost.is_empty() {
                 runtime::mark!("log.group_whole");
             } else {
@@ -81,12 +81,12 @@ impl Replayed {
         }
         for log in self.groups.values_mut() {
             log.set_needs(log.compacted.index, log.compacted.index);
-            // Commit is a hint that saves time: a value beyond the log would only confuse.
+            // The commit index is only a hint, and must not point beyond the log.
             log.hard_state.commit = log.hard_state.commit.min(log.last.index);
         }
     }
 
-    /// A record, by its segment's index.
+    /// Applies one row of a segment's index.
     fn apply_row(&mut self, indexed: &IndexedRow) {
         let row = &indexed.row;
         let log = self.groups.entry(row.group).or_default();
@@ -94,7 +94,7 @@ impl Replayed {
             before.insert((row.group, row.first, row.batch), row.before);
         }
         if indexed.memberships.is_none() {
-            self.doubts.entry(row.group).or_default().lose_configurations(row.first, row.batch);
+            self.damaged_groups.entry(row.group).or_default().lose_configurations(row.first, row.batch);
         }
         let record = Record {
             first: row.first,
@@ -110,7 +110,7 @@ impl Replayed {
         add_entries(log, row.incarnation, record, indexed.memberships.as_deref().unwrap_or_default());
     }
 
-    fn apply(&mut self, batch: &Scanned, counts: impl Fn(RecordKind) -> bool) {
+    fn apply(&mut self, batch: &ScannedBatch, counts: impl Fn(RecordKind) -> bool) {
         for (place, record) in batch.records.iter().enumerate() {
             let kind = RecordKind::from_byte(record.kind).expect("checked by decode_directory");
             if !counts(kind) || matches!(kind, RecordKind::SegmentTable | RecordKind::SegmentIndex) {
@@ -120,31 +120,31 @@ impl Replayed {
             let log = self.groups.entry(group).or_default();
             let is_damaged = batch.is_damaged(place);
             let is_row = kind == RecordKind::CheckpointRow;
-            let doubt = if is_damaged || (is_row && self.before.is_some()) {
-                Some(self.doubts.entry(group).or_default())
+            let damage = if is_damaged || (is_row && self.before.is_some()) {
+                Some(self.damaged_groups.entry(group).or_default())
             } else {
-                self.doubts.get_mut(&group)
+                self.damaged_groups.get_mut(&group)
             };
             if let Some(before) = self.before.as_mut().filter(|_| kind == RecordKind::Entries) {
                 let key = (group, Index(record.first_index), BatchSeq(batch.header.batch_seq));
                 before.insert(key, Term(record.commit));
             }
-            apply_record(log, doubt, batch, place, is_damaged);
+            apply_record(log, damage, batch, place, is_damaged);
             if is_row
                 && let (Some(before), false) = (&self.before, is_damaged)
-                && let Some(doubt) = self.doubts.get_mut(&group)
+                && let Some(damage) = self.damaged_groups.get_mut(&group)
             {
-                doubt.at_row(group, log, before);
+                damage.on_checkpoint_row(group, log, before);
             }
         }
     }
 }
 
-/// Applies the record at `place` of `batch` to its group. `doubt` is there if its body `is_damaged`.
+/// Applies the record at `place` of `batch` to its group. `damage` must be given if the body `is_damaged`.
 fn apply_record(
     log: &mut GroupLog,
-    doubt: Option<&mut Doubt>,
-    batch: &Scanned,
+    damage: Option<&mut GroupDamage>,
+    batch: &ScannedBatch,
     place: usize,
     is_damaged: bool,
 ) {
@@ -153,12 +153,12 @@ fn apply_record(
     let released = &mut |_: &Record| {};
     match RecordKind::from_byte(record.kind).expect("checked by decode_directory") {
         RecordKind::Entries => {
-            if let Some(doubt) = doubt {
+            if let Some(damage) = damage {
                 if record.flags & record_flags::RELOCATED == 0 {
-                    doubt.at_append(id.index);
+                    damage.on_append(id.index);
                 }
                 if is_damaged {
-                    doubt.lose_configurations(id.index, BatchSeq(batch.header.batch_seq));
+                    damage.lose_configurations(id.index, BatchSeq(batch.header.batch_seq));
                 }
             }
             add_entries(log, record.incarnation, entries_record(&batch.header, record), body);
@@ -167,19 +167,19 @@ fn apply_record(
         RecordKind::HardState => log.hard_state = hard_state(record),
         RecordKind::Compact => log.compact(id, released),
         RecordKind::Snapshot if is_damaged => {
-            doubt.into_iter().for_each(|doubt| doubt.lose_snapshot(id.index));
+            damage.into_iter().for_each(|damage| damage.lose_snapshot(id.index));
         }
         RecordKind::Snapshot => {
             let resets = record.flags & record_flags::RESET != 0;
-            doubt.into_iter().for_each(|doubt| doubt.at_snapshot(resets));
+            damage.into_iter().for_each(|damage| damage.on_snapshot(resets));
             log.set_snapshot(id, Rc::from(body), resets, released);
         }
         RecordKind::Truncate => {
-            doubt.into_iter().for_each(|doubt| doubt.at_append(id.index.max(Index(1))));
+            damage.into_iter().for_each(|damage| damage.on_append(id.index.max(Index(1))));
             log.lose(id.index, released);
         }
         RecordKind::CheckpointRow if is_damaged => {
-            doubt.into_iter().for_each(|doubt| doubt.lose_snapshot(Index::ZERO));
+            damage.into_iter().for_each(|damage| damage.lose_snapshot(Index::ZERO));
             log.restart_after(EntryId::ZERO, released);
             log.hard_state = hard_state(record);
         }
@@ -194,9 +194,9 @@ fn add_entries(log: &mut GroupLog, incarnation: u32, record: Record, memberships
     let memberships = memberships.map(|entry| (entry.id.index, Rc::from(entry.command)));
     if record.moved && !runtime::mutant!("log.relocation_truncates") {
         runtime::mark!("log.put_back");
-        log.put_back(incarnation, record, memberships);
+        log.replay_relocated(incarnation, record, memberships);
     } else if incarnation == log.incarnation && record.last() <= log.compacted.index {
-        // Nobody writes what a snapshot holds already: a forgery, and nothing of it would live.
+        // The log never writes entries that are already compacted, and none of them would be live.
     } else {
         log.append(incarnation, record, &mut |_| {});
         log.memberships.extend(memberships);

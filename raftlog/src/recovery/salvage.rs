@@ -1,7 +1,7 @@
-//! What a disk refuses to read, for good and in one place: it counts as damage of that place, as if zeros stood there, which no
-//! checksum takes for anything else. What lies beside it is as good as ever.
+//! Reads around bad blocks. A block that the disk permanently refuses is read as zeros, which every checksum
+//! reports as damage. The blocks around it stay usable.
 //!
-//! A failure that says nothing about the place (no memory, no descriptors, a disk that went away) stays a failure.
+//! Any other failure (no memory, no descriptors, a missing disk) stays an error.
 
 use std::io;
 
@@ -16,20 +16,21 @@ pub(crate) struct Salvaged {
     pub(crate) bytes: Buffer,
     /// The offsets in the file of the blocks that it refused, ascending.
     pub(crate) refused: Vec<u64>,
-    /// What it said of the last of them.
+    /// The error for the last of them.
     pub(crate) error: Option<io::Error>,
 }
 
-/// What a disk said that refused a block, once more.
+/// The error to report for a block that was refused earlier.
 pub(crate) fn refusal() -> io::Error {
     io::Error::from_raw_os_error(EIO)
 }
 
-/// Reads `len` bytes at `offset`, or fewer at the end of the file. If the disk refuses that, block by block: so each block that
-/// counts as unreadable was asked for twice. After `refused_max` of them no more are asked for, and zeros stand for the rest.
+/// Reads `len` bytes at `offset`, or fewer at the end of the file. If the disk refuses, reads block by block,
+/// so a block counts as unreadable only after two attempts. After `refused_max` such blocks, the rest is
+/// zeros.
 ///
 /// # Errors
-/// What else the disk says.
+/// Any failure other than an unreadable block.
 pub(crate) async fn read<F: File>(
     file: &F,
     offset: u64,

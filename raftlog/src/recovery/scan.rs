@@ -1,4 +1,4 @@
-//! Reading one segment file from its front to where it stops making sense.
+//! Walks the batches of one segment file, from its start to the first invalid one.
 
 use std::{collections::BTreeSet, io};
 
@@ -10,22 +10,22 @@ use crate::{
         batch_flags, decode_batch_header, decode_directory, membership_entries, record_flags, usize_of,
         verify_body,
     },
-    recovery::read_ahead::Window,
-    writer::segments::End,
+    recovery::read_ahead::ReadAhead,
+    writer::segments::SegmentEnd,
 };
 
-/// One batch whose header and directory are sound.
+/// A batch with a valid header and directory.
 #[derive(Debug)]
-pub(crate) struct Scanned {
+pub(crate) struct ScannedBatch {
     pub(crate) header: BatchHeader,
     pub(crate) records: Vec<RecordHeader>,
-    /// Bodies by the record's place, ascending. Entries stay on disk; of those only configurations are here.
+    /// Bodies by the position of their record, ascending. Of entries only the configurations are kept.
     bodies: Vec<(usize, Vec<u8>)>,
-    /// Records, by their place, whose bodies are not what was written, of those that were looked at; ascending.
+    /// The positions of the verified records whose bodies are damaged, ascending.
     damaged: Vec<(usize, Invalid)>,
 }
 
-impl Scanned {
+impl ScannedBatch {
     /// The body of the record at `place`, or the configurations among its entries.
     pub(crate) fn body(&self, place: usize) -> &[u8] {
         self.bodies.binary_search_by_key(&place, |(at, _)| *at).map_or(&[], |found| &self.bodies[found].1)
@@ -42,27 +42,27 @@ impl Scanned {
     }
 }
 
-/// What a segment holds.
+/// The result of walking a segment.
 #[derive(Debug)]
 pub(crate) struct Walk {
-    /// The batches from the front on that follow each other.
-    pub(crate) batches: Vec<Scanned>,
-    /// What the next one would have to be.
+    /// The valid batches, in order.
+    pub(crate) batches: Vec<ScannedBatch>,
+    /// What the next batch's header must hold.
     pub(crate) next: Expected,
-    /// Why there is no next one; `None` at the end of the file.
+    /// Why the walk stopped; `None` at the end of the file.
     pub(crate) stop: Option<Invalid>,
-    /// The greatest `durable_seq` in any header of this use of the file that is sound in itself.
+    /// The greatest `durable_seq` in any intact header of this segment.
     pub(crate) durable_max: u64,
-    /// The greatest batch number in one.
+    /// The greatest batch number in such a header.
     pub(crate) seq_max: u64,
-    /// Blocks of sound batches behind the stop.
+    /// The bytes of batches with intact headers after the stop.
     pub(crate) stray_bytes: u64,
     pub(crate) read_bytes: u64,
-    /// What lies behind the stop was looked at.
-    pub(crate) deep: bool,
-    /// Where batches were passed over: the number of the first that cannot be read, and the next one that can.
-    pub(crate) holes: Vec<(u64, BatchHeader)>,
-    /// Blocks that the disk refused, for which zeros were taken.
+    /// The blocks after the stop have been scanned.
+    pub(crate) is_tail_scanned: bool,
+    /// The skipped gaps: the number of the first unreadable batch, and the header of the next readable one.
+    pub(crate) gaps: Vec<(u64, BatchHeader)>,
+    /// The offsets of blocks that the disk refused. They were read as zeros.
     pub(crate) refused: BTreeSet<u64>,
 }
 
@@ -84,31 +84,31 @@ impl Walk {
             seq_max: header.first_batch_seq - 1,
             stray_bytes: 0,
             read_bytes: 0,
-            deep: false,
-            holes: Vec::new(),
+            is_tail_scanned: false,
+            gaps: Vec::new(),
             refused: BTreeSet::new(),
         };
-        walk.go_on(file, header.segment_bytes, trusted).await?;
+        walk.walk_on(file, header.segment_bytes, trusted).await?;
         Ok(walk)
     }
 
-    /// Takes in what the disk said to the reads of `window`.
-    fn count<F: File>(&mut self, window: Window<F>) {
-        self.read_bytes += window.read_bytes;
-        self.refused.extend(window.refused);
+    /// Adds the bytes read and the blocks refused by `reader`.
+    fn count_reads<F: File>(&mut self, reader: ReadAhead<F>) {
+        self.read_bytes += reader.read_bytes;
+        self.refused.extend(reader.refused);
     }
 
-    /// Whether some of what lies behind the stop could not be read: then that may be no end.
+    /// Whether the disk refused a block after the stop. Then the stop may not be the true end.
     pub(crate) fn is_end_refused(&self) -> bool {
         !self.is_closed() && self.refused.range(self.end_offset()..).next().is_some()
     }
 
-    /// Walks on from where the walk is, to where the batches stop.
-    async fn go_on<F: File>(&mut self, file: &F, segment_bytes: u64, trusted: u64) -> io::Result<()> {
-        let mut window = Window::new(file, self.end_offset());
+    /// Walks on from the current position to the first invalid batch.
+    async fn walk_on<F: File>(&mut self, file: &F, segment_bytes: u64, trusted: u64) -> io::Result<()> {
+        let mut reader = ReadAhead::new(file, self.end_offset());
         self.stop = None;
         while self.end_offset() < segment_bytes {
-            match self.step(&mut window, segment_bytes, trusted).await? {
+            match self.step(&mut reader, segment_bytes, trusted).await? {
                 Ok(batch) => self.push(batch),
                 Err(invalid) => {
                     self.stop = Some(invalid);
@@ -116,12 +116,12 @@ impl Walk {
                 }
             }
         }
-        self.count(window);
+        self.count_reads(reader);
         Ok(())
     }
 
-    /// Goes on behind the stop, and behind any further ones, with the batches up to number `limit` that can be read: for
-    /// segments whose batches were all durable. Those between are lost.
+    /// Skips gaps and walks on with the readable batches up to number `limit`. All of these must have been
+    /// durable.
     pub(crate) async fn resume<F: File>(
         &mut self,
         file: &F,
@@ -130,23 +130,23 @@ impl Walk {
     ) -> io::Result<()> {
         while self.next.batch_seq <= limit {
             let Some(header) = self.find_next(file, segment_bytes, limit).await? else { return Ok(()) };
-            match self.holes.last_mut() {
-                Some((_, next)) if next.batch_seq == self.next.batch_seq => *next = header, // nor could that one be
-                _ => self.holes.push((self.next.batch_seq, header)),
+            match self.gaps.last_mut() {
+                Some((_, next)) if next.batch_seq == self.next.batch_seq => *next = header, // the gap grows
+                _ => self.gaps.push((self.next.batch_seq, header)),
             }
-            (self.deep, self.stray_bytes) = (false, 0);
+            (self.is_tail_scanned, self.stray_bytes) = (false, 0);
             self.next = Expected {
                 batch_seq: header.batch_seq,
                 block: header.block,
                 chain: header.previous_chain,
                 ..self.next
             };
-            self.go_on(file, segment_bytes, limit).await?;
+            self.walk_on(file, segment_bytes, limit).await?;
         }
         Ok(())
     }
 
-    /// The first header behind the next block that is one of this use of the file, and of a batch that is still to come.
+    /// Finds the first header after the stop that belongs to this segment and has a plausible batch number.
     async fn find_next<F: File>(
         &mut self,
         file: &F,
@@ -154,7 +154,7 @@ impl Walk {
         limit: u64,
     ) -> io::Result<Option<BatchHeader>> {
         let mut place = self.next;
-        let mut window = Window::new(file, self.end_offset());
+        let mut reader = ReadAhead::new(file, self.end_offset());
         let mut found = None;
         while found.is_none() {
             place.block += 1;
@@ -162,21 +162,21 @@ impl Walk {
             if offset >= segment_bytes {
                 break;
             }
-            let block = window.get(offset, BLOCK).await?;
+            let block = reader.get(offset, BLOCK).await?;
             let header = decode_batch_header(&block).ok().filter(|header| place.is_in_place(header));
             let (next, epoch) = (self.next.batch_seq, self.next.boot_epoch);
-            // Each batch between took a block at least.
+            // Each skipped batch took at least one block.
             let limit = limit.min(next + u64::from(place.block - self.next.block));
             found = header
                 .filter(|header| (next..=limit).contains(&header.batch_seq) && header.boot_epoch == epoch);
         }
-        self.count(window);
+        self.count_reads(reader);
         Ok(found)
     }
 
-    /// A batch with a damaged body that is newer than `durable` was torn in flight: the walk stops before it.
-    pub(crate) fn tear(&mut self, durable: u64) {
-        let is_torn = |batch: &Scanned| !batch.damaged.is_empty() && batch.header.batch_seq > durable;
+    /// Ends the walk before the first batch after `durable` with a damaged body: it was torn in flight.
+    pub(crate) fn drop_torn(&mut self, durable: u64) {
+        let is_torn = |batch: &ScannedBatch| !batch.damaged.is_empty() && batch.header.batch_seq > durable;
         let Some(at) = self.batches.iter().position(is_torn) else { return };
         let dropped = self.batches.split_off(at);
         let torn = &dropped[0];
@@ -187,7 +187,7 @@ impl Walk {
             ..self.next
         };
         self.stop = torn.damaged.first().map(|(_, invalid)| invalid.clone());
-        if self.deep {
+        if self.is_tail_scanned {
             let sound = dropped[1..].iter().map(|batch| u64::from(batch.header.blocks) * BLOCK_U64);
             self.stray_bytes += sound.sum::<u64>();
         }
@@ -195,12 +195,12 @@ impl Walk {
 
     async fn step<F: File>(
         &self,
-        window: &mut Window<F>,
+        reader: &mut ReadAhead<F>,
         segment_bytes: u64,
         trusted: u64,
-    ) -> io::Result<Result<Scanned, Invalid>> {
+    ) -> io::Result<Result<ScannedBatch, Invalid>> {
         let offset = self.end_offset();
-        let block = window.get(offset, BLOCK).await?;
+        let block = reader.get(offset, BLOCK).await?;
         let header = match decode_batch_header(&block) {
             Ok(header) => header,
             Err(invalid) => return Ok(Err(invalid)),
@@ -213,12 +213,12 @@ impl Walk {
         if u64::from(header.blocks) * BLOCK_U64 > segment_bytes - offset {
             return Ok(Err(Invalid::new("a batch larger than the rest of its segment")));
         }
-        let batch = window.get(offset, usize_of(header.blocks) * BLOCK).await?;
+        let batch = reader.get(offset, usize_of(header.blocks) * BLOCK).await?;
         let verify = header.batch_seq > trusted && !runtime::mutant!("log.bodies_unverified");
         Ok(read_batch(header, &batch, verify))
     }
 
-    fn push(&mut self, batch: Scanned) {
+    fn push(&mut self, batch: ScannedBatch) {
         let header = &batch.header;
         self.durable_max = self.durable_max.max(header.durable_seq);
         self.seq_max = self.seq_max.max(header.batch_seq);
@@ -228,17 +228,17 @@ impl Walk {
         self.batches.push(batch);
     }
 
-    /// Looks at every block behind the stop for headers of this use of the file that are sound in themselves.
-    pub(crate) async fn look_behind<F: File>(&mut self, file: &F, file_bytes: u64) -> io::Result<()> {
-        if self.deep {
+    /// Scans every block after the stop for intact headers of this segment.
+    pub(crate) async fn scan_tail<F: File>(&mut self, file: &F, file_bytes: u64) -> io::Result<()> {
+        if self.is_tail_scanned {
             return Ok(());
         }
-        self.deep = true;
-        let mut window = Window::new(file, self.end_offset());
+        self.is_tail_scanned = true;
+        let mut reader = ReadAhead::new(file, self.end_offset());
         let mut place = self.next;
         let mut offset = self.end_offset();
         while offset < file_bytes {
-            let block = window.get(offset, BLOCK).await?;
+            let block = reader.get(offset, BLOCK).await?;
             if let Ok(header) = decode_batch_header(&block)
                 && place.is_in_place(&header)
             {
@@ -249,11 +249,11 @@ impl Walk {
             offset += BLOCK_U64;
             place.block += 1;
         }
-        self.count(window);
+        self.count_reads(reader);
         Ok(())
     }
 
-    /// What can be said of a segment whose block 0 is unreadable: the headers in it that agree with the first one.
+    /// Scans a segment without a readable header for batch headers that agree with `first`.
     pub(crate) async fn without_header<F: File>(
         file: &F,
         first: &BatchHeader,
@@ -274,27 +274,27 @@ impl Walk {
             seq_max: 0,
             stray_bytes: 0,
             read_bytes: 0,
-            deep: false,
-            holes: Vec::new(),
+            is_tail_scanned: false,
+            gaps: Vec::new(),
             refused: BTreeSet::new(),
         };
-        walk.look_behind(file, file_bytes).await?;
+        walk.scan_tail(file, file_bytes).await?;
         Ok(walk)
     }
 
-    /// Whether the batches end with that of a clean end: then there is nothing behind it.
+    /// Whether the last batch marks a clean shutdown. Nothing follows such a batch.
     pub(crate) fn is_closed(&self) -> bool {
-        let is_last = |batch: &Scanned| batch.header.flags & batch_flags::LAST != 0;
+        let is_last = |batch: &ScannedBatch| batch.header.flags & batch_flags::LAST != 0;
         self.batches.last().is_some_and(is_last)
     }
 
-    /// Where the next batch would stand.
+    /// The offset of the next batch.
     pub(crate) fn end_offset(&self) -> u64 {
         u64::from(self.next.block) * BLOCK_U64
     }
 
     /// The batches up to number `limit`.
-    pub(crate) fn up_to(&self, limit: u64) -> &[Scanned] {
+    pub(crate) fn up_to(&self, limit: u64) -> &[ScannedBatch] {
         let mut count = self.batches.partition_point(|batch| batch.header.batch_seq <= limit);
         if runtime::mutant!("log.last_batch_dropped") && limit == u64::MAX {
             count = count.saturating_sub(1);
@@ -302,30 +302,30 @@ impl Walk {
         &self.batches[..count]
     }
 
-    /// Where the segment ends if only batches up to `limit` count; `header` is its own.
-    pub(crate) fn end_at(&self, header: &SegmentHeader, limit: u64) -> End {
+    /// The end of the segment with `header`, if only batches up to `limit` are valid.
+    pub(crate) fn end_at(&self, header: &SegmentHeader, limit: u64) -> SegmentEnd {
         match self.up_to(limit).last() {
-            Some(batch) => End {
+            Some(batch) => SegmentEnd {
                 offset: u64::from(batch.header.block + batch.header.blocks) * BLOCK_U64,
                 last_seq: batch.header.batch_seq,
                 chain: batch.header.header_crc,
             },
             None => {
                 let (last_seq, chain) = (header.previous_last_seq, header.previous_chain);
-                End { offset: BLOCK_U64, last_seq, chain }
+                SegmentEnd { offset: BLOCK_U64, last_seq, chain }
             }
         }
     }
 }
 
-/// Checks header and directory, and the bodies that are kept: all of them if `verify`.
-pub(crate) fn read_batch(header: BatchHeader, batch: &[u8], verify: bool) -> Result<Scanned, Invalid> {
+/// Checks the directory and the bodies that recovery keeps. With `verify`, checks all bodies.
+pub(crate) fn read_batch(header: BatchHeader, batch: &[u8], verify: bool) -> Result<ScannedBatch, Invalid> {
     let records = decode_directory(&header, batch)?;
     let (mut bodies, mut damaged) = (Vec::new(), Vec::new());
     for (place, record) in records.iter().enumerate() {
         let is_entries = record.kind == RecordKind::Entries.byte();
-        // What recovery builds on is checked whatever else is known of the batch: a configuration that was not the group's
-        // could make two leaders of one.
+        // Bodies that recovery uses are always verified: a wrong configuration could give a group two
+        // leaders.
         let is_kept = record.body_bytes > 0 && (!is_entries || record.flags & record_flags::MEMBERSHIP != 0);
         if !verify && !is_kept {
             continue;
@@ -337,5 +337,5 @@ pub(crate) fn read_batch(header: BatchHeader, batch: &[u8], verify: bool) -> Res
             Ok(_) => {}
         }
     }
-    Ok(Scanned { header, records, bodies, damaged })
+    Ok(ScannedBatch { header, records, bodies, damaged })
 }

@@ -1,4 +1,4 @@
-//! The first look at a log's directory: which files there are and what their first blocks say.
+//! The first step of a start: lists the log's files and reads their first two blocks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,16 +21,16 @@ use crate::{
     writer::segments::{Slot, slot_number},
 };
 
-/// A file with a sound header.
-pub(crate) struct Found<F> {
+/// A file with a valid segment header.
+pub(crate) struct FoundSegment<F> {
     pub(crate) slot: Slot<F>,
     pub(crate) header: SegmentHeader,
-    /// What is in it, once it was read.
+    /// Its batches, once it was walked.
     pub(crate) walk: Option<Walk>,
 }
 
-/// A file whose header is unreadable, or older than its first batch: a torn roll, or rot. What was durable elsewhere
-/// tells which.
+/// A file whose header is unreadable, or older than its first batch. The cause is a torn roll or rot; the
+/// highest durable batch tells which.
 pub(crate) struct Headless<F> {
     pub(crate) slot: Slot<F>,
     /// The number of the first batch in it.
@@ -40,12 +40,12 @@ pub(crate) struct Headless<F> {
 /// All files of a log.
 pub(crate) struct Survey<F> {
     /// By segment number.
-    pub(crate) segments: BTreeMap<u64, Found<F>>,
+    pub(crate) segments: BTreeMap<u64, FoundSegment<F>>,
     pub(crate) headless: Vec<Headless<F>>,
     pub(crate) unused: Vec<Slot<F>>,
-    /// Files whose front is neither a segment's nor what a torn write leaves.
+    /// Files that start with neither a segment header nor the remains of a torn one.
     pub(crate) unreadable: Vec<Slot<F>>,
-    /// Everything up to here was durable once, by what some header says.
+    /// The highest batch that any header confirms as durable.
     pub(crate) durable_max: u64,
     /// The greatest batch number seen.
     pub(crate) batch_max: u64,
@@ -65,7 +65,8 @@ pub(crate) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error
 }
 
 impl<F: File> Survey<F> {
-    /// Opens every slot, syncs it (what a killed process wrote may be seen but not yet be durable), reads its front.
+    /// Opens and syncs every slot, and reads its first blocks. Deletes temporary files. The sync is needed
+    /// because the writes of a killed process may be visible but not durable.
     pub(crate) async fn of<D: Disk<File = F>>(
         disk: &D,
         dir: &Path,
@@ -90,7 +91,7 @@ impl<F: File> Survey<F> {
             if name.ends_with(".tmp") {
                 disk.remove(&path).await.map_err(io_error("removing", &path))?;
             } else if let Some(number) = slot_number(&name) {
-                survey.slot(disk, path, number, options).await?;
+                survey.read_slot(disk, path, number, options).await?;
             } else {
                 tracing::warn!(path = %path.display(), "not a file of the log; left alone");
             }
@@ -99,7 +100,7 @@ impl<F: File> Survey<F> {
         Ok(survey)
     }
 
-    async fn slot<D: Disk<File = F>>(
+    async fn read_slot<D: Disk<File = F>>(
         &mut self,
         disk: &D,
         path: PathBuf,
@@ -113,13 +114,13 @@ impl<F: File> Survey<F> {
             salvage::read(&file, 0, 2 * BLOCK, 2).await.map_err(io_error("reading", &path))?;
         let header = decode_segment_header(&front);
         if let Some(refusal) = error.filter(|_| header.is_err()) {
-            return Err(io_error("reading", &path)(refusal)); // what the header does not say, the block behind it must
+            return Err(io_error("reading", &path)(refusal)); // without a header, both blocks must be readable
         }
         self.count_read(front.len() as u64);
         self.slot_max = self.slot_max.max(number);
         let slot = Slot { number, file_bytes: file.file_bytes(), file, path };
         if slot.file_bytes < 2 * BLOCK_U64 || !slot.file_bytes.is_multiple_of(BLOCK_U64) {
-            // Never so by an interrupted creation: a slot gets its name when it is complete.
+            // An interrupted creation cannot cause this: a slot gets its name only when it is complete.
             let (path, file_bytes) = (slot.path, slot.file_bytes);
             return Err(OpenError::Truncated { path, file_bytes, segment_bytes });
         }
@@ -127,7 +128,7 @@ impl<F: File> Survey<F> {
         match header {
             Ok(header) => {
                 check_header(&slot, &header, identity)?;
-                self.see(
+                self.raise_maxima(
                     header.segment_seq,
                     header.first_batch_seq - 1,
                     header.durable_seq,
@@ -135,16 +136,16 @@ impl<F: File> Survey<F> {
                 );
                 match first {
                     Some(first) if first.segment_seq > header.segment_seq && first.block == 1 => {
-                        self.headless(slot, &first).await
+                        self.add_headless(slot, &first).await
                     }
-                    _ => self.found(slot, header),
+                    _ => self.add_segment(slot, header),
                 }
             }
             Err(invalid) if invalid.intact => {
                 Err(OpenError::Unsupported { path: slot.path, offset: 0, what: invalid.what })
             }
             Err(_) => match first {
-                Some(first) if first.block == 1 => self.headless(slot, &first).await,
+                Some(first) if first.block == 1 => self.add_headless(slot, &first).await,
                 _ if !could_be_torn(front.get(..BLOCK).unwrap_or_default()) => {
                     self.unreadable.push(slot);
                     Ok(())
@@ -160,9 +161,9 @@ impl<F: File> Survey<F> {
         }
     }
 
-    fn found(&mut self, slot: Slot<F>, header: SegmentHeader) -> Result<(), OpenError> {
+    fn add_segment(&mut self, slot: Slot<F>, header: SegmentHeader) -> Result<(), OpenError> {
         let path = slot.path.clone();
-        let found = Found { slot, header, walk: None };
+        let found = FoundSegment { slot, header, walk: None };
         match self.segments.insert(header.segment_seq, found) {
             None => Ok(()),
             Some(other) => Err(OpenError::Damaged {
@@ -173,13 +174,13 @@ impl<F: File> Survey<F> {
         }
     }
 
-    async fn headless(&mut self, slot: Slot<F>, first: &BatchHeader) -> Result<(), OpenError> {
+    async fn add_headless(&mut self, slot: Slot<F>, first: &BatchHeader) -> Result<(), OpenError> {
         let walk = Walk::without_header(&slot.file, first, slot.file_bytes)
             .await
             .map_err(io_error("reading", &slot.path))?;
         self.count_read(walk.read_bytes);
-        check_read(&walk.refused, &slot.path)?; // it is judged by what is in it
-        self.see(first.segment_seq, walk.seq_max, walk.durable_max, first.boot_epoch);
+        check_read(&walk.refused, &slot.path)?; // its content decides between torn and rotten
+        self.raise_maxima(first.segment_seq, walk.seq_max, walk.durable_max, first.boot_epoch);
         self.headless.push(Headless { slot, first_batch_seq: first.batch_seq });
         Ok(())
     }
@@ -189,7 +190,7 @@ impl<F: File> Survey<F> {
         self.progress.add(bytes);
     }
 
-    pub(crate) fn see(&mut self, segment: u64, batch: u64, durable: u64, epoch: u64) {
+    pub(crate) fn raise_maxima(&mut self, segment: u64, batch: u64, durable: u64, epoch: u64) {
         self.segment_max = self.segment_max.max(segment);
         self.batch_max = self.batch_max.max(batch);
         self.durable_max = self.durable_max.max(durable);
@@ -197,7 +198,7 @@ impl<F: File> Survey<F> {
     }
 }
 
-/// An error if the disk refused to read blocks of the file that would have told what counts.
+/// Fails if the disk refused blocks that a decision depends on.
 pub(crate) fn check_read(refused: &BTreeSet<u64>, path: &Path) -> Result<(), OpenError> {
     match refused.first() {
         None => Ok(()),

@@ -1,5 +1,8 @@
-//! Terms, votes and standings: what a replica has promised, and nobody can give back. Each is written twice, in its batch and in
-//! the next one, so that a batch that cannot be read any more takes none with it.
+//! The records that a turn adds: entries, hard states, snapshots, compactions and losses. Each goes into the
+//! open batch and into the index at once.
+//!
+//! A changed term, vote or standing is written twice, in its own batch and in the next. Peers cannot restore
+//! a vote, so one unreadable batch must not lose it.
 
 use std::rc::Rc;
 
@@ -11,17 +14,19 @@ use crate::{
     Log,
     format::{RecordHeader, RecordKind, hard_state_flags, record_flags},
     index::{group::GroupLog, records::Record},
-    writer::batch::Builder,
+    writer::batch::BatchBuilder,
 };
 
 impl<D: Disk> Log<D> {
-    /// The place for `count` consecutive entries of one term, `first` on, as [`raft::encode_entry`] makes them, of
-    /// `bytes` in all. The caller fills all of it before it calls the log again. Those that [`raft::encode_unsummed`] made get
-    /// their checksums when the batch is written. If the group's log already reaches `first`, that suffix is dropped; otherwise
-    /// `first` must be the next index.
+    /// Returns the space for `count` consecutive entries of one term, starting at `first`, of `bytes` in all.
+    /// The caller fills all of it with [`raft::encode_entry`] before it calls the log again. Entries from
+    /// [`raft::encode_unsummed`] get their checksums when the batch is written.
+    ///
+    /// If the group's log already reaches `first`, that suffix is dropped. Otherwise `first` must be the next
+    /// index.
     ///
     /// # Panics
-    /// If the entries would leave a hole, overlap what is compacted, or not fit a segment: bugs of the caller.
+    /// If the entries would skip an index, overlap compacted entries, or not fit a segment.
     pub fn entries_space(
         &mut self,
         group: GroupId,
@@ -36,8 +41,8 @@ impl<D: Disk> Log<D> {
         let builder = self.building.as_mut().expect("open_batch made it");
         let log = self.groups.get_or_new(group);
         if log.incarnation != incarnation || first.index != log.last.index.next() {
-            let mut deaths = self.segments.deaths(builder.seq);
-            log.make_way(group, incarnation, first, &mut |record| deaths.add(record));
+            let mut dead = self.segments.dead_bytes(builder.seq);
+            log.truncate_for_append(group, incarnation, first, &mut |record| dead.add(record));
         } else if builder.continues(group, incarnation, first) {
             log.extend_newest(count, crate::format::u32_of(bytes));
             return builder.extend_newest(count, bytes);
@@ -68,9 +73,9 @@ impl<D: Disk> Log<D> {
         space
     }
 
-    /// Records that `body` names the group's snapshot at `id` and compacts to it. `reset` says that the snapshot was
-    /// installed over a log that does not hold `id`: the log then restarts after it. A snapshot older than what is
-    /// compacted changes nothing.
+    /// Records that `body` names the group's snapshot at `id`, and compacts the log to it. `reset`: the
+    /// snapshot was installed over a log that does not hold `id`, so the log restarts after it. Without
+    /// `reset`, a snapshot older than the compacted index is ignored.
     ///
     /// # Panics
     /// If `body` does not fit a segment.
@@ -92,13 +97,13 @@ impl<D: Disk> Log<D> {
         };
         let seq = builder.seq;
         builder.push(header, body.len()).1.copy_from_slice(body);
-        let mut deaths = self.segments.deaths(seq);
-        let released = &mut |record: &Record| deaths.add(record);
+        let mut dead = self.segments.dead_bytes(seq);
+        let released = &mut |record: &Record| dead.add(record);
         log.set_snapshot(id, Rc::from(body), reset, released);
     }
 
-    /// Records that entries up to `id` are no longer needed, without naming a snapshot: for logs that are kept longer
-    /// than their snapshots require. Never goes back.
+    /// Records that entries up to `id` are no longer needed, without naming a snapshot. This is for logs that
+    /// are kept longer than their snapshots require. An older `id` is ignored.
     pub fn compact(&mut self, group: GroupId, id: EntryId) {
         if self.groups.get(group).is_none_or(|log| id.index <= log.compacted.index) {
             return;
@@ -115,25 +120,28 @@ impl<D: Disk> Log<D> {
             ..RecordHeader::zeroed()
         };
         builder.push(header, 0);
-        let mut deaths = self.segments.deaths(builder.seq);
-        log.compact(id, &mut |record| deaths.add(record));
+        let mut dead = self.segments.dead_bytes(builder.seq);
+        log.compact(id, &mut |record| dead.add(record));
     }
 
     /// Records term, vote, commit and standing of `group`.
     pub fn hard_state(&mut self, group: GroupId, hard_state: HardState) {
         self.open_batch(0);
         let log = self.groups.get_or_new(group);
-        let promise = |of: &HardState| (of.term, of.vote, of.standing);
-        if promise(&log.hard_state) != promise(&hard_state) && self.promised.last() != Some(&group) {
-            self.promised.push(group);
+        let repeated = |of: &HardState| (of.term, of.vote, of.standing);
+        if repeated(&log.hard_state) != repeated(&hard_state)
+            && self.hard_states_to_repeat.last() != Some(&group)
+        {
+            self.hard_states_to_repeat.push(group);
         }
         log.hard_state = hard_state;
         let header = hard_state_record(group, log);
         self.building.as_mut().expect("open_batch made it").push(header, 0);
     }
 
-    /// Entries from the leader of `term` follow: if they may be the first of a new term, it is recorded before them, without a vote. A
-    /// power cut may leave the beginning of a turn, and no entry on disk may be newer than its replica.
+    /// Call this before adding entries from the leader of `term`. If the term is new, records it first,
+    /// without a vote. A power cut may keep only a prefix of a turn, and no entry on disk may be newer than
+    /// the recorded term.
     #[inline]
     pub fn enter_term(&mut self, group: GroupId, term: Term, standing: Standing) {
         if self.last(group).term < term {
@@ -150,8 +158,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Records that entries of `group` from `from` on cannot be read any more, and that it is recovering; if `from` is 0, that its
-    /// snapshot cannot be read either. What was handed out of them stays valid; they are not read again.
+    /// Records that the entries of `group` from `from` on cannot be read, and that the group is recovering.
+    /// If `from` is 0, its snapshot is lost too. Buffers that were already handed out stay valid.
     pub fn lose(&mut self, group: GroupId, from: Index) {
         let Some(log) = self.groups.get_mut(group) else { return };
         self.stats.group_losses += 1;
@@ -160,7 +168,7 @@ impl<D: Disk> Log<D> {
         if hard_state.standing != Standing::Faulted {
             hard_state.standing = Standing::Recovering;
         }
-        // First of all: a replica that forgot and did not know it would vote.
+        // The hard state goes first: a replica that lost entries without knowing it would vote.
         self.hard_state(group, hard_state);
         self.open_batch(0);
         let builder = self.building.as_mut().expect("open_batch made it");
@@ -174,13 +182,14 @@ impl<D: Disk> Log<D> {
             ..RecordHeader::zeroed()
         };
         builder.push(header, 0);
-        let mut deaths = self.segments.deaths(builder.seq);
-        log.lose(from, &mut |record: &Record| deaths.add(record));
+        let mut dead = self.segments.dead_bytes(builder.seq);
+        log.lose(from, &mut |record: &Record| dead.add(record));
     }
 
-    /// What the batch before promised is said once more: were that batch lost, the votes in it would not be.
-    pub(crate) fn repeat_promises(&mut self, builder: &mut Builder) {
-        for group in self.promised.drain(..) {
+    /// Repeats the hard states that changed in the previous batch, so that they survive the loss of that
+    /// batch.
+    pub(crate) fn repeat_hard_states(&mut self, builder: &mut BatchBuilder) {
+        for group in self.hard_states_to_repeat.drain(..) {
             builder.push(hard_state_record(group, self.groups.get_or_new(group)), 0);
         }
     }

@@ -1,7 +1,7 @@
-//! The batch being built: entries are encoded straight into the memory that is written, cached and sent.
+//! The open batch. Entries are encoded straight into the buffer that is then written, cached and sent.
 //!
-//! That memory may have been a batch before: what is not overwritten is zeroed, gap by gap. Bodies stay where they are put, unless
-//! they outgrow the memory; the sizes of recent batches make that rare. The directory comes behind them when the batch is complete.
+//! The buffer may be recycled, so all padding is zeroed. Bodies move only if they outgrow the buffer, which
+//! the size hint makes rare. The directory is added after the bodies when the batch is closed.
 
 use std::task::{Context, Waker};
 
@@ -15,49 +15,48 @@ use crate::{
         encode_rows, record_flags, seal_bodies, u32_of, usize_of,
     },
     log::BATCH_BYTES_SOFT,
-    writer::buffers::{BatchMemory, Spare},
+    writer::buffers::{BatchMemory, BufferPool},
 };
 
-/// What recent batches were like: decaying peaks.
+/// The size of recent batches, as decaying peaks.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Shape {
+pub(crate) struct SizeHint {
     records: usize,
     bytes: usize,
 }
 
-/// Memory of a new batch is not more than this, however large recent ones were: a full batch and room for its directory.
+/// The largest buffer that a new batch starts with: a full batch and its directory.
 const INITIAL_BYTES_MAX: usize = BATCH_BYTES_SOFT + (256 << 10);
 
-impl Shape {
-    /// Learns from a finished batch.
+impl SizeHint {
     fn learn(&mut self, records: usize, bytes: usize) {
         self.records = records.max(self.records - self.records / 8);
         self.bytes = bytes.max(self.bytes - self.bytes / 8);
     }
 }
 
-/// So many bytes of a batch that waits for the disk get their checksums at a time: less takes a few microseconds.
-const SEALED_BYTES_MIN: usize = 64 << 10;
+/// A waiting batch is checksummed in steps of at least this size. A smaller rest takes only microseconds.
+const SUMMED_BYTES_MIN: usize = 64 << 10;
 
 /// A batch that records are still added to.
-pub(crate) struct Builder {
+pub(crate) struct BatchBuilder {
     pub(crate) seq: BatchSeq,
     pub(crate) flags: u16,
-    /// The turn that filled it has ended: it may be issued.
+    /// The turn that filled the batch has ended, so it may be issued.
     pub(crate) submitted: bool,
-    /// It was begun while the disk had nothing to do, which soon takes it.
+    /// The batch was opened while the disk was idle, so it will be written soon.
     pub(crate) begun_idle: bool,
-    /// Has room for the directory, too, however long its rows are.
+    /// Always has room for the directory too, at the longest row size.
     buffer: BatchMemory,
     records: Vec<RecordHeader>,
     /// Where the last body ends.
     bodies_end: usize,
-    /// So many records have their checksums and do not grow any more, and where bodies end that have theirs.
-    sealed: (usize, usize),
+    /// How many records have their final checksums, and where the checksummed bytes end.
+    summed: (usize, usize),
 }
 
-/// A batch that is complete but for what only its place in the log can tell.
-pub(crate) struct Closed {
+/// A batch that lacks only its header, which depends on its position in the log.
+pub(crate) struct ClosedBatch {
     pub(crate) seq: BatchSeq,
     pub(crate) flags: u16,
     pub(crate) buffer: BatchMemory,
@@ -65,59 +64,59 @@ pub(crate) struct Closed {
     pub(crate) extent: Extent,
 }
 
-impl Closed {
-    /// What it takes on disk: whole blocks.
+impl ClosedBatch {
+    /// The size on disk, in whole blocks.
     pub(crate) fn bytes(&self) -> usize {
         self.extent.bytes()
     }
 
-    /// Has `write` write the body of the first record anew, for what is known only now. That is no ENTRIES record.
+    /// Lets `write` replace the body of the first record, which must not be an ENTRIES record.
     pub(crate) fn rewrite_first(&mut self, write: impl FnOnce(&mut [u8])) {
         let first = self.records.first_mut().expect("the caller put it there");
         let start = usize_of(first.body_offset);
         write(&mut self.buffer[start..start + usize_of(first.body_bytes)]);
         seal_bodies(&mut self.buffer, std::slice::from_mut(first));
-        // Only its checksum is another now: the row is as long as it was.
+        // Only the checksum changed, so the row keeps its length.
         let row = encode_rows(std::slice::from_ref(first));
         self.buffer[self.extent.bodies_end..][..row.len()].copy_from_slice(&row);
     }
 }
 
-impl Builder {
-    pub(crate) fn new(seq: BatchSeq, shape: Shape, spare: &mut Spare) -> Builder {
-        let bytes = shape.bytes.clamp(BLOCK, INITIAL_BYTES_MAX);
-        Builder {
+impl BatchBuilder {
+    pub(crate) fn new(seq: BatchSeq, size_hint: SizeHint, pool: &mut BufferPool) -> BatchBuilder {
+        let bytes = size_hint.bytes.clamp(BLOCK, INITIAL_BYTES_MAX);
+        BatchBuilder {
             seq,
             flags: 0,
             submitted: false,
             begun_idle: false,
-            buffer: BatchMemory::take(bytes, spare),
-            records: Vec::with_capacity(shape.records),
+            buffer: BatchMemory::take(bytes, pool),
+            records: Vec::with_capacity(size_hint.records),
             bodies_end: BATCH_HEADER_BYTES,
-            sealed: (0, BATCH_HEADER_BYTES),
+            summed: (0, BATCH_HEADER_BYTES),
         }
     }
 
-    /// Whether it takes `bytes_max` on disk at most with one more record of `body_bytes`.
+    /// Whether the batch stays within `bytes_max` on disk with one more record of `body_bytes`.
     #[inline]
     pub(crate) fn fits(&self, body_bytes: usize, bytes_max: usize) -> bool {
         let records = self.records.len();
         records < RECORDS_MAX && self.bytes_for(records + 1, body_bytes) <= bytes_max
     }
 
-    /// What it takes on disk at most once it has so many `records`, and bodies of `more_bytes` more.
+    /// An upper bound of the size on disk with `records` records and `more_bytes` more of bodies.
     #[inline]
     fn bytes_for(&self, records: usize, more_bytes: usize) -> usize {
         let bodies_end = self.bodies_end.next_multiple_of(BODY_ALIGN) + more_bytes;
         (bodies_end + records * ROW_BYTES_MAX).next_multiple_of(BLOCK)
     }
 
-    /// What it takes now, roughly.
+    /// An upper bound of the current size on disk.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes_for(self.records.len(), 0)
     }
 
-    /// Whether the newest record ends where `first` of the same group, incarnation and term goes on.
+    /// Whether `first` directly follows the newest record, in the same group, incarnation and term.
     #[inline]
     pub(crate) fn continues(&self, group: GroupId, incarnation: u32, first: EntryId) -> bool {
         self.records.last().is_some_and(|record| {
@@ -130,7 +129,7 @@ impl Builder {
         })
     }
 
-    /// Grows the newest record by `count` entries; answers the place for them.
+    /// Grows the newest record by `count` entries. Returns the space for them.
     #[inline]
     pub(crate) fn extend_newest(&mut self, count: u32, body_bytes: usize) -> &mut [u8] {
         self.make_room(0, body_bytes);
@@ -140,8 +139,8 @@ impl Builder {
         self.take(body_bytes)
     }
 
-    /// Adds a record; answers where its body starts, from the start of the batch, and the place for it.
-    #[inline(always)] // else `record` is handed over in memory: what is stored in pieces and loaded as a whole waits for the stores
+    /// Adds a record. Returns the offset of its body in the batch, and the space for the body.
+    #[inline(always)] // else `record` is passed in memory, and loading it stalls on the stores of its fields
     pub(crate) fn push(&mut self, record: RecordHeader, body_bytes: usize) -> (u32, &mut [u8]) {
         self.make_room(1, body_bytes);
         let start = self.bodies_end.next_multiple_of(BODY_ALIGN);
@@ -176,33 +175,34 @@ impl Builder {
         self.buffer = larger;
     }
 
-    /// Gives what a waiting batch holds its checksums, so that the disk does not wait for them later.
-    pub(crate) fn seal_ahead(&mut self) {
-        let (sealed, sealed_end) = self.sealed;
-        // A record that grew since is summed again from its start: only once there is as much more, or a long one would be again and again.
-        let start = self.records.get(sealed).map_or(sealed_end, |record| usize_of(record.body_offset));
-        let again = sealed_end.saturating_sub(start);
-        if self.bodies_end - sealed_end >= again.max(SEALED_BYTES_MIN) {
-            seal_bodies(&mut self.buffer, &mut self.records[sealed..]);
-            self.sealed = (self.records.len() - 1, self.bodies_end); // the newest may grow
+    /// Checksums a waiting batch ahead of time, so that its write is not delayed by that later.
+    pub(crate) fn checksum_ahead(&mut self) {
+        let (summed, summed_end) = self.summed;
+        // A record that grew is summed again from its start. Waiting until it has doubled keeps the total
+        // work linear.
+        let start = self.records.get(summed).map_or(summed_end, |record| usize_of(record.body_offset));
+        let again = summed_end.saturating_sub(start);
+        if self.bodies_end - summed_end >= again.max(SUMMED_BYTES_MIN) {
+            seal_bodies(&mut self.buffer, &mut self.records[summed..]);
+            self.summed = (self.records.len() - 1, self.bodies_end); // the newest may grow
         }
     }
 
-    /// No more records: their bodies get their checksums, and the directory comes behind them.
-    pub(crate) fn close(mut self, shape: &mut Shape) -> Closed {
-        shape.learn(self.records.len(), self.bytes());
-        seal_bodies(&mut self.buffer, &mut self.records[self.sealed.0..]);
+    /// Checksums the remaining bodies and appends the directory.
+    pub(crate) fn close(mut self, size_hint: &mut SizeHint) -> ClosedBatch {
+        size_hint.learn(self.records.len(), self.bytes());
+        seal_bodies(&mut self.buffer, &mut self.records[self.summed.0..]);
         let directory = encode_rows(&self.records);
         let end = self.bodies_end + directory.len();
         let extent = Extent { bodies_end: self.bodies_end, end };
         self.buffer[self.bodies_end..end].copy_from_slice(&directory);
         self.buffer[end..extent.bytes()].fill(0);
-        Closed { seq: self.seq, flags: self.flags, buffer: self.buffer, records: self.records, extent }
+        ClosedBatch { seq: self.seq, flags: self.flags, buffer: self.buffer, records: self.records, extent }
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// Makes sure a batch is being built that one more record with a body of `body_bytes` fits.
+    /// Makes sure that a batch is open and has room for a record with a body of `body_bytes`.
     #[inline]
     pub(crate) fn open_batch(&mut self, body_bytes: usize) {
         let bytes_max = self.batch_bytes_max();
@@ -216,7 +216,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The disk has nothing to do, and nothing waits for it.
+    /// Whether no batch is in flight or queued.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         self.pipeline.len() == 0 && self.queue.is_empty()
@@ -227,14 +227,14 @@ impl<D: Disk> Log<D> {
         if self.building.as_ref().is_some_and(|builder| builder.fits(body_bytes, bytes_max)) {
             runtime::mark!("log.written_early");
         }
-        // Twice at most: a batch that is full of what it repeats is followed by one that repeats nothing.
+        // At most two rounds: if repeated hard states fill the batch, the next one has none to repeat.
         loop {
             self.close_building();
             self.issue(&mut Context::from_waker(Waker::noop()));
             self.building_since = self.now;
             let begun_idle = self.is_idle();
-            let shape = self.shapes[usize::from(begun_idle)];
-            let mut builder = Builder::new(self.next_seq, shape, &mut self.spare);
+            let size_hint = self.size_hints[usize::from(begun_idle)];
+            let mut builder = BatchBuilder::new(self.next_seq, size_hint, &mut self.pool);
             builder.begun_idle = begun_idle;
             assert!(
                 builder.fits(body_bytes, bytes_max),
@@ -242,7 +242,7 @@ impl<D: Disk> Log<D> {
                 self.options.segment_bytes
             );
             self.next_seq = BatchSeq(self.next_seq.0 + 1);
-            self.repeat_promises(&mut builder);
+            self.repeat_hard_states(&mut builder);
             let has_room = builder.fits(body_bytes, bytes_max);
             self.building = Some(builder);
             if has_room {
@@ -251,7 +251,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// A batch fits an empty segment behind its header.
+    /// The largest batch: a segment without its header.
     pub(crate) fn batch_bytes_max(&self) -> usize {
         usize::try_from(self.options.segment_bytes).expect("checked by Options") - BLOCK
     }
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
     use crate::format::verify_bodies;
 
-    fn fill(builder: &mut Builder, bodies: &[usize]) -> Vec<(u32, Vec<u8>)> {
+    fn fill(builder: &mut BatchBuilder, bodies: &[usize]) -> Vec<(u32, Vec<u8>)> {
         let mut written = Vec::new();
         for (number, bytes) in bodies.iter().enumerate() {
             let (offset, place) = builder.push(RecordHeader::zeroed(), *bytes);
@@ -283,26 +283,26 @@ mod tests {
         written
     }
 
-    /// Memory that was something else before.
-    fn used(bytes: usize) -> Spare {
-        let mut spare = Spare::default();
+    /// A pool with one dirty buffer.
+    fn used(bytes: usize) -> BufferPool {
+        let mut pool = BufferPool::default();
         let mut buffer = BufferMut::zeroed(BLOCK + bytes);
         buffer.fill(0xa5);
-        spare.give_back(buffer);
-        spare
+        pool.put(buffer);
+        pool
     }
 
-    /// Bodies survive every relocation, stay aligned and disjoint, and all else is zero.
+    /// Bodies survive every growth of the buffer and stay aligned and disjoint. All other bytes are zero.
     fn check(bodies: &[usize]) {
-        check_in(bodies, &mut Spare::default());
+        check_in(bodies, &mut BufferPool::default());
         check_in(bodies, &mut used(BLOCK));
         check_in(bodies, &mut used(2 * BLOCK));
     }
 
-    fn check_in(bodies: &[usize], spare: &mut Spare) {
-        let mut builder = Builder::new(BatchSeq(1), Shape::default(), spare);
+    fn check_in(bodies: &[usize], pool: &mut BufferPool) {
+        let mut builder = BatchBuilder::new(BatchSeq(1), SizeHint::default(), pool);
         let written = fill(&mut builder, bodies);
-        let closed = builder.close(&mut Shape::default());
+        let closed = builder.close(&mut SizeHint::default());
         let mut rest = closed.buffer[..closed.bytes()].to_vec();
         let mut free_from = BATCH_HEADER_BYTES;
         rest[..free_from].fill(0); // the header, which is written when the batch is sealed
@@ -336,23 +336,23 @@ mod tests {
 
     #[test]
     fn a_batch_after_one_of_many_records_without_bodies_is_built() {
-        let mut shape = Shape::default();
+        let mut size_hint = SizeHint::default();
         for records in [3300, 1, RECORDS_MAX, 2] {
-            let mut builder = Builder::new(BatchSeq(1), shape, &mut Spare::default());
+            let mut builder = BatchBuilder::new(BatchSeq(1), size_hint, &mut BufferPool::default());
             let written = fill(&mut builder, &vec![0; records]);
             assert_eq!(written.len(), records);
-            assert_eq!(builder.close(&mut shape).records.len(), records);
-            let mut builder = Builder::new(BatchSeq(2), shape, &mut Spare::default());
+            assert_eq!(builder.close(&mut size_hint).records.len(), records);
+            let mut builder = BatchBuilder::new(BatchSeq(2), size_hint, &mut BufferPool::default());
             fill(&mut builder, &[16, 0, 100]);
-            assert_eq!(builder.close(&mut Shape::default()).records.len(), 3);
+            assert_eq!(builder.close(&mut SizeHint::default()).records.len(), 3);
         }
     }
 
-    /// The record goes on after its first entries got their checksums.
+    /// The record grows after its first entries got their checksums.
     #[test]
     fn entries_sealed_ahead_are_as_sound_as_the_others() {
-        let mut builder = Builder::new(BatchSeq(1), Shape::default(), &mut Spare::default());
-        let add = |builder: &mut Builder, group: u32, index: u64, command_bytes: usize| {
+        let mut builder = BatchBuilder::new(BatchSeq(1), SizeHint::default(), &mut BufferPool::default());
+        let add = |builder: &mut BatchBuilder, group: u32, index: u64, command_bytes: usize| {
             let (group, id) = (GroupId(group), EntryId::new(Term(1), Index(index)));
             let header = RecordHeader {
                 group: u64::from(group.0),
@@ -372,25 +372,25 @@ mod tests {
             encode_unsummed(space, spec, command_bytes, |out| out.fill(7));
         };
         for (index, command_bytes) in
-            [(1, 100), (2, SEALED_BYTES_MIN), (3, 100), (4, SEALED_BYTES_MIN), (5, 9)]
+            [(1, 100), (2, SUMMED_BYTES_MIN), (3, 100), (4, SUMMED_BYTES_MIN), (5, 9)]
         {
             add(&mut builder, 1, index, command_bytes);
-            builder.seal_ahead();
+            builder.checksum_ahead();
         }
-        assert!(builder.sealed.1 > 2 * SEALED_BYTES_MIN && builder.sealed.1 < builder.bodies_end);
-        add(&mut builder, 2, 1, 3 * SEALED_BYTES_MIN);
-        builder.seal_ahead();
-        assert_eq!(builder.sealed, (1, builder.bodies_end));
-        let closed = builder.close(&mut Shape::default());
+        assert!(builder.summed.1 > 2 * SUMMED_BYTES_MIN && builder.summed.1 < builder.bodies_end);
+        add(&mut builder, 2, 1, 3 * SUMMED_BYTES_MIN);
+        builder.checksum_ahead();
+        assert_eq!(builder.summed, (1, builder.bodies_end));
+        let closed = builder.close(&mut SizeHint::default());
         assert_eq!(closed.records.iter().map(|record| record.count).collect::<Vec<_>>(), [5, 1]);
         verify_bodies(&closed.buffer, &closed.records).unwrap();
     }
 
     #[test]
     fn a_small_batch_is_one_block() {
-        let mut builder = Builder::new(BatchSeq(1), Shape::default(), &mut Spare::default());
+        let mut builder = BatchBuilder::new(BatchSeq(1), SizeHint::default(), &mut BufferPool::default());
         fill(&mut builder, &[3800]);
-        let closed = builder.close(&mut Shape::default());
+        let closed = builder.close(&mut SizeHint::default());
         assert_eq!(closed.bytes(), BLOCK, "the unused directory gave its room to the body");
     }
 }

@@ -1,5 +1,5 @@
-//! Memory of batches that nobody needs any more, for the next ones: new memory is zeroed first and costs a page fault per block,
-//! which for large batches is more than all else that the log does to them.
+//! The memory of a batch, and the pool that recycles it. New memory must be zeroed and costs a page fault for
+//! each block. For a large batch that is more than all other work of the log.
 
 use std::ops::{Deref, DerefMut};
 
@@ -7,20 +7,20 @@ use runtime::{Buffer, BufferMut};
 
 use crate::format::{BLOCK, SegmentHeader, encode_segment_header};
 
-/// What is kept at most, in bytes: as much as a full pipeline of large batches.
-const SPARE_BYTES_MAX: usize = 8 << 20;
-/// How many buffers are kept at most, so that the search for one stays short.
-const SPARE_COUNT_MAX: usize = 16;
+/// The most bytes in the pool: a full pipeline of large batches.
+const POOL_BYTES_MAX: usize = 8 << 20;
+/// The most buffers in the pool, so that the search stays short.
+const POOL_COUNT_MAX: usize = 16;
 
-/// Buffers to be written over. They hold old bytes: whoever takes one leaves none of them between what is written.
+/// Buffers for reuse. They hold stale bytes, so the taker must overwrite all that it uses, padding included.
 #[derive(Default)]
-pub(crate) struct Spare {
+pub(crate) struct BufferPool {
     buffers: Vec<BufferMut>,
     bytes: usize,
 }
 
-impl Spare {
-    /// Memory for at least `bytes` bytes and at most twice as many, holding anything.
+impl BufferPool {
+    /// A buffer of `bytes` to twice that size, with arbitrary content.
     pub(crate) fn take(&mut self, bytes: usize) -> BufferMut {
         let fits = |buffer: &BufferMut| (bytes..=2 * bytes).contains(&buffer.len());
         // The newest is the likeliest to be in the processor's caches.
@@ -34,42 +34,44 @@ impl Spare {
         }
     }
 
-    /// Keeps the memory behind `buffer` if nobody else looks at it and there is room.
-    pub(crate) fn give(&mut self, buffer: Buffer) {
+    /// Keeps the memory of `buffer` if this is its last reference and the pool has room.
+    pub(crate) fn put_if_unique(&mut self, buffer: Buffer) {
         if let Ok(buffer) = buffer.try_unique() {
-            self.give_back(buffer);
+            self.put(buffer);
         }
     }
 
-    /// Keeps `buffer` if there is room.
-    pub(crate) fn give_back(&mut self, buffer: BufferMut) {
-        if self.buffers.len() < SPARE_COUNT_MAX && self.bytes + buffer.len() <= SPARE_BYTES_MAX {
+    /// Keeps `buffer` if the pool has room.
+    pub(crate) fn put(&mut self, buffer: BufferMut) {
+        if self.buffers.len() < POOL_COUNT_MAX && self.bytes + buffer.len() <= POOL_BYTES_MAX {
             self.bytes += buffer.len();
             self.buffers.push(buffer);
         }
     }
 }
 
-/// Where a batch is built, and sent to the disk from. Seen as bytes, it begins where the batch does.
+/// The buffer in which a batch is built and from which it is written. It derefs to the bytes of the batch.
+///
+/// One spare block precedes them, so that a segment's header goes out with its first batch without a copy.
 pub(crate) struct BatchMemory(BufferMut);
 
 impl BatchMemory {
-    /// For a batch of at least `bytes` bytes; holds anything.
-    pub(crate) fn take(bytes: usize, spare: &mut Spare) -> BatchMemory {
-        BatchMemory(spare.take(BLOCK + bytes))
+    /// Memory for at least `bytes` bytes, with arbitrary content.
+    pub(crate) fn take(bytes: usize, pool: &mut BufferPool) -> BatchMemory {
+        BatchMemory(pool.take(BLOCK + bytes))
     }
 
-    /// The same, full of zeros.
+    /// New, zeroed memory for at least `bytes` bytes.
     pub(crate) fn zeroed(bytes: usize) -> BatchMemory {
         BatchMemory(BufferMut::side_by_side(BLOCK + bytes))
     }
 
-    /// What keeping it costs, in bytes.
+    /// The size of the whole allocation.
     pub(crate) fn cost_bytes(&self) -> u64 {
         self.0.len() as u64
     }
 
-    /// Ends writing: the batch, of `bytes` bytes, and what is to be written, which is the batch or, with a `header`, that and the
+    /// Freezes the first `bytes` bytes. Returns the batch, and the data to write: `header`, if any, and the
     /// batch.
     pub(crate) fn freeze(mut self, bytes: usize, header: Option<&SegmentHeader>) -> (Buffer, Buffer) {
         if let Some(header) = header {
@@ -104,28 +106,28 @@ mod tests {
 
     #[test]
     fn memory_comes_back_in_about_the_size_asked_for() {
-        let mut spare = Spare::default();
+        let mut pool = BufferPool::default();
         let buffer = BufferMut::zeroed(3 * 4096).freeze();
         let (view, at) = (buffer.slice(5..9), buffer.as_ptr());
-        spare.give(buffer);
-        assert_ne!(spare.take(3 * 4096).as_ptr(), at, "somebody still reads it");
-        spare.give(view);
-        assert_ne!(spare.take(4096).as_ptr(), at, "three times too large");
-        assert_ne!(spare.take(4 * 4096).as_ptr(), at, "too small");
-        assert_eq!(spare.take(2 * 4096).as_ptr(), at);
+        pool.put_if_unique(buffer);
+        assert_ne!(pool.take(3 * 4096).as_ptr(), at, "somebody still reads it");
+        pool.put_if_unique(view);
+        assert_ne!(pool.take(4096).as_ptr(), at, "three times too large");
+        assert_ne!(pool.take(4 * 4096).as_ptr(), at, "too small");
+        assert_eq!(pool.take(2 * 4096).as_ptr(), at);
     }
 
     #[test]
     fn what_is_kept_is_bounded() {
-        let mut spare = Spare::default();
+        let mut pool = BufferPool::default();
         for _ in 0..100 {
-            spare.give_back(BufferMut::zeroed(1 << 20));
+            pool.put(BufferMut::zeroed(1 << 20));
         }
-        assert_eq!((spare.buffers.len(), spare.bytes), (8, SPARE_BYTES_MAX));
-        let mut spare = Spare::default();
+        assert_eq!((pool.buffers.len(), pool.bytes), (8, POOL_BYTES_MAX));
+        let mut pool = BufferPool::default();
         for _ in 0..100 {
-            spare.give_back(BufferMut::zeroed(1));
+            pool.put(BufferMut::zeroed(1));
         }
-        assert_eq!(spare.buffers.len(), SPARE_COUNT_MAX);
+        assert_eq!(pool.buffers.len(), POOL_COUNT_MAX);
     }
 }

@@ -1,9 +1,12 @@
-//! Checkpoints: after each roll, and when segments are nearly all used, every group's state is written once, so that older
-//! segments are needed for their entries only. A segment without live entries is left out of the table, and free once
-//! the checkpoint is durable: then every recovery finds this checkpoint or a newer one, and none looks for the segment.
+//! Checkpoints: the state of all groups, written after each roll and when segments run short.
 //!
-//! A checkpoint is a run of batches: the first opens with the table of the segments before it, the rows of all groups
-//! follow, the last says that it is complete. It describes exactly what the batches before it make.
+//! Older segments are then needed only for their entries. A segment without live entries is left out of the
+//! checkpoint's table. It is free once the checkpoint is durable, because no recovery looks for it after
+//! that.
+//!
+//! A checkpoint is a series of batches. The first opens with the table of earlier segments, one row for each
+//! group follows, and the last is flagged as the end. It describes exactly the result of the batches before
+//! it.
 
 use bytemuck::Zeroable;
 use raft::{EntryId, GroupId, Time};
@@ -15,45 +18,45 @@ use crate::{
         CheckpointRow, RecordHeader, RecordKind, SegmentRow, batch_flags, hard_state_flags, record_flags,
     },
     index::group::GroupLog,
-    writer::batch::{Builder, Closed, Shape},
+    writer::batch::{BatchBuilder, ClosedBatch, SizeHint},
 };
 
-/// Checkpoint batches are closed at this size: small enough not to hold up the turn's batches behind them.
+/// Checkpoint batches are closed at this size, so that they do not hold up the batches behind them for long.
 const CHECKPOINT_BATCH_BYTES: usize = 256 << 10;
 
-/// Where the current checkpoint is on its way.
+/// The progress of the current checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointState {
-    /// A roll happened: take one between the next two turns.
+    /// A checkpoint is to be taken between the next two turns.
     pub(crate) due: bool,
-    /// One is in the queue, not all of it issued.
+    /// A checkpoint is queued and not completely issued.
     queued: bool,
-    /// The first batch of the one being issued.
+    /// The first batch of the checkpoint being issued.
     begin: BatchSeq,
-    /// When the newest was begun.
+    /// When the newest checkpoint was queued.
     since: Time,
-    /// All issued: first and last batch of the one that is to become durable, and when it was begun.
+    /// The checkpoint that is issued but not durable yet: first batch, last batch, and when it was queued.
     awaited: Option<(BatchSeq, BatchSeq, Time)>,
 }
 
 impl CheckpointState {
-    /// Of a log that was just opened.
+    /// The state of a log that was just opened.
     pub(crate) fn due_now() -> CheckpointState {
         CheckpointState { due: true, ..CheckpointState::default() }
     }
 
-    /// One checkpoint at a time: a roll in the midst of one starts no other, or a checkpoint larger than a segment
-    /// would never end.
+    /// Makes a checkpoint due after a roll, unless one is queued. Otherwise a checkpoint larger than a
+    /// segment would cause the next one, without end.
     pub(crate) fn rolled(&mut self) {
         self.due |= !self.queued;
     }
 
-    /// One more is worth its bytes, unless one is on its way.
-    pub(crate) fn wanted(&mut self) {
+    /// Makes a checkpoint due, unless one is queued or in flight.
+    pub(crate) fn request(&mut self) {
         self.due |= !self.queued && self.awaited.is_none();
     }
 
-    /// A batch was issued.
+    /// Notes the first and the last batch of a checkpoint as they are issued.
     pub(crate) fn issued(&mut self, seq: BatchSeq, flags: u16) {
         if flags & batch_flags::CHECKPOINT_BEGIN != 0 {
             self.begin = seq;
@@ -66,14 +69,14 @@ impl CheckpointState {
 }
 
 impl<D: Disk> Log<D> {
-    /// The state of all groups as batches at the end of the queue.
+    /// Queues the state of all groups as a series of batches.
     pub(crate) fn enqueue_checkpoint(&mut self) {
         self.checkpoint.due = false;
         self.checkpoint.queued = true;
         self.checkpoint.since = self.now;
         let mut builder = self.checkpoint_builder();
         builder.flags |= batch_flags::CHECKPOINT_BEGIN;
-        // Filled when issued, for each batch in the queue may still roll once.
+        // The table is filled when it is issued: each queued batch may still add a segment.
         let rows = self.segments.live_len() + self.queue.len() + 1;
         let table = RecordHeader { kind: RecordKind::SegmentTable.byte(), ..RecordHeader::zeroed() };
         builder.push(table, rows * size_of::<SegmentRow>());
@@ -95,16 +98,16 @@ impl<D: Disk> Log<D> {
         self.stats.checkpoints += 1;
     }
 
-    pub(crate) fn checkpoint_builder(&mut self) -> Builder {
+    pub(crate) fn checkpoint_builder(&mut self) -> BatchBuilder {
         self.building_since = self.now;
-        let mut builder = Builder::new(self.next_seq, Shape::default(), &mut self.spare);
+        let mut builder = BatchBuilder::new(self.next_seq, SizeHint::default(), &mut self.pool);
         builder.flags = batch_flags::CHECKPOINT;
         self.next_seq = BatchSeq(self.next_seq.0 + 1);
         builder
     }
 
-    /// Now that the first batch of a checkpoint has its segment: the ends of all segments before it.
-    pub(crate) fn fill_segment_table(&mut self, closed: &mut Closed) {
+    /// Fills the table of earlier segments, now that the checkpoint's first batch has its segment.
+    pub(crate) fn fill_segment_table(&mut self, closed: &mut ClosedBatch) {
         let rows = self.segments.table(closed.seq);
         let bytes: &[u8] = bytemuck::cast_slice(&rows);
         closed.rewrite_first(|table| {
@@ -115,7 +118,7 @@ impl<D: Disk> Log<D> {
         });
     }
 
-    /// After the durable end moved: a complete checkpoint lets the segments go that it left out.
+    /// Frees the segments that a durable checkpoint left out, and requests another if that would free more.
     pub(crate) fn checkpoint_progress(&mut self) {
         if let Some((begin, end, since)) = self.checkpoint.awaited
             && end <= self.pipeline.durable()
@@ -124,14 +127,14 @@ impl<D: Disk> Log<D> {
             self.stats.checkpointed.add(since, self.now);
             self.segments.checkpointed(begin);
         }
-        self.segments.free();
+        self.segments.free_unused();
         if self.segments.wants_checkpoint() {
-            self.checkpoint.wanted();
+            self.checkpoint.request();
         }
     }
 }
 
-fn encode_row(builder: &mut Builder, group: GroupId, log: &GroupLog, body_bytes: usize) {
+fn encode_row(builder: &mut BatchBuilder, group: GroupId, log: &GroupLog, body_bytes: usize) {
     let hard_state = log.hard_state;
     let snapshot_flag = if log.snapshot.is_some() { record_flags::HAS_SNAPSHOT } else { 0 };
     let header = RecordHeader {

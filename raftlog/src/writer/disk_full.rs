@@ -1,6 +1,8 @@
-//! Writes that a full disk refused. Most file systems have room for whatever is written over a segment, as it was written full of zeros
-//! before; those that write nothing in its old place (btrfs, thin volumes) may not. Such a disk has taken nothing, so the same
-//! write may be repeated until there is room: a batch waits, and entries are refused meanwhile.
+//! Retries writes that a full disk refused.
+//!
+//! Segments are filled with zeros in advance, so most file systems have room to overwrite them. Copy-on-write
+//! storage (btrfs, thin volumes) may not. A refused write has changed nothing, so it is repeated until there
+//! is room. Its batch waits, and new entries are refused meanwhile.
 
 use std::{
     cell::Cell,
@@ -13,85 +15,85 @@ use std::{
 
 use raft::Time;
 
-/// Refused writes are repeated so often.
+/// The time between two retries.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The refused writes of one log.
 #[derive(Default)]
-pub(crate) struct Room {
-    shared: Rc<Shared>,
+pub(crate) struct DiskFull {
+    shared: Rc<RetryState>,
     retry_at: Option<Time>,
-    /// It was said that the disk is full.
-    is_told: bool,
+    /// The full disk has been logged.
+    is_logged: bool,
 }
 
-/// What writes in flight see of it.
+/// The state shared with the writes in flight.
 #[derive(Default)]
-pub(crate) struct Shared {
-    /// Refused, and not taken since.
+pub(crate) struct RetryState {
+    /// The number of writes that were refused and have not succeeded since.
     refused: Cell<u32>,
-    /// Grows whenever all are repeated.
+    /// Incremented to make all refused writes retry.
     round: Cell<u64>,
 }
 
 /// Whether a disk refused a write because it is full.
-pub(crate) fn is_refused(error: &io::Error) -> bool {
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-impl Shared {
-    /// A write was refused: it counts until this is dropped.
-    pub(crate) fn refused(self: &Rc<Self>) -> Refused {
+impl RetryState {
+    /// Counts a refused write until the guard is dropped.
+    pub(crate) fn refused(self: &Rc<Self>) -> RefusedWrite {
         self.refused.set(self.refused.get() + 1);
-        Refused(Rc::clone(self))
+        RefusedWrite(Rc::clone(self))
     }
 
-    /// Waits for the time to repeat a refused write. Nobody is woken: the log asks in each of its turns.
+    /// Waits for the next retry. Uses no waker: the log polls its writes in every turn.
     pub(crate) async fn wait(&self) {
         let round = self.round.get();
         poll_fn(|_| if self.round.get() == round { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 }
 
-/// A write that was refused, and is not taken yet.
-pub(crate) struct Refused(Rc<Shared>);
+/// The guard of a write that was refused and has not succeeded yet.
+pub(crate) struct RefusedWrite(Rc<RetryState>);
 
-impl Drop for Refused {
+impl Drop for RefusedWrite {
     fn drop(&mut self) {
         self.0.refused.set(self.0.refused.get() - 1);
     }
 }
 
-impl Room {
-    pub(crate) fn shared(&self) -> Rc<Shared> {
+impl DiskFull {
+    pub(crate) fn shared(&self) -> Rc<RetryState> {
         Rc::clone(&self.shared)
     }
 
-    /// Whether some write is refused and not taken yet.
-    pub(crate) fn is_short(&self) -> bool {
+    /// Whether a refused write is waiting.
+    pub(crate) fn has_refused_writes(&self) -> bool {
         self.shared.refused.get() > 0
     }
 
-    /// When refused writes are repeated.
+    /// The time of the next retry.
     pub(crate) fn retry_at(&self) -> Option<Time> {
         self.retry_at
     }
 
-    /// The time is `now`: those that wait go on if it is time. Called before they are looked at.
-    pub(crate) fn pass(&mut self, now: Time) {
+    /// Lets the refused writes retry if it is time. Call it before polling them.
+    pub(crate) fn retry_if_due(&mut self, now: Time) {
         if self.retry_at.take_if(|at| now >= *at).is_some() {
             self.shared.round.set(self.shared.round.get() + 1);
         }
     }
 
-    /// After they were looked at.
-    pub(crate) fn look(&mut self, now: Time) {
-        if self.is_short() && self.retry_at.is_none() {
+    /// Schedules the next retry, and logs a change of state. Call it after polling the writes.
+    pub(crate) fn schedule_retry(&mut self, now: Time) {
+        if self.has_refused_writes() && self.retry_at.is_none() {
             self.retry_at = Some(now + RETRY_AFTER);
         }
-        if self.is_short() != self.is_told {
-            self.is_told = self.is_short();
-            match self.is_told {
+        if self.has_refused_writes() != self.is_logged {
+            self.is_logged = self.has_refused_writes();
+            match self.is_logged {
                 true => tracing::warn!("the disk is full: the log's writes are repeated until there is room"),
                 false => tracing::info!("the disk has room again: the log goes on"),
             }

@@ -1,4 +1,5 @@
-//! From a complete batch to a write in flight: its place, its header, and the roll to the next segment.
+//! Turns a closed batch into a write in flight: gives it an offset and a header, and rolls to the next
+//! segment.
 
 use std::{path::PathBuf, task::Context};
 
@@ -15,27 +16,27 @@ use crate::{
     index::records::Record,
     log::BATCH_BYTES_SOFT,
     writer::{
-        batch::{Builder, Closed, Shape},
-        segments::{End, Segment},
+        batch::{BatchBuilder, ClosedBatch, SizeHint},
+        segments::{Segment, SegmentEnd},
     },
 };
 
-/// A complete batch that waits for a place in the pipeline or for a segment.
-pub(crate) struct Waiting {
-    pub(crate) closed: Closed,
-    /// When it was begun.
+/// A closed batch that waits for the pipeline or for a segment.
+pub(crate) struct QueuedBatch {
+    pub(crate) closed: ClosedBatch,
+    /// When the batch was opened.
     since: Time,
 }
 
 impl<D: Disk> Log<D> {
-    /// Issues what can be issued: closed batches in order, then the one being built if its turn has ended.
+    /// Issues as much as possible: queued batches in order, then the open batch if its turn has ended.
     pub(crate) fn pump(&mut self, context: &mut Context<'_>) {
         self.issue(context);
         let grown = self.building.as_ref().is_some_and(|builder| builder.bytes() >= BATCH_BYTES_SOFT);
         if grown || self.checkpoint.due {
             self.close_submitted();
             self.take_checkpoint();
-            // With nothing in flight nobody would come back for what was closed just now.
+            // With no write in flight, no completion would come to issue the batches just closed.
             self.issue(context);
         }
     }
@@ -51,22 +52,22 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Between two turns: the batch being built is complete.
+    /// Closes the open batch if its turn has ended.
     fn close_submitted(&mut self) {
         if self.building.as_ref().is_some_and(|builder| builder.submitted) {
             self.close_building();
         }
     }
 
-    /// Between two batches, when the groups are exactly what the batches so far make them: a checkpoint that is due is taken once it
-    /// is listed what lives in the segments before it.
+    /// Queues a due checkpoint once its segment indexes are built. No batch may be open: the groups must be
+    /// exactly what the closed batches make them.
     fn take_checkpoint(&mut self) {
-        if self.checkpoint.due && self.building.is_none() && self.list_on(self.options.looks_per_turn) {
+        if self.checkpoint.due && self.building.is_none() && self.build_indexes(self.options.looks_per_turn) {
             self.enqueue_checkpoint();
         }
     }
 
-    /// Hands the oldest complete batch to the disk. False if it needs a segment and none is ready.
+    /// Issues the oldest queued batch. Returns false if it needs a new segment and none is ready.
     fn issue_front(&mut self, context: &mut Context<'_>) -> bool {
         let Some(front) = self.queue.front() else { return false };
         let (bytes, first_seq) = (front.closed.bytes() as u64, front.closed.seq);
@@ -79,7 +80,7 @@ impl<D: Disk> Log<D> {
         } else {
             None
         };
-        let Waiting { mut closed, since } = self.queue.pop_front().expect("seen above");
+        let QueuedBatch { mut closed, since } = self.queue.pop_front().expect("seen above");
         self.stats.waited.add(since, self.now);
         self.queued_bytes -= bytes;
         if closed.flags & batch_flags::CHECKPOINT_BEGIN != 0 {
@@ -122,18 +123,18 @@ impl<D: Disk> Log<D> {
             created_us: now.0,
             ..SegmentHeader::new(self.identity)
         };
-        let end = End { offset: BLOCK_U64, last_seq: previous_last.0, chain };
-        self.segments.note_deaths();
+        let end = SegmentEnd { offset: BLOCK_U64, last_seq: previous_last.0, chain };
+        self.segments.mark_settled();
         self.segments.push_live(Segment::new(seq, slot, salt, first_batch, end));
         self.checkpoint.rolled();
         self.stats.rolls += 1;
         Some(header)
     }
 
-    /// Gives a batch its place and header and starts its write.
+    /// Gives a batch its offset and header, caches it, and starts its write.
     fn write(
         &mut self,
-        mut closed: Closed,
+        mut closed: ClosedBatch,
         segment_header: Option<SegmentHeader>,
         context: &mut Context<'_>,
     ) {
@@ -159,13 +160,13 @@ impl<D: Disk> Log<D> {
         segment.last_batch_seq = closed.seq;
         segment.set_block(closed.seq, block);
         let file = segment.slot.file.clone();
-        let holds = self.place_records(&closed);
+        let last_entries = self.count_records(&closed);
         let cost = closed.buffer.cost_bytes();
         let write_offset = if segment_header.is_some() { 0 } else { offset };
         let (batch, data) = closed.buffer.freeze(bytes, segment_header.as_ref());
-        self.cache.insert(closed.seq, batch, cost, holds);
+        self.cache.insert(closed.seq, batch, cost, last_entries);
         self.issued = closed.seq;
-        self.note_index(closed.seq, closed.flags, (block, block_of(bytes as u64)));
+        self.locate_index(closed.seq, closed.flags, (block, block_of(bytes as u64)));
         if closed.flags & batch_flags::SEAL != 0 {
             self.sealed = closed.seq;
         }
@@ -179,10 +180,11 @@ impl<D: Disk> Log<D> {
         self.pipeline.start(closed.seq, &file, write_offset, data, self.now, context);
     }
 
-    /// The records of an issued batch count for its segment. Answers the newest entry of each group in it: nothing else is looked up
-    /// of the groups, which are many and far apart.
-    fn place_records(&mut self, closed: &Closed) -> Vec<(GroupId, Index)> {
-        let mut holds: Vec<(GroupId, Index)> = Vec::with_capacity(closed.records.len());
+    /// Adds the records of an issued batch to the live counts of its segment. Returns the last index of each
+    /// ENTRIES record, for the cache. Ordinary records need no lookup of their group, which would miss the
+    /// CPU's cache.
+    fn count_records(&mut self, closed: &ClosedBatch) -> Vec<(GroupId, Index)> {
+        let mut last_entries: Vec<(GroupId, Index)> = Vec::with_capacity(closed.records.len());
         let (mut live, mut live_bytes) = (0, 0);
         let mut has_moved = false;
         for record in &closed.records {
@@ -201,21 +203,22 @@ impl<D: Disk> Log<D> {
             }
             live += 1;
             live_bytes += u64::from(record.body_bytes);
-            holds.push((group, Index(record.first_index + u64::from(record.count) - 1)));
+            last_entries.push((group, Index(record.first_index + u64::from(record.count) - 1)));
         }
-        // A record that died while its batch waited was killed by a batch up to the newest: until that one counts,
-        // it may live again.
+        // A record that died while its batch was queued was killed by the newest batch at the latest. Until
+        // that batch is durable, a crash may bring the record back.
         let newest = BatchSeq(self.next_seq.0 - 1);
-        let (dead, dead_bytes) = self.segments.take_waiting_dead(closed.seq);
+        let (dead, dead_bytes) = self.segments.take_queued_dead(closed.seq);
         let segment = self.segments.active().expect("the batch was just placed in it");
         segment.has_moved |= has_moved;
         segment.live_records += live - dead;
         segment.live_bytes += live_bytes - dead_bytes;
-        segment.dying_since = if dead > 0 { newest } else { segment.dying_since };
-        holds
+        segment.last_killed_by = if dead > 0 { newest } else { segment.last_killed_by };
+        last_entries
     }
 
-    /// The relocated `moved` was issued. Answers what was in its place, if that still lives.
+    /// Points the index at the relocated record `moved`. Returns the record it replaces, if that is still
+    /// live.
     fn move_record(&mut self, group: GroupId, incarnation: u32, moved: Record) -> Option<Record> {
         let log = self.groups.get_mut(group).expect("a group with records is known");
         let before = log.move_to(incarnation, moved);
@@ -225,41 +228,41 @@ impl<D: Disk> Log<D> {
         before
     }
 
-    /// An empty batch whose header vouches for all before it.
+    /// Issues a batch without entries, whose header confirms that all earlier batches are durable.
     pub(crate) fn issue_seal(&mut self, context: &mut Context<'_>) {
         self.enqueue_empty(batch_flags::SEAL);
         self.pump(context);
     }
 
-    /// Puts a batch with nothing in it, but for what is repeated, at the end of the queue.
+    /// Queues a batch that holds only repeated hard states.
     pub(crate) fn enqueue_empty(&mut self, flags: u16) {
         self.building_since = self.now;
-        let mut builder = Builder::new(self.next_seq, Shape::default(), &mut self.spare);
+        let mut builder = BatchBuilder::new(self.next_seq, SizeHint::default(), &mut self.pool);
         self.next_seq = BatchSeq(self.next_seq.0 + 1);
         builder.flags = flags;
-        self.repeat_promises(&mut builder);
-        self.push(builder.close(&mut Shape::default()));
+        self.repeat_hard_states(&mut builder);
+        self.push(builder.close(&mut SizeHint::default()));
     }
 
-    pub(crate) fn enqueue(&mut self, builder: Builder) {
-        let shape = &mut self.shapes[usize::from(builder.begun_idle)];
-        let closed = builder.close(shape);
+    pub(crate) fn enqueue(&mut self, builder: BatchBuilder) {
+        let size_hint = &mut self.size_hints[usize::from(builder.begun_idle)];
+        let closed = builder.close(size_hint);
         self.push(closed);
     }
 
-    fn push(&mut self, closed: Closed) {
+    fn push(&mut self, closed: ClosedBatch) {
         self.queued_bytes += closed.bytes() as u64;
-        self.queue.push_back(Waiting { closed, since: self.building_since });
+        self.queue.push_back(QueuedBatch { closed, since: self.building_since });
     }
 
-    /// Why batches cannot be written that a full disk refused.
-    pub(crate) fn no_room(&self) -> LogError {
+    /// The error for batches that a full disk refused.
+    pub(crate) fn disk_full_error(&self) -> LogError {
         let what = "no space is left on the disk".to_owned();
-        LogError { batch: BatchSeq(self.pipeline.durable().0 + 1), what, ..self.no_segment() }
+        LogError { batch: BatchSeq(self.pipeline.durable().0 + 1), what, ..self.no_segment_error() }
     }
 
-    /// Why batches cannot be written that wait for a segment.
-    pub(crate) fn no_segment(&self) -> LogError {
+    /// The error for batches that wait for a segment.
+    pub(crate) fn no_segment_error(&self) -> LogError {
         let path =
             self.segments.live().next_back().map_or_else(PathBuf::new, |segment| segment.slot.path.clone());
         LogError {
@@ -272,7 +275,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// What the group knows of a relocated record, now that its batch is issued.
+/// The index record for a relocated record of the issued `batch`.
 fn moved_record(header: &RecordHeader, batch: BatchSeq) -> Record {
     Record {
         first: Index(header.first_index),
@@ -291,8 +294,8 @@ fn block_of(offset: u64) -> u32 {
     u32::try_from(offset / BLOCK_U64).expect("segments are below 4 GiB")
 }
 
-/// Differs for every use of every slot: segment numbers are not reused but after a crash that lost their header, and
-/// then the seed differs.
+/// A salt that differs for every use of every slot. A segment number repeats only after a crash lost its
+/// header, and then the seed differs.
 fn salt(seed: u64, segment_seq: u64, boot_epoch: u64) -> u64 {
     // SplitMix64's finaliser: a bijection, so distinct inputs of one seed stay distinct.
     let mut mixed = seed ^ segment_seq.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ boot_epoch.rotate_left(48);

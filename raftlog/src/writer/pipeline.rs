@@ -1,4 +1,4 @@
-//! Batches on their way to the disk: issued in order, finished in any order, durable as a prefix.
+//! The writes in flight. They are issued in order, complete in any order, and become durable as a prefix.
 
 use std::{
     collections::VecDeque,
@@ -16,10 +16,10 @@ use crate::{
     BatchSeq, LogError,
     format::BLOCK,
     measures::WriteTimes,
-    writer::disk_full::{self, Room},
+    writer::disk_full::{self, DiskFull},
 };
 
-/// One durable write that has been started.
+/// A durable write in flight.
 struct Write {
     batch: BatchSeq,
     issued: Time,
@@ -37,16 +37,16 @@ pub(crate) struct Pipeline {
     bytes: u64,
     durable: BatchSeq,
     error: Option<LogError>,
-    /// Those that a full disk refused.
-    pub(crate) room: Room,
-    /// How long they took.
+    pub(crate) disk_full: DiskFull,
     pub(crate) times: WriteTimes,
 }
 
-/// The front of a segment says that it is there, and nothing else does: if the disk lost that write or put it elsewhere, the
-/// file would pass for what it was before, and all that is acknowledged in the segment would be forgotten without a trace. So
-/// it is read back before anything in it counts, once per segment. What is lost further back, later batches tell of.
-async fn check_front<F: runtime::File>(file: &F, written: &[u8]) -> io::Result<()> {
+/// Reads a new segment's header back, before any batch in the segment counts as durable.
+///
+/// The header is the only sign that the segment exists. If the disk lost or misplaced that write, the file
+/// would pass for its earlier use, and acknowledged batches would vanish unnoticed. Other lost writes are
+/// revealed by later batches.
+async fn verify_segment_header<F: runtime::File>(file: &F, written: &[u8]) -> io::Result<()> {
     let front = file.read_at(0, BLOCK).await?;
     if front[..] == written[..BLOCK] {
         return Ok(());
@@ -68,7 +68,7 @@ impl Pipeline {
         self.bytes
     }
 
-    /// Everything up to here is on the disk.
+    /// The newest batch that is durable together with all earlier ones.
     pub(crate) fn durable(&self) -> BatchSeq {
         self.durable
     }
@@ -77,7 +77,7 @@ impl Pipeline {
         self.error.as_ref()
     }
 
-    /// Starts writing `data` as batch `batch`; it is in the ring when this returns.
+    /// Starts writing `data` as batch `batch`. The write is in the ring when this returns.
     pub(crate) fn start<F: runtime::File>(
         &mut self,
         batch: BatchSeq,
@@ -89,36 +89,36 @@ impl Pipeline {
     ) {
         let bytes = data.len() as u64;
         let path = file.map_path();
-        let (file, room) = (file.clone(), self.room.shared());
+        let (file, disk_full) = (file.clone(), self.disk_full.shared());
         let future: Pin<Box<dyn Future<Output = io::Result<()>>>> = Box::pin(async move {
             let mut refused = None;
             loop {
                 match file.write_durable(offset, data.clone()).await {
-                    Err(error) if disk_full::is_refused(&error) => {
-                        refused.get_or_insert_with(|| room.refused());
-                        room.wait().await;
+                    Err(error) if disk_full::is_out_of_space(&error) => {
+                        refused.get_or_insert_with(|| disk_full.refused());
+                        disk_full.wait().await;
                     }
                     written => break written?,
                 }
             }
             drop(refused);
             let is_checked = offset == 0 && !runtime::mutant!("log.header_not_read_back");
-            if is_checked { check_front(&file, &data).await } else { Ok(()) }
+            if is_checked { verify_segment_header(&file, &data).await } else { Ok(()) }
         });
         self.bytes += bytes;
         self.writes.push_back(Write { batch, issued: now, bytes, path, offset, future: Some(future) });
         self.poll_one(self.writes.len() - 1, now, context);
-        self.room.look(now);
+        self.disk_full.schedule_retry(now);
         self.advance(now);
     }
 
-    /// Looks at all writes in flight. Errors are for ever.
+    /// Polls all writes in flight. An error is permanent.
     pub(crate) fn poll(&mut self, now: Time, context: &mut Context<'_>) {
-        self.room.pass(now);
+        self.disk_full.retry_if_due(now);
         for at in 0..self.writes.len() {
             self.poll_one(at, now, context);
         }
-        self.room.look(now);
+        self.disk_full.schedule_retry(now);
         self.advance(now);
     }
 
@@ -148,7 +148,7 @@ impl Pipeline {
         }
     }
 
-    /// After an error nothing becomes durable any more: not even writes that succeeded after it.
+    /// Advances the durable batch over the completed prefix. After an error it never advances again.
     fn advance(&mut self, now: Time) {
         if runtime::mutant!("log.durable_out_of_order")
             && let Some(done) = self.writes.iter().rfind(|write| write.future.is_none())

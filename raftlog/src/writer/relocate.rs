@@ -1,9 +1,9 @@
-//! Live entries out of segments that hold few: written once more at the end of the log, so that a segment is never kept for a
-//! handful of entries that nobody snapshots or commits.
+//! Compaction: copies the live entries of sparse segments to the end of the log. So a few entries that are
+//! never snapshotted or committed cannot keep a whole segment in use.
 //!
-//! A relocated record says: these indexes are these entries. It truncates nothing, and stands where it stands in the log:
-//! what truncates its entries later comes after it. Its place counts once its batch is issued; the old one is dead from that
-//! batch on, so its segment stays until a checkpoint after it is durable, like that of truncated entries.
+//! A relocated record truncates nothing: it only gives existing entries a new location. A record that
+//! truncates them later follows it in the log. The index switches to the new location when the batch is
+//! issued. The old segment stays until a later checkpoint is durable, as it does for truncated entries.
 
 use std::{
     collections::VecDeque,
@@ -24,19 +24,19 @@ use crate::{
     writer::segments::Fullness,
 };
 
-/// What one job moves at most, in bytes, or one record: it goes into a batch beside what is proposed meanwhile.
+/// The most bytes that a job moves, unless a single record is larger. They share a batch with new entries.
 const JOB_BYTES: usize = 256 << 10;
 
-/// Reads of a job under way at once: enough that a job of small records takes a few turns, and too few to be in anyone's way.
+/// The most reads of a job in flight: enough to finish in a few turns, too few to disturb other I/O.
 const READS_MAX: usize = 16;
 
-/// After a read that the disk refused another one is tried.
+/// The pause after a failed read.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Consecutive live entries of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Piece {
-    /// Where it stands.
+    /// The segment that holds the record.
     segment: u64,
     group: GroupId,
     incarnation: u32,
@@ -48,45 +48,46 @@ struct Piece {
 type ReadResult = Result<Vec<Buffer>, ReadError>;
 type Read = Pin<Box<dyn Future<Output = ReadResult>>>;
 
-/// A read that was begun.
-enum Reading {
+/// A read that was started.
+enum PendingRead {
     Done(ReadResult),
-    UnderWay(Read),
+    InFlight(Read),
 }
 
-/// Background work that reads what is to be moved: run it at low priority and hand the result to [`Log::relocated`].
+/// Background work that reads the entries to relocate. Run it at low priority and hand the result to
+/// [`Log::relocated`].
 #[must_use = "run it and hand the result to Log::relocated, or nothing will be relocated any more"]
 pub struct RelocationJob {
     pieces: Vec<Piece>,
     reads: Vec<Read>,
 }
 
-/// What became of a [`RelocationJob`].
+/// The result of a [`RelocationJob`].
 #[must_use = "hand it to Log::relocated"]
 pub struct Relocation {
     pieces: Vec<(Piece, Vec<Buffer>)>,
-    /// What could not be read, of whom, and why.
+    /// The read that failed, with its group.
     failure: Option<(GroupId, ReadError)>,
 }
 
 impl RelocationJob {
-    /// Reads and verifies the entries, several records at once: they are small and lie far apart, and one after the other would
-    /// take a turn each, while a busy log begins segment after segment. What cannot be read is in the result: what comes before
-    /// it is moved, and the rest is left where it is.
+    /// Reads and verifies the entries. Stops at the first failure: the records before it are still relocated.
+    ///
+    /// Several records are read at once. At one small read a turn, compaction would fall behind a busy log.
     pub async fn run(self) -> Relocation {
         let mut relocation = Relocation { pieces: Vec::new(), failure: None };
-        let mut coming = self.pieces.into_iter().zip(self.reads);
-        let mut begun = VecDeque::new();
+        let mut unstarted = self.pieces.into_iter().zip(self.reads);
+        let mut started = VecDeque::new();
         loop {
-            while begun.len() < READS_MAX
-                && let Some((piece, read)) = coming.next()
+            while started.len() < READS_MAX
+                && let Some((piece, read)) = unstarted.next()
             {
-                begun.push_back((piece, begin(read).await));
+                started.push_back((piece, start_read(read).await));
             }
-            let Some((piece, reading)) = begun.pop_front() else { return relocation };
+            let Some((piece, reading)) = started.pop_front() else { return relocation };
             let read = match reading {
-                Reading::Done(read) => read,
-                Reading::UnderWay(read) => read.await,
+                PendingRead::Done(read) => read,
+                PendingRead::InFlight(read) => read.await,
             };
             match read {
                 Ok(buffers) => relocation.pieces.push((piece, buffers)),
@@ -99,33 +100,36 @@ impl RelocationJob {
     }
 }
 
-/// Has the disk asked for it.
-async fn begin(mut read: Read) -> Reading {
-    let begun = poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await;
-    match begun {
-        Poll::Ready(done) => Reading::Done(done),
-        Poll::Pending => Reading::UnderWay(read),
+/// Polls `read` once, which submits it to the disk.
+async fn start_read(mut read: Read) -> PendingRead {
+    let started = poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await;
+    match started {
+        Poll::Ready(done) => PendingRead::Done(done),
+        Poll::Pending => PendingRead::InFlight(read),
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// Work that makes room: the segments with the fewest live bytes are emptied, the fuller the log the sooner (`space.rs` has the
-    /// tiers). At most one job is out at a time.
+    /// The next compaction job, if one is due. It empties the sparsest segments; the fuller the log, the more
+    /// of them qualify. At most one job runs at a time.
     pub fn relocation(&mut self) -> Option<RelocationJob> {
-        // Until what was moved last is issued, it still has its old places in the index.
+        // Until the last job's batch is issued, the index still has the old locations.
         let is_out = self.relocating || self.relocated_in > self.issued;
         if is_out || self.pipeline.error().is_some() || self.is_too_busy() || self.now < self.relocation_due {
             return None;
         }
         self.forget_healed();
-        // A job is a small part of a segment, so that it fits what is left of one.
+        // A job is a small part of a segment, so that it fits the rest of the active one.
         let bytes_max = JOB_BYTES.min(usize::try_from(self.options.segment_bytes / 8).unwrap_or(JOB_BYTES));
-        let segments = self.segments.victims(bytes_max as u64, |segment| self.damages.are_in(segment));
+        let segments = self
+            .segments
+            .compaction_candidates(bytes_max as u64, |segment| self.damaged_records.any_in(segment));
         let pieces = self.pieces_in(&segments, bytes_max);
         if pieces.is_empty() {
             return None; // nothing is to be moved
         }
-        let read = |piece: &Piece| self.read_beside(piece.group, piece.first, piece.last, usize::MAX);
+        let read =
+            |piece: &Piece| self.read_for_maintenance(piece.group, piece.first, piece.last, usize::MAX);
         if self.segments.fullness() != Fullness::Short {
             runtime::mark!("log.relocated.early");
         }
@@ -135,26 +139,26 @@ impl<D: Disk> Log<D> {
         Some(RelocationJob { pieces, reads })
     }
 
-    /// A busy log adds a job's bytes to what is under way, and no more: under a load that never ends there is no quiet moment to
-    /// wait for. But nothing is added to what waits for a segment, which would only make that longer, and while segments are short
-    /// what room is left is for what is under way: entries are refused then, so that the log soon is not busy any more.
+    /// Whether compaction must wait. Load alone does not stop it, since load may never pause. It waits while
+    /// batches wait for a segment, and while a busy log is short of segments. The remaining room is then for
+    /// accepted entries; new ones are refused, so the log calms down soon.
     fn is_too_busy(&self) -> bool {
         let is_calm = self.queue.is_empty() && self.has_room();
         let waits_for_segment = !self.queue.is_empty() && self.pipeline.len() < self.options.in_flight_max;
         !is_calm && (waits_for_segment || self.segments.fullness() == Fullness::Short)
     }
 
-    /// The first live records in `segments`, which ascend, as many as a job moves.
+    /// The first live records in the ascending `segments`, up to `bytes_max`, and at least one.
     fn pieces_in(&self, segments: &[u64], bytes_max: usize) -> Vec<Piece> {
         let (mut pieces, mut bytes) = (Vec::new(), 0);
         let newest = segments.last().and_then(|newest| self.segments.get(*newest));
         let Some(newest) = newest.map(|newest| newest.last_batch_seq) else { return pieces };
         for (group, log) in self.groups.iter() {
-            // Records stand in the order of their segments, but for those that were moved: these are in newer ones.
+            // Records are in segment order, except relocated ones, which are in newer segments.
             let here = log.records().take_while(|record| record.moved || record.batch <= newest);
             for record in here {
-                let home = self.segments.home(record.batch);
-                let Some(segment) = home.filter(|segment| segments.binary_search(segment).is_ok()) else {
+                let holder = self.segments.segment_of(record.batch);
+                let Some(segment) = holder.filter(|segment| segments.binary_search(segment).is_ok()) else {
                     continue;
                 };
                 if bytes > 0 && bytes + record.body_bytes as usize > bytes_max {
@@ -174,8 +178,9 @@ impl<D: Disk> Log<D> {
         pieces
     }
 
-    /// Takes the result of a [`RelocationJob`]: what still lives of it is added to the batch being built. What was found damaged is
-    /// the answer, and whose it is: until it is healed its segment is left as it is.
+    /// Takes the result of a [`RelocationJob`], and adds the entries that are still live to the open batch.
+    /// Returns the damage that the job found, with its group. A damaged segment is not compacted until it is
+    /// healed.
     pub fn relocated(&mut self, relocation: Relocation) -> Option<(GroupId, ReadError)> {
         self.relocating = false;
         let damage = relocation.failure.and_then(|(group, error)| self.relocation_failed(group, error));
@@ -186,7 +191,7 @@ impl<D: Disk> Log<D> {
                         record.term == piece.term
                             && record.last() == piece.last
                             && record.first.max(log.compacted.index.next()) == piece.first
-                            && self.segments.home(record.batch) == Some(piece.segment)
+                            && self.segments.segment_of(record.batch) == Some(piece.segment)
                     })
             };
             if self.groups.get(piece.group).is_some_and(lives) {
@@ -198,7 +203,7 @@ impl<D: Disk> Log<D> {
         damage
     }
 
-    /// Of what could not be read: what is damaged.
+    /// Notes and returns damage. Any other failure delays the next job.
     fn relocation_failed(&mut self, group: GroupId, error: ReadError) -> Option<(GroupId, ReadError)> {
         if let ReadError::Damaged { index, .. } = error {
             runtime::mark!("heal.relocation_finds");

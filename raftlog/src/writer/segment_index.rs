@@ -1,11 +1,10 @@
-//! Indexes of segments: what lives in a segment that is complete is listed in the next checkpoint, so that a start needs to read
-//! the list only. A list that is gone or damaged costs nothing but a walk through its segment.
+//! Segment indexes: the next checkpoint lists the live records of each complete segment, so that a start
+//! reads only that list. A missing or damaged index only costs a walk through its segment.
 //!
-//! Listing what lives in complete segments, some records a turn: a segment may hold hundreds of thousands, and the turn that begins
-//! the next one is not to wait for all of them.
+//! An index is built a few records a turn, because a segment may hold hundreds of thousands.
 //!
-//! A list may be older than the checkpoint it is written with. What died since is listed still, and does no more harm than in a
-//! segment that is walked: what killed it stands behind it in the log, or in the checkpoint.
+//! So an index may be older than its checkpoint, and list records that died since. That is harmless, as in a
+//! walk: the record that killed them follows in the log, or the checkpoint covers it.
 
 use std::collections::VecDeque;
 
@@ -18,42 +17,42 @@ use crate::{
     format::{IndexRow, RecordHeader, RecordKind, batch_flags, encode_index_row},
     index::{group::GroupLog, records::Record},
     writer::{
-        batch::Builder,
-        segments::{Fullness, IndexPlace, Segment},
+        batch::BatchBuilder,
+        segments::{Fullness, IndexLocation, Segment},
     },
 };
 
-/// One record of an index holds about so much: several fit a batch of a checkpoint.
+/// The size of one record of an index. Several fit a checkpoint batch.
 const CHUNK_BYTES: usize = 60 << 10;
-/// What a row takes at most, in bytes.
+/// The largest encoded row.
 const ROW_BYTES_MAX: usize = 1 + 12 * 10;
 
-/// Rows of an index, encoded back to back, and how many.
+/// Rows of an index, encoded back to back.
 #[derive(Debug, Default)]
 pub(crate) struct Chunk {
     pub(crate) count: u32,
     pub(crate) body: Vec<u8>,
 }
 
-/// All that was found in one segment.
+/// The index of one segment.
 #[derive(Debug)]
-pub(crate) struct List {
+pub(crate) struct RowList {
     pub(crate) segment: u64,
-    /// One at least.
+    /// Never empty.
     pub(crate) chunks: Vec<Chunk>,
     previous: IndexRow,
 }
 
-impl List {
-    fn new(segment: u64) -> List {
-        List { segment, chunks: vec![Chunk::default()], previous: IndexRow::default() }
+impl RowList {
+    fn new(segment: u64) -> RowList {
+        RowList { segment, chunks: vec![Chunk::default()], previous: IndexRow::default() }
     }
 
     fn add(&mut self, row: IndexRow, chunk_bytes_max: usize) {
         let newest = self.chunks.last().expect("one at least");
         if newest.body.len() + ROW_BYTES_MAX > chunk_bytes_max {
             self.chunks.push(Chunk::default());
-            self.previous = IndexRow::default(); // each can be read without those before it
+            self.previous = IndexRow::default(); // each chunk decodes on its own
         }
         let newest = self.chunks.last_mut().expect("one at least");
         encode_index_row(&mut newest.body, &self.previous, &row);
@@ -62,93 +61,98 @@ impl List {
     }
 }
 
-/// The lists for the next checkpoint.
+/// Builds the indexes for the next checkpoint.
 #[derive(Debug, Default)]
-pub(crate) struct Listing {
-    /// It was decided which segments are listed: those that were complete by then.
-    begun: bool,
+pub(crate) struct IndexBuilder {
+    /// The segments to index have been chosen: those that were complete at that time.
+    is_started: bool,
     left: VecDeque<u64>,
-    /// The list being made.
-    list: Option<List>,
-    /// Where it goes on: the group, and the first index that it did not look at yet.
+    /// The index being built.
+    list: Option<RowList>,
+    /// Where to go on: the group, and its first entry that was not visited yet.
     next: (GroupId, Index),
-    made: Vec<List>,
+    made: Vec<RowList>,
 }
 
-impl Listing {
-    /// Whether a list is being made: turns are needed for it to go on.
-    pub(crate) fn is_under_way(&self) -> bool {
-        self.begun
+impl IndexBuilder {
+    /// Whether indexes are being built, which takes further turns.
+    pub(crate) fn is_running(&self) -> bool {
+        self.is_started
     }
 
-    /// What was made, in the order of the segments; the next checkpoint has others.
-    pub(crate) fn take(&mut self) -> Vec<List> {
+    /// Takes the finished indexes, in segment order, and resets the builder.
+    pub(crate) fn take(&mut self) -> Vec<RowList> {
         std::mem::take(self).made
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// Goes on listing what lives in segments that have no index, and looks at `looks_max` records and groups. Whether all is listed.
-    pub(crate) fn list_on(&mut self, looks_max: usize) -> bool {
-        // Where room is short it is the checkpoint that makes some: it does not wait.
-        let looks_max = if self.segments.fullness() == Fullness::Short { usize::MAX } else { looks_max };
-        let mut listing = std::mem::take(&mut self.listing);
-        if !listing.begun {
-            listing.begun = true;
-            listing.left = self.segments.unindexed().into();
+    /// Goes on indexing the segments that have no index. Visits at most `budget_max` records and groups.
+    /// Returns whether all indexes are finished.
+    pub(crate) fn build_indexes(&mut self, budget_max: usize) -> bool {
+        // When segments are short, the checkpoint that frees some must not wait.
+        let budget_max = if self.segments.fullness() == Fullness::Short { usize::MAX } else { budget_max };
+        let mut index_builder = std::mem::take(&mut self.index_builder);
+        if !index_builder.is_started {
+            index_builder.is_started = true;
+            index_builder.left = self.segments.unindexed().into();
         }
         let chunk_bytes_max = CHUNK_BYTES.min(self.batch_bytes_max() / 2).max(2 * ROW_BYTES_MAX);
-        let mut looks = looks_max;
-        while looks > 0 {
-            let Some(segment) =
-                listing.list.as_ref().map(|list| list.segment).or_else(|| listing.left.pop_front())
+        let mut budget = budget_max;
+        while budget > 0 {
+            let Some(segment) = index_builder
+                .list
+                .as_ref()
+                .map(|list| list.segment)
+                .or_else(|| index_builder.left.pop_front())
             else {
                 break;
             };
-            let list = listing.list.get_or_insert_with(|| List::new(segment));
+            let list = index_builder.list.get_or_insert_with(|| RowList::new(segment));
             let next = match self.segments.get(segment) {
-                Some(segment) => self.list_groups(segment, listing.next, &mut looks, |row| {
+                Some(segment) => self.list_groups(segment, index_builder.next, &mut budget, |row| {
                     list.add(row, chunk_bytes_max);
                 }),
-                None => None, // all of it died meanwhile
+                None => None, // freed meanwhile
             };
-            listing.next = next.unwrap_or_default();
+            index_builder.next = next.unwrap_or_default();
             if next.is_none() {
-                listing.made.extend(listing.list.take());
+                index_builder.made.extend(index_builder.list.take());
             }
         }
-        let all = listing.list.is_none() && listing.left.is_empty();
-        self.listing = listing;
+        let all = index_builder.list.is_none() && index_builder.left.is_empty();
+        self.index_builder = index_builder;
         all
     }
 
-    /// The rows of what lives in `segment`, by groups, from `next` on; where to go on if there were enough `looks`.
+    /// Adds a row for each live record in `segment`, group by group from `next` on. Returns where to go on if
+    /// the `budget` runs out.
     fn list_groups(
         &self,
         segment: &Segment<D::File>,
         next: (GroupId, Index),
-        looks: &mut usize,
+        budget: &mut usize,
         mut add: impl FnMut(IndexRow),
     ) -> Option<(GroupId, Index)> {
         for (group, log) in self.groups.iter_from(next.0) {
             let from = if group == next.0 && next.1 > Index::ZERO {
                 next.1
             } else {
-                if *looks == 0 {
+                if *budget == 0 {
                     return Some((group, Index::ZERO));
                 }
-                *looks -= 1;
+                *budget -= 1;
                 first_in(log, segment)
             };
             for record in log.records_from(from) {
-                // Behind this one there are only newer ones, but for those that were moved.
+                // All later records are newer, unless relocation changed the order.
                 if record.batch > segment.last_batch_seq && !record.moved && !segment.has_moved {
                     break;
                 }
-                if *looks == 0 {
+                if *budget == 0 {
                     return Some((group, record.first.max(from)));
                 }
-                *looks -= 1;
+                *budget -= 1;
                 if segment.holds(record.batch) {
                     add(self.row(group, log, record));
                 }
@@ -177,38 +181,40 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// An index that the group's first record in `segment` holds, or one before it: of a group with many old records most are not looked at.
+/// An entry at or before the group's first record in `segment`. Starting there skips the group's older
+/// records.
 fn first_in<F>(log: &GroupLog, segment: &Segment<F>) -> Index {
     if segment.has_moved {
-        return Index(1); // it may stand anywhere among the others
+        return Index(1); // a relocated record may be anywhere among the others
     }
-    // Records stand in the order of their batches, but for those that were moved.
+    // Records are in batch order, except relocated ones.
     let is_older = |record: &&Record| !record.moved && record.batch < segment.first_batch();
     log.records().rev().find(is_older).map_or(Index(1), |older| older.last().next())
 }
 
-/// An index on its way to the disk.
+/// An index whose batches are not all issued yet.
 #[derive(Debug)]
-struct Indexing {
-    /// The segment it is of.
+struct QueuedIndex {
+    /// The segment that it describes.
     segment: u64,
-    /// Its batches.
+    /// Its first and last batch.
     first: BatchSeq,
     last: BatchSeq,
-    /// Where the first one stands.
+    /// The segment and block of the first batch, once that is issued.
     at: Option<(u64, u32)>,
 }
 
-/// The indexes on their way, oldest first.
+/// The queued indexes, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Indexings(VecDeque<Indexing>);
+pub(crate) struct QueuedIndexes(VecDeque<QueuedIndex>);
 
 impl<D: Disk> Log<D> {
-    /// Adds the indexes that were made to the checkpoint at the end of the queue, behind `builder`. Answers its last batch.
-    pub(crate) fn enqueue_indexes(&mut self, mut builder: Builder, bytes_max: usize) -> Builder {
-        for list in self.listing.take() {
+    /// Adds the finished indexes to the checkpoint, in batches that follow `builder`. Returns the
+    /// checkpoint's last batch, still open.
+    pub(crate) fn enqueue_indexes(&mut self, mut builder: BatchBuilder, bytes_max: usize) -> BatchBuilder {
+        for list in self.index_builder.take() {
             if self.segments.get(list.segment).is_none_or(|segment| segment.live_records == 0) {
-                continue; // all of it died meanwhile
+                continue; // all its records died meanwhile
             }
             let next = self.checkpoint_builder();
             self.enqueue(std::mem::replace(&mut builder, next));
@@ -226,7 +232,7 @@ impl<D: Disk> Log<D> {
                 };
                 builder.push(header, body.len()).1.copy_from_slice(&body);
             }
-            self.indexings.0.push_back(Indexing {
+            self.queued_indexes.0.push_back(QueuedIndex {
                 segment: list.segment,
                 first,
                 last: builder.seq,
@@ -236,23 +242,23 @@ impl<D: Disk> Log<D> {
         builder
     }
 
-    /// Batch `seq`, which takes `blocks`, was placed at `block` of the active segment: if it ends an index that lies in this segment as a whole, that one
-    /// can be used from now on.
-    pub(crate) fn note_index(&mut self, seq: BatchSeq, flags: u16, (block, blocks): (u32, u32)) {
+    /// Notes that batch `seq` takes `blocks` blocks from `block` of the active segment. If the batch
+    /// completes an index that lies wholly in this segment, later checkpoints refer to that index.
+    pub(crate) fn locate_index(&mut self, seq: BatchSeq, flags: u16, (block, blocks): (u32, u32)) {
         if flags & batch_flags::CHECKPOINT == 0 {
             return;
         }
         let Some(active) = self.segments.active().map(|segment| segment.seq) else { return };
-        let Some(front) = self.indexings.0.front_mut() else { return };
+        let Some(front) = self.queued_indexes.0.front_mut() else { return };
         if front.first == seq {
             front.at = Some((active, block));
         }
         if front.last == seq
-            && let Some(Indexing { segment, first, at, .. }) = self.indexings.0.pop_front()
+            && let Some(QueuedIndex { segment, first, at, .. }) = self.queued_indexes.0.pop_front()
         {
-            let place = at.filter(|(home, _)| *home == active);
-            let place = place.map(|(home, from)| IndexPlace {
-                segment: home,
+            let place = at.filter(|(holder, _)| *holder == active);
+            let place = place.map(|(holder, from)| IndexLocation {
+                segment: holder,
                 batch: first,
                 block: from,
                 blocks: block + blocks - from,

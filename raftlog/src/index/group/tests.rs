@@ -28,7 +28,7 @@ fn an_overlapping_append_drops_exactly_the_suffix() {
     append(&mut log, record(11, 2, 1, 3));
     append(&mut log, record(8, 1, 2, 4));
     assert_eq!(log.last, id(2, 8));
-    assert_eq!(log.gap(), None);
+    assert_eq!(log.missing_range(), None);
     let spans: Vec<_> = log.records().map(|r| (r.first.0, r.last().0, r.cut)).collect();
     assert_eq!(spans, [(1, 5, false), (6, 7, true), (8, 8, false)]);
     assert_eq!(released, [3], "a record that lost only its end is still needed");
@@ -41,7 +41,7 @@ fn compaction_inside_a_record_keeps_it() {
     let mut log = GroupLog::default();
     log.append(0, record(1, 5, 1, 1), &mut |_| {});
     log.compact(id(1, 3), &mut |_| panic!("the record still holds live entries"));
-    assert_eq!((log.compacted, log.last, log.gap()), (id(1, 3), id(1, 5), None));
+    assert_eq!((log.compacted, log.last, log.missing_range()), (id(1, 3), id(1, 5), None));
     assert_eq!(log.runs(), [TermRun { first: Index(4), term: Term(1) }]);
     log.compact(id(1, 2), &mut |_| panic!("never backwards"));
     assert_eq!(log.compacted, id(1, 3));
@@ -90,7 +90,7 @@ fn a_checkpoint_clips_what_lies_outside() {
     log.append(1, record(1, 5, 1, 1), &mut |_| {});
     log.append(1, record(8, 5, 1, 2), &mut |_| {});
     log.clip(1, id(1, 7), id(1, 10));
-    assert_eq!((log.gap(), log.last), (None, id(1, 10)));
+    assert_eq!((log.missing_range(), log.last), (None, id(1, 10)));
     log.clip(2, EntryId::ZERO, EntryId::ZERO);
     assert_eq!(log.records().count(), 0, "another incarnation's entries are nobody's");
 }
@@ -120,13 +120,13 @@ fn what_was_relocated_is_put_in_its_place() {
     let mut log = GroupLog::default();
     let none = std::iter::empty;
     log.append(1, record(6, 5, 1, 2), &mut |_| {});
-    log.put_back(1, moved(1, 5, 1, 7), none());
-    assert_eq!((spans(&log), log.last, log.gap()), (vec![(1, 5, 7), (6, 10, 2)], id(1, 10), None));
-    log.put_back(1, moved(6, 5, 1, 8), none());
+    log.replay_relocated(1, moved(1, 5, 1, 7), none());
+    assert_eq!((spans(&log), log.last, log.missing_range()), (vec![(1, 5, 7), (6, 10, 2)], id(1, 10), None));
+    log.replay_relocated(1, moved(6, 5, 1, 8), none());
     assert_eq!(spans(&log), [(1, 5, 7), (6, 10, 8)], "the older place of the same");
     log.append(1, record(8, 1, 2, 9), &mut |_| {});
     assert_eq!((spans(&log), log.last), (vec![(1, 5, 7), (6, 7, 8), (8, 8, 9)], id(2, 8)));
-    log.put_back(0, moved(1, 1, 1, 10), none());
+    log.replay_relocated(0, moved(1, 1, 1, 10), none());
     assert_eq!(log.records().count(), 3, "of an incarnation before");
 }
 
@@ -134,13 +134,13 @@ fn what_was_relocated_is_put_in_its_place() {
 fn what_it_overlaps_is_dead_with_all_behind_it() {
     let mut log = GroupLog::default();
     log.append(1, record(4, 20, 1, 1), &mut |_| {});
-    log.put_back(1, moved(6, 4, 2, 7), std::iter::empty());
+    log.replay_relocated(1, moved(6, 4, 2, 7), std::iter::empty());
     assert_eq!((spans(&log), log.last), (vec![(4, 5, 1), (6, 9, 7)], id(2, 9)));
-    log.put_back(1, moved(4, 1, 1, 8), std::iter::empty());
+    log.replay_relocated(1, moved(4, 1, 1, 8), std::iter::empty());
     assert_eq!(spans(&log), [(4, 5, 1), (6, 9, 7)], "more of the same was there");
     let config = |index| (Index(index), Rc::from(&b"c"[..]));
     log.memberships = vec![config(5), config(7), config(9)];
-    log.put_back(1, moved(6, 4, 2, 9), [config(6), config(8)].into_iter());
+    log.replay_relocated(1, moved(6, 4, 2, 9), [config(6), config(8)].into_iter());
     assert_eq!(log.memberships.iter().map(|(index, _)| index.0).collect::<Vec<_>>(), [5, 6, 8]);
 }
 
@@ -151,10 +151,10 @@ fn configurations_die_with_the_records_that_what_was_relocated_replaces() {
     let mut log = GroupLog::default();
     log.append(1, record(4, 20, 1, 1), &mut |_| {});
     log.memberships = vec![config(5), config(12)];
-    log.put_back(1, moved(6, 4, 2, 7), std::iter::empty());
+    log.replay_relocated(1, moved(6, 4, 2, 7), std::iter::empty());
     assert_eq!((kept(&log), log.last), (vec![5], id(2, 9)), "12 was cut off with the end of its record");
     log.memberships.push(config(9));
-    log.put_back(1, moved(6, 2, 3, 8), std::iter::empty());
+    log.replay_relocated(1, moved(6, 2, 3, 8), std::iter::empty());
     assert_eq!((kept(&log), log.last), (vec![5], id(3, 7)), "9 went with its whole record");
 }
 
@@ -171,7 +171,7 @@ fn a_relocated_record_takes_the_place_of_what_still_lives() {
     assert!(log.records().next().unwrap().cut, "its body holds more");
     log.compact(id(1, 2), &mut |_| {});
     assert_eq!(log.move_to(1, moved(3, 1, 1, 10)).map(|before| before.batch), Some(BatchSeq(9)));
-    assert_eq!((spans(&log), log.gap()), (vec![(3, 3, 10), (4, 4, 3)], None));
+    assert_eq!((spans(&log), log.missing_range()), (vec![(3, 3, 10), (4, 4, 3)], None));
     assert_eq!(log.move_to(1, moved(3, 1, 1, 10)), None, "twice in one batch");
     assert_eq!(log.move_to(2, moved(3, 1, 1, 11)), None, "of another incarnation");
 }
@@ -199,10 +199,10 @@ fn a_gap_is_named() {
     let mut log = GroupLog::default();
     log.append(0, record(1, 2, 1, 1), &mut |_| {});
     log.append(0, record(5, 2, 1, 1), &mut |_| {});
-    assert_eq!(log.gap(), Some((Index(3), Index(4))));
+    assert_eq!(log.missing_range(), Some((Index(3), Index(4))));
     log.last = id(1, 9);
     log.compact(id(1, 4), &mut |_| {});
-    assert_eq!(log.gap(), Some((Index(7), Index(9))));
+    assert_eq!(log.missing_range(), Some((Index(7), Index(9))));
 }
 
 #[test]
@@ -211,12 +211,12 @@ fn entries_are_needed_until_they_are_applied_and_every_peer_has_them() {
     log.append(1, record(1, 10, 1, 1), &mut |_| {});
     let needs = |log: &GroupLog| [3, 5, 8, 9, 12].map(|index| log.need(Index(index)));
     log.set_needs(Index(8), Index(3));
-    assert_eq!(needs(&log), [Need::Nobody, Need::Send, Need::Send, Need::Apply, Need::Apply]);
+    assert_eq!(needs(&log), [Need::Nothing, Need::Send, Need::Send, Need::Apply, Need::Apply]);
     log.set_needs(Index(8), Index(u64::MAX));
-    assert_eq!(needs(&log), [Need::Nobody, Need::Nobody, Need::Nobody, Need::Apply, Need::Apply]);
+    assert_eq!(needs(&log), [Need::Nothing, Need::Nothing, Need::Nothing, Need::Apply, Need::Apply]);
     log.set_needs(Index(8), Index(3));
     log.truncate(Index(6), &mut |_| {});
-    assert_eq!(needs(&log), [Need::Nobody, Need::Send, Need::Send, Need::Send, Need::Send]);
+    assert_eq!(needs(&log), [Need::Nothing, Need::Send, Need::Send, Need::Send, Need::Send]);
     log.compact(id(1, 5), &mut |_| {});
-    assert_eq!(log.need(Index(3)), Need::Nobody);
+    assert_eq!(log.need(Index(3)), Need::Nothing);
 }

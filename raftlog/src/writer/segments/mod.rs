@@ -1,8 +1,10 @@
-//! The segment files: which are live, which are ready to be written, and when one turns into the other.
+//! The life of a segment file: created, ready, live, and ready again.
 //!
-//! A file is made once, written full of zeros, and from then on only overwritten. A segment is freed when nothing in
-//! it can be needed by a reader or by a recovery; its file waits in `ready` for its next use, which a new salt and a
-//! new number tell from all uses before.
+//! A file is created once, filled with zeros, and from then on only overwritten. A segment is freed when
+//! neither a reader nor a recovery can need it. Its file then waits in `ready`. A new salt and a new number
+//! tell its next use from all earlier ones.
+//!
+//! `map` finds the segment of a batch and counts dead bytes. `space` picks the compaction candidates.
 
 mod map;
 mod space;
@@ -13,7 +15,7 @@ use std::{
     rc::Rc,
 };
 
-use map::{Places, WaitingDead};
+use map::{BatchBlocks, QueuedDeadBytes};
 use raft::Time;
 pub(crate) use space::Fullness;
 
@@ -23,7 +25,7 @@ use crate::{
     options::SEGMENTS_RESERVED,
 };
 
-/// A segment file that holds nothing anyone needs.
+/// A segment file, whatever it holds.
 pub(crate) struct Slot<F> {
     pub(crate) number: u64,
     pub(crate) path: PathBuf,
@@ -31,22 +33,22 @@ pub(crate) struct Slot<F> {
     pub(crate) file_bytes: u64,
 }
 
-/// Where the index of a segment stands.
+/// The location of a segment's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct IndexPlace {
-    /// The segment it stands in.
+pub(crate) struct IndexLocation {
+    /// The segment that holds the index.
     pub(crate) segment: u64,
     /// Its first batch.
     pub(crate) batch: BatchSeq,
-    /// Where that begins, in blocks.
+    /// The block at which the first batch starts.
     pub(crate) block: u32,
-    /// How many blocks it takes.
+    /// The length of the index in blocks.
     pub(crate) blocks: u32,
 }
 
-/// Where a segment ends if batches up to some number count.
+/// The end of a segment: its offset, last batch and chain value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct End {
+pub(crate) struct SegmentEnd {
     pub(crate) offset: u64,
     pub(crate) last_seq: u64,
     pub(crate) chain: u32,
@@ -57,36 +59,37 @@ pub(crate) struct Segment<F> {
     pub(crate) seq: u64,
     pub(crate) slot: Slot<F>,
     pub(crate) salt: u64,
-    /// Where the next batch goes, or would go.
+    /// The offset of the next batch.
     pub(crate) end_offset: u64,
-    /// The newest batch in it, or before it.
+    /// The newest batch in this segment. In an empty segment, the last batch before it.
     pub(crate) last_batch_seq: BatchSeq,
     /// The chain value after that batch.
     pub(crate) chain: u32,
-    /// Records in it that an index points to.
+    /// The number of records that the index points to.
     pub(crate) live_records: u64,
-    /// What their bodies take.
+    /// The size of their bodies.
     pub(crate) live_bytes: u64,
-    /// What they took at the last roll; no bound before it saw one.
+    /// `live_bytes` at the last roll; `u64::MAX` before the first.
     live_bytes_before: u64,
-    /// Little died in it while the last whole segment was written.
+    /// Few of its bytes died while the last whole segment was written.
     is_settled: bool,
-    /// The batch that killed the newest of its dead records: a recovery up to before it would revive them.
-    pub(crate) dying_since: BatchSeq,
-    /// The first batch of the checkpoint whose table left it out. Once that is durable no recovery looks here.
+    /// The newest batch that killed one of its records. A recovery that ends before it brings the record
+    /// back.
+    pub(crate) last_killed_by: BatchSeq,
+    /// The first batch of the checkpoint that left this segment out. Once that checkpoint is durable, no
+    /// recovery looks here.
     pub(crate) left_out_by: Option<BatchSeq>,
     /// Entries were relocated into it.
     pub(crate) has_moved: bool,
-    /// Where it is listed what lives in it.
-    pub(crate) index: Option<IndexPlace>,
-    places: Places,
-    /// Cloned by readers; while there is more than one, the bytes must stay.
+    pub(crate) index: Option<IndexLocation>,
+    batch_blocks: BatchBlocks,
+    /// Cloned by readers. The segment is not reused while a clone exists.
     pub(crate) pin: Rc<()>,
 }
 
 impl<F> Segment<F> {
-    /// The use `seq` of `slot`, which begins with batch `first` and is written up to `end`.
-    pub(crate) fn new(seq: u64, slot: Slot<F>, salt: u64, first: BatchSeq, end: End) -> Segment<F> {
+    /// Segment `seq` in `slot`, which starts with batch `first` and is written up to `end`.
+    pub(crate) fn new(seq: u64, slot: Slot<F>, salt: u64, first: BatchSeq, end: SegmentEnd) -> Segment<F> {
         Segment {
             seq,
             slot,
@@ -98,18 +101,18 @@ impl<F> Segment<F> {
             live_bytes: 0,
             live_bytes_before: u64::MAX,
             is_settled: false,
-            dying_since: BatchSeq(0),
+            last_killed_by: BatchSeq(0),
             left_out_by: None,
             has_moved: false,
             index: None,
-            places: Places::new(first),
+            batch_blocks: BatchBlocks::new(first),
             pin: Rc::new(()),
         }
     }
 
-    /// No entry in it lives once the batches before `before` count.
+    /// Whether the batches before `before` have killed all its entries.
     fn is_dead(&self, before: BatchSeq) -> bool {
-        self.live_records == 0 && self.dying_since < before
+        self.live_records == 0 && self.last_killed_by < before
     }
 
     fn room(&self) -> u64 {
@@ -119,11 +122,11 @@ impl<F> Segment<F> {
 
 /// All segment files of a log.
 pub(crate) struct Segments<F> {
-    /// By number; the newest is the one written to.
+    /// By segment number. The newest is the active one.
     live: BTreeMap<u64, Segment<F>>,
-    /// The first batch of each, ascending, with its number.
-    homes: Vec<(BatchSeq, u64)>,
-    waiting_dead: WaitingDead,
+    /// The first batch and the number of each live segment, ascending.
+    segment_map: Vec<(BatchSeq, u64)>,
+    queued_dead: QueuedDeadBytes,
     ready: VecDeque<Slot<F>>,
     pub(crate) segment_bytes: u64,
     slots_max: usize,
@@ -131,16 +134,16 @@ pub(crate) struct Segments<F> {
     next_slot: u64,
     /// Above every number ever seen on disk, also in segments that a recovery dropped.
     next_seq: u64,
-    /// The newest segment is of an earlier start: nothing is appended to it.
+    /// The newest segment takes no more batches: it is from an earlier start, or the log is closing.
     closed: bool,
-    /// A job that makes a file is out.
+    /// A [`SegmentJob`] is running.
     preparing: bool,
-    /// Making files failed lately: not before this moment again.
+    /// The earliest time for the next job, after one failed.
     retry_at: Time,
     failed: bool,
-    /// Segments left out by checkpoints up to the one that begins with this batch can be freed.
+    /// The first batch of the newest durable checkpoint.
     checkpointed: BatchSeq,
-    /// Some segment may be free that is not in `ready`.
+    /// A live segment may be ready to be freed.
     stale: bool,
     /// Segments that became free since the start.
     freed: u64,
@@ -161,8 +164,8 @@ impl<F: runtime::File> Segments<F> {
     pub(crate) fn new(options: &Options) -> Segments<F> {
         Segments {
             live: BTreeMap::new(),
-            homes: Vec::new(),
-            waiting_dead: WaitingDead::new(),
+            segment_map: Vec::new(),
+            queued_dead: QueuedDeadBytes::new(),
             ready: VecDeque::new(),
             segment_bytes: options.segment_bytes,
             slots_max: options.slots_max(),
@@ -208,35 +211,35 @@ impl<F: runtime::File> Segments<F> {
         self.ready.len()
     }
 
-    /// What the bodies of live records take.
+    /// The size of the bodies of all live records.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.live.values().map(|segment| segment.live_bytes).sum()
     }
 
-    /// What all files take.
+    /// The size of all files.
     pub(crate) fn file_bytes(&self) -> u64 {
         let live = self.live.values().map(|segment| segment.slot.file_bytes);
         live.chain(self.ready.iter().map(|slot| slot.file_bytes)).sum()
     }
 
-    /// Whether a batch of `bytes` fits behind what was written last.
+    /// Whether the active segment has room for a batch of `bytes`.
     pub(crate) fn fits(&self, bytes: u64) -> bool {
         !self.closed && self.live.values().next_back().is_some_and(|segment| segment.room() >= bytes)
     }
 
-    /// The next batch goes to a new segment, whatever room there is.
+    /// Makes the next batch start a new segment.
     pub(crate) fn close_active(&mut self) {
         self.closed = true;
     }
 
-    /// Starts a segment in a ready slot.
+    /// Adds `segment` as the active one.
     pub(crate) fn push_live(&mut self, segment: Segment<F>) {
         let newest = self.live.last_key_value().map_or(0, |(seq, _)| *seq);
         assert!(segment.seq > newest, "segment numbers only grow");
         self.next_seq = self.next_seq.max(segment.seq + 1);
         self.closed = false;
-        self.homes.push((segment.first_batch(), segment.seq));
-        debug_assert!(self.homes.is_sorted(), "batches and segments are numbered in one order");
+        self.segment_map.push((segment.first_batch(), segment.seq));
+        debug_assert!(self.segment_map.is_sorted(), "batches and segments are numbered in one order");
         self.live.insert(segment.seq, segment);
     }
 
@@ -251,7 +254,7 @@ impl<F: runtime::File> Segments<F> {
         self.ready.push_back(slot);
     }
 
-    /// Slot numbers from `slot` and segment numbers from `seq` on are free.
+    /// Sets the next unused slot number and segment number.
     pub(crate) fn set_next(&mut self, slot: u64, seq: u64) {
         self.next_slot = slot;
         self.next_seq = seq;
@@ -265,14 +268,15 @@ impl<F: runtime::File> Segments<F> {
         self.next_seq
     }
 
-    /// The checkpoint that begins with batch `begin` is durable.
+    /// Notes that the checkpoint that starts with batch `begin` is durable.
     pub(crate) fn checkpointed(&mut self, begin: BatchSeq) {
         self.checkpointed = begin;
         self.stale = true;
     }
 
-    /// Frees what nobody needs: left out of a durable checkpoint, and no reader in it.
-    pub(crate) fn free(&mut self) {
+    /// Frees the segments that a durable checkpoint left out and no reader pins. Their files are reused. A
+    /// file of another size than `segment_bytes` stays unused until the next start deletes it.
+    pub(crate) fn free_unused(&mut self) {
         let early = runtime::mutant!("log.segment_reused_early");
         if !self.stale && !early {
             return;
@@ -295,7 +299,7 @@ impl<F: runtime::File> Segments<F> {
         self.freed += free.len() as u64;
         for seq in free {
             let segment = self.live.remove(&seq).expect("listed above");
-            self.homes.retain(|(_, home)| *home != seq);
+            self.segment_map.retain(|(_, other)| *other != seq);
             if segment.slot.file_bytes == self.segment_bytes {
                 self.ready.push_back(segment.slot);
             }
@@ -312,7 +316,7 @@ impl<F: runtime::File> Segments<F> {
 
     /// Whether entries must stop so that votes and snapshots can go on.
     pub(crate) fn is_full(&self) -> bool {
-        // After a failure it is not known that the next one succeeds: what is kept back would be used up try by try.
+        // After a failure the running job does not count: each retry would use up more of the reserve.
         let coming = self.preparing && !self.failed;
         self.ready.len() + usize::from(coming) + self.may_grow() <= SEGMENTS_RESERVED
     }
@@ -322,10 +326,10 @@ impl<F: runtime::File> Segments<F> {
         self.failed
     }
 
-    /// Work that keeps `segments_ready` slots prepared; at most one job is out at a time.
-    pub(crate) fn wanted(&mut self, dir: &Path, now: Time) -> Option<SegmentJob> {
-        // After a failure one more is made even if those that were freed meanwhile would do: until it is known that there
-        // is room the log counts as full.
+    /// The job that keeps `segments_ready` slots prepared. At most one runs at a time.
+    pub(crate) fn next_job(&mut self, dir: &Path, now: Time) -> Option<SegmentJob> {
+        // After a failure, create a file even if enough were freed meanwhile. The log counts as full until a
+        // job succeeds.
         let enough = self.ready.len() >= self.ready_wanted
             && (!self.failed || runtime::mutant!("log.full_for_ever"))
             || self.slots() >= self.slots_max;
@@ -338,7 +342,7 @@ impl<F: runtime::File> Segments<F> {
         Some(SegmentJob::new(dir, number, self.segment_bytes))
     }
 
-    /// Takes a finished job.
+    /// Takes the result of a job.
     pub(crate) fn prepared(&mut self, prepared: PreparedSegment<F>, now: Time) {
         self.preparing = false;
         self.failed = prepared.result.is_err();
@@ -351,28 +355,30 @@ impl<F: runtime::File> Segments<F> {
         }
     }
 
-    /// Complete segments in which something lives and that have no index.
+    /// The complete segments that have live records and no index.
     pub(crate) fn unindexed(&self) -> Vec<u64> {
         let active = self.live.last_key_value().map_or(0, |(seq, _)| *seq);
-        // What was closed is complete, too.
+        // A closed segment is complete too.
         let complete = self.live.values().filter(|segment| segment.seq < active || self.closed);
         let unindexed = complete.filter(|segment| segment.index.is_none() && segment.live_records > 0);
         unindexed.map(|segment| segment.seq).collect()
     }
 
-    /// The rows of the segment table of the checkpoint that begins with batch `begin`, in the active segment: every
-    /// segment before it in which an entry lives. The others are left out and can be freed when it is durable.
+    /// The segment table of the checkpoint that starts with batch `begin`: all segments before the active one
+    /// that have live entries. The others are marked as left out, and are freed when the checkpoint is
+    /// durable.
     pub(crate) fn table(&mut self, begin: BatchSeq) -> Vec<SegmentRow> {
         let active = self.live.last_key_value().map_or(0, |(seq, _)| *seq);
         let is_dead = |segment: &Segment<F>| segment.seq < active && segment.is_dead(begin);
         let dead: Vec<u64> =
             self.live.values().filter(|segment| is_dead(segment)).map(|segment| segment.seq).collect();
-        let homes: BTreeSet<u64> =
+        let kept: BTreeSet<u64> =
             self.live.keys().copied().filter(|seq| dead.binary_search(seq).is_err()).collect();
         let mut rows = Vec::new();
         for (_, segment) in self.live.range_mut(..active) {
-            // What goes takes the indexes in it along: the segments they are of are walked, until the next one lists them again.
-            segment.index = segment.index.filter(|index| homes.contains(&index.segment));
+            // An index is lost with the segment that holds it. Until a checkpoint lists its segment again, a
+            // start walks that segment.
+            segment.index = segment.index.filter(|index| kept.contains(&index.segment));
             if dead.binary_search(&segment.seq).is_ok() {
                 segment.left_out_by.get_or_insert(begin);
                 continue;
@@ -395,7 +401,7 @@ impl<F: runtime::File> Segments<F> {
     }
 }
 
-/// Background work that prepares one segment file: run it at low priority, off the turn, and hand the result back to
+/// Background work that creates one segment file. Run it at low priority and hand the result to
 /// [`Log::prepared`](crate::Log::prepared).
 #[derive(Debug)]
 #[must_use = "run it and hand the result to Log::prepared, or no segment will be prepared any more"]
@@ -405,7 +411,7 @@ pub struct SegmentJob {
     segment_bytes: u64,
 }
 
-/// What became of a [`SegmentJob`].
+/// The result of a [`SegmentJob`].
 #[must_use = "hand it to Log::prepared"]
 pub struct PreparedSegment<F> {
     number: u64,
@@ -413,8 +419,8 @@ pub struct PreparedSegment<F> {
 }
 
 impl SegmentJob {
-    /// Makes the file: written zeros under a temporary name, synced, renamed, the directory synced. Takes as long as
-    /// writing a segment's bytes takes. A failure (a full disk, say) is in the result; the log retries later.
+    /// Creates the file: writes zeros under a temporary name, syncs, renames, and syncs the directory. A
+    /// failure, such as a full disk, is part of the result, and the log retries later.
     pub async fn run<D: runtime::Disk>(self, disk: &D) -> PreparedSegment<D::File> {
         PreparedSegment { number: self.number, result: self.make(disk).await }
     }

@@ -1,43 +1,43 @@
-//! How full the log is, and what is done about it: which segments are emptied, and when one more checkpoint is worth its bytes.
+//! The policy for a filling log: which segments to compact, and when to take an extra checkpoint.
 
 use super::{Segment, Segments};
 use crate::options::SEGMENTS_RESERVED;
 
-/// What a segment takes besides entries, roughly: its header, a small checkpoint and index, whole blocks. Emptying half of one that
-/// is hardly larger would gain nothing.
+/// The approximate size of a segment's header, checkpoint, index and padding. Compacting a segment that is
+/// hardly larger would gain nothing.
 const OVERHEAD_BYTES: u64 = 16 << 10;
 
-/// A log that holds no more than this of its cap, in percent, moves nothing: most of what it holds dies by itself.
+/// Up to this share of its cap the log relocates nothing: most entries die by themselves.
 const HALF_PERCENT: usize = 50;
-/// Beyond this it pays more for a segment.
+/// Above this share, segments with more live bytes are compacted too.
 const FILLING_PERCENT: usize = 70;
-/// Beyond this it moves all that gains something, and takes checkpoints of its own to have what was emptied at once.
+/// Above this share, every segment with a gain is compacted, and extra checkpoints free it at once.
 const CROWDED_PERCENT: usize = 85;
 
-/// What may live of a segment that is emptied, in percent, over half: one byte moved gains nine.
+/// The largest live share of a candidate in a half full log: one byte moved gains nine.
 const HALF_LIVE_PERCENT: u64 = 10;
-/// While it fills: one byte moved gains more than two.
+/// The same in a filling log: one byte moved gains more than two.
 const FILLING_LIVE_PERCENT: u64 = 30;
-/// Crowded or short: one byte moved gains one. Above that each segment gained would cost more than a segment of writes.
+/// The same in a crowded or short log: one byte moved gains one. Beyond that, the writes exceed the gain.
 const CROWDED_LIVE_PERCENT: u64 = 50;
 
-/// How full a log is: what of its cap is in segments in which something lives, or that are written to.
+/// How full a log is, by the share of its cap in segments that are active or have live records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fullness {
-    /// Nothing is done.
+    /// No segment is compacted.
     Roomy,
-    /// Over half: what hardly holds anything is emptied.
+    /// Almost empty segments are compacted.
     Half,
-    /// What is sparse is emptied.
+    /// Sparse segments are compacted.
     Filling,
-    /// All that gains something is.
+    /// All segments with a gain are compacted.
     Crowded,
-    /// No segment can be made any more, and fewer are ready than there should be: entries are about to be refused, or are.
+    /// No file can be added, and too few are ready. Entries are refused, or will be soon.
     Short,
 }
 
 impl Fullness {
-    /// What may live of a segment that is emptied, in percent.
+    /// The largest live share of a compaction candidate, in percent.
     fn live_percent_max(self) -> u64 {
         match self {
             Fullness::Roomy => 0,
@@ -49,13 +49,13 @@ impl Fullness {
 }
 
 impl<F: runtime::File> Segments<F> {
-    /// How full the log is. Segments in which nothing lives do not count: the next checkpoint frees them.
+    /// How full the log is. Segments without live records do not count: the next checkpoint frees them.
     pub(crate) fn fullness(&self) -> Fullness {
         if self.are_short() {
             return Fullness::Short;
         }
         if !self.exceeds(self.live.len(), HALF_PERCENT) {
-            return Fullness::Roomy; // seen without a look at any of them
+            return Fullness::Roomy; // no need to look at each segment
         }
         let active = self.live.last_key_value().map_or(0, |(seq, _)| *seq);
         let holds = |segment: &&Segment<F>| segment.live_records > 0 || segment.seq == active;
@@ -69,32 +69,41 @@ impl<F: runtime::File> Segments<F> {
         tier.map_or(Fullness::Roomy, |(_, fullness)| fullness)
     }
 
-    /// Whether so many segments are more than that share of all there may be.
+    /// Whether `segments` segments are more than `percent` of the cap.
     fn exceeds(&self, segments: usize, percent: usize) -> bool {
         segments * 100 > percent.saturating_mul(self.slots_max)
     }
 
-    /// A segment is about to be begun. Those in which little died while the one before it was written will not be empty soon:
-    /// only these are worth emptying. The others are the old end of a queue, or belong to groups that are compacted one after
-    /// the other, and what is moved out of them would be dead when it arrives. Of what a start found nothing is known: it counts as
-    /// settled for one segment's time, or a log that is restarted again and again would wait until segments are short.
-    pub(crate) fn note_deaths(&mut self) {
+    /// Marks the segments in which little died since the last roll as settled. Called at each roll.
+    ///
+    /// Only settled segments are worth compacting. The others are the tail of a queue, or belong to groups
+    /// that are being snapshotted in turn, so their entries die soon anyway. Recovered segments count as
+    /// settled until the next roll. Otherwise a log that restarts often would compact only when segments are
+    /// short.
+    pub(crate) fn mark_settled(&mut self) {
         for segment in self.live.values_mut() {
             segment.is_settled = self.closed || segment.live_bytes > segment.live_bytes_before / 4 * 3;
             segment.live_bytes_before = segment.live_bytes;
         }
     }
 
-    /// The segments to be emptied: those with the fewest live bytes, as many as have no more than `bytes` together, at least one;
-    /// if it is worth it at this [`Fullness`], and not about to die. While segments are short none if a checkpoint alone frees one,
-    /// but what dies soon is moved too: there may be nothing that kills it before there is room. None if there is no room for that
-    /// but for votes. None that `is_damaged`. Ascending.
-    pub(crate) fn victims(&self, bytes: u64, is_damaged: impl Fn(&Segment<F>) -> bool) -> Vec<u64> {
+    /// The segments to compact, ascending: the sparsest ones with at most `bytes` live bytes together, or the
+    /// sparsest alone if it has more. A candidate is settled, sparse enough for the [`Fullness`], and not
+    /// damaged.
+    ///
+    /// While segments are short, unsettled ones qualify too, since their entries may not die until there is
+    /// room. There are no candidates then if a checkpoint is about to free a segment. Nor are there any if
+    /// the copies would take the room kept for votes.
+    pub(crate) fn compaction_candidates(
+        &self,
+        bytes: u64,
+        is_damaged: impl Fn(&Segment<F>) -> bool,
+    ) -> Vec<u64> {
         let fullness = self.fullness();
         let Some((active, newest)) = self.live.last_key_value() else { return Vec::new() };
-        let spare = newest.slot.file_bytes / 4; // for votes, and for the checkpoint that frees the victim
+        let reserve = newest.slot.file_bytes / 4; // for votes, and for the checkpoint that frees the segment
         let room =
-            newest.room() >= 2 * bytes + spare && !self.closed || self.ready.len() >= SEGMENTS_RESERVED;
+            newest.room() >= 2 * bytes + reserve && !self.closed || self.ready.len() >= SEGMENTS_RESERVED;
         let short = fullness == Fullness::Short;
         let frees = short && self.live.values().any(|segment| segment.left_out_by.is_some());
         if fullness == Fullness::Roomy || !room || frees {
@@ -106,26 +115,26 @@ impl<F: runtime::File> Segments<F> {
             segment.live_records > 0 && is_sparse && (short || segment.is_settled) && !is_damaged(segment)
         };
         let old = self.live.range(..active).map(|(_, segment)| segment).filter(is_worth_it);
-        let mut few: Vec<(u64, u64)> = old.map(|segment| (segment.live_bytes, segment.seq)).collect();
-        few.sort_unstable();
+        let mut sparse: Vec<(u64, u64)> = old.map(|segment| (segment.live_bytes, segment.seq)).collect();
+        sparse.sort_unstable();
         let mut total = 0;
         let fits = |(live_bytes, _): &(u64, u64)| {
             let is_first = total == 0;
             total += live_bytes;
             is_first || total <= bytes
         };
-        let mut victims: Vec<u64> = few.into_iter().take_while(fits).map(|(_, seq)| seq).collect();
-        victims.sort_unstable();
-        victims
+        let mut candidates: Vec<u64> = sparse.into_iter().take_while(fits).map(|(_, seq)| seq).collect();
+        candidates.sort_unstable();
+        candidates
     }
 
-    /// No segment can be made any more, and fewer are ready than there should be.
+    /// Whether no file can be added and too few are ready.
     pub(crate) fn are_short(&self) -> bool {
         self.ready.len() < self.ready_wanted.max(SEGMENTS_RESERVED + 1) && self.may_grow() == 0
     }
 
-    /// One more checkpoint would free segments, and they are wanted before the next roll brings one: every roll uses one segment, and
-    /// its checkpoint frees what was emptied before it, so while there is room for more rolls nothing is gained by another.
+    /// Whether an extra checkpoint would free segments that are needed before the next roll. While there is
+    /// room, the checkpoint of each roll frees them soon enough.
     pub(crate) fn wants_checkpoint(&self) -> bool {
         let wanted = self.are_short() || self.exceeds(self.live.len(), CROWDED_PERCENT);
         let active = self.live.last_key_value().map_or(0, |(seq, _)| *seq);
