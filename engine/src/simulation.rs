@@ -110,9 +110,7 @@ pub struct Node<D: Disk> {
 
 impl<D: Disk> Drop for Node<D> {
     fn drop(&mut self) {
-        if self.is_closing() {
-            runtime::mark!("stop.cut_short");
-        }
+        runtime::mark!("stop.cut_short", self.is_closing());
     }
 }
 

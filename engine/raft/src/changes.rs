@@ -78,10 +78,7 @@ impl Raft {
     /// Draws the consequences for a leader of what has been committed.
     pub(crate) fn follow_configuration(&mut self) {
         let State::Leader(leading) = &self.state else { return };
-        let own = self.log.term_at(self.configs.index) == Some(self.term);
-        if mutant!(LeavesOwnOnly) && !own {
-            return;
-        }
+        mutant!(LeavesOwnOnly if self.log.term_at(self.configs.index) != Some(self.term) => return);
         let committed = self.configs.index <= self.commit || mutant!(LeavesEarly);
         if !committed || !self.commit_is_current(leading) {
             return;

@@ -183,9 +183,7 @@ impl Raft {
             self.owed = Owed::default();
             self.set_leader(None);
             self.forget_floor();
-            if mutant!(LeaseForgottenByTerm) {
-                self.leader_heard = crate::Time(0);
-            }
+            mutant!(LeaseForgottenByTerm => self.leader_heard = crate::Time(0));
         }
     }
 

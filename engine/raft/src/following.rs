@@ -254,10 +254,7 @@ impl Raft {
         {
             return None;
         }
-        if mutant!(ShortAppendTruncates) && append.last < self.log.last().index && append.last > self.commit {
-            self.log.truncate_from(append.last.next());
-            self.durability.truncated(append.last);
-        }
+        mutant!(ShortAppendTruncates => self.truncate_after_short_append(append.last));
         self.accept(append.last, append.prev.index);
         self.commit_accepted(append.commit);
         added.map(|first| Accepted { first, last: append.last })

@@ -44,16 +44,23 @@
 //! ```
 
 /// Whether a known bug is injected here: never, but in the mutant runner.
+/// `mutant!(Name => bug)` and `mutant!(Name if condition => bug)` run `bug` if it is.
 #[cfg(not(feature = "mutants"))]
 macro_rules! mutant {
     ($name:ident) => {
         false
     };
+    ($name:ident $(if $when:expr)? => $bug:expr) => {};
 }
 #[cfg(feature = "mutants")]
 macro_rules! mutant {
     ($name:ident) => {
         $crate::mutant::is($crate::mutant::Mutant::$name)
+    };
+    ($name:ident $(if $when:expr)? => $bug:expr) => {
+        if mutant!($name) $(&& $when)? {
+            $bug;
+        }
     };
 }
 

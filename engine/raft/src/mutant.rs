@@ -4,6 +4,8 @@
 
 use core::cell::Cell;
 
+use crate::{Index, Raft};
+
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
         /// One bug.
@@ -111,4 +113,14 @@ pub fn set(mutant: Option<Mutant>) {
 
 pub(crate) fn is(mutant: Mutant) -> bool {
     ACTIVE.get() == Some(mutant)
+}
+
+impl Raft {
+    /// [`Mutant::ShortAppendTruncates`]: drops the uncommitted entries after an append that ends at `last`.
+    pub(crate) fn truncate_after_short_append(&mut self, last: Index) {
+        if last < self.log.last().index && last > self.commit {
+            self.log.truncate_from(last.next());
+            self.durability.truncated(last);
+        }
+    }
 }

@@ -25,6 +25,13 @@ pub(crate) struct Offer {
     pub(crate) offered: Option<EntryId>,
 }
 
+impl Offer {
+    /// Whether the snapshot at `index` was offered.
+    fn is_at(&self, index: Index) -> bool {
+        self.offered.is_some_and(|id| id.index == index)
+    }
+}
+
 /// The window is kept in about this many heaps of appends, so that it needs little memory; of a window of fewer
 /// appends each is its own heap.
 const HEAPS: u32 = 8;
@@ -242,9 +249,7 @@ impl Progress {
                 self.enter(Flow::Replicate, self.matched.next());
             }
             Flow::Snapshot(ref offer)
-                if self.matched >= compacted
-                    && (!mutant!(SnapshotAcksMustMatch)
-                        || offer.offered.is_some_and(|id| id.index == matched)) =>
+                if self.matched >= compacted && (!mutant!(SnapshotAcksMustMatch) || offer.is_at(matched)) =>
             {
                 self.enter(Flow::Replicate, self.matched.next());
             }

@@ -62,8 +62,8 @@ fn half_value(half: Slots, value: impl Fn(usize) -> u64) -> u64 {
     if let Some(slots) = half.three() {
         // Nearly every group, and this runs for every ack: the middle one of three.
         let [a, b, c] = slots.map(&value);
-        let best = a.max(b).max(c);
-        return if mutant!(CommitsByOne) { best } else { a.min(b).max(a.max(b).min(c)) };
+        mutant!(CommitsByOne => return a.max(b).max(c));
+        return a.min(b).max(a.max(b).min(c));
     }
     let mut values = [0; SLOTS_MAX];
     let mut len = 0;

@@ -151,11 +151,8 @@ impl Raft {
     /// Compares the message's term with ours and does what the difference asks for. False: the
     /// message is dealt with.
     fn meet_term(&mut self, from: NodeId, message: &Message) -> bool {
-        if mutant!(OldAcksCount) && matches!(message.body, Body::AppendAck { .. }) && message.term < self.term
-        {
-            return true;
-        }
         if message.term < self.term {
+            mutant!(OldAcksCount if matches!(message.body, Body::AppendAck { .. }) => return true);
             self.answer_old_term(from, &message.body);
             return false;
         }

@@ -164,9 +164,7 @@ impl Durability {
         self.persisted = self.persisted.min(kept);
         let cuts = &mut self.seldom.get_or_insert_default().cuts;
         cuts.retain(|cut| cut.kept < kept);
-        if mutant!(CutsForgotten) {
-            return;
-        }
+        mutant!(CutsForgotten => return);
         cuts.push(Cut { first_valid_write: self.issued + 1, kept });
     }
 

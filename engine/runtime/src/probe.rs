@@ -7,19 +7,33 @@ use std::cell::Cell;
 #[cfg(feature = "marks")]
 use std::{cell::RefCell, collections::BTreeMap};
 
-/// Notes that this place was reached, under a name that no other place has.
+/// Whether this build counts marks.
+pub const MARKS_ARE_ON: bool = cfg!(feature = "marks");
+
+/// Notes that this place was reached, under a name that no other place has. With a condition: only if that holds.
 #[macro_export]
 macro_rules! mark {
     ($name:literal) => {
         $crate::probe::mark($name)
     };
+    ($name:literal, $when:expr) => {
+        if $crate::probe::MARKS_ARE_ON && $when {
+            $crate::probe::mark($name)
+        }
+    };
 }
 
 /// Whether the bug of this name is injected into this thread: false in every build but the mutant runner's.
+/// `mutant!("name" => bug)` and `mutant!("name" if condition => bug)` run `bug` if it is.
 #[macro_export]
 macro_rules! mutant {
     ($name:literal) => {
         $crate::probe::is_mutant($name)
+    };
+    ($name:literal $(if $when:expr)? => $bug:expr) => {
+        if $crate::probe::is_mutant($name) $(&& $when)? {
+            $bug;
+        }
     };
 }
 

@@ -50,9 +50,7 @@ impl GroupDamage {
             term = before.get(&(group, record.first, record.batch)).copied();
         }
         self.seam = (from > live_from).then_some(from);
-        if self.seam.is_some() {
-            runtime::mark!("log.seam");
-        }
+        runtime::mark!("log.seam", self.seam.is_some());
     }
 
     /// Notes that entries from `first` on are replaced.

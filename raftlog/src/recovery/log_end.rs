@@ -120,9 +120,8 @@ fn sound_bytes(walk: &Walk) -> u64 {
 /// Case 1: finds the end of the newest segment, `top`, and skips gaps of durable batches.
 async fn find_end<F: File>(survey: &mut Survey<F>, top: u64, gaps: &mut Vec<Gap>) -> Result<(), OpenError> {
     survey.load(top).await?;
-    if survey.walk(top).is_closed() {
-        runtime::mark!("log.case1.closed");
-    } else {
+    runtime::mark!("log.case1.closed", survey.walk(top).is_closed());
+    if !survey.walk(top).is_closed() {
         survey.scan_tail(top).await?;
     }
     survey.drop_torn(top);

@@ -72,9 +72,8 @@ impl Replayed {
         for (group, damage) in &self.damaged_groups {
             let log = self.groups.get_mut(group).expect("only known groups are damaged");
             let lost = damage.settle(*group, log, rows);
-            if lost.is_empty() {
-                runtime::mark!("log.group_whole");
-            } else {
+            runtime::mark!("log.group_whole", lost.is_empty());
+            if !lost.is_empty() {
                 runtime::mark!("log.group_lost");
                 self.lost.insert(*group, lost);
             }

@@ -296,9 +296,7 @@ impl Walk {
     /// The batches up to number `limit`.
     pub(crate) fn up_to(&self, limit: u64) -> &[ScannedBatch] {
         let mut count = self.batches.partition_point(|batch| batch.header.batch_seq <= limit);
-        if runtime::mutant!("log.last_batch_dropped") && limit == u64::MAX {
-            count = count.saturating_sub(1);
-        }
+        runtime::mutant!("log.last_batch_dropped" if limit == u64::MAX => count = count.saturating_sub(1));
         &self.batches[..count]
     }
 

@@ -224,9 +224,7 @@ impl<D: Disk> Log<D> {
 
     #[cold]
     fn open_next_batch(&mut self, body_bytes: usize, bytes_max: usize) {
-        if self.building.as_ref().is_some_and(|builder| builder.fits(body_bytes, bytes_max)) {
-            runtime::mark!("log.written_early");
-        }
+        runtime::mark!("log.written_early", self.building.iter().any(|it| it.fits(body_bytes, bytes_max)));
         // At most two rounds: if repeated hard states fill the batch, the next one has none to repeat.
         loop {
             self.close_building();

@@ -222,9 +222,7 @@ impl<D: Disk> Log<D> {
     fn move_record(&mut self, group: GroupId, incarnation: u32, moved: Record) -> Option<Record> {
         let log = self.groups.get_mut(group).expect("a group with records is known");
         let before = log.move_to(incarnation, moved);
-        if before.is_some() {
-            runtime::mark!("log.relocated");
-        }
+        runtime::mark!("log.relocated", before.is_some());
         before
     }
 

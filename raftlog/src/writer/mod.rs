@@ -18,6 +18,8 @@
 //! - `relocate`: copies the live entries out of those candidates.
 //! - `checkpoint`: writes the state of all groups, after which empty segments are reused.
 //! - `segment_index`: lists the live records of complete segments, so that a start need not scan them.
+//!
+//! `mutants` holds seeded bugs, which run only in tests.
 
 mod append;
 pub(crate) mod batch;
@@ -25,6 +27,7 @@ pub(crate) mod buffers;
 pub(crate) mod checkpoint;
 pub(crate) mod disk_full;
 pub(crate) mod issue;
+mod mutants;
 pub(crate) mod pipeline;
 pub(crate) mod relocate;
 pub(crate) mod segment_index;

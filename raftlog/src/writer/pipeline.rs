@@ -20,22 +20,22 @@ use crate::{
 };
 
 /// A durable write in flight.
-struct Write {
-    batch: BatchSeq,
+pub(super) struct Write {
+    pub(super) batch: BatchSeq,
     issued: Time,
     bytes: u64,
     path: PathBuf,
     offset: u64,
     /// `None` once it succeeded.
-    future: Option<Pin<Box<dyn Future<Output = io::Result<()>>>>>,
+    pub(super) future: Option<Pin<Box<dyn Future<Output = io::Result<()>>>>>,
 }
 
 /// The writes in flight, oldest first.
 #[derive(Default)]
 pub(crate) struct Pipeline {
-    writes: VecDeque<Write>,
+    pub(super) writes: VecDeque<Write>,
     bytes: u64,
-    durable: BatchSeq,
+    pub(super) durable: BatchSeq,
     error: Option<LogError>,
     pub(crate) disk_full: DiskFull,
     pub(crate) times: WriteTimes,
@@ -150,11 +150,7 @@ impl Pipeline {
 
     /// Advances the durable batch over the completed prefix. After an error it never advances again.
     fn advance(&mut self, now: Time) {
-        if runtime::mutant!("log.durable_out_of_order")
-            && let Some(done) = self.writes.iter().rfind(|write| write.future.is_none())
-        {
-            self.durable = self.durable.max(done.batch);
-        }
+        runtime::mutant!("log.durable_out_of_order" => self.advance_out_of_order());
         while self.error.is_none()
             && let Some(oldest) = self.writes.front()
             && (oldest.future.is_none() || runtime::mutant!("log.acked_before_sync"))

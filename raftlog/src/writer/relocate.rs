@@ -130,9 +130,7 @@ impl<D: Disk> Log<D> {
         }
         let read =
             |piece: &Piece| self.read_for_maintenance(piece.group, piece.first, piece.last, usize::MAX);
-        if self.segments.fullness() != Fullness::Short {
-            runtime::mark!("log.relocated.early");
-        }
+        runtime::mark!("log.relocated.early", self.segments.fullness() != Fullness::Short);
         let reads = pieces.iter().map(|piece| Box::pin(read(piece)) as _).collect();
         self.relocating = true;
         self.stats.relocations += 1;

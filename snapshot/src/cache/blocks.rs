@@ -247,10 +247,8 @@ impl BlockCache {
         for Load { open, section, blocks, is_kept } in loads {
             let Some(file) = files.iter().find(|file| file.is(open)) else { continue };
             if let Some(section) = *section {
-                match section {
-                    Section::Index => runtime::mark!("cache.index_loaded"),
-                    Section::Filters => runtime::mark!("cache.filters_loaded"),
-                }
+                runtime::mark!("cache.index_loaded", matches!(section, Section::Index));
+                runtime::mark!("cache.filters_loaded", matches!(section, Section::Filters));
                 open.file.set_section_resident(section);
             }
             if *is_kept {

@@ -83,9 +83,7 @@ impl<D: Disk> Aside<D> {
     /// Makes all writes that have ended durable.
     pub async fn sync(&mut self) -> Result<(), SnapshotError> {
         self.sync_ended().await?;
-        if runtime::mutant!("snapshot.file_not_synced") {
-            return Ok(());
-        }
+        runtime::mutant!("snapshot.file_not_synced" => return Ok(()));
         self.begin_sync().await
     }
 
@@ -108,9 +106,7 @@ impl<D: Disk> Aside<D> {
         let renamed = disk.rename(&path, &slot.complete_path()).await;
         renamed.map_err(|error| SnapshotError::io(&path, "rename", error))?;
         let guard = slot.renamed();
-        if runtime::mutant!("snapshot.directory_not_synced") {
-            return Ok(guard);
-        }
+        runtime::mutant!("snapshot.directory_not_synced" => return Ok(guard));
         let synced = disk.sync_dir(&dir).await;
         synced.map_err(|error| SnapshotError::io(&dir, "sync of the directory", error))?;
         Ok(guard)

@@ -1,5 +1,6 @@
 //! A shard's snapshot directory: which files there are, which are live, and which may go.
 
+mod mutants;
 pub(crate) mod name;
 pub(crate) mod registry;
 
@@ -88,9 +89,7 @@ impl<D: Disk> Folder<D> {
         }
         let folder = Folder { disk, dir: Rc::from(dir), registry: Rc::new(RefCell::new(registry)) };
         let unnamed = folder.remove_garbage().await?;
-        if !unnamed.is_empty() {
-            runtime::mark!("snapshot.open.unnamed");
-        }
+        runtime::mark!("snapshot.open.unnamed", !unnamed.is_empty());
         report.removed.extend(unnamed);
         if !report.removed.is_empty() {
             folder.sync_dir().await?;

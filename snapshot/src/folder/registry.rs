@@ -132,11 +132,8 @@ impl Registry {
     }
 
     fn release(&mut self, name: SnapshotName, usage: Use) {
-        let may_be_gone =
-            runtime::mutant!("snapshot.used_files_removed") || runtime::mutant!("backup.held_files_removed");
-        if may_be_gone && !self.files.contains_key(&name) {
-            return;
-        }
+        runtime::mutant!("snapshot.used_files_removed" if !self.files.contains_key(&name) => return);
+        runtime::mutant!("backup.held_files_removed" if !self.files.contains_key(&name) => return);
         let uses = &mut self.files.get_mut(&name).expect("a used file is not forgotten").uses;
         let count = uses.get_mut(&usage).expect("counted when the guard was made");
         *count -= 1;
@@ -185,11 +182,7 @@ impl Registry {
 
     /// One file that is neither live nor used, for removal; nobody can begin to use it now.
     pub fn take_garbage(&mut self) -> Option<(SnapshotName, Stage)> {
-        let is_sent = |usage: &Use| matches!(usage, Use::Sending | Use::SendingBeside);
-        let sent = |usage: &Use| is_sent(usage) && runtime::mutant!("snapshot.used_files_removed");
-        let backed_up =
-            |usage: &Use| *usage == Use::BackingUp && runtime::mutant!("backup.held_files_removed");
-        let unused = |entry: &Entry| entry.uses.keys().all(|usage| sent(usage) || backed_up(usage));
+        let unused = |entry: &Entry| entry.uses.is_empty() || entry.uses.keys().all(super::mutants::ignores);
         let unwanted = |entry: &Entry| !entry.live && !entry.leaving && unused(entry);
         let (name, entry) = self.files.iter_mut().find(|(_, entry)| unwanted(entry))?;
         entry.leaving = true;

@@ -119,11 +119,8 @@ impl Store {
     }
 
     fn prune_tombstones(&mut self, files: &Saved) {
-        let oldest = if runtime::mutant!("store.range_tombstone_dropped_early") {
-            files.files.first()
-        } else {
-            files.files.last()
-        };
+        let mut oldest = files.files.last();
+        runtime::mutant!("store.range_tombstone_dropped_early" => oldest = files.files.first());
         self.rows.tombstones.prune(oldest.map(|open| open.index()).unwrap_or_default());
     }
 

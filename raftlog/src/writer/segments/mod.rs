@@ -244,9 +244,7 @@ impl<F: runtime::File> Segments<F> {
     }
 
     pub(crate) fn take_ready(&mut self) -> Option<Slot<F>> {
-        if runtime::mutant!("log.segment_reused_early") {
-            return self.ready.pop_back();
-        }
+        runtime::mutant!("log.segment_reused_early" => return self.ready.pop_back());
         self.ready.pop_front()
     }
 
@@ -277,18 +275,18 @@ impl<F: runtime::File> Segments<F> {
     /// Frees the segments that a durable checkpoint left out and no reader pins. Their files are reused. A
     /// file of another size than `segment_bytes` stays unused until the next start deletes it.
     pub(crate) fn free_unused(&mut self) {
-        let early = runtime::mutant!("log.segment_reused_early");
-        if !self.stale && !early {
-            return;
-        }
         let checkpointed = self.checkpointed;
-        let active = self.live.last_key_value().map_or(0, |(seq, _)| *seq);
-        let left_out = |segment: &Segment<F>| {
-            segment.left_out_by.is_some_and(|by| by <= checkpointed)
-                || early && segment.live_records == 0 && segment.seq < active
-        };
+        let is_left_out = |segment: &Segment<F>| segment.left_out_by.is_some_and(|by| by <= checkpointed);
+        runtime::mutant!("log.segment_reused_early" => return self.free_early(is_left_out));
+        if self.stale {
+            self.free_where(is_left_out);
+        }
+    }
+
+    /// Frees the segments that `is_unused` selects, unless a reader pins them.
+    pub(super) fn free_where(&mut self, is_unused: impl Fn(&Segment<F>) -> bool) {
         let (mut free, mut read) = (Vec::new(), false);
-        for segment in self.live.values().filter(|segment| left_out(segment)) {
+        for segment in self.live.values().filter(|segment| is_unused(segment)) {
             if Rc::strong_count(&segment.pin) == 1 {
                 free.push(segment.seq);
             } else {
