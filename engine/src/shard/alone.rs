@@ -66,7 +66,7 @@ pub(super) fn factory(_group: GroupId) -> AnyMachine {
     Box::new(Simple::from(Counter::default()))
 }
 
-fn settings(dir: &Path, groups: u32, snapshot_after_bytes: u64) -> ShardSettings {
+pub(super) fn settings(dir: &Path, groups: u32, snapshot_after_bytes: u64) -> ShardSettings {
     let address = "127.0.0.1:7101".parse().unwrap();
     let builder = Builder::new(1, dir.to_path_buf()).peer(1, address);
     let builder = builder.snapshot_after_bytes(snapshot_after_bytes);

@@ -67,12 +67,12 @@ impl<D: Disk> Shard<D> {
 
     /// Tells the clients of this shard, and all others within reach.
     pub(super) fn broadcast(&mut self, what: &Arc<Broadcast>, reach: Reach, reply_to: ReplyTo) {
-        let counts = self.clients.hear(what);
+        let counts = self.clients.on_broadcast(what);
         let number = self.broadcasts.next;
         self.broadcasts.next += 1;
         let mut missing = 0;
         if let Broadcast::AwaitSetup(version) = **what
-            && self.clients.valid().version < version
+            && self.clients.setup_in_force().version < version
             && !runtime::mutant!("setup.answered_early")
         {
             self.broadcasts.awaiting_setup.push((number, version, self.now + ANSWER_TIME));
@@ -96,7 +96,7 @@ impl<D: Disk> Shard<D> {
 
     /// Answers those who wait for a setup that is in force now, or have waited long enough.
     pub(super) fn confirm_setup(&mut self) {
-        let (in_force, now) = (self.clients.valid().version, self.now);
+        let (in_force, now) = (self.clients.setup_in_force().version, self.now);
         let due = self
             .broadcasts
             .awaiting_setup

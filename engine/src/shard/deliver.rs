@@ -198,7 +198,7 @@ impl<D: Disk> Shard<D> {
                 ShardMessage::Broadcast { what, also_nodes, reply_to } => {
                     self.broadcast(&what, Reach { shards: false, nodes: also_nodes }, reply_to);
                 }
-                ShardMessage::Notices { group, notices } => self.clients.hear_notices(group, &notices),
+                ShardMessage::Notices { group, notices } => self.clients.on_notices(group, &notices),
                 ShardMessage::Counts { number, bytes } => self.add_counts(number, &bytes),
                 ShardMessage::Call { group, kind, deadline, bytes, completer } => {
                     let reply_to = ReplyTo::Handle { call: self.calls.open(completer, bytes.len()) };
@@ -218,13 +218,13 @@ impl<D: Disk> Shard<D> {
 
     /// Has the clients of all shards asked what one of ours wants to know.
     pub(super) fn ask_all_clients(&mut self) {
-        for ask in self.clients.take_redirected() {
+        for ask in self.clients.take_forwarded() {
             self.ask_clients(&ask, ReplyTo::Nobody);
             for shard in self.mesh.others(self.shard) {
                 self.mesh.send(shard, ShardMessage::Clients { ask: ask.clone(), reply_to: ReplyTo::Nobody });
             }
         }
-        for (ask, socket, slot) in self.clients.take_clients_asked() {
+        for (ask, socket, slot) in self.clients.take_clients_asks() {
             for shard in 0..self.directory.placement.shards {
                 let (part, me) = (u32::from(shard), self.shard);
                 if shard == me {
@@ -238,7 +238,7 @@ impl<D: Disk> Shard<D> {
     }
 
     fn ask_clients(&mut self, ask: &ClientsAsk, reply_to: ReplyTo) {
-        let answer = self.clients.asked(ask, reply_to, &mut self.actions);
+        let answer = self.clients.on_clients_ask(ask, reply_to, &mut self.actions);
         self.answers.push(reply_to, Outcome::Done, |out| out.extend_from_slice(&answer));
     }
 
@@ -261,7 +261,7 @@ impl<D: Disk> Shard<D> {
         let Shard { answers, clients, mesh, links, calls, .. } = self;
         let mut clocks = Vec::new();
         answers.drain(|to, outcome, bytes| match to {
-            ReplyTo::Client { socket, slot, part } => clients.answer(socket, slot, part, outcome, bytes),
+            ReplyTo::Client { socket, slot, part } => clients.on_answer(socket, slot, part, outcome, bytes),
             ReplyTo::Mesh { shard, socket, slot, part } => {
                 mesh.send(shard, ShardMessage::Reply { socket, slot, part, outcome, bytes: bytes.to_vec() });
             }

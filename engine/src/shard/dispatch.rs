@@ -8,27 +8,11 @@ use super::Shard;
 use super::clocks::{Told, own_head};
 use super::no_ops::Writes;
 use super::replica::Led;
-use super::request::{Encode, Kind, Outcome, ReplyTo, Request, RequestBody, RequestHead, encoded};
+use super::request::{Encode, Kind, Outcome, ReplyTo, Request, RequestHead, Requests, encoded};
 use crate::resp::Redirect;
 
 /// So many groups are fetched from memory at once: a processor has about as many reads under way.
 const PREFETCHED_GROUPS: usize = 16;
-
-/// The requests of one turn, by the replica they are for. They borrow from the turn's inputs.
-#[derive(Default)]
-pub(crate) struct Requests<'t> {
-    list: Vec<(RequestHead, RequestBody<'t>)>,
-}
-
-impl<'t> Requests<'t> {
-    pub(crate) fn push(&mut self, head: RequestHead, body: RequestBody<'t>) {
-        self.list.push((head, body));
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.list.is_empty()
-    }
-}
 
 /// Which of a turn's requests each replica got; the memory is reused from turn to turn.
 #[derive(Default)]
@@ -56,7 +40,7 @@ impl<D: Disk> Shard<D> {
             return;
         }
         let mut buckets = std::mem::take(&mut self.buckets);
-        for (number, (head, body)) in requests.list.iter().enumerate() {
+        for (number, (head, body)) in requests.as_slice().iter().enumerate() {
             match self.local(head.group) {
                 Some(replica) => buckets.add(replica, number),
                 None if self.is_ours(head.group) => self.wait_for_start(*head, body),
@@ -67,7 +51,7 @@ impl<D: Disk> Shard<D> {
             self.log.prefetch(some.iter().map(|replica| self.replicas[*replica].group));
             for replica in some {
                 let numbers = &mut buckets.by_replica[*replica];
-                let at = |number: &u32| &requests.list[*number as usize];
+                let at = |number: &u32| &requests.as_slice()[*number as usize];
                 self.offer(*replica, numbers.iter().map(at).map(|(head, body)| (*head, body as &dyn Encode)));
                 numbers.clear();
             }

@@ -51,7 +51,7 @@ impl<D: Disk> Shard<D> {
     }
 
     pub(super) fn has_memory_limit(&self) -> bool {
-        self.clients.valid().setup.settings.dataset_bytes_max > 0
+        self.clients.setup_in_force().setup.settings.dataset_bytes_max > 0
     }
 
     /// Looks after the groups that apply nothing.

@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::io::Input;
-
 /// They wait no longer than this at a time.
 const REST_MAX: Duration = Duration::from_millis(50);
 
@@ -18,14 +16,11 @@ pub(super) struct Hearing {
     heard_at: Option<Time>,
     /// Until then they wait.
     rests_until: Time,
-    /// What came from them meanwhile, in its order. Bounded by the buffers that all clients of a shard are read into: a few MiB. When these
-    /// are full, the rest waits at the sockets.
-    unheard: Vec<Input>,
 }
 
 impl Default for Hearing {
     fn default() -> Hearing {
-        Hearing { parts: 1, heard_at: None, rests_until: Time(0), unheard: Vec::new() }
+        Hearing { parts: 1, heard_at: None, rests_until: Time(0) }
     }
 }
 
@@ -45,16 +40,6 @@ impl Hearing {
         let hears = now >= self.rests_until;
         self.heard_at = hears.then_some(now);
         hears
-    }
-
-    /// Keeps what came from a client until clients are heard.
-    pub(super) fn keep(&mut self, input: Input) {
-        self.unheard.push(input);
-    }
-
-    /// What was kept.
-    pub(super) fn take_kept(&mut self) -> Vec<Input> {
-        std::mem::take(&mut self.unheard)
     }
 
     /// When they are heard again, if they wait `now`.

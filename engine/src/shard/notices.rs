@@ -12,7 +12,7 @@ impl<D: Disk> Shard<D> {
     /// What the replicas are to know of this node.
     pub(super) fn tuning(&self) -> Tuning {
         let tracks = |shard| self.directory.metrics(shard).tracking_clients.get() > 0;
-        let settings = self.clients.valid().setup.settings;
+        let settings = self.clients.setup_in_force().setup.settings;
         // After a start the limit may be an old one.
         let has_limit = settings.dataset_bytes_max > 0 && self.directory.access.is_settled();
         Tuning {
@@ -33,7 +33,7 @@ impl<D: Disk> Shard<D> {
         if let Some(Notice::Calls(calls)) = notices.last() {
             self.directory.call_statistics(self.shard).add(calls);
         }
-        self.clients.hear_notices(group, &notices);
+        self.clients.on_notices(group, &notices);
         let notices: Arc<[Notice]> = notices.into();
         for shard in self.mesh.others(self.shard) {
             let metrics = self.directory.metrics(shard);

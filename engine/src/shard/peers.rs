@@ -5,23 +5,22 @@ use raft::NodeId;
 use runtime::{BufferMut, Disk, SocketId};
 
 use super::Shard;
-use super::dispatch::Requests;
 use super::frames::open_frame;
 use super::io::{Action, Input};
 use super::links::LinkEvent;
-use super::request::{Kind, RequestBody};
+use super::request::{Kind, RequestBody, Requests};
 use crate::level::Level;
 
 impl<D: Disk> Shard<D> {
     /// Takes in what happened at the sockets. Clients' bytes are kept for later in the turn, or for the next that hears clients.
     pub(super) fn take_inputs(&mut self, inputs: &mut Vec<Input>, hears_clients: bool) {
-        let kept = if hears_clients { self.saves.hearing.take_kept() } else { Vec::new() };
+        let kept = if hears_clients { self.clients.take_deferred() } else { Vec::new() };
         for input in kept.into_iter().chain(inputs.drain(..)) {
             if !hears_clients
                 && let Input::ClientData { socket, .. } | Input::Ended { socket, .. } = &input
-                && self.clients.has(*socket)
+                && self.clients.has_socket(*socket)
             {
-                self.saves.hearing.keep(input);
+                self.clients.defer(input);
                 continue;
             }
             let Some(input) = self.transfers.take_input(self.now, input, &self.links.local) else { continue };
@@ -32,13 +31,15 @@ impl<D: Disk> Shard<D> {
                 Input::PeerAccepted { socket } => self.links.accept(self.now, socket, &mut self.actions),
                 Input::Connected { socket } => self.links.connected(self.now, socket),
                 Input::NotConnected { socket, reason } => self.links.not_connected(self.now, socket, reason),
-                Input::ClientData { socket, data } => self.clients.take_data(socket, data),
+                Input::ClientData { socket, data } => self.clients.on_data(socket, data),
                 Input::PeerData { socket, buffer, filled } => self.take_peer_data(socket, buffer, filled),
-                Input::Taken { socket, bytes } => self.clients.has_taken(self.now, socket, bytes),
-                Input::Sent { socket, parts } if self.clients.has(socket) => self.clients.sent(socket, parts),
+                Input::Taken { socket, bytes } => self.clients.on_taken(self.now, socket, bytes),
+                Input::Sent { socket, parts } if self.clients.has_socket(socket) => {
+                    self.clients.on_sent(socket, parts)
+                }
                 Input::Sent { socket, .. } => self.links.sent(self.now, socket),
-                Input::Ended { socket, orderly } if self.clients.has(socket) => {
-                    self.clients.end(socket, orderly, &mut self.actions);
+                Input::Ended { socket, orderly } if self.clients.has_socket(socket) => {
+                    self.clients.on_ended(socket, orderly, &mut self.actions);
                 }
                 Input::Ended { socket, .. } => self.links.ended(self.now, socket),
             }

@@ -180,6 +180,26 @@ pub(crate) enum RequestBody<'t> {
     Bytes(&'t [u8]),
 }
 
+/// The requests of one turn, in their order. They borrow from the turn's inputs.
+#[derive(Default)]
+pub(crate) struct Requests<'t> {
+    list: Vec<(RequestHead, RequestBody<'t>)>,
+}
+
+impl<'t> Requests<'t> {
+    pub(crate) fn push(&mut self, head: RequestHead, body: RequestBody<'t>) {
+        self.list.push((head, body));
+    }
+
+    pub(crate) fn as_slice(&self) -> &[(RequestHead, RequestBody<'t>)] {
+        &self.list
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+}
+
 impl Encode for RequestBody<'_> {
     fn encoded_bytes(&self) -> usize {
         match self {

@@ -62,8 +62,8 @@ impl<D: Disk> Shard<D> {
                 self.give_up_answers();
                 Stage::Replying
             }
-            Stage::Replying if self.clients.owe_answers() && waited < REPLIES_WITHIN => {
-                self.clients.give_up(); // what another shard has not answered by now
+            Stage::Replying if self.clients.owes_answers() && waited < REPLIES_WITHIN => {
+                self.clients.fail_unanswered(); // what another shard has not answered by now
                 Stage::Replying
             }
             Stage::Replying => self.close_clients(),
@@ -79,8 +79,8 @@ impl<D: Disk> Shard<D> {
 
     /// Tells clients that nothing more comes. Who has no clients and no peers need not wait until they have heard.
     fn close_clients(&mut self) -> Stage {
-        self.clients.finish(self.now, &mut self.actions);
-        self.stopped = !self.clients.are_there() && !self.links.are_up();
+        self.clients.finish_all(self.now, &mut self.actions);
+        self.stopped = !self.clients.has_connections() && !self.links.are_up();
         Stage::Closing { since: self.now }
     }
 
@@ -99,7 +99,7 @@ impl<D: Disk> Shard<D> {
 
     fn owes_answers(&self) -> bool {
         let waits = |replica: &Replica| replica.has_waiting() || replica.route.has_outstanding();
-        self.clients.owe_answers()
+        self.clients.owes_answers()
             || self.has_calls()
             || self.unstarted.has_held()
             || self.replicas.iter().any(waits)

@@ -24,7 +24,7 @@ use super::receives::Receive;
 use super::sends::Outgoing;
 use super::settings::ShardSettings;
 use crate::addresses::Addresses;
-pub(super) use backups::{Asked, Backups, ReadEnd};
+pub(super) use backups::{Backups, ReadEnd};
 #[cfg(feature = "simulation")]
 pub(super) use backups::{GROUPS_HELD_MAX, READS_WAITING_MAX};
 

@@ -1,18 +1,20 @@
-//! From a turn's bytes to requests: found, planned, answered here or sent on.
+//! From a client's bytes to requests. A turn calls, in this order: [`Clients::on_data`] for each read,
+//! [`Clients::take_arrivals`], [`Clients::parse`], [`Clients::plan`] and [`Clients::keep_unparsed`].
 
 use std::ops::Range;
-use std::time::Duration;
 
 use net::resp::{Limits, Parse, ProtocolError};
-use raft::{GroupId, Time};
+use raft::Time;
+use runtime::SocketId;
 
-use super::{Arrival, Clients, FilesAsked, STOPPING};
+use super::connection::{LARGE_REQUEST_BYTES, Room, Suspension};
+use super::connections::request_kind;
+use super::input::{Arrival, ArrivedBytes};
+use super::{Clients, FilesRequest, limits, setup};
 use crate::kv::Command;
-use crate::resp::{Asked, Gather, Login, Plan, Request, Way, plan};
-use crate::shard::client::{LARGE_REQUEST_BYTES, Suspension};
-use crate::shard::control::{replicas_request, replicas_told};
-use crate::shard::dispatch::Requests;
-use crate::shard::request::{Kind, ReplyTo, RequestBody, RequestHead};
+use crate::resp::{Asked, Login, Plan, Request, Way, plan};
+use crate::shard::io::ClientData;
+use crate::shard::request::{ReplyTo, RequestBody, RequestHead, Requests};
 
 /// The commands found in a turn's arrivals, before they are planned.
 #[derive(Default)]
@@ -21,19 +23,21 @@ pub(in crate::shard) struct Parsed<'t> {
     /// Words of inline commands that had to be unquoted.
     quoted: Vec<Vec<u8>>,
     commands: Vec<ParsedCommand>,
-    /// How many bytes of each arrival are understood.
+    /// The consumed bytes of each arrival.
     used: Vec<usize>,
 }
 
 struct ParsedCommand {
+    /// The index of its connection.
     client: usize,
+    /// Its words in [`Parsed::words`], or among the unquoted words if `quoted` is set.
     words: Range<usize>,
     quoted: bool,
     /// Where it ends in its arrival.
     end: usize,
-    /// As sent.
+    /// Its size as sent.
     bytes: usize,
-    /// It was too large, and is thrown away.
+    /// Set if the command was too large and is discarded.
     refused: Option<ProtocolError>,
 }
 
@@ -43,20 +47,73 @@ impl Parsed<'_> {
         self.quoted.iter().map(Vec::as_slice).collect()
     }
 
-    /// How many bytes of each arrival were understood.
+    /// The consumed bytes of each arrival.
     pub(in crate::shard) fn into_used(self) -> Vec<usize> {
         self.used
     }
 }
 
 impl Clients {
-    /// Finds the commands in `arrivals`, each client's as far as it and the shard have room.
+    /// Takes bytes from a client. They are copied only if other input of that client is waiting.
+    pub(in crate::shard) fn on_data(&mut self, socket: SocketId, data: ClientData) {
+        let Some(index) = self.connections.find(socket) else { return };
+        self.connections.metrics().received_bytes_total.add(data.len() as u64);
+        let client = &mut self.connections[index];
+        if client.closing {
+            return; // input after QUIT or a fatal error is discarded
+        }
+        let Some(arrival) = client.arrival else {
+            client.arrival = Some(self.arrivals.len());
+            let bytes = if client.input.is_empty() {
+                ArrivedBytes::Fresh(data)
+            } else {
+                client.input.push(&data);
+                ArrivedBytes::Buffered
+            };
+            return self.arrivals.push(Arrival { socket, bytes });
+        };
+        let earlier = std::mem::replace(&mut self.arrivals[arrival].bytes, ArrivedBytes::Buffered);
+        if let ArrivedBytes::Fresh(first) = earlier {
+            client.input.push(&first);
+        }
+        client.input.push(&data);
+    }
+
+    /// Takes the input to parse in this turn: new bytes, and buffered input that has room again.
+    pub(in crate::shard) fn take_arrivals(&mut self) -> Vec<Arrival> {
+        for index in std::mem::take(&mut self.unblocked) {
+            let Some(client) = self.connections.get_mut(index) else { continue };
+            client.is_scheduled = false;
+            if client.arrival.is_none() && client.can_parse() {
+                client.arrival = Some(self.arrivals.len());
+                self.arrivals.push(Arrival { socket: client.socket, bytes: ArrivedBytes::Buffered });
+            }
+        }
+        let mut arrivals = std::mem::take(&mut self.arrivals);
+        arrivals.retain_mut(|arrival| {
+            let Some(index) = self.connections.find(arrival.socket) else { return false };
+            let client = &mut self.connections[index];
+            client.arrival = None;
+            if let ArrivedBytes::Buffered = arrival.bytes {
+                let taken = if client.can_parse() { client.input.take() } else { None };
+                let Some((bytes, at)) = taken else {
+                    self.connections.touch(index); // the flush stops reading if too much is buffered
+                    return false;
+                };
+                arrival.bytes = ArrivedBytes::Taken(bytes, at);
+            }
+            true
+        });
+        arrivals
+    }
+
+    /// Parses the commands in `arrivals`, as far as each connection and the shard have room.
     pub(in crate::shard) fn parse<'t>(&mut self, arrivals: &'t [Arrival]) -> Parsed<'t> {
         let mut parsed = Parsed::default();
-        let mut room = self.room();
+        let mut room = limits::shard_room(self.usage);
         for arrival in arrivals {
-            let used = match self.find(arrival.socket) {
-                Some(slot) => self.parse_one(slot, arrival.bytes(), &mut room, &mut parsed),
+            let used = match self.connections.find(arrival.socket) {
+                Some(index) => self.parse_one(index, arrival.bytes(), &mut room, &mut parsed),
                 None => arrival.bytes().len(),
             };
             parsed.used.push(used);
@@ -64,23 +121,24 @@ impl Clients {
         parsed
     }
 
+    /// Parses one client's arrival and returns how many bytes it consumed.
     fn parse_one<'t>(
         &mut self,
-        slot: usize,
+        index: usize,
         input: &'t [u8],
-        room: &mut (usize, usize),
+        shard_room: &mut Room,
         parsed: &mut Parsed<'t>,
     ) -> usize {
-        let client = self.table[slot].as_mut().expect("just found");
+        let client = &mut self.connections[index];
         let before = parsed.commands.len();
-        let (mut commands_left, mut bytes_left) = client.room();
-        let mut limits = &self.limits;
+        let mut room = client.room();
+        let mut limits = &self.parser_limits;
         if client.session.login == Login::Missing {
-            // What the first command comes to decides on the next one.
-            (commands_left, limits) = (commands_left.min(1), &Limits::STRANGERS);
+            // One command at a time: it may log in, which changes the limits for the next.
+            (room.requests, limits) = (room.requests.min(1), &Limits::STRANGERS);
         }
         let (mut used, mut need) = (0, 0);
-        while commands_left.min(room.0) > 0 && bytes_left.min(room.1) > 0 && used < input.len() {
+        while room.is_left() && shard_room.is_left() && used < input.len() {
             let start = parsed.words.len();
             let parse = match client.parser.next_whole(&input[used..], limits, &mut parsed.words) {
                 Some(consumed) => Parse::Command { args: Default::default(), consumed },
@@ -106,14 +164,14 @@ impl Clients {
                     break;
                 }
                 Parse::Error(error) => {
-                    // Answered behind the commands before it, then the connection closes, as Redis does.
-                    client.failed = Some(error);
+                    // As in Redis, the error follows the earlier replies and then the connection closes.
+                    client.protocol_error = Some(error);
                     used = input.len();
                     break;
                 }
             };
             parsed.commands.push(ParsedCommand {
-                client: slot,
+                client: index,
                 words,
                 quoted,
                 end: used + consumed,
@@ -121,19 +179,19 @@ impl Clients {
                 refused,
             });
             used += consumed;
-            commands_left -= 1;
+            room.requests -= 1;
             if consumed >= LARGE_REQUEST_BYTES {
-                bytes_left = bytes_left.saturating_sub(consumed);
-                room.1 = room.1.saturating_sub(consumed);
+                room.bytes = room.bytes.saturating_sub(consumed);
+                shard_room.bytes = shard_room.bytes.saturating_sub(consumed);
             }
         }
-        room.0 = room.0.saturating_sub(parsed.commands.len() - before);
+        shard_room.requests = shard_room.requests.saturating_sub(parsed.commands.len() - before);
         client.input.set_need(need);
-        self.touch(slot);
+        self.connections.touch(index);
         used
     }
 
-    /// Plans every parsed command: answered here, or one or more requests.
+    /// Plans every parsed command. Each is answered here or adds requests to `requests`.
     pub(in crate::shard) fn plan<'t>(
         &mut self,
         now: Time,
@@ -141,16 +199,16 @@ impl Clients {
         quoted: &'t [&'t [u8]],
         requests: &mut Requests<'t>,
     ) {
-        self.take_steps(requests);
+        self.connections.take_steps(requests);
         if parsed.commands.is_empty() {
-            return self.answer_failed();
+            return self.reply_protocol_errors();
         }
         self.view.refresh(now);
-        self.begin_monitor_lines();
-        let deadline = Time(now.0 + self.deadline_us);
+        self.monitors.begin_lines(&self.directory);
+        let deadline = Time(now.0 + self.connections.deadline_us);
         let mut commands = 0;
         for command in &parsed.commands {
-            let client = self.table[command.client].as_ref().expect("parsed this turn");
+            let client = &self.connections[command.client];
             if client.resumes_at.is_some() {
                 continue;
             }
@@ -162,33 +220,18 @@ impl Clients {
                 &parsed.words[command.words.clone()]
             };
             self.plan_one(command, words, deadline, requests);
-            self.take_steps(requests);
-            if was_tracking
-                || self.table[command.client].as_ref().is_some_and(|client| client.session.tracking.is_some())
-            {
-                self.track(command.client);
+            self.connections.take_steps(requests);
+            if was_tracking || self.connections[command.client].session.tracking.is_some() {
+                self.caches.track(&mut self.connections, command.client);
             }
         }
-        self.trim_caches();
-        self.send_monitor_lines();
-        self.directory.metrics(self.shard).commands_total.add(commands);
-        self.answer_failed();
+        self.caches.trim(&mut self.connections, &self.view);
+        self.monitors.forward_lines(&mut self.connections);
+        self.connections.metrics().commands_total.add(commands);
+        self.reply_protocol_errors();
     }
 
-    fn take_steps(&mut self, requests: &mut Requests<'_>) {
-        if !self.steps.is_empty() {
-            self.steps.drain(..).for_each(|step| requests.push(step.head, RequestBody::Owned(step.bytes)));
-        }
-    }
-
-    fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {
-        let (group, number) = (blocked.group, self.block(command.client, blocked));
-        let client = self.table[command.client].as_mut().expect("parsed this turn");
-        client.wrote.note_group(group);
-        client.suspend(Suspension::Blocked(number), command.end);
-        self.advance_waiter(number);
-    }
-
+    /// Plans one command and carries it out, unless it is refused or paused.
     fn plan_one<'t>(
         &mut self,
         command: &ParsedCommand,
@@ -196,16 +239,16 @@ impl Clients {
         deadline: Time,
         requests: &mut Requests<'t>,
     ) {
-        let client = self.table[command.client].as_mut().expect("parsed this turn");
+        let client = &mut self.connections[command.client];
         if client.closing {
-            return; // QUIT came before it
+            return; // it follows a QUIT
         }
         if let Some(error) = command.refused {
             self.scratch.clear();
             error.write(&mut self.scratch);
             return client.replies.push(&self.scratch, &mut client.out);
         }
-        // A browser or a cross-protocol attack speaks HTTP: hang up without a word, as Redis does.
+        // HTTP from a browser or a cross-protocol attack: close without a reply, as Redis does.
         if words
             .first()
             .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
@@ -213,10 +256,7 @@ impl Clients {
             client.closing = true;
             return;
         }
-        if self
-            .pause
-            .is_some_and(|pause| redis::is_paused(&client.session, words, &self.view, pause.holds_reads))
-        {
+        if self.pause.holds(&client.session, words, &self.view) {
             client.is_paused = true;
             return client.rewind(command.end - command.bytes);
         }
@@ -225,29 +265,32 @@ impl Clients {
         let changes = client.session.take_subscription_changes();
         changes.into_iter().for_each(|change| self.channels.change(client.socket, change));
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
-        self.note_planned(command.client, words, &plan, is_wanted);
-        let client = self.table[command.client].as_mut().expect("parsed this turn");
+        self.record_planned(command.client, words, &plan, is_wanted);
+        let is_stopping = self.connections.is_stopping;
+        let client = &mut self.connections[command.client];
         if !is_wanted && matches!(plan, Plan::Done) {
             return;
         }
-        match (refusal(&plan, command.bytes, self.is_stopping), plan) {
+        match (limits::refusal(&plan, command.bytes, is_stopping), plan) {
             (Some(error), _) if is_wanted => client.replies.push(error, &mut client.out),
             (Some(_), _) => return,
             (None, Plan::Block(blocked)) => self.begin_blocking(command, *blocked),
-            (None, Plan::ChangeSetup(change)) => self.change_setup(command.client, command.end, change),
+            (None, Plan::ChangeSetup(change)) => {
+                setup::begin_change(&mut self.connections, command.client, command.end, change)
+            }
             (None, Plan::Migrate(migration)) => {
                 client.suspend(Suspension::Migrating(None), command.end);
                 let step = migration.start();
-                self.migrate(command.client, migration, step);
+                self.migrations.advance(&mut self.connections, command.client, migration, step);
             }
             (None, plan) => self.carry_out(command, plan, deadline, requests),
         }
-        if !is_wanted && let Some(client) = &mut self.table[command.client] {
+        if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
             client.drop_last_reply();
         }
     }
 
-    /// Does what a command comes to; what was written for it is in `scratch`.
+    /// Carries out a plan that does not suspend the client. The planner's reply, if any, is in `scratch`.
     fn carry_out<'t>(
         &mut self,
         command: &ParsedCommand,
@@ -255,56 +298,56 @@ impl Clients {
         deadline: Time,
         requests: &mut Requests<'t>,
     ) {
-        let client = self.table[command.client].as_mut().expect("parsed this turn");
+        let client = &mut self.connections[command.client];
         match plan {
             Plan::Done | Plan::Push => client.replies.push(&self.scratch, &mut client.out),
             Plan::Block(_) | Plan::Migrate(_) | Plan::ChangeSetup(_) => unreachable!("they suspend"),
-            Plan::Broadcast(what, gather) => {
-                let reply = client.replies.open();
+            Plan::Broadcast(broadcast, gather) => {
+                let reply = client.replies.reserve();
                 client.gathering.push((reply, gather));
-                client.will_broadcast(reply, what);
+                client.queue_broadcast(reply, broadcast);
             }
             Plan::Close => {
                 client.replies.push(&self.scratch, &mut client.out);
                 client.closing = true;
             }
             Plan::One(request) => {
-                client.wrote.note(&request);
+                client.written.note_request(&request);
                 let reply_to = ReplyTo::Client {
                     socket: client.socket,
-                    slot: client.open(command.bytes),
+                    slot: client.reserve_reply(command.bytes),
                     part: if is_lookup(&request) { ReplyTo::LOOKUP } else { ReplyTo::WHOLE },
                 };
                 requests.push(head(&request, reply_to, deadline), RequestBody::Command(request.command));
             }
             Plan::Scatter(parts, gather) => {
-                let reply = client.open(command.bytes);
+                let reply = client.reserve_reply(command.bytes);
                 client.gathering.push((reply, gather));
                 for (part, request) in parts.into_iter().enumerate() {
-                    client.wrote.note(&request);
+                    client.written.note_request(&request);
                     let part = u32::try_from(part).expect("a command has at most a million arguments");
                     let reply_to = ReplyTo::Client { socket: client.socket, slot: reply, part };
                     requests.push(head(&request, reply_to, deadline), RequestBody::Command(request.command));
                 }
             }
             Plan::Ask(Asked { group, way, bytes }, gather) => {
-                let reply = client.open(bytes.len());
+                let reply = client.reserve_reply(bytes.len());
                 client.gathering.push((reply, gather));
                 if matches!(way, Way::Write | Way::Run) {
-                    client.wrote.note_group(group);
+                    client.written.note_group(group);
                 }
-                let kind = kind(way);
+                let kind = request_kind(way);
                 let reply_to = ReplyTo::Client { socket: client.socket, slot: reply, part: 0 };
                 let head = RequestHead { group, kind, reply_to, deadline, proxied: false };
                 requests.push(head, RequestBody::Owned(bytes));
             }
             Plan::Clients(ask, gather) => {
-                let (socket, slot) = (client.socket, client.replies.open());
+                let (socket, slot) = (client.socket, client.replies.reserve());
                 client.gathering.push((slot, gather(usize::from(self.directory.placement.shards))));
-                self.clients_asked.push((ask, socket, slot));
+                self.clients_asks.push((ask, socket, slot));
             }
             Plan::Wait { replicas, timeout } => {
-                self.wait(command.client, (replicas, timeout), deadline, requests)
+                self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
             }
             Plan::ResetStatistics => {
                 self.directory.reset_statistics();
@@ -316,8 +359,8 @@ impl Clients {
                 client.replies.push(&self.scratch, &mut client.out);
             }
             Plan::Files(ask) => {
-                let (socket, slot) = (client.socket, client.replies.open());
-                self.asked.push(FilesAsked { socket, slot, ask });
+                let (socket, slot) = (client.socket, client.replies.reserve());
+                self.files_requests.push(FilesRequest { socket, slot, ask });
             }
             Plan::Status(_) => {
                 let status = crate::status::node_status(&self.directory);
@@ -327,100 +370,47 @@ impl Clients {
         }
     }
 
-    /// WAIT: asks the leaders of all groups that the client has written to how many other nodes have their logs.
-    fn wait(
-        &mut self,
-        slot: usize,
-        (replicas, timeout): (u64, Option<Duration>),
-        deadline: Time,
-        requests: &mut Requests<'_>,
-    ) {
-        let client = self.table[slot].as_mut().expect("parsed this turn");
-        let groups: Vec<GroupId> = client.wrote.groups(self.directory.placement.groups).collect();
-        let nodes = self.directory.nodes();
-        if groups.is_empty() {
-            let others = nodes.iter().filter(|facts| facts.node != self.directory.node);
-            let there = others.filter(|facts| self.directory.is_reachable(facts.node)).count();
-            net::resp::reply::integer(&mut self.scratch, i64::try_from(there).unwrap_or(i64::MAX));
-            return client.replies.push(&self.scratch, &mut client.out);
-        }
-        let reply = client.replies.open();
-        // Whoever is a leader has a quorum for all that it acknowledged.
-        let known = u16::try_from(nodes.len() / 2).unwrap_or(u16::MAX);
-        client.gathering.push((reply, Gather::replicas(groups.len(), known, replicas_told)));
-        for (part, group) in (0..).zip(groups) {
-            let reply_to = ReplyTo::Client { socket: client.socket, slot: reply, part };
-            let (deadline, bytes) = replicas_request(deadline, replicas, timeout);
-            let head = RequestHead { group, kind: Kind::Control, reply_to, deadline, proxied: false };
-            requests.push(head, RequestBody::Owned(bytes));
-        }
+    fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {
+        let (group, number) = (blocked.group, self.blocking.add(&self.connections, command.client, blocked));
+        let client = &mut self.connections[command.client];
+        client.written.note_group(group);
+        client.suspend(Suspension::Blocked(number), command.end);
+        self.blocking.advance(&mut self.connections, number);
     }
 
-    /// Writes the error of those whose input is no RESP, behind everything they asked before.
-    fn answer_failed(&mut self) {
-        for index in 0..self.touched.len() {
-            let Some(client) = self.table[self.touched[index]].as_mut() else { continue };
-            if let Some(error) = client.failed.take().filter(|_| !client.closing) {
+    /// Ends the connections whose input is not valid RESP, with an error after their earlier replies.
+    fn reply_protocol_errors(&mut self) {
+        self.connections.for_each_touched(|client| {
+            if let Some(error) = client.protocol_error.take().filter(|_| !client.closing) {
                 self.scratch.clear();
                 error.write(&mut self.scratch);
                 client.end_with(&self.scratch);
+            }
+        });
+    }
+
+    /// Keeps the unparsed rest of each arrival for a later turn. `used` is [`Parsed::into_used`].
+    pub(in crate::shard) fn keep_unparsed(&mut self, arrivals: Vec<Arrival>, used: &[usize]) {
+        for (arrival, used) in arrivals.into_iter().zip(used) {
+            let Some(index) = self.connections.find(arrival.socket) else { continue };
+            let client = &mut self.connections[index];
+            let used = client.resumes_at.take().unwrap_or(*used);
+            match arrival.bytes {
+                _ if client.closing => {}
+                ArrivedBytes::Fresh(data) if used < data.len() => client.input.push(&data[used..]),
+                ArrivedBytes::Taken(bytes, at) => client.input.put_back(bytes, at + used),
+                ArrivedBytes::Fresh(_) | ArrivedBytes::Buffered => {}
             }
         }
     }
 }
 
-/// Whether the reply says if a key was found.
+/// Whether the reply counts as a keyspace hit or miss.
 fn is_lookup(request: &Request<'_>) -> bool {
     matches!(request.command, Command::Get { .. })
 }
 
-/// Why what is planned is not done: the node stops, or an entry of the log cannot hold it.
-fn refusal(plan: &Plan<'_>, bytes: usize, is_stopping: bool) -> Option<&'static [u8]> {
-    let is_asked = matches!(
-        plan,
-        Plan::One(_)
-            | Plan::Scatter(..)
-            | Plan::Ask(..)
-            | Plan::ChangeSetup(_)
-            | Plan::Files(_)
-            | Plan::Block(_)
-            | Plan::Migrate(_)
-    );
-    if is_stopping && is_asked {
-        return Some(STOPPING);
-    }
-    // A step adds some numbers to its command.
-    if matches!(plan, Plan::Block(_) | Plan::Migrate(_)) && bytes > raft::COMMAND_BYTES_MAX / 8 {
-        return Some(b"-ERR the arguments of a blocking command or of MIGRATE have at most 4 MiB\r\n");
-    }
-    if matches!(plan, Plan::Ask(asked, _) if asked.bytes.len() > raft::COMMAND_BYTES_MAX) {
-        return Some(TOO_LARGE);
-    }
-    // What is sent is never smaller than what is written down.
-    let is_too_large = |request: &Request<'_>| request.command.encoded_bytes() > raft::COMMAND_BYTES_MAX;
-    let is_too_large = bytes > raft::COMMAND_BYTES_MAX
-        && match plan {
-            Plan::One(request) => is_too_large(request),
-            Plan::Scatter(requests, _) => requests.iter().any(is_too_large),
-            _ => false,
-        };
-    is_too_large.then_some(TOO_LARGE)
-}
-
-/// As long as an entry of the log.
-const TOO_LARGE: &[u8] =
-    b"-ERR the keys and values of one command have at most 32 MiB; nothing was applied\r\n";
-
-pub(super) fn kind(way: Way) -> Kind {
-    match way {
-        Way::Write => Kind::Write,
-        Way::Read => Kind::Read,
-        Way::Control => Kind::Control,
-        Way::Run => Kind::Run,
-    }
-}
-
-fn head(request: &crate::resp::Request<'_>, reply_to: ReplyTo, deadline: Time) -> RequestHead {
-    let kind = kind(request.way());
+fn head(request: &Request<'_>, reply_to: ReplyTo, deadline: Time) -> RequestHead {
+    let kind = request_kind(request.way());
     RequestHead { group: request.group, kind, reply_to, deadline, proxied: false }
 }

@@ -12,6 +12,7 @@ use snapshot::{FileReference, Guard, Manifest, Refused, SnapshotName, Use};
 use super::Shard;
 use crate::resp::FilesAsk;
 use crate::shard::background::Finished;
+use crate::shard::clients::FilesRequest;
 use crate::shard::message::ShardMessage;
 use crate::shard::request::{Outcome, ReplyTo};
 
@@ -27,13 +28,6 @@ const READS_RUNNING_MAX: usize = 2;
 
 /// Reads that wait for their turn: four for each client that files are kept for. Further ones are refused.
 pub(in crate::shard) const READS_WAITING_MAX: usize = 16;
-
-/// A client's question, and where its answer goes.
-pub(in crate::shard) struct Asked {
-    pub(in crate::shard) socket: SocketId,
-    pub(in crate::shard) slot: u64,
-    pub(in crate::shard) ask: FilesAsk,
-}
 
 /// A client: the shard that serves it, and its connection there.
 type ClientId = (u16, SocketId);
@@ -100,10 +94,10 @@ impl<D: Disk> Backups<D> {
 impl<D: Disk> Shard<D> {
     /// Does what clients asked about snapshots in this turn.
     pub(in crate::shard) fn take_asked(&mut self) {
-        if self.clients.take_wants_snapshots() {
+        if self.clients.take_snapshot_request() {
             self.save_all_of_node();
         }
-        for Asked { socket, slot, ask } in self.clients.take_asked() {
+        for FilesRequest { socket, slot, ask } in self.clients.take_files_requests() {
             let (shard, part) = (self.shard, ReplyTo::WHOLE);
             let owner = self.directory.placement.shard_of(ask.group());
             if owner == shard {
@@ -197,7 +191,7 @@ impl<D: Disk> Shard<D> {
             next.into_iter().for_each(|read| self.start_read(read));
         }
         let silent = |held: &Held<D>| now.saturating_sub(held.used) >= IDLE_MAX;
-        let is_gone = |(shard, socket)| shard == self.shard && !self.clients.has(socket);
+        let is_gone = |(shard, socket)| shard == self.shard && !self.clients.has_socket(socket);
         let over: Vec<ClientId> = self
             .transfers
             .backups

@@ -1,33 +1,61 @@
-//! What a client has sent and the shard has not taken yet: in pieces, so that what a command costs does not grow with what
-//! stands behind it.
+//! A client's unparsed bytes: the arrival of one turn, and the buffer that keeps the rest between turns.
 
 use std::collections::VecDeque;
 
-/// A piece takes no more bytes than this; a command that is larger makes one of its own.
+use runtime::SocketId;
+
+use crate::shard::io::ClientData;
+
+/// A piece grows to this size at most. A larger command is joined into a piece of its own.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// A piece that is mostly done with gives its memory back above this.
+/// A mostly consumed piece is shrunk once more than this is consumed.
 const SPENT_BYTES_MAX: usize = 4 << 10;
 
 /// A larger piece is not kept for reuse.
 const SPARE_BYTES_MAX: usize = 64 << 10;
 
-/// A client's input.
+/// The bytes of one client that are parsed in this turn.
+pub(in crate::shard) struct Arrival {
+    pub(super) socket: SocketId,
+    pub(super) bytes: ArrivedBytes,
+}
+
+pub(super) enum ArrivedBytes {
+    /// Still in the receive buffer, uncopied: no earlier input was left.
+    Fresh(ClientData),
+    /// In the client's [`InputBuffer`], behind earlier input.
+    Buffered,
+    /// A piece taken out of that buffer, with the number of its consumed bytes.
+    Taken(Vec<u8>, usize),
+}
+
+impl Arrival {
+    pub(super) fn bytes(&self) -> &[u8] {
+        match &self.bytes {
+            ArrivedBytes::Fresh(data) => data,
+            ArrivedBytes::Buffered => &[],
+            ArrivedBytes::Taken(bytes, at) => &bytes[*at..],
+        }
+    }
+}
+
+/// A client's buffered input. It is kept in pieces, so that the cost of a command does not grow with the
+/// input behind it.
 #[derive(Default)]
-pub(super) struct Input {
+pub(super) struct InputBuffer {
     pieces: VecDeque<Vec<u8>>,
-    /// How much of the first piece is done with.
+    /// Consumed bytes of the first piece.
     at: usize,
-    /// All that is not.
+    /// Unconsumed bytes of all pieces.
     bytes: usize,
-    /// So many are needed for the next command, as far as is known.
+    /// Bytes that the next command needs, as far as known.
     need: usize,
-    /// An empty piece, for the next start of a command.
+    /// An empty piece, kept for reuse.
     spare: Vec<u8>,
 }
 
-impl Input {
-    /// Adds what came.
+impl InputBuffer {
     pub(super) fn push(&mut self, data: &[u8]) {
         self.bytes += data.len();
         match self.pieces.back_mut() {
@@ -40,8 +68,8 @@ impl Input {
         }
     }
 
-    /// Takes out what comes next, and how much of it is done with: at least as much as the next command needs. `None`: that is not
-    /// here yet.
+    /// Takes out the next piece, with the number of its consumed bytes. The piece is at least as long as the
+    /// next command needs; `None` if too little has arrived.
     pub(super) fn take(&mut self) -> Option<(Vec<u8>, usize)> {
         if !self.is_ready() {
             return None;
@@ -61,7 +89,7 @@ impl Input {
         Some((first, std::mem::take(&mut self.at)))
     }
 
-    /// Puts back what [`Input::take`] took out, of which `at` bytes are done with now.
+    /// Puts back the piece from [`InputBuffer::take`], of which `at` bytes are now consumed.
     pub(super) fn put_back(&mut self, mut piece: Vec<u8>, at: usize) {
         let left = piece.len() - at;
         if left == 0 {
@@ -81,17 +109,16 @@ impl Input {
         self.pieces.push_front(piece);
     }
 
-    /// The next command needs so many bytes.
+    /// Records how many bytes the next command needs.
     pub(super) fn set_need(&mut self, need: usize) {
         self.need = need;
     }
 
-    /// How many bytes the next command needs, as far as is known.
     pub(super) fn need(&self) -> usize {
         self.need
     }
 
-    /// Whether there is something to be looked at.
+    /// Whether enough has arrived to parse again.
     pub(super) fn is_ready(&self) -> bool {
         self.bytes > 0 && self.bytes >= self.need
     }
@@ -100,7 +127,6 @@ impl Input {
         self.bytes == 0
     }
 
-    /// Bytes that wait.
     pub(super) fn len(&self) -> usize {
         self.bytes
     }
@@ -112,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_long_input_comes_out_in_order() {
-        let mut input = Input::default();
+        let mut input = InputBuffer::default();
         let all: Vec<u8> = (0..=250).cycle().take(20 * PIECE_BYTES).collect();
         all.chunks(10_007).for_each(|data| input.push(data));
         let mut seen = 0;
@@ -136,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_large_command_is_whole_when_it_comes_out() {
-        let mut input = Input::default();
+        let mut input = InputBuffer::default();
         input.push(b"head");
         assert_eq!(input.take(), Some((b"head".to_vec(), 0)));
         input.put_back(b"head".to_vec(), 0);

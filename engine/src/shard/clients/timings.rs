@@ -4,14 +4,14 @@ use raft::Time;
 use redis::activity::{Ending, put_shortened};
 use redis::table::Row;
 
-/// An idle connection keeps so much memory for words.
+/// An idle connection keeps at most this much memory for words.
 const SPARE_BYTES_MAX: usize = 16 << 10;
 
 pub(super) struct Timing {
     /// The number of its reply.
     reply: u64,
     pub(super) row: &'static Row,
-    /// When it was read; `NEVER` for one that is meant to wait.
+    /// When the command was read. `NEVER` for a command that is meant to wait, whose time counts as zero.
     pub(super) since: Time,
     pub(super) ending: Ending,
     pub(super) words_bytes: usize,
@@ -22,7 +22,7 @@ pub(super) struct Timings {
     commands: Vec<Timing>,
     /// Their shortened words.
     words: Vec<u8>,
-    /// So many of both are done with.
+    /// How many of `commands` and how many bytes of `words` are already taken.
     taken: (usize, usize),
 }
 
@@ -41,7 +41,7 @@ impl Timings {
         self.commands.push(Timing { reply, row, since, ending, words_bytes: self.words.len() - before });
     }
 
-    /// The reply of this number is an error.
+    /// Marks the command of this reply as failed.
     pub(super) fn fail(&mut self, reply: u64) {
         let behind = self.commands.partition_point(|command| command.reply <= reply);
         if let Some(command) = self.commands[..behind].last_mut().filter(|command| command.reply == reply) {
@@ -49,11 +49,11 @@ impl Timings {
         }
     }
 
-    /// Takes out the commands whose replies stand before this one, and shows them with their words.
-    pub(super) fn take_before(&mut self, reply: u64, look: impl FnOnce(&[Timing], &[u8])) {
+    /// Takes out the commands whose replies come before `reply`, and passes them to `visit` with their words.
+    pub(super) fn take_before(&mut self, reply: u64, visit: impl FnOnce(&[Timing], &[u8])) {
         let open = &self.commands[self.taken.0..];
         let done = &open[..open.partition_point(|command| command.reply < reply)];
-        look(done, &self.words[self.taken.1..]);
+        visit(done, &self.words[self.taken.1..]);
         self.taken.0 += done.len();
         self.taken.1 += done.iter().map(|command| command.words_bytes).sum::<usize>();
         if 2 * self.taken.0 >= self.commands.len() {
@@ -62,7 +62,7 @@ impl Timings {
         }
     }
 
-    /// Gives back the memory of a long pipeline.
+    /// Frees the memory that a long pipeline left.
     pub(super) fn trim(&mut self) {
         if self.commands.is_empty() && self.words.capacity() > SPARE_BYTES_MAX {
             *self = Timings::default();

@@ -1,0 +1,346 @@
+//! The clients of one shard: bytes in, requests out; answers in, replies out.
+//!
+//! `commands.rs` turns bytes into requests. This file turns answers into replies ([`Clients::on_answer`]) and
+//! sends them ([`Clients::flush`]). Nothing here touches a socket of a client: the shard passes in the
+//! inputs and carries out the [`Action`]s.
+
+mod accept;
+mod activity;
+mod admin;
+mod blocking;
+mod caches;
+mod commands;
+mod connection;
+mod connections;
+mod errors;
+mod input;
+#[cfg(feature = "simulation")]
+mod inspect;
+mod limits;
+mod messages;
+mod migrating;
+mod monitors;
+mod pausing;
+mod replies;
+mod setup;
+mod stopping;
+#[cfg(test)]
+mod tests;
+mod timings;
+mod unauthenticated;
+mod wait;
+
+use std::sync::Arc;
+
+use net::resp::Limits;
+use raft::Time;
+use redis::waiting::Home;
+use runtime::{Part, SocketId};
+
+use blocking::Blocking;
+use caches::Caches;
+use connection::{Suspension, Usage};
+use connections::Connections;
+use input::Arrival;
+use limits::InputLimits;
+use migrating::Migrations;
+use monitors::Monitors;
+use pausing::Pause;
+use unauthenticated::Unauthenticated;
+
+use crate::directory::Directory;
+use crate::resp::{Broadcast, Channels, ClientsAsk, FilesAsk, to_proto};
+use crate::shard::io::{Action, Input};
+use crate::shard::request::{Outcome, ReplyTo};
+use crate::shard::settings::ShardSettings;
+use crate::view::View;
+
+/// A client's request for snapshot files, and where its answer goes.
+pub(super) struct FilesRequest {
+    pub(super) socket: SocketId,
+    /// The number of its reply, as in [`ReplyTo::Client`].
+    pub(super) slot: u64,
+    pub(super) ask: FilesAsk,
+}
+
+/// All clients of a shard.
+pub(super) struct Clients {
+    shard: u16,
+    directory: Arc<Directory>,
+    view: View,
+    connections: Connections,
+    /// Connections accepted since the start. Client ids are made from it.
+    accepted: u64,
+    unauthenticated: Unauthenticated,
+    parser_limits: Limits,
+    input_limits: InputLimits,
+    /// The total of all connections, as of their last flush.
+    usage: Usage,
+    /// Inputs that wait for a turn that admits clients, in order. The shard's receive buffers bound them to a
+    /// few MiB; further bytes wait in the sockets.
+    deferred: Vec<Input>,
+    /// This turn's arrivals.
+    arrivals: Vec<Arrival>,
+    /// Connections whose buffered input waits until the shard has room for requests.
+    starved: Vec<usize>,
+    /// Connections whose buffered input is parsed in the next turn.
+    unblocked: Vec<usize>,
+    /// The buffer in which one reply at a time is built.
+    scratch: Vec<u8>,
+    blocking: Blocking,
+    caches: Caches,
+    /// The subscriptions.
+    channels: Channels<SocketId>,
+    migrations: Migrations,
+    monitors: Monitors,
+    pause: Pause,
+    // Outputs, until the shard takes them.
+    wants_snapshots: bool,
+    files_requests: Vec<FilesRequest>,
+    broadcasts: Vec<(Broadcast, ReplyTo)>,
+    clients_asks: Vec<(ClientsAsk, SocketId, u64)>,
+}
+
+impl Clients {
+    pub(super) fn new(settings: &ShardSettings) -> Clients {
+        let input_limits = InputLimits::new(settings.memory_bytes, settings.directory.placement.shards);
+        Clients {
+            shard: settings.shard,
+            directory: Arc::clone(&settings.directory),
+            view: View::new(settings, input_limits.connection_bytes as u64),
+            connections: Connections::new(settings),
+            accepted: 0,
+            unauthenticated: Unauthenticated::default(),
+            parser_limits: Limits::default(),
+            input_limits,
+            usage: Usage::default(),
+            deferred: Vec::new(),
+            arrivals: Vec::new(),
+            starved: Vec::new(),
+            unblocked: Vec::new(),
+            scratch: Vec::new(),
+            blocking: Blocking::new(Home {
+                node: settings.directory.node.0.into(),
+                shard: settings.shard,
+                start: settings.seed,
+            }),
+            caches: Caches::default(),
+            channels: Channels::default(),
+            migrations: Migrations::default(),
+            monitors: Monitors::default(),
+            pause: Pause::default(),
+            wants_snapshots: false,
+            files_requests: Vec::new(),
+            broadcasts: Vec::new(),
+            clients_asks: Vec::new(),
+        }
+    }
+
+    /// Sets the time at which this turn began.
+    pub(super) fn set_time(&mut self, now: Time) {
+        self.connections.now = now;
+    }
+
+    /// Whether `socket` belongs to a client.
+    pub(super) fn has_socket(&self, socket: SocketId) -> bool {
+        self.connections.find(socket).is_some()
+    }
+
+    /// Keeps a client's input until a turn admits clients.
+    pub(super) fn defer(&mut self, input: Input) {
+        self.deferred.push(input);
+    }
+
+    /// Takes the deferred inputs, oldest first.
+    pub(super) fn take_deferred(&mut self) -> Vec<Input> {
+        std::mem::take(&mut self.deferred)
+    }
+
+    /// Turns the answer to a request into reply number `reply`, or into one part of it.
+    pub(super) fn on_answer(
+        &mut self,
+        socket: SocketId,
+        reply: u64,
+        part: u32,
+        outcome: Outcome,
+        bytes: &[u8],
+    ) {
+        let Some(index) = self.connections.find(socket) else { return };
+        let client = &mut self.connections[index];
+        let bytes = errors::for_outcome(outcome).unwrap_or(bytes);
+        if client.suspended.as_ref().is_some_and(|(of, _)| *of == reply) {
+            return self.on_step_answer(index, outcome, bytes);
+        }
+        client.on_answer(bytes.len());
+        let bytes = if limits::drops_reply(bytes.len(), client, self.usage) { errors::UNREAD } else { bytes };
+        let is_new_error = bytes.starts_with(b"-") && client.replies.is_open(reply);
+        if part == ReplyTo::LOOKUP && outcome == Outcome::Done {
+            let is_missing = u64::from(bytes == b"$-1\r\n");
+            self.directory.metrics(self.shard).count_lookups(1 - is_missing, is_missing);
+        }
+        let proto = client.session.proto;
+        if part == ReplyTo::WHOLE || part == ReplyTo::LOOKUP {
+            client.fill(reply, |out| to_proto(bytes, proto, out));
+        } else if let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply)
+            && client.gathering[at].1.add(part as usize, bytes)
+        {
+            let (_, gather) = client.gathering.swap_remove(at);
+            let (found, missed) = gather.lookups();
+            self.directory.metrics(self.shard).count_lookups(found, missed);
+            client.fill(reply, |out| gather.finish(proto, out));
+        }
+        if is_new_error && matches!(part, 0 | ReplyTo::WHOLE | ReplyTo::LOOKUP) {
+            self.connections.record_error(index, reply, bytes);
+        }
+        self.connections.touch(index);
+    }
+
+    /// Handles the answer to a step of a suspended client's command.
+    fn on_step_answer(&mut self, index: usize, outcome: Outcome, bytes: &[u8]) {
+        let connections = &mut self.connections;
+        let Some((_, suspension)) = &mut connections[index].suspended else { return };
+        match suspension {
+            &mut Suspension::Blocked(number) => self.blocking.on_answer(connections, number, outcome, bytes),
+            Suspension::Migrating(migration) => {
+                if let Some(mut migration) = migration.take()
+                    && let Some(step) = migration.hear(bytes)
+                {
+                    self.migrations.advance(connections, index, migration, step);
+                }
+            }
+            Suspension::ChangingSetup => {
+                self.broadcasts.extend(setup::on_answer(connections, index, outcome, bytes))
+            }
+            Suspension::AwaitingSetup(reply) => {
+                let reply = std::mem::take(reply);
+                connections.resume(index, &reply);
+            }
+        }
+    }
+
+    /// Ends the turn for every touched connection: sends its replies, pauses or resumes reading, and closes
+    /// it if it is done.
+    pub(super) fn flush(&mut self, now: Time, actions: &mut Vec<Action>) {
+        for index in self.connections.take_touched() {
+            let Some(client) = self.connections.get_mut(index) else { continue };
+            client.touched = false;
+            self.input_limits.enforce(client, self.usage);
+            let socket = client.socket;
+            while let Some((reply, broadcast)) = client.next_broadcast() {
+                self.broadcasts.push((broadcast, ReplyTo::Client { socket, slot: reply, part: 0 }));
+            }
+            client.flush(now, actions);
+            let usage = client.usage();
+            self.usage.replace(std::mem::replace(&mut client.counted, usage), usage);
+            if client.is_done() {
+                if client.lingers && !client.ended {
+                    client.finish(now, actions);
+                } else {
+                    self.close(index, actions);
+                }
+            } else if client.can_parse() && !client.is_scheduled {
+                client.is_scheduled = true;
+                self.starved.push(index);
+            }
+        }
+        if limits::shard_room(self.usage).is_left() {
+            self.unblocked.append(&mut self.starved);
+        }
+    }
+
+    /// Handles the end of a send.
+    pub(super) fn on_sent(&mut self, socket: SocketId, parts: Vec<Part>) {
+        let Some(index) = self.connections.find(socket) else { return };
+        let bytes = parts.iter().map(|part| part.bytes().len() as u64).sum();
+        self.connections.metrics().sent_bytes_total.add(bytes);
+        self.connections[index].on_sent(parts);
+        self.connections.touch(index);
+    }
+
+    /// Records that a client has read `bytes` bytes since it connected.
+    pub(super) fn on_taken(&mut self, now: Time, socket: SocketId, bytes: u64) {
+        if let Some(index) = self.connections.find(socket) {
+            self.connections[index].on_taken(now, bytes);
+        }
+    }
+
+    /// Handles the end of a client's input. After an `orderly` end its commands are still answered.
+    pub(super) fn on_ended(&mut self, socket: SocketId, orderly: bool, actions: &mut Vec<Action>) {
+        let Some(index) = self.connections.find(socket) else { return };
+        if !orderly {
+            return self.close(index, actions);
+        }
+        let client = &mut self.connections[index];
+        client.ended = true;
+        if let Some(number) = client.waiter() {
+            self.blocking.advance(&mut self.connections, number);
+        }
+        self.connections.touch(index);
+    }
+
+    /// Closes a connection at once and removes it from every part that knows it.
+    fn close(&mut self, index: usize, actions: &mut Vec<Action>) {
+        let Some(mut client) = self.connections.remove(index) else { return };
+        client.session.end().into_iter().for_each(|change| self.channels.change(client.socket, change));
+        if let Some(number) = client.waiter() {
+            self.blocking.abandon(&mut self.connections, number, b"");
+        }
+        self.caches.untrack(&self.connections, client.session.id);
+        self.directory.client_ids(client.session.id).remove(&client.session.id);
+        self.monitors.set(&self.connections, index, false);
+        actions.push(Action::Close { socket: client.socket });
+        self.usage.replace(client.counted, Usage::default());
+        self.connections.publish_count();
+    }
+
+    /// Does the work that time makes due: blocking commands, migrations, the end of a pause, and the timeouts
+    /// of connections.
+    pub(super) fn tick(&mut self, now: Time, actions: &mut Vec<Action>) {
+        self.unauthenticated.settle(&mut self.connections, &self.directory.access);
+        self.blocking.advance_all(&mut self.connections);
+        self.migrations.advance_finished(&mut self.connections);
+        self.pause.end_if_due(&mut self.connections);
+        let needs_login = self.directory.access.needs_login();
+        for index in self.connections.indexes() {
+            let Some(client) = self.connections.get_mut(index) else { continue };
+            if needs_login && client.is_login_overdue(now) {
+                client.end_with(errors::NO_LOGIN);
+                self.connections.touch(index);
+            } else if let Some(why) = client.disconnect_reason(now) {
+                tracing::warn!(address = %client.session.address, "closing the connection of a client: {why}");
+                self.close(index, actions);
+            } else if client.tick(now, actions) {
+                self.connections.touch(index);
+            }
+        }
+    }
+
+    /// Whether the next turn has work for the clients already.
+    pub(super) fn has_more(&self) -> bool {
+        !self.unblocked.is_empty() || !self.broadcasts.is_empty() || self.connections.has_output()
+    }
+
+    /// Whether a client has asked for snapshots of all groups of this node since the last call.
+    pub(super) fn take_snapshot_request(&mut self) -> bool {
+        std::mem::take(&mut self.wants_snapshots)
+    }
+
+    pub(super) fn take_files_requests(&mut self) -> Vec<FilesRequest> {
+        std::mem::take(&mut self.files_requests)
+    }
+
+    /// Takes the commands about the connections of all shards, each with its client and its reply number.
+    pub(super) fn take_clients_asks(&mut self) -> Vec<(ClientsAsk, SocketId, u64)> {
+        std::mem::take(&mut self.clients_asks)
+    }
+
+    /// Takes the invalidations and MONITOR lines for the connections of all shards. They get no answer.
+    pub(super) fn take_forwarded(&mut self) -> Vec<ClientsAsk> {
+        self.connections.take_forwarded()
+    }
+
+    /// Takes the broadcasts for all shards of all nodes, each with the target of its answer.
+    pub(super) fn take_broadcasts(&mut self) -> Vec<(Broadcast, ReplyTo)> {
+        std::mem::take(&mut self.broadcasts)
+    }
+}

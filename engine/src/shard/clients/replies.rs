@@ -1,0 +1,153 @@
+//! One connection's replies. They leave in the order of its commands, whatever the order of the answers.
+
+use std::collections::VecDeque;
+
+use smallvec::SmallVec;
+
+/// The bytes of a reply that waits for earlier ones. Most are short (`+OK`, an integer).
+type Waiting = SmallVec<[u8; 32]>;
+
+enum Pending {
+    /// Reserved, not answered yet.
+    Open,
+    /// Answered, and waiting for an earlier reply.
+    Ready(Waiting),
+}
+
+/// The replies that cannot be sent yet.
+#[derive(Default)]
+pub(super) struct ReplyQueue {
+    /// The number of the front reply. Numbers never repeat on a connection.
+    first: u64,
+    pending: VecDeque<Pending>,
+    /// Bytes of the `Ready` replies. They count as unread.
+    waiting_bytes: usize,
+}
+
+impl ReplyQueue {
+    /// Reserves the next reply and returns its number.
+    pub(super) fn reserve(&mut self) -> u64 {
+        self.pending.push_back(Pending::Open);
+        self.first + self.pending.len() as u64 - 1
+    }
+
+    /// The number of the reply that is to leave next.
+    pub(super) fn first(&self) -> u64 {
+        self.first
+    }
+
+    /// Whether this reply is reserved and not answered yet.
+    pub(super) fn is_open(&self, number: u64) -> bool {
+        let index = number.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
+        matches!(index.and_then(|index| self.pending.get(index)), Some(Pending::Open))
+    }
+
+    /// The number that the next reply gets.
+    pub(super) fn next(&self) -> u64 {
+        self.first + self.pending.len() as u64
+    }
+
+    /// The number of the newest reply, if it is not answered yet.
+    pub(super) fn last_open(&self) -> Option<u64> {
+        let is_open = matches!(self.pending.back(), Some(Pending::Open));
+        is_open.then(|| self.first + self.pending.len() as u64 - 1)
+    }
+
+    /// Adds a reply that is known at once.
+    pub(super) fn push(&mut self, reply: &[u8], out: &mut Vec<u8>) {
+        if self.pending.is_empty() {
+            self.first += 1;
+            out.extend_from_slice(reply);
+        } else {
+            self.waiting_bytes += reply.len();
+            self.pending.push_back(Pending::Ready(Waiting::from_slice(reply)));
+        }
+    }
+
+    /// Fills a reply with the bytes that `write` appends, and moves the replies that can leave to `out`. An
+    /// unknown or filled reply is ignored: a late answer may follow the error of its deadline.
+    pub(super) fn fill_with(&mut self, number: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+        let Some(index) = number.checked_sub(self.first).and_then(|at| usize::try_from(at).ok()) else {
+            return;
+        };
+        match self.pending.get_mut(index) {
+            Some(open @ Pending::Open) if index > 0 => {
+                let start = out.len();
+                write(out);
+                let reply = Waiting::from_slice(&out[start..]);
+                out.truncate(start);
+                self.waiting_bytes += reply.len();
+                *open = Pending::Ready(reply);
+            }
+            Some(Pending::Open) => {
+                write(out);
+                self.pending.pop_front();
+                self.first += 1;
+                self.release(out);
+            }
+            Some(Pending::Ready(_)) | None => {}
+        }
+    }
+
+    /// Fills every open reply with `reply`.
+    pub(super) fn fill_all(&mut self, reply: &[u8], out: &mut Vec<u8>) {
+        for pending in &mut self.pending {
+            if let Pending::Open = pending {
+                *pending = Pending::Ready(Waiting::from_slice(reply));
+                self.waiting_bytes += reply.len();
+            }
+        }
+        self.release(out);
+    }
+
+    fn release(&mut self, out: &mut Vec<u8>) {
+        while let Some(Pending::Ready(reply)) = self.pending.front() {
+            out.extend_from_slice(reply);
+            self.waiting_bytes -= reply.len();
+            self.pending.pop_front();
+            self.first += 1;
+        }
+    }
+
+    /// The number of open replies and of replies that wait behind them.
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Bytes of replies that wait for older ones.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replies_leave_in_the_order_of_commands() {
+        let (mut queue, mut out) = (ReplyQueue::default(), Vec::new());
+        queue.push(b"now;", &mut out);
+        let (first, second) = (queue.reserve(), queue.reserve());
+        queue.push(b"local;", &mut out);
+        let fill = |queue: &mut ReplyQueue, number, reply: &[u8], out: &mut Vec<u8>| {
+            queue.fill_with(number, out, |out| out.extend_from_slice(reply));
+        };
+        fill(&mut queue, second, b"second;", &mut out);
+        assert_eq!(out, b"now;");
+        assert_eq!(queue.waiting_bytes(), 13);
+        fill(&mut queue, first, b"first;", &mut out);
+        assert_eq!(out, b"now;first;second;local;");
+        assert!(queue.is_empty());
+        assert_eq!(queue.waiting_bytes(), 0);
+        let third = queue.reserve();
+        fill(&mut queue, first, b"late", &mut out);
+        fill(&mut queue, third, b"third", &mut out);
+        fill(&mut queue, third, b"again", &mut out);
+        assert_eq!(out, b"now;first;second;local;third");
+    }
+}

@@ -1,0 +1,257 @@
+//! [`Clients`] without a shard: the tests play the sockets and the groups.
+
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+use redis::notice::Notice;
+use redis::waiting::{Home, News, Waiter};
+use runtime::SocketId;
+
+use super::Clients;
+use super::connection::INITIAL_WINDOW;
+use super::errors::{STOPPING, UNKNOWN};
+use crate::shard::alone::settings;
+use crate::shard::io::{Action, ClientData, Input};
+use crate::shard::request::{Kind, Outcome, ReplyTo, RequestHead, Requests};
+
+/// A group's answer to a blocking command that has to wait, with ticket 1.
+const WAITS: &[u8] = b"@\x01";
+
+/// An [`Action`] without its socket.
+#[derive(Debug, PartialEq, Eq)]
+enum Did {
+    Receive,
+    Pause,
+    Send(String),
+    Finish,
+    Close,
+}
+
+fn send(bytes: &[u8]) -> Did {
+    Did::Send(String::from_utf8_lossy(bytes).into_owned())
+}
+
+/// The clients of a shard with one group, and one connection to them.
+struct Fixture {
+    clients: Clients,
+    socket: SocketId,
+    /// The waiter of the first blocking command.
+    waiter: Waiter,
+    now: Time,
+    actions: Vec<Action>,
+    _dir: tempfile::TempDir,
+}
+
+impl Fixture {
+    fn new() -> Fixture {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = settings(dir.path(), 1, 256 << 20);
+        settings.directory.raise_level(settings.supports);
+        let mut fixture = Fixture {
+            clients: Clients::new(&settings),
+            socket: SocketId::simulated(1, 1),
+            waiter: Waiter { home: Home { node: 1, shard: 0, start: settings.seed }, number: 1 },
+            now: Time(1_000_000),
+            actions: Vec::new(),
+            _dir: dir,
+        };
+        fixture.accept(fixture.socket);
+        assert_eq!(fixture.flush(), [Did::Receive]);
+        fixture
+    }
+
+    fn accept(&mut self, socket: SocketId) {
+        let address = ([127, 0, 0, 1], 1).into();
+        self.clients.accept(self.now, socket, [address, address], &mut self.actions);
+    }
+
+    /// Passes in bytes from the client and returns the turn's requests.
+    fn receive(&mut self, bytes: &[u8]) -> Vec<RequestHead> {
+        self.clients.on_data(self.socket, ClientData::Owned(bytes.to_vec()));
+        self.plan()
+    }
+
+    /// The first half of a turn: from the input to requests.
+    fn plan(&mut self) -> Vec<RequestHead> {
+        self.clients.set_time(self.now);
+        let arrivals = self.clients.take_arrivals();
+        let parsed = self.clients.parse(&arrivals);
+        let quoted = parsed.quoted();
+        let mut requests = Requests::default();
+        self.clients.plan(self.now, &parsed, &quoted, &mut requests);
+        let heads = requests.as_slice().iter().map(|(head, _)| *head).collect();
+        drop(requests);
+        let used = parsed.into_used();
+        self.clients.keep_unparsed(arrivals, &used);
+        heads
+    }
+
+    fn answer(&mut self, request: &RequestHead, outcome: Outcome, bytes: &[u8]) {
+        let ReplyTo::Client { socket, slot, part } = request.reply_to else { panic!("{request:?}") };
+        self.clients.on_answer(socket, slot, part, outcome, bytes);
+    }
+
+    /// The end of a turn. Its sends stay in flight until [`Fixture::complete_send`].
+    fn flush(&mut self) -> Vec<Did> {
+        self.clients.record_answered(|| self.now);
+        self.clients.flush(self.now, &mut self.actions);
+        let did = |action| match action {
+            Action::Receive { .. } => Did::Receive,
+            Action::Pause { .. } => Did::Pause,
+            Action::Send { parts, .. } => {
+                send(&parts.iter().flat_map(|part| part.bytes().to_vec()).collect::<Vec<u8>>())
+            }
+            Action::Finish { .. } => Did::Finish,
+            Action::Close { .. } => Did::Close,
+            _ => panic!("an action that no test expects"),
+        };
+        self.actions.drain(..).map(did).collect()
+    }
+
+    fn complete_send(&mut self) {
+        self.clients.on_sent(self.socket, Vec::new());
+    }
+
+    /// Sends a blocking command and has the group say that it must wait.
+    fn block(&mut self, commands: &[u8]) {
+        let [attempt] = self.receive(commands)[..] else { panic!("one attempt") };
+        self.answer(&attempt, Outcome::Done, WAITS);
+        assert_eq!(self.flush(), []);
+        assert!(self.plan().is_empty(), "later commands wait");
+    }
+}
+
+#[test]
+fn replies_leave_in_the_order_of_commands() {
+    let mut fixture = Fixture::new();
+    let [set, get] = fixture.receive(b"SET k v\r\nPING\r\nGET k\r\n")[..] else { panic!("two requests") };
+    assert_eq!((set.group, set.kind, get.kind), (GroupId(1), Kind::Write, Kind::Read));
+    fixture.answer(&get, Outcome::Done, b"$1\r\nv\r\n");
+    assert_eq!(fixture.flush(), [], "the SET is unanswered");
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(b"+OK\r\n+PONG\r\n$1\r\nv\r\n")]);
+    fixture.complete_send();
+    assert!(!fixture.clients.owes_answers());
+}
+
+#[test]
+fn a_command_may_arrive_over_several_turns() {
+    let mut fixture = Fixture::new();
+    assert!(fixture.receive(b"*2\r\n$3\r\nGE").is_empty());
+    assert_eq!(fixture.flush(), []);
+    assert_eq!(fixture.receive(b"T\r\n$1\r\nk\r\n").len(), 1);
+}
+
+#[test]
+fn an_answer_after_its_deadline_is_ignored() {
+    let mut fixture = Fixture::new();
+    let set = fixture.receive(b"SET k v\r\n")[0];
+    fixture.answer(&set, Outcome::Unknown, b"");
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(UNKNOWN)]);
+}
+
+#[test]
+fn a_client_that_is_done_sending_still_gets_its_replies() {
+    let mut fixture = Fixture::new();
+    let set = fixture.receive(b"SET k v\r\n")[0];
+    fixture.clients.on_ended(fixture.socket, true, &mut fixture.actions);
+    assert_eq!(fixture.flush(), []);
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(b"+OK\r\n")]);
+    fixture.complete_send();
+    assert_eq!(fixture.flush(), [Did::Close]);
+}
+
+#[test]
+fn a_long_pipeline_waits_for_answers() {
+    let mut fixture = Fixture::new();
+    let requests = fixture.receive(&b"SET k v\r\n".repeat(INITIAL_WINDOW + 10));
+    assert_eq!(requests.len(), INITIAL_WINDOW);
+    assert_eq!(fixture.flush(), [Did::Pause]);
+    assert!(!fixture.clients.has_more() && fixture.plan().is_empty());
+    fixture.answer(&requests[0], Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(b"+OK\r\n"), Did::Receive]);
+    assert!(fixture.clients.has_more());
+    assert_eq!(fixture.plan().len(), 2, "one for the answer, one for the wider window");
+}
+
+#[test]
+fn commands_wait_while_a_large_reply_is_unread() {
+    let mut fixture = Fixture::new();
+    let get = fixture.receive(b"GET k\r\n")[0];
+    let mut value = Vec::new();
+    net::resp::reply::bulk(&mut value, &vec![b'v'; 2 << 20]);
+    fixture.answer(&get, Outcome::Done, &value);
+    assert!(fixture.flush() == [send(&value), Did::Pause]);
+    assert!(fixture.receive(b"GET k\r\n").is_empty());
+    assert_eq!(fixture.flush(), []);
+    fixture.complete_send();
+    assert_eq!(fixture.flush(), [Did::Receive]);
+    assert_eq!(fixture.plan().len(), 1);
+}
+
+#[test]
+fn a_blocked_client_tries_again_in_its_turn_and_then_goes_on() {
+    let mut fixture = Fixture::new();
+    fixture.block(b"BLPOP list 0\r\nSET k v\r\n");
+    fixture.clients.on_notices(GroupId(1), &[Notice::Waiter(fixture.waiter, News::Turn)]);
+    assert!(fixture.clients.has_more());
+    let [attempt] = fixture.plan()[..] else { panic!("one attempt") };
+    let popped = b"*2\r\n$4\r\nlist\r\n$1\r\nx\r\n";
+    fixture.answer(&attempt, Outcome::Done, popped);
+    assert_eq!(fixture.flush(), [send(popped)]);
+    assert_eq!(fixture.plan().len(), 1, "the SET");
+}
+
+#[test]
+fn a_blocked_client_times_out_and_leaves_its_queue() {
+    let mut fixture = Fixture::new();
+    fixture.block(b"BLPOP list 1\r\n");
+    fixture.now = fixture.now + Duration::from_millis(1001);
+    fixture.clients.set_time(fixture.now);
+    fixture.clients.tick(fixture.now, &mut fixture.actions);
+    assert_eq!(fixture.flush(), [send(b"*-1\r\n")]);
+    let [leave] = fixture.plan()[..] else { panic!("one request") };
+    assert_eq!((leave.kind, leave.reply_to), (Kind::Write, ReplyTo::Nobody));
+}
+
+#[test]
+fn a_stopping_node_refuses_new_requests_and_answers_the_earlier_ones() {
+    let mut fixture = Fixture::new();
+    let set = fixture.receive(b"SET k v\r\n")[0];
+    fixture.clients.begin_stop();
+    assert!(fixture.receive(b"SET k w\r\nPING\r\n").is_empty());
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(&[b"+OK\r\n", STOPPING, b"+PONG\r\n"].concat())]);
+    assert!(fixture.clients.owes_answers());
+    fixture.complete_send();
+    assert!(!fixture.clients.owes_answers());
+    fixture.clients.finish_all(fixture.now, &mut fixture.actions);
+    fixture.clients.close_all(&mut fixture.actions);
+    assert_eq!(fixture.flush(), [Did::Finish, Did::Close]);
+    assert!(!fixture.clients.has_connections());
+}
+
+#[test]
+fn a_stopping_node_ends_blocking_commands_and_rejects_new_connections() {
+    let mut fixture = Fixture::new();
+    fixture.block(b"BLPOP list 0\r\n");
+    fixture.clients.begin_stop();
+    assert_eq!(fixture.flush(), [send(STOPPING)]);
+    let late = SocketId::simulated(2, 1);
+    fixture.accept(late);
+    assert_eq!(fixture.flush(), [send(STOPPING)]);
+    fixture.clients.on_sent(late, Vec::new());
+    assert_eq!(fixture.flush(), [Did::Close]);
+    assert!(!fixture.clients.has_socket(late));
+}
+
+#[test]
+fn deferred_inputs_come_back_once_and_in_order() {
+    let Fixture { mut clients, socket, .. } = Fixture::new();
+    clients.defer(Input::ClientData { socket, data: ClientData::Owned(b"PING\r\n".to_vec()) });
+    clients.defer(Input::Ended { socket, orderly: true });
+    assert!(matches!(clients.take_deferred()[..], [Input::ClientData { .. }, Input::Ended { .. }]));
+    assert!(clients.take_deferred().is_empty());
+}

@@ -1,0 +1,64 @@
+//! Unauthenticated connections. The oldest is closed to make room for a new connection, so that they cannot
+//! lock out a client that knows the password.
+
+use std::collections::VecDeque;
+
+use runtime::SocketId;
+
+use super::connections::Connections;
+use crate::access::Access;
+use crate::resp::Login;
+
+/// Unauthenticated connections of one shard, at most.
+const UNAUTHENTICATED_MAX: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Unauthenticated {
+    /// The connections that had to log in, oldest first. Some may have logged in or closed since.
+    sockets: VecDeque<SocketId>,
+    /// [`Unauthenticated::settle`] has checked the early connections.
+    is_settled: bool,
+}
+
+impl Unauthenticated {
+    pub(super) fn push(&mut self, socket: SocketId) {
+        self.sockets.push_back(socket);
+    }
+
+    /// The next connection to close to make room for a new one with `login`. `None` if there is room, or if
+    /// no unauthenticated connection is left.
+    pub(super) fn next_to_close(
+        &mut self,
+        connections: &Connections,
+        login: Login,
+        clients_max: u64,
+    ) -> Option<usize> {
+        let sockets_max =
+            usize::try_from(clients_max / 2).unwrap_or(usize::MAX).clamp(1, UNAUTHENTICATED_MAX);
+        while connections.count() >= clients_max
+            || login == Login::Missing && self.sockets.len() >= sockets_max
+        {
+            if let Some(index) = connections.find(self.sockets.pop_front()?)
+                && connections[index].session.login == Login::Missing
+            {
+                return Some(index);
+            }
+        }
+        None
+    }
+
+    /// Once the node knows the cluster's passwords, requires a login from the clients that connected earlier,
+    /// if the cluster needs one.
+    pub(super) fn settle(&mut self, connections: &mut Connections, access: &Access) {
+        if self.is_settled || !access.is_settled() {
+            return;
+        }
+        self.is_settled = true;
+        if access.needs_login() {
+            for client in connections.iter_mut().filter(|client| client.session.login == Login::NotNeeded) {
+                client.session.login = Login::Missing;
+                self.sockets.push_back(client.socket);
+            }
+        }
+    }
+}
