@@ -14,17 +14,21 @@ use crate::access::{Access, Valid};
 use crate::address::Peer;
 use crate::addresses::{Names, SystemNames};
 use crate::budget::{Budget, MAPPED_BYTES_MIN};
+use crate::directory::Directory;
 use crate::engine::Engine;
 use crate::error::StartError;
 use crate::fatal::{Fatal, FatalHook, abort_hook};
 use crate::kv::{Kv, SlotMap};
 use crate::level::Level;
+use crate::node::Identity;
 use crate::node::MachineId;
 use crate::node::shards_of;
 use crate::options::{BUILDER, Given, Mib, Options, secrets};
 use crate::resp::Redirect;
-use crate::shard::ServingLimits;
+use crate::shard::settings::{ShardSettings, SharedDataDir};
+use crate::shard::store::ServingLimits;
 use crate::state_machine::StateMachine;
+use crate::tls::Tls;
 
 /// Everything an engine is started with. Made by [`Engine::builder`].
 #[derive(Clone)]
@@ -308,6 +312,43 @@ impl Builder {
     pub(crate) fn budget(&self, shards: u16) -> Budget {
         let budget = Budget::new(self.memory_bytes, shards, &self.options);
         Budget { unsaved_bytes: self.unsaved_bytes_max.unwrap_or(budget.unsaved_bytes), ..budget }
+    }
+
+    /// The settings of one shard. `randomness` gives its seed, and the id of a cluster that it may found.
+    pub(crate) fn shard_settings(
+        &self,
+        shard: u16,
+        identity: &Identity,
+        directory: Arc<Directory>,
+        data_dir: Arc<SharedDataDir>,
+        randomness: [u8; 24],
+    ) -> ShardSettings {
+        let (seed, candidate) = randomness.split_first_chunk::<8>().expect("24 bytes");
+        let candidate = candidate.first_chunk::<16>().expect("24 bytes");
+        let budget = self.budget(directory.placement.shards);
+        ShardSettings {
+            shard,
+            node: self.node(),
+            incarnation: identity.incarnation.0,
+            boot: data_dir.boot(),
+            options: Arc::new(self.options.clone()),
+            deadline_us: u64::try_from(self.options.deadline.as_micros()).unwrap_or(u64::MAX),
+            memory_bytes: budget.memory_bytes,
+            snapshot_after_bytes: budget.snapshot_after_bytes,
+            unsaved_bytes_max: budget.unsaved_bytes,
+            log_bytes_max: self.log_bytes_max,
+            store: identity.store,
+            snapshots_dir: data_dir.shard_dir(u32::from(shard)).join("snapshots"),
+            directory,
+            tls: Tls::default(),
+            data_dir,
+            seed: u64::from_le_bytes(*seed),
+            cluster_candidate: *candidate,
+            guesses_groups: self.options.groups.is_none() && self.groups_if_new.is_some(),
+            supports: self.supports,
+            born: identity.born,
+            prepared: identity.prepared,
+        }
     }
 
     /// Refuses settings that cannot work; nothing is touched.

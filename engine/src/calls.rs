@@ -9,7 +9,8 @@ use raft::{GroupId, Time};
 use runtime::Doorbell;
 
 use crate::completion::Completer;
-use crate::shard::{CallAnswer, Kind, Outcome, ShardMessage};
+use crate::shard::message::{CallAnswer, ShardMessage};
+use crate::shard::request::{Kind, Outcome};
 
 /// Calls that wait for one shard at most. Programs start tens of thousands at one moment; a million is a loop that never awaits.
 pub(crate) const CALLS_WAITING_MAX: usize = 1 << 20;

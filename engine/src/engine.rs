@@ -22,9 +22,10 @@ use crate::node::{DataDir, Identity, Random, Wanted, system_random};
 use crate::ordered::{Handle, Machine};
 use crate::placement::Placement;
 use crate::recovering::gather;
-use crate::shard::{
-    ELECTION_TIMEOUT_MIN, Places, ShardMessage, ShardSettings, ShardStart, SharedDataDir, run,
-};
+use crate::shard::driver::{ShardStart, run};
+use crate::shard::message::ShardMessage;
+use crate::shard::opening::Places;
+use crate::shard::settings::{ELECTION_TIMEOUT_MIN, ShardSettings, SharedDataDir};
 use crate::state_machine::{Factory, StateMachine};
 use crate::tls::Tls;
 use net::forming::Cluster;
@@ -280,7 +281,7 @@ impl Prepared {
     /// What `shard` is told.
     pub(crate) fn settings(&self, shard: u16, builder: &Builder, randomness: [u8; 24]) -> ShardSettings {
         let (directory, data_dir) = (Arc::clone(&self.directory), Arc::clone(&self.data_dir));
-        let settings = ShardSettings::new(shard, builder, &self.identity, directory, data_dir, randomness);
+        let settings = builder.shard_settings(shard, &self.identity, directory, data_dir, randomness);
         ShardSettings { tls: self.tls.clone(), ..settings }
     }
 }

@@ -10,7 +10,8 @@ use runtime::Disk;
 
 use crate::kv::Kv;
 use crate::members::Members;
-use crate::shard::{self, Places};
+use crate::shard;
+use crate::shard::opening::Places;
 use crate::state_machine::{Applied, StateMachine};
 use crate::wire::{Beat, Body, Call, Reply};
 
@@ -34,7 +35,7 @@ pub struct Opened {
 
 /// Takes a frame apart as a shard does. `body` is 16-aligned.
 pub fn open_frame(body: &[u8], tail: &[u8]) -> Option<Opened> {
-    let parcel = shard::open_frame(body, tail)?;
+    let parcel = shard::peers::open_frame(body, tail)?;
     Some(Opened {
         messages: parcel.messages,
         calls: parcel.calls.into_iter().map(|(_, range)| range).collect(),
@@ -106,7 +107,8 @@ pub async fn open_shard<D: Disk>(
     settings: &Rc<Settings>,
 ) -> Result<Vec<Raft>, String> {
     // Whole, so that everything is looked at.
-    let serving = shard::ServingLimits { mapped_bytes_max: u64::MAX, checked_at_start_bytes: u64::MAX };
+    let serving =
+        shard::store::ServingLimits { mapped_bytes_max: u64::MAX, checked_at_start_bytes: u64::MAX };
     let places = Places {
         shard: 0,
         log_dir: dir.join("log"),
@@ -115,11 +117,12 @@ pub async fn open_shard<D: Disk>(
         serving,
     };
     let opened =
-        shard::open(disk, &places, &|_| Box::new(Kv::new(0..16_384)), snapshot::Pager::Simulated).await;
+        shard::opening::open(disk, &places, &|_| Box::new(Kv::new(0..16_384)), snapshot::Pager::Simulated)
+            .await;
     let opened = opened.map_err(|error| error.to_string())?;
     let replica = |(known, _machine): (raftlog::RecoveredGroup, _)| {
         let group = known.group;
-        let restored = shard::restored(known, &[NodeId(1), NodeId(2), NodeId(3)], true);
+        let restored = shard::groups::starting::restored(known, &[NodeId(1), NodeId(2), NodeId(3)], true);
         Raft::new(settings, group, false, restored, Time(1))
     };
     Ok(opened.groups.into_iter().map(replica).collect())

@@ -9,7 +9,8 @@ use raft::{GroupId, Time};
 use crate::calls::{Call, CallQueue};
 use crate::completion::{Completion, completion};
 use crate::error::{ProposeError, QueryError};
-use crate::shard::{CallAnswer, Kind, Outcome};
+use crate::shard::message::CallAnswer;
+use crate::shard::request::{Kind, Outcome};
 
 /// The largest command, in bytes: what one entry holds.
 pub const COMMAND_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;

@@ -14,7 +14,9 @@ use crate::error::{AddMemberError, MembersError, RemoveMemberError, TransferErro
 use crate::group::Group;
 use crate::level::Level;
 use crate::members::{Ask, Command, Member, Members, Verdict};
-use crate::shard::{CallAnswer, Handover, Kind, OLDER_LEADER, Outcome, raise_request, transfer_request};
+use crate::shard::control::{ControlAnswer, OLDER_LEADER, raise_request, transfer_request};
+use crate::shard::message::CallAnswer;
+use crate::shard::request::{Kind, Outcome};
 use crate::status::EngineStatus;
 
 type Answer = Option<CallAnswer>;
@@ -209,10 +211,12 @@ fn listed(answer: Answer) -> Result<Vec<Member>, MembersError> {
 
 fn handed_over(to: NodeId, answer: Answer) -> Result<(), TransferError> {
     match answer.ok_or(TransferError::Dead)? {
-        (Outcome::Done, bytes) => match bytes.first().copied().map(Handover::from_byte) {
-            Some(Handover::Begun) => Ok(()),
-            Some(Handover::NotAVoter) => Err(TransferError::NotAVoter(to)),
-            Some(Handover::NotUnderstood | Handover::Refused) | None => Err(TransferError::Unavailable),
+        (Outcome::Done, bytes) => match bytes.first().copied().map(ControlAnswer::from_byte) {
+            Some(ControlAnswer::Begun) => Ok(()),
+            Some(ControlAnswer::NotAVoter) => Err(TransferError::NotAVoter(to)),
+            Some(ControlAnswer::NotUnderstood | ControlAnswer::Refused) | None => {
+                Err(TransferError::Unavailable)
+            }
         },
         _ => Err(TransferError::Unavailable),
     }
@@ -221,9 +225,9 @@ fn handed_over(to: NodeId, answer: Answer) -> Result<(), TransferError> {
 fn raised(answer: Answer) -> Result<(), UpgradeError> {
     match answer.ok_or(UpgradeError::Dead)? {
         (Outcome::Done, bytes) => {
-            match bytes.split_first().map(|(code, reason)| (Handover::from_byte(*code), reason)) {
-                Some((Handover::Begun, _)) => Ok(()),
-                Some((Handover::Refused, reason)) => {
+            match bytes.split_first().map(|(code, reason)| (ControlAnswer::from_byte(*code), reason)) {
+                Some((ControlAnswer::Begun, _)) => Ok(()),
+                Some((ControlAnswer::Refused, reason)) => {
                     Err(UpgradeError::NotYet(String::from_utf8_lossy(reason).into_owned()))
                 }
                 Some(_) => Err(UpgradeError::NotYet(OLDER_LEADER.to_owned())),

@@ -11,7 +11,8 @@ use crate::completion::{Completer, completion};
 use crate::directory::Directory;
 use crate::engine::Engine;
 use crate::group::Group;
-use crate::shard::{Kind, Outcome, answers_request};
+use crate::shard::control::serves_request;
+use crate::shard::request::{Kind, Outcome};
 
 /// Groups that are asked at a time: far fewer than a shard's mailbox holds.
 const ASKED_AT_ONCE: usize = 256;
@@ -128,7 +129,7 @@ impl Asked {
     fn ask(&self, groups: &[GroupId]) -> Result<Vec<GroupId>, ReadyError> {
         let call = |id: GroupId| {
             let calls = Arc::clone(self.directory.calls(self.directory.placement.shard_of(id)));
-            Group::new(id, calls, ANSWER_WITHIN).call(Kind::Control, answers_request())
+            Group::new(id, calls, ANSWER_WITHIN).call(Kind::Control, serves_request())
         };
         let has_leader = |id: &GroupId| self.directory.group(*id).is_some_and(|facts| facts.leader.is_some());
         let (led, mut silent): (Vec<GroupId>, Vec<GroupId>) = groups.iter().partition(|id| has_leader(id));

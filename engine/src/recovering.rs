@@ -9,7 +9,7 @@ use raftlog::Progress;
 use runtime::MailboxSender;
 
 use crate::error::StartError;
-use crate::shard::ShardMessage;
+use crate::shard::message::ShardMessage;
 
 /// A start that takes longer says so, and again after as long.
 const TELL_EVERY: Duration = Duration::from_secs(1);

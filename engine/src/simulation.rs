@@ -18,8 +18,8 @@ use raftlog::Cached;
 use runtime::{Disk, Doorbell, MailboxSender, SocketId};
 
 pub use crate::addresses::{Answer, Names};
-pub use crate::shard::looks::{Bound, Promise, Said, SnapshotLook};
-pub use crate::shard::{Action, ClientData, Dialer, Input};
+pub use crate::shard::inspection::{Bound, Promise, Said, SnapshotLook};
+pub use crate::shard::io::{Action, ClientData, Dialer, Input};
 pub use calls::Pending;
 
 use crate::addresses::Addresses;
@@ -32,7 +32,8 @@ use crate::kv::SavedKeys;
 use crate::level::Level;
 use crate::members::level_needed;
 use crate::node::{DataDir, Random};
-use crate::shard::{Shard, ShardMessage};
+use crate::shard::Shard;
+use crate::shard::message::ShardMessage;
 use crate::state_machine::{Factory, RestoreError, StateMachine};
 use slot::{Slot, Stage, open_on};
 
@@ -264,28 +265,28 @@ impl<D: Disk> Node<D> {
     /// The groups of `shard` that something happened to since this was last asked, in no order and perhaps twice.
     pub fn touched(&mut self, shard: u16) -> Vec<GroupId> {
         match &mut self.shards[usize::from(shard)].stage {
-            Stage::Running(running) => std::mem::take(&mut running.touched),
+            Stage::Running(running) => std::mem::take(&mut running.groups.touched),
             Stage::Opening(..) | Stage::Closing(_) | Stage::Over => Vec::new(),
         }
     }
 
     /// The groups that have a replica on `shard`.
     pub fn groups(&self, shard: u16) -> Vec<GroupId> {
-        let replicas = self.running(shard).map(|running| running.replicas.iter());
+        let replicas = self.running(shard).map(|running| running.groups.iter());
         replicas.into_iter().flatten().map(|replica| replica.group).collect()
     }
 
     /// The core of a replica.
     pub fn raft(&self, shard: u16, group: GroupId) -> Option<&Raft> {
         let running = self.running(shard)?;
-        running.local(group).map(|number| &running.replicas[number].raft)
+        running.groups.number_of(group).map(|number| &running.groups[number].raft)
     }
 
     /// The user's machine of a replica.
     pub fn machine(&mut self, shard: u16, group: GroupId) -> Option<&mut dyn StateMachine> {
         let Stage::Running(running) = &mut self.shards[usize::from(shard)].stage else { return None };
-        let number = running.local(group)?;
-        running.replicas[number].machine.user()
+        let number = running.groups.number_of(group)?;
+        running.groups[number].machine.user()
     }
 
     /// Whether a shard has looked at all blocks of its snapshot files since it started.

@@ -9,7 +9,8 @@ use crate::engine::Engine;
 use crate::error::SkipError;
 use crate::level::SKIP;
 use crate::members::{Command, Verdict, names_behind};
-use crate::shard::{CallAnswer, Kind, Outcome};
+use crate::shard::message::CallAnswer;
+use crate::shard::request::{Kind, Outcome};
 
 impl Engine {
     /// Has all replicas of `group` step over the entry at `index`, where the group has stopped on every node

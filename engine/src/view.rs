@@ -13,7 +13,7 @@ use crate::level::Level;
 use crate::metrics;
 use crate::placement::Placement;
 use crate::resp::{ClusterView, Leader, Node, Place, Redirect, Session, Statistics};
-use crate::shard::ShardSettings;
+use crate::shard::settings::ShardSettings;
 use crate::state_machine::KeyCount;
 
 /// A `maxmemory` below this has room for no key.

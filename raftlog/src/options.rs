@@ -37,7 +37,8 @@ pub struct Options {
     /// What all segment files together may take, in bytes. Two segments of it are kept back from entries, so that
     /// votes and snapshots still work when the log is full.
     pub cap_bytes: u64,
-    /// All entries in complete segments are read and verified so often, at 4 MiB a second; the first time after a 24th of it.
+    /// The time between two passes that verify all entries in complete segments. The first pass starts after
+    /// a 24th of it.
     pub scrub_every: Duration,
     /// Whether a start may go on without what it cannot read, since others have it. If not it is refused, and changes nothing.
     pub heals: bool,

@@ -1,6 +1,6 @@
 //! The rules of the house that a compiler does not enforce.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -167,5 +167,99 @@ fn what_the_documentation_says_to_check_something_exists() {
         let found =
             sources.iter().filter(|source| exists(source)).any(|source| source.text.contains(&declared));
         assert!(found, "{file} has no {name}");
+    }
+}
+
+const SHARD: &str = "engine/src/shard/";
+
+/// The product files of the shard by their module paths below it, each with the modules that it imports.
+fn imports_of_the_shard() -> BTreeMap<Vec<String>, BTreeSet<Vec<String>>> {
+    let mut files = BTreeMap::new();
+    for source in sources().iter().filter(|source| !source.is_test() && !source.path.ends_with("fixtures.rs"))
+    {
+        let Some(path) = source.path.strip_prefix(SHARD).and_then(|path| path.strip_suffix(".rs")) else {
+            continue;
+        };
+        let module: Vec<String> = path.split('/').filter(|name| *name != "mod").map(str::to_owned).collect();
+        let text = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let code: Vec<&str> = text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect();
+        // A visibility names a module, and imports nothing.
+        files.insert(module, code.join(" ").replace("pub(in crate::", "pub(in "));
+    }
+    let imports = |module: &Vec<String>, code: &str| {
+        let mut found = BTreeSet::new();
+        for path in paths_in(code) {
+            let (mut at, rest) = match path.strip_prefix("crate::shard::") {
+                Some(rest) => (Vec::new(), rest),
+                None => (module.clone(), path.as_str()),
+            };
+            for name in rest.split("::") {
+                let below = [&at[..], &[name.to_owned()]].concat();
+                match name {
+                    "super" => _ = at.pop(),
+                    _ if files.contains_key(&below) => at = below,
+                    _ => break,
+                }
+            }
+            found.extend(Some(at).filter(|at| at != module));
+        }
+        found
+    };
+    files.iter().map(|(module, code)| (module.clone(), imports(module, code))).collect()
+}
+
+/// All paths in some code, with `a::{b, c}` spelled out.
+fn paths_in(code: &str) -> Vec<String> {
+    let (mut paths, mut prefixes, mut word) = (Vec::new(), vec![String::new()], String::new());
+    for char in code.chars() {
+        if char.is_alphanumeric() || matches!(char, '_' | ':') {
+            word.push(char);
+            continue;
+        }
+        let (word, prefix) = (std::mem::take(&mut word), prefixes.last().cloned().unwrap_or_default());
+        if char == '{' {
+            prefixes.push(if word.ends_with("::") { prefix + &word } else { String::new() });
+            continue;
+        }
+        paths.extend(Some(prefix + &word).filter(|path| !word.is_empty() && path.contains("::")));
+        if char == '}' {
+            prefixes.pop();
+        }
+    }
+    paths
+}
+
+#[test]
+fn no_files_of_the_shard_import_each_other() {
+    let mut left = imports_of_the_shard();
+    assert!(left.values().map(BTreeSet::len).sum::<usize>() > 200, "the imports were found");
+    // A file goes once all that it imports have gone. What stays is in a cycle, or imports one.
+    while let Some(free) =
+        left.iter().find(|(_, imports)| imports.iter().all(|other| !left.contains_key(other)))
+    {
+        let module = free.0.clone();
+        left.remove(&module);
+    }
+    assert!(left.is_empty(), "{:?}", left.keys().map(|module| module.join("::")).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_part_of_the_shard_imports_only_the_parts_below_it() {
+    let below: BTreeMap<&str, &[&str]> = BTreeMap::from([
+        ("clients", &[][..]),
+        ("log", &[]),
+        ("peers", &["log"]),
+        ("groups", &["log", "peers"]),
+        ("store", &["log", "peers", "groups"]),
+        ("members", &["log", "peers", "groups"]),
+    ]);
+    for (module, imports) in imports_of_the_shard() {
+        let Some((part, allowed)) = module.first().and_then(|part| below.get_key_value(part.as_str())) else {
+            continue;
+        };
+        for other in imports.iter().map(|other| other.first().map_or("the shard", String::as_str)) {
+            let is_shared = other != "the shard" && !below.contains_key(other);
+            assert!(is_shared || other == *part || allowed.contains(&other), "{module:?} imports {other}");
+        }
     }
 }

@@ -6,7 +6,7 @@ use crate::error::SkipError;
 use crate::level::{Level, SKIP};
 use crate::members::{Ask as Question, Command, Members, Verdict, names_behind};
 use crate::node::parse_member;
-use crate::shard::{Handover, OLDER_LEADER, raise_request, transfer_request};
+use crate::shard::control::{ControlAnswer, OLDER_LEADER, raise_request, transfer_request};
 use net::forming::MEMBERS_MAX;
 use net::handshake::Address;
 use net::resp::{parse_integer, reply};
@@ -198,20 +198,24 @@ fn verdict_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
 }
 
 fn handover_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    match Handover::from_byte(*answer.first()?) {
-        Handover::Begun => reply::ok(out),
-        Handover::NotAVoter => reply::error(out, format_args!("NOVOTER the node is no voter of the group")),
-        Handover::NotUnderstood | Handover::Refused => return None,
+    match ControlAnswer::from_byte(*answer.first()?) {
+        ControlAnswer::Begun => reply::ok(out),
+        ControlAnswer::NotAVoter => {
+            reply::error(out, format_args!("NOVOTER the node is no voter of the group"))
+        }
+        ControlAnswer::NotUnderstood | ControlAnswer::Refused => return None,
     }
     Some(())
 }
 
 fn upgrade_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let (code, reason) = answer.split_first()?;
-    match Handover::from_byte(*code) {
-        Handover::Begun => reply::ok(out),
-        Handover::Refused => reply::error(out, format_args!("LEVEL {}", String::from_utf8_lossy(reason))),
-        Handover::NotAVoter | Handover::NotUnderstood => {
+    match ControlAnswer::from_byte(*code) {
+        ControlAnswer::Begun => reply::ok(out),
+        ControlAnswer::Refused => {
+            reply::error(out, format_args!("LEVEL {}", String::from_utf8_lossy(reason)))
+        }
+        ControlAnswer::NotAVoter | ControlAnswer::NotUnderstood => {
             reply::error(out, format_args!("LEVEL {OLDER_LEADER}"))
         }
     }

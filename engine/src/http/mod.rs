@@ -14,7 +14,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD as STANDARD};
 
 use crate::directory::Directory;
 use crate::missing::Missing;
-use crate::shard::now;
+use crate::shard::clock::now;
 use crate::{metrics, status};
 
 /// Requests that are answered at a time; the next ones are told to come back.

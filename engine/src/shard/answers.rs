@@ -1,14 +1,20 @@
-//! The answers of a turn, gathered while replicas apply and handed out once at its end.
+//! The answers of a turn. They are collected while replicas apply, and delivered at the turn's end.
 
 use snapshot::{Attempts, Lookups, NotYet};
 
-use super::machine::Machine;
 use super::request::{Outcome, ReplyTo};
 
-/// A walk over files asks for so many blocks at a time: a quarter of a megabyte. Most walks are short.
+/// A scan of sorted files requests this many blocks at a time: 256 KiB. Most scans are short.
 pub(super) const WALK_BLOCKS: usize = 16;
 
-/// The answers of one turn: one arena of bytes, one list of places. Reused from turn to turn.
+/// Reads are answered up to this many bytes a turn: more than the largest value, a few milliseconds of
+/// copying.
+const BYTES_PER_TURN_MAX: usize = 17 << 20;
+
+/// The capacity that the arena keeps between turns: enough for an ordinary turn.
+const ARENA_BYTES_KEPT_MAX: usize = 1 << 20;
+
+/// The answers of one turn: an arena of bytes and a list of ranges in it. It is reused from turn to turn.
 #[derive(Default)]
 pub(crate) struct Answers {
     bytes: Vec<u8>,
@@ -24,27 +30,26 @@ struct Answer {
 }
 
 impl Answers {
-    /// Answers of machines that look into their files so.
     pub(crate) fn new(lookups: Lookups) -> Answers {
         Answers { lookups, ..Answers::default() }
     }
 
-    /// How machines look into their files.
+    /// The machines' access to their sorted files.
     pub(crate) fn lookups(&self) -> &Lookups {
         &self.lookups
     }
 
-    /// Adds a machine's answer to a query and says where it stands. `None`: what it looked at is not in memory, and is asked for now.
+    /// Runs a query, adds its answer and returns the answer's position.
+    /// `None`: the query needs blocks that are not resident, and they have been requested.
     pub(crate) fn ask(
         &mut self,
         to: ReplyTo,
         attempts: &mut Attempts,
-        machine: &Machine,
-        query: &[u8],
+        query: impl Fn(&mut Vec<u8>) -> Option<()>,
     ) -> Option<usize> {
         let (start, place) = (self.bytes.len(), self.next());
         let bytes = &mut self.bytes;
-        let query = || machine.look(|machine| machine.query(query, bytes));
+        let query = || query(bytes);
         let is_answered = match self.lookups.attempt(attempts, WALK_BLOCKS, query) {
             Ok(answer) => answer.is_some(),
             Err(NotYet) if runtime::mutant!("read.answers_what_it_missed") => true,
@@ -63,15 +68,16 @@ impl Answers {
         Some(place)
     }
 
-    /// Has asked for what a machine looks at that is not in memory, and no more than that.
-    pub(crate) fn probe(&mut self, machine: &Machine, query: &[u8]) {
+    /// Runs a query only to request the blocks that it misses. Its answer is dropped.
+    pub(crate) fn probe(&mut self, query: impl Fn(&mut Vec<u8>) -> Option<()>) {
         let (start, bytes) = (self.bytes.len(), &mut self.bytes);
-        let query = || machine.look(|machine| machine.query(query, bytes));
-        let _asked_for = self.lookups.probe(WALK_BLOCKS, query);
+        let query = || query(bytes);
+        let _requested = self.lookups.probe(WALK_BLOCKS, query);
         self.bytes.truncate(start);
     }
 
-    /// Adds the answer of a command that `apply` applies. False: it says that it did not, and whether others did is not known here.
+    /// Runs `apply` and adds its answer. False: the command was not applied here.
+    /// Its outcome is unknown then, because other replicas may have applied it.
     pub(crate) fn push_applied(&mut self, to: ReplyTo, apply: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
         let start = self.bytes.len();
         let is_applied = apply(&mut self.bytes);
@@ -84,7 +90,7 @@ impl Answers {
         is_applied
     }
 
-    /// The same for a command whose answer was known before: that of the machine is of no interest.
+    /// Like [`Answers::push_applied`], but answers with `decided` and drops the machine's answer.
     pub(crate) fn push_decided(
         &mut self,
         to: ReplyTo,
@@ -100,20 +106,20 @@ impl Answers {
         is_applied
     }
 
-    /// Where the next answer will stand in this turn, to take it back before it leaves.
+    /// The position of the next answer, for [`Answers::take_back`].
     pub(crate) fn next(&self) -> usize {
         self.list.len()
     }
 
-    /// Takes an answer back: its request will be answered later.
+    /// Cancels an answer. Its request will be answered later.
     pub(crate) fn take_back(&mut self, place: usize) {
         if let Some(answer) = self.list.get_mut(place) {
             answer.to = ReplyTo::Nobody;
         }
     }
 
-    /// Adds an answer whose bytes `fill` appends. Nobody's answer is written and forgotten, as a state
-    /// machine's reply is part of applying.
+    /// Adds an answer whose bytes `fill` appends.
+    /// `fill` also runs for [`ReplyTo::Nobody`], because a machine writes its answer as it applies.
     pub(crate) fn push(&mut self, to: ReplyTo, outcome: Outcome, fill: impl FnOnce(&mut Vec<u8>)) {
         let start = self.bytes.len();
         fill(&mut self.bytes);
@@ -128,17 +134,17 @@ impl Answers {
         }
     }
 
-    /// Whether reads are to wait for the next turn: this one has answered enough.
+    /// Whether this turn has answered enough, so that further reads wait for the next one.
     pub(crate) fn are_full(&self) -> bool {
         self.bytes.len() >= BYTES_PER_TURN_MAX
     }
 
-    /// Adds an answer without bytes: the reader words the error.
+    /// Adds an answer without bytes. The receiver makes the error text from `outcome`.
     pub(crate) fn fail(&mut self, to: ReplyTo, outcome: Outcome) {
         self.push(to, outcome, |_| {});
     }
 
-    /// Hands every answer out, in the order given, and empties the list.
+    /// Delivers all answers in the order in which they were added, and empties the list.
     pub(crate) fn drain(&mut self, mut deliver: impl FnMut(ReplyTo, Outcome, &[u8])) {
         for answer in self.list.drain(..) {
             deliver(answer.to, answer.outcome, &self.bytes[answer.start..answer.end]);
@@ -148,12 +154,6 @@ impl Answers {
         self.bytes.shrink_to(ARENA_BYTES_KEPT_MAX);
     }
 }
-
-/// Reads are answered in one turn up to so many bytes: a few milliseconds' copying, above one largest value.
-const BYTES_PER_TURN_MAX: usize = 17 << 20;
-
-/// What the arena keeps between turns: an ordinary turn's replies, not its largest.
-const ARENA_BYTES_KEPT_MAX: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {

@@ -1,30 +1,31 @@
-//! The loop of a shard's thread: wait, gather, one turn, carry out what it decided.
+//! The loop of a shard's thread: wait, collect inputs, run one turn, carry out its actions.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::mpsc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use net::link::LogBudget;
 use raft::Time;
 use runtime::{Context, Disk as _, Event, ListenerId, Mailbox, MailboxSender, RealDisk, Ring, SocketId};
 use snapshot::{Pager, Pause};
 
+use super::Shard;
+use super::clock::{now, wall_ms};
 use super::io::{Action, ClientData, Input};
 use super::message::{MAILBOX_MESSAGES_MAX, ShardMessage};
 use super::opening::{Places, open};
-use super::{Shard, ShardSettings};
+use super::settings::ShardSettings;
 use crate::calls::CallQueue;
 use crate::error::StartError;
 use crate::fatal::{Fatal, FatalHook};
 use crate::state_machine::Factory;
 use crate::tls::Sockets;
 
-/// Messages from other threads taken in one turn: the rest waits a turn, so that sockets get theirs.
+/// The most messages from other threads in one turn. The rest wait, so that sockets are served too.
 const MESSAGES_PER_TURN_MAX: usize = 4096;
 
-/// What a shard's thread is started with.
+/// The arguments of a shard's thread.
 pub(crate) struct ShardStart {
     pub(crate) settings: ShardSettings,
     pub(crate) places: Places,
@@ -32,7 +33,7 @@ pub(crate) struct ShardStart {
     pub(crate) peer_listener: std::net::TcpListener,
     pub(crate) factory: Factory,
     pub(crate) fatal: FatalHook,
-    /// Told once, when the shard has recovered or could not.
+    /// Gets one message: the shard has recovered, or has failed to.
     pub(crate) ready: mpsc::Sender<Result<(u16, MailboxSender<ShardMessage>), StartError>>,
 }
 
@@ -42,12 +43,13 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
     let shard_number = start.settings.shard;
     let directory = Arc::clone(&start.settings.directory);
     let tls = start.settings.tls.clone();
-    let start_fatal = Arc::clone(&start.fatal);
+    let fatal_hook = Arc::clone(&start.fatal);
     let (sender, mailbox) = runtime::mailbox(MAILBOX_MESSAGES_MAX, ring.doorbell());
     choose_sync_mode(&context.disk(), &start.places).await;
-    let syncs_after = context.disk().sync_mode() == runtime::SyncMode::LinkedSync;
-    directory.metrics(shard_number).log_fdatasync.set(u64::from(syncs_after));
-    start.places.log_options.clock = now; // not where the options are made: the simulator makes them there, too
+    let uses_fdatasync = context.disk().sync_mode() == runtime::SyncMode::LinkedSync;
+    directory.metrics(shard_number).log_fdatasync.set(u64::from(uses_fdatasync));
+    // The clock is set here because the simulator shares the code that makes the options.
+    start.places.log_options.clock = now;
     let opened =
         match open(&context.disk(), &start.places, &*start.factory, Pager::System(context.clone())).await {
             Ok(opened) => opened,
@@ -56,9 +58,9 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
     let shard = {
         let doorbell = ring.doorbell();
         let wake = Rc::new(move || doorbell.ring());
-        let beside = context.clone();
+        let pause_context = context.clone();
         let pause: Pause = Rc::new(move |rest| {
-            let context = beside.clone();
+            let context = pause_context.clone();
             Box::pin(async move { context.pause(rest).await })
         });
         Shard::new(
@@ -78,14 +80,14 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
     if start.ready.send(Ok((shard_number, sender))).is_err() {
         return; // the engine gave up starting
     }
-    // Without descriptors every attempt fails, ten times a second.
+    // When file descriptors run out, accepting fails ten times a second.
     let accept_log = LogBudget::new(1, Duration::from_secs(10));
     directory.calls(shard_number).open(ring.doorbell());
-    // A panic on a shard's thread is a bug, and ends the node: every shard falls silent, then the hook runs.
-    let (all, told) = (Arc::clone(&directory), Arc::clone(&start_fatal));
+    // A panic on a shard's thread is a bug and ends the node: all shards stop sending, then the hook runs.
+    let (panic_directory, panic_hook) = (Arc::clone(&directory), Arc::clone(&fatal_hook));
     context.on_panic(move |message| {
-        all.set_dead();
-        told(&Fatal::Panic(format!("shard {shard_number}: {message}")));
+        panic_directory.set_dead();
+        panic_hook(&Fatal::Panic(format!("shard {shard_number}: {message}")));
     });
     let mut driver = Driver {
         context,
@@ -93,7 +95,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         ring,
         shard,
         mailbox,
-        calls: Calls(Arc::clone(directory.calls(shard_number))),
+        calls: CallQueueGuard(Arc::clone(directory.calls(shard_number))),
         listeners,
         inputs: Vec::new(),
         messages: Vec::new(),
@@ -104,12 +106,12 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         directory.set_dead();
         driver.shard.end_calls();
         driver.shard.set_damaged_aside().await;
-        (start_fatal)(&fatal);
+        (fatal_hook)(&fatal);
     }
 }
 
-/// How writes are made durable: what is faster on this disk. One that cannot even be probed keeps the default; whether it can
-/// be used at all, opening the log tells.
+/// Probes which way of making writes durable is faster on this disk.
+/// If the probe fails, the default stays: opening the log reports a disk that cannot be used.
 async fn choose_sync_mode(disk: &RealDisk, places: &Places) {
     let dir = &places.log_dir;
     let probed = match disk.create_dir(dir).await {
@@ -126,13 +128,13 @@ struct Listeners {
     peer: ListenerId,
 }
 
-/// A shard has freed memory given back at most so often, and only when it is awake anyway.
+/// The least time between two calls of [`nudge_allocator`]. An idle shard does not wake for it.
 const NUDGE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The calls through the library that wait for this shard. However it ends, they are answered.
-struct Calls(Arc<CallQueue>);
+/// The queue of library calls for this shard. Dropping it fails the queued calls, however the thread ends.
+struct CallQueueGuard(Arc<CallQueue>);
 
-impl Drop for Calls {
+impl Drop for CallQueueGuard {
     fn drop(&mut self) {
         self.0.close();
     }
@@ -144,12 +146,12 @@ struct Driver {
     sockets: Sockets,
     shard: Shard<RealDisk>,
     mailbox: Mailbox<ShardMessage>,
-    calls: Calls,
+    calls: CallQueueGuard,
     listeners: Listeners,
     inputs: Vec<Input>,
     messages: Vec<ShardMessage>,
     accept_log: LogBudget,
-    /// When the allocator is asked next.
+    /// When [`nudge_allocator`] is due next.
     nudge_at: Time,
 }
 
@@ -159,13 +161,13 @@ impl Driver {
         while !self.shard.is_stopped() {
             self.ring.wait().await;
             if self.shard.is_silenced() {
-                return Ok(()); // another shard of this node is dead: not a frame, not a reply more
+                return Ok(()); // another shard of this node is dead: send nothing more
             }
             self.ring.events(&mut events);
             self.sockets.begin_turn(&mut self.inputs);
             for event in events.drain(..) {
                 if let Some(event) = self.sockets.take_in(event, &mut self.inputs) {
-                    self.take_in(event);
+                    self.take_event(event);
                 }
             }
             self.take_messages();
@@ -192,8 +194,8 @@ impl Driver {
         self.shard.close_log().await
     }
 
-    /// Turns what the ring saw into what the shard understands.
-    fn take_in(&mut self, event: Event) {
+    /// Turns an event of the ring into an input of the shard.
+    fn take_event(&mut self, event: Event) {
         let input = match event {
             Event::Accepted { listener, socket } if self.listeners.clients.contains(&listener) => {
                 if !self.shard.shares_connections() {
@@ -223,7 +225,7 @@ impl Driver {
             Event::Sent { socket, parts } => Input::Sent { socket, parts },
             Event::Ended { socket, error } => Input::Ended { socket, orderly: error.is_none() },
             Event::ConnectFailed { socket, error } => {
-                // Kinds have words for what may happen here, without the system's number.
+                // An error's kind prints without the system's error number.
                 let reason = match error.kind() {
                     std::io::ErrorKind::Other => error.to_string(),
                     kind => kind.to_string(),
@@ -243,7 +245,7 @@ impl Driver {
         Input::ClientAccepted { socket, address, local_address }
     }
 
-    /// Takes what other threads sent, and the connections among it.
+    /// Drains the mailbox. Connections from other shards become inputs.
     fn take_messages(&mut self) {
         let Driver { mailbox, messages, .. } = self;
         let mut connections = Vec::new();
@@ -257,14 +259,14 @@ impl Driver {
         }
     }
 
-    /// Does at the sockets what the turn decided, and starts its background work.
+    /// Carries out the turn's socket actions, and starts its background jobs.
     fn carry_out(&mut self) {
         let Driver { ring, sockets, shard, context, inputs, listeners, calls, .. } = self;
         if shard.is_stopping() {
             calls.0.close();
             listeners.clients.drain(..).for_each(|listener| ring.close_listener(listener));
         }
-        for action in std::mem::take(&mut shard.actions) {
+        for action in shard.take_actions() {
             match action {
                 Action::Dial { dialer, address } => shard.dialing(dialer, sockets.connect(address)),
                 Action::Receive { socket } => sockets.receive(socket),
@@ -286,19 +288,8 @@ impl Driver {
     }
 }
 
-/// Some allocators (mimalloc, which `ringraft serve` uses) give memory that was freed a while ago back to the system only when the
-/// same thread next allocates or frees something large, which a shard may not do for long after a peak.
+/// Makes the allocator return freed memory to the system. Some allocators (mimalloc, which `ringraft serve`
+/// uses) do so only at the thread's next large allocation or free, which may come long after a peak.
 fn nudge_allocator() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(1 << 20))); // never touched
-}
-
-/// The wall clock, in milliseconds since 1970.
-fn wall_ms() -> u64 {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// The boot clock, as the core counts it.
-pub(crate) fn now() -> Time {
-    Time(u64::try_from(runtime::now().as_micros()).unwrap_or(u64::MAX))
 }

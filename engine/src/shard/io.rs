@@ -1,5 +1,5 @@
-//! What goes into a turn and what comes out of it, as values: the driver gives them sockets and a disk, the
-//! simulator gives them a world of its own.
+//! The inputs and outputs of a turn, as values.
+//! The driver connects them to real sockets, the simulator to simulated ones.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use runtime::{BufferMut, Part, ReceivedBuffer, SocketId};
 pub enum ClientData {
     /// In a buffer of the ring's pool, which gets it back when the turn ends.
     Pooled(ReceivedBuffer),
-    /// In memory of their own: they came under TLS, or from the simulator.
+    /// In a buffer of their own: they came through TLS, or from the simulator.
     Owned(Vec<u8>),
 }
 
@@ -24,15 +24,15 @@ impl std::ops::Deref for ClientData {
     }
 }
 
-/// Something that happened at a socket.
+/// An event at a socket.
 pub enum Input {
     /// A client connected.
     ClientAccepted {
         /// Its connection.
         socket: SocketId,
-        /// Where it comes from; unspecified if it is gone again.
+        /// The client's address, or an unspecified one if it has disconnected already.
         address: SocketAddr,
-        /// Where it arrived.
+        /// The address that it connected to.
         local_address: SocketAddr,
     },
     /// Another node connected.
@@ -42,56 +42,56 @@ pub enum Input {
     },
     /// A connection that this shard dialed is established.
     Connected {
-        /// Which.
+        /// The connection.
         socket: SocketId,
     },
-    /// A connection that this shard dialed is not established.
+    /// A connection that this shard dialed has failed.
     NotConnected {
-        /// Which.
+        /// The connection.
         socket: SocketId,
-        /// What the system says.
+        /// The system's error.
         reason: String,
     },
-    /// Bytes of a client.
+    /// Bytes from a client.
     ClientData {
-        /// Whose.
+        /// The client's connection.
         socket: SocketId,
-        /// At least one.
+        /// At least one byte.
         data: ClientData,
     },
     /// An [`Action::ReceiveInto`] is done.
     PeerData {
-        /// Whose.
+        /// The peer's connection.
         socket: SocketId,
         /// The buffer, given back.
         buffer: BufferMut,
-        /// How many of its bytes are valid.
+        /// The number of valid bytes in it.
         filled: usize,
     },
     /// An [`Action::Send`] is done.
     Sent {
-        /// To whom.
+        /// The connection.
         socket: SocketId,
         /// The parts, for reuse.
         parts: Vec<Part>,
     },
     /// An [`Action::Measure`] is done.
     Taken {
-        /// By whom.
+        /// The client's connection.
         socket: SocketId,
-        /// Bytes since the connection began.
+        /// The bytes that the client has taken since the connection began.
         bytes: u64,
     },
     /// Nothing more comes on the connection.
     Ended {
-        /// Which.
+        /// The connection.
         socket: SocketId,
-        /// The other end only said that it is done sending, and may still read; otherwise the connection is gone.
+        /// True: the other end has only finished sending, and may still read. False: the connection is gone.
         orderly: bool,
     },
 }
 
-/// Who is to be told of the socket that dials.
+/// The owner of a socket that is being dialed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialer {
     /// The link of this number.
@@ -100,54 +100,54 @@ pub enum Dialer {
     Transfer(u64),
 }
 
-/// Something to do at a socket.
+/// Work at a socket.
 pub enum Action {
-    /// Connect to `address`, and tell the dialer which socket it is at once.
+    /// Connect to `address`, and tell the dialer its socket at once.
     Dial {
-        /// Who wants it.
+        /// The owner of the new socket.
         dialer: Dialer,
-        /// Where to.
+        /// The address to connect to.
         address: SocketAddr,
     },
     /// Receive from a client, until paused.
     Receive {
-        /// From whom.
+        /// The client's connection.
         socket: SocketId,
     },
     /// Receive once, into `buffer` from byte `from` on.
     ReceiveInto {
-        /// From whom.
+        /// The peer's connection.
         socket: SocketId,
         /// Given back by [`Input::PeerData`].
         buffer: BufferMut,
-        /// The bytes before it are valid already.
+        /// The offset to receive at. The bytes before it are valid already.
         from: usize,
     },
     /// Receive no more from a client for now.
     Pause {
-        /// From whom.
+        /// The client's connection.
         socket: SocketId,
     },
     /// Send all parts, in order. One send per socket is under way at a time.
     Send {
-        /// To whom.
+        /// The connection.
         socket: SocketId,
-        /// What.
+        /// The bytes to send.
         parts: Vec<Part>,
     },
-    /// Ask how much of what was sent to a client it has taken: [`Input::Taken`], if that can be known.
+    /// Measure how many sent bytes a client has taken. [`Input::Taken`] follows, if the system can tell.
     Measure {
-        /// Whom.
+        /// The client's connection.
         socket: SocketId,
     },
-    /// Say that nothing more is sent; receiving goes on.
+    /// Shut down the sending side. Receiving goes on.
     Finish {
-        /// To whom.
+        /// The connection.
         socket: SocketId,
     },
-    /// Close the connection, whatever is under way on it.
+    /// Close the connection, even with operations under way.
     Close {
-        /// Which.
+        /// The connection.
         socket: SocketId,
     },
 }

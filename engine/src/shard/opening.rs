@@ -1,20 +1,19 @@
-//! What a shard does before its first turn, a restart's only long step: it reads the log back and loads the snapshots
-//! that the log names.
+//! Recovery before a shard's first turn: it reads the log and loads the snapshots that the log names.
+//! This is the only long step of a restart.
 
 use std::path::PathBuf;
 
 use raft::{GroupId, Index};
-use raftlog::{Log, Lost, OpenError};
+use raftlog::{Log, Lost, OpenError, RecoveredGroup};
 use runtime::Disk;
-use snapshot::Pager;
+use snapshot::{Loader, Pager};
 
-use super::Opened;
-use super::machine::Machine;
-use super::restore::{ServingLimits, open_snapshots};
+use super::groups::Machine;
+use super::store::{ServingLimits, open_snapshots};
 use crate::error::StartError;
 use crate::state_machine::AnyMachine;
 
-/// Where a shard's data is.
+/// The directories of a shard, and the options to open them with.
 #[derive(Clone)]
 pub(crate) struct Places {
     pub(crate) shard: u16,
@@ -24,19 +23,33 @@ pub(crate) struct Places {
     pub(crate) serving: ServingLimits,
 }
 
-/// So many lost ranges are named at a start, one a line.
-const LOST_TOLD_MAX: usize = 20;
+/// A shard's recovered log and snapshots.
+pub(crate) struct Opened<D: Disk> {
+    pub(crate) log: Log<D>,
+    pub(crate) disk: D,
+    pub(crate) loader: Loader<D>,
+    /// Damaged data can be fetched from peers.
+    pub(crate) heals: bool,
+    /// Each group's state in the log, and its machine as loaded from the snapshot.
+    pub(crate) groups: Vec<(RecoveredGroup, Machine)>,
+    /// The parts of the log that could not be read, for the simulator's checks.
+    #[cfg(feature = "simulation")]
+    pub(crate) losses: Vec<raftlog::Loss>,
+}
 
-/// Names the entries that are not any more what was written: those of a group whose peers have them.
-fn tell(shard: u16, lost: &[Lost]) {
-    for range in lost.iter().take(LOST_TOLD_MAX) {
+/// The most lost ranges that are logged at a start, one a line.
+const LOGGED_RANGES_MAX: usize = 20;
+
+/// Logs the ranges of damaged entries, which the groups will fetch from their peers.
+fn log_lost_ranges(shard: u16, lost: &[Lost]) {
+    for range in lost.iter().take(LOGGED_RANGES_MAX) {
         tracing::error!(shard, "lost, and to come from its peers: {range}");
     }
-    if lost.len() > LOST_TOLD_MAX {
+    if lost.len() > LOGGED_RANGES_MAX {
         tracing::error!(
             shard,
             "lost, and to come from their peers: {} more ranges of entries",
-            lost.len() - LOST_TOLD_MAX
+            lost.len() - LOGGED_RANGES_MAX
         );
     }
 }
@@ -63,7 +76,7 @@ pub(crate) async fn open<D: Disk>(
         );
         StartError::Recovery { shard, reason: error.to_string(), corrupt }
     })?;
-    tell(shard, &recovered.lost);
+    log_lost_ranges(shard, &recovered.lost);
     let machine = |group| Machine::new(group, factory);
     let opened = open_snapshots(
         disk,

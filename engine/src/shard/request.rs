@@ -1,39 +1,43 @@
-//! What asks a group for something, and where the answer goes.
+//! Requests to groups, their outcomes, and where their answers go.
 
+use std::time::Duration;
+
+use net::link::PeerShard;
 use raft::{GroupId, NodeId, Time};
 use runtime::SocketId;
 
 use crate::kv::Command;
+use crate::wire::Call;
 
-/// Where an answer goes. A plain value: it also crosses the mesh.
+/// Where an answer goes. It is a plain value, so that it can cross the mesh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyTo {
-    /// A reply slot of a client's connection on this shard; `part` numbers the pieces of a scattered command.
+    /// A reply slot of a client's connection on this shard. `part` numbers the pieces of a scattered command.
     Client { socket: SocketId, slot: u64, part: u32 },
-    /// A slot of a client's connection on another shard of this node.
+    /// A reply slot of a client's connection on another shard of this node.
     Mesh { shard: u16, socket: SocketId, slot: u64, part: u32 },
-    /// Another node's request `sequence`, proxied to us.
+    /// Request `sequence` of another node's shard, which passed it on to this one.
     Peer { node: NodeId, shard: u16, sequence: u64 },
     /// A call through the library, by its number on this shard.
     Handle { call: u64 },
-    /// This shard, which compares clocks.
+    /// This shard's comparison of clocks.
     Clock { node: NodeId, asked: Time },
-    /// Another shard of this node that adds up what all shards say.
+    /// Broadcast `number` of another shard of this node.
     Shard { shard: u16, number: u64 },
-    /// This shard, which adds up what other nodes say.
+    /// Broadcast `number` of this shard, for an answer from another node.
     Counts { number: u64 },
-    /// Nobody waits (the connection closed, or the entry is our own).
+    /// The answer is dropped: the connection has closed, or the shard proposed the entry itself.
     Nobody,
 }
 
 impl ReplyTo {
     /// The `part` of an answer that is not gathered with others.
     pub(crate) const WHOLE: u32 = u32::MAX;
-    /// The same of one that is nil if a key was not found, and counts as such.
+    /// Like [`ReplyTo::WHOLE`], for a lookup: a nil answer counts as a missed key.
     pub(crate) const LOOKUP: u32 = u32::MAX - 1;
 }
 
-/// Whether a request changes the group's state.
+/// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -41,21 +45,21 @@ pub(crate) enum Kind {
     Write = 0,
     /// A query: answered from the state, linearizably.
     Read,
-    /// Something for the group's leader itself, outside its log: [`super::control`].
+    /// A request to the group's leader that takes no entry: see [`super::control`].
     Control,
-    /// Something for the node itself, whatever it leads: [`super::clocks`], [`super::broadcasts`].
+    /// A request to the node itself: its clock, or a broadcast.
     Node,
-    /// A command whose effect the leader decides: [`super::deciding`].
+    /// A command whose effect the leader decides.
     Run,
 }
 
 impl Kind {
-    /// Whether one that was taken may have taken effect, though nobody has heard of it.
+    /// Whether the request may change the state, so that it must not be repeated if its answer is lost.
     pub(crate) fn may_write(self) -> bool {
         matches!(self, Kind::Write | Kind::Run)
     }
 
-    /// The kind a peer's byte names.
+    /// Decodes a peer's byte.
     pub(crate) fn from_wire(byte: u8) -> Option<Kind> {
         [Kind::Write, Kind::Read, Kind::Control, Kind::Node, Kind::Run]
             .into_iter()
@@ -69,18 +73,34 @@ pub(crate) struct RequestHead {
     pub(crate) group: GroupId,
     pub(crate) kind: Kind,
     pub(crate) reply_to: ReplyTo,
-    /// When it is answered with an error, whatever happens to it.
+    /// The request fails at this time if it has no answer yet.
     pub(crate) deadline: Time,
-    /// True once another node has passed it on: it is answered here or refused, never passed on again.
+    /// Another node has passed it on. It is answered or refused here, and never passed on again.
     pub(crate) proxied: bool,
 }
 
 /// A request that was passed on to another node and surely not applied, with its number on that link.
 pub(crate) type Unapplied = (u64, Request);
 
+/// A request that was passed on and will get no answer. It comes back whole if it surely was not applied.
+pub(crate) type Unanswered = (RequestHead, Option<Unapplied>);
+
 impl RequestHead {
-    /// How it ends when it was not taken in time. `no_room`: the group is led here and the log takes no entries; `is_crowded`: its
-    /// leader has more to do than it can.
+    /// The head of a write that the shard proposes itself.
+    pub(crate) fn own(group: GroupId, deadline: Time) -> RequestHead {
+        RequestHead { group, kind: Kind::Write, reply_to: ReplyTo::Nobody, deadline, proxied: false }
+    }
+
+    /// The head of a request that a shard of another node has passed on.
+    pub(crate) fn proxied(call: Call, from: PeerShard, now: Time) -> RequestHead {
+        let kind = Kind::from_wire(call.kind).expect("checked when the frame was opened");
+        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence: call.sequence };
+        let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
+        RequestHead { group: call.group, kind, reply_to, deadline, proxied: true }
+    }
+
+    /// The outcome of a request that was not taken by its deadline.
+    /// `no_room`: this node leads the group and its log is full. `is_crowded`: the leader is overloaded.
     pub(crate) fn refusal(&self, no_room: bool, is_crowded: bool) -> Outcome {
         match self.kind {
             Kind::Write | Kind::Run if no_room => Outcome::NoSpace,
@@ -90,7 +110,7 @@ impl RequestHead {
     }
 }
 
-/// A request that had to be kept: its head and the encoded command or query.
+/// A request that owns its encoded command or query, so that it can outlive the turn.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) head: RequestHead,
@@ -101,25 +121,23 @@ pub(crate) struct Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Outcome {
-    /// Applied (a write) or answered (a read); the bytes are the state machine's reply.
+    /// Applied (a write) or answered (a read). The bytes are the machine's answer.
     Done = 0,
-    /// Surely not applied: this node does not lead the group. May be asked again elsewhere.
+    /// Surely not applied: this node does not lead the group. It may be sent to another node.
     NotLeader = 1,
     /// Surely not applied: no leader took it in time.
     Refused = 2,
     /// May or may not be applied.
     Unknown = 3,
-    /// Surely not applied: a write for which the leader's disk or log has no room. Peers that do not know it take it for
-    /// unknown.
+    /// Surely not applied: the leader's disk or log has no room for the write.
     NoSpace = 4,
-    /// Surely not applied: a write that the leader's machine does not know. Peers that do not know this outcome, or one of those below,
-    /// take it for unknown.
+    /// Surely not applied: the leader's machine does not know the command.
     NotKnown = 5,
     /// Surely not applied: the group has stopped on every node that could lead it.
     Stopped = 6,
-    /// A read at which the machine panicked.
+    /// The machine panicked during a read.
     Failed = 7,
-    /// Surely not applied: more waits than is taken in time. Peers are told [`Outcome::Refused`].
+    /// Surely not applied: the leader is overloaded. Peers are told [`Outcome::Refused`].
     Busy = 8,
     /// Surely not applied: this node stops. Peers are told [`Outcome::Refused`].
     Stopping = 9,
@@ -134,7 +152,7 @@ impl Outcome {
         }
     }
 
-    /// The outcome a peer's byte names; what we do not know counts as unknown.
+    /// Decodes a peer's byte. An outcome of a newer release becomes [`Outcome::Unknown`].
     pub(crate) fn from_wire(byte: u8) -> Outcome {
         match byte {
             0 => Outcome::Done,
@@ -149,38 +167,38 @@ impl Outcome {
     }
 }
 
-/// A command or query that can write itself down once, straight into its final place.
+/// A command or query that is encoded once, straight into its destination.
 pub(crate) trait Encode {
     /// The length of the encoding in bytes.
     fn encoded_bytes(&self) -> usize;
     /// Fills `out`, which is exactly `encoded_bytes()` long.
     fn encode(&self, out: &mut [u8]);
-    /// Whether it may have a place for the time.
+    /// Whether the encoding may have a field for the time.
     fn may_need_time(&self) -> bool {
         true
     }
-    /// The encoding, if somebody else made it. `None`: this program makes it, and knows what it makes.
+    /// The bytes, if they are encoded already and must be checked. `None`: this shard encodes them itself.
     fn foreign(&self) -> Option<&[u8]>;
 }
 
-/// Writes `body` down, to be kept or sent.
+/// Encodes `body` into a buffer of its own.
 pub(crate) fn encoded(body: &dyn Encode) -> Vec<u8> {
     let mut bytes = vec![0; body.encoded_bytes()];
     body.encode(&mut bytes);
     bytes
 }
 
-/// What a request of this turn asks, borrowed from the turn's inputs.
+/// The command or query of a request. It may borrow from the turn's inputs.
 pub(crate) enum RequestBody<'t> {
-    /// A command as it was planned: written down once, where it goes.
+    /// A client's parsed command, not encoded yet.
     Command(Command<'t>),
-    /// A question to group 0 or to a leader, made from a client's words.
+    /// A request to group 0 or to a leader, built from a client's arguments.
     Owned(Vec<u8>),
     /// Encoded already: from another shard, another node, or the library.
     Bytes(&'t [u8]),
 }
 
-/// The requests of one turn, in their order. They borrow from the turn's inputs.
+/// The requests of one turn. They borrow from its inputs.
 #[derive(Default)]
 pub(crate) struct Requests<'t> {
     list: Vec<(RequestHead, RequestBody<'t>)>,
@@ -193,10 +211,6 @@ impl<'t> Requests<'t> {
 
     pub(crate) fn as_slice(&self) -> &[(RequestHead, RequestBody<'t>)] {
         &self.list
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.list.is_empty()
     }
 }
 

@@ -1,4 +1,4 @@
-//! What one shard is told when it starts.
+//! The settings of a shard, and the data directory that all shards share.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,23 +7,23 @@ use std::time::Duration;
 use raft::{EntryId, GroupId, NodeId};
 
 use crate::access::Valid;
-use crate::builder::Builder;
 use crate::directory::Directory;
 use crate::level::Level;
-use crate::node::{DataDir, Identity, MachineId};
+use crate::node::{ClusterId, DataDir, DataDirError, MachineId};
 use crate::options::Options;
 use crate::tls::Tls;
 
-/// A follower that hears nothing of its leader for this long may campaign; so a peer's shard that has not vouched for
-/// itself for this long is given up for all groups.
+/// A follower may campaign after this long without a message from its leader.
+/// So a peer's shard is given up for all groups after this long without a healthy heartbeat.
 pub(crate) const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(1000);
 
-/// How long a leader answers reads alone after a quorum has answered it, with lease reads. Four fifths of the shortest
-/// election timeout, for which a node that promised that elects nobody else, over its starts: clocks may drift by a fifth.
+/// With lease reads, a leader answers reads alone for this long after a quorum has answered it. Those nodes
+/// elect no other leader for the shortest election timeout, even across restarts. The lease is four fifths of
+/// that, so clocks may drift by a fifth.
 pub(crate) const LEASE: Duration = Duration::from_millis(800);
 const _: () = assert!(LEASE.as_millis() * 5 == ELECTION_TIMEOUT_MIN.as_millis() * 4);
 
-/// A group that nobody asked anything for so long rests.
+/// A group becomes quiescent after this long without a request.
 const QUIESCE_AFTER: Duration = Duration::from_secs(2);
 
 /// The settings of one shard.
@@ -32,15 +32,16 @@ pub(crate) struct ShardSettings {
     pub(crate) shard: u16,
     pub(crate) node: NodeId,
     pub(crate) incarnation: u64,
-    /// Counts this node's starts.
+    /// The number of this start of the node.
     pub(crate) boot: u64,
-    /// As the operator or the program wants them.
+    /// The options of the operator or the embedding program.
     pub(crate) options: Arc<Options>,
     pub(crate) deadline_us: u64,
-    /// What this process may take of memory, for all shards.
+    /// The memory budget of the process, for all shards together.
     pub(crate) memory_bytes: u64,
+    /// A checkpoint is due after this many bytes of log.
     pub(crate) snapshot_after_bytes: u64,
-    /// So much of log is applied at most without a save.
+    /// The most bytes of log that are applied without a checkpoint.
     pub(crate) unsaved_bytes_max: u64,
     pub(crate) log_bytes_max: u64,
     /// The data directory's random id, for the files made in it.
@@ -49,11 +50,11 @@ pub(crate) struct ShardSettings {
     pub(crate) directory: Arc<Directory>,
     pub(crate) tls: Tls,
     pub(crate) data_dir: Arc<SharedDataDir>,
-    /// Seeds elections and back-offs: another one at every start.
+    /// The seed for elections and back-offs. It differs at every start.
     pub(crate) seed: u64,
-    /// The cluster's name if this node founds it.
+    /// The cluster's id if this node founds it.
     pub(crate) cluster_candidate: [u8; 16],
-    /// Nobody has said how many groups there are: a cluster that has formed knows better.
+    /// The number of groups is only a default. That of a formed cluster replaces it.
     pub(crate) guesses_groups: bool,
     /// The newest feature level that this program supports.
     pub(crate) supports: Level,
@@ -64,53 +65,17 @@ pub(crate) struct ShardSettings {
 }
 
 impl ShardSettings {
-    pub(crate) fn new(
-        shard: u16,
-        builder: &Builder,
-        identity: &Identity,
-        directory: Arc<Directory>,
-        data_dir: Arc<SharedDataDir>,
-        randomness: [u8; 24],
-    ) -> ShardSettings {
-        let (seed, candidate) = randomness.split_first_chunk::<8>().expect("24 bytes");
-        let candidate = candidate.first_chunk::<16>().expect("24 bytes");
-        let budget = builder.budget(directory.placement.shards);
-        ShardSettings {
-            shard,
-            node: builder.node(),
-            incarnation: identity.incarnation.0,
-            boot: data_dir.boot(),
-            options: Arc::new(builder.options.clone()),
-            deadline_us: u64::try_from(builder.options.deadline.as_micros()).unwrap_or(u64::MAX),
-            memory_bytes: budget.memory_bytes,
-            snapshot_after_bytes: budget.snapshot_after_bytes,
-            unsaved_bytes_max: budget.unsaved_bytes,
-            log_bytes_max: builder.log_bytes_max,
-            store: identity.store,
-            snapshots_dir: data_dir.shard_dir(u32::from(shard)).join("snapshots"),
-            directory,
-            tls: Tls::default(),
-            data_dir,
-            seed: u64::from_le_bytes(*seed),
-            cluster_candidate: *candidate,
-            guesses_groups: builder.options.groups.is_none() && builder.groups_if_new.is_some(),
-            supports: builder.supports,
-            born: identity.born,
-            prepared: identity.prepared,
-        }
-    }
-
-    /// The settings of all groups' cores.
+    /// The Raft settings of all groups.
     pub(crate) fn raft(&self) -> raft::Settings {
         raft::Settings {
             node: self.node,
             election_timeout_min: ELECTION_TIMEOUT_MIN,
             election_timeout_max: Duration::from_millis(1500),
             beat_interval: Duration::from_millis(100),
-            // A frame a turn and a handful of frames on their way: more only hides a slow follower.
+            // One frame a turn, and a few frames in flight. More would only hide a slow follower.
             inflight_appends_max: 64,
             inflight_bytes_max: 8 << 20,
-            // Above every connection's limit together with one largest command.
+            // More than all connections' limits together, plus the largest command.
             uncommitted_bytes_max: 64 << 20,
             seed: self.seed,
             quiesce_after: Some(QUIESCE_AFTER),
@@ -119,7 +84,7 @@ impl ShardSettings {
     }
 }
 
-/// The data directory as the shards share it: asked at starts, written to when the cluster forms.
+/// The data directory, shared by all shards. Each `store_` method writes durably.
 pub(crate) struct SharedDataDir(Mutex<DataDir>);
 
 impl SharedDataDir {
@@ -131,56 +96,52 @@ impl SharedDataDir {
         use_it(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The forming record, once formed.
+    /// The forming record. `None`: the cluster has not formed.
     pub(crate) fn record(&self) -> Option<Vec<u8>> {
         self.with(|dir| dir.record().map(<[u8]>::to_vec))
     }
 
-    /// Stores the forming record durably.
-    pub(crate) fn store_record(
-        &self,
-        cluster: [u8; 16],
-        record: &[u8],
-    ) -> Result<(), crate::node::DataDirError> {
-        self.with(|dir| dir.store_record(crate::node::ClusterId(cluster), record))
+    /// Stores the forming record.
+    pub(crate) fn store_record(&self, cluster: [u8; 16], record: &[u8]) -> Result<(), DataDirError> {
+        self.with(|dir| dir.store_record(ClusterId(cluster), record))
     }
 
-    /// The cluster that this node is to join has so many groups.
-    pub(crate) fn store_groups(&self, count: u32) -> Result<(), crate::node::DataDirError> {
+    /// Stores the number of groups of the cluster to join, for the next start.
+    pub(crate) fn store_groups(&self, count: u32) -> Result<(), DataDirError> {
         self.with(|dir| dir.store_groups(count))
     }
 
-    /// Has the directory refuse programs that do not support `prepared`, durably, and keep the cluster's level.
-    pub(crate) fn store_level(&self, prepared: Level, level: Level) -> Result<(), crate::node::DataDirError> {
+    /// Stores the cluster's level. From now on the directory refuses releases that do not support `prepared`.
+    pub(crate) fn store_level(&self, prepared: Level, level: Level) -> Result<(), DataDirError> {
         self.with(|dir| dir.store_level(prepared, level))
     }
 
-    /// Has the next start ask clients for these passwords at once.
-    pub(crate) fn store_passwords(&self, valid: &Valid) -> Result<(), crate::node::DataDirError> {
+    /// Stores the passwords, so that the next start demands them from its first connection on.
+    pub(crate) fn store_passwords(&self, valid: &Valid) -> Result<(), DataDirError> {
         self.with(|dir| dir.store_passwords(valid))
     }
 
-    /// The cluster has removed this node: no start may use the directory again.
-    pub(crate) fn mark_removed(&self, reason: &str) -> Result<(), crate::node::DataDirError> {
+    /// Notes that the cluster has removed this node. No later start may use the directory.
+    pub(crate) fn mark_removed(&self, reason: &str) -> Result<(), DataDirError> {
         self.with(|dir| dir.mark_removed(reason))
     }
 
-    /// Its data could be read: they are this machine's.
-    pub(crate) fn belongs_to(&self, machine: &MachineId) -> Result<(), crate::node::DataDirError> {
+    /// Records that the data belongs to `machine`, once that has read all of it.
+    pub(crate) fn belongs_to(&self, machine: &MachineId) -> Result<(), DataDirError> {
         self.with(|dir| dir.belongs_to(machine))
     }
 
-    /// The entries of `group` that this node applies only as the node directory says.
+    /// The held entries of `group`: this node applies or skips them only as group 0 decides.
     pub(crate) fn held_of(&self, group: GroupId) -> Vec<EntryId> {
         self.with(|dir| dir.held_of(group))
     }
 
-    /// Holds these entries of `group`, and no others of it, durably.
-    pub(crate) fn hold(&self, group: GroupId, entries: &[EntryId]) -> Result<(), crate::node::DataDirError> {
+    /// Replaces the held entries of `group`, durably.
+    pub(crate) fn hold(&self, group: GroupId, entries: &[EntryId]) -> Result<(), DataDirError> {
         self.with(|dir| dir.hold(group, entries))
     }
 
-    /// Counts this node's starts.
+    /// The number of this start of the node.
     pub(crate) fn boot(&self) -> u64 {
         self.with(|dir| dir.boot())
     }

@@ -1,121 +1,88 @@
-//! The planned stop: nothing new is taken, leaderships go to others, what was taken is answered, and only then the
-//! connections close. Each step is bounded, as whoever asked for the stop may end the process soon.
+//! The steps of a planned stop: hand leaderships over, answer what was taken, send the replies, close.
+//! Each step has a time limit, because the process may be ended soon.
 
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use raft::Time;
-use runtime::Disk;
 
-use super::Shard;
-use super::replica::Replica;
-use super::request::Outcome;
-
-/// How long a stop waits for leaderships to be taken over, and for answers.
+/// How long a stop waits for leadership transfers and for answers.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(1500);
-
-/// How long for those who are not fit to lead: they may be stopping as well, and all nodes of a cluster do so together.
-const HANDOVER_TO_UNFIT: Duration = Duration::from_millis(300);
-
-/// How long it waits, since it began, until clients have taken their replies.
+/// How long it waits for a transfer to an unfit node. All nodes of a cluster may be stopping together.
+const TRANSFER_TO_UNFIT_WITHIN: Duration = Duration::from_millis(300);
+/// How long after its beginning it waits for clients to take their replies.
 const REPLIES_WITHIN: Duration = Duration::from_millis(3000);
+/// How long clients have to hang up, and the last answers have to reach other nodes.
+const CLOSE_WITHIN: Duration = Duration::from_millis(100);
 
-/// How long clients have to leave by themselves once they are told that nothing more comes, and the last answers to other nodes to
-/// get there.
-const LEAVE_WITHIN: Duration = Duration::from_millis(100);
-
-/// How far the stop of a shard has come.
+/// A planned stop under way.
 #[derive(Clone, Copy)]
-pub(super) struct Stop {
+pub(super) struct PlannedStop {
     since: Time,
     stage: Stage,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Leaderships are handed over, and what was taken is answered.
-    Answering,
-    /// All is answered, or never will be; the replies are on their way.
+    /// Leaderships are transferred and open requests answered.
+    Draining,
+    /// The replies are on their way.
     Replying,
-    /// Clients were told that nothing more comes.
-    Closing { since: Time },
+    /// Clients were told at this time that nothing more comes.
+    Closing(Time),
 }
 
-impl<D: Disk> Shard<D> {
-    /// Begins to stop: every group led here goes to somebody else.
-    pub(super) fn begin_stop(&mut self) {
-        if self.stopping.is_some() {
-            return;
-        }
-        self.stopping = Some(Stop { since: self.now, stage: Stage::Answering });
-        self.clients.begin_stop();
-        self.hand_over("this node stops", true);
+/// What the shard does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StopStep {
+    Wait,
+    /// Fail the requests that groups and peers still have.
+    FailRequests,
+    /// Fail the replies that other shards still owe.
+    FailReplies,
+    /// Tell clients that nothing more comes.
+    FinishClients,
+    Close,
+}
+
+impl PlannedStop {
+    pub(super) fn new(now: Time) -> PlannedStop {
+        PlannedStop { since: now, stage: Stage::Draining }
     }
 
-    /// Goes on with the stop, if there is one.
-    pub(super) fn stop_if_due(&mut self) {
-        let Some(Stop { since, stage }) = self.stopping else { return };
-        let waited = self.now.saturating_sub(since);
-        let next = match stage {
-            Stage::Answering if self.is_through(waited) => self.close_clients(),
-            Stage::Answering if waited >= ANSWERS_WITHIN => {
-                self.give_up_answers();
-                Stage::Replying
-            }
-            Stage::Replying if self.clients.owes_answers() && waited < REPLIES_WITHIN => {
-                self.clients.fail_unanswered(); // what another shard has not answered by now
-                Stage::Replying
-            }
-            Stage::Replying => self.close_clients(),
-            Stage::Closing { since } if self.now.saturating_sub(since) >= LEAVE_WITHIN => {
-                self.clients.close_all(&mut self.actions);
-                self.stopped = true;
-                stage
-            }
-            Stage::Answering | Stage::Closing { .. } => stage,
+    pub(super) fn is_draining(self) -> bool {
+        self.stage == Stage::Draining
+    }
+
+    /// Whether a group that only an unfit node could lead is still waited for.
+    pub(super) fn waits_for_unfit(self, now: Time) -> bool {
+        now.saturating_sub(self.since) < TRANSFER_TO_UNFIT_WITHIN
+    }
+
+    pub(super) fn next(&mut self, now: Time, is_drained: bool, owes_replies: bool) -> StopStep {
+        let waited = now.saturating_sub(self.since);
+        let (stage, step) = match self.stage {
+            Stage::Draining if is_drained => (Stage::Closing(now), StopStep::FinishClients),
+            Stage::Draining if waited >= ANSWERS_WITHIN => (Stage::Replying, StopStep::FailRequests),
+            Stage::Replying if owes_replies && waited < REPLIES_WITHIN => (self.stage, StopStep::FailReplies),
+            Stage::Replying => (Stage::Closing(now), StopStep::FinishClients),
+            Stage::Closing(at) if now.saturating_sub(at) >= CLOSE_WITHIN => (self.stage, StopStep::Close),
+            Stage::Draining | Stage::Closing(_) => (self.stage, StopStep::Wait),
         };
-        self.stopping = Some(Stop { since, stage: next });
+        self.stage = stage;
+        step
     }
+}
 
-    /// Tells clients that nothing more comes. Who has no clients and no peers need not wait until they have heard.
-    fn close_clients(&mut self) -> Stage {
-        self.clients.finish_all(self.now, &mut self.actions);
-        self.stopped = !self.clients.has_connections() && !self.links.are_up();
-        Stage::Closing { since: self.now }
-    }
+#[cfg(test)]
+mod tests {
+    use super::StopStep::*;
+    use super::*;
 
-    /// Whether nothing is led here any more that another could lead, nothing is on its way to the disk, and nobody waits for an answer of
-    /// any shard of this node.
-    fn is_through(&mut self, waited: Duration) -> bool {
-        // Also what other nodes handed over that are stopping, too.
-        let has_heirs = self.hand_over("this node stops", false);
-        let leads = self.replicas.iter().any(|replica| replica.raft.is_leader());
-        let waits_for_heirs = leads && (has_heirs || waited < HANDOVER_TO_UNFIT);
-        let has_writes = self.replicas.iter().any(Replica::has_writes);
-        let owes = self.owes_answers() && !runtime::mutant!("stop.leaves_unanswered");
-        self.directory.shard(self.shard).owes_nothing.store(!owes, SeqCst);
-        !waits_for_heirs && !has_writes && self.directory.owes_nothing()
-    }
-
-    fn owes_answers(&self) -> bool {
-        let waits = |replica: &Replica| replica.has_waiting() || replica.route.has_outstanding();
-        self.clients.owes_answers()
-            || self.has_calls()
-            || self.unstarted.has_held()
-            || self.replicas.iter().any(waits)
-            || self.links.owe_answers()
-    }
-
-    /// Time is up: who asked for what was surely not applied is told so, and the rest that it is not known.
-    fn give_up_answers(&mut self) {
-        for link in 0..self.links.len() {
-            let lost = self.links.give_up(link);
-            self.take_lost(lost);
-        }
-        for replica in &mut self.replicas {
-            replica.route.expire(Time::NEVER, |head| self.answers.fail(head.reply_to, Outcome::Stopping));
-            replica.expire(Time::NEVER, false, &mut self.answers);
-        }
-        self.unstarted.expire(Time::NEVER, |head| self.answers.fail(head.reply_to, Outcome::Stopping));
+    #[test]
+    fn a_stop_that_never_drains_ends_in_bounded_time() {
+        let mut stop = PlannedStop::new(Time(0));
+        let steps = [1499, 1500, 2999, 3000, 3099, 3100].map(|ms| stop.next(Time(ms * 1000), false, true));
+        assert_eq!(steps, [Wait, FailRequests, FailReplies, FinishClients, Wait, Close]);
+        assert_eq!(PlannedStop::new(Time(0)).next(Time(1), true, false), FinishClients);
     }
 }

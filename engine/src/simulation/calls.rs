@@ -12,7 +12,8 @@ use super::Node;
 use crate::completion::completion;
 use crate::ordered::Machine;
 use crate::ordered::adapter::{encode, encode_query};
-use crate::shard::{Kind, Outcome, ShardMessage};
+use crate::shard::message::ShardMessage;
+use crate::shard::request::{Kind, Outcome};
 
 const PATIENCE: Duration = Duration::from_secs(2);
 

@@ -14,7 +14,11 @@ use snapshot::{Pager, Pause};
 use super::{End, MAIL_MAX};
 use crate::error::StartError;
 use crate::fatal::Fatal;
-use crate::shard::{Action, Input, Opened, Places, Shard, ShardMessage, ShardSettings, open};
+use crate::shard::Shard;
+use crate::shard::io::{Action, Input};
+use crate::shard::message::ShardMessage;
+use crate::shard::opening::{Opened, Places, open};
+use crate::shard::settings::ShardSettings;
 use crate::state_machine::Factory;
 
 type Opening<D> = Pin<Box<dyn Future<Output = Result<Opened<D>, StartError>>>>;
@@ -103,7 +107,7 @@ impl<D: Disk> Slot<D> {
         if let Err(fatal) = shard.turn(now, inputs, messages) {
             return self.end(fatal);
         }
-        actions.append(&mut shard.actions);
+        actions.extend(shard.take_actions());
         // Background work begins in a visit of its own, as on an executor.
         let started = shard.take_background();
         if shard.has_more() || !started.is_empty() {

@@ -15,7 +15,8 @@ use rustls::Error;
 use super::peers::{End, Judged, PeerTls};
 use super::session::{Binding, Session};
 use super::{ClientTls, Tls};
-use crate::shard::{ClientData, Input, now};
+use crate::shard::clock::now;
+use crate::shard::io::{ClientData, Input};
 
 /// The first byte of TLS, which is none of RESP and none of ours.
 const HANDSHAKE: u8 = 0x16;

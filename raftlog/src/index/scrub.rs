@@ -4,7 +4,7 @@
 //! still have the entries. A damaged record is counted once, however it was found. Its segment is not
 //! compacted until the record has been replaced.
 
-use std::{future::Future, pin::Pin, time::Duration};
+use std::{future::Future, pin::Pin};
 
 use raft::{GroupId, Index, Time};
 use runtime::{Buffer, Disk};
@@ -13,8 +13,6 @@ use crate::{Log, ReadError, index::records::Record, writer::segments::Segment};
 
 /// The most bytes that a job reads, unless a single record is larger.
 const JOB_BYTES: usize = 1 << 20;
-/// The pause between two jobs of a pass: 4 MiB a second, a few thousandths of a disk's bandwidth.
-const JOB_EVERY: Duration = Duration::from_millis(250);
 /// The first pass after a start is due after the scrub interval divided by this.
 const FIRST_PASS_SOONER: u32 = 24;
 
@@ -23,7 +21,7 @@ type Read = Pin<Box<dyn Future<Output = Result<Vec<Buffer>, ReadError>>>>;
 /// The progress of the current pass.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
-    /// The earliest time for the next job; `None` until the first turn.
+    /// When the current or next pass is due; `None` until the first turn.
     due: Option<Time>,
     /// A job is running.
     running: bool,
@@ -61,7 +59,7 @@ impl ScrubJob {
 }
 
 impl<D: Disk> Log<D> {
-    /// The next scrub job, if one is due. At most one runs at a time.
+    /// The next scrub job, if a pass is running or due and no job is out. The caller sets the pace of the jobs.
     pub fn scrub(&mut self, now: Time) -> Option<ScrubJob> {
         let every = self.options.scrub_every;
         self.scrub.passed.get_or_insert(now);
@@ -105,9 +103,8 @@ impl<D: Disk> Log<D> {
     }
 
     /// Takes the result of a [`ScrubJob`]. Returns the damage that it found, with its group.
-    pub fn scrubbed(&mut self, now: Time, scrubbed: Scrubbed) -> Option<(GroupId, ReadError)> {
+    pub fn scrubbed(&mut self, scrubbed: Scrubbed) -> Option<(GroupId, ReadError)> {
         self.scrub.running = false;
-        self.scrub.due = Some(now + JOB_EVERY);
         self.scrub.next = Some((scrubbed.group, scrubbed.last.next()));
         if let Err(ReadError::Damaged { group, index, .. }) = scrubbed.result {
             self.damaged(group, index);

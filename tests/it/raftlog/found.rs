@@ -115,7 +115,7 @@ fn a_piece_that_several_find_is_counted_once() {
         now = now + scrubs;
         if let Some(job) = life.log.scrub(now) {
             let scrubbed = block_on(job.run());
-            finds += usize::from(life.log.scrubbed(now, scrubbed).is_some());
+            finds += usize::from(life.log.scrubbed(scrubbed).is_some());
         }
         assert!(now < Time(10_000_000_000), "no scrub finds it");
     }

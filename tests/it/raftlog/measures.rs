@@ -165,7 +165,7 @@ fn a_scrub_says_how_far_it_is_and_when_it_last_was_through() {
         now += 1_000_000;
         if let Some(job) = life.log.scrub(Time(now)) {
             let scrubbed = block_on(job.run());
-            assert!(life.log.scrubbed(Time(now), scrubbed).is_none(), "all is sound");
+            assert!(life.log.scrubbed(scrubbed).is_none(), "all is sound");
             passed = life.log.stats().scrub_pass_bytes;
         }
     }

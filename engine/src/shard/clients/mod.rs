@@ -15,7 +15,7 @@ mod connections;
 mod errors;
 mod input;
 #[cfg(feature = "simulation")]
-mod inspect;
+mod inspection;
 mod limits;
 mod messages;
 mod migrating;
@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use net::resp::Limits;
 use raft::Time;
+use redis::notice::Notice;
 use redis::waiting::Home;
 use runtime::{Part, SocketId};
 
@@ -49,6 +50,7 @@ use pausing::Pause;
 use unauthenticated::Unauthenticated;
 
 use crate::directory::Directory;
+use crate::metrics::PerSecond;
 use crate::resp::{Broadcast, Channels, ClientsAsk, FilesAsk, to_proto};
 use crate::shard::io::{Action, Input};
 use crate::shard::request::{Outcome, ReplyTo};
@@ -94,6 +96,7 @@ pub(super) struct Clients {
     migrations: Migrations,
     monitors: Monitors,
     pause: Pause,
+    command_rate: PerSecond,
     // Outputs, until the shard takes them.
     wants_snapshots: bool,
     files_requests: Vec<FilesRequest>,
@@ -129,11 +132,18 @@ impl Clients {
             migrations: Migrations::default(),
             monitors: Monitors::default(),
             pause: Pause::default(),
+            command_rate: PerSecond::default(),
             wants_snapshots: false,
             files_requests: Vec::new(),
             broadcasts: Vec::new(),
             clients_asks: Vec::new(),
         }
+    }
+
+    /// Sets the gauge of commands per second.
+    pub(super) fn measure(&mut self, now: Time) {
+        let metrics = self.directory.metrics(self.shard);
+        metrics.commands_per_second.set(self.command_rate.look(now, metrics.commands_total.get()));
     }
 
     /// Sets the time at which this turn began.
@@ -342,5 +352,19 @@ impl Clients {
     /// Takes the broadcasts for all shards of all nodes, each with the target of its answer.
     pub(super) fn take_broadcasts(&mut self) -> Vec<(Broadcast, ReplyTo)> {
         std::mem::take(&mut self.broadcasts)
+    }
+}
+
+/// Whether a replica's notice concerns the clients of another `shard` of this node.
+pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bool {
+    let metrics = directory.metrics(shard);
+    match notice {
+        Notice::Waiter(waiter, _) => {
+            (waiter.home.node, waiter.home.shard) == (directory.node.0.into(), shard)
+        }
+        Notice::Restored => metrics.blocking_commands.get() + metrics.tracking_clients.get() > 0,
+        Notice::Changed(_) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
+        Notice::Event { .. } => true,
+        Notice::Calls(_) => false,
     }
 }

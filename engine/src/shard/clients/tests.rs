@@ -10,7 +10,7 @@ use runtime::SocketId;
 use super::Clients;
 use super::connection::INITIAL_WINDOW;
 use super::errors::{STOPPING, UNKNOWN};
-use crate::shard::alone::settings;
+use crate::shard::fixtures::settings;
 use crate::shard::io::{Action, ClientData, Input};
 use crate::shard::request::{Kind, Outcome, ReplyTo, RequestHead, Requests};
 

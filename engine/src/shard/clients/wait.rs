@@ -6,7 +6,7 @@ use raft::{GroupId, Time};
 
 use super::Clients;
 use crate::resp::Gather;
-use crate::shard::control::{replicas_request, replicas_told};
+use crate::shard::control::{replicas_in_answer, replicas_request};
 use crate::shard::request::{Kind, ReplyTo, RequestBody, RequestHead, Requests};
 
 impl Clients {
@@ -31,7 +31,7 @@ impl Clients {
         let reply = client.replies.reserve();
         // An acknowledged write is on a quorum, so at least this many other nodes have it.
         let known = u16::try_from(nodes.len() / 2).unwrap_or(u16::MAX);
-        client.gathering.push((reply, Gather::replicas(groups.len(), known, replicas_told)));
+        client.gathering.push((reply, Gather::replicas(groups.len(), known, replicas_in_answer)));
         for (part, group) in (0..).zip(groups) {
             let reply_to = ReplyTo::Client { socket: client.socket, slot: reply, part };
             let (deadline, bytes) = replicas_request(deadline, replicas, timeout);

@@ -1,0 +1,364 @@
+//! Applies committed entries, and answers the writes and reads that waited for them.
+//!
+//! A replica whose next entry or read needs a block that is not resident waits for it. The others go on.
+
+use std::iter;
+use std::rc::Rc;
+use std::time::Duration;
+
+use raft::{Check, Config, Entry, EntryId, EntryKind, Index, Time};
+use raftlog::{Cached, Log};
+use redis::settings::Settings;
+use runtime::{Buffer, Disk};
+use snapshot::{Lookups, Maintenance};
+
+use super::dataset::tuning;
+use super::skips::Step;
+use super::{Groups, Output, Replica};
+use crate::level::Level;
+use crate::shard::answers::Answers;
+use crate::shard::log::ShardLog;
+use crate::shard::peers::Peers;
+use crate::shard::request::Outcome;
+use crate::shard::turn::Turn;
+use crate::state_machine::PREFETCHED_MAX;
+
+/// The most that a replica applies in one turn: about a millisecond of small commands.
+const APPLY_BYTES_PER_TURN_MAX: usize = 1 << 20;
+/// The most that one call takes from the log's cache.
+const APPLY_SLICE_BYTES: usize = 256 << 10;
+/// How many requests after a block miss are probed, so that the same job loads their blocks.
+const PROBED_MAX: usize = 64;
+
+/// Where applying stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Applying {
+    /// Everything committed and visible is applied.
+    Done,
+    /// The turn's share is used up; more is ready.
+    More,
+    /// The next entries are not in memory: read from this index on.
+    NotCached(Index),
+    /// The next entry or read needs a block that is not resident.
+    NeedsBlocks,
+}
+
+impl Groups {
+    /// Applies what the dirty replicas have committed. Returns the bytes of the entries.
+    ///
+    /// `held_replica` waits for its flush to begin. With `are_memtables_full` only reads are answered.
+    pub(in crate::shard) fn apply<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        settings: &Settings,
+        held_replica: Option<usize>,
+        are_memtables_full: bool,
+    ) -> u64 {
+        let dirty = std::mem::take(&mut self.dirty);
+        let mut bytes = 0;
+        if !dirty.is_empty() {
+            let (began, tuning) = (turn.read_clock(), tuning(turn, settings));
+            for number in dirty.iter().copied() {
+                let replica = &mut self.replicas[number];
+                replica.is_dirty = false;
+                if !replica.has_stopped()
+                    && !replica.is_loading
+                    && !replica.needs_blocks
+                    && held_replica != Some(number)
+                {
+                    replica.machine.change(|machine| machine.tune(tuning));
+                    bytes += self.apply_one(turn, log, number, are_memtables_full);
+                }
+                self.follow_applying(turn, log, peers, number, are_memtables_full);
+            }
+            if settings.dataset_bytes_max > 0 {
+                dirty.iter().for_each(|number| self.offer_eviction(turn, settings, log.is_stuck(), *number));
+            }
+            self.measure_times(turn, began, &dirty);
+        }
+        // A replica that a request waits for reads first. So a restarted node answers after one group is
+        // applied.
+        if log.has_queued_loads() {
+            let is_urgent = |number: usize| self.replicas[number].is_urgent();
+            log.start_loads(self.waiting.iter().copied().any(is_urgent), is_urgent);
+        }
+        bytes
+    }
+
+    fn apply_one<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        number: usize,
+        only_reads: bool,
+    ) -> u64 {
+        let replica = &mut self.replicas[number];
+        let before = replica.unflushed.bytes();
+        match replica.apply(log, turn.directory.level(), only_reads, &mut turn.answers, &mut self.slices) {
+            Applying::Done => {}
+            Applying::More => turn.has_more = true,
+            Applying::NeedsBlocks => self.outputs.push_back(Output::NeedsBlocks(number)),
+            Applying::NotCached(first) => {
+                replica.is_loading = true;
+                log.load_to_apply(number, replica.group, first, replica.raft.committed());
+            }
+        }
+        replica.unflushed.bytes() - before
+    }
+
+    /// Publishes the changes of a dirty replica, and notes the peers that it owes messages.
+    fn follow_applying<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        number: usize,
+        are_memtables_full: bool,
+    ) {
+        self.follow_time(turn, peers, number);
+        self.follow_dataset(turn, number);
+        self.follow_decisions(turn, number);
+        let replica = &mut self.replicas[number];
+        let notices =
+            replica.machine.change(|machine| machine.take_notices()).filter(|notices| !notices.is_empty());
+        self.outputs.extend(notices.map(|notices| Output::Notices(replica.group, notices)));
+        replica.answer_replicas_waiters(turn.now, &mut turn.answers);
+        self.follow_stop(turn, peers, number);
+        self.request_held_entry(turn, number);
+        let replica = &self.replicas[number];
+        #[cfg(feature = "simulation")]
+        self.touched.push(replica.group);
+        if replica.reads.has_tentative() {
+            self.leased.push(number);
+        }
+        if replica.machine.maintenance() != Maintenance::Done
+            && (!replica.is_replaying() || are_memtables_full)
+        {
+            self.outputs.push_back(Output::NeedsMaintenance(number));
+        }
+        log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
+        turn.directory.publish(turn.now, replica.group, &replica.raft);
+        peers.queue_messages(number, replica.group, &replica.raft);
+        self.publish_followers(turn, number);
+        if turn.has_more {
+            self.mark_dirty(number);
+        }
+    }
+
+    /// Records the latencies of the requests that `replicas` answered, and the time since `began`. A
+    /// request's deadline gives its arrival.
+    fn measure_times(&mut self, turn: &Turn, began: Time, replicas: &[usize]) {
+        let now = turn.read_clock();
+        let metrics = turn.metrics();
+        let timeout_us = turn.settings.deadline_us;
+        let took = |deadline: Time| Duration::from_micros((now.0 + timeout_us).saturating_sub(deadline.0));
+        for number in replicas {
+            let Replica { waiters, reads, .. } = &mut self.replicas[*number];
+            waiters.take_answered().for_each(|deadline| metrics.commit.add(took(deadline)));
+            reads.take_answered().for_each(|deadline| metrics.read.add(took(deadline)));
+        }
+        metrics.apply.add(Duration::from_micros(now.0.saturating_sub(began.0)));
+    }
+}
+
+impl Replica {
+    /// Applies the entries that are committed and visible, and answers their writes and the reads between
+    /// them. With `only_reads` it applies nothing.
+    pub(super) fn apply<D: Disk>(
+        &mut self,
+        log: &Log<D>,
+        level: Level,
+        only_reads: bool,
+        answers: &mut Answers,
+        slices: &mut Vec<Buffer>,
+    ) -> Applying {
+        if let Some((id, _)) = self.raft.take_reads() {
+            self.reads.confirm(id);
+        }
+        let mut applied_bytes = 0;
+        let stop = loop {
+            if only_reads || self.skips.is_waiting() {
+                break Applying::Done;
+            }
+            if applied_bytes >= APPLY_BYTES_PER_TURN_MAX {
+                break Applying::More;
+            }
+            if let Some(slice) = self.loaded.pop_front() {
+                applied_bytes += slice.len();
+                if self.apply_entries(&slice, level, answers) {
+                    continue;
+                }
+                self.loaded.push_front(slice);
+                break Applying::More;
+            }
+            let applied = self.raft.applied_index();
+            let to = self.raft.committed().min(log.visible(self.group));
+            if applied >= to {
+                break Applying::Done;
+            }
+            let next = Index(applied.0 + 1);
+            match log.cached(self.group, next, to, APPLY_SLICE_BYTES, slices) {
+                Cached::Hit { bytes, .. } => {
+                    applied_bytes += bytes;
+                    if !slices.drain(..).all(|slice| self.apply_entries(&slice, level, answers)) {
+                        break Applying::More;
+                    }
+                }
+                Cached::NotCached | Cached::Compacted => break Applying::NotCached(next),
+            }
+        };
+        let all = self.needs_blocks || self.has_stopped() || self.serve_reads(false, answers);
+        match stop {
+            _ if self.has_stopped() || self.skips.is_waiting() => Applying::Done,
+            _ if self.needs_blocks => Applying::NeedsBlocks,
+            stop if all => stop,
+            _ => Applying::More,
+        }
+    }
+
+    /// Applies the committed entries in `bytes` that follow the applied index. False: it stopped early,
+    /// because the turn's answers are full, a block is missing, a skip is undecided or the replica has
+    /// stopped.
+    fn apply_entries(&mut self, bytes: &[u8], level: Level, answers: &mut Answers) -> bool {
+        let committed = self.raft.committed();
+        let mut applied = self.raft.applied_index();
+        let mut entries = raft::entries(bytes, Check::Shape);
+        let mut prefetched = 0;
+        while let Some(entry) = entries.next() {
+            let entry = entry.expect("entries were checked when they came in and when they were read");
+            if entry.id.index <= applied {
+                continue;
+            }
+            if entry.id.index > committed {
+                break;
+            }
+            assert_eq!(entry.id.index.0, applied.0 + 1, "{}: entries apply in order", self.group);
+            let is_own_term = entry.id.term == self.raft.term();
+            if !self.serve_deferred(entry.id, answers) || is_own_term && !self.serve_reads(true, answers) {
+                return false;
+            }
+            let step = if self.skips.needs_checks() { self.skips.step(entry.id) } else { Step::Apply };
+            if step == Step::Wait {
+                return false;
+            }
+            if prefetched == 0 {
+                let later = entries.clone().map_while(Result::ok);
+                prefetched = self.prefetch_entries(iter::once(entry).chain(later));
+            }
+            prefetched -= 1;
+            if step == Step::Apply && !self.is_ready(&entry, level, bytes, answers.lookups()) {
+                return false;
+            }
+            let to = self.waiters.take(entry.id, |lost| answers.fail(lost, Outcome::Refused));
+            match entry.kind {
+                _ if step == Step::Skip => {
+                    runtime::mark!("skip.over");
+                    tracing::warn!(group = %self.group, entry = %entry.id, "steps over an entry, as all replicas do");
+                    answers.fail(to, Outcome::Refused);
+                }
+                EntryKind::Command => {
+                    let apply = |out: &mut Vec<u8>| self.machine.apply(entry.id, entry.command, out);
+                    let is_applied = match self.decisions.take(entry.id) {
+                        Some(decided) => answers.push_decided(to, &decided, apply),
+                        None => answers.push_applied(to, apply),
+                    };
+                    if !is_applied {
+                        return false;
+                    }
+                }
+                EntryKind::Membership => {
+                    let config = Config::decode(entry.command);
+                    self.config = Rc::new(config.expect("the core took it, so it could be read"));
+                }
+                EntryKind::Noop => {}
+            }
+            applied = entry.id.index;
+            self.raft.applied(applied);
+            self.unflushed.applied += raft::entry_bytes(entry.command.len()) as u64;
+        }
+        true
+    }
+
+    /// Has the machine prefetch for the next entries, if there are several. Returns how many that covers.
+    fn prefetch_entries<'a>(&self, next: impl Iterator<Item = Entry<'a>>) -> usize {
+        let mut next = next.take(PREFETCHED_MAX);
+        let (Some(first), Some(second)) = (next.next(), next.next()) else { return 1 };
+        let mut count = 2;
+        let next = [first, second].into_iter().chain(next.inspect(|_| count += 1));
+        let commands = next.filter(|entry| entry.kind == EntryKind::Command);
+        self.machine.inspect(|machine| machine.prefetch(&mut commands.map(|entry| entry.command)));
+        count
+    }
+
+    /// Whether requests wait for the replay of its log, and that replay is reading entries from disk.
+    fn is_urgent(&self) -> bool {
+        let is_reading = !self.needs_blocks && (self.is_loading || !self.loaded.is_empty());
+        is_reading && self.is_replaying() && self.has_waiting()
+    }
+
+    /// Whether the blocks that an entry needs are resident. If not, it requests them, and those of the later
+    /// entries in `bytes`.
+    fn is_ready(&mut self, entry: &Entry<'_>, level: Level, bytes: &[u8], lookups: &Lookups) -> bool {
+        let machine = &self.machine;
+        let probe_entry = |entry: &Entry<'_>| {
+            machine.inspect(|machine| machine.look_ahead_at(entry.id, level, entry.command))
+        };
+        let may_miss = entry.kind == EntryKind::Command && lookups.may_miss();
+        if !may_miss || lookups.attempt(&mut self.attempts, 1, || probe_entry(entry)).is_ok() {
+            return true;
+        }
+        runtime::mark!("apply.cold");
+        self.needs_blocks = true;
+        let later = raft::entries(bytes, Check::Shape).filter_map(Result::ok);
+        let later = later.filter(|other| other.id.index > entry.id.index && other.kind == EntryKind::Command);
+        for other in later.take(PROBED_MAX) {
+            let _asked_for = lookups.probe(1, || probe_entry(&other));
+        }
+        false
+    }
+
+    /// Answers the proven reads that the state covers. False: some must wait, because the turn's answers are
+    /// full or a block is missing.
+    fn serve_reads(&mut self, next_commits: bool, answers: &mut Answers) -> bool {
+        let (machine, attempts, needs_blocks) = (&self.machine, &mut self.attempts, &mut self.needs_blocks);
+        let prefetch = |queries: &mut dyn Iterator<Item = &[u8]>| {
+            machine.inspect(|machine| machine.prefetch(queries));
+        };
+        let all = self.reads.serve(self.raft.applied_index(), next_commits, prefetch, |to, query| {
+            if answers.are_full() {
+                return None;
+            }
+            let place = answers.ask(to, attempts, |out| machine.query(query, out));
+            *needs_blocks |= place.is_none();
+            place
+        });
+        if self.needs_blocks {
+            runtime::mark!("read.cold");
+            for query in self.reads.waiting().skip(1).take(PROBED_MAX) {
+                answers.probe(|out| machine.query(query, out));
+            }
+        }
+        all
+    }
+
+    /// Answers or refuses the deferred reads that precede the entry `next`. False: some must wait, and so
+    /// must the entry.
+    fn serve_deferred(&mut self, next: EntryId, answers: &mut Answers) -> bool {
+        let (machine, attempts, needs_blocks) = (&self.machine, &mut self.attempts, &mut self.needs_blocks);
+        self.deferred_reads.settle(next, |request, is_same_term| {
+            let (to, full) = (request.head.reply_to, answers.are_full());
+            if !is_same_term {
+                answers.fail(to, Outcome::Refused);
+                return true;
+            }
+            if full {
+                return false;
+            }
+            let is_answered = answers.ask(to, attempts, |out| machine.query(&request.bytes, out)).is_some();
+            *needs_blocks |= !is_answered;
+            is_answered
+        })
+    }
+}

@@ -1,0 +1,116 @@
+//! The keys of all groups together: the node's sums, and eviction under `maxmemory`.
+
+use redis::notice::Tuning;
+use redis::settings::Settings;
+
+use super::Groups;
+use crate::metrics::ShardMetrics;
+use crate::shard::turn::Turn;
+use crate::state_machine::KeyCount;
+
+/// The facts of this node that the state machines need. `settings` are those of `CONFIG SET`.
+pub(super) fn tuning(turn: &Turn, settings: &Settings) -> Tuning {
+    let directory = &turn.directory;
+    let any_shard =
+        |has: fn(&ShardMetrics) -> bool| directory.shards().iter().any(|shard| has(&shard.metrics));
+    // After a start the limit may be out of date.
+    let has_limit = settings.dataset_bytes_max > 0 && directory.access.is_settled();
+    Tuning {
+        settings: *settings,
+        dataset_bytes: if has_limit { directory.dataset_bytes() } else { 0 },
+        some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),
+        now_ms: turn.now.0 / 1000,
+        tells_changes: any_shard(|metrics| metrics.tracking_clients.get() > 0),
+    }
+}
+
+impl Groups {
+    /// Brings the node's sums up to date with a replica.
+    pub(super) fn follow_dataset(&mut self, turn: &Turn, number: usize) {
+        let replica = &mut self.replicas[number];
+        let now = replica.machine.inspect(|machine| machine.dataset()).unwrap_or_default();
+        let before = std::mem::replace(&mut replica.dataset, now);
+        let metrics = turn.metrics();
+        for (sum, before, now) in [
+            (&metrics.dataset_bytes, before.bytes, now.bytes),
+            (&metrics.expiring_keys, before.expiring, now.expiring),
+            (&metrics.groups_over_share, before.can_spare.into(), now.can_spare.into()),
+        ] {
+            sum.set(sum.get().wrapping_sub(before).wrapping_add(now));
+        }
+        metrics.evicted_keys.set(metrics.evicted_keys.get() + now.evicted.saturating_sub(before.evicted));
+        metrics.count_lookups(now.hits.saturating_sub(before.hits), now.misses.saturating_sub(before.misses));
+    }
+
+    /// Tells a replica the node's sums. A leader that must evict proposes that in the next turn.
+    pub(super) fn offer_eviction(
+        &mut self,
+        turn: &mut Turn,
+        settings: &Settings,
+        is_log_stuck: bool,
+        number: usize,
+    ) {
+        let (tuning, replica) = (tuning(turn, settings), &mut self.replicas[number]);
+        let due_ms = replica.machine.change(|machine| {
+            machine.tune(tuning);
+            machine.due_ms()
+        });
+        replica.due_ms = due_ms.unwrap_or(u64::MAX);
+        let may_propose = replica.raft.is_leader() && replica.time.index.0 == 0 && !is_log_stuck;
+        if tuning.excess_bytes() > 0 && replica.due_ms == 0 && may_propose {
+            self.overdue.push(number);
+            turn.has_more = true;
+        }
+    }
+
+    /// Tells all replicas of new settings. None evicts until the sums say which groups can spare keys.
+    pub(in crate::shard) fn retune(&mut self, turn: &Turn, settings: &Settings) {
+        let tuning = Tuning { dataset_bytes: 0, ..tuning(turn, settings) };
+        for number in self.numbers() {
+            self.replicas[number].machine.change(|machine| machine.tune(tuning));
+            self.follow_dataset(turn, number);
+        }
+    }
+
+    /// Updates the sums and offers eviction to all replicas, also to those that apply nothing.
+    pub(in crate::shard) fn evict_if_due(
+        &mut self,
+        turn: &mut Turn,
+        settings: &Settings,
+        is_log_stuck: bool,
+    ) {
+        self.numbers().for_each(|number| self.follow_dataset(turn, number));
+        if settings.dataset_bytes_max > 0 {
+            self.numbers().for_each(|number| self.offer_eviction(turn, settings, is_log_stuck, number));
+        }
+    }
+
+    /// Sets the gauges of keys and state.
+    pub(in crate::shard) fn measure(&self, turn: &Turn) {
+        let metrics = turn.metrics();
+        let (mut states_bytes, mut keys, mut keys_led, mut expired) = (0, 0, 0, 0);
+        let mut databases: Vec<KeyCount> = Vec::new();
+        for replica in &self.replicas {
+            let of =
+                replica.machine.inspect(|machine| (machine.state_bytes(), machine.key_count().unwrap_or(0)));
+            let (bytes, count) = of.unwrap_or_default();
+            (states_bytes, keys) = (states_bytes + bytes, keys + count);
+            keys_led += if replica.raft.is_leader() { count } else { 0 };
+            expired += replica.machine.inspect(|machine| machine.expired_total()).unwrap_or(0);
+            for count in replica.machine.inspect(|machine| machine.key_counts()).unwrap_or_default() {
+                match databases.iter_mut().find(|known| known.database == count.database) {
+                    Some(known) => {
+                        (known.keys, known.expiring) =
+                            (known.keys + count.keys, known.expiring + count.expiring);
+                    }
+                    None => databases.push(count),
+                }
+            }
+        }
+        metrics.states_bytes.set(states_bytes);
+        metrics.keys.set(keys);
+        metrics.keys_led.set(keys_led);
+        metrics.expired_keys.set(expired);
+        turn.directory.set_key_counts(turn.shard, databases);
+    }
+}

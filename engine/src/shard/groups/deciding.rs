@@ -1,0 +1,136 @@
+//! Commands whose effect the leader [decides](crate::state_machine::StateMachine::decide): scripts and
+//! transactions with watched keys.
+//!
+//! They wait until the whole log is applied, and so do later requests. Then the state machine runs several of
+//! them without changing its state. Their writes are proposed in one piece.
+
+use std::iter;
+
+use raft::{EntryId, Index};
+use runtime::Disk;
+
+use super::decisions::Answer;
+use super::replica::{Led, Writes};
+use super::{Groups, Output};
+use crate::shard::answers::WALK_BLOCKS;
+use crate::shard::log::ShardLog;
+use crate::shard::peers::Peers;
+use crate::shard::request::{Encode, Kind, Outcome, RequestHead, encoded};
+use crate::shard::turn::Turn;
+use crate::state_machine::Decided;
+
+impl Groups {
+    /// Decides on the requests at the front, and returns how many were taken.
+    pub(super) fn decide<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        number: usize,
+        requests: &[(RequestHead, &dyn Encode)],
+    ) -> usize {
+        let replica = &mut self.replicas[number];
+        if !replica.has_applied_all() && !runtime::mutant!("decide.before_all_is_applied") {
+            replica.decisions.is_awaited = true;
+            return 0;
+        }
+        let is_stuck = log.is_stuck();
+        let has_room = is_stuck || log.takes_entries();
+        let Some(unix_ms) = peers.unix_ms(turn.now).filter(|_| has_room && !replica.needs_blocks) else {
+            (self.lacked_room, replica.route.is_crowded) = (true, !has_room);
+            return 0;
+        };
+        let (head, first) = &requests[0];
+        if !replica.knows(*first) {
+            turn.answers.fail(head.reply_to, Outcome::NotKnown);
+            return 1;
+        }
+        // A stuck log takes no entry, so commands are decided singly: none may see a refused write.
+        let some = &requests[..if is_stuck { 1 } else { requests.len() }];
+        let commands: Vec<Vec<u8>> = some.iter().map(|(_, body)| encoded(*body)).collect();
+        let (machine, lookups) = (&replica.machine, turn.answers.lookups());
+        let decide =
+            || machine.inspect(|machine| machine.decide(unix_ms, &mut commands.iter().map(Vec::as_slice)));
+        let Ok(decided) = lookups.attempt(&mut replica.attempts, WALK_BLOCKS, decide) else {
+            replica.needs_blocks = true;
+            self.outputs.push_back(Output::NeedsBlocks(number));
+            self.lacked_room = true;
+            return 0;
+        };
+        let decided = decided.filter(|decided| !decided.is_empty() && decided.len() <= some.len());
+        let Some(decided) = decided else {
+            turn.answers.fail(head.reply_to, Outcome::Failed);
+            return 1;
+        };
+        if is_stuck && matches!(decided[0], Decided::Write { .. }) {
+            turn.answers.fail(head.reply_to, Outcome::NoSpace);
+            return 1;
+        }
+        let count = self.propose_decided(turn, log, number, unix_ms, some, decided);
+        // A group that only runs scripts is never idle, and must free keys all the same.
+        let replica = &self.replicas[number];
+        let has_written = count > 0 && !replica.decisions.answers.is_empty();
+        if has_written && let Some(time) = replica.time_command(unix_ms, iter::once(None)) {
+            self.lead_plain(
+                turn,
+                log,
+                peers,
+                number,
+                iter::once((replica.time_head(turn.now), &time as &dyn Encode)),
+            );
+        }
+        count
+    }
+
+    /// Proposes the decided commands: all of them or, for lack of room, none.
+    fn propose_decided<D: Disk>(
+        &mut self,
+        turn: &Turn,
+        log: &mut ShardLog<D>,
+        number: usize,
+        unix_ms: u64,
+        requests: &[(RequestHead, &dyn Encode)],
+        decided: Vec<Decided>,
+    ) -> usize {
+        let replica = &mut self.replicas[number];
+        let (count, term) = (decided.len(), replica.raft.term());
+        let (mut commands, mut answers, mut published) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut index, mut only_read) = (replica.raft.last(), Vec::new());
+        for ((head, body), decided) in requests.iter().zip(decided) {
+            let (kind, command) = match decided {
+                Decided::Write { command, reply, published } => {
+                    index = Index(index.0 + 1);
+                    answers.push(Answer { entry: EntryId { term, index }, reply, published });
+                    (Kind::Write, command)
+                }
+                Decided::Read { query, published: more } => {
+                    published.extend(more);
+                    only_read.push(encoded(*body));
+                    (Kind::Read, query)
+                }
+            };
+            commands.push((RequestHead { kind, ..*head }, command));
+        }
+        let commands = commands.iter().map(|(head, command)| (*head, command as &dyn Encode));
+        if replica.lead(turn.now, Some(unix_ms), log, Writes::Logged, commands) != Led::All {
+            return self.no_room(number);
+        }
+        replica.reads.note_commands(only_read);
+        // The machine may have left some for later.
+        replica.decisions.is_awaited = count < requests.len();
+        replica.decisions.answers.extend(answers);
+        replica.decisions.published.extend(published);
+        count
+    }
+
+    /// After applying: publishes the messages of decided commands, and lets waiting ones go on.
+    pub(super) fn follow_decisions(&mut self, turn: &mut Turn, number: usize) {
+        let replica = &mut self.replicas[number];
+        self.outputs.extend(replica.decisions.published.drain(..).map(Output::Published));
+        if replica.decisions.is_awaited && (!replica.raft.is_leader() || replica.has_applied_all()) {
+            replica.decisions.is_awaited = false;
+            turn.has_more = true;
+            self.mark_dirty(number);
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The answers of decided commands. They are known when the command is proposed, and leave when it is
+//! applied.
+
+use std::collections::VecDeque;
+
+use raft::EntryId;
+
+/// The answer of a decided command, and the command's entry.
+pub(super) struct Answer {
+    pub(super) entry: EntryId,
+    pub(super) reply: Vec<u8>,
+    /// Messages to publish once it is applied.
+    pub(super) published: Vec<Vec<u8>>,
+}
+
+/// The decided commands of one replica.
+#[derive(Default)]
+pub(super) struct Decisions {
+    pub(super) answers: VecDeque<Answer>,
+    /// Messages that are ready to be published.
+    pub(super) published: Vec<Vec<u8>>,
+    /// A request waits until the whole log is applied.
+    pub(super) is_awaited: bool,
+}
+
+impl Decisions {
+    /// Takes the answer for the entry `id`, which is being applied. `None`: it was not decided here.
+    pub(super) fn take(&mut self, id: EntryId) -> Option<Vec<u8>> {
+        // Answers at lower indexes belong to entries that were overwritten.
+        while self.answers.front().is_some_and(|first| first.entry.index < id.index) {
+            self.answers.pop_front();
+        }
+        self.answers.front().filter(|first| first.entry == id)?;
+        let answer = self.answers.pop_front()?;
+        self.published.extend(answer.published);
+        Some(answer.reply)
+    }
+}

@@ -1,0 +1,239 @@
+//! The state machine of a replica: the user's, or the members in group 0.
+//!
+//! Panics are caught. If one leaves the state unknown, that group stops on this node, and all others go on.
+
+use raft::{EntryId, GroupId};
+use runtime::Disk;
+use snapshot::{
+    Flush, Loader, Maintenance, Manifest, OpenMode, Progress, RestoreError, SLICE_BYTES, Saved, Slot,
+    SnapshotError, caught,
+};
+
+use crate::members::Members;
+use crate::state_machine::{AnyMachine, Applied, StateMachine};
+
+/// The longest reason of a stop. A longer one is cut.
+const REASON_CHARS_MAX: usize = 400;
+
+/// The state machine of one replica. Its type is erased, so that the shard is compiled once with this crate
+/// and not again for each user's machine.
+pub(crate) enum Machine {
+    /// A group that holds the user's state.
+    User(AnyMachine),
+    /// Group 0.
+    Members(Members),
+    /// The group has stopped on this node. Its state is dropped, and never read, flushed or sent.
+    Stopped(Stop),
+}
+
+/// Why a group has stopped on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Stop {
+    /// The entry that could not be applied, if an entry was the cause.
+    pub(crate) entry: Option<EntryId>,
+    /// One line for the operator.
+    pub(crate) reason: String,
+}
+
+impl Machine {
+    /// An empty machine for `group`. That of group 0 is filled once the founders are known.
+    pub(crate) fn new(group: GroupId, user: impl FnOnce(GroupId) -> AnyMachine) -> Machine {
+        if group == GroupId(0) { Machine::Members(Members::default()) } else { Machine::User(user(group)) }
+    }
+
+    /// The user's machine, in all groups but 0.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn user(&mut self) -> Option<&mut dyn StateMachine> {
+        match self {
+            Machine::User(machine) => Some(&mut **machine),
+            Machine::Members(_) | Machine::Stopped(_) => None,
+        }
+    }
+
+    /// The members, in group 0.
+    pub(crate) fn members(&self) -> Option<&Members> {
+        match self {
+            Machine::Members(members) => Some(members),
+            Machine::User(_) | Machine::Stopped(_) => None,
+        }
+    }
+
+    /// Why the group has stopped here, if it has.
+    pub(crate) fn stop(&self) -> Option<&Stop> {
+        match self {
+            Machine::Stopped(stop) => Some(stop),
+            Machine::User(_) | Machine::Members(_) => None,
+        }
+    }
+
+    /// Runs a call that may change the state. A panic stops the group, because the change may be half done.
+    /// `None`: the group has stopped.
+    pub(crate) fn change<R>(&mut self, change: impl FnOnce(&mut dyn StateMachine) -> R) -> Option<R> {
+        let machine: &mut dyn StateMachine = match self {
+            Machine::User(machine) => &mut **machine,
+            Machine::Members(members) => members,
+            Machine::Stopped(_) => return None,
+        };
+        match caught(|| change(machine)) {
+            Ok(result) => Some(result),
+            Err(panic) => {
+                self.set_stopped(None, &format!("the state machine panicked: {panic}"));
+                None
+            }
+        }
+    }
+
+    /// Runs a call that changes nothing. `None`: it panicked, or the group has stopped.
+    pub(crate) fn inspect<R>(&self, inspect: impl FnOnce(&dyn StateMachine) -> R) -> Option<R> {
+        let machine: &dyn StateMachine = match self {
+            Machine::User(machine) => &**machine,
+            Machine::Members(members) => members,
+            Machine::Stopped(_) => return None,
+        };
+        caught(|| inspect(machine)).ok()
+    }
+
+    /// Answers a query. `None`: the machine panicked, or the group has stopped.
+    pub(super) fn query(&self, query: &[u8], reply: &mut Vec<u8>) -> Option<()> {
+        self.inspect(|machine| machine.query(query, reply))
+    }
+
+    /// Applies a command. False: it is not applied, and the group has stopped.
+    pub(super) fn apply(&mut self, entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> bool {
+        let applied = self.change(|machine| machine.apply(entry, command, reply));
+        if applied == Some(Applied::Unknown) && !runtime::mutant!("apply.unknown_is_skipped") {
+            self.set_stopped(Some(entry), "the state machine does not know the command");
+        }
+        self.blame(entry)
+    }
+
+    /// Names `entry` as the cause if the group has stopped. True: it has not stopped.
+    fn blame(&mut self, entry: EntryId) -> bool {
+        let Machine::Stopped(stop) = self else { return true };
+        stop.entry = Some(entry);
+        false
+    }
+
+    /// Stops the group on this node, and drops its state.
+    pub(crate) fn set_stopped(&mut self, entry: Option<EntryId>, reason: &str) {
+        let plain = |char: char| if char.is_control() { ' ' } else { char };
+        let reason = reason.chars().take(REASON_CHARS_MAX).map(plain).collect();
+        let before = std::mem::replace(self, Machine::Stopped(Stop { entry, reason }));
+        let _panicked = caught(|| drop(before));
+    }
+}
+
+/// The outcome of a flush.
+pub(crate) enum FlushEnd {
+    /// It is the group's checkpoint. The files are for a machine that reads from them.
+    Kept(Option<Saved>),
+    /// The next flush must have its changes.
+    Failed,
+    /// An older file is lost, so the next flush must have the whole state.
+    FilesLost,
+}
+
+/// The only caller of the storage methods of [`StateMachine`]. It keeps their order.
+impl Machine {
+    /// Gives a fresh machine the state of a checkpoint: its files, or else every entry.
+    pub(crate) async fn open<D: Disk>(
+        &mut self,
+        loader: &Loader<D>,
+        manifest: &Manifest,
+        mode: OpenMode,
+    ) -> Result<(), SnapshotError> {
+        if let Some(check) = self.inspect(|machine| machine.serves()).flatten() {
+            let files = loader.open(manifest, check, mode).await?;
+            if self.change(|machine| machine.serve(files)) == Some(true) {
+                runtime::mark!("restore.served");
+                return Ok(());
+            }
+        }
+        let entries = loader.read_entries(manifest, |item| {
+            let restored = self.change(|machine| machine.restore_entry(item.key, item.value));
+            self.refusal(restored)
+        });
+        entries.await?;
+        let restored = self.change(|machine| machine.restore_end());
+        self.refusal(restored)
+            .map_err(|reason| SnapshotError::Item { path: loader.folder.path(manifest.runs[0].name), reason })
+    }
+
+    /// Turns the machine's refusal of a state, or its panic, into an error text.
+    fn refusal(&self, restored: Option<Result<(), RestoreError>>) -> Result<(), String> {
+        let panicked = || self.stop().map(|stop| stop.reason.clone()).unwrap_or_default();
+        restored.ok_or_else(panicked)?.map_err(|error| error.to_string())
+    }
+
+    /// Makes the memtable immutable, for a flush into `slot`. `None`: the group has stopped.
+    pub(crate) fn begin_flush<D: Disk>(&mut self, loader: &Loader<D>, slot: Slot<D>) -> Option<Flush<D>> {
+        self.change(|machine| Flush::new(loader, slot, machine.freeze(), machine.serves()))
+    }
+
+    pub(crate) fn end_flush(&mut self, end: FlushEnd) {
+        self.change(|machine| {
+            machine.saved(matches!(end, FlushEnd::Kept(_)));
+            match end {
+                FlushEnd::Kept(Some(files)) => _ = machine.serve(files),
+                FlushEnd::FilesLost => machine.forget_saved(),
+                FlushEnd::Kept(None) | FlushEnd::Failed => {}
+            }
+        });
+    }
+
+    pub(crate) fn maintenance(&self) -> Maintenance {
+        match self.inspect(|machine| machine.wants_thaw().then(|| machine.thaw_can_wait())).flatten() {
+            None => Maintenance::Done,
+            Some(true) => Maintenance::CanWait,
+            Some(false) => Maintenance::Due,
+        }
+    }
+
+    /// One slice of background work. `None`: the group has stopped.
+    pub(crate) fn maintain(&mut self) -> Option<Progress> {
+        self.change(|machine| machine.thaw(SLICE_BYTES))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{Index, Term};
+
+    use super::*;
+    use crate::state_machine::{RestoreError, Simple, SimpleMachine};
+
+    /// Answers queries with its last command. It panics on "boom".
+    #[derive(Default)]
+    struct Panicky(Vec<u8>);
+
+    impl SimpleMachine for Panicky {
+        fn apply(&mut self, command: &[u8], reply: &mut Vec<u8>) {
+            reply.extend(b"half");
+            assert!(command != b"boom", "\"boom\"\nis too much");
+            self.0 = command.to_vec();
+        }
+        fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
+            assert!(query != b"boom", "that is no question");
+            reply.extend(&self.0);
+        }
+        fn save(&self, _out: &mut Vec<u8>) {}
+        fn restore(&mut self, _bytes: &[u8]) -> Result<(), RestoreError> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_panic_stops_the_machine_if_it_may_have_changed() {
+        let mut machine = Machine::new(GroupId(1), |_| Box::new(Simple::from(Panicky::default())));
+        let id = |index| EntryId::new(Term(1), Index(index));
+        let mut reply = Vec::new();
+        assert!(machine.apply(id(1), b"calm", &mut reply));
+        assert_eq!(machine.inspect(|machine| machine.query(b"boom", &mut reply)), None);
+        assert!(machine.inspect(|machine| machine.query(b"", &mut reply)).is_some(), "only that query fails");
+        assert!(reply.ends_with(b"calm"));
+        assert!(!machine.apply(id(2), b"boom", &mut reply));
+        let reason = "the state machine panicked: \"boom\" is too much".to_owned();
+        assert_eq!(machine.stop(), Some(&Stop { entry: Some(id(2)), reason }));
+        assert!(machine.inspect(|_| ()).is_none() && machine.change(|_| ()).is_none());
+    }
+}

@@ -1,0 +1,97 @@
+//! One link to a shard of another node, with everything that waits to be sent on it.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use net::link::{Link, PeerShard};
+use raft::Time;
+use runtime::{Buffer, SocketId};
+
+use super::outbox::Outbox;
+
+/// A retired link's number is reused after this time. By then no message or job refers to it.
+const REUSE_AFTER: Duration = Duration::from_secs(10);
+
+/// The relation of a link's peer to this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// A member, or a node on the bootstrap list.
+    Member,
+    /// A node that was added to the cluster and has not been connected yet.
+    Awaited,
+    /// An unknown node without a cluster that has dialed this one and waits to be added.
+    Applicant,
+    /// A node that greeted as a member and joined while this node was down.
+    /// It may be the only source of the present list of members.
+    UnknownMember,
+    /// The link is no longer used.
+    Retired { since: Time },
+}
+
+/// A link to one shard of a peer, with its queues.
+pub(super) struct PeerLink {
+    pub(super) peer: PeerShard,
+    /// The address being dialed.
+    pub(super) dialing: Option<SocketAddr>,
+    /// Failed dials since the last connection. Each moves on to the next address.
+    pub(super) failures: u64,
+    /// The system's error for the last dial.
+    pub(super) error: Option<String>,
+    /// The peer has connected and sent nothing since its greeting. It may still refuse this shard.
+    pub(super) is_unconfirmed: bool,
+    pub(super) role: Role,
+    /// The peer's number of shards, or 0 while that is unknown.
+    pub(super) shards: u16,
+    /// The next frame carries a heartbeat.
+    pub(super) heartbeat_due: bool,
+    /// `None` while its frames are read.
+    pub(super) link: Option<Box<Link<SocketId>>>,
+    pub(super) outbox: Outbox,
+    /// Replicas with messages or entries for the peer, each once.
+    pub(super) pending: Vec<usize>,
+    /// For each replica, whether it is in `pending`.
+    pub(super) is_pending: Vec<bool>,
+    /// Entries read back from disk for this peer, with their replica.
+    pub(super) loaded: VecDeque<(usize, Buffer)>,
+    pub(super) up: bool,
+}
+
+impl PeerLink {
+    /// Changes the peer's role, and starts the link if this shard is to dial it now.
+    pub(super) fn set_role(&mut self, now: Time, shards: u16, role: Role) {
+        let link = self.link.as_mut().expect("not taken out");
+        match (self.role, role) {
+            // A role is not replaced by one that says less about the peer.
+            (Role::Member, Role::Applicant | Role::UnknownMember) => return,
+            (Role::Awaited, Role::Applicant) | (Role::UnknownMember, Role::Awaited) => return,
+            (_, Role::Applicant) => {}
+            (_, Role::UnknownMember) => self.shards = shards,
+            (Role::Retired { .. } | Role::Applicant | Role::UnknownMember, _) => link.start(now),
+            _ => {}
+        }
+        if !matches!(role, Role::Applicant | Role::UnknownMember) {
+            self.shards = shards;
+        }
+        self.role = role;
+    }
+
+    /// Whether the link carries groups.
+    pub(super) fn is_member(&self) -> bool {
+        matches!(self.role, Role::Member | Role::UnknownMember) && self.shards > 0
+    }
+
+    /// Whether the peer has dialed this node without being on its list of members.
+    pub(super) fn is_unknown(&self) -> bool {
+        matches!(self.role, Role::Applicant | Role::UnknownMember)
+    }
+
+    pub(super) fn is_retired(&self) -> bool {
+        matches!(self.role, Role::Retired { .. })
+    }
+
+    /// Whether this link's number may be reused.
+    pub(super) fn is_free(&self, now: Time) -> bool {
+        matches!(self.role, Role::Retired { since } if now.saturating_sub(since) >= REUSE_AFTER)
+    }
+}

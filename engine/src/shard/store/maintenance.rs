@@ -1,0 +1,131 @@
+//! The maintenance of state machines, in slices between turns.
+//!
+//! After a flush the immutable memtable is freed or cached: that is due. After a start, or with new files,
+//! keys are read into memory: that only makes later answers faster, so it can wait.
+
+use std::collections::VecDeque;
+
+use raft::Time;
+use snapshot::Maintenance;
+
+use super::blocks::Blocks;
+use crate::shard::groups::Groups;
+use crate::shard::pacer::{Chore, Pacer};
+use crate::shard::turn::Turn;
+use crate::state_machine::Progress;
+
+/// The replicas that have maintenance to do.
+#[derive(Default)]
+pub(super) struct MaintenanceQueue {
+    replicas: VecDeque<usize>,
+    /// The replica that waits for blocks. All others wait too, so that maintenance does not fill the disk's
+    /// queue.
+    blocked: Option<usize>,
+}
+
+impl MaintenanceQueue {
+    pub(super) fn add(&mut self, replica: usize) {
+        if self.blocked != Some(replica) && !self.replicas.contains(&replica) {
+            self.replicas.push_back(replica);
+        }
+    }
+
+    /// A replica's blocks are loaded.
+    pub(super) fn resume(&mut self, replica: usize) {
+        self.blocked.take_if(|blocked| *blocked == replica);
+    }
+
+    /// Runs as many slices as the pacer allows.
+    pub(super) fn run(
+        &mut self,
+        turn: &mut Turn,
+        groups: &mut Groups,
+        blocks: &mut Blocks,
+        flushing: Option<usize>,
+        is_receiving: bool,
+    ) {
+        if self.replicas.is_empty() {
+            return;
+        }
+        for _ in 0..turn.pacer.maintenance_slices() {
+            if self.blocked.is_some() {
+                return;
+            }
+            // A snapshot that comes in replaces the files that would be read.
+            if is_receiving {
+                turn.pacer.postpone_maintenance(turn.now);
+            }
+            let can_wait = |replica: usize| groups[replica].machine.maintenance() == Maintenance::CanWait;
+            let Some(replica) = self.next(turn.now, &mut turn.pacer, can_wait) else { return };
+            if flushing == Some(replica) {
+                continue;
+            }
+            match turn.answers.lookups().noting(|| groups[replica].machine.maintain()) {
+                (_, true) => {
+                    self.blocked = Some(replica);
+                    blocks.wait(replica);
+                }
+                (Some(Progress::More), _) => self.replicas.push_back(replica),
+                (Some(Progress::Done), _) => {}
+                (None, _) => groups.mark_dirty(replica), // the replica has stopped
+            }
+        }
+        turn.has_more |= !self.replicas.is_empty();
+    }
+
+    /// Takes out the next replica: first those that are due, then the others as the pacer allows.
+    fn next(&mut self, now: Time, pacer: &mut Pacer, can_wait: impl Fn(usize) -> bool) -> Option<usize> {
+        if let Some(place) = self.replicas.iter().position(|replica| !can_wait(*replica)) {
+            return self.replicas.remove(place);
+        }
+        if now < pacer.ready_at(Chore::Maintain) {
+            runtime::mark!("maintenance.waits");
+            return None;
+        }
+        pacer.maintained(now);
+        self.replicas.pop_front()
+    }
+
+    pub(super) fn deadline(&self, pacer: &Pacer) -> Time {
+        if self.replicas.is_empty() || self.blocked.is_some() {
+            Time::NEVER
+        } else {
+            pacer.ready_at(Chore::Maintain)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::options::Options;
+    use crate::shard::pacer::Activity;
+
+    #[test]
+    fn maintenance_that_can_wait_comes_last_and_is_paced() {
+        const REST: Duration = Duration::from_millis(8);
+        let start = Time(1_000_000);
+        let (mut queue, mut pacer) =
+            (MaintenanceQueue::default(), Pacer::new(start, &Options::default(), Rc::default()));
+        queue.replicas.extend([2, 3, 5, 4]);
+        let can_wait = |number: usize| number.is_multiple_of(2);
+        let mut next = |now: Time| {
+            pacer.observe(now, Activity { has_requests: true, ..Activity::default() }, || None);
+            queue.next(now, &mut pacer, can_wait)
+        };
+        assert_eq!([next(start), next(start), next(start)], [Some(3), Some(5), None]);
+        let later = start + Duration::from_millis(200);
+        assert_eq!([next(later), next(later)], [Some(2), None], "one, and a rest");
+        assert_eq!(next(later + REST), Some(4));
+
+        let idle = later + Duration::from_secs(1);
+        queue.replicas.extend([2, 4, 6]);
+        pacer.observe(idle, Activity::default(), || None);
+        pacer.postpone_maintenance(idle);
+        let mut next = |now: Time| queue.next(now, &mut pacer, can_wait);
+        assert_eq!([next(idle), next(idle + REST), next(idle + REST)], [None, Some(2), Some(4)], "no load");
+    }
+}
