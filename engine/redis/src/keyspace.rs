@@ -39,16 +39,31 @@ impl Type {
         all.into_iter().find(|kind| *kind as u8 == number)
     }
 
+    /// Its name, its class of events, and Redis's names for its small and its large form.
+    fn row(self) -> (&'static str, Class, [&'static str; 2]) {
+        match self {
+            Type::String => ("string", Class::String, ["raw", "raw"]),
+            Type::Hash => ("hash", Class::Hash, ["listpack", "hashtable"]),
+            Type::List => ("list", Class::List, ["quicklist", "quicklist"]),
+            Type::Set => ("set", Class::Set, ["hashtable", "hashtable"]),
+            Type::SortedSet => ("zset", Class::SortedSet, ["listpack", "skiplist"]),
+            Type::Stream => ("stream", Class::Stream, ["stream", "stream"]),
+        }
+    }
+
     /// What TYPE calls it.
     pub fn name(self) -> &'static str {
-        match self {
-            Type::String => "string",
-            Type::Hash => "hash",
-            Type::List => "list",
-            Type::Set => "set",
-            Type::SortedSet => "zset",
-            Type::Stream => "stream",
-        }
+        self.row().0
+    }
+
+    /// The class of its commands' keyspace events.
+    pub fn class(self) -> Class {
+        self.row().1
+    }
+
+    /// What OBJECT ENCODING calls a value with or without parts.
+    pub(crate) fn encoding(self, has_parts: bool) -> &'static str {
+        self.row().2[usize::from(has_parts)]
     }
 }
 

@@ -1,7 +1,6 @@
 //! What a replica tells its own node of the entries that it applies. Every node has a replica of every group, so no
 //! notice crosses the network.
 
-use crate::keyspace::Type;
 use crate::waiting::{News, Waiter};
 
 /// Something that clients of this node may want to know.
@@ -59,20 +58,6 @@ pub enum Class {
     Evicted = b'e',
     Stream = b't',
     New = b'n',
-}
-
-impl Class {
-    /// The class of a type's commands.
-    pub fn of(kind: Type) -> Class {
-        match kind {
-            Type::String => Class::String,
-            Type::Hash => Class::Hash,
-            Type::List => Class::List,
-            Type::Set => Class::Set,
-            Type::SortedSet => Class::SortedSet,
-            Type::Stream => Class::Stream,
-        }
-    }
 }
 
 /// The setting `notify-keyspace-events`: a bit for each letter.

@@ -268,13 +268,8 @@ fn encoding(keys: &dyn Keyspace, value: Value<'_>) -> &'static str {
     match value.kind {
         Type::String if parse_integer(value.bytes).is_some() => "int",
         Type::String if value.bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
-        Type::String => "raw",
-        Type::List => "quicklist",
-        Type::Stream => "stream",
         Type::Set if Set::of(value).is_ok_and(are_integers) => "intset",
-        Type::Hash | Type::SortedSet if value.extent().id == 0 => "listpack",
-        Type::Hash | Type::Set => "hashtable",
-        Type::SortedSet => "skiplist",
+        kind => kind.encoding(value.extent().id != 0),
     }
 }
 

@@ -27,7 +27,6 @@ pub use sorted_set::SortedSet;
 pub use stream::{Stream, StreamId};
 
 use crate::keyspace::{Expires, Keyspace, Type, Value};
-use crate::notice::Class;
 use crate::pack::Pack;
 use crate::work::Stop;
 
@@ -89,7 +88,7 @@ pub trait Collection: Default {
         if !is_gone {
             self.put(keys, (db, key), Expires::AsBefore);
         }
-        keys.notify(Class::of(Self::TYPE), event, db, key);
+        keys.notify(Self::TYPE.class(), event, db, key);
         if is_gone {
             keys.delete(db, key);
         }
@@ -116,7 +115,7 @@ pub trait Collection: Default {
             keys.delete(db, key);
         } else {
             self.put(keys, (db, key), Expires::Never);
-            keys.notify(Class::of(Self::TYPE), event, db, key);
+            keys.notify(Self::TYPE.class(), event, db, key);
         }
     }
 }
