@@ -215,10 +215,11 @@ impl Outbox {
         !self.calls.is_empty() || !self.replies.is_empty()
     }
 
-    /// Takes out the request that an answer belongs to. `None`: it was answered or given up before.
+    /// Takes out the request that an answer belongs to. `None`: it was not sent, or has ended already.
     pub(crate) fn answered(&mut self, sequence: u64) -> Option<RequestHead> {
         let place = usize::try_from(sequence.checked_sub(self.sent_first)?).ok()?;
-        let sent = self.sent.get_mut(place)?.take();
+        let framed = self.sent.len() - self.calls.len();
+        let sent = self.sent.get_mut(place).filter(|_| place < framed)?.take();
         self.forget_answered();
         sent.map(|sent| sent.head)
     }
@@ -289,6 +290,15 @@ mod tests {
     fn head(call: u64, kind: Kind) -> RequestHead {
         let reply_to = ReplyTo::Handle { call };
         RequestHead { group: GroupId(1), kind, reply_to, deadline: Time(2_000_000), proxied: false }
+    }
+
+    #[test]
+    fn an_answer_to_a_request_that_was_not_sent_is_ignored() {
+        let mut outbox = Outbox::counting_from(0);
+        assert!(outbox.pass_on(head(1, Kind::Write), &b"w1".to_vec()));
+        assert!(outbox.answered(0).is_none());
+        assert!(outbox.overdue(Time(9_000_000)).is_empty());
+        assert!(matches!(outbox.give_up()[..], [(_, Some(_))]), "it was surely not applied");
     }
 
     #[test]
