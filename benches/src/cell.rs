@@ -1,4 +1,6 @@
 //! One measured cell: one shape of load on one side, and what it cost.
+//!
+//! A cell is marked as client-bound if the client used more than 90 % of a core.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

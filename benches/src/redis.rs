@@ -6,6 +6,9 @@
 //! the result is the median of the rounds' ratios, ours over Redis. Our time ends when all three replicas
 //! have applied everything. A plain client talks to one node of a cluster with default settings, a cluster client to
 //! the leaders of one with `--redirect moved`. A Redis as it is shipped, which syncs nothing, is there to be looked at.
+//!
+//! `sync_over_set_p50` is the time of a durable 4 KiB overwrite by three processes at once, over the time of
+//! one client's SET. At 1 a SET would cost only the disk.
 
 use std::path::Path;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Three `ringraft` nodes and one `redis-server` that syncs every write, each asked in the clear and under TLS. The nodes that serve TLS talk
 //! under it among themselves, too.
+//!
+//! The server does not use kernel TLS: it could save only a part of 0.4 to 6 µs a request, and TLS
+//! connections would lose the ring's receive buffers.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //! and their merges.
 //!
 //! The count begins when nothing is left to be written of what came before, and ends when nothing is of what came since.
+//!
+//! The count is `write_bytes` of `/proc/PID/io`. If only a small share is overwritten, the result depends on
+//! whether the largest files happen to be compacted meanwhile.
 
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -4,6 +4,10 @@
 //! Nodes of a cluster have machines of their own, and here they share one. What a returning node does with its own processors and
 //! disk is no cost of its peers, but on one machine it takes both from them. So it comes back twice: beside its peers, as it is
 //! here, and apart from them, with a disk of memory and only the processor time that nobody else wants.
+//!
+//! "Apart" means idle priority (`chrt`) and data in `/dev/shm`. The host of a virtual machine may stall it
+//! for 10 ms and more, which sets a floor for the 99th percentile; the output shows the host's share of the
+//! CPU.
 
 use std::ops::ControlFlow;
 use std::os::unix::fs::symlink;

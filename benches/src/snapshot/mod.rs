@@ -1,4 +1,8 @@
 //! Snapshots beside other people's stores that serve reads from files, beside plain copies of files, and in whole nodes.
+//!
+//! Sides run in interleaved rounds, and the first round does not count. Whole nodes are measured by their
+//! clients, `INFO` and `/proc`. The input of `dd` and `cp` is dropped from the page cache first, because ours
+//! is never in it.
 
 mod amplification;
 mod catch_up;

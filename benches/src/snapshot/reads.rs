@@ -1,5 +1,8 @@
 //! Point reads from one thread: random keys that are there, keys that are not (by the filters), and random keys of which half
 //! are overwritten in a file above.
+//!
+//! Our side also encodes each key, as a lookup for a client does. Files are mapped and resident, and a
+//! block's checksum is verified at its first use. The caches of redb and fjall hold all data.
 
 use std::ops::Range;
 use std::path::Path;

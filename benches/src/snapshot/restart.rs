@@ -1,6 +1,10 @@
 //! Restarts of a node that was killed, while its two peers serve: until it answers a client, and what it holds in memory then.
 //!
 //! No save is asked for, but those that are due are waited for: the node starts from the snapshots and the log that it has at rest.
+//!
+//! Its files are dropped from the page cache first. The clock runs from before the program is executed to the
+//! answer to a GET, which a peer may serve, and on until all its replicas are up to date. Memory is `VmRSS`
+//! less `RssFile` at that point.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -4,6 +4,8 @@
 //! as many chunks under way as between the engine's shards; and as there, the next chunk is read while one is sent, and received
 //! while one is written. The time ends when the sender hears that the file is verified, durable and under
 //! its final name.
+//!
+//! The rate is not limited. The sender's CPU time is that of its thread and of its ring's workers.
 
 mod line;
 

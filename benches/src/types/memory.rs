@@ -1,4 +1,6 @@
 //! The memory of one node beside that of Redis, with the same small collections: whole processes, as the system counts them.
+//!
+//! Each type is written to a new node and a new Redis. Memory is `VmRSS` less `RssFile`.
 
 use std::ops::ControlFlow;
 use std::path::Path;

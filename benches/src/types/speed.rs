@@ -1,4 +1,7 @@
 //! The tests that `redis-benchmark` runs without `-t`, in its order and with its defaults, at pipeline 16.
+//!
+//! The defaults are 50 connections, 3-byte values and one key; `--random` is the tool's `-r`. Pops take the
+//! elements that the pushes before them added.
 
 use std::path::Path;
 use std::time::Duration;
