@@ -31,7 +31,7 @@ fn the_same_seed_makes_the_same_life() {
     }
 }
 
-/// Seeds that found bugs, once. What each was stands in docs/TESTING.md.
+/// Seeds that once found bugs.
 #[test]
 fn seeds_that_failed_once_pass() {
     let seeds =

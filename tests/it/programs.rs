@@ -1,5 +1,7 @@
 //! Ordinary programs, unmodified, do their main job with a cluster as with one Redis. They stand in `programs/`: a file for each
 //! kind and language.
+//!
+//! redis-py's client-side cache runs with its demand for Redis 7.4 lowered.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -158,7 +158,7 @@ fn what_the_documentation_says_to_check_something_exists() {
     let sources = sources();
     let text = std::fs::read_to_string(root().join("docs/TESTING.md")).expect("it is there");
     let named: Vec<(&str, &str)> = text.split('`').filter_map(|code| code.split_once(".rs::")).collect();
-    assert!(named.len() > 30, "{} are named", named.len());
+    assert!(named.len() > 20, "{} are named", named.len());
     for (file, item) in named {
         let file = format!("/{file}.rs");
         let name = item.rsplit("::").next().expect("at least one");

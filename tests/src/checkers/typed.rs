@@ -1,5 +1,10 @@
 //! Are the histories of hashes, sets, lists, sorted sets and streams linearizable? The search of
 //! [`linearizable`](super::linearizable) with the models of [`types`](crate::types), one family of keys at a time.
+//!
+//! A family is two keys of one type in one slot, so moves, renames, copies and transactions are checked as
+//! atomic. A blocking pop counts as a plain pop, or as nothing if it timed out. A family is replaced after
+//! 250 answers or 3 unknown outcomes, which bounds the search. The order in which blocked clients are served
+//! is not checked here.
 
 use std::collections::HashMap;
 use std::fmt;

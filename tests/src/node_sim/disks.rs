@@ -1,4 +1,12 @@
 //! What is wrong with the disks of a machine.
+//!
+//! The fault atlas is the damage that a cluster must survive. Only one machine's disks are damaged at a time,
+//! and only while every replica of every group is a normal voter. The last batch is spared until it is sealed
+//! (`crate::disk`, `seal.rs`). The node is restarted and heals from its peers, or says that it cannot and is
+//! replaced. The same budget holds for snapshot blocks that cannot be read (EIO).
+//!
+//! One run in 25 goes beyond the atlas (`Profile::is_beyond`): any number of machines is damaged. The cluster
+//! need not recover then, but every answer must still be right.
 
 use std::path::{Path, PathBuf};
 

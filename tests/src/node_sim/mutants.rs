@@ -1,5 +1,10 @@
 //! Known bugs of nodes, to be injected on purpose (`runtime::mutant!`): the simulation is worth what it catches. The
 //! binary `mutants` lives lives with each until one goes wrong.
+//!
+//! Two bugs are left out. Starting a checkpoint before its last entries are durable does no harm: its record
+//! follows those entries in the same log, and a start removes a file without a record (publishing it at once
+//! does harm: `save.ahead_of_log`). A backup that trusts a replaced leader is too rare for random runs;
+//! `cli/backup/leaders.rs` has tests for it.
 
 use super::{redis_scripts, scripts};
 use crate::core_sim::trace::Trace;
