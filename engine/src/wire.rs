@@ -25,7 +25,7 @@ pub(crate) struct Beat {
     /// The number of the node's start.
     pub(crate) boot: u64,
     /// No batch of the shard's log has been under way for half an election timeout: its disk answers.
-    pub(crate) vouches: bool,
+    pub(crate) is_healthy: bool,
     /// The shard should not be made to lead: it has much to apply since its start, its disk is full, or it is stopping.
     pub(crate) is_unfit: bool,
 }

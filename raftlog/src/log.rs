@@ -215,7 +215,7 @@ impl<D: Disk> Log<D> {
 
     /// Whether the disk is full: the log is full and failed to grow, or a write was refused. The log retries
     /// by itself.
-    pub fn is_stuck(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         self.segments.is_full() && self.segments.has_failed() || self.pipeline.disk_full.has_refused_writes()
     }
 

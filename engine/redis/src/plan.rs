@@ -179,6 +179,7 @@ pub fn plan<'a>(
     }
     session.asking = false;
     session.last_command = row.full_name;
+    // A row's `front` makes its plan; for most commands it is `on_keys`. `is_led`: the leader decides on it.
     if session.tracking.is_none() && !row.is_led && row.name != "exec" {
         return (row.front)(Ask { row, args, session, view, out });
     }
@@ -370,7 +371,7 @@ impl<'a> Ask<'a, '_> {
     /// A plan for the group of a slot, or where that is led if that is where the client should go.
     pub(crate) fn at_slot(&mut self, slot: u16, command: Command<'a>) -> Plan<'a> {
         let group = self.view.slot_map().group(slot);
-        // While an election goes on the request waits here for its end: the last leader is as lost as we are.
+        // No MOVED while no current leader is known: the request waits here for the election.
         if self.view.redirect() == Redirect::Moved
             && let Some(Leader { place, current: true }) = self.view.leader(group)
             && place != self.view.own()

@@ -208,6 +208,7 @@ impl StateMachine for Kv {
         if self.due_eviction().is_some() { 0 } else { self.deadline_ms() }
     }
 
+    /// The time entry that is due before `request`, if one is.
     fn timely(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
         let time = || Command::Time { ms: unix_ms }.to_vec();
         // What an idle leader proposes comes here again as a request, and gets the eviction in front of it.
@@ -261,7 +262,7 @@ impl StateMachine for Kv {
     }
 
     fn prefetch(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
-        // Where there are many groups, they push each other out.
+        // Where there are many groups, they push each other out of the processor's caches.
         let has_many_keys = self.len() * usize::from(redis::SLOT_COUNT) >= CACHED_KEYS * self.slots().len();
         let has_many_parts = self.may_have_many_parts();
         if !has_many_keys && !has_many_parts {
@@ -319,6 +320,7 @@ impl StateMachine for Kv {
         self.store.forget_checkpoint();
     }
 
+    /// It reads keys from the sorted files, and need not load them all.
     fn serves(&self) -> Option<CheckEntry> {
         let check: CheckEntry = check_entry;
         self.store.wants_files().then_some(check)
@@ -341,6 +343,7 @@ impl StateMachine for Kv {
         true
     }
 
+    /// Whether maintenance is left to do.
     fn wants_thaw(&self) -> bool {
         self.store.maintenance() != Maintenance::Done
             || self.has_dropped()
@@ -348,6 +351,7 @@ impl StateMachine for Kv {
             || self.wants_counting()
     }
 
+    /// One slice of maintenance.
     fn thaw(&mut self, budget_bytes: usize) -> Progress {
         if self.has_dropped() {
             self.free_space();

@@ -3,7 +3,7 @@
 //! # To add a metric
 //!
 //! One line in [`list`] declares it, with its kind and what it says; one line counts it where it happens:
-//! `self.directory.metrics(self.shard).my_metric.add(1)`. What concerns the node and no single shard is a line in [`of_node`]. Then
+//! `turn.metrics().my_metric.add(1)`. What concerns the node and no single shard is a line in [`of_node`]. Then
 //! `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft metrics` writes docs/METRICS.md anew.
 
 mod list;

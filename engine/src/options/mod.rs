@@ -3,7 +3,7 @@
 //!
 //! # To add a setting
 //!
-//! One row below, and its use: a shard has all of them as `self.settings.options`.
+//! One row below, and its use: a shard has all of them as `turn.settings.options`.
 
 mod addresses;
 #[cfg(feature = "cli")]

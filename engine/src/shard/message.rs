@@ -27,7 +27,7 @@ pub(crate) enum ShardMessage {
     /// A request from another shard for a group of this one.
     Request { head: RequestHead, bytes: Vec<u8> },
     /// The answer to a request of this shard's client, from the shard that owns the group.
-    Reply { socket: SocketId, slot: u64, part: u32, outcome: Outcome, bytes: Vec<u8> },
+    Reply { socket: SocketId, reply: u64, part: u32, outcome: Outcome, bytes: Vec<u8> },
     /// A request of another shard's client about this shard's snapshot files.
     Files { ask: FilesAsk, client: (u16, SocketId), reply_to: ReplyTo },
     /// A request of another shard's client about this shard's connections.

@@ -156,7 +156,7 @@ impl<D: Disk> Shard<D> {
         self.tick();
         // Background work is paced by this turn's load. Its records still join this turn's batch.
         self.schedule(has_requests);
-        // All records of all groups are known now, and take one write and one sync.
+        // All records of all groups are known now. They share one write and one sync.
         self.persist()?;
         // Applying runs while the disk writes.
         self.apply()?;
@@ -344,7 +344,7 @@ impl<D: Disk> Shard<D> {
     /// Has the groups of a link send what they held back.
     fn link_is_up(&mut self, link: usize) {
         self.peers.ask_clock_soon(link);
-        self.groups.for_link(&self.peers, link, |_| {});
+        self.groups.mark_link_dirty(&self.peers, link);
     }
 
     /// A link's peer is silent, unhealthy or has restarted. Groups that rest on it wake, and its requests are given
@@ -407,8 +407,8 @@ impl<D: Disk> Shard<D> {
                     bytes,
                 });
             }
-            ShardMessage::Reply { socket, slot, part, outcome, bytes } => {
-                turn.answers.push(ReplyTo::Client { socket, slot, part }, outcome, |out| {
+            ShardMessage::Reply { socket, reply, part, outcome, bytes } => {
+                turn.answers.push(ReplyTo::Client { socket, reply, part }, outcome, |out| {
                     out.extend_from_slice(&bytes)
                 });
             }
@@ -442,13 +442,13 @@ impl<D: Disk> Shard<D> {
             store.checkpoint_all(turn, log, groups);
             turn.mesh.others(me).for_each(|shard| turn.mesh.ask_for_snapshots(shard));
         }
-        for FilesRequest { socket, slot, ask } in clients.take_files_requests() {
+        for FilesRequest { socket, reply, ask } in clients.take_files_requests() {
             let (owner, client, part) =
                 (turn.directory.placement.shard_of(ask.group()), (me, socket), ReplyTo::WHOLE);
             if owner == me {
-                store.answer_backup(turn, groups, ask, client, ReplyTo::Client { socket, slot, part });
+                store.answer_backup(turn, groups, ask, client, ReplyTo::Client { socket, reply, part });
             } else {
-                let reply_to = ReplyTo::Mesh { shard: me, socket, slot, part };
+                let reply_to = ReplyTo::Mesh { shard: me, socket, reply, part };
                 turn.mesh.send(owner, ShardMessage::Files { ask, client, reply_to });
             }
         }
@@ -458,13 +458,13 @@ impl<D: Disk> Shard<D> {
                 .mesh
                 .send_to_others(me, || ShardMessage::Clients { ask: ask.clone(), reply_to: ReplyTo::Nobody });
         }
-        for (ask, socket, slot) in self.clients.take_clients_asks() {
+        for (ask, socket, reply) in self.clients.take_clients_asks() {
             for shard in 0..self.turn.directory.placement.shards {
                 let part = u32::from(shard);
                 if shard == me {
-                    self.ask_clients(&ask, ReplyTo::Client { socket, slot, part });
+                    self.ask_clients(&ask, ReplyTo::Client { socket, reply, part });
                 } else {
-                    let reply_to = ReplyTo::Mesh { shard: me, socket, slot, part };
+                    let reply_to = ReplyTo::Mesh { shard: me, socket, reply, part };
                     self.turn.mesh.send(shard, ShardMessage::Clients { ask: ask.clone(), reply_to });
                 }
             }
@@ -512,8 +512,8 @@ impl<D: Disk> Shard<D> {
         let Shard { turn, log, peers, groups, .. } = self;
         // A replica's fault looks like a restart to the peers. Starts are far fewer than 2^48.
         let boot = turn.settings.boot ^ (groups.faults() << 48);
-        let is_unfit = groups.has_large_backlog() || log.is_stuck() || turn.is_stopping;
-        peers.queue_heartbeat(Beat { boot, vouches: log.is_healthy(turn.now), is_unfit });
+        let is_unfit = groups.has_large_backlog() || log.is_disk_full() || turn.is_stopping;
+        peers.queue_heartbeat(Beat { boot, is_healthy: log.is_healthy(turn.now), is_unfit });
         while let Some(link) = self.peers.take_silent(self.turn.now) {
             self.peer_is_lost(link);
         }
@@ -533,13 +533,13 @@ impl<D: Disk> Shard<D> {
         let Shard { turn, clients, log, peers, groups, store, members, .. } = self;
         store.review(turn, log, groups);
         groups.review_backlog();
-        groups.place_leaders(turn, peers, log.is_stuck(), || members.leader_candidates(peers));
+        groups.place_leaders(turn, peers, log.is_disk_full(), || members.leader_candidates(peers));
         members.review(turn, log, peers, groups);
         turn.metrics().take_log(&log.stats());
         groups.measure(turn);
         clients.measure(turn.now);
         peers.confirm_setup(turn, clients.setup_in_force().version);
-        groups.evict_if_due(turn, &clients.setup_in_force().setup.settings, log.is_stuck());
+        groups.evict_if_due(turn, &clients.setup_in_force().setup.settings, log.is_disk_full());
         groups.propose_times(turn, log, peers);
     }
 
@@ -573,7 +573,8 @@ impl<D: Disk> Shard<D> {
 
     // ---- Phase 7: apply
 
-    /// Applies committed entries and answers reads. The answers stand only if leases and blocks were sound.
+    /// Applies committed entries and answers reads. An ended lease takes answers back, and a damaged
+    /// block ends the node.
     fn apply(&mut self) -> Result<(), Fatal> {
         let Shard { turn, clients, log, peers, groups, store, .. } = self;
         let settings = &clients.setup_in_force().setup.settings;
@@ -655,11 +656,11 @@ impl<D: Disk> Shard<D> {
         let Shard { turn, clients, log, peers, groups, members, calls, .. } = self;
         let Turn { answers, mesh, now, .. } = turn;
         answers.drain(|to, outcome, bytes| match to {
-            ReplyTo::Client { socket, slot, part } => clients.on_answer(socket, slot, part, outcome, bytes),
+            ReplyTo::Client { socket, reply, part } => clients.on_answer(socket, reply, part, outcome, bytes),
             ReplyTo::Peer { node, shard, sequence } => peers.reply(node, shard, sequence, outcome, bytes),
             ReplyTo::Handle { call } => calls.complete(call, outcome, bytes),
-            ReplyTo::Mesh { shard, socket, slot, part } => {
-                mesh.send(shard, ShardMessage::Reply { socket, slot, part, outcome, bytes: bytes.to_vec() })
+            ReplyTo::Mesh { shard, socket, reply, part } => {
+                mesh.send(shard, ShardMessage::Reply { socket, reply, part, outcome, bytes: bytes.to_vec() })
             }
             ReplyTo::Shard { shard, number } => {
                 mesh.send(shard, ShardMessage::Counts { number, bytes: bytes.to_vec() })

@@ -12,10 +12,10 @@ use crate::wire::Call;
 /// Where an answer goes. It is a plain value, so that it can cross the mesh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyTo {
-    /// A reply slot of a client's connection on this shard. `part` numbers the pieces of a scattered command.
-    Client { socket: SocketId, slot: u64, part: u32 },
-    /// A reply slot of a client's connection on another shard of this node.
-    Mesh { shard: u16, socket: SocketId, slot: u64, part: u32 },
+    /// A reply, by its number, of a client's connection on this shard. `part` numbers the pieces of a scattered command.
+    Client { socket: SocketId, reply: u64, part: u32 },
+    /// A reply, by its number, of a client's connection on another shard of this node.
+    Mesh { shard: u16, socket: SocketId, reply: u64, part: u32 },
     /// Request `sequence` of another node's shard, which passed it on to this one.
     Peer { node: NodeId, shard: u16, sequence: u64 },
     /// A call through the library, by its number on this shard.

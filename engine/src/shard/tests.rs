@@ -122,7 +122,7 @@ impl Alone {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_steps_down_and_its_shard_vouches_no_more() {
+fn a_leader_whose_disk_hangs_steps_down_and_its_shard_is_unhealthy() {
     let mut alone = Alone::start(2);
     assert!(alone.leads());
     let first = alone.increment();

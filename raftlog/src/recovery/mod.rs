@@ -1,8 +1,8 @@
 //! Recovery: rebuilds the index from the segment files at a start, and tells a torn tail from damage.
 //!
-//! `open` runs these steps in order, then starts a fresh segment:
+//! `open` runs these steps in order, then deletes unused files of another size and starts a fresh segment:
 //!
-//! - `survey`: lists the files and reads their headers.
+//! - `survey`: lists the files, deletes temporary ones, and reads the headers.
 //! - `log_end`: decides where the log ends and which segments belong to it. It has the table of cases.
 //! - `replay`: applies the valid batches to the groups.
 //!

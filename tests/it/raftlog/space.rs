@@ -212,12 +212,12 @@ fn writes_that_a_full_disk_refuses_wait_until_there_is_room() {
         life.settle();
     }
     assert_eq!(life.log.durable(), durable, "what waits was not written");
-    assert!(life.log.is_stuck() && !life.log.has_room_for_entries(), "and no more entries are taken");
+    assert!(life.log.is_disk_full() && !life.log.has_room_for_entries(), "and no more entries are taken");
     life.disk.set_free_bytes(None);
     for _ in 0..1000 {
         life.settle();
     }
-    assert!(life.log.durable() > durable && life.log.has_room_for_entries() && !life.log.is_stuck());
+    assert!(life.log.durable() > durable && life.log.has_room_for_entries() && !life.log.is_disk_full());
     life.reopen(5);
 }
 

@@ -22,7 +22,7 @@ const HEADERS: &str = "tests/it/raftlog/marks.rs: blocks that are gone reach it"
 const ENTRIES: &str = "tests/it/rotten.rs: clusters of real processes do that";
 
 /// Needs a leader that leads again before it is known which of its entries count.
-const WAITERS: &str = "engine/src/shard/waiters.rs has tests: one seed in thousands reaches it";
+const WAITERS: &str = "engine/src/shard/groups/waiters.rs has tests: one seed in thousands reaches it";
 
 /// Every mark, where it stands, and who reaches it.
 pub const MARKS: &[(&str, Reached)] = &[
@@ -113,7 +113,9 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("start.newcomer", BySeeds),
     (
         "start.term_of_entries",
-        Elsewhere("engine/src/shard/forming.rs has a test: the power must go in a long turn that installs"),
+        Elsewhere(
+            "engine/src/shard/groups/starting.rs has a test: the power must go in a long turn that installs",
+        ),
     ),
     ("start.joining", BySeeds),
     ("start.recovering", BySeeds),

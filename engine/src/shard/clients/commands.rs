@@ -315,7 +315,7 @@ impl Clients {
                 client.written.note_request(&request);
                 let reply_to = ReplyTo::Client {
                     socket: client.socket,
-                    slot: client.reserve_reply(command.bytes),
+                    reply: client.reserve_reply(command.bytes),
                     part: if is_lookup(&request) { ReplyTo::LOOKUP } else { ReplyTo::WHOLE },
                 };
                 requests.push(head(&request, reply_to, deadline), RequestBody::Command(request.command));
@@ -326,7 +326,7 @@ impl Clients {
                 for (part, request) in parts.into_iter().enumerate() {
                     client.written.note_request(&request);
                     let part = u32::try_from(part).expect("a command has at most a million arguments");
-                    let reply_to = ReplyTo::Client { socket: client.socket, slot: reply, part };
+                    let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
                     requests.push(head(&request, reply_to, deadline), RequestBody::Command(request.command));
                 }
             }
@@ -337,14 +337,14 @@ impl Clients {
                     client.written.note_group(group);
                 }
                 let kind = request_kind(way);
-                let reply_to = ReplyTo::Client { socket: client.socket, slot: reply, part: 0 };
+                let reply_to = ReplyTo::Client { socket: client.socket, reply, part: 0 };
                 let head = RequestHead { group, kind, reply_to, deadline, proxied: false };
                 requests.push(head, RequestBody::Owned(bytes));
             }
             Plan::Clients(ask, gather) => {
-                let (socket, slot) = (client.socket, client.replies.reserve());
-                client.gathering.push((slot, gather(usize::from(self.directory.placement.shards))));
-                self.clients_asks.push((ask, socket, slot));
+                let (socket, reply) = (client.socket, client.replies.reserve());
+                client.gathering.push((reply, gather(usize::from(self.directory.placement.shards))));
+                self.clients_asks.push((ask, socket, reply));
             }
             Plan::Wait { replicas, timeout } => {
                 self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
@@ -359,8 +359,8 @@ impl Clients {
                 client.replies.push(&self.scratch, &mut client.out);
             }
             Plan::Files(ask) => {
-                let (socket, slot) = (client.socket, client.replies.reserve());
-                self.files_requests.push(FilesRequest { socket, slot, ask });
+                let (socket, reply) = (client.socket, client.replies.reserve());
+                self.files_requests.push(FilesRequest { socket, reply, ask });
             }
             Plan::Status(_) => {
                 let status = crate::status::node_status(&self.directory);

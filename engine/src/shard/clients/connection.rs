@@ -282,7 +282,7 @@ impl Connection {
     pub(super) fn suspended_reply_to(&self) -> ReplyTo {
         self.suspended.as_ref().map_or(ReplyTo::Nobody, |(reply, _)| ReplyTo::Client {
             socket: self.socket,
-            slot: *reply,
+            reply: *reply,
             part: 0,
         })
     }

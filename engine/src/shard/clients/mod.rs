@@ -61,7 +61,7 @@ use crate::view::View;
 pub(super) struct FilesRequest {
     pub(super) socket: SocketId,
     /// The number of its reply, as in [`ReplyTo::Client`].
-    pub(super) slot: u64,
+    pub(super) reply: u64,
     pub(super) ask: FilesAsk,
 }
 
@@ -237,7 +237,7 @@ impl Clients {
             self.input_limits.enforce(client, self.usage);
             let socket = client.socket;
             while let Some((reply, broadcast)) = client.next_broadcast() {
-                self.broadcasts.push((broadcast, ReplyTo::Client { socket, slot: reply, part: 0 }));
+                self.broadcasts.push((broadcast, ReplyTo::Client { socket, reply, part: 0 }));
             }
             client.flush(now, actions);
             let usage = client.usage();

@@ -87,8 +87,8 @@ impl Fixture {
     }
 
     fn answer(&mut self, request: &RequestHead, outcome: Outcome, bytes: &[u8]) {
-        let ReplyTo::Client { socket, slot, part } = request.reply_to else { panic!("{request:?}") };
-        self.clients.on_answer(socket, slot, part, outcome, bytes);
+        let ReplyTo::Client { socket, reply, part } = request.reply_to else { panic!("{request:?}") };
+        self.clients.on_answer(socket, reply, part, outcome, bytes);
     }
 
     /// The end of a turn. Its sends stay in flight until [`Fixture::complete_send`].

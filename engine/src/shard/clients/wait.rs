@@ -33,7 +33,7 @@ impl Clients {
         let known = u16::try_from(nodes.len() / 2).unwrap_or(u16::MAX);
         client.gathering.push((reply, Gather::replicas(groups.len(), known, replicas_in_answer)));
         for (part, group) in (0..).zip(groups) {
-            let reply_to = ReplyTo::Client { socket: client.socket, slot: reply, part };
+            let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
             let (deadline, bytes) = replicas_request(deadline, replicas, timeout);
             let head = RequestHead { group, kind: Kind::Control, reply_to, deadline, proxied: false };
             requests.push(head, RequestBody::Owned(bytes));

@@ -74,7 +74,9 @@ impl Groups {
                 self.follow_applying(turn, log, peers, number, are_memtables_full);
             }
             if settings.dataset_bytes_max > 0 {
-                dirty.iter().for_each(|number| self.offer_eviction(turn, settings, log.is_stuck(), *number));
+                dirty
+                    .iter()
+                    .for_each(|number| self.offer_eviction(turn, settings, log.is_disk_full(), *number));
             }
             self.measure_times(turn, began, &dirty);
         }

@@ -47,7 +47,7 @@ impl Groups {
         &mut self,
         turn: &mut Turn,
         settings: &Settings,
-        is_log_stuck: bool,
+        is_disk_full: bool,
         number: usize,
     ) {
         let (tuning, replica) = (tuning(turn, settings), &mut self.replicas[number]);
@@ -56,7 +56,7 @@ impl Groups {
             machine.due_ms()
         });
         replica.due_ms = due_ms.unwrap_or(u64::MAX);
-        let may_propose = replica.raft.is_leader() && replica.time.index.0 == 0 && !is_log_stuck;
+        let may_propose = replica.raft.is_leader() && replica.time.index.0 == 0 && !is_disk_full;
         if tuning.excess_bytes() > 0 && replica.due_ms == 0 && may_propose {
             self.overdue.push(number);
             turn.has_more = true;
@@ -77,11 +77,11 @@ impl Groups {
         &mut self,
         turn: &mut Turn,
         settings: &Settings,
-        is_log_stuck: bool,
+        is_disk_full: bool,
     ) {
         self.numbers().for_each(|number| self.follow_dataset(turn, number));
         if settings.dataset_bytes_max > 0 {
-            self.numbers().for_each(|number| self.offer_eviction(turn, settings, is_log_stuck, number));
+            self.numbers().for_each(|number| self.offer_eviction(turn, settings, is_disk_full, number));
         }
     }
 

@@ -34,8 +34,8 @@ impl Groups {
             replica.decisions.is_awaited = true;
             return 0;
         }
-        let is_stuck = log.is_stuck();
-        let has_room = is_stuck || log.takes_entries();
+        let is_disk_full = log.is_disk_full();
+        let has_room = is_disk_full || log.takes_entries();
         let Some(unix_ms) = peers.unix_ms(turn.now).filter(|_| has_room && !replica.needs_blocks) else {
             (self.lacked_room, replica.route.is_crowded) = (true, !has_room);
             return 0;
@@ -46,7 +46,7 @@ impl Groups {
             return 1;
         }
         // A stuck log takes no entry, so commands are decided singly: none may see a refused write.
-        let some = &requests[..if is_stuck { 1 } else { requests.len() }];
+        let some = &requests[..if is_disk_full { 1 } else { requests.len() }];
         let commands: Vec<Vec<u8>> = some.iter().map(|(_, body)| encoded(*body)).collect();
         let (machine, lookups) = (&replica.machine, turn.answers.lookups());
         let decide =
@@ -62,7 +62,7 @@ impl Groups {
             turn.answers.fail(head.reply_to, Outcome::Failed);
             return 1;
         };
-        if is_stuck && matches!(decided[0], Decided::Write { .. }) {
+        if is_disk_full && matches!(decided[0], Decided::Write { .. }) {
             turn.answers.fail(head.reply_to, Outcome::NoSpace);
             return 1;
         }

@@ -204,17 +204,17 @@ impl Groups {
         let unknown: Vec<usize> =
             requests.clone().enumerate().filter(|(_, one)| is_unknown(*one)).map(|(at, _)| at).collect();
         // With a full log on a full disk waiting may not help: writes are refused at once.
-        let is_stuck = log.is_stuck();
+        let is_disk_full = log.is_disk_full();
         let refusal = |at: usize, head: &RequestHead| match head.kind {
             Kind::Write if unknown.binary_search(&at).is_ok() => Some(Outcome::NotKnown),
-            Kind::Write if is_stuck => Some(Outcome::NoSpace),
+            Kind::Write if is_disk_full => Some(Outcome::NoSpace),
             _ => None,
         };
         let led = requests.clone().enumerate().filter(|(at, (head, _))| refusal(*at, head).is_none());
         let led = led.map(|(_, one)| one);
         let writes = || led.clone().any(|(head, _)| head.kind == Kind::Write);
 
-        let has_room = is_stuck || log.has_room() && (log.has_room_for_entries() || !writes());
+        let has_room = is_disk_full || log.has_room() && (log.has_room_for_entries() || !writes());
         let unix_ms = peers.unix_ms(turn.now);
         // Right after a start the time may be unknown.
         let is_early = unix_ms.is_none() && led.clone().any(|(head, body)| replica.needs_time(&head, body));
@@ -222,23 +222,25 @@ impl Groups {
             return self.no_room(number);
         }
         let commands = led.clone().map(|(_, body)| Some(encoded(body)));
-        let done =
-            match unix_ms.filter(|_| !is_stuck).and_then(|unix_ms| replica.time_command(unix_ms, commands)) {
-                None => {
-                    let Some(writes) = replica.judge_writes(led.clone()) else { return 0 };
-                    replica.lead(turn.now, unix_ms, log, writes, led.clone())
+        let done = match unix_ms
+            .filter(|_| !is_disk_full)
+            .and_then(|unix_ms| replica.time_command(unix_ms, commands))
+        {
+            None => {
+                let Some(writes) = replica.judge_writes(led.clone()) else { return 0 };
+                replica.lead(turn.now, unix_ms, log, writes, led.clone())
+            }
+            Some(time) => {
+                let entry = TimeEntry { index: replica.raft.last().next(), proposed_at: turn.now };
+                let led = led.clone().map(|(head, body)| (head, body as &dyn Encode));
+                let all = iter::once((replica.time_head(turn.now), &time as &dyn Encode)).chain(led);
+                let done = replica.lead(turn.now, unix_ms, log, Writes::Logged, all);
+                if done == Led::All {
+                    replica.time = entry;
                 }
-                Some(time) => {
-                    let entry = TimeEntry { index: replica.raft.last().next(), proposed_at: turn.now };
-                    let led = led.clone().map(|(head, body)| (head, body as &dyn Encode));
-                    let all = iter::once((replica.time_head(turn.now), &time as &dyn Encode)).chain(led);
-                    let done = replica.lead(turn.now, unix_ms, log, Writes::Logged, all);
-                    if done == Led::All {
-                        replica.time = entry;
-                    }
-                    done
-                }
-            };
+                done
+            }
+        };
         if done != Led::All {
             return self.no_room(number);
         }
@@ -367,10 +369,10 @@ impl Groups {
 /// themselves.
 fn send_to_owner(turn: &mut Turn, head: RequestHead, body: &dyn Encode) {
     let owner = turn.directory.placement.shard_of(head.group);
-    if let ReplyTo::Client { socket, slot, part } = head.reply_to
+    if let ReplyTo::Client { socket, reply, part } = head.reply_to
         && owner != turn.shard
     {
-        let reply_to = ReplyTo::Mesh { shard: turn.shard, socket, slot, part };
+        let reply_to = ReplyTo::Mesh { shard: turn.shard, socket, reply, part };
         if turn.mesh.ask(owner, RequestHead { reply_to, ..head }, encoded(body)) {
             return;
         }

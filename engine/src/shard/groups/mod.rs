@@ -250,7 +250,7 @@ impl Groups {
         self.take_events(log, number);
     }
 
-    /// Acts on a core's events. It comes before any other append, so that a new leader's no-op stands first.
+    /// Acts on a core's events. It comes before any other append, so that a new leader's empty entry stands first.
     pub(super) fn take_events<D: Disk>(&mut self, log: &mut Log<D>, number: usize) {
         while let Some(event) = self.replicas[number].raft.take_event() {
             self.take_event(log, number, event);
@@ -396,6 +396,11 @@ impl Groups {
                 self.mark_dirty(number);
             }
         }
+    }
+
+    /// Marks the replicas dirty whose groups `link` carries.
+    pub(super) fn mark_link_dirty(&mut self, peers: &Peers, link: usize) {
+        self.for_link(peers, link, |_| {});
     }
 
     /// The replicas, for the frames that they owe.

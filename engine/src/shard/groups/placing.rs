@@ -50,13 +50,13 @@ impl Groups {
         &mut self,
         turn: &Turn,
         peers: &Peers,
-        is_log_stuck: bool,
+        is_disk_full: bool,
         candidates: impl FnOnce() -> (Vec<NodeId>, u16),
     ) {
         if turn.is_stopping || !self.preferences.begin_review(turn.now) {
             return;
         }
-        if is_log_stuck && self.transfer_all(turn.now, peers, "the disk is full here", false) {
+        if is_disk_full && self.transfer_all(turn.now, peers, "the disk is full here", false) {
             tracing::warn!("the disk is full: what this shard leads goes to others");
         }
         self.demand.review(turn.now).into_iter().for_each(|number| self.preferences.add(number));

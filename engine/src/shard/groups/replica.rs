@@ -316,7 +316,7 @@ impl Replica {
         Led::All
     }
 
-    /// Appends the no-op of a new leader's term, which the core has already counted.
+    /// Appends the empty entry of a new leader's term, which the core has already counted.
     pub(super) fn append_noop<D: Disk>(&mut self, log: &mut Log<D>, id: EntryId) {
         let space = log.entries_space(self.group, self.incarnation, id, 1, raft::entry_bytes(0));
         let spec = EntrySpec { group: self.group, incarnation: self.incarnation, id, kind: EntryKind::Noop };

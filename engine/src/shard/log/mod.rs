@@ -91,7 +91,7 @@ impl<D: Disk> ShardLog<D> {
         }
     }
 
-    /// Starts the jobs that are due: new segments, the compaction of an old one, the scrub.
+    /// Starts the jobs that are due: new segments, the relocation of an old one's live entries, the scrub.
     pub(super) fn spawn_jobs(&mut self, turn: &Turn) {
         while let Some(job) = self.log.wanted() {
             let disk = self.disk.clone();

@@ -59,7 +59,7 @@ impl Heartbeats {
     /// Takes a heartbeat. True: the peer's node has restarted.
     pub(super) fn take(&mut self, link: usize, now: Time, beat: Beat) -> bool {
         let peer = self.peer(link);
-        if beat.vouches {
+        if beat.is_healthy {
             (peer.healthy_at, peer.lost) = (now, false);
         }
         peer.is_unfit = beat.is_unfit;
@@ -104,7 +104,7 @@ mod tests {
     }
 
     fn beat(boot: u64, is_healthy: bool) -> Beat {
-        Beat { boot, vouches: is_healthy, is_unfit: false }
+        Beat { boot, is_healthy, is_unfit: false }
     }
 
     fn silent(heartbeats: &mut Heartbeats, millis: u64) -> Vec<usize> {

@@ -1,4 +1,4 @@
-//! The maintenance of state machines, in slices between turns.
+//! The maintenance of state machines, a few slices in each turn.
 //!
 //! After a flush the immutable memtable is freed or cached: that is due. After a start, or with new files,
 //! keys are read into memory: that only makes later answers faster, so it can wait.

@@ -4,7 +4,9 @@
 //! neither a reader nor a recovery can need it. Its file then waits in `ready`. A new salt and a new number
 //! tell its next use from all earlier ones.
 //!
-//! `map` finds the segment of a batch and counts dead bytes. `space` picks the compaction candidates.
+//! `map` finds the segment of a batch and counts dead bytes. `space` picks the segments to relocate.
+//!
+//! A checkpoint here is the log's own (`writer/checkpoint.rs`): its table of groups and segments.
 
 mod map;
 mod space;
