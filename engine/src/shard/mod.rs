@@ -684,6 +684,9 @@ impl<D: Disk> Shard<D> {
     fn begin_stop(&mut self) {
         if self.stop.is_none() {
             (self.stop, self.turn.is_stopping) = (Some(PlannedStop::new(self.turn.now)), true);
+            if self.turn.settings.options.logs_stops {
+                tracing::warn!("a planned stop begins");
+            }
             self.clients.begin_stop();
             self.groups.transfer_all(self.turn.now, &self.peers, "this node stops", true);
         }
