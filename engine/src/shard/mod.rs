@@ -145,6 +145,7 @@ impl<D: Disk> Shard<D> {
         messages: &mut Vec<ShardMessage>,
     ) -> Result<(), Fatal> {
         self.turn.begin(now);
+        self.turn.metrics().turns_total.add(1);
         self.clients.set_time(now);
         self.log.note_time(now);
         // The disk's results come first: durable batches commit entries and make room for new ones.
