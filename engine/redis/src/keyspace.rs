@@ -29,15 +29,13 @@ pub enum Type {
     Set = 6,
     SortedSet = 7,
     Stream = 8,
-    Peak = 10,
 }
 
 impl Type {
     /// The type of a number.
     #[inline]
     pub fn of(number: u8) -> Option<Type> {
-        let all =
-            [Type::String, Type::Hash, Type::List, Type::Set, Type::SortedSet, Type::Stream, Type::Peak];
+        let all = [Type::String, Type::Hash, Type::List, Type::Set, Type::SortedSet, Type::Stream];
         all.into_iter().find(|kind| *kind as u8 == number)
     }
 
@@ -49,7 +47,6 @@ impl Type {
             Type::List => ("list", Class::List, ["quicklist", "quicklist"]),
             Type::Set => ("set", Class::Set, ["hashtable", "hashtable"]),
             Type::SortedSet => ("zset", Class::SortedSet, ["listpack", "skiplist"]),
-            Type::Peak => ("peak", Class::Generic, ["int", "int"]),
             Type::Stream => ("stream", Class::Stream, ["stream", "stream"]),
         }
     }

@@ -384,5 +384,5 @@ mod tests {
 170 sort_ro, 200 fcall, 201 fcall_ro, 202 function, 203 dump, 204 restore, 205 restore-asking, 206 migrate, \
 207 ringraft-replay, 208 pfadd, 209 pfcount, 210 pfmerge, 211 pfdebug, 212 geoadd, 213 geodist, 214 geohash, \
 215 geopos, 216 georadius, 217 georadius_ro, 218 georadiusbymember, 219 georadiusbymember_ro, 220 geosearch, \
-221 geosearchstore, 222 hsize, 223 peakadd";
+221 geosearchstore";
 }

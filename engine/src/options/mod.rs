@@ -160,8 +160,6 @@ options! {
     check_at_start_mib: Mib, "MIB", Is("128"), 1..=1048576;
     /// The log's entries are read and verified so often, so that rot is found while other nodes can mend it
     scrub_every: Duration, "TIME", Is("24h"), 1000..=18446744073709551615;
-    /// The shard logs each planned stop
-    logs_stops: bool, "BOOL", Is("false");
     /// Leaders answer reads by lease, without a round of messages: for clocks that run within 20 % of each other's speed, and for
     /// machines that are never paused, as virtual ones may be: one that wakes up may answer with old values for a moment. The same on all nodes
     lease_reads: bool, "BOOL", Is("false");

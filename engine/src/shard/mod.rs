@@ -145,7 +145,6 @@ impl<D: Disk> Shard<D> {
         messages: &mut Vec<ShardMessage>,
     ) -> Result<(), Fatal> {
         self.turn.begin(now);
-        self.turn.metrics().turns_total.add(1);
         self.clients.set_time(now);
         self.log.note_time(now);
         // The disk's results come first: durable batches commit entries and make room for new ones.
@@ -685,9 +684,6 @@ impl<D: Disk> Shard<D> {
     fn begin_stop(&mut self) {
         if self.stop.is_none() {
             (self.stop, self.turn.is_stopping) = (Some(PlannedStop::new(self.turn.now)), true);
-            if self.turn.settings.options.logs_stops {
-                tracing::warn!("a planned stop begins");
-            }
             self.clients.begin_stop();
             self.groups.transfer_all(self.turn.now, &self.peers, "this node stops", true);
         }

@@ -17,7 +17,6 @@ const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'st
 }
 
 pub(super) const ROWS: &[Row] = &[
-    row("hsize", 2, READS_FAST, "RO").since("7.0.0", "The number of fields").work(222, length::<Hash>),
     row("hdel", -3, WRITES_FAST, "RW delete").since("2.0.0", "Removes fields").work(64, remove),
     row("hexists", 3, READS_FAST, "RO")
         .since("2.0.0", "Whether a hash has a field")

@@ -20,7 +20,6 @@ mod info;
 pub(crate) mod keys;
 mod lists;
 mod numbers;
-pub(crate) mod peaks;
 mod pops;
 pub(crate) mod pubsub;
 mod sampling;
@@ -60,7 +59,6 @@ pub(crate) const FILES: &[&[Row]] = &[
     keys::ROWS,
     lists::ROWS,
     numbers::ROWS,
-    peaks::ROWS,
     pubsub::ROWS,
     scripting::ROWS,
     sets::ROWS,

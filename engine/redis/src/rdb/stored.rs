@@ -94,9 +94,6 @@ pub fn each_element<E: From<RdbError>>(
             let hash: Hash = open(value)?;
             hand(hash.len(), hash.iter(parts), |(field, value)| sink(Element::Field(field, value)))
         }
-        Type::Peak => {
-            sink(Element::String(open::<crate::commands::peaks::Peak>(value)?.0.to_string().as_bytes()))
-        }
         Type::Stream => each_of_stream(&open(value)?, parts, sink),
     }
 }
@@ -199,7 +196,7 @@ impl<'a> Checked<'a> {
             Type::Set => set.put(keys, at, expires),
             Type::SortedSet => sorted.put(keys, at, expires),
             Type::Hash => hash.put(keys, at, expires),
-            Type::String | Type::Stream | Type::Peak => {}
+            Type::String | Type::Stream => {}
         }
     }
 
