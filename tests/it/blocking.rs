@@ -66,3 +66,21 @@ fn later_commands_wait_and_a_client_that_leaves_or_is_unblocked_takes_nothing() 
     let after = lines(other, "GET s; INFO errorstats").text().unwrap_or_default();
     assert!(after.contains("WRONGTYPE:count=1"), "{before:?}, then {after}");
 }
+
+/// Redis 7.0 answers such a reader with a stream that has no entries.
+#[test]
+fn a_reader_of_a_stream_waits_on_if_the_entry_is_gone_before_its_turn() {
+    let cluster = start(Options { groups: Some(1), ..Options::default() });
+    let writer = &mut connect(cluster.address(1));
+    for removal in ["XDEL s 1", "XTRIM s MAXLEN 0"] {
+        lines(writer, "DEL s; XGROUP CREATE s g 0 MKSTREAM");
+        let reads = ["XREAD BLOCK 0 STREAMS s 0\r\n", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >\r\n"];
+        let readers = [1, 2].map(|nth| blocked(&cluster, 2, nth, reads[nth - 1]));
+        lines(writer, &format!("MULTI; XADD s 1 f gone; {removal}; EXEC; XADD s 2 f kept"));
+        let kept = lines(writer, "XREAD STREAMS s 0");
+        assert!(kept.items().is_some(), "{kept:?}");
+        for mut reader in readers {
+            assert_eq!(reader.receive().expect("a reply"), kept, "after {removal}");
+        }
+    }
+}

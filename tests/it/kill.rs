@@ -214,7 +214,7 @@ fn the_judges_notice_when_redis_forgets() {
 #[test]
 fn the_models_of_collections_agree_with_redis() {
     let Some(redis) = Redis::start() else { return };
-    let collections = Threads::start(vec![redis.address()], number("RINGRAFT_KILL_SEED", 1));
+    let collections = Threads::start_on_redis(&redis, number("RINGRAFT_KILL_SEED", 1));
     collections.let_work(5_000);
     let report = collections.judge();
     assert!(report.is_linearizable(), "{report}");
@@ -223,7 +223,7 @@ fn the_models_of_collections_agree_with_redis() {
 #[test]
 fn the_models_of_collections_notice_when_redis_forgets() {
     let Some(redis) = Redis::start() else { return };
-    let collections = Threads::start(vec![redis.address()], 1);
+    let collections = Threads::start_on_redis(&redis, 1);
     collections.let_work(1_500);
     Client::connect(redis.address(), Duration::from_secs(5)).unwrap().line("FLUSHALL").unwrap();
     let report = collections.judge();

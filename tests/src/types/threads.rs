@@ -13,6 +13,7 @@ use crate::checkers::typed;
 use crate::client::{Client, Value};
 use crate::history::Clock;
 use crate::poll;
+use crate::process::Redis;
 
 const CLIENTS: u64 = 6;
 /// A client's pause between two requests.
@@ -22,8 +23,18 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A healthy cluster gives the answers that a test waits for within this.
 const PATIENCE: Duration = Duration::from_secs(120);
 
+/// Whether a reply of XREAD or XREADGROUP names a stream and no entry.
+///
+/// Redis 7.0 ends a wait with it if the awaited entry is gone before the reader is served.
+fn is_stream_without_entries(reply: &Value) -> bool {
+    let Some([stream]) = reply.items() else { return false };
+    matches!(stream.items(), Some([_key, entries]) if matches!(entries.items(), Some([])))
+}
+
 struct Shared {
     targets: Vec<SocketAddr>,
+    /// The target is Redis, which may end a wait for a stream without an entry.
+    is_redis: bool,
     recording: Mutex<Recording>,
     clock: Clock,
     stop: AtomicBool,
@@ -51,6 +62,9 @@ impl Shared {
         let reply =
             sent.and_then(|()| (0..request.replies()).try_fold(Value::Null, |_, _| client.receive())).ok();
         *connection = reply.is_some().then_some(client);
+        let is_in_vain =
+            |reply: &Value| self.is_redis && request.blocks() && is_stream_without_entries(reply);
+        let reply = reply.map(|reply| if is_in_vain(&reply) { Value::Null } else { reply });
         matches!(self.recording().end(call, reply.as_ref(), self.clock.now()), Outcome::Ok { .. })
     }
 
@@ -71,8 +85,18 @@ pub struct Threads {
 impl Threads {
     /// Starts clients that use all types, through any of `targets`.
     pub fn start(targets: Vec<SocketAddr>, seed: u64) -> Threads {
+        Threads::spawn(targets, false, seed)
+    }
+
+    /// Starts the same clients on Redis, to check the models.
+    pub fn start_on_redis(redis: &Redis, seed: u64) -> Threads {
+        Threads::spawn(vec![redis.address()], true, seed)
+    }
+
+    fn spawn(targets: Vec<SocketAddr>, is_redis: bool, seed: u64) -> Threads {
         let recording = Mutex::new(Recording::new(seed, &Type::ALL));
-        let shared = Arc::new(Shared { targets, recording, clock: Clock::default(), stop: false.into() });
+        let shared =
+            Arc::new(Shared { targets, is_redis, recording, clock: Clock::default(), stop: false.into() });
         let spawn = |number| {
             let shared = Arc::clone(&shared);
             std::thread::spawn(move || shared.run(Rng::with_seed(seed.wrapping_add(number))))
