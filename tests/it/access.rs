@@ -130,6 +130,19 @@ fn strangers_keep_nobody_out_who_knows_the_password() {
     assert_eq!(ask(address, &["let me in"], "GET a"), "1");
 }
 
+#[test]
+fn a_client_that_is_slow_to_log_in_stays_while_others_log_in() {
+    let args = vec!["--password".into(), "secret".into()];
+    let cluster = Cluster::start(&Options { nodes: 1, args, ..Options::default() }).unwrap();
+    let address = cluster.address(1);
+    soon(|| starts_with(address, &["secret"], "SET a 1", "OK"));
+    let mut slow = connect(address);
+    for _ in 0..=STRANGERS_MAX {
+        assert_eq!(shown(connect(address).line("AUTH secret").unwrap()), "OK");
+    }
+    assert_eq!(shown(slow.line("AUTH secret").expect("it is still connected")), "OK");
+}
+
 /// Connections without a login that a shard keeps.
 const STRANGERS_MAX: usize = 1024;
 

@@ -31,6 +31,7 @@ impl Clients {
         self.directory.client_ids(id).insert(id);
         session.begin(self.view.setup());
         let (login, clients_max) = (session.login, self.directory.clients_max());
+        self.unauthenticated.prune(&self.connections, clients_max);
         while let Some(oldest) = self.unauthenticated.next_to_close(&self.connections, login, clients_max) {
             self.close(oldest, actions);
         }

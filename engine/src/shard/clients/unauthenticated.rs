@@ -25,6 +25,13 @@ impl Unauthenticated {
         self.sockets.push_back(socket);
     }
 
+    /// Forgets the connections that have logged in or closed, once they would count against the limit.
+    pub(super) fn prune(&mut self, connections: &Connections, clients_max: u64) {
+        if self.sockets.len() >= sockets_max(clients_max) {
+            self.sockets.retain(|socket| find_unauthenticated(connections, *socket).is_some());
+        }
+    }
+
     /// The next connection to close to make room for a new one with `login`. `None` if there is room, or if
     /// no unauthenticated connection is left.
     pub(super) fn next_to_close(
@@ -33,14 +40,10 @@ impl Unauthenticated {
         login: Login,
         clients_max: u64,
     ) -> Option<usize> {
-        let sockets_max =
-            usize::try_from(clients_max / 2).unwrap_or(usize::MAX).clamp(1, UNAUTHENTICATED_MAX);
         while connections.count() >= clients_max
-            || login == Login::Missing && self.sockets.len() >= sockets_max
+            || login == Login::Missing && self.sockets.len() >= sockets_max(clients_max)
         {
-            if let Some(index) = connections.find(self.sockets.pop_front()?)
-                && connections[index].session.login == Login::Missing
-            {
+            if let Some(index) = find_unauthenticated(connections, self.sockets.pop_front()?) {
                 return Some(index);
             }
         }
@@ -61,4 +64,14 @@ impl Unauthenticated {
             }
         }
     }
+}
+
+/// How many unauthenticated connections a shard keeps.
+fn sockets_max(clients_max: u64) -> usize {
+    usize::try_from(clients_max / 2).unwrap_or(usize::MAX).clamp(1, UNAUTHENTICATED_MAX)
+}
+
+/// The index of a connection that is open and has still to log in.
+fn find_unauthenticated(connections: &Connections, socket: SocketId) -> Option<usize> {
+    connections.find(socket).filter(|index| connections[*index].session.login == Login::Missing)
 }
