@@ -213,13 +213,13 @@ impl Clients {
                 continue;
             }
             let was_tracking = client.session.tracking.is_some();
-            commands += 1;
             let words = if command.quoted {
                 &quoted[command.words.clone()]
             } else {
                 &parsed.words[command.words.clone()]
             };
             self.plan_one(command, words, deadline, requests);
+            commands += u64::from(!self.connections[command.client].is_paused); // it counts when it runs
             self.connections.take_steps(requests);
             if was_tracking || self.connections[command.client].session.tracking.is_some() {
                 self.caches.track(&mut self.connections, command.client);
@@ -261,29 +261,30 @@ impl Clients {
             return client.rewind(command.end - command.bytes);
         }
         self.scratch.clear();
-        let plan = plan(&mut client.session, words, &self.view, &mut self.scratch);
+        let mut plan = plan(&mut client.session, words, &self.view, &mut self.scratch);
         let changes = client.session.take_subscription_changes();
         changes.into_iter().for_each(|change| self.channels.change(client.socket, change));
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
+        if let Some(error) = limits::refusal(&plan, command.bytes, self.connections.is_stopping) {
+            error.clone_into(&mut self.scratch);
+            plan = Plan::Done;
+        }
         self.record_planned(command.client, words, &plan, is_wanted);
-        let is_stopping = self.connections.is_stopping;
         let client = &mut self.connections[command.client];
         if !is_wanted && matches!(plan, Plan::Done) {
             return;
         }
-        match (limits::refusal(&plan, command.bytes, is_stopping), plan) {
-            (Some(error), _) if is_wanted => client.replies.push(error, &mut client.out),
-            (Some(_), _) => return,
-            (None, Plan::Block(blocked)) => self.begin_blocking(command, *blocked),
-            (None, Plan::ChangeSetup(change)) => {
+        match plan {
+            Plan::Block(blocked) => self.begin_blocking(command, *blocked),
+            Plan::ChangeSetup(change) => {
                 setup::begin_change(&mut self.connections, command.client, command.end, change)
             }
-            (None, Plan::Migrate(migration)) => {
+            Plan::Migrate(migration) => {
                 client.suspend(Suspension::Migrating(None), command.end);
                 let step = migration.start();
                 self.migrations.advance(&mut self.connections, command.client, migration, step);
             }
-            (None, plan) => self.carry_out(command, plan, deadline, requests),
+            plan => self.carry_out(command, plan, deadline, requests),
         }
         if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
             client.drop_last_reply();

@@ -10,6 +10,7 @@ use runtime::SocketId;
 use super::Clients;
 use super::connection::INITIAL_WINDOW;
 use super::errors::{STOPPING, UNKNOWN};
+use crate::resp::Broadcast;
 use crate::shard::fixtures::settings;
 use crate::shard::io::{Action, ClientData, Input};
 use crate::shard::request::{Kind, Outcome, ReplyTo, RequestHead, Requests};
@@ -231,6 +232,32 @@ fn a_stopping_node_refuses_new_requests_and_answers_the_earlier_ones() {
     fixture.clients.close_all(&mut fixture.actions);
     assert_eq!(fixture.flush(), [Did::Finish, Did::Close]);
     assert!(!fixture.clients.has_connections());
+}
+
+#[test]
+fn a_paused_command_counts_once() {
+    let mut fixture = Fixture::new();
+    let pause = |ms| Broadcast::Pause { ms, holds_reads: true };
+    fixture.clients.on_broadcast(&pause(60_000));
+    assert!(fixture.receive(b"SET k v\r\n").is_empty());
+    fixture.flush();
+    fixture.clients.on_broadcast(&pause(0));
+    fixture.flush();
+    assert_eq!(fixture.plan().len(), 1);
+    assert_eq!(fixture.clients.connections.metrics().commands_total.get(), 1);
+}
+
+#[test]
+fn a_command_that_a_limit_refuses_counts_as_failed() {
+    let mut fixture = Fixture::new();
+    fixture.clients.begin_stop();
+    assert!(fixture.receive(b"SET k v\r\n").is_empty());
+    assert_eq!(fixture.flush(), [send(STOPPING)]);
+    fixture.complete_send();
+    fixture.receive(b"INFO commandstats\r\n");
+    let [Did::Send(info)] = &fixture.flush()[..] else { panic!("one reply") };
+    let set = info.lines().find(|line| line.starts_with("cmdstat_set:"));
+    assert!(set.is_some_and(|line| line.ends_with("failed_calls=1")), "{info}");
 }
 
 #[test]
