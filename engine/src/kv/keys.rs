@@ -30,7 +30,9 @@ impl Keyspace for Kv {
     }
 
     fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
-        self.found(self.databases.position(db, key), key)
+        let found = self.found(self.databases.position(db, key), key);
+        self.last_found.set(Some(found.is_some()));
+        found
     }
 
     fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {

@@ -42,7 +42,7 @@ pub struct Kv {
     pub(super) random: Cell<u64>,
     /// Keys that were removed as they had expired.
     pub(super) expired_total: u64,
-    /// Whether the last key that was looked up exists. `None`: its block is not in memory.
+    /// Whether the last key that was looked up exists. `None`: the query has looked up none.
     pub(super) last_found: Cell<Option<bool>>,
     /// Queries that found their key, and queries that did not.
     hits: Cell<u64>,
@@ -155,12 +155,13 @@ impl Kv {
         }
     }
 
-    /// Answers a query, and counts it as a hit or a miss. Writes that change nothing are neither.
+    /// Answers a query, and counts it as a hit or a miss. WATCH and writes that change nothing are neither.
     fn read_and_count(&self, command: &Command<'_>, out: &mut Vec<u8>) {
         self.last_found.set(None);
         self.read(command, out);
-        let is_write = matches!(command, Command::Call(call) if call.writes);
-        if let Some(is_found) = self.last_found.get().filter(|_| !is_write) {
+        let is_read =
+            !matches!(command, Command::Watch { .. } | Command::Call(redis::Call { writes: true, .. }));
+        if let Some(is_found) = self.last_found.get().filter(|_| is_read && !self.store.drops_result()) {
             let count = if is_found { &self.hits } else { &self.misses };
             count.set(count.get() + 1);
         }

@@ -437,6 +437,19 @@ fn a_plain_set_waits_for_no_block_and_dbsize_has_the_keys_counted() {
 }
 
 #[test]
+fn a_read_that_waits_for_blocks_counts_once() {
+    let (kv, shelf) = beyond_memory();
+    let keys = [19_999_u32, 0].map(u32::to_le_bytes);
+    let keys = [&keys[0][..], &keys[1]];
+    let exists = |keys| read(&kv, &Command::Exists { keys: List::slice(keys) });
+    assert_eq!(shelf.ready(|| exists(&keys[..1])).unwrap(), b":1\r\n");
+    shelf.look_ahead(|| exists(&keys[..1]));
+    assert!(shelf.look(|| exists(&keys)).is_err(), "the first key is found before the second is missed");
+    assert_eq!(shelf.ready(|| exists(&keys)).unwrap(), b":2\r\n");
+    assert_eq!((kv.dataset().hits, kv.dataset().misses), (2, 0));
+}
+
+#[test]
 fn numbers_of_keys_stay_exact_while_the_first_release_may_read_them() {
     let (mut kv, shelf) = beyond_memory();
     for set in (19_900..20_100).map(plain_set) {

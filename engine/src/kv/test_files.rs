@@ -44,6 +44,11 @@ impl Shelf {
         self.loader.cache.lookups().resident_only(1, look)
     }
 
+    /// Looks only to ask for what is missing, as a shard does for the reads behind one that waits.
+    pub(super) fn look_ahead(&self, look: impl FnOnce() -> Vec<u8>) {
+        self.loader.cache.lookups().look_ahead(1, || Some(look()));
+    }
+
     /// Loads what was missed.
     pub(crate) fn load(&self) {
         let loads = self.loader.cache.take_wanted();

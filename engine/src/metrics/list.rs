@@ -59,7 +59,7 @@ metrics! {
         commands_per_second: Gauge, "the same in the last second";
         received_bytes_total: Counter, "bytes received from clients";
         sent_bytes_total: Counter, "bytes sent to clients";
-        hits_total: Counter, "keys that reads found; GET and MGET count at the client's node, other reads at the leader, as one key and maybe again if they wait for the disk";
+        hits_total: Counter, "keys that reads found; GET and MGET count at the client's node, other reads once each at the leader";
         misses_total: Counter, "keys that they did not find";
         keys: Gauge, "keys in the states of this node: of all groups, as far as they are applied here; none of a state machine that is not ours";
         keys_led: Gauge, "the same of the groups that it leads";

@@ -72,7 +72,7 @@ impl Answers {
     pub(crate) fn probe(&mut self, query: impl Fn(&mut Vec<u8>) -> Option<()>) {
         let (start, bytes) = (self.bytes.len(), &mut self.bytes);
         let query = || query(bytes);
-        let _requested = self.lookups.probe(WALK_BLOCKS, query);
+        self.lookups.look_ahead(WALK_BLOCKS, query);
         self.bytes.truncate(start);
     }
 

@@ -45,6 +45,8 @@ struct Inner {
     /// Only resident blocks are read, and a walk that misses wants at least so many.
     ahead_blocks: Cell<Option<usize>>,
     has_missed: Cell<bool>,
+    /// The look under way serves only to find the blocks that it needs.
+    is_looking_ahead: Cell<bool>,
     /// After a miss a panic means nothing.
     drops_panics: Cell<bool>,
     /// Blocks for the next round, some more than once, and their bytes.
@@ -117,6 +119,18 @@ impl Lookups {
             }
             Err(Some(_)) => Err(NotYet),
         }
+    }
+
+    /// Runs `look` as a [probe](Self::probe), only to want the blocks that it misses.
+    pub fn look_ahead<R>(&self, ahead_blocks: usize, look: impl FnOnce() -> Option<R>) {
+        self.0.is_looking_ahead.set(true);
+        let _dropped = self.probe(ahead_blocks, look);
+        self.0.is_looking_ahead.set(false);
+    }
+
+    /// Whether the result of the look under way will be dropped.
+    pub(crate) fn drops_result(&self) -> bool {
+        self.0.is_looking_ahead.get() || self.has_missed() && matches!(self.access(), Access::Resident)
     }
 
     /// One attempt at a request, as a [probe](Self::probe). A request that is beyond the limits above is finished all

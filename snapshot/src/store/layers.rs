@@ -219,6 +219,11 @@ impl Store {
         }
     }
 
+    /// Whether the engine drops the result of the reads under way, and asks again.
+    pub fn drops_result(&self) -> bool {
+        self.rows.files.as_ref().is_some_and(|files| files.lookups.drops_result())
+    }
+
     /// Whether no read misses a block.
     pub fn is_resident(&self) -> bool {
         self.rows.files.as_ref().is_none_or(|files| files.is_resident())

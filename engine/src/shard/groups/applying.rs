@@ -316,7 +316,7 @@ impl Replica {
         let later = raft::entries(bytes, Check::Shape).filter_map(Result::ok);
         let later = later.filter(|other| other.id.index > entry.id.index && other.kind == EntryKind::Command);
         for other in later.take(PROBED_MAX) {
-            let _asked_for = lookups.probe(1, || probe_entry(&other));
+            lookups.look_ahead(1, || probe_entry(&other));
         }
         false
     }
