@@ -33,6 +33,22 @@ use crate::{Builder, RestoreError, Simple, SimpleMachine};
 
 pub(super) const START: Time = Time(1_000_000);
 
+/// The settings of a Raft core on node 1 that never rests.
+pub(super) fn raft_settings(lease: Option<Duration>) -> Rc<raft::Settings> {
+    Rc::new(raft::Settings {
+        node: NodeId(1),
+        election_timeout_min: Duration::from_secs(1),
+        election_timeout_max: Duration::from_millis(1500),
+        beat_interval: Duration::from_millis(100),
+        inflight_appends_max: 8,
+        inflight_bytes_max: 1 << 20,
+        uncommitted_bytes_max: 1 << 20,
+        seed: 7,
+        quiesce_after: None,
+        lease,
+    })
+}
+
 /// Counts its commands, and answers with the count.
 #[derive(Default)]
 pub(super) struct Counter(u64);

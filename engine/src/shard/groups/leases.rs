@@ -44,14 +44,13 @@ impl Replica {
 mod tests {
     use std::path::Path;
     use std::rc::Rc;
-    use std::time::Duration;
 
     use raft::{Body, Config, Event, GroupId, Message, NodeId, Raft, Restored, Term};
     use raftlog::Log;
     use ringraft_tests::disk::{SimDisk, block_on};
 
     use super::*;
-    use crate::shard::fixtures::{empty_log, factory};
+    use crate::shard::fixtures::{empty_log, factory, raft_settings};
     use crate::shard::groups::machine::Machine;
     use crate::shard::groups::replica::{Led, Writes};
     use crate::shard::request::{Encode, Kind, Outcome, ReplyTo, RequestHead};
@@ -71,21 +70,9 @@ mod tests {
     impl Trio {
         fn lead() -> Trio {
             let (log, _) = empty_log(&SimDisk::new(), Path::new("/log"));
-            let settings = raft::Settings {
-                node: NodeId(1),
-                election_timeout_min: Duration::from_secs(1),
-                election_timeout_max: Duration::from_millis(1500),
-                beat_interval: Duration::from_millis(100),
-                inflight_appends_max: 8,
-                inflight_bytes_max: 1 << 20,
-                uncommitted_bytes_max: 1 << 20,
-                seed: 7,
-                quiesce_after: None,
-                lease: Some(LEASE),
-            };
             let config = Config::of_voters(&[NodeId(1), PEERS[0], PEERS[1]]);
             let restored = Restored { config: config.clone(), ..Restored::default() };
-            let raft = Raft::new(&Rc::new(settings), GROUP, true, restored, Time(1_000_000));
+            let raft = Raft::new(&raft_settings(Some(LEASE)), GROUP, true, restored, Time(1_000_000));
             let machine = Machine::new(GROUP, factory);
             let replica = Replica::new(GROUP, raft, machine, Rc::new(config));
             let mut trio = Trio { now: Time(1_000_000), log, replica, answers: Answers::default() };

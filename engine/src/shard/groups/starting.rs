@@ -105,29 +105,15 @@ pub(crate) fn restored(known: RecoveredGroup, founders: &[NodeId], founded: bool
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
     use std::time::Duration;
 
-    use raft::{GroupId, Index, Settings, Time};
+    use raft::{GroupId, Index};
 
     use super::*;
-
-    const START: Time = Time(1_000_000);
+    use crate::shard::fixtures::{START, raft_settings};
 
     fn start(restored: Restored) -> Raft {
-        let settings = Settings {
-            node: NodeId(1),
-            election_timeout_min: Duration::from_secs(1),
-            election_timeout_max: Duration::from_millis(1500),
-            beat_interval: Duration::from_millis(100),
-            inflight_appends_max: 8,
-            inflight_bytes_max: 1 << 20,
-            uncommitted_bytes_max: 1 << 20,
-            seed: 7,
-            quiesce_after: None,
-            lease: None,
-        };
-        Raft::new(&Rc::new(settings), GroupId(1), true, restored, START)
+        Raft::new(&raft_settings(None), GroupId(1), true, restored, START)
     }
 
     /// The only node of a cluster was replaced by another disk under the same id. That disk must not lead
