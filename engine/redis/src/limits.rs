@@ -15,6 +15,9 @@ pub const LIMITED_ENTRIES: Feature = Feature { what: "an entry with a limit", ne
 /// A request may take this much on the smallest node: enough for the largest command and the largest string.
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
+/// The part of a reply's limit that a stream's backlog leaves free, for the entry that crosses its bound.
+const BEYOND_BACKLOG_BYTES: usize = 24 << 20;
+
 /// How the refusals by a limit begin.
 const REFUSALS: [&str; 6] = [
     "ERR the result is longer than ",
@@ -54,6 +57,17 @@ impl Limits {
     pub fn of_node(reply_bytes: usize, memory_bytes: u64, shards: u16) -> Limits {
         let share = memory_bytes / 5 / u64::from(shards.clamp(1, 4));
         Limits { reply_bytes, memory_bytes: share.max(MEMORY_BYTES_MIN) }
+    }
+
+    /// The length from which XREAD and XREADGROUP give no further new entry: 8 MiB under the released rules.
+    pub(crate) const fn backlog_bytes(self) -> usize {
+        self.reply_bytes.saturating_sub(BEYOND_BACKLOG_BYTES)
+    }
+
+    /// The limit of a reply whose entries a consumer can be given within the memory. An entry of 32 bytes takes up to 256.
+    pub(crate) fn deliverable_reply_bytes(self) -> usize {
+        let backlog_bytes = usize::try_from(self.memory_bytes / 8).unwrap_or(usize::MAX);
+        backlog_bytes.saturating_add(BEYOND_BACKLOG_BYTES).min(self.reply_bytes)
     }
 
     /// The refusal of a longer reply.
@@ -102,6 +116,11 @@ mod tests {
     fn a_request_has_a_share_of_the_memory() {
         let mib = |memory: u64, shards| Limits::of_node(0, memory << 20, shards).memory_bytes >> 20;
         assert_eq!([mib(100, 1), mib(400, 1), mib(20_480, 1), mib(20_480, 16)], [64, 80, 4096, 1024]);
+    }
+
+    #[test]
+    fn released_entries_keep_their_bound_on_a_backlog() {
+        assert_eq!(Limits::RELEASED.backlog_bytes(), 8 << 20);
     }
 
     #[test]

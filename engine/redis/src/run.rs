@@ -20,6 +20,7 @@ use crate::channels::{Broadcast, Sort};
 use crate::codec::Calls;
 use crate::command::{Batch, Call, Command, List};
 use crate::commands::scripting::keys_and_args;
+use crate::commands::streams::reading::reads_backlog;
 use crate::keyspace::Keyspace;
 use crate::limits::{LIMITED_ENTRIES, refusal_in};
 use crate::rehearsal::Rehearsal;
@@ -89,7 +90,7 @@ impl Decider {
             let mut reply = Vec::new();
             act.decide(command, &mut reply);
             act.store_reused();
-            let Act { writes, reply_bytes, published, refused, .. } = act;
+            let Act { writes, reply_bytes, has_delivered, published, refused, .. } = act;
             let refused = refused.or_else(|| (reply.len() > limits.reply_bytes).then(|| limits.too_long()));
             if let Some(words) = &refused {
                 reply = Vec::new();
@@ -101,9 +102,9 @@ impl Decider {
             // What has expired for this answer must not come back for the next.
             let tells_time = rehearsal.take_missed_expired();
             let time = || tells_time.then(|| Command::Time { ms: now_ms }.to_vec());
-            // A small batch meets no limit of the released form.
+            // Any other batch has the same effect in the released form.
             let is_large = rehearsal.taken_bytes().max(reply_bytes as u64) > RUNS_BYTES_MAX;
-            let entry = match is_large && self.tuning.level >= LIMITED_ENTRIES.needs {
+            let entry = match (is_large || has_delivered) && self.tuning.level >= LIMITED_ENTRIES.needs {
                 true => writes.muted_batch(now_ms, limits.reply_bytes),
                 false => writes.batch(now_ms),
             };
@@ -126,6 +127,8 @@ struct Act<'a, 'k> {
     writes: Calls,
     /// What these have answered.
     reply_bytes: usize,
+    /// One of them gave a consumer entries, as many as the limit on replies allows.
+    has_delivered: bool,
     published: Vec<Vec<u8>>,
     published_bytes: usize,
     /// The scripts that it has used and that are worth storing.
@@ -144,6 +147,7 @@ impl<'a, 'k> Act<'a, 'k> {
             keys,
             writes: Calls::default(),
             reply_bytes: 0,
+            has_delivered: false,
             published: Vec::new(),
             published_bytes: 0,
             reused: BTreeMap::new(),
@@ -237,6 +241,7 @@ impl<'a, 'k> Act<'a, 'k> {
             self.refused = Some(limits.too_long());
         } else if self.keys.changes() > before {
             self.writes.add(call);
+            self.has_delivered |= reads_backlog(call);
             // In the released form all calls of the batch have one reply, and a pop that does not fit there takes nothing.
             self.reply_bytes += out.len() - start;
             if self.reply_bytes > BATCH_REPLY_BYTES_MAX && self.leader.tuning.level < LIMITED_ENTRIES.needs {

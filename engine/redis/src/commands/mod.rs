@@ -28,7 +28,7 @@ pub(crate) mod scripting;
 mod sets;
 pub(crate) mod sort;
 mod sorted_sets;
-mod streams;
+pub(crate) mod streams;
 pub(crate) mod strings;
 pub(crate) mod tracking;
 pub(crate) mod transactions;

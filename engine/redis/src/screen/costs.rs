@@ -7,8 +7,10 @@ use net::resp::parse_integer;
 
 use crate::args::is;
 use crate::command::{Call, ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::commands::streams::reading::{entries_max, reads_backlog};
 use crate::commands::strings::overwrites;
 use crate::keyspace::Value;
+use crate::limits::Limits;
 use crate::table::{Row, by_number, find};
 use crate::work::check;
 
@@ -16,8 +18,10 @@ use crate::work::check;
 const ELEMENT_BYTES: u64 = 256;
 /// What the reply about a small collection has beyond its share, and what a dense HyperLogLog takes.
 const SMALL_BYTES: u64 = 16 << 10;
-/// A command on a stream that names no count delivers at most this many entries.
-const DELIVERED_MAX: u64 = 1 << 18;
+/// XCLAIM and XAUTOCLAIM count as taking at least this many entries.
+const CLAIMED_MIN: u64 = 1 << 18;
+/// A longer command may have arguments enough to take long.
+const BRIEF_BYTES_MAX: usize = 1024;
 
 /// The memory that a key's value takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +49,8 @@ pub(super) struct Need {
     pub(super) memory: u64,
     /// What they add to the size of a key.
     pub(super) growth: u64,
+    /// The released rules may give a stream's reader a part of its backlog only.
+    pub(super) may_be_cut: bool,
 }
 
 impl Need {
@@ -53,6 +59,7 @@ impl Need {
             reply: self.reply.saturating_add(other.reply),
             memory: self.memory.saturating_add(other.memory),
             growth: self.growth.saturating_add(other.growth),
+            may_be_cut: self.may_be_cut || other.may_be_cut,
         }
     }
 }
@@ -132,29 +139,46 @@ const TWINS: [(&str, &str); 5] = [
     ("sort", "sort_ro"),
 ];
 
-/// By the number of a command: its cost and its twin.
-static BY_NUMBER: LazyLock<[(Cost, Option<&'static Row>); 256]> = LazyLock::new(|| {
+/// What is known of a command without its arguments.
+#[derive(Clone, Copy)]
+struct Known {
+    cost: Cost,
+    twin: Option<&'static Row>,
+    /// Its time follows its arguments, and not the size of a value.
+    is_fast: bool,
+}
+
+static BY_NUMBER: LazyLock<[Known; 256]> = LazyLock::new(|| {
     let number = |name: &str| {
         let (number, _) = find(name.as_bytes()).and_then(|row| row.work).expect("it stands in the table");
         usize::from(number)
     };
-    let mut table = [(Cost::Unknown, None); 256];
+    let mut table = [Known { cost: Cost::Unknown, twin: None, is_fast: false }; 256];
     for (cost, names) in COSTS {
-        names.split_whitespace().for_each(|name| table[number(name)].0 = cost);
+        for name in names.split_whitespace() {
+            let is_fast = cost == Cost::Light && find(name.as_bytes()).is_some_and(|row| row.has("fast"));
+            table[number(name)] = Known { cost, twin: None, is_fast };
+        }
     }
-    TWINS.iter().for_each(|(name, twin)| table[number(name)].1 = find(twin.as_bytes()));
+    TWINS.iter().for_each(|(name, twin)| table[number(name)].twin = find(twin.as_bytes()));
     table
 });
 
 #[inline]
 fn cost_of(number: u16) -> Cost {
-    BY_NUMBER.get(usize::from(number)).map_or(Cost::Unknown, |(cost, _)| *cost)
+    BY_NUMBER.get(usize::from(number)).map_or(Cost::Unknown, |known| known.cost)
+}
+
+/// Whether the call of a command, encoded in `bytes`, surely takes microseconds.
+#[inline]
+pub(crate) fn is_brief(number: u16, bytes: usize) -> bool {
+    bytes <= BRIEF_BYTES_MAX && BY_NUMBER.get(usize::from(number)).is_some_and(|known| known.is_fast)
 }
 
 /// The number of the reading command that does the same as `number` with these arguments, if there is one.
 #[inline]
 pub(crate) fn reading_twin(number: u16, args: &[&[u8]]) -> Option<u16> {
-    let twin = BY_NUMBER.get(usize::from(number))?.1?;
+    let twin = BY_NUMBER.get(usize::from(number))?.twin?;
     let (number, work) = twin.work?;
     (twin.takes(args.len()) && check(twin.name, work, args).is_ok()).then_some(number)
 }
@@ -194,7 +218,8 @@ fn taken(call: &Call<'_>) -> u64 {
     let count = pairs.filter(|(word, _)| is(word, "COUNT")).map(|(_, count)| magnitude(count)).max();
     match name_of(call) {
         "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => call.args.iter().nth(1).map_or(1, magnitude),
-        "xreadgroup" | "xautoclaim" | "xclaim" => count.unwrap_or(0).max(DELIVERED_MAX),
+        "xreadgroup" => entries_max(call),
+        "xautoclaim" | "xclaim" => count.unwrap_or(0).max(CLAIMED_MIN),
         _ => count.unwrap_or(0).max(1),
     }
 }
@@ -217,13 +242,13 @@ fn extent(call: &Call<'_>) -> u64 {
 pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pending: u64) -> Need {
     let (count, bytes) = (call.args.len() as u64, call.args.iter().map(|arg| arg.len() as u64).sum::<u64>());
     let written = 2 * bytes + ELEMENT_BYTES * count;
-    let own = Need { reply: 128 + 64 * count, memory: written, growth: written };
+    let own = Need { reply: 128 + 64 * count, memory: written, growth: written, may_be_cut: false };
     let cost = match cost_of(call.number) {
         Cost::Light => return own,
         Cost::Gives if overwrites(call) => return own,
         Cost::Trims if !trims(call) => return own,
         Cost::Swaps => return Need { growth: u64::MAX, ..own },
-        Cost::Unknown => return Need { reply: u64::MAX, memory: u64::MAX, growth: u64::MAX },
+        Cost::Unknown => return Need { reply: u64::MAX, memory: u64::MAX, growth: u64::MAX, ..own },
         cost => cost,
     };
     let [mut heads, mut applied, mut all, mut elements] = [Saturating(0_u64); 4];
@@ -247,7 +272,7 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
             let (taken, is_stream) = (taken(call), name_of(call).starts_with('x'));
             let memory = times(all, 4).min(times(Saturating(taken), ELEMENT_BYTES));
             let one = elements + Saturating(bytes);
-            (if taken == 1 { one } else { shown }, memory, if is_stream { memory } else { none })
+            (if taken == 1 && !is_stream { one } else { shown }, memory, if is_stream { memory } else { none })
         }
         Cost::Shows => (shown, times(all, 2), none),
         Cost::Trims => (none, if all.0 == u64::MAX { all } else { all / Saturating(4) }, none),
@@ -257,7 +282,9 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
         Cost::Edits | Cost::Light | Cost::Swaps | Cost::Unknown => (none, heads, none),
     };
     let own = if matches!(cost, Cost::Shows) { Need { growth: 0, ..own } } else { own };
-    own.plus(Need { reply: reply.0, memory: memory.0, growth: growth.0 })
+    // The streams of one call share the bound.
+    let may_be_cut = reads_backlog(call) && times(reply, count).0 > Limits::RELEASED.backlog_bytes() as u64;
+    own.plus(Need { reply: reply.0, memory: memory.0, growth: growth.0, may_be_cut })
 }
 
 #[cfg(test)]
@@ -273,5 +300,13 @@ mod tests {
         let expected = "lcs keys randomkey scan hrandfield srandmember zrandmember xpending xinfo sort sort_ro dump \
                         restore restore-asking migrate pfdebug georadius georadiusbymember";
         assert_eq!(names.join(" "), expected);
+    }
+
+    #[test]
+    fn only_short_calls_on_single_elements_are_brief() {
+        let is_brief = |name: &str, bytes| is_brief(find(name.as_bytes()).unwrap().work.unwrap().0, bytes);
+        assert!(["hset", "zadd", "sadd", "lpush", "zscore"].iter().all(|name| is_brief(name, 100)));
+        let long = ["linsert", "bitcount", "sintercard", "lpop", "hmget", "xadd", "flushall", "pfcount"];
+        assert!(!long.iter().any(|name| is_brief(name, 100)) && !is_brief("hset", 2000));
     }
 }

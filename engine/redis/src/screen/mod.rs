@@ -15,8 +15,8 @@ use crate::limits::{LIMITED_ENTRIES, Limits};
 use crate::waiting::Step;
 use crate::work::BATCH_REPLY_BYTES_MAX;
 pub use costs::Size;
-pub(crate) use costs::reading_twin;
 use costs::{Need, is_light_alone};
+pub(crate) use costs::{is_brief, reading_twin};
 
 /// One byte of a light entry adds at most this many to the [`Size`] of a key.
 pub const GROWTH_PER_BYTE: u64 = 16;
@@ -95,12 +95,17 @@ impl Screen<'_> {
         let (has_memory, growth) = (need.memory <= limits.memory_bytes, need.growth);
         let may_limit = self.level >= LIMITED_ENTRIES.needs
             && command.encoded_bytes() + crate::codec::LIMITED_BYTES <= raft::COMMAND_BYTES_MAX;
-        let is_short = need.reply <= BATCH_REPLY_BYTES_MAX as u64;
+        let needs_limit = need.may_be_cut && may_limit;
+        let is_short = need.reply <= BATCH_REPLY_BYTES_MAX as u64 && !needs_limit;
         let limited = |command, reply_bytes| {
             let entry = Command::Limited { reply_bytes, is_muted: false, command: Box::new(command) };
             Verdict::Append { entry: Some(entry.to_vec()), growth }
         };
         match command {
+            // A stream's reader gets the part of its backlog that fits, and comes again for the rest.
+            Command::Call(_) | Command::Wait(_) if needs_limit && !has_memory => {
+                limited(command, limits.deliverable_reply_bytes())
+            }
             // A waiter's step is never decided. A short reply bounds what its pop removes.
             Command::Wait(_) if !has_memory && may_limit => limited(
                 command,

@@ -138,6 +138,40 @@ fn an_entry_of_a_released_log_keeps_its_rules_whatever_the_node_allows() {
     }
 }
 
+/// How many entries of 1 MiB the last command of `lines` gives, and how many are pending then.
+fn read_backlog(cluster: &mut FakeCluster, lines: &str) -> [usize; 2] {
+    last(cluster, "XGROUP DESTROY x g;XGROUP CREATE x g 0");
+    let given = last(cluster, lines).len() / MIB;
+    [given, cluster.line("XPENDING x g").lines().nth(1).unwrap()[1..].parse().unwrap()]
+}
+
+#[test]
+fn a_reader_of_a_stream_gets_its_backlog_up_to_the_limit_and_exactly_that_is_pending() {
+    let mut cluster = cluster(3, 512 * MIB);
+    (0..40).for_each(|_| drop(cluster.run(&[b"XADD", b"x", b"*", b"f", &[b'x'; MIB]])));
+    cluster.line("XGROUP CREATE y g 0 MKSTREAM");
+    // The level, the limits on a reply and on memory in MiB, and the entries of a call with one stream.
+    for (level, reply, memory, given) in [(3, 512, 1024, 40), (3, 44, 1024, 20), (2, 32, 1024, 8)] {
+        tune(&mut cluster, level, reply * MIB, memory * MIB);
+        assert_eq!(read_backlog(&mut cluster, "XREAD STREAMS x 0"), [given, 0]);
+        for lines in [
+            "XREADGROUP GROUP g c STREAMS x >",
+            "XREADGROUP GROUP count 1 COUNT 99 GROUP g c STREAMS x >",
+            "MULTI;XREADGROUP GROUP g c STREAMS x >;EXEC",
+            "EVAL return(redis.call('xreadgroup','group','g','c','streams','x','>')) 0",
+        ] {
+            assert_eq!(read_backlog(&mut cluster, lines), [given; 2], "{lines} at level {level}");
+        }
+    }
+    // Two streams share the bound, so the released form would give 4 of these.
+    tune(&mut cluster, 3, 512 * MIB, 1 << 30);
+    let both = "EVAL return(redis.call('xreadgroup','group','g','c','count',6,'streams','x','y','>','>')) 0";
+    assert_eq!(read_backlog(&mut cluster, both), [6; 2]);
+    // With little memory a consumer gets a part, and no refusal that it could never get past.
+    tune(&mut cluster, 3, 512 * MIB, 80 * MIB);
+    assert_eq!(read_backlog(&mut cluster, "XREADGROUP GROUP g c STREAMS x >"), [10; 2]);
+}
+
 /// Collections of 6,000 elements.
 fn with_collections(level: u16) -> FakeCluster {
     let mut cluster = cluster(level, 32 * MIB);
@@ -175,7 +209,7 @@ const HEAVY: [&str; 27] = [
     "ZDIFF 1 z",
     "SORT s LIMIT 0 1",
     "GEOSEARCH z FROMLONLAT 13 52 BYRADIUS 500 km COUNT 1",
-    "XREADGROUP GROUP g c STREAMS x >",
+    "MULTI;XREADGROUP GROUP g c STREAMS x >;EXEC",
     "LREM l 0 same",
     "ZPOPMIN z 2500",
     "ZREMRANGEBYSCORE z -inf +inf",

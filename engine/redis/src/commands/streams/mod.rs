@@ -4,7 +4,7 @@ pub(super) mod entries;
 pub(super) mod groups;
 pub(super) mod info;
 pub(super) mod pending;
-pub(super) mod reading;
+pub(crate) mod reading;
 
 use net::resp::reply;
 

@@ -8,12 +8,16 @@ use super::{active_consumer, id, name, no_key_or_group, row, write_entry, write_
 use crate::SYNTAX;
 use crate::answer::{Room, header, no_array};
 use crate::args::{Options, integer, is, timeout_ms};
+use crate::command::Call;
 use crate::keyspace::{Expires, Keyspace};
 use crate::proto::NAMED;
 use crate::table::{Keys, Movable, Places, Row};
 use crate::types::{Collection, End, KeyIn, Stream, StreamId};
 use crate::waiting::{Want, Wants};
-use crate::work::{Job, RESULT_BYTES_MAX, Stop};
+use crate::work::{Job, Stop};
+
+const XREAD: u16 = 161;
+const XREADGROUP: u16 = 162;
 
 const fn streams(from: i8) -> [Movable; 1] {
     [Movable::Keyword { word: "STREAMS", from, last: -1, limit: 2 }]
@@ -24,12 +28,12 @@ pub(in crate::commands) const ROWS: &[Row] = &[
         .on(Keys::NONE.found_by(keys, &streams(1)))
         .since("5.0.0", "The entries behind an id, of several streams; may wait for some")
         .blocks(wants)
-        .work(161, read),
+        .work(XREAD, read),
     row("xreadgroup", -7, "write blocking movablekeys", "RO access")
         .on(Keys::NONE.found_by(keys, &streams(4)))
         .since("5.0.0", "Gives a consumer new entries of its group, or its pending ones; may wait")
         .blocks(wants)
-        .work(162, read),
+        .work(XREADGROUP, read),
 ];
 
 const UNBALANCED: &str =
@@ -117,21 +121,23 @@ impl<'s, 'a> Reading<'s, 'a> {
         }
         let ranks =
             stream.behind(keys, behind.or(group.map(|group| group.last_id)).unwrap_or(stream.last_id));
-        let (ranks, mut entries) = (ranks.start..ranks.start + ranks.len().min(self.most), Vec::new());
+        let (ranks, start) = (ranks.start..ranks.start + ranks.len().min(self.most), out.len());
         // A reader comes again for the rest, so a long backlog is cut and not refused.
         for entry in stream.range(keys, ranks, End::Front) {
-            if entries.len() > RESULT_BYTES_MAX / 4 / self.keys.len() {
+            if out.len() - start > room.limits.backlog_bytes() / self.keys.len() {
                 break;
             }
+            runtime::pulse::work(2);
             shown.push(entry.0);
-            write_entry(&mut entries, entry);
+            write_entry(out, entry);
         }
         if shown.is_empty() {
             return Ok(None);
         }
-        reply::bulk(out, at.1);
-        reply::array_header(out, shown.len());
-        out.extend_from_slice(&entries);
+        insert(out, start, |head| {
+            reply::bulk(head, at.1);
+            reply::array_header(head, shown.len());
+        });
         room.check(out).map(|()| Some(shown))
     }
 
@@ -166,6 +172,25 @@ impl<'s, 'a> Reading<'s, 'a> {
     }
 }
 
+/// Writes a header in front of the elements from `start` on. A long reply so needs its memory once.
+fn insert(out: &mut Vec<u8>, start: usize, write: impl FnOnce(&mut Vec<u8>)) {
+    let end = out.len();
+    write(out);
+    let len = out.len() - end;
+    out[start..].rotate_right(len);
+}
+
+/// Whether a call is XREAD or XREADGROUP, whose replies end at [`backlog_bytes`](crate::Limits::backlog_bytes).
+pub(crate) fn reads_backlog(call: &Call<'_>) -> bool {
+    matches!(call.number, XREAD | XREADGROUP)
+}
+
+/// How many entries such a call gives at most.
+pub(crate) fn entries_max(call: &Call<'_>) -> u64 {
+    let args: Vec<&[u8]> = std::iter::once(&b""[..]).chain(call.args.iter()).collect();
+    Reading::parse(&args, true).map_or(0, |asked| asked.most.saturating_mul(asked.keys.len()) as u64)
+}
+
 fn keys(args: &[&[u8]]) -> Places {
     let len = Reading::parse(args, true).map_or(0, |asked| asked.keys.len());
     (args.len() - 2 * len..args.len() - len).collect()
@@ -196,12 +221,10 @@ fn read(job: &mut Job<'_>) -> Result<(), Stop> {
             shown.extend(asked.show(keys, (db, key), id, room, out)?.map(|ids| (key, id.is_none(), ids)));
         }
     }
-    let streams = out.split_off(start);
     match shown.len() {
         0 => no_array(out),
-        len => header(out, NAMED, len),
+        len => insert(out, start, |head| header(head, NAMED, len)),
     }
-    out.extend_from_slice(&streams);
     room.check(out)?;
     for (key, are_new, ids) in shown.into_iter().filter(|_| has_group) {
         asked.deliver(job.write()?.0, (db, key), &ids, are_new);
