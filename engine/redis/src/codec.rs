@@ -86,31 +86,18 @@ pub(crate) fn needs_screening(command: &[u8]) -> bool {
     matches!(command, [op::SET_RANGE | op::CALL | op::BATCH | op::WAIT, ..])
 }
 
-/// Whether a command or query may take long. False for the operations on one string, and for those that only count.
+/// Whether a command or query may take long. False for the operations on one string or a few elements, and for those
+/// that only count.
 #[inline]
 pub fn may_take_long(request: &[u8]) -> bool {
-    use op::{
-        ANSWER, APPEND, DB_SIZE, GET, GET_DEL, GET_RANGE, INCR_BY, SET, SET_NX, SET_RANGE, SLOT_LEN, STR_LEN,
-        TYPE,
-    };
-    !matches!(
-        request,
-        [
-            SET | SET_NX
-                | GET_DEL
-                | APPEND
-                | SET_RANGE
-                | INCR_BY
-                | GET
-                | TYPE
-                | STR_LEN
-                | GET_RANGE
-                | DB_SIZE
-                | SLOT_LEN
-                | ANSWER,
-            ..
-        ]
-    )
+    match *request {
+        [op::SET | op::SET_NX | op::GET_DEL | op::APPEND | op::SET_RANGE | op::INCR_BY, ..]
+        | [op::GET | op::TYPE | op::STR_LEN | op::GET_RANGE | op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => false,
+        [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, ..] => {
+            !crate::screen::is_brief(u16::from_le_bytes([low, high]), request.len())
+        }
+        _ => true,
+    }
 }
 
 /// Writes the time into a command that has a place for it, unless it is there. Answers whether it has one.
