@@ -60,18 +60,23 @@ impl Load {
     }
 }
 
-/// The node whose turns are counted.
+/// The nodes whose turns are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Leads the keys and serves the clients.
     Leader,
-    /// One of the other two.
+    /// The other two. Either may be the one that confirms reads, so a count is the mean of both.
     Follower,
 }
 
 impl Role {
     /// Both roles, with their names.
     pub const ALL: [(Role, &str); 2] = [(Role::Leader, "leader"), (Role::Follower, "follower")];
+
+    /// How many nodes have it.
+    pub fn nodes(self) -> u16 {
+        if self == Role::Leader { 1 } else { 2 }
+    }
 }
 
 /// Runs a node's turn, and counts what that costs.
@@ -107,12 +112,12 @@ impl Bench {
         bench
     }
 
-    /// Runs `requests` requests to their replies. `counter` runs the turns of the node in `role`.
+    /// Runs `requests` requests to their replies. `counter` runs the turns of the nodes in `role`.
     ///
     /// # Panics
     /// If a request fails, or the leader changes.
     pub fn run(&mut self, requests: usize, role: Role, counter: Counter<'_>) {
-        let node = if role == Role::Leader { self.leader } else { (self.leader + 1) % trio::NODES };
+        let counted = std::array::from_fn(|node| (node == self.leader) == (role == Role::Leader));
         for _ in 0..requests / (CONNECTIONS * PIPELINE) {
             for connection in self.connections {
                 for number in self.sent..self.sent + PIPELINE {
@@ -122,7 +127,7 @@ impl Bench {
             }
             for connection in self.connections {
                 for _ in 0..PIPELINE {
-                    let reply = self.trio.receive(connection, Some((node, &mut *counter)));
+                    let reply = self.trio.receive(connection, Some((counted, &mut *counter)));
                     assert!(!matches!(reply, Value::Error(_) | Value::Null), "{:?}: {reply:?}", self.load);
                 }
             }

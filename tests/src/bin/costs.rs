@@ -85,13 +85,13 @@ fn count(folder: &Path) -> Result<Vec<Row>, String> {
         return Err(format!("the loads under valgrind failed: {}", output.status));
     }
     let mut rows = table::parse(&String::from_utf8_lossy(&output.stdout))?;
-    for (row, number) in rows.iter_mut().zip(1..) {
+    for ((row, number), (role, _)) in rows.iter_mut().zip(1..).zip(Role::ALL.iter().cycle()) {
         let path = folder.join(format!("profile.{number}"));
         let profile = std::fs::read_to_string(&path).map_err(failed_at(&path))?;
         let total = profile.lines().find_map(|line| line.strip_prefix("totals: ")?.parse::<f64>().ok());
         let total =
             total.filter(|total| *total > 0.0).ok_or_else(|| format!("{}: nothing was counted", row.name))?;
-        row.instructions = total / f64::from(REQUESTS);
+        row.instructions = total / f64::from(REQUESTS * role.nodes());
     }
     Ok(rows)
 }
@@ -104,7 +104,7 @@ fn run_loads() {
             bench.run(REQUESTS.into(), role, &mut |turn| {
                 allocations += allocation_counter::measure(|| counted_turn(turn)).count_total;
             });
-            end_row(&format!("{load_name} {role_name}"), allocations as f64 / f64::from(REQUESTS));
+            end_row(&format!("{load_name} {role_name}"), allocations as f64 / f64::from(REQUESTS * role.nodes()));
         }
     }
 }

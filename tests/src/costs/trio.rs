@@ -15,7 +15,7 @@ use super::Counter;
 use crate::client::{Value, read_reply};
 use crate::disk::{SimDisk, Timing};
 
-pub(super) const NODES: usize = 3;
+const NODES: usize = 3;
 /// The group of all keys.
 const GROUP: GroupId = GroupId(1);
 const PEER_PORT: u16 = 7000;
@@ -141,11 +141,11 @@ impl Trio {
         self.ends[end ^ 1].arrived.extend_from_slice(bytes);
     }
 
-    /// Lets the nodes work until a reply is there. The turns of the `counted` node go through its counter.
+    /// Lets the nodes work until a reply is there. The turns of the `counted` nodes go through their counter.
     pub(super) fn receive(
         &mut self,
         Connection(end): Connection,
-        mut counted: Option<(usize, Counter<'_>)>,
+        mut counted: Option<([bool; NODES], Counter<'_>)>,
     ) -> Value {
         let until_us = self.now_us + PATIENCE_US;
         loop {
@@ -174,7 +174,7 @@ impl Trio {
     }
 
     /// Gives a turn to each node that has something to do.
-    fn step(&mut self, step_us: u64, mut counted: Option<&mut (usize, Counter<'_>)>) {
+    fn step(&mut self, step_us: u64, mut counted: Option<&mut ([bool; NODES], Counter<'_>)>) {
         self.now_us += step_us;
         self.deliver();
         let (now_us, mut actions) = (self.now_us, std::mem::take(&mut self.actions));
@@ -189,7 +189,7 @@ impl Trio {
             node.set_wall_clock(EPOCH_MS + now_us / 1000);
             let mut turn = || node.visit(0, Time(now_us), inputs, &mut actions).expect("a calm node goes on");
             match &mut counted {
-                Some((counted, counter)) if *counted == at => counter(&mut turn),
+                Some((counted, counter)) if counted[at] => counter(&mut turn),
                 _ => turn(),
             }
             actions.drain(..).for_each(|action| self.carry_out(at, action));
