@@ -176,12 +176,13 @@ impl World {
         }
     }
 
-    /// Whether a machine's node runs and has all that there was when it joined: who moves before must be added again.
+    /// Whether a machine's node runs, and votes in all groups. A new node that moves before that must be added again.
     fn is_active(&self, machine: usize) -> bool {
         match &self.machines[machine].process {
             Process::Up(node) => (0..=self.profile.groups).map(raft::GroupId).all(|group| {
                 let raft = (0..node.shards()).find_map(|shard| node.raft(shard, group));
-                raft.is_some_and(|raft| raft.standing() == raft::Standing::Normal)
+                let own = raft::NodeId(self.machines[machine].node);
+                raft.is_some_and(|raft| raft.standing() == raft::Standing::Normal && raft.config().is_voter(own))
             }),
             Process::Down | Process::Ended => false,
         }

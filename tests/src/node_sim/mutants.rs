@@ -161,4 +161,5 @@ pub const MET_BY: &[(&str, u64)] = &[
     ("decide.before_all_is_applied", 16),
     ("snapshot.block_unverified", 43),
     ("write.vote_forgotten", 37),
+    ("watch.begins_anew", 26),
 ];
