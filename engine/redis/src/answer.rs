@@ -52,6 +52,7 @@ impl Room {
     ) -> Result<Vec<T>, Stop> {
         let (mut all, mut bytes) = (Vec::new(), 0);
         for item in items {
+            runtime::pulse::work(2);
             bytes += bytes_of(&item) as u64;
             self.limits.reserve(bytes)?;
             all.push(item);

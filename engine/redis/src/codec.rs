@@ -92,7 +92,9 @@ pub(crate) fn needs_screening(command: &[u8]) -> bool {
 pub fn may_take_long(request: &[u8]) -> bool {
     match *request {
         [op::SET | op::SET_NX | op::GET_DEL | op::APPEND | op::SET_RANGE | op::INCR_BY, ..]
-        | [op::GET | op::TYPE | op::STR_LEN | op::GET_RANGE | op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => false,
+        | [op::GET | op::TYPE | op::STR_LEN | op::GET_RANGE | op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => {
+            false
+        }
         [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, ..] => {
             !crate::screen::is_brief(u16::from_le_bytes([low, high]), request.len())
         }

@@ -227,6 +227,11 @@ pub trait Keyspace: Parts {
         Ok(string.map(<[u8]>::len))
     }
 
+    /// Fetches what stands under some keys into the processor's caches, so that their lookups do not wait one after another.
+    fn prefetch(&self, db: u8, keys: &[&[u8]]) {
+        let _ = (db, keys);
+    }
+
     /// What the command that runs may take: its node's limits for a read or a rehearsal, and else those of its entry.
     fn limits(&self) -> Limits {
         Limits::RELEASED

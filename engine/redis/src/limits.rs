@@ -54,6 +54,7 @@ impl Limits {
     }
 
     /// The limits of a node whose process may take `memory_bytes`. Up to four shards may reach them at the same time.
+    #[inline]
     pub fn of_node(reply_bytes: usize, memory_bytes: u64, shards: u16) -> Limits {
         let share = memory_bytes / 5 / u64::from(shards.clamp(1, 4));
         Limits { reply_bytes, memory_bytes: share.max(MEMORY_BYTES_MIN) }

@@ -13,16 +13,21 @@ pub(crate) const NAMED: u8 = b'^';
 /// Appends a whole reply of a group as `proto` has it: in RESP3 the null string and the null array are the null; RESP2 has arrays, strings
 /// and integers for what it has no name for.
 pub fn to_proto(reply: &[u8], proto: Proto, out: &mut Vec<u8>) {
-    let lacks = |[a, b, c]: [u8; 3]| memchr::memchr3(a, b, c, reply).is_none();
-    let is_plain = match (proto, reply.first()) {
-        (_, None | Some(b'+' | b'-' | b':')) | (Proto::Resp2, Some(b'$')) => true,
-        (Proto::Resp2, _) => [*b"%~,", *b"(#_", [b'=', PAIRS, NAMED]].into_iter().all(lacks),
-        (Proto::Resp3, _) => lacks([b'-', PAIRS, NAMED]),
-    };
-    if is_plain {
+    if is_plain(reply, proto) {
         return out.extend_from_slice(reply);
     }
     Conversion::new(proto).append(reply, out, usize::MAX);
+}
+
+/// Whether a reply of a group surely is the same in `proto`.
+#[inline]
+pub(crate) fn is_plain(reply: &[u8], proto: Proto) -> bool {
+    let lacks = |[a, b, c]: [u8; 3]| memchr::memchr3(a, b, c, reply).is_none();
+    match (proto, reply.first()) {
+        (_, None | Some(b'+' | b'-' | b':')) | (Proto::Resp2, Some(b'$')) => true,
+        (Proto::Resp2, _) => [*b"%~,", *b"(#_", [b'=', PAIRS, NAMED]].into_iter().all(lacks),
+        (Proto::Resp3, _) => lacks([b'-', PAIRS, NAMED]),
+    }
 }
 
 /// The state of a conversion between two slices. The heads of nested replies follow each other, so one pass is enough.

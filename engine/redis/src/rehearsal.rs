@@ -1,12 +1,13 @@
 //! What a group's keys would be after commands that its log does not have yet.
 
 use std::borrow::Cow;
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, OnceCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::rc::Rc;
 
+use foldhash::HashMap;
 use runtime::pulse;
 use smallvec::SmallVec;
 
@@ -62,7 +63,11 @@ const LOOKUP_UNITS: u64 = 6;
 struct Database<'k> {
     /// Which one of the base it is; none: that one was emptied.
     base: Option<u8>,
-    changed: BTreeMap<Position, SmallVec<[Changed<'k>; 1]>>,
+    /// Where in `changed` the keys of a position stand.
+    places: HashMap<Position, usize>,
+    changed: Vec<SmallVec<[Changed<'k>; 1]>>,
+    /// The same positions in their order, from the first walk on.
+    order: OnceCell<BTreeSet<Position>>,
     added: usize,
     removed: usize,
 }
@@ -81,11 +86,39 @@ struct Kept<'k> {
 
 impl<'k> Database<'k> {
     fn new(base: Option<u8>) -> Database<'k> {
-        Database { base, changed: BTreeMap::new(), added: 0, removed: 0 }
+        let (places, order) = Default::default();
+        Database { base, places, changed: Vec::new(), order, added: 0, removed: 0 }
     }
 
-    fn find(&self, position: Position, key: &[u8]) -> Option<&Changed<'k>> {
-        self.changed.get(&position)?.iter().find(|changed| changed.key == key)
+    /// The changed keys at a position.
+    fn at(&self, position: Position) -> &[Changed<'k>] {
+        self.places.get(&position).map_or(&[], |place| &self.changed[*place])
+    }
+
+    fn at_mut(&mut self, position: Position) -> &mut SmallVec<[Changed<'k>; 1]> {
+        let place = self.places.entry(position).or_insert_with(|| {
+            self.order.get_mut().map(|order| order.insert(position));
+            self.changed.push(SmallVec::new());
+            self.changed.len() - 1
+        });
+        &mut self.changed[*place]
+    }
+
+    fn find(&self, key: &[u8]) -> Option<&Changed<'k>> {
+        if self.changed.is_empty() {
+            return None;
+        }
+        self.at(Position::of(key)).iter().find(|changed| changed.key == key)
+    }
+
+    /// The positions with changed keys, in their order.
+    fn positions_from(&self, from: Position) -> impl Iterator<Item = Position> {
+        let order = self.order.get_or_init(|| {
+            let mut order = BTreeSet::new();
+            order.extend(self.places.keys().inspect(|_| pulse::work(LOOKUP_UNITS)));
+            order
+        });
+        order.range(from..).copied()
     }
 }
 
@@ -140,7 +173,7 @@ impl<'k> Rehearsal<'k> {
     pub(crate) fn is_unchanged(&self, token: u64) -> bool {
         let is_as_before = |watched: &Watched| {
             let database = &self.databases[usize::from(watched.db)];
-            let is_touched = database.find(Position::of(&watched.key), &watched.key).is_some();
+            let is_touched = database.find(&watched.key).is_some();
             database.base == Some(watched.db) && !is_touched && self.is_alive(watched.expires)
         };
         self.base.watched(token).is_some_and(|watched| watched.iter().all(is_as_before))
@@ -153,7 +186,7 @@ impl<'k> Rehearsal<'k> {
     /// What was written under a key. `None`: it is as in the base. `Some(None)`: it is gone.
     fn kept(&self, db: u8, key: &[u8]) -> Option<Option<&Kept<'k>>> {
         pulse::work(LOOKUP_UNITS);
-        let changed = self.databases[usize::from(db)].find(Position::of(key), key)?;
+        let changed = self.databases[usize::from(db)].find(key)?;
         Some(changed.value.as_ref().filter(|kept| self.is_alive(kept.expires)))
     }
 
@@ -162,6 +195,8 @@ impl<'k> Rehearsal<'k> {
         let Some(kept) = self.kept(db, key) else {
             return self.of_base(self.databases[usize::from(db)].base?, key, is_use);
         };
+        // The caller may go through the whole value, as the base assumes too.
+        pulse::work(kept.filter(|_| is_use).map_or(0, |kept| kept.value.len() as u64 / 64));
         kept.map(|kept| Value { kind: kept.kind, bytes: kept.value.bytes(), expires: kept.expires })
     }
 
@@ -182,7 +217,7 @@ impl<'k> Rehearsal<'k> {
         let database = &mut self.databases[usize::from(db)];
         database.added += usize::from(is_there && !was_there);
         database.removed += usize::from(was_there && !is_there);
-        let some = database.changed.entry(Position::of(key)).or_default();
+        let some = database.at_mut(Position::of(key));
         match some.iter_mut().find(|changed| changed.key == key) {
             Some(changed) => {
                 self.taken_bytes += bytes(&value).saturating_sub(bytes(&changed.value));
@@ -205,7 +240,7 @@ impl<'k> Rehearsal<'k> {
             self.set(db, key, Some(Kept { kind, value: Patched::new(Cow::Borrowed(bytes)), expires }));
         }
         self.changes += 1;
-        let some = self.databases[usize::from(db)].changed.get_mut(&Position::of(key))?;
+        let some = self.databases[usize::from(db)].at_mut(Position::of(key));
         some.iter_mut().find(|changed| changed.key == key)?.value.as_mut()
     }
 
@@ -214,10 +249,10 @@ impl<'k> Rehearsal<'k> {
         let database = &self.databases[usize::from(db)];
         let is_left = |key: &&[u8]| {
             let of_base = || database.base.and_then(|base| self.of_base(base, key, false)).is_some();
-            database.find(position, key).is_none() && of_base()
+            database.find(key).is_none() && of_base()
         };
         let mut keys: KeysAt<'_> = base.into_iter().filter(is_left).collect();
-        for changed in database.changed.get(&position).into_iter().flatten() {
+        for changed in database.at(position) {
             if changed.value.as_ref().is_some_and(|kept| self.is_alive(kept.expires)) {
                 keys.push(&changed.key);
             }
@@ -292,6 +327,10 @@ impl Keyspace for Rehearsal<'_> {
                 Ok(None)
             }
         }
+    }
+
+    fn prefetch(&self, db: u8, keys: &[&[u8]]) {
+        self.databases[usize::from(db)].base.inspect(|base| self.base.prefetch(*base, keys));
     }
 
     fn limits(&self) -> Limits {
@@ -401,7 +440,7 @@ impl Keyspace for Rehearsal<'_> {
         let database = &self.databases[usize::from(db)];
         let base = database.base.map(|base| self.base.walk(base, from)).into_iter().flatten();
         let mut base = base.peekable();
-        let mut changed = database.changed.range(from..).map(|(position, _)| *position).peekable();
+        let mut changed = database.positions_from(from).peekable();
         Box::new(std::iter::from_fn(move || {
             let next = [base.peek().map(|(position, _)| *position), changed.peek().copied()];
             let position = next.into_iter().flatten().min()?;

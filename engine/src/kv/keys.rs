@@ -12,7 +12,7 @@ use snapshot::{NotYet, ValueMut};
 use super::counting::{Change, Weight};
 use super::entry::{head, head_bytes, map_key, saved_value};
 use super::hash::Position;
-use super::machine::Kv;
+use super::machine::{Kv, TOUCHED_MAX};
 use super::parts::{PARTS, id_of};
 
 /// The [work](pulse::work) of finding a key or a part, with its share of the command.
@@ -68,6 +68,11 @@ impl Keyspace for Kv {
         pulse::work(LOOKUP_UNITS + units_of(part.len()));
         redis::copy_from(string.unwrap_or_default(), offset, part);
         Ok(string.map(<[u8]>::len))
+    }
+
+    fn prefetch(&self, db: u8, keys: &[&[u8]]) {
+        let spot = |key: &&[u8]| self.store.spot(&map_key(self.databases.position(db, key), key));
+        self.store.touch(keys.iter().take(TOUCHED_MAX).map(spot).collect());
     }
 
     #[inline]

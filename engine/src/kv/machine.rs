@@ -26,8 +26,8 @@ use std::ops::Range;
 /// What data directories call it.
 pub(crate) const NAME: &str = "ringraft.kv";
 
-/// So many keys are fetched ahead at a time. More would push the first ones out of the processor's caches again.
-const TOUCHED_MAX: usize = 256;
+/// The keys that are fetched ahead at a time. More would push the first ones out of the processor's caches again.
+pub(super) const TOUCHED_MAX: usize = 256;
 
 /// So many keys stay in the processor's caches, and are not fetched ahead.
 const CACHED_KEYS: usize = 2048;

@@ -76,6 +76,7 @@ impl Turn {
         }
     }
 
+    #[inline]
     pub(super) fn begin(&mut self, now: Time) {
         (self.now, self.has_more, self.wake_at) = (now, false, Time::NEVER);
         self.pulse.begin_turn();
@@ -90,11 +91,6 @@ impl Turn {
     /// Asks for a turn no later than `time`.
     pub(super) fn wake_by(&mut self, time: Time) {
         self.wake_at = self.wake_at.min(time);
-    }
-
-    /// The longest reply that this node makes at the cluster's present level.
-    pub(super) fn reply_bytes_max(&self) -> usize {
-        crate::budget::reply_bytes_max(self.settings.memory_bytes, self.directory.level())
     }
 
     pub(super) fn node(&self) -> NodeId {

@@ -223,6 +223,7 @@ fn bit_op(job: &mut Job<'_>) -> Result<(), Stop> {
         result.iter_mut().for_each(|byte| *byte = combine(0, *byte));
     }
     for source in &sources[1..] {
+        runtime::pulse::work(len as u64 / 16);
         let source = value(source).iter().copied().chain(std::iter::repeat(0));
         result.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, other));
     }

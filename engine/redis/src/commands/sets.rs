@@ -1,6 +1,6 @@
 //! Sets.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use net::resp::{parse_integer, reply};
 
@@ -153,7 +153,7 @@ fn choose<'s>(set: &'s Set, keys: &'s dyn Keyspace, count: usize, seed: u64) -> 
         all.sort_unstable_by(crate::limits::pulsing(Ord::cmp));
         return all.into_iter().take(count).map(|(_, member)| member).collect();
     }
-    let mut seen = HashSet::new();
+    let mut seen = HashSet::with_capacity(count);
     let picked = random.take(8 * count).map_while(|random| Some(set.0.pick(keys, random)?.0));
     picked.chain(set.iter(keys)).filter(|member| seen.insert(*member)).take(count).collect()
 }
@@ -190,8 +190,10 @@ fn intersection<'s>(sets: &'s [Set], keys: &'s dyn Keyspace) -> Members<'s> {
 }
 
 fn union<'s>(sets: &'s [Set], keys: &'s dyn Keyspace) -> Members<'s> {
-    let mut seen = HashSet::new();
-    Box::new(sets.iter().flat_map(move |set| set.iter(keys)).filter(move |member| seen.insert(*member)))
+    // A hash table of millions would grow in one step, without a pulse.
+    let mut seen = BTreeSet::new();
+    let members = sets.iter().flat_map(move |set| set.iter(keys)).inspect(|_| runtime::pulse::work(8));
+    Box::new(members.filter(move |member| seen.insert(*member)))
 }
 
 fn open_all(keys: &dyn Keyspace, db: u8, names: &[&[u8]]) -> Result<Vec<Set>, Stop> {

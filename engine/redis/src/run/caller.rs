@@ -1,6 +1,7 @@
 //! The commands that a script calls.
 
 use net::resp::reply;
+use smallvec::{SmallVec, smallvec};
 
 use super::Act;
 use crate::activity::{Denied, Ending};
@@ -9,7 +10,7 @@ use crate::command::{Call, List};
 use crate::commands::keys::database;
 use crate::keyspace::Keyspace;
 use crate::scripts::Host;
-use crate::slot::key_slot;
+use crate::slot::{SLOT_COUNT, key_slot};
 use crate::table::{Row, find};
 use crate::work::check_at;
 
@@ -30,14 +31,13 @@ pub(super) struct Caller<'c, 'a, 'k> {
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
 impl Host for Caller<'_, '_, '_> {
-    fn call(&mut self, args: &[&[u8]]) -> Vec<u8> {
-        let mut out = Vec::new();
+    fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) {
         let rows = find(args[0]).map(|row| (row, row.called(args)));
         let known = rows.ok_or_else(|| "ERR Unknown Redis command called from script".to_owned());
         let admitted = known.and_then(|(row, called)| self.admit(row, called, args).map(|()| (row, called)));
         let mut ending = if admitted.is_ok() { Ending::Failed } else { Ending::Rejected };
-        if let Err(words) = admitted.and_then(|(row, called)| self.carry_out(row, called, args, &mut out)) {
-            reply::error(&mut out, format_args!("{words}"));
+        if let Err(words) = admitted.and_then(|(row, called)| self.carry_out(row, called, args, out)) {
+            reply::error(out, format_args!("{words}"));
         }
         if out.starts_with(b"-") {
             self.count_last_error(b"");
@@ -48,7 +48,6 @@ impl Host for Caller<'_, '_, '_> {
         if let Some((_, called)) = rows {
             self.act.leader.calls.get_or_insert_default().count(called.full_name, 1, 0, ending);
         }
-        out
     }
 
     fn permits(&self, args: &[&[u8]]) -> bool {
@@ -113,7 +112,7 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
         }
         check_at(self.act.leader.tuning.level, row.name, work, args)?;
         let slots = self.act.keys.slots();
-        if called.keys.of(args).any(|key| !slots.contains(&key_slot(key))) {
+        if slots != (0..SLOT_COUNT) && called.keys.of(args).any(|key| !slots.contains(&key_slot(key))) {
             return Err(
                 "ERR Script attempted to access a key of another group: name all keys behind the script"
                     .into(),
@@ -126,10 +125,13 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
     }
 
     /// The keys of a DEL that exist, or else its first. Job queues name several keys for each that exists, which would fill the entry.
-    fn existing<'w>(&self, keys: &[&'w [u8]]) -> Vec<&'w [u8]> {
-        let exists = |key: &&[u8]| keys.len() > 1 && self.act.keys.peek(self.db, key).is_some();
-        let existing: Vec<_> = keys.iter().copied().filter(exists).collect();
-        if existing.is_empty() { vec![keys[0]] } else { existing }
+    fn existing<'w>(&self, keys: &[&'w [u8]]) -> SmallVec<[&'w [u8]; 8]> {
+        let mut existing = SmallVec::new();
+        if keys.len() > 1 {
+            self.act.keys.prefetch(self.db, keys);
+            existing.extend(keys.iter().copied().filter(|key| self.act.keys.peek(self.db, key).is_some()));
+        }
+        if existing.is_empty() { smallvec![keys[0]] } else { existing }
     }
 
     fn check_rights(&mut self, row: &Row, args: &[&[u8]]) -> Result<(), String> {

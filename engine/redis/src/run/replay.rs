@@ -44,7 +44,9 @@ impl Act<'_, '_> {
         if command.len() > 1 && command[0].eq_ignore_ascii_case(b"function") && caller.permits(command) {
             return self.function(command, &mut Vec::new());
         }
-        match caller.call(command).strip_prefix(b"-") {
+        let mut reply = Vec::new();
+        caller.call(command, &mut reply);
+        match reply.strip_prefix(b"-") {
             Some(error) => Err(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()),
             None => Ok(()),
         }

@@ -199,7 +199,7 @@ pub(super) fn is_light_alone(call: &Call<'_>) -> bool {
     }
 }
 
-fn name_of(call: &Call<'_>) -> &'static str {
+pub(super) fn name_of(call: &Call<'_>) -> &'static str {
     by_number(call.number).map_or("", |row| row.name)
 }
 
@@ -272,7 +272,11 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
             let (taken, is_stream) = (taken(call), name_of(call).starts_with('x'));
             let memory = times(all, 4).min(times(Saturating(taken), ELEMENT_BYTES));
             let one = elements + Saturating(bytes);
-            (if taken == 1 && !is_stream { one } else { shown }, memory, if is_stream { memory } else { none })
+            (
+                if taken == 1 && !is_stream { one } else { shown },
+                memory,
+                if is_stream { memory } else { none },
+            )
         }
         Cost::Shows => (shown, times(all, 2), none),
         Cost::Trims => (none, if all.0 == u64::MAX { all } else { all / Saturating(4) }, none),

@@ -62,6 +62,10 @@ pub fn looks_light(command: &[u8]) -> bool {
     }
 }
 
+fn pops_members(step: &Step<'_>) -> bool {
+    matches!(step, Step::Attempt(_, call) if costs::name_of(call) == "bzmpop")
+}
+
 /// What a leader knows when it screens a write.
 pub struct Screen<'s> {
     /// The size of a key in a database, as the applied entries have left it.
@@ -106,8 +110,8 @@ impl Screen<'_> {
             Command::Call(_) | Command::Wait(_) if needs_limit && !has_memory => {
                 limited(command, limits.deliverable_reply_bytes())
             }
-            // A waiter's step is never decided. A short reply bounds what its pop removes.
-            Command::Wait(_) if !has_memory && may_limit => limited(
+            // A waiter's step is never decided. A short reply bounds the members that its pop removes one by one.
+            Command::Wait(ref wait) if !has_memory && may_limit && pops_members(&wait.step) => limited(
                 command,
                 usize::try_from(limits.memory_bytes / 16).unwrap_or(0).min(limits.reply_bytes),
             ),

@@ -24,6 +24,8 @@ pub(crate) enum Stopped {
     Timeout(Duration),
     LoadTimeout,
     Killed,
+    /// Lua has had no memory for them.
+    Memory,
 }
 
 impl Stopped {
@@ -36,6 +38,10 @@ impl Stopped {
             ),
             Stopped::LoadTimeout => "ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned(),
             Stopped::Killed => "ERR Script killed by user with SCRIPT KILL; nothing was changed".to_owned(),
+            Stopped::Memory => format!(
+                "ERR {what} was stopped: not enough memory, of which Lua has {} MiB; nothing was changed",
+                super::MEMORY_BYTES_MAX >> 20
+            ),
         }
     }
 }
@@ -51,6 +57,8 @@ impl From<Stopped> for mlua::Error {
 pub(crate) struct Budget {
     /// The node's limits, for the length of what a script returns.
     pub(crate) limits: Cell<crate::Limits>,
+    /// The bytes of the texts that nested calls of `string.gsub` are making outside of Lua's memory.
+    pub(super) outside_bytes: Cell<usize>,
     /// `None`: no limit.
     limit: Cell<Option<Duration>>,
     /// When the request's first script began.
@@ -74,6 +82,11 @@ impl Budget {
     /// Why the request's scripts were stopped, if they were.
     pub(crate) fn stopped(&self) -> Option<Stopped> {
         self.stopped.get()
+    }
+
+    /// Stops the request's scripts, unless they are stopped already.
+    pub(super) fn stop(&self, why: Stopped) {
+        self.stopped.set(self.stopped.get().or(Some(why)));
     }
 
     /// Begins to compile or run a script.

@@ -23,7 +23,7 @@ const UNIT_INSTRUCTIONS: u32 = 8;
 const STEP_BYTES_MAX: usize = 1 << 20;
 
 /// The units of a step of the garbage collector.
-const COLLECTOR_UNITS: u64 = 100;
+pub(super) const COLLECTOR_UNITS: u64 = 100;
 
 /// The state of a machine's hook.
 pub(super) struct Hook {

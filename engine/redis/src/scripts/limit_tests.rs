@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use runtime::pulse::{Pulse, Task, UNITS_PER_LOOK};
 
-use super::tests::{holds, run, run_within};
-use super::{Budget, Stopped};
+use super::tests::{Echo, holds, run, run_within};
+use super::{Budget, Run, Scripts, Stopped};
 
 /// A table whose length is 2^29, with few elements.
 const SPARSE: &str = "local keys = {} for n = 29, 0, -1 do keys[#keys + 1] = '[' .. 2^n .. ']=1' end
@@ -158,6 +158,11 @@ fn no_script_ends_the_process() {
         ("return #(''):rep(2^53)", ":0|"),
         ("return ('x'):rep(2^53)", "not enough memory"),
         ("return ('x'):rep(999):gsub('.', ('y'):rep(2^20))", "not enough memory"),
+        (
+            "local big = ('x'):rep(2^25) local function f() local n = 0
+            return (('aaaa'):gsub('a', function() n = n + 1 return n < 4 and big or f() end)) end f()",
+            "not enough memory",
+        ),
     ] {
         let got = run(text);
         assert!(got.contains(answer), "{text:.200}: {got:.300}");
@@ -170,6 +175,18 @@ fn garbage_does_not_count_against_the_memory() {
         "local kept = {} for at = 1, 100 do kept[at] = ('x'):rep(2^20 + at) end
         for at = 1, 300 do local _ = kept[1]:sub(at) end",
     );
+}
+
+#[test]
+fn a_large_script_leaves_no_memory_behind() {
+    let (mut scripts, budget, arg) = (Scripts::default(), &Rc::default(), vec![b'x'; 20 << 20]);
+    for end in ["return 1", "error('half way')"] {
+        let text = format!("local t = {{}} for at = 1, 40 do t[at] = ('x'):rep(2^20 + at) end {end}");
+        let source = scripts.keep(text.as_bytes(), budget).unwrap();
+        scripts.run(&source, &Run { keys: &[], args: &[&arg], seed: 1, budget }, &mut Echo);
+        let used_bytes = scripts.machine.as_ref().unwrap().used_bytes();
+        assert!(used_bytes < 4 << 20, "{end}: {used_bytes}");
+    }
 }
 
 #[test]

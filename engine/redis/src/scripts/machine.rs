@@ -5,12 +5,13 @@ use std::rc::Rc;
 
 use mlua::{Function, IntoLuaMulti, Lua, LuaOptions, LuaString, RegistryKey, StdLib, Table, Value};
 
-use super::hook::Hook;
+use super::hook::{COLLECTOR_UNITS, Hook};
 use super::json::Settings;
 use super::registration::{self, Registered};
+use super::words::Words;
 use super::{
-    Budget, Host, MEMORY_BYTES_MAX, Run, Shared, bits, budget_of, constants, first_line, helpers, json,
-    msgpack, number_text, packing, random_numbers, strings, values,
+    Budget, Host, MEMORY_BYTES_MAX, NO_MEMORY, Run, Shared, Stopped, bits, budget_of, constants, first_line,
+    helpers, json, msgpack, packing, random_numbers, strings, values,
 };
 
 /// The units of work of a command, beside its bytes and its keys.
@@ -18,6 +19,9 @@ const CALL_UNITS: u64 = 20;
 
 /// The bytes of code that are compiled between two looks at the budget.
 const PIECE_BYTES: usize = 1024;
+
+/// A machine keeps at most this much garbage between scripts, beside as much as it has in use. Each group has a machine.
+const GARBAGE_BYTES_MAX: usize = 4 << 20;
 
 const SANDBOX: &str = include_str!("sandbox.lua");
 
@@ -50,6 +54,8 @@ pub(super) struct Machine {
     compile: Function,
     /// Its memory was full, or a script was stopped half way.
     is_spoiled: bool,
+    /// The memory in use after the last collection between scripts.
+    kept_bytes: usize,
 }
 
 impl Machine {
@@ -98,7 +104,8 @@ impl Machine {
         let (globals, run, load, compile): (Table, _, _, _) = sandbox.call((given, libraries, register))?;
         lua.set_globals(globals)?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        Ok(Machine { lua, role, shared, budget: Rc::clone(budget), run, load, compile, is_spoiled: false })
+        let (budget, kept_bytes) = (Rc::clone(budget), lua.used_memory());
+        Ok(Machine { lua, role, shared, budget, run, load, compile, is_spoiled: false, kept_bytes })
     }
 
     /// Compiles code into the registry, because Lua has room for only eight thousand handles outside of it.
@@ -143,17 +150,18 @@ impl Machine {
         shared.speaks_resp3.set(false);
         *shared.random.borrow_mut() = fastrand::Rng::with_seed(run.seed);
         *shared.json.borrow_mut() = Settings::default();
-        let host = RefCell::new(host);
+        let (host, mut words, mut reply) = (RefCell::new(host), Words::default(), Vec::new());
         let answer = lua.scope(|scope| {
             budget.enter()?;
-            let call = scope.create_function(|_, (raises, args, count): (bool, Table, usize)| {
-                self.call(raises, words(&args, count), *host.borrow_mut())
+            let call = scope.create_function_mut(|_, (raises, args, count): (bool, Table, usize)| {
+                self.call(raises, words.read(&args, count).as_deref(), *host.borrow_mut(), &mut reply)
             })?;
-            let check = scope.create_function(|lua, (args, count): (Table, usize)| {
-                match words(&args, count).and_then(|words| permits(&words, *host.borrow())) {
-                    Ok(permits) => (true, permits).into_lua_multi(lua),
-                    Err(problem) => (false, problem).into_lua_multi(lua),
-                }
+            let check = scope.create_function(|lua, (args, count): (Table, usize)| match Words::default()
+                .read(&args, count)
+                .and_then(|words| permits(&words, *host.borrow()))
+            {
+                Ok(permits) => (true, permits).into_lua_multi(lua),
+                Err(problem) => (false, problem).into_lua_multi(lua),
             })?;
             let strings = |all: &[&[u8]]| {
                 let table = lua.create_table()?;
@@ -172,14 +180,39 @@ impl Machine {
                 check,
             ))
         });
-        match self.outcome(answer) {
+        let reply = match self.outcome(answer) {
             Ok(value) => values::write(&self.lua, &value, self.shared.speaks_resp3.get()),
             Err(raised) => {
                 let (chunk, name) = (self.role.chunk(), String::from_utf8_lossy(name));
                 let (words, line) = values::raised(&raised, chunk);
+                if words.ends_with(NO_MEMORY) {
+                    self.budget.stop(Stopped::Memory);
+                }
                 values::error(&format!("{words} script: {name}, on {chunk}:{line}."))
             }
+        };
+        self.collect_garbage();
+        reply
+    }
+
+    /// Gives back the memory that a large script has left. Lua collects only while a script runs.
+    fn collect_garbage(&mut self) {
+        if self.lua.used_memory() <= 2 * self.kept_bytes + GARBAGE_BYTES_MAX {
+            return;
         }
+        // The cycle under way keeps what became garbage after it began.
+        for _ in 0..2 {
+            while !self.lua.gc_step().unwrap_or(true) {
+                runtime::pulse::work(COLLECTOR_UNITS);
+            }
+        }
+        self.kept_bytes = self.lua.used_memory();
+    }
+
+    /// The memory that Lua has.
+    #[cfg(test)]
+    pub(super) fn used_bytes(&self) -> usize {
+        self.lua.used_memory()
     }
 
     /// What code has returned or raised.
@@ -202,19 +235,23 @@ impl Machine {
     fn call(
         &self,
         raises: bool,
-        words: Result<Vec<Vec<u8>>, &str>,
+        words: Result<&[&[u8]], &&str>,
         host: &mut dyn Host,
+        reply: &mut Vec<u8>,
     ) -> mlua::Result<(Value, bool)> {
         let Machine { lua, shared, budget, .. } = self;
         budget.spend(CALL_UNITS)?;
-        let reply = match &words {
-            Ok(words) => host.call(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()),
-            Err(problem) => values::error(&format!("ERR {problem}")),
-        };
-        budget.spend_on(words.iter().flatten().map(Vec::len).sum())?;
+        reply.clear();
+        match words {
+            Ok(words) => host.call(words, reply),
+            Err(problem) => *reply = values::error(&format!("ERR {problem}")),
+        }
+        budget.spend_on(words.unwrap_or_default().iter().map(|word| word.len()).sum())?;
         budget.look()?;
-        let value = values::read(lua, budget, &reply, shared.speaks_resp3.get())?;
         let has_failed = reply.first() == Some(&b'-');
+        // The command has had its effect, so the script must not go on without its reply.
+        let value = values::read(lua, budget, reply, shared.speaks_resp3.get())
+            .inspect_err(|_| budget.stop(Stopped::Memory))?;
         if let Value::Table(table) = &value
             && has_failed
             && raises
@@ -273,29 +310,8 @@ fn compiler(lua: &Lua) -> mlua::Result<Function> {
     })
 }
 
-const TOO_LONG: &str = "a command of a script has at most 32 MiB";
-
-/// The name and the arguments of a command.
-fn words(args: &Table, count: usize) -> Result<Vec<Vec<u8>>, &'static str> {
-    if count == 0 {
-        return Err("Please specify at least one argument for this redis lib call");
-    }
-    let mut bytes = 0;
-    let word = |at| {
-        let word = match args.raw_get(at) {
-            Ok(Value::String(text)) => text.as_bytes().to_vec(),
-            Ok(Value::Integer(number)) => number.to_string().into_bytes(),
-            Ok(Value::Number(number)) => number_text(number, 17).into_bytes(),
-            _ => return Err("Lua redis lib command arguments must be strings or integers"),
-        };
-        bytes += word.len();
-        if bytes > raft::COMMAND_BYTES_MAX { Err(TOO_LONG) } else { Ok(word) }
-    };
-    (1..=count).map(word).collect()
-}
-
 /// `redis.acl_check_cmd`.
-fn permits(words: &[Vec<u8>], host: &dyn Host) -> Result<bool, &'static str> {
-    crate::table::find(&words[0]).ok_or("Invalid command passed to redis.acl_check_cmd()")?;
-    Ok(host.permits(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()))
+fn permits(words: &[&[u8]], host: &dyn Host) -> Result<bool, &'static str> {
+    crate::table::find(words[0]).ok_or("Invalid command passed to redis.acl_check_cmd()")?;
+    Ok(host.permits(words))
 }

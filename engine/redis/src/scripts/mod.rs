@@ -18,6 +18,7 @@ mod stored;
 mod strings;
 mod texts;
 mod values;
+mod words;
 
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::{Entry, HashMap};
@@ -39,6 +40,9 @@ pub use texts::ScriptTexts;
 
 /// Lua's memory for all scripts of a group, and again for all of its functions.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
+
+/// What Lua says when an allocation fails.
+const NO_MEMORY: &str = "not enough memory";
 
 /// The results of one function: Lua's stack has no room for more.
 const RESULTS_MAX: usize = 8000;
@@ -154,7 +158,7 @@ fn fallible(
         }
         Err(Failed::Words(words)) => (false, words).into_lua_multi(lua),
         Err(Failed::Raised(raised)) => (Value::Nil, raised).into_lua_multi(lua),
-        Err(Failed::Lua(mlua::Error::MemoryError(_))) => (false, strings::NO_MEMORY).into_lua_multi(lua),
+        Err(Failed::Lua(mlua::Error::MemoryError(_))) => (false, NO_MEMORY).into_lua_multi(lua),
         Err(Failed::Lua(error)) => Err(error),
     })
 }
@@ -217,8 +221,8 @@ pub(crate) struct Run<'r> {
 
 /// The server, as a script sees it.
 pub(crate) trait Host {
-    /// Carries out a command and answers it as groups do.
-    fn call(&mut self, args: &[&[u8]]) -> Vec<u8>;
+    /// Carries out a command, and answers it as groups do into `out`, which is empty.
+    fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>);
 
     /// Whether the script's user may send a command.
     fn permits(&self, args: &[&[u8]]) -> bool;

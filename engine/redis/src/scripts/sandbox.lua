@@ -307,7 +307,10 @@ local function run(code, is_function, keys, args, call, check)
     if is_function then return xpcall(function() return code(keys, args) end, failed) end
     rawset(globals, "KEYS", keys)
     rawset(globals, "ARGV", args)
-    return xpcall(code, failed)
+    local is_done, answer = xpcall(code, failed)
+    rawset(globals, "KEYS", nil)
+    rawset(globals, "ARGV", nil)
+    return is_done, answer
 end
 
 -- Runs the code of a library.

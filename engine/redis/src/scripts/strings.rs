@@ -7,11 +7,9 @@ use mlua::{Function, Lua, MultiValue, Table, Value};
 use super::numbers::truncated;
 use super::patterns::{Capture, Matcher};
 use super::{
-    Budget, Failed, IntoValue, MEMORY_BYTES_MAX, Results, budget_of, fallible, is_no, number_at, text_at,
+    Budget, Failed, IntoValue, MEMORY_BYTES_MAX, NO_MEMORY, Results, budget_of, fallible, is_no, number_at,
+    text_at,
 };
-
-/// What Lua says when an allocation fails.
-pub(super) const NO_MEMORY: &str = "not enough memory";
 
 /// The functions, which the sandbox puts into `string`.
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
@@ -101,16 +99,24 @@ fn next_match(lua: &Lua, budget: &Budget, args: &[Value]) -> Result<Results, Fai
     Ok(out.into())
 }
 
-/// The text that `string.gsub` makes. It is bounded, because it lies outside of Lua's memory.
+/// The text that `string.gsub` makes. Those of nested calls share a bound, because they lie outside of Lua's memory.
 struct Output<'b>(Vec<u8>, &'b Budget);
 
 impl Output<'_> {
     fn add(&mut self, bytes: &[u8]) -> Result<(), Failed> {
-        if self.0.len() + bytes.len() > MEMORY_BYTES_MAX {
+        let outside_bytes = self.1.outside_bytes.get() + bytes.len();
+        if outside_bytes > MEMORY_BYTES_MAX {
             return Err(NO_MEMORY.into());
         }
+        self.1.outside_bytes.set(outside_bytes);
         self.0.extend_from_slice(bytes);
         Ok(self.1.spend_on(bytes.len())?)
+    }
+}
+
+impl Drop for Output<'_> {
+    fn drop(&mut self) {
+        self.1.outside_bytes.set(self.1.outside_bytes.get() - self.0.len());
     }
 }
 

@@ -4,14 +4,14 @@ use super::*;
 pub(super) struct Echo;
 
 impl Host for Echo {
-    fn call(&mut self, args: &[&[u8]]) -> Vec<u8> {
-        match args {
+    fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) {
+        *out = match args {
             [b"fail"] => b"-ERR it failed\r\n".to_vec(),
             [b"map"] => b"%1\r\n$1\r\na\r\n:1\r\n".to_vec(),
             [b"nothing"] => b"$-1\r\n".to_vec(),
             [b"score"] => b",1.5\r\n".to_vec(),
             args => [b"+", &args.concat()[..], b"\r\n"].concat(),
-        }
+        };
     }
 
     fn permits(&self, args: &[&[u8]]) -> bool {

@@ -4,11 +4,14 @@ use mlua::{Lua, Table, Value};
 use net::resp::{Proto, reply};
 
 use super::numbers::{general, truncated};
-use super::{Budget, as_float, budget_of, first_line};
-use crate::proto::{split, to_proto};
+use super::{Budget, Stopped, as_float, budget_of, first_line};
+use crate::proto::{LongReply, is_plain, split, to_proto};
 
-/// Tables below so many others are not answered.
+/// Tables that are nested deeper are not answered.
 const DEPTH_MAX: usize = 500;
+
+/// The bytes of a reply that are converted between two looks at the budget.
+const SLICE_BYTES: usize = 256 << 10;
 
 /// The text of an error, on one line.
 fn put_line(text: &[u8], out: &mut Vec<u8>) {
@@ -50,11 +53,21 @@ pub(super) fn raised(raised: &Value, chunk: &str) -> (String, u32) {
     }
 }
 
-/// A reply of a group as a value.
-pub(super) fn read(lua: &Lua, budget: &Budget, reply: &[u8], is_resp3: bool) -> mlua::Result<Value> {
-    let mut spoken = Vec::with_capacity(reply.len());
-    to_proto(reply, if is_resp3 { Proto::Resp3 } else { Proto::Resp2 }, &mut spoken);
-    Ok(read_one(lua, budget, &spoken)?.map_or(Value::Boolean(false), |(value, _)| value))
+/// A reply of a group as a value. The buffer of a long one is taken.
+pub(super) fn read(lua: &Lua, budget: &Budget, reply: &mut Vec<u8>, is_resp3: bool) -> mlua::Result<Value> {
+    let proto = if is_resp3 { Proto::Resp3 } else { Proto::Resp2 };
+    let mut spoken = Vec::new();
+    if reply.len() > SLICE_BYTES {
+        spoken.reserve(reply.len());
+        let mut long = LongReply::new(std::mem::take(reply), proto);
+        while !long.append_slice(&mut spoken, SLICE_BYTES) {
+            budget.spend(SLICE_BYTES as u64 / 16)?;
+        }
+    } else if !is_plain(reply, proto) {
+        to_proto(reply, proto, &mut spoken);
+    }
+    Ok(read_one(lua, budget, if spoken.is_empty() { reply } else { &spoken })?
+        .map_or(Value::Boolean(false), |(value, _)| value))
 }
 
 fn read_one<'r>(lua: &Lua, budget: &Budget, reply: &'r [u8]) -> mlua::Result<Option<(Value, &'r [u8])>> {
@@ -112,7 +125,10 @@ pub(super) fn write(lua: &Lua, value: &Value, is_resp3: bool) -> Vec<u8> {
     match write_all(lua, value, is_resp3, &mut out) {
         _ if out.len() > limits.reply_bytes => error(&limits.too_long()),
         Ok(()) => out,
-        Err(_) => error("ERR the script returns something that Lua has no memory for"),
+        Err(_) => {
+            budget_of(lua).stop(Stopped::Memory);
+            error("ERR the script returns something that Lua has no memory for")
+        }
     }
 }
 

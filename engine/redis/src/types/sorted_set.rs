@@ -76,11 +76,15 @@ impl SortedSet {
         keys: &mut dyn Keyspace,
         members: impl IntoIterator<Item = (M, f64)>,
     ) -> SortedSet {
-        let mut entries: Vec<_> =
-            members.into_iter().map(|(member, score)| encode(score, member.as_ref())).collect();
+        let members = members.into_iter().inspect(|_| runtime::pulse::work(2));
+        let mut entries: Vec<_> = members.map(|(member, score)| encode(score, member.as_ref())).collect();
         entries.sort_unstable_by(crate::limits::pulsing(Ord::cmp));
         let mut set = SortedSet::default();
-        set.order.splice(&mut set.extent.writer(keys), 0..0, entries);
+        set.order.splice(
+            &mut set.extent.writer(keys),
+            0..0,
+            entries.into_iter().inspect(|_| runtime::pulse::work(2)),
+        );
         set.index_if_large(keys);
         set
     }

@@ -85,6 +85,30 @@ fn a_long_reply_is_given_with_its_effect() {
 }
 
 #[test]
+fn a_script_that_lua_has_no_memory_for_changes_nothing() {
+    let mut cluster = cluster(3, 512 * MIB);
+    (0..140).for_each(|byte| drop(cluster.run(&[b"RPUSH", b"q", &vec![byte; MIB]])));
+    for script in [
+        "return redis.call('lpop', 'q', 140)",
+        "pcall(redis.call, 'lpop', 'q', 140) return 1",
+        "redis.call('del', 'q') return ('x'):rep(2^30)",
+    ] {
+        let reply = String::from_utf8(cluster.run(&[b"EVAL", script.as_bytes(), b"0"])).unwrap();
+        assert!(reply.ends_with("Lua has 128 MiB; nothing was changed\r\n"), "{script}: {}", start(&reply));
+        assert_eq!(cluster.line("LLEN q"), ":140\r\n", "{script}");
+    }
+}
+
+#[test]
+fn a_value_that_a_script_has_written_counts_as_work_like_any_other() {
+    let mut cluster = cluster(3, 32 * MIB);
+    let script = "redis.call('setbit', 'b', 2^23, 1) for _ = 1, 20 do redis.call('bitcount', 'b') end";
+    let before = runtime::pulse::counted();
+    cluster.run(&[b"EVAL", script.as_bytes(), b"0"]);
+    assert!(runtime::pulse::counted() - before > 20 * MIB as u64 / 64);
+}
+
+#[test]
 fn reads_are_answered_up_to_the_limit_of_their_node() {
     let mut cluster = cluster(3, 512 * MIB);
     fill_36_mib(&mut cluster);

@@ -17,18 +17,17 @@ pub(super) fn tuning(turn: &Turn, settings: &Settings) -> Tuning {
         |has: fn(&ShardMetrics) -> bool| directory.shards().iter().any(|shard| has(&shard.metrics));
     // After a start the limit may be out of date.
     let has_limit = settings.dataset_bytes_max > 0 && directory.access.is_settled();
+    // Another shard may raise the level at any time, and the limits must be those of the level.
+    let (level, memory_bytes) = (directory.level(), turn.settings.memory_bytes);
+    let reply_bytes = crate::budget::reply_bytes_max(memory_bytes, level);
     Tuning {
         settings: *settings,
         dataset_bytes: if has_limit { directory.dataset_bytes() } else { 0 },
         some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),
         now_ms: turn.now.0 / 1000,
         tells_changes: any_shard(|metrics| metrics.tracking_clients.get() > 0),
-        level: directory.level(),
-        limits: Limits::of_node(
-            turn.reply_bytes_max(),
-            turn.settings.memory_bytes,
-            directory.placement.shards,
-        ),
+        level,
+        limits: Limits::of_node(reply_bytes, memory_bytes, directory.placement.shards),
     }
 }
 
