@@ -62,9 +62,11 @@ impl GroupClock {
     ) -> Option<u64> {
         let ahead_ms = self.proposed.map_or(logged.ahead_ms, |(_, ahead_ms)| ahead_ms);
         let by_wall = wall.ms.saturating_add(ahead_ms);
+        // Clocks that have reached the log's time at a start may have been put right meanwhile. Keys then rather expire late.
+        let at_start = if wall.ms >= logged.now_ms { wall.ms } else { by_wall };
         let mut steady = self
             .last
-            .map_or(by_wall, |(ms, at)| ms.saturating_add((now.0 / 1000).saturating_sub(at.0 / 1000)));
+            .map_or(at_start, |(ms, at)| ms.saturating_add((now.0 / 1000).saturating_sub(at.0 / 1000)));
         // The log may know of a step that this node has not seen. The lower time expires no key early.
         let gives_in = follows && self.disagrees_since.is_some_and(|since| now >= since + DISAGREEMENT_MAX);
         if std::mem::replace(&mut self.logged_ms, logged.ahead_ms) != logged.ahead_ms && follows {
@@ -125,6 +127,15 @@ mod tests {
         assert_eq!(clock.time_ms(NOON + 9000 - HOUR), NOON + 9000);
         assert_eq!(review(clock, 20_000, NOON + 20_300, (NOON + 5000, HOUR), false), Some(0));
         assert_eq!(clock.time_ms(NOON + 20_300), NOON + 20_300);
+    }
+
+    #[test]
+    fn a_correction_while_the_node_is_down_expires_no_key() {
+        let clock = &mut GroupClock::default();
+        assert_eq!(review(clock, 0, NOON + 60_000, (NOON, HOUR), false), Some(0));
+        assert_eq!(clock.time_ms(NOON + 60_000), NOON + 60_000);
+        let uncorrected = &mut GroupClock::default();
+        assert_eq!(review(uncorrected, 0, NOON + 60_000 - HOUR, (NOON, HOUR), false), None);
     }
 
     #[test]

@@ -20,6 +20,9 @@ use crate::shard::turn::Turn;
 /// An idle group gets a time entry at most this often. Expired keys are invisible already: only memory waits.
 const TIME_ENTRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// More than the entry with a distance takes.
+const SHIFT_BYTES: usize = 128;
+
 impl Replica {
     /// The group's time in milliseconds since 1970. `None`: no quorum's clocks are known yet.
     pub(super) fn unix_ms(&self, peers: &Peers, now: Time) -> Option<u64> {
@@ -81,9 +84,13 @@ impl Groups {
         number: usize,
     ) -> bool {
         let review = self.replicas[number].review_clock(turn, peers);
+        // A full disk takes EXPIREAT, whose time is converted by the distance.
+        let has_room = |log: &ShardLog<D>| match log.is_disk_full() {
+            true => log.has_room() && log.has_room_for_removals(SHIFT_BYTES),
+            false => log.takes_entries(),
+        };
         if let Review::Shift { ms, ahead_ms } = review
-            && log.takes_entries()
-            && !log.is_disk_full()
+            && has_room(log)
         {
             self.mark_dirty(number);
             self.take_events(log, number);
