@@ -100,6 +100,8 @@ pub(crate) struct ShardFacts {
     pub(crate) health: Arc<crate::health::Health>,
     pub(crate) metrics: ShardMetrics,
     pub(crate) transfers: TransferFacts,
+    /// What its flushes have written since it deleted files last. That much of the shared disk comes back.
+    pub(crate) flushed_bytes: AtomicU64,
     key_counts: Mutex<Vec<KeyCount>>,
     call_statistics: Mutex<CallStatistics>,
     client_ids: Mutex<BTreeSet<u64>>,

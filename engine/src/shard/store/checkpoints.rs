@@ -6,9 +6,10 @@
 //! 3. [`record_built`](Checkpoints::record_built): the manifest goes into the log's batch.
 //! 4. [`publish_durable`](Checkpoints::publish_durable): the log is cut, and replaced files are deleted.
 
-use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use raft::{EntryId, Index, Time};
 use raftlog::{BatchSeq, DiskSpace, Log};
@@ -39,8 +40,9 @@ const REVIEWS_PER_ROUND: u64 = 8;
 pub(crate) struct FlushDone {
     replica: usize,
     merges: Merges,
-    /// The dead bytes of the files when it began.
+    /// The dead bytes of the files, and the free bytes of the disk, when it began.
     dead_bytes: u64,
+    free_bytes: u64,
     result: Result<Flushed, FlushError>,
 }
 
@@ -74,8 +76,6 @@ pub(super) struct Checkpoints<D: Disk> {
     /// By replica, once the groups have started.
     group_files: Vec<GroupFiles>,
     pub(super) space: Space,
-    /// What flushes have moved since files were deleted last.
-    flushed_bytes: Rc<Cell<u64>>,
     /// When groups with a full follower get their next checkpoint.
     relieve_at: Time,
     /// The next review is due when the log has written this much.
@@ -118,7 +118,6 @@ impl<D: Disk> Checkpoints<D> {
             plan: CheckpointPlan::new(after_bytes, settings.unsaved_bytes_max, cap_bytes, log_facts(log)),
             group_files: Vec::new(),
             space: Space::new(log.options().segment_bytes),
-            flushed_bytes: Rc::default(),
             relieve_at: Time::NEVER,
             review_at_bytes: 0,
             applied_bytes: 0,
@@ -297,7 +296,12 @@ impl<D: Disk> Checkpoints<D> {
         let mut needs = Needs {
             largest_group_bytes: groups.numbers().map(size).max().unwrap_or(0),
             entries_bytes: log.stats().live_bytes,
-            flushed_bytes: self.flushed_bytes.get(),
+            flushed_bytes: turn
+                .directory
+                .shards()
+                .iter()
+                .map(|shard| shard.flushed_bytes.load(Relaxed))
+                .sum(),
             surplus_bytes: log.surplus_bytes(),
             own_surplus_bytes: log.surplus_bytes(),
         };
@@ -326,8 +330,8 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     /// Unused files were deleted.
-    pub(super) fn note_deleted(&mut self) {
-        self.flushed_bytes.set(0);
+    pub(super) fn note_deleted(&mut self, turn: &Turn) {
+        turn.directory.shard(turn.shard).flushed_bytes.store(0, Relaxed);
         self.space.note_deleted();
     }
 
@@ -438,15 +442,16 @@ impl<D: Disk> Checkpoints<D> {
         replica.unflushed.begin_flush();
         self.flushing = Some(number);
         count_milestone(turn, Milestone::Frozen, replica.group, id);
-        let (rest, moved) = (turn.pacer.flush_rest(&self.files.loader.pause), Rc::clone(&self.flushed_bytes));
+        let rest = turn.pacer.flush_rest(&self.files.loader.pause);
+        let (directory, shard, free_bytes) = (Arc::clone(&turn.directory), turn.shard, self.space.free_bytes);
         let rest: Rest = Rc::new(move |bytes| {
-            moved.set(moved.get() + bytes as u64);
+            directory.shard(shard).flushed_bytes.fetch_add(bytes as u64, Relaxed);
             rest(bytes)
         });
         let (flush, dead_bytes) =
             (flush.merging(merges).sparing(self.space.spared_bytes()), files.dead_bytes(hidden_bytes));
         self.jobs.spawn(async move {
-            FlushDone { replica: number, merges, dead_bytes, result: flush.run(spec, rest).await }
+            FlushDone { replica: number, merges, dead_bytes, free_bytes, result: flush.run(spec, rest).await }
         });
         true
     }
@@ -458,7 +463,7 @@ impl<D: Disk> Checkpoints<D> {
         groups: &mut Groups,
         done: FlushDone,
     ) {
-        let FlushDone { replica, merges, dead_bytes, result } = done;
+        let FlushDone { replica, merges, dead_bytes, free_bytes, result } = done;
         self.flushing = None;
         match result {
             Ok(Flushed { mut manifest, guard, files: served, dropped_bytes }) => {
@@ -474,7 +479,10 @@ impl<D: Disk> Checkpoints<D> {
             }
             Err(error) => {
                 match merges {
-                    Merges::All => self.files_of(groups, replica).failed(turn.now, dead_bytes),
+                    Merges::All => {
+                        let too_few_bytes = error.is_disk_full().then_some(free_bytes);
+                        self.files_of(groups, replica).failed(turn.now, dead_bytes, too_few_bytes);
+                    }
                     Merges::BySize if error.is_disk_full() => self.space.note_cramped(turn.now),
                     Merges::Fewest if error.is_disk_full() => self.space.note_failure(turn.now),
                     Merges::BySize | Merges::Fewest => {}

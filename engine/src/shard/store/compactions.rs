@@ -32,8 +32,17 @@ pub(super) struct GroupFiles {
     waiting: Option<Waiting>,
     /// A compaction of all files is planned.
     pub(super) is_due: bool,
-    /// After a failed compaction the next one waits until then, or until fewer bytes than these live.
-    retry: (Time, u64),
+    retry: Retry,
+}
+
+/// What the next compaction waits for after one has failed.
+#[derive(Clone, Copy, Debug, Default)]
+struct Retry {
+    at: Time,
+    /// It needs this much free space, or as much as lives.
+    free_bytes: u64,
+    /// It waits for neither once fewer bytes live.
+    live_bytes: u64,
 }
 
 /// A compaction that waits for its group to become quiet.
@@ -55,9 +64,10 @@ impl GroupFiles {
         }
     }
 
-    /// Takes the files of a new checkpoint.
+    /// Takes the files of a new checkpoint. A compaction goes on waiting, as a full disk flushes after each entry.
     pub(super) fn replace(&mut self, manifest: &Manifest, dead_bytes: u64) {
-        *self = GroupFiles { retry: self.retry, ..GroupFiles::of(manifest, dead_bytes) };
+        let retry = if manifest.runs.len() > 1 { self.retry } else { Retry::default() };
+        *self = GroupFiles { retry, waiting: self.waiting, ..GroupFiles::of(manifest, dead_bytes) };
     }
 
     /// The dead bytes, with those that the memtable hides.
@@ -78,7 +88,8 @@ impl GroupFiles {
     fn is_worth_it(&self, now: Time, hidden_bytes: u64, parts: u64, free_bytes: u64) -> bool {
         let dead_bytes = self.dead_bytes(hidden_bytes);
         let live_bytes = self.bytes - dead_bytes;
-        let may_fit = live_bytes / 2 <= free_bytes && (now >= self.retry.0 || live_bytes < self.retry.1);
+        let has_waited = now >= self.retry.at && free_bytes >= self.retry.free_bytes.min(live_bytes);
+        let may_fit = live_bytes / 2 <= free_bytes && (has_waited || live_bytes < self.retry.live_bytes);
         dead_bytes >= DEAD_BYTES_MIN.max(self.bytes / parts) && may_fit
     }
 
@@ -102,10 +113,12 @@ impl GroupFiles {
     }
 
     /// A compaction of all files has failed with `dead_bytes`. The next flushes go without it, until a quarter
-    /// of the rest is dead too.
-    pub(super) fn failed(&mut self, now: Time, dead_bytes: u64) {
-        let live_bytes = self.bytes.saturating_sub(dead_bytes);
-        (self.waiting, self.is_due, self.retry) = (None, false, (now + WAIT_MAX, live_bytes / 4 * 3));
+    /// of the rest is dead too. If `too_few_bytes` were free, waiting alone does not help.
+    pub(super) fn failed(&mut self, now: Time, dead_bytes: u64, too_few_bytes: Option<u64>) {
+        let live_bytes = self.bytes.saturating_sub(dead_bytes) / 4 * 3;
+        let free_bytes = too_few_bytes.map_or(0, |bytes| bytes.saturating_add(bytes / 4));
+        (self.waiting, self.is_due) = (None, false);
+        self.retry = Retry { at: now + WAIT_MAX, free_bytes, live_bytes };
     }
 }
 
@@ -161,9 +174,12 @@ mod tests {
     fn a_compaction_that_cannot_fit_or_has_failed_waits() {
         assert_eq!(due_after(files(50 * MIB), |_| (7, 0), true, 10 * MIB), None);
         let mut failed = files(50 * MIB);
-        failed.failed(Time(0), 50 * MIB);
+        failed.failed(Time(0), 50 * MIB, None);
         assert!(failed.merges_all(Time(1), 20 * MIB, u64::MAX), "much more is deleted");
         assert!(!failed.merges_all(Time(1), 0, u64::MAX));
         assert_eq!(due_after(failed, |_| (7, 0), false, u64::MAX), Some(32));
+        failed.failed(Time(0), 50 * MIB, Some(30 * MIB));
+        assert_eq!(due_after(failed, |_| (7, 0), true, 32 * MIB), None, "it would fill the disk again");
+        assert_eq!(due_after(failed, |_| (7, 0), true, 40 * MIB), Some(32));
     }
 }

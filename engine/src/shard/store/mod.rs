@@ -116,7 +116,7 @@ impl<D: Disk> Store<D> {
                 transfers.finish_job(&mut context, *job);
             }
             StoreJob::Deleted(count) => {
-                self.checkpoints.note_deleted();
+                self.checkpoints.note_deleted(turn);
                 files::count_deleted(turn, count);
             }
             StoreJob::Measured(free_bytes) => self.checkpoints.judge_space(turn, log, groups, free_bytes),

@@ -26,7 +26,7 @@ pub(super) struct Needs {
     pub(super) entries_bytes: u64,
     /// The files and unflushed entries of this shard's largest group.
     pub(super) largest_group_bytes: u64,
-    /// What flushes have written so far beside the entries and files that they replace.
+    /// What the flushes of all shards have written so far beside the entries and files that they replace.
     pub(super) flushed_bytes: u64,
     /// [`raftlog::Log::surplus_bytes`] of all logs, and of this shard's.
     pub(super) surplus_bytes: i64,
@@ -119,6 +119,7 @@ impl Space {
         (self.is_measuring, self.free_bytes) = (false, free_bytes.unwrap_or(u64::MAX));
         let (spared_bytes, entries_bytes) = (self.spared_bytes(), file_bytes_of(needs.entries_bytes));
         let work_bytes = (entries_bytes + needs.largest_group_bytes).saturating_sub(needs.flushed_bytes);
+        let work_bytes = if runtime::mutant!("room.no_reserve") { 0 } else { work_bytes };
         // A full disk needs a little more to count as free again, so that the verdict does not flap.
         let reserve_bytes = work_bytes + spared_bytes * if self.verdict >= DiskSpace::Low { 2 } else { 1 };
         let usable_bytes = self.free_bytes.saturating_add_signed(needs.surplus_bytes);
