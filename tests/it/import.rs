@@ -205,6 +205,10 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
         with("SET saved 1 PXAT 5; PERSIST saved; SET gone 1 PXAT 5; MULTI; DEL set");
         succeeded(&import(&if preamble == "yes" { folder.join(base) } else { folder.clone() }));
         lines(source, "SET saved 1");
+        with("FLUSHALL");
+        let (target, name) = (cluster.address(1).to_string(), folder.display().to_string());
+        let again = run(&["import", "--into-existing", "--target", &target, &name]);
+        refused(&again, 2, &["would act on the keys that the cluster has"]);
         assert_same(&contents(cluster.address(1), &[]), &contents(redis.address(), &[]));
         lines(&mut connect(cluster.address(1)), "FLUSHALL");
 
@@ -214,6 +218,10 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
         std::fs::write(&alone, b"\x1f\x8b\x08").expect("the directory is ours");
         if preamble == "yes" {
             refused(&import(&alone), 2, &["is compressed", "zcat"]);
+            let whole = std::fs::read(folder.join(base)).expect("Redis has written it");
+            std::fs::write(folder.join(base), [&whole[..], b"\0", &sound[1..]].concat()).expect("it is ours");
+            refused(&import(&folder), 5, &["damaged append-only data"]);
+            std::fs::write(folder.join(base), whole).expect("it is ours");
         }
         std::fs::write(&changes, [&sound[..], b"\0\0\0\0"].concat()).expect("the directory is ours");
         refused(&import(&folder), 5, &["damaged append-only data"]);

@@ -21,6 +21,7 @@ pub mod log;
 pub mod logging;
 pub mod member;
 pub mod output;
+mod places;
 pub mod progress;
 pub mod quantity;
 pub mod ready;

@@ -29,6 +29,10 @@ impl Beside {
     /// Refuses flags without an effect on a new node. One that exists has started with them before, and gets warnings.
     fn check(&self, options: &Options) -> Result<(), Failure> {
         let mut doubts: Vec<String> = self.log.iter().cloned().collect();
+        let data = crate::address::without_login(&options.data.to_string_lossy());
+        doubts.extend(
+            super::places::doubt(&options.data).map(|why| format!("the data directory {data} {why}")),
+        );
         for flag in &self.tls_flags {
             let advice = match *flag {
                 "--tls" if options.tls_only => continue,

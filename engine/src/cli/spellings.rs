@@ -73,7 +73,11 @@ impl Server {
                 .map_or(0, |(count, _)| count);
             let target = [first].into_iter().chain(pieces.by_ref().take(count)).collect::<Vec<_>>().join(",");
             let Ok(url) = Url::parse(target.trim().trim_end_matches("/0")) else {
-                self.targets.push(target);
+                // The message about it is to name its fault, and not its login.
+                let parts = target.split_once("://").zip(target.rsplit_once('@'));
+                self.targets.push(
+                    parts.map_or(target.clone(), |((scheme, _), (_, rest))| format!("{scheme}://{rest}")),
+                );
                 continue;
             };
             self.targets.push(url.to_string());
@@ -135,6 +139,7 @@ mod tests {
                 "backup --out d --target=db:1 --target=dc:2 --user=ann --password=p@,w --tls --tls-name=db",
             ),
             ("status --user bob --target redis://ann:x@db:1", "status --user bob --target=db:1 --password=x"),
+            ("status --target redis://:se,same@db/1", "status --target=redis://db/1"),
             ("status -h", "status -h"),
             ("-h status", "-h status"),
             ("member -h ls", "member -h ls"),

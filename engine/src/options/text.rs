@@ -17,16 +17,20 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
 /// As [`read_text`], but the mark of UTF-8 stays.
 pub(super) fn read_marked(path: &Path) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    decode(&bytes).ok_or_else(|| NOT_TEXT.to_owned())
+}
+
+/// The text in the bytes of a file, with the mark of UTF-8.
+pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, []) = bytes.as_chunks::<2>() else { return None };
         char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok()
     };
-    let text = match &bytes[..] {
+    match bytes {
         [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => wide(rest, |pair| u16::from_le_bytes(pair).swap_bytes()),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    text.ok_or_else(|| NOT_TEXT.to_owned())
+        _ => str::from_utf8(bytes).ok().map(str::to_owned),
+    }
 }
 
 /// The error for a file of other bytes.

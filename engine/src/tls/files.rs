@@ -8,7 +8,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::words::in_words;
-use crate::options::read_text;
+use crate::options::decode;
 
 const CUT: &str = "a block of PEM is damaged or cut short";
 
@@ -18,7 +18,10 @@ fn wrong(name: &str, path: &Path, why: impl Display) -> String {
 
 /// The file with each line at the margin: files that were joined have marks inside, and those from YAML are indented.
 fn pem(name: &str, path: &Path) -> Result<String, String> {
-    let text = read_text(path).map_err(|why| wrong(name, path, why))?.replace('\u{feff}', "");
+    let bytes = std::fs::read(path).map_err(|why| wrong(name, path, why))?;
+    // Exports of PKCS#12 have names in any encoding between the blocks.
+    let text =
+        decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into()).replace('\u{feff}', "");
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
@@ -57,4 +60,18 @@ pub(super) fn private_key(name: &str, path: &Path) -> Result<PrivateKeyDer<'stat
         "no private key in PEM"
     };
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| wrong(name, path, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_outside_of_the_blocks_need_not_be_text() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let bytes =
+            b"friendlyName: f\xfcr db\n-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
+        std::fs::write(&file, bytes).unwrap();
+        assert_eq!(certificates("tls_cert", file.path()), Ok(vec![vec![1, 2, 3].into()]));
+    }
 }

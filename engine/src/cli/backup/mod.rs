@@ -107,15 +107,10 @@ fn check_place(out: &Path) -> Result<(), Failure> {
     const FILES: [&str; 10] = ["rdb", "aof", "tar", "tgz", "gz", "zst", "xz", "bz2", "zip", "json"];
     let text = out.to_string_lossy();
     let is_file = |end: &std::ffi::OsStr| FILES.iter().any(|known| end.eq_ignore_ascii_case(known));
-    let first = text.split('/').next().unwrap_or_default();
-    let is_remote =
-        first.ends_with(':') && text.len() > first.len() || first.contains('@') && first.contains(':');
-    let why = if text.contains("://") || is_remote {
-        "names a place elsewhere: write the backup here, and copy it there"
+    let why = if let Some(why) = super::places::doubt(out) {
+        why
     } else if text == "-" || text == "/dev/stdout" {
         "cannot be standard output: write the backup, and pack it with tar"
-    } else if first == "~" {
-        "begins with a ~ that the shell has not replaced: write the whole path"
     } else if out.extension().is_some_and(is_file) && !text.ends_with('/') && !out.is_dir() {
         "looks like the name of a file, and a backup is neither RDB nor an archive: end the name with / to make such a directory"
     } else {

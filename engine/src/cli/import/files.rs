@@ -28,6 +28,8 @@ pub(super) struct Pass<'p, 't> {
     pub(super) summary: &'p mut Summary,
     /// Deadlines were [held](super::deadlines), since a later command may extend one that has passed by now.
     pub(super) holds_deadlines: bool,
+    /// The cluster has keys. Commands would act on these: an old FLUSHALL would delete them, and a second import count twice.
+    pub(super) refuses_commands: bool,
 }
 
 impl Pass<'_, '_> {
@@ -66,9 +68,11 @@ impl Pass<'_, '_> {
                 role: if is_listed { Role::Base } else { Role::Whole },
             };
             let outcome = loader.load(&name, &mut input);
-            self.holds_deadlines |= loader.role == Role::Base;
+            let is_base = loader.role == Role::Base;
+            self.holds_deadlines |= is_base;
             outcome?;
-            if !is_commands(input.fill_buf().map_err(unreadable)?) {
+            let rest = input.fill_buf().map_err(unreadable)?;
+            if rest.is_empty() || !is_base && !is_commands(rest) {
                 return Ok(());
             }
         }
@@ -109,6 +113,14 @@ impl Pass<'_, '_> {
                     Parse::Skipped { consumed } => {
                         is_skipping = true;
                         Some(consumed)
+                    }
+                    Parse::Command { args, .. }
+                        if self.refuses_commands && !args[0].eq_ignore_ascii_case(b"select") =>
+                    {
+                        return Err(Failure::usage(
+                            "the commands of an append-only file would act on the keys that the cluster has: empty the \
+                             cluster, or import an RDB file",
+                        ));
                     }
                     Parse::Command { args, consumed } => {
                         changes.take(args.iter().map(|word| word.to_vec()).collect(), &mut self.sink)?;

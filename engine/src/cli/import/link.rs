@@ -9,9 +9,10 @@ use redis::rdb::Url;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use super::ImportArgs;
-use crate::cli::access::{Stream, passwords};
+use super::{DEFAULT_AUTHORITIES, ImportArgs};
+use crate::cli::access::Stream;
 use crate::cli::{Failure, resp};
+use crate::options::read_text;
 use crate::tls::tool_config;
 
 /// For connecting, and for a reply.
@@ -33,11 +34,14 @@ impl std::fmt::Display for Server {
 
 impl Server {
     pub(super) fn new(url: &str, args: &ImportArgs) -> Result<Server, Failure> {
-        let url = if url.contains("://") { Url::parse(url) } else { Url::parse(&format!("redis://{url}")) };
+        let has_scheme = url.contains("://");
+        let url = if has_scheme { Url::parse(url) } else { Url::parse(&format!("redis://{url}")) };
         let mut url = url.map_err(|problem| Failure::usage(format!("--from: {problem}")))?;
-        if let Some(password) = passwords(None, args.from_password_file.as_deref())?.first() {
-            url.password = Some(password.reveal().into());
+        if let Some(path) = &args.from_password_file {
+            let unreadable = |why| Failure::usage(format!("--from-password-file {}: {why}", path.display()));
+            url.password = read_text(path).map_err(unreadable)?.lines().next().map(Into::into);
         }
+        let has_authority = args.from_tls_ca.as_os_str() != DEFAULT_AUTHORITIES;
         let (cert, key) = (args.from_tls_cert.as_deref(), args.from_tls_key.as_deref());
         let mut tls = None;
         if url.tls {
@@ -48,8 +52,12 @@ impl Server {
                 tool_config("--from-tls", &args.from_tls_ca, cert, key).map_err(Failure::usage)?,
                 name,
             ));
-        } else if cert.or(key).is_some() || args.from_tls_name.is_some() {
+        } else if cert.or(key).is_some() || args.from_tls_name.is_some() || has_authority && !has_scheme {
             return Err(Failure::usage("the flags --from-tls-... need TLS: write rediss:// in --from"));
+        } else if has_authority {
+            eprintln!(
+                "ringraft: warning: redis:// is without TLS, so --from-tls-ca has no effect: write rediss://"
+            );
         }
         Ok(Server { url, tls })
     }

@@ -24,6 +24,8 @@ use files::Pass;
 use link::Server;
 use source::Source;
 
+const DEFAULT_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+
 /// Flags of `ringraft import`.
 #[derive(Debug, Clone, Args)]
 #[command(group(ArgGroup::new("source").required(true)))]
@@ -38,8 +40,8 @@ pub struct ImportArgs {
     /// A file whose first line is that server's password; unlike the URL it does not show in the list of processes
     #[arg(long, value_name = "FILE")]
     pub from_password_file: Option<PathBuf>,
-    /// Who has signed that server's certificate
-    #[arg(long, value_name = "FILE", default_value = "/etc/ssl/certs/ca-certificates.crt")]
+    /// The authority that has signed that server's certificate
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_AUTHORITIES)]
     pub from_tls_ca: PathBuf,
     /// The name in that server's certificate, if that is not its host
     #[arg(long, value_name = "HOST", requires = "from")]
@@ -96,14 +98,16 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let mut summary = Summary::default();
     // A pipe can be read only once, and is checked as it is imported.
     if let Some(source) = source.as_ref().filter(|source| args.check || source.can_be_checked()) {
-        summary = check(source, SlotMap::new(1))?;
+        summary = check(source, SlotMap::new(1), false)?;
     }
     if !args.check {
         let targets = status::resolve(&args.target)?;
-        let (map, _) = restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
-        // Whether the keys of each command are in one group shows only now.
-        if let Some(source) = source.as_ref().filter(|_| summary.changes > 0 && map.groups() > 1) {
-            check(source, map)?;
+        let (map, keys) = restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
+        // Whether this cluster takes the commands shows only now.
+        if let Some(source) =
+            source.as_ref().filter(|_| summary.changes > 0 && (map.groups() > 1 || keys > 0))
+        {
+            check(source, map, keys > 0)?;
         }
         let name = server
             .as_ref()
@@ -113,7 +117,7 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
         summary = Summary { imported: true, ..Summary::default() };
         match (&server, &source) {
             (Some(server), _) => follow::run(server, args.into_existing, &mut target, &mut summary)?,
-            (None, Some(source)) => import(source, &mut target, &mut summary)?,
+            (None, Some(source)) => import(source, &mut target, &mut summary, keys > 0)?,
             (None, None) => summary.deadlines = deadlines::release(&mut target)?,
         }
     }
@@ -142,14 +146,25 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
 }
 
 /// Reads all of `source` as for a cluster with these groups, and writes nothing.
-fn check(source: &Source, map: SlotMap) -> Result<Summary, Failure> {
+fn check(source: &Source, map: SlotMap, refuses_commands: bool) -> Result<Summary, Failure> {
     let mut summary = Summary::default();
-    Pass { sink: Sink { map, target: None }, summary: &mut summary, holds_deadlines: false }.read(source)?;
+    Pass {
+        sink: Sink { map, target: None },
+        summary: &mut summary,
+        holds_deadlines: false,
+        refuses_commands,
+    }
+    .read(source)?;
     Ok(summary)
 }
 
-fn import(source: &Source, target: &mut Replayer<'_>, summary: &mut Summary) -> Result<(), Failure> {
-    let mut pass = Pass { sink: Sink::of(target), summary, holds_deadlines: false };
+fn import(
+    source: &Source,
+    target: &mut Replayer<'_>,
+    summary: &mut Summary,
+    refuses_commands: bool,
+) -> Result<(), Failure> {
+    let mut pass = Pass { sink: Sink::of(target), summary, holds_deadlines: false, refuses_commands };
     let (outcome, holds_deadlines) = (pass.read(source), pass.holds_deadlines);
     match target.finish(outcome) {
         outcome if !holds_deadlines => outcome,
