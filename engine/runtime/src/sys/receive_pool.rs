@@ -21,11 +21,14 @@ pub(crate) const BUFFER_BYTES: usize = 16 * 1024;
 /// The pool's name on its ring.
 pub(super) const GROUP: u16 = 0;
 
+/// The largest page of Linux. The kernel wants the entries at the start of a page.
+const PAGE_BYTES_MAX: usize = 64 << 10;
+
 const _: () = assert!(BUFFER_COUNT.is_power_of_two(), "the kernel wants the length of the ring to be one");
 
 /// The buffers, and the ring of entries through which they are given to the kernel.
 pub(super) struct ReceivePool {
-    /// The entries; the spare field of the first is the ring's tail.
+    /// Holds a whole page with the entries; the spare field of the first is the ring's tail.
     entries: Lent,
     memory: Lent,
     tail: Cell<u16>,
@@ -35,7 +38,7 @@ pub(super) struct ReceivePool {
 
 impl ReceivePool {
     pub(super) fn new() -> ReceivePool {
-        let entries = Lent::new(BufferMut::zeroed(usize::from(BUFFER_COUNT) * size_of::<BufRingEntry>()));
+        let entries = Lent::new(BufferMut::zeroed(2 * PAGE_BYTES_MAX));
         let memory = Lent::new(BufferMut::zeroed(usize::from(BUFFER_COUNT) * BUFFER_BYTES));
         let pool = ReceivePool { entries, memory, tail: Cell::new(0), free: Cell::new(0) };
         for buffer in 0..BUFFER_COUNT {
@@ -44,8 +47,14 @@ impl ReceivePool {
         pool
     }
 
+    fn first_entry(&self) -> *mut BufRingEntry {
+        const { assert!(BUFFER_COUNT as usize * size_of::<BufRingEntry>() <= PAGE_BYTES_MAX) };
+        let start = self.entries.as_ptr(0).addr();
+        self.entries.as_ptr(start.next_multiple_of(PAGE_BYTES_MAX) - start).cast()
+    }
+
     pub(super) fn entries_address(&self) -> u64 {
-        self.entries.as_ptr(0).expose_provenance() as u64
+        self.first_entry().expose_provenance() as u64
     }
 
     pub(super) fn free(&self) -> usize {
@@ -68,7 +77,7 @@ impl ReceivePool {
 
     fn give(&self, buffer: u16) {
         let tail = self.tail.get();
-        let entries: *mut BufRingEntry = self.entries.as_ptr(0).cast();
+        let entries = self.first_entry();
         // SAFETY: the index is below the number of entries, the memory is alive and aligned to a page. The kernel reads
         // only entries before the tail, and this one is not: it has as many entries as there are buffers, and this
         // buffer is not among those before the tail.
