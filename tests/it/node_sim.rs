@@ -34,8 +34,10 @@ fn the_same_seed_makes_the_same_life() {
 /// Seeds that once found bugs.
 #[test]
 fn seeds_that_failed_once_pass() {
-    let seeds =
-        [43, 60, 72, 81, 88, 97, 141, 148, 219, 232, 258, 344, 397, 425, 436, 512, 627, 693, 781, 978, 1030, 1095];
+    let seeds = [
+        43, 60, 72, 81, 88, 97, 141, 148, 219, 232, 258, 344, 397, 425, 436, 512, 627, 693, 781, 978, 1030,
+        1095,
+    ];
     for seed in seeds {
         if let Err(failure) = run::seed(seed, &Trace::silent()) {
             panic!("{failure:?}");

@@ -7,7 +7,7 @@ use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::needs::size;
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
-use ringraft_tests::node_sim::{clock_scripts, redis_scripts, scripts};
+use ringraft_tests::node_sim::{clock_scripts, limit_scripts, redis_scripts, scripts};
 
 /// Plays a script on some seeds; `RINGRAFT_SCRIPT_SEEDS` sets their number.
 fn on_many_seeds(play: impl Fn(Rng, Trace)) {
@@ -261,6 +261,16 @@ fn waiters_keep_their_order() {
 #[test]
 fn scripts_are_not_forgotten() {
     on_many_seeds(redis_scripts::scripts_are_not_forgotten);
+}
+
+#[test]
+fn a_drain_is_whole_or_nothing() {
+    on_many_seeds(limit_scripts::a_drain_is_whole_or_nothing);
+}
+
+#[test]
+fn long_reads_keep_their_places_in_a_pipeline() {
+    on_many_seeds(limit_scripts::long_reads_keep_their_places_in_a_pipeline);
 }
 
 #[test]

@@ -104,7 +104,10 @@ fn run_loads() {
             bench.run(REQUESTS.into(), role, &mut |turn| {
                 allocations += allocation_counter::measure(|| counted_turn(turn)).count_total;
             });
-            end_row(&format!("{load_name} {role_name}"), allocations as f64 / f64::from(REQUESTS * role.nodes()));
+            end_row(
+                &format!("{load_name} {role_name}"),
+                allocations as f64 / f64::from(REQUESTS * role.nodes()),
+            );
         }
     }
 }

@@ -33,7 +33,8 @@ impl Caller {
     /// Takes in what came.
     pub fn hear(&mut self, data: &[u8]) {
         self.heard.extend_from_slice(data);
-        loop {
+        // Every reply ends so. A long one is then not read again for each of its pieces.
+        while self.heard.ends_with(b"\r\n") {
             let mut rest = &self.heard[self.whole_bytes..];
             let Ok(reply) = read_reply(&mut rest) else { return };
             self.whole_bytes = self.heard.len() - rest.len();

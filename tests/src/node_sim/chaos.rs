@@ -136,7 +136,10 @@ impl World {
                 self.start_later(machine);
             }
             Fault::Release if !self.operator.is_idle() => {}
-            Fault::Release => self.order([Errand::Tell("RINGRAFT UPGRADE 2".into())]),
+            Fault::Release => {
+                let level = self.random.u16(2..=ringraft::Level::NEWEST.0);
+                self.order([Errand::Tell(format!("RINGRAFT UPGRADE {level}"))]);
+            }
             Fault::Version => {
                 self.change_version(machine);
                 self.start_later(machine);
@@ -182,7 +185,9 @@ impl World {
             Process::Up(node) => (0..=self.profile.groups).map(raft::GroupId).all(|group| {
                 let raft = (0..node.shards()).find_map(|shard| node.raft(shard, group));
                 let own = raft::NodeId(self.machines[machine].node);
-                raft.is_some_and(|raft| raft.standing() == raft::Standing::Normal && raft.config().is_voter(own))
+                raft.is_some_and(|raft| {
+                    raft.standing() == raft::Standing::Normal && raft.config().is_voter(own)
+                })
             }),
             Process::Down | Process::Ended => false,
         }

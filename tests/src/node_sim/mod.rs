@@ -20,6 +20,7 @@ mod expiring;
 pub mod founding;
 pub mod full_disks;
 mod home;
+pub mod limit_scripts;
 pub mod long_work;
 mod machine;
 pub mod marks;

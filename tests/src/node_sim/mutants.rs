@@ -6,7 +6,7 @@
 //! does harm: `save.ahead_of_log`). A backup that trusts a replaced leader is too rare for random runs;
 //! `cli/backup/leaders.rs` has tests for it.
 
-use super::{clock_scripts, long_work, redis_scripts, scripts};
+use super::{clock_scripts, full_disks, limit_scripts, long_work, redis_scripts, scripts};
 use crate::core_sim::trace::Trace;
 
 /// One bug: its name where it bites, and what it does.
@@ -109,6 +109,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("stop.leaves_unanswered", "a planned stop does not wait until what was applied is answered"),
     ("task.counts_against_deadline", "requests fail while their group does long work"),
     ("task.not_told", "a leader does not tell other nodes of its long work"),
+    ("screen.forgets_unapplied", "a write is screened as if the entries before it added nothing to its keys"),
+    ("speculative.write_passes", "a write goes ahead of the reads before it that may be repeated"),
+    ("room.refuses_removals", "a full disk refuses commands that delete"),
+    ("room.no_reserve", "a disk takes writes until no room is left for a flush or a compaction"),
 ];
 
 /// Scripts that meet bugs which random lives hardly ever do. Without the bug they pass: `tests/it/scripted_sim.rs` plays them, too.
@@ -126,6 +130,10 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("evict.takes_lasting_key", redis_scripts::all_replicas_evict_the_same_keys),
     ("task.counts_against_deadline", long_work::long_work_keeps_the_leader),
     ("task.not_told", long_work::long_work_keeps_the_leader),
+    ("screen.forgets_unapplied", limit_scripts::a_drain_is_whole_or_nothing),
+    ("speculative.write_passes", limit_scripts::long_reads_keep_their_places_in_a_pipeline),
+    ("room.refuses_removals", full_disks::full_disks_are_emptied),
+    ("room.no_reserve", full_disks::full_disks_are_emptied),
     ("time.stands_still", clock_scripts::time_runs_on_when_all_clocks_step),
     ("time.jumps_with_clocks", clock_scripts::time_runs_on_when_all_clocks_step),
     ("address.first_only", scripts::snapshot_for_a_node_that_moved),

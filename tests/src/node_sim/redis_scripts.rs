@@ -7,7 +7,7 @@ use crate::client::Value;
 use crate::core_sim::trace::Trace;
 
 /// Three nodes at the newest level, on links that lose nothing.
-fn three(random: &mut Rng, trace: Trace) -> Script {
+pub(super) fn three(random: &mut Rng, trace: Trace) -> Script {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.snapshot_after_bytes, profile.links.lost_per_mille) = (4 << 10, 0);
     });

@@ -119,9 +119,19 @@ impl Script {
 
     /// Sends commands in one write, and waits for all of their replies, errors too.
     pub fn pipeline(&mut self, machine: usize, lines: &[String]) -> Vec<Value> {
+        self.send(machine, lines);
+        self.replies(lines.len())
+    }
+
+    /// Sends commands in one write, on a new connection.
+    pub fn send(&mut self, machine: usize, lines: &[String]) {
         self.world.caller_calls(super::machine::client_address(machine, 0));
         self.world.caller_asks(format!("{}\r\n", lines.join("\r\n")).into_bytes());
-        self.world.run_while(self.world.now_us + WAIT_US, |world| world.caller.replies.len() < lines.len());
+    }
+
+    /// Waits for `count` replies on that connection, and closes it.
+    pub fn replies(&mut self, count: usize) -> Vec<Value> {
+        self.world.run_while(self.world.now_us + WAIT_US, |world| world.caller.replies.len() < count);
         self.world.caller_hangs_up();
         std::mem::take(&mut self.world.caller.replies)
     }

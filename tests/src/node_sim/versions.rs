@@ -84,6 +84,14 @@ macro_rules! passes_on_commands {
             self.machine.tune(tuning);
         }
 
+        fn screen(&self, command: &[u8], pending: u64) -> redis::screen::Verdict {
+            self.machine.screen(command, pending)
+        }
+
+        fn memtable_bytes(&self) -> u64 {
+            self.machine.memtable_bytes()
+        }
+
         fn is_no_op(&self, command: &[u8]) -> bool {
             self.machine.is_no_op(command)
         }

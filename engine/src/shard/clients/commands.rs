@@ -282,7 +282,7 @@ impl Clients {
         let is_deep = client.speculative.is_open() || client.replies.len() >= self.reply_limits.firm_requests;
         let must_be_speculative = match is_deep.then(|| Class::of(words)) {
             None => false,
-            Some(Class::Short) if !client.speculative.is_open() => false,
+            Some(Class::Short) if client.speculative.lets_writes_pass() => false,
             Some(Class::Read) if client.may_read_speculatively() => true,
             Some(_) => return client.hold(command.end - command.bytes),
         };

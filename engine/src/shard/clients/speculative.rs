@@ -80,6 +80,11 @@ impl SpeculativeReads {
         self.unanswered > 0 || self.is_repeating()
     }
 
+    /// Whether a command with a short reply may go to its group.
+    pub(super) fn lets_writes_pass(&self) -> bool {
+        !self.is_open() || runtime::mutant!("speculative.write_passes")
+    }
+
     pub(super) fn has_reads(&self) -> bool {
         !self.reads.is_empty()
     }

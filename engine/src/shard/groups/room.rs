@@ -63,6 +63,7 @@ impl Replica {
         command: &dyn Encode,
         bytes: &mut usize,
     ) -> bool {
+        runtime::mutant!("room.refuses_removals" => return false);
         let with_it = *bytes + raft::entry_bytes(command.encoded_bytes());
         let is_taken = log.has_room_for_removals(with_it) && self.is_removal(&encoded(command));
         *bytes = if is_taken { with_it } else { *bytes };

@@ -89,6 +89,7 @@ impl Replica {
         if head.kind != Kind::Write || body.is_light() {
             return Verdict::LIGHT;
         }
+        let pending = if runtime::mutant!("screen.forgets_unapplied") { 0 } else { pending };
         let screen = |command: &[u8]| self.machine.inspect(|machine| machine.screen(command, pending));
         body.foreign().map_or_else(|| screen(&encoded(body)), screen).unwrap_or(Verdict::LIGHT)
     }
