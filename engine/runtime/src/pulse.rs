@@ -78,11 +78,13 @@ pub fn now() -> Duration {
 }
 
 /// All units that this thread has counted.
+#[inline]
 pub fn counted() -> u64 {
     COUNTED.get()
 }
 
 /// The units that this thread's tasks have counted. A simulator derives the time of a turn from them.
+#[inline]
 pub fn counted_in_tasks() -> u64 {
     if LOOK_AT.get() != u64::MAX { COUNTED.get().wrapping_sub(OUTSIDE.get()) } else { INSIDE.get() }
 }
@@ -126,6 +128,7 @@ impl Pulse {
     }
 
     /// Gives the tasks a new slice of time.
+    #[inline]
     pub fn begin_turn(&self) {
         self.0.slice_began.set(None);
     }

@@ -118,10 +118,10 @@ impl Groups {
                 log.load_to_apply(number, replica.group, first, replica.raft.committed());
             }
         }
-        if let Some(began) = began {
+        let bytes = began.map_or(0, |began| {
             replica.unflushed.add_work(turn.read_clock().saturating_sub(began));
-        }
-        let bytes = replica.measure_memtable() - before;
+            replica.measure_memtable() - before
+        });
         self.note_busy(number);
         bytes
     }

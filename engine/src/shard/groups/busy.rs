@@ -21,6 +21,7 @@ const LOGGED_AFTER: Duration = Duration::from_secs(1);
 
 impl Groups {
     /// Lists a replica whose task has just paused.
+    #[inline]
     pub(super) fn note_busy(&mut self, number: usize) {
         if self.replicas[number].is_busy() && !self.busy.contains(&number) {
             runtime::mark!("task.paused");

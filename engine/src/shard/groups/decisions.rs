@@ -29,8 +29,12 @@ pub(super) struct Decisions {
 
 impl Decisions {
     /// Takes the answer for the entry `id`, which is being applied. `None`: it was not decided here.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take(&mut self, id: EntryId) -> Option<Vec<u8>> {
+        if self.answers.is_empty() { None } else { self.take_front(id) }
+    }
+
+    fn take_front(&mut self, id: EntryId) -> Option<Vec<u8>> {
         // Answers at lower indexes belong to entries that were overwritten.
         while self.answers.front().is_some_and(|first| first.entry.index < id.index) {
             self.answers.pop_front();

@@ -47,7 +47,7 @@ impl Waiters {
 
     /// Takes the waiter for the committed entry `id`, if any. `lost` gets the waiters whose entries were
     /// overwritten and will never commit.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take(&mut self, id: EntryId, mut lost: impl FnMut(ReplyTo)) -> ReplyTo {
         let mut found = ReplyTo::Nobody;
         while self.list.front().is_some_and(|front| front.id.index <= id.index)
