@@ -16,7 +16,7 @@ pub const LIMITED_ENTRIES: Feature = Feature { what: "an entry with a limit", ne
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
 /// The part of a reply's limit that a stream's backlog leaves free, for the entry that crosses its bound.
-const BEYOND_BACKLOG_BYTES: usize = 24 << 20;
+const BEYOND_BACKLOG_BYTES: usize = RESULT_BYTES_MAX - RESULT_BYTES_MAX / 4;
 
 /// How the refusals by a limit begin.
 const REFUSALS: [&str; 6] = [
@@ -60,7 +60,7 @@ impl Limits {
         Limits { reply_bytes, memory_bytes: share.max(MEMORY_BYTES_MIN) }
     }
 
-    /// The length from which XREAD and XREADGROUP give no further new entry: 8 MiB under the released rules.
+    /// The length from which XREAD and XREADGROUP give no further new entry: about 8 MiB under the released rules.
     pub(crate) const fn backlog_bytes(self) -> usize {
         self.reply_bytes.saturating_sub(BEYOND_BACKLOG_BYTES)
     }
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn released_entries_keep_their_bound_on_a_backlog() {
-        assert_eq!(Limits::RELEASED.backlog_bytes(), 8 << 20);
+        assert_eq!(Limits::RELEASED.backlog_bytes(), 8_404_992);
     }
 
     #[test]

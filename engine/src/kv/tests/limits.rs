@@ -174,9 +174,10 @@ fn a_reader_of_a_stream_gets_its_backlog_up_to_the_limit_and_exactly_that_is_pen
     let mut cluster = cluster(3, 512 * MIB);
     (0..40).for_each(|_| drop(cluster.run(&[b"XADD", b"x", b"*", b"f", &[b'x'; MIB]])));
     cluster.line("XGROUP CREATE y g 0 MKSTREAM");
-    // The level, the limits on a reply and on memory in MiB, and the entries of a call with one stream.
-    for (level, reply, memory, given) in [(3, 512, 1024, 40), (3, 44, 1024, 20), (2, 32, 1024, 8)] {
-        tune(&mut cluster, level, reply * MIB, memory * MIB);
+    for (level, reply_bytes, given) in
+        [(3, 512 * MIB, 40), (3, 44 * MIB, 20), (2, raft::COMMAND_BYTES_MAX, 9)]
+    {
+        tune(&mut cluster, level, reply_bytes, 1 << 30);
         assert_eq!(read_backlog(&mut cluster, "XREAD STREAMS x 0"), [given, 0]);
         for lines in [
             "XREADGROUP GROUP g c STREAMS x >",
@@ -187,7 +188,7 @@ fn a_reader_of_a_stream_gets_its_backlog_up_to_the_limit_and_exactly_that_is_pen
             assert_eq!(read_backlog(&mut cluster, lines), [given; 2], "{lines} at level {level}");
         }
     }
-    // Two streams share the bound, so the released form would give 4 of these.
+    // Two streams share the bound, so the released form would give 5 of these.
     tune(&mut cluster, 3, 512 * MIB, 1 << 30);
     let both = "EVAL return(redis.call('xreadgroup','group','g','c','count',6,'streams','x','y','>','>')) 0";
     assert_eq!(read_backlog(&mut cluster, both), [6; 2]);
