@@ -775,8 +775,10 @@ impl<D: Disk> Shard<D> {
         // Other nodes that stop may have transferred leaderships to this one meanwhile.
         let has_targets = groups.transfer_all(turn.now, peers, "this node stops", false);
         let leads = groups.iter().any(|replica| replica.raft.is_leader());
-        let owes =
-            clients.owes_answers() || !calls.is_empty() || groups.owes_answers() || peers.owes_answers();
+        let owes = clients.owes_answers()
+            || !calls.is_empty()
+            || groups.owes_answers()
+            || peers.owes_answers(turn.now);
         let owes = (owes || !self.deferred.is_empty()) && !runtime::mutant!("stop.leaves_unanswered");
         turn.directory.shard(turn.shard).owes_nothing.store(!owes, std::sync::atomic::Ordering::SeqCst);
         let is_transferring = leads && (has_targets || stop.waits_for_unfit(turn.now));

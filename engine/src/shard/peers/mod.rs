@@ -241,9 +241,9 @@ impl Peers {
         self.links.iter().any(|state| state.up)
     }
 
-    /// Whether an answer to another node waits for its link.
-    pub(super) fn owes_answers(&self) -> bool {
-        self.links.iter().any(|state| state.up && state.outbox.has_replies())
+    /// Whether an answer to another node waits for its link, or is still on it.
+    pub(super) fn owes_answers(&self, now: Time) -> bool {
+        self.links.iter().any(|state| state.up && state.outbox.owes_answers(now))
     }
 
     /// Queues the answer to another node's request.

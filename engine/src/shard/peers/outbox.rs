@@ -32,6 +32,9 @@ const SMALL_REPLY_BYTES: usize = 4 << 10;
 /// A frame with this many bytes of answers shows that more may be queued behind it.
 const CROWDED_FRAME_BYTES: usize = FRAME_CALL_BYTES_MAX / 2;
 
+/// Such a frame counts as on its way for this long. The sockets hold megabytes, and a close would discard them.
+const DELIVERY_TIME: Duration = Duration::from_millis(500);
+
 /// Commands in a frame's tail are aligned like entries.
 const ALIGN: usize = raft::ENTRY_ALIGN;
 
@@ -70,6 +73,8 @@ pub(crate) struct Outbox {
     reply_bytes_max: usize,
     /// No answer is overdue before this time, because it may be queued behind others.
     crowded_until: Time,
+    /// Many bytes of answers may be on their way to the peer until then.
+    delivered_at: Time,
     /// Unanswered requests by sequence number, from `sent_first` on. Those in `calls` are the last ones.
     sent: VecDeque<Option<Sent>>,
     sent_first: u64,
@@ -90,6 +95,7 @@ impl Outbox {
             arriving: Arriving::default(),
             reply_bytes_max,
             crowded_until: Time(0),
+            delivered_at: Time(0),
             sent: VecDeque::new(),
             sent_first,
         }
@@ -157,9 +163,13 @@ impl Outbox {
     /// Their heads go into `body`, their bytes into `tail`.
     pub(crate) fn fill(&mut self, body: &mut Body, tail: &mut Vec<u8>, other_bytes: usize, now: Time) {
         self.fill_calls(body, tail, other_bytes, now);
+        let start = tail.len();
         self.fill_replies(body, tail, other_bytes);
         if other_bytes + tail.len() + PIECE_BYTES + ALIGN <= TAIL_BYTES_MAX {
             body.replies.extend(self.leaving.next_piece(tail));
+        }
+        if tail.len() - start >= CROWDED_FRAME_BYTES {
+            self.delivered_at = now + DELIVERY_TIME;
         }
     }
 
@@ -244,8 +254,13 @@ impl Outbox {
                 .count()
     }
 
+    /// Whether an answer waits for a frame, or may not have reached the peer yet.
+    pub(crate) fn owes_answers(&self, now: Time) -> bool {
+        self.has_replies() || now < self.delivered_at
+    }
+
     /// Whether an answer waits for a frame.
-    pub(crate) fn has_replies(&self) -> bool {
+    fn has_replies(&self) -> bool {
         !self.replies.is_empty() || self.leaving.bytes() > 0
     }
 
@@ -453,7 +468,7 @@ mod tests {
         let (mut leader, mut follower) = (Outbox::new(0, 64 << 20), Outbox::new(0, 64 << 20));
         assert!((0..2).all(|call| follower.pass_on(head(call, Kind::Write), &b"w".to_vec())));
         frames(&mut follower, 0);
-        let long: Vec<u8> = (0..=250).cycle().take(TAIL_BYTES_MAX + 1).collect();
+        let long: Vec<u8> = (0..=250).cycle().take(80 * PIECE_BYTES).collect();
         leader.reply(0, Outcome::Done, Cow::Borrowed(&long), true);
         leader.reply(1, Outcome::Done, Cow::Borrowed(b"+OK"), true);
         let (mut now, mut answers) = (Time(0), Vec::new());
@@ -472,6 +487,7 @@ mod tests {
             }
         }
         assert!(answers == [(1, b"+OK".to_vec()), (0, long)]);
+        assert!(leader.owes_answers(now) && !leader.owes_answers(now + DELIVERY_TIME), "a stop waits for it");
     }
 
     fn aligned(body: &Body) -> rkyv::util::AlignedVec {
