@@ -105,7 +105,9 @@ impl FromStr for Address {
             return match scheme.to_ascii_lowercase().as_str() {
                 "redis" | "valkey" => {
                     let url = Url::parse(text.trim_end_matches("/0"));
-                    url.map_err(|_| "write redis://HOST[:PORT], without a database")?.to_string().parse()
+                    url.map_err(|_| "write redis://HOST[:PORT], without a database or options")?
+                        .to_string()
+                        .parse()
                 }
                 "tcp" | "http" => rest.trim_end_matches('/').parse(),
                 "rediss" | "valkeys" | "https" => {

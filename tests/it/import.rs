@@ -179,6 +179,7 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
                 .is_some_and(|info| info.contains("aof_rewrite_in_progress:0"))
         };
         assert!(poll::until(Instant::now() + PATIENCE, is_rewritten));
+        call(source, &[b"FUNCTION", b"LOAD", b"#!lua name=l\nredis.register_function('f', function() end)"]);
         lines(source, "SET new 2 EX 500; DEL old; MULTI; LPOP list; INCR count; EXEC; SELECT 3; SADD set x");
         let folder = dir.path().join("appendonlydir");
         let changes = folder.join("appendonly.aof.2.incr.aof");

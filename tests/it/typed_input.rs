@@ -183,9 +183,11 @@ fn tools_take_urls_and_the_flags_of_redis_cli() {
     succeeded(&run(&["status", "--json", "-h", "127.0.0.1", "-p", &port, "-a", "sesame"]));
     let (url, nobody) =
         (format!("redis://:sesame@{address}"), format!("--target=127.0.0.1:{}", free_ports(1)));
+    let with_database = run(&["status", "--target", &format!("{url}/3")]);
+    refused(&with_database, 2, &["without a database"]);
+    shows_no_password(&with_database);
     for args in [
-        &["status", "--target", &format!("{url}/3")][..],
-        &["status", &nobody, &url],
+        &["status", &nobody, &url][..],
         &["bench", &nobody, "--versus", &url],
         &["import", &nobody, &url],
         &["restore", "--check", "--from", &url],

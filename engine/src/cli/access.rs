@@ -86,7 +86,7 @@ pub fn set(args: &AccessArgs) -> Result<(), Failure> {
 }
 
 /// The passwords that a tool tries: the one that is meant, then the first line of the file as it stands, if that is another.
-pub(super) fn passwords(given: Option<&Secret>, file: Option<&Path>) -> Result<Vec<Secret>, Failure> {
+fn passwords(given: Option<&Secret>, file: Option<&Path>) -> Result<Vec<Secret>, Failure> {
     let Secrets { meant, former, warnings } =
         Secrets::read("password", given, file, Doubtful::Keep).map_err(Failure::usage)?;
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));

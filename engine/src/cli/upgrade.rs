@@ -41,7 +41,8 @@ pub fn run(args: &UpgradeArgs) -> Result<(), Failure> {
         if Instant::now() >= deadline {
             let (level, wait) = (status.level, args.wait);
             return Err(Failure::timeout(format!(
-                "the cluster has level {level} after {wait:?}, and goes to {to} once all nodes are there"
+                "the cluster has level {level} after {wait:?}, and goes to {to} once all nodes are there: `ringraft status` \
+                 names the missing ones. The other nodes may refuse older releases already"
             )));
         }
         std::thread::sleep(ASK_INTERVAL);

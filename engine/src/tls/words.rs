@@ -32,6 +32,10 @@ pub(crate) fn in_words(error: &Error) -> String {
         Error::AlertReceived(Alert::CertificateExpired) => {
             "the other end says that this end's certificate has expired"
         }
+        Error::AlertReceived(Alert::ProtocolVersion) => {
+            "the other end serves no TLS, or neither version 1.2 nor 1.3: connect without TLS, or give the node --tls-cert and \
+             --tls-key"
+        }
         Error::AlertReceived(alert) => {
             return format!(
                 "the other end refuses this end's certificate or protocol (TLS alert {})",

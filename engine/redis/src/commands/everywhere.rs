@@ -365,7 +365,7 @@ impl Array {
     }
 
     fn is_too_long(&self) -> bool {
-        self.body.len() > self.limits.reply_bytes - 64
+        self.body.len() > self.limits.reply_bytes.saturating_sub(64)
     }
 
     fn push(&mut self, bulk: &[u8]) {

@@ -133,6 +133,10 @@ impl Changes {
 fn in_redis_7(mut words: Vec<&[u8]>) -> Vec<&[u8]> {
     match words[..] {
         [b"hsetex", key, b"KEEPTTL", b"FIELDS", b"1", field, value] => vec![b"hset", key, field, value],
+        // As with RDB data, an imported library takes the place of the cluster's.
+        [b"function", load, code] if load.eq_ignore_ascii_case(b"load") => {
+            vec![b"function", load, b"REPLACE", code]
+        }
         [b"xadd" | b"xtrim", ..] => {
             let mut at = 2;
             while at < words.len() {
