@@ -53,6 +53,22 @@ fn lead_at(cluster: &Cluster, id: u16) {
 }
 
 #[test]
+fn pipelines_and_a_follower_that_catches_up_may_exceed_a_segment() {
+    let mut options = options();
+    options.args.extend(["--segment-bytes", "65536"].map(String::from));
+    let mut cluster = Cluster::start(&options).unwrap();
+    cluster.wait_leaders(PATIENCE).unwrap();
+    lead_at(&cluster, 1);
+    cluster.kill(3);
+    let mut client = connect(&cluster, 1);
+    client.send(&encode(&[b"RPUSH", b"q", &[b'x'; 1000]]).repeat(600)).unwrap();
+    (1..=600).for_each(|len| assert_eq!(client.receive().unwrap(), Value::Integer(len)));
+    cluster.start_node(3).unwrap();
+    lead_at(&cluster, 3);
+    assert_eq!(connect(&cluster, 3).line("LLEN q").unwrap(), Value::Integer(600));
+}
+
+#[test]
 fn a_transaction_drains_a_long_list_through_leader_and_follower() {
     let cluster = Cluster::start(&options()).unwrap();
     cluster.wait_leaders(PATIENCE).unwrap();

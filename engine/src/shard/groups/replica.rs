@@ -32,9 +32,6 @@ use crate::shard::request::{Encode, Kind, Outcome, ReplyTo, RequestHead, encoded
 use crate::shard::turn::Turn;
 use crate::state_machine::Dataset;
 
-/// The most that goes into one record of the log, unless a single entry is larger. It is far less than a
-/// segment.
-const RECORD_BYTES_MAX: usize = 256 << 10;
 /// Longer commands are never taken for no-ops.
 const NO_OP_BYTES_MAX: usize = 256;
 /// After this many batches of no-ops in a row the next one waits until all is applied. A steady load would
@@ -366,7 +363,7 @@ impl Replica {
                     let id = EntryId { term, index: next };
                     let command_bytes = body.encoded_bytes();
                     if space.is_empty() {
-                        let (count, bytes) = next_record_size(following);
+                        let (count, bytes) = next_record_size(following, record_bytes_max(log));
                         space = log.entries_space(self.group, self.incarnation, id, count, bytes);
                     }
                     let (place, rest) =
@@ -554,13 +551,22 @@ impl Replica {
     }
 }
 
+/// The most that goes into one record of the log, unless a single entry is larger. A record must fit into a
+/// segment.
+fn record_bytes_max<D: Disk>(log: &Log<D>) -> usize {
+    usize::try_from((log.options().segment_bytes / 2).min(256 << 10)).expect("at most 256 KiB")
+}
+
 /// The count and bytes of the writes at the front of `requests` that go into one record. A turn's writes may
 /// exceed a segment.
-fn next_record_size<'a>(requests: impl Iterator<Item = (RequestHead, &'a dyn Encode)>) -> (u32, usize) {
+fn next_record_size<'a>(
+    requests: impl Iterator<Item = (RequestHead, &'a dyn Encode)>,
+    bytes_max: usize,
+) -> (u32, usize) {
     let (mut count, mut bytes) = (0, 0);
     for (_, body) in requests.filter(|(head, _)| head.kind == Kind::Write) {
         let entry_bytes = raft::entry_bytes(body.encoded_bytes());
-        if count > 0 && bytes + entry_bytes > RECORD_BYTES_MAX {
+        if count > 0 && bytes + entry_bytes > bytes_max {
             break;
         }
         (count, bytes) = (count + 1, bytes + entry_bytes);
@@ -593,7 +599,7 @@ impl Sender for Replica {
     }
 }
 
-/// Copies the accepted part of an append's entries into the batch, one record per term.
+/// Copies the accepted part of an append's entries into the batch. A record has entries of one term.
 fn write_accepted<D: Disk>(
     log: &mut Log<D>,
     group: GroupId,
@@ -603,6 +609,7 @@ fn write_accepted<D: Disk>(
 ) {
     let mut run: Option<(EntryId, u32, usize, usize)> = None; // first id, count, start, end
     let mut offset = 0;
+    let bytes_max = record_bytes_max(log);
     let mut flush = |run: Option<(EntryId, u32, usize, usize)>| {
         if let Some((first, count, start, end)) = run {
             log.entries_space(group, incarnation, first, count, end - start)
@@ -617,7 +624,7 @@ fn write_accepted<D: Disk>(
             continue;
         }
         run = match run {
-            Some((first, count, from, _)) if first.term == entry.id.term => {
+            Some((first, count, from, _)) if first.term == entry.id.term && end - from <= bytes_max => {
                 Some((first, count + 1, from, end))
             }
             other => {
