@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use ringraft_tests::process::{Cluster, Options, Redirect, Redis, find_program};
+use ringraft_tests::process::{Cluster, Options, Redirect, Redis, Share, find_program};
 
 use crate::calls;
 use crate::cell::{Side, Target};
@@ -73,7 +73,8 @@ fn measure(dir: &Path, device: &Device, settings: Settings) -> anyhow::Result<Re
     let options = Options { dir: Some(dirs[2].path().to_path_buf()), ..Options::default() };
     let plain = start(&options)?;
     let dir_of_moved = Some(dirs[3].path().to_path_buf());
-    let moved = start(&Options { redirect: Redirect::Moved, is_beside: true, dir: dir_of_moved, ..options })?;
+    let moved =
+        start(&Options { redirect: Redirect::Moved, share: Share::Beside, dir: dir_of_moved, ..options })?;
 
     let sides = [
         Side::of_redis("redis", &redis),

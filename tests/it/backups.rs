@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringraft_tests::client::{Client, Value};
 use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Redirect, data_dir, find_ringraft};
+use ringraft_tests::process::{Cluster, Options, Redirect, Share, data_dir, find_ringraft};
 use serde_json::Value as Json;
 
 use super::import::{assert_same, call, connect, contents, fill_types, lines};
@@ -346,8 +346,10 @@ fn all_types_and_libraries_are_restored_from_a_backup_and_from_a_stopped_node() 
     );
     let logged = contents(source.address(1), &[]);
     source.kill(1);
-    let (target, data) =
-        (start(Options { nodes: 1, groups: Some(3), is_beside: true, ..Options::default() }), source.data(1));
+    let (target, data) = (
+        start(Options { nodes: 1, groups: Some(3), share: Share::Beside, ..Options::default() }),
+        source.data(1),
+    );
     for (from, wanted) in [(&out, saved), (&data, logged)] {
         lines(&mut connect(target.address(1)), "FLUSHALL; FUNCTION FLUSH");
         assert_eq!(succeeded(&restore(target.address(1), from, &[]))["keys"], wanted.len() - 1);

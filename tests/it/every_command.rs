@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ringraft_tests::client::{Client, Value, encode};
-use ringraft_tests::process::{Cluster, NodeStatus, Options, Redis};
+use ringraft_tests::process::{Cluster, NodeStatus, Options, Redis, Share};
 use ringraft_tests::{needs, poll};
 
 use crate::backups::start;
@@ -298,7 +298,7 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
 }
 
 fn send_every_command(options: Options, elements: usize, may_refuse: bool) {
-    let cluster = start(Options { groups: Some(1), ..options });
+    let cluster = start(Options { groups: Some(1), share: Share::Machine, ..options });
     assert_eq!(unknown_commands(&cluster), [""; 0], "add these to every_command.txt");
     let (Some(redis), Some(target)) = (Redis::start(), Redis::start()) else { return };
     let (cluster, redis, target) = (&cluster, &redis, &target);

@@ -217,12 +217,12 @@ fn a_start_repeats_little_of_the_work_of_dear_commands() {
     const COMMANDS: u64 = 150;
     run::script(0, &Trace::silent(), |random, trace| {
         let mut script = Script::begin(random, trace, 1, |profile| profile.work_unit_us = 200);
-        let members: Vec<String> = (0..300).map(|member| format!("m{member}")).collect();
+        let members: Vec<String> = (0..100).map(|member| format!("m{member}")).collect();
         script.until_done(0, &format!("SADD set {}", members.join(" ")));
         let began_us = script.now_us();
         for _ in 0..COMMANDS {
             let copied = script.pipeline(0, &["SUNIONSTORE copy set set".to_owned()]);
-            assert_eq!(copied, [Value::Integer(300)]);
+            assert_eq!(copied, [Value::Integer(100)]);
         }
         let (worked_us, (saved, applied)) = (script.now_us() - began_us, script.log(0));
         assert!(worked_us > 10_000_000, "the commands took only {worked_us} us");

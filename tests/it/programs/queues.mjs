@@ -34,6 +34,7 @@ await run({
     const options = { connection: { host: '127.0.0.1', port: Number(port) } }
     const [queue, redis] = [new Queue('notifications', options), await ioredis()]
     const jobs = process.env.RINGRAFT_LONG ? 200000 : 10000
+    await redis.config('SET', 'busy-reply-threshold', 60000) // other tests share the cores
     const pileUp = async (state, add) => {
       const script = `for id = ARGV[1], ARGV[1] + 4999 do
         redis.call('hset', KEYS[1] .. id, 'name', 'mail', 'data', '{}', 'opts', '{"attempts":0}', 'timestamp', id, 'delay', 0)

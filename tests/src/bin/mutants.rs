@@ -38,6 +38,7 @@ mod injected {
     use ringraft_tests::core_sim::mutants::{BUGS, Fate};
     use ringraft_tests::core_sim::run::{self, Failure, Plan};
     use ringraft_tests::core_sim::trace::Trace;
+    use ringraft_tests::core_sim::violation::Violation;
     use ringraft_tests::node_sim::run::TYPED_FROM;
     use ringraft_tests::node_sim::{self, run::script as run_script};
 
@@ -114,7 +115,8 @@ mod injected {
 
     fn told(failure: Option<&Failure>) -> String {
         failure.map_or("survives".to_string(), |failure| {
-            format!("{} in seed {}", failure.violation.check, failure.seed)
+            let Violation { check, text } = &failure.violation;
+            format!("{check} in seed {}: {:.100}", failure.seed, text.lines().next().unwrap_or_default())
         })
     }
 

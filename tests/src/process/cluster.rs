@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::options::{Options, data_of, serve_args};
 use super::status::NodeStatus;
+use super::turns::Turn;
 use super::{Process, Spec, TempDir, data_dir, find_ringraft};
 use crate::client::{Client, Value};
 
@@ -28,13 +28,8 @@ struct Node {
     belongs: bool,
 }
 
-/// One cluster at a time in a test process: three nodes ask for more cores than most machines that run tests
-/// have, and a test that starves others of their elections shows nothing.
-static TURN: Mutex<()> = Mutex::new(());
-
-/// A cluster of real processes. Nodes are named by their ids, from 1. Dropping it kills them all. While one
-/// exists, other threads wait in [`Cluster::start`]; a thread that asks for a second one waits for ever, unless it
-/// [runs beside](Options::is_beside) the first.
+/// A cluster of real processes. Nodes are named by their ids, from 1. Dropping it kills them all. [`Cluster::start`] waits
+/// for its [share](Options::share) of the machine, so a thread's second cluster must run [beside](super::Share::Beside) the first.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -43,7 +38,7 @@ pub struct Cluster {
     binary: PathBuf,
     /// Removed after the nodes have ended: fields are dropped in order.
     _temporary: Option<TempDir>,
-    _turn: Option<MutexGuard<'static, ()>>,
+    _turn: Turn,
 }
 
 impl Cluster {
@@ -65,7 +60,7 @@ impl Cluster {
     /// As for [`Cluster::start`].
     pub fn prepare(options: &Options) -> Result<Cluster, String> {
         let binary = find_ringraft()?;
-        let turn = (!options.is_beside).then(|| TURN.lock().unwrap_or_else(PoisonError::into_inner));
+        let turn = Turn::wait_for(options.share);
         let temporary = if options.dir.is_none() { Some(data_dir()?) } else { None };
         let dir = match (&options.dir, &temporary) {
             (Some(dir), _) => dir.clone(),

@@ -11,6 +11,7 @@ mod options;
 mod ports;
 mod redis;
 mod status;
+mod turns;
 mod waits;
 
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ pub use ports::free_ports;
 pub use redis::{Redis, find_program};
 pub use status::{GroupStatus, NodeStatus};
 pub use tempfile::TempDir;
+pub use turns::Share;
 
 /// The environment variable that names the binary under test.
 pub const BINARY_VARIABLE: &str = "RINGRAFT_BIN";

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use super::free_ports;
+use super::{Share, free_ports};
 
 /// The ports of nodes that have an address of their own.
 const CLIENT_PORT: u16 = 6100;
@@ -45,8 +45,8 @@ pub struct Options {
     pub args: Vec<String>,
     /// Where the nodes run, by their order, spare ones included; those not listed run on loopback.
     pub places: Vec<Place>,
-    /// It runs beside another cluster of the same thread.
-    pub is_beside: bool,
+    /// What it needs of the machine.
+    pub share: Share,
     /// Where the nodes' directories go; `None`: into the target directory, removed at the end.
     pub dir: Option<PathBuf>,
 }
@@ -61,7 +61,7 @@ impl Default for Options {
             redirect: Redirect::Proxy,
             args: vec![],
             places: vec![],
-            is_beside: false,
+            share: Share::Core,
             dir: None,
         }
     }

@@ -187,8 +187,9 @@ fn structures_and_bits_are_those_of_c() {
 
 #[test]
 fn memory_has_an_end_and_the_next_script_runs() {
-    let (mut scripts, budget) = (Scripts::default(), &Rc::default());
+    let (mut scripts, budget) = (Scripts::default(), &Rc::<Budget>::default());
     let mut run = |text: &str| {
+        budget.renew(0);
         let source = scripts.keep(text.as_bytes(), budget).unwrap();
         let run = Run { keys: &[], args: &[], seed: 1, budget };
         String::from_utf8(scripts.run(&source, &run, &mut Echo)).unwrap()
