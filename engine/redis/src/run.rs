@@ -24,7 +24,7 @@ use crate::commands::streams::reading::reads_backlog;
 use crate::keyspace::Keyspace;
 use crate::limits::{LIMITED_ENTRIES, refusal_in};
 use crate::rehearsal::Rehearsal;
-use crate::scripts::{Budget, Flags, Functions, Host, Run, Scripts, Sha, Source};
+use crate::scripts::{Budget, Flags, Functions, Host, Run, Scripts, Sha, Source, time_ms};
 use crate::table::{by_number, find};
 use crate::users::User;
 use crate::work::{BATCH_REPLY_BYTES_MAX, execute_call};
@@ -85,7 +85,7 @@ impl Decider {
         self.budget.limits.set(limits);
         for command in commands.take(RUNS_MAX) {
             rehearsal.begin_request();
-            self.budget.renew(self.tuning.settings.script_ms);
+            self.budget.renew(time_ms(self.tuning.settings.script_ms));
             let mut act = Act::new(self, &mut rehearsal);
             let mut reply = Vec::new();
             act.decide(command, &mut reply);

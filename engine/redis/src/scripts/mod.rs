@@ -28,7 +28,7 @@ use mlua::{BorrowedBytes, Function, IntoLuaMulti, Lua, MultiValue, RegistryKey, 
 use net::resp::Proto;
 
 use crate::REDIS_VERSION;
-pub(crate) use budget::{Budget, Stopped};
+pub(crate) use budget::{Budget, Stopped, time_ms};
 pub(crate) use functions::Functions;
 use json::Settings;
 use machine::{Machine, Role};
