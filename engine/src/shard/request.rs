@@ -45,6 +45,15 @@ impl ReplyTo {
         (ReplyTo::LOOKUP - ReplyTo::SPECULATIVE..ReplyTo::LOOKUP).contains(&part)
     }
 
+    /// The client's connection, with its shard if that is another one.
+    pub(crate) fn connection(self) -> Option<(Option<u16>, SocketId)> {
+        match self {
+            ReplyTo::Client { socket, .. } => Some((None, socket)),
+            ReplyTo::Mesh { shard, socket, .. } => Some((Some(shard), socket)),
+            _ => None,
+        }
+    }
+
     /// If the request is a speculative read, which wants a short answer or [`Outcome::TooLong`]: its connection or link.
     #[inline]
     pub(crate) fn speculative_source(self) -> Option<ReplyTo> {

@@ -1,7 +1,7 @@
 //! The outbox of a link: requests passed on to the peer, and answers to the peer's requests.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use net::frame::TAIL_BYTES_MAX;
@@ -78,6 +78,8 @@ pub(crate) struct Outbox {
     /// Unanswered requests by sequence number, from `sent_first` on. Those in `calls` are the last ones.
     sent: VecDeque<Option<Sent>>,
     sent_first: u64,
+    /// Writes that were answered before an earlier request, with their sequence numbers.
+    early_writes: VecDeque<(u64, RequestHead)>,
 }
 
 impl Outbox {
@@ -98,6 +100,7 @@ impl Outbox {
             delivered_at: Time(0),
             sent: VecDeque::new(),
             sent_first,
+            early_writes: VecDeque::new(),
         }
     }
 
@@ -297,9 +300,15 @@ impl Outbox {
     fn answered(&mut self, sequence: u64) -> Option<RequestHead> {
         let place = usize::try_from(sequence.checked_sub(self.sent_first)?).ok()?;
         let framed = self.sent.len() - self.calls.len();
-        let sent = self.sent.get_mut(place).filter(|_| place < framed)?.take();
+        let sent = self.sent.get_mut(place).filter(|_| place < framed)?.take()?;
+        if place > 0 && sent.query.is_none() {
+            while self.early_writes.front().is_some_and(|(earlier, _)| *earlier < self.sent_first) {
+                self.early_writes.pop_front();
+            }
+            self.early_writes.push_back((sequence, sent.head));
+        }
         self.forget_answered();
-        sent.map(|sent| sent.head)
+        Some(sent.head)
     }
 
     fn forget_answered(&mut self) {
@@ -336,9 +345,22 @@ impl Outbox {
     }
 
     /// Takes out all unanswered requests, oldest first. Later answers to them are ignored.
-    /// A request comes with its bytes if it surely was not applied: a read, or a write that was never sent.
+    /// A request comes with its bytes if it can be repeated: one that was never sent, or a read that no write of its
+    /// connection followed to its group. The repetition of such a read could see that write.
     pub(crate) fn give_up(&mut self) -> Vec<(RequestHead, Option<Unapplied>)> {
         let unsent_from = self.sent.len() - self.calls.len();
+        let stream_of = |head: &RequestHead| Some((head.reply_to.connection()?, head.group));
+        let open = (self.sent_first..).zip(self.sent.range(..unsent_from));
+        let open_writes = open.filter_map(|(sequence, sent)| {
+            Some((sequence, sent.as_ref().filter(|it| it.query.is_none())?.head))
+        });
+        let mut last_writes = HashMap::new();
+        for (sequence, head) in open_writes.chain(self.early_writes.drain(..)) {
+            if let Some(stream) = stream_of(&head) {
+                let last = last_writes.entry(stream).or_insert(sequence);
+                *last = sequence.max(*last);
+            }
+        }
         let mut lost = Vec::new();
         for (place, sent) in std::mem::take(&mut self.sent).into_iter().enumerate() {
             let sequence = self.sent_first;
@@ -350,7 +372,9 @@ impl Outbox {
                 self.call_bytes[start..self.framed_bytes].to_vec()
             });
             let Some(sent) = sent else { continue };
-            let bytes = unsent.or_else(|| sent.query.map(SmallVec::into_vec));
+            let last_write = stream_of(&sent.head).and_then(|stream| last_writes.get(&stream));
+            let is_last = last_write.is_none_or(|write| *write < sequence);
+            let bytes = unsent.or_else(|| sent.query.filter(|_| is_last).map(SmallVec::into_vec));
             lost.push((sent.head, bytes.map(|bytes| (sequence, Request { head: sent.head, bytes }))));
         }
         self.call_bytes.clear();
@@ -369,6 +393,25 @@ mod tests {
     fn head(call: u64, kind: Kind) -> RequestHead {
         let reply_to = ReplyTo::Handle { call };
         RequestHead { group: GroupId(1), kind, reply_to, deadline: Time(2_000_000), proxied: false }
+    }
+
+    #[test]
+    fn a_read_is_not_repeated_after_a_later_write_of_its_connection_was_sent() {
+        let (read, write) = (Kind::Read, Kind::Write);
+        let mut outbox = Outbox::new(0, 64 << 20);
+        let pass_on = |outbox: &mut Outbox, (shard, kind)| {
+            let reply_to =
+                ReplyTo::Mesh { shard, socket: runtime::SocketId::simulated(1, 1), reply: 0, part: 0 };
+            assert!(outbox.pass_on(RequestHead { reply_to, ..head(0, kind) }, &b"c".to_vec()));
+        };
+        for request in [(1, read), (2, read), (3, read), (1, write), (2, write), (1, read)] {
+            pass_on(&mut outbox, request);
+        }
+        frames(&mut outbox, 0);
+        pass_on(&mut outbox, (3, write));
+        assert!(outbox.answered(4).is_some());
+        let repeated = outbox.give_up().into_iter().map(|(_, request)| request.is_some());
+        assert_eq!(repeated.collect::<Vec<_>>(), [false, false, true, false, true, true]);
     }
 
     #[test]
