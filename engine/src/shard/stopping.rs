@@ -11,8 +11,9 @@ const ANSWERS_WITHIN: Duration = Duration::from_millis(1500);
 const TRANSFER_TO_UNFIT_WITHIN: Duration = Duration::from_millis(300);
 /// How long after its beginning it waits for clients to take their replies.
 const REPLIES_WITHIN: Duration = Duration::from_millis(3000);
-/// How long clients have to hang up, and the last answers have to reach other nodes.
-const CLOSE_WITHIN: Duration = Duration::from_millis(100);
+/// How long clients have to hang up, and the last answers have to reach other nodes. TCP sends a lost packet again
+/// after 200 ms.
+const CLOSE_WITHIN: Duration = Duration::from_millis(300);
 
 /// A planned stop under way.
 #[derive(Clone, Copy)]
@@ -81,7 +82,7 @@ mod tests {
     #[test]
     fn a_stop_that_never_drains_ends_in_bounded_time() {
         let mut stop = PlannedStop::new(Time(0));
-        let steps = [1499, 1500, 2999, 3000, 3099, 3100].map(|ms| stop.next(Time(ms * 1000), false, true));
+        let steps = [1499, 1500, 2999, 3000, 3299, 3300].map(|ms| stop.next(Time(ms * 1000), false, true));
         assert_eq!(steps, [Wait, FailRequests, FailReplies, FinishClients, Wait, Close]);
         assert_eq!(PlannedStop::new(Time(0)).next(Time(1), true, false), FinishClients);
     }
