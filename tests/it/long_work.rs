@@ -29,6 +29,11 @@ fn long_work_keeps_the_leader() {
 }
 
 #[test]
+fn writes_wait_for_a_slow_flush() {
+    simulated(long_work::writes_wait_for_a_slow_flush);
+}
+
+#[test]
 fn a_script_that_is_cut_short_changes_nothing() {
     simulated(long_work::a_script_that_is_cut_short_changes_nothing);
 }

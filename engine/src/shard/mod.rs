@@ -558,7 +558,7 @@ impl<D: Disk> Shard<D> {
 
     /// Sends this shard's heartbeat on all links, and gives up the peers that send none.
     fn heartbeat(&mut self) {
-        let Shard { turn, log, peers, groups, .. } = self;
+        let Shard { turn, log, peers, groups, store, .. } = self;
         // A replica's fault looks like a restart to the peers. Starts are far fewer than 2^48.
         let boot = turn.settings.boot ^ (groups.faults() << 48);
         let is_unfit = groups.has_large_backlog() || log.is_disk_full() || turn.is_stopping;
@@ -568,6 +568,9 @@ impl<D: Disk> Shard<D> {
             is_unfit,
             is_disk_full: log.is_disk_full(),
         });
+        if store.is_making_room(turn.now) && !log.is_disk_full() {
+            groups.wait_for_flush(turn);
+        }
         groups.tell_of_work(turn.now, peers);
         while let Some(link) = self.peers.take_silent(self.turn.now) {
             self.peer_is_lost(link);

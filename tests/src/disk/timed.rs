@@ -69,6 +69,8 @@ pub(super) struct Time {
     frozen_until_us: u64,
     /// The same for the files of logs alone.
     logs_frozen_until_us: u64,
+    /// The same for all files but those of logs.
+    others_frozen_until_us: u64,
     /// Times as slow as it should be.
     slowness: u64,
     armed: Option<Silent>,
@@ -97,6 +99,7 @@ impl SimDisk {
             rates: Rates::default(),
             frozen_until_us: 0,
             logs_frozen_until_us: 0,
+            others_frozen_until_us: 0,
             slowness: 1,
             armed: None,
             armed_front: None,
@@ -131,6 +134,11 @@ impl SimDisk {
     /// No write to a log that begins from now on completes before `until_us`: all else overtakes it.
     pub fn freeze_logs_until(&self, until_us: u64) {
         self.with_time(|time| time.logs_frozen_until_us = until_us);
+    }
+
+    /// The same for all files but those of logs.
+    pub fn freeze_others_until(&self, until_us: u64) {
+        self.with_time(|time| time.others_frozen_until_us = until_us);
     }
 
     /// Makes everything take so many times as long.
@@ -214,9 +222,9 @@ impl Machine {
             Operation::SetLen { .. } => (Cost::Sync, 0),
         };
         let mut due = time.due(cost);
-        let is_held = time.now_us < time.logs_frozen_until_us;
-        if is_held && path_of(&self.names, inode).is_some_and(|path| is_log(&path)) {
-            due = due.max(time.logs_frozen_until_us);
+        if time.now_us < time.logs_frozen_until_us.max(time.others_frozen_until_us) {
+            let is_log = path_of(&self.names, inode).is_some_and(|path| is_log(&path));
+            due = due.max(if is_log { time.logs_frozen_until_us } else { time.others_frozen_until_us });
         }
         Some((due, time.fails(rate)))
     }

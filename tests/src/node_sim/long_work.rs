@@ -53,6 +53,28 @@ pub fn long_work_keeps_the_leader(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// Writes that wait for a slow flush of the leader's full memtables get their answers, at the leader and at a follower.
+pub fn writes_wait_for_a_slow_flush(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.snapshot_after_bytes, profile.unsaved_bytes_max) = (8 << 10, 16 << 10);
+        profile.links.lost_per_mille = 0;
+    });
+    script.pass(8_000_000); // the group has gone to its preferred leader
+    for through in 0..2 {
+        script.put(0, "k", "v");
+        let leader = script.leader().expect("the group has just taken a request");
+        let until_us = script.now_us() + 2 * LONG_US;
+        script.disk(leader).freeze_others_until(until_us);
+        for number in 0..20 {
+            let set = format!("SET k{through}-{number} {}", "v".repeat(4000));
+            let replies = script.pipeline((leader + through) % 3, &[set]);
+            script.claim(replies == [Value::Simple("OK".into())], &format!("a write gets {replies:?}"));
+        }
+        script.claim(script.now_us() > until_us, "the writes are meant to wait for the flush");
+    }
+    script.end();
+}
+
 /// A script whose leader is cut off half way has changed nothing, and one that is killed from another node neither.
 pub fn a_script_that_is_cut_short_changes_nothing(mut random: Rng, trace: Trace) {
     let mut script = three_slow(&mut random, trace);

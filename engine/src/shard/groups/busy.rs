@@ -90,6 +90,17 @@ impl Groups {
         Some(bytes)
     }
 
+    /// Counts a flush as long work of the leaders whose committed entries wait for it.
+    pub(in crate::shard) fn wait_for_flush(&mut self, turn: &Turn) {
+        for (number, replica) in self.replicas.iter_mut().enumerate() {
+            let waits = replica.raft.is_leader() && replica.raft.applied_index() < replica.raft.committed();
+            if waits && !self.worked.contains(&number) && !runtime::mutant!("flush.counts_against_deadline") {
+                replica.be_patient(turn.now, turn);
+                self.worked.push(number);
+            }
+        }
+    }
+
     /// Tells the other nodes of the long work that this shard's leaders have done since the last call.
     pub(in crate::shard) fn tell_of_work(&mut self, now: Time, peers: &mut Peers) {
         for number in self.worked.drain(..) {

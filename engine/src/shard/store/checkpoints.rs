@@ -10,6 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use raft::{EntryId, Index, Time};
 use raftlog::{BatchSeq, DiskSpace, Log};
@@ -35,6 +36,8 @@ use crate::snapshot_life::Milestone;
 const PINNING_MAX: usize = 16;
 /// Reviews between two rounds, when the log grows fast.
 const REVIEWS_PER_ROUND: u64 = 8;
+/// Requests wait no longer than this for one flush, whose disk may hang.
+const FLUSH_AWAITED_MAX: Duration = Duration::from_secs(60);
 
 /// The result of a flush job.
 pub(crate) struct FlushDone {
@@ -86,6 +89,8 @@ pub(super) struct Checkpoints<D: Disk> {
     held: Option<usize>,
     /// The replica whose flush runs. A second flush beside it would only make both late.
     flushing: Option<usize>,
+    /// When the last flush began.
+    flush_began: Time,
     built: Vec<Built>,
     recorded: VecDeque<Recorded>,
     /// Replicas that were asked for a checkpoint while one was under way.
@@ -123,6 +128,7 @@ impl<D: Disk> Checkpoints<D> {
             applied_bytes: 0,
             held: None,
             flushing: None,
+            flush_began: Time(0),
             built: Vec::new(),
             recorded: VecDeque::new(),
             again: BTreeSet::new(),
@@ -142,6 +148,10 @@ impl<D: Disk> Checkpoints<D> {
 
     pub(super) fn are_memtables_full(&self) -> bool {
         self.plan.are_memtables_full()
+    }
+
+    pub(super) fn is_making_room(&self, now: Time) -> bool {
+        self.are_memtables_full() && self.is_any_under_way() && now < self.flush_began + FLUSH_AWAITED_MAX
     }
 
     pub(super) fn lag(&self, log: &Log<D>) -> Lag {
@@ -440,7 +450,7 @@ impl<D: Disk> Checkpoints<D> {
             return true;
         };
         replica.unflushed.begin_flush();
-        self.flushing = Some(number);
+        (self.flushing, self.flush_began) = (Some(number), turn.now);
         count_milestone(turn, Milestone::Frozen, replica.group, id);
         let rest = turn.pacer.flush_rest(&self.files.loader.pause);
         let (directory, shard, free_bytes) = (Arc::clone(&turn.directory), turn.shard, self.space.free_bytes);
@@ -637,7 +647,6 @@ impl<D: Disk> Checkpoints<D> {
         self.recorded.iter().map(|recorded| &recorded.built.manifest)
     }
 
-    #[cfg(feature = "simulation")]
     pub(super) fn is_any_under_way(&self) -> bool {
         self.flushing.is_some() || !self.built.is_empty() || !self.recorded.is_empty()
     }

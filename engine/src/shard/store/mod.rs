@@ -189,6 +189,11 @@ impl<D: Disk> Store<D> {
         self.checkpoints.are_memtables_full()
     }
 
+    /// Whether the memtables are full, and a flush that will make room is under way.
+    pub(super) fn is_making_room(&self, now: Time) -> bool {
+        self.checkpoints.is_making_room(now)
+    }
+
     pub(super) fn count_applied(&mut self, bytes: u64) {
         self.checkpoints.count_applied(bytes);
     }
