@@ -128,14 +128,17 @@ impl Pair<'_> {
         };
         let other = |number: usize| self.element(number + self.elements / 2);
         let place = |number: usize| format!("10.{:03} 50.{:04}", number % 1000, number / 1000);
+        // With little memory each addition reads from disk, so the second value has a tenth of the elements.
+        let count = if self.may_refuse && first >= self.elements / 10 { 1 } else { 2 };
+        let pair = |lines: [String; 2]| lines.into_iter().take(count).collect();
         match name {
             "list" => vec![all("RPUSH l", &|_, element| element)],
-            "set" => vec![all("SADD s", &|_, element| element), all("SADD t", &|number, _| other(number))],
+            "set" => pair([all("SADD s", &|_, element| element), all("SADD t", &|number, _| other(number))]),
             "hash" => vec![all("HSET h", &|number, element| format!("{element} v{number}"))],
-            "zset" => vec![
+            "zset" => pair([
                 all("ZADD z", &|number, element| format!("{number} {element}")),
                 all("ZADD y", &|number, _| format!("0 {}", other(number))),
-            ],
+            ]),
             "geo" => vec![all("GEOADD g", &|number, element| format!("{} {element}", place(number)))],
             "stream" => numbers().map(|number| format!("XADD x {}-0 f {number}", number + 1)).collect(),
             // The longest string has 16 MiB, so seven of them make the reply of that size.

@@ -310,7 +310,7 @@ fn short_commands_on_long_values_are_followed() {
 fn a_change_that_cannot_be_applied_ends_the_import() {
     let Some(redis) = Redis::start() else { return };
     let (source, dir) = (&mut connect(redis.address()), data_dir().expect("a directory"));
-    lines(source, "CONFIG SET repl-diskless-sync no; SET a 1 EX 500");
+    lines(source, "CONFIG SET repl-diskless-sync no; SET a 1 EX 50000");
     let before = contents(redis.address(), &[]);
     let cluster = start(Options { nodes: 1, groups: Some(2), ..Options::default() });
     let mut import = follow(&cluster, &format!("redis://{}", redis.address()), dir.path());

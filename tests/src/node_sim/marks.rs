@@ -57,7 +57,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("snapshot.open.unnamed", BySeeds),
     ("backup.reads_superseded", BySeeds),
     ("backup.let_go", BySeeds),
-    ("backup.cannot_read", BySeeds),
+    ("backup.cannot_read", Elsewhere("tests/it/rotten.rs: a leader has lost a file")),
     ("snapshot.receive.resumed", BySeeds),
     ("snapshot.send.several_under_way", BySeeds),
     (
