@@ -35,7 +35,9 @@ pub(crate) use log_level::LogLevel;
 #[cfg(feature = "cli")]
 pub(crate) use redis_names::instead_of;
 pub(crate) use secrets::{Doubtful, Secrets};
-pub(crate) use text::{decode, read_text};
+pub(crate) use text::decode;
+#[cfg(feature = "cli")]
+pub(crate) use text::read_text;
 #[cfg(feature = "cli")]
 pub use units::{parse_bytes, parse_duration};
 pub use value::{Kind, Mib, Secret, Value};

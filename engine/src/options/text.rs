@@ -9,12 +9,13 @@ pub(super) const MARK: char = '\u{feff}';
 ///
 /// # Errors
 /// The reason, without the file's name and without anything that stands in it.
+#[cfg(feature = "cli")]
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let text = read_marked(path)?;
     Ok(text.strip_prefix(MARK).unwrap_or(&text).to_owned())
 }
 
-/// As [`read_text`], but the mark of UTF-8 stays.
+/// The text of a file, with the byte order mark of UTF-8 if it has one.
 pub(super) fn read_marked(path: &Path) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
     decode(&bytes).ok_or_else(|| NOT_TEXT.to_owned())
