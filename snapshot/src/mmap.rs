@@ -17,6 +17,8 @@ const EFAULT: i32 = 14;
 const LARGE_PAGE_BYTES: usize = 2 << 20;
 /// One part in so many of the memory that this process may use is left: what is kept cannot be taken back when it is short.
 const LEFT_TO_OTHERS: u64 = 4;
+/// This much more is left for a long reply and the work of one large request.
+const LEFT_TO_REQUESTS_BYTES: u64 = 1 << 30;
 /// Of more at a time the system begins to read a part only, without a word: at least `read_ahead_kb` of the disk, which is so much unless it
 /// was changed.
 const READ_AHEAD_BYTES: usize = 128 << 10;
@@ -148,7 +150,7 @@ impl Deref for Map {
 /// Whether others, and this process for other things, can have enough of the memory there is if so many bytes are kept.
 fn leaves_enough(bytes: u64) -> bool {
     let total = runtime::Limits::of_process().memory_bytes;
-    runtime::memory_available().saturating_sub(bytes) >= total / LEFT_TO_OTHERS
+    runtime::memory_available().saturating_sub(bytes) >= total / LEFT_TO_OTHERS + LEFT_TO_REQUESTS_BYTES
 }
 
 /// Where a read would be a SIGBUS, the system speaks of a bad address (EFAULT), which says nothing to a reader.
