@@ -147,8 +147,9 @@ fn a_node_that_is_alone_ends_with_what_is_damaged() {
     assert!(log.contains(name(&rotten)) && log.contains("byte ") && !log.contains("panicked"), "{log}");
 }
 
-/// The node that leads a group has a damaged file: another, which has the same state in files of its own, leads it then.
-fn back_up_after(damage: fn(&Path)) {
+/// The node that leads a group has a rotten file: another, which has the same state in files of its own, leads it then.
+#[test]
+fn a_backup_turns_from_a_leader_with_a_rotten_file_to_another() {
     let dir = data_dir().expect("a temporary directory");
     let out = dir.path().join("backup");
     let cluster = backups::start(Options { nodes: 3, groups: Some(1), ..Options::default() });
@@ -160,7 +161,7 @@ fn back_up_after(damage: fn(&Path)) {
     let leader = leader_at(1).and_then(|node| u16::try_from(node).ok()).expect("the group has a leader");
     let files = walk(&cluster.data(leader).join("shard-000/snapshots")).into_iter();
     let largest = files.max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("files");
-    damage(&largest);
+    turn_bit(&largest, (1 << 20) + 77);
     backups::succeeded(&backups::backup(cluster.address(1), &out));
     assert_eq!(backups::succeeded(&backups::check(&out))["keys"], 4);
     let is_led_by_another = || leader_at(leader).is_some_and(|now| now != u64::from(leader));
@@ -171,11 +172,17 @@ fn back_up_after(damage: fn(&Path)) {
 }
 
 #[test]
-fn a_backup_turns_from_a_leader_with_a_rotten_file_to_another() {
-    back_up_after(|file| turn_bit(file, (1 << 20) + 77));
-}
-
-#[test]
-fn a_backup_turns_from_a_leader_that_has_lost_a_file_to_another() {
-    back_up_after(|file| std::fs::remove_file(file).expect("a file"));
+fn a_backup_names_the_file_that_a_node_cannot_read() {
+    let dir = data_dir().expect("a temporary directory");
+    let cluster = backups::start(Options { nodes: 1, groups: Some(1), ..Options::default() });
+    backups::fill(&cluster);
+    let files = walk(&cluster.data(1).join("shard-000/snapshots")).into_iter();
+    let largest = files.max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("files");
+    std::fs::remove_file(&largest).expect("a file");
+    let output = backups::backup(cluster.address(1), &dir.path().join("backup"));
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && said.contains(&format!("{} cannot be read", name(&largest))),
+        "{said}"
+    );
 }
