@@ -68,6 +68,6 @@ pub use read_disk::{ReadDisk, ReadFile};
 pub use real_disk::{RealDisk, RealFile, SyncMode};
 pub use ring::{Event, KEEPALIVE, ListenerId, Part, Ring, SocketId};
 pub use shard::{Context, REST, ShardPanicked, ShardSpec, ShardThread, spawn_shard};
-pub use sys::{ReceivedBuffer, end_on_sigbus};
+pub use sys::{MapsLarge, ReceivedBuffer, end_on_sigbus};
 pub use usage::Usage;
 pub use watchdog::rescues;

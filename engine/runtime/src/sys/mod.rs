@@ -1,10 +1,11 @@
-//! The only unsafe code of the crate: memory that the kernel works on while an operation is in flight, a signal handler, and
-//! the handle of a running fiber.
+//! The only unsafe code of the crate: memory that the kernel works on while an operation is in flight, a signal handler,
+//! the handle of a running fiber, and an allocator.
 //!
 //! [`Uring`] is a safe ring: whoever starts an [`Operation`] gives away all memory and file descriptors it uses, and
 //! gets them back with its completion, never before.
 #![allow(unsafe_code)]
 
+mod allocator;
 mod blocks;
 mod eventfd;
 pub(crate) mod fiber;
@@ -15,6 +16,7 @@ mod sigbus;
 mod tcp_info;
 mod uring;
 
+pub use allocator::MapsLarge;
 pub(crate) use blocks::Blocks;
 pub(crate) use eventfd::EventfdReader;
 pub(crate) use lent::{Lent, Pinned};
