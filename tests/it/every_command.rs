@@ -223,9 +223,15 @@ impl Pair<'_> {
             }
             let both = format!("{}, and Redis has {}", brief(&reply), brief(&expected));
             if !is_alike(mark, reply, expected) {
-                self.failures.push(format!("{command} at node {node} in RESP{}: {both}", 2 + number % 2));
+                self.fail(format!("{command} at node {node} in RESP{}: {both}", 2 + number % 2));
             }
         }
+    }
+
+    /// Notes a failure and prints it at once: the test goes on for many minutes.
+    fn fail(&mut self, words: String) {
+        println!("FAILED: {words}");
+        self.failures.push(words);
     }
 }
 
@@ -322,7 +328,7 @@ fn send_every_command(options: Options, elements: usize, may_refuse: bool) {
             println!("{:>7} ms {line:.100}", began.elapsed().as_millis());
             let after = terms(cluster);
             if std::mem::replace(&mut before, after) != before {
-                pair.failures.push(format!("an election during {line}"));
+                pair.fail(format!("an election during {line}"));
             }
         }
         drop(done);

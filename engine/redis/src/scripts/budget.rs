@@ -14,6 +14,9 @@ pub(super) const UNIT_BYTES: u64 = 64;
 /// Two looks that are further apart show that single instructions are slow.
 const SLOW: Duration = Duration::from_millis(2);
 
+/// Lua's memory for all scripts of a group, and again for all of its functions, on a node that has enough.
+const MEMORY_BYTES_MAX: usize = 128 << 20;
+
 /// The time of a library's own code at FUNCTION LOAD, as in Redis.
 const LOAD_TIME: Duration = Duration::from_millis(500);
 
@@ -30,8 +33,8 @@ pub(crate) enum Stopped {
     Timeout(Duration),
     LoadTimeout,
     Killed,
-    /// Lua has had no memory for them.
-    Memory,
+    /// These bytes of Lua's memory were too few for them.
+    Memory(usize),
 }
 
 impl Stopped {
@@ -44,9 +47,9 @@ impl Stopped {
             ),
             Stopped::LoadTimeout => "ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned(),
             Stopped::Killed => "ERR Script killed by user with SCRIPT KILL; nothing was changed".to_owned(),
-            Stopped::Memory => format!(
+            Stopped::Memory(bytes) => format!(
                 "ERR {what} was stopped: not enough memory, of which Lua has {} MiB; nothing was changed",
-                super::MEMORY_BYTES_MAX >> 20
+                bytes >> 20
             ),
         }
     }
@@ -61,7 +64,7 @@ impl From<Stopped> for mlua::Error {
 /// Counts the work of scripts for the [`pulse`], and ends them at their time or at a kill.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
-    /// The node's limits, for the length of what a script returns.
+    /// The node's limits, for Lua's memory and the length of what a script returns.
     pub(crate) limits: Cell<crate::Limits>,
     /// The bytes of the texts that nested calls of `string.gsub` are making outside of Lua's memory.
     pub(super) outside_bytes: Cell<usize>,
@@ -90,9 +93,23 @@ impl Budget {
         self.stopped.get()
     }
 
-    /// Stops the request's scripts, unless they are stopped already.
-    pub(super) fn stop(&self, why: Stopped) {
-        self.stopped.set(self.stopped.get().or(Some(why)));
+    /// Stops the request's scripts for lack of memory, unless they are stopped already.
+    pub(super) fn stop_for_memory(&self) {
+        self.stopped.set(self.stopped.get().or(Some(Stopped::Memory(self.lua_bytes_max()))));
+    }
+
+    /// Lua's memory: no more than the node allows one request.
+    pub(super) fn lua_bytes_max(&self) -> usize {
+        self.request_bytes().min(MEMORY_BYTES_MAX)
+    }
+
+    /// The longest text that is made outside of Lua. It needs room twice, because Lua copies it.
+    pub(super) fn outside_bytes_max(&self, lua: &mlua::Lua) -> usize {
+        (self.request_bytes().saturating_sub(lua.used_memory()) / 2).min(MEMORY_BYTES_MAX)
+    }
+
+    fn request_bytes(&self) -> usize {
+        usize::try_from(self.limits.get().memory_bytes).unwrap_or(usize::MAX)
     }
 
     /// Begins to compile or run a script.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use mlua::{HookTriggers, Lua, VmState};
 
-use super::{Budget, MEMORY_BYTES_MAX};
+use super::Budget;
 
 /// The instructions between two calls of the hook.
 const LONG_STEP: u32 = 200;
@@ -39,12 +39,13 @@ pub(super) struct Hook {
 impl Hook {
     /// Sets the hook of a new Lua state. Coroutines inherit it.
     pub(super) fn install(lua: &Lua, budget: Rc<Budget>) -> mlua::Result<Rc<Hook>> {
+        let collect_at = budget.lua_bytes_max() / 2;
         let hook = Rc::new(Hook {
             budget,
             step: Cell::new(0),
             short_steps_left: Cell::new(0),
             used: Cell::new(lua.used_memory()),
-            collect_at: Cell::new(MEMORY_BYTES_MAX / 2),
+            collect_at: Cell::new(collect_at),
         });
         hook.set_step(lua, LONG_STEP).map(|()| hook)
     }
@@ -83,7 +84,7 @@ impl Hook {
 
     /// Collects all garbage once half of the free memory is used. Lua 5.1 does not collect when an allocation fails.
     fn collect_if_due(&self, lua: &Lua) -> mlua::Result<()> {
-        let halfway = || lua.used_memory().midpoint(MEMORY_BYTES_MAX);
+        let halfway = || lua.used_memory().midpoint(self.budget.lua_bytes_max());
         if lua.used_memory() < self.collect_at.get() {
             self.collect_at.set(self.collect_at.get().min(halfway()));
             return Ok(());

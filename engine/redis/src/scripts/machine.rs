@@ -10,8 +10,8 @@ use super::json::Settings;
 use super::registration::{self, Registered};
 use super::words::Words;
 use super::{
-    Budget, Host, MEMORY_BYTES_MAX, NO_MEMORY, Run, Shared, Stopped, bits, budget_of, constants, first_line,
-    helpers, json, msgpack, packing, random_numbers, strings, values,
+    Budget, Host, NO_MEMORY, Run, Shared, bits, budget_of, constants, first_line, helpers, json, msgpack,
+    packing, random_numbers, strings, values,
 };
 
 /// The units of work of a command, beside its bytes and its keys.
@@ -103,7 +103,7 @@ impl Machine {
         let register = registration::function(&lua, &shared)?;
         let (globals, run, load, compile): (Table, _, _, _) = sandbox.call((given, libraries, register))?;
         lua.set_globals(globals)?;
-        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+        lua.set_memory_limit(budget.lua_bytes_max())?;
         let (budget, kept_bytes) = (Rc::clone(budget), lua.used_memory());
         Ok(Machine { lua, role, shared, budget, run, load, compile, is_spoiled: false, kept_bytes })
     }
@@ -118,7 +118,7 @@ impl Machine {
                 (Value::Function(function), _) => self.lua.create_registry_value(function),
                 (_, problem) => Err(mlua::Error::runtime(problem.to_string()?)),
             });
-        self.is_spoiled |= compiled.is_err() && self.lua.used_memory() > MEMORY_BYTES_MAX / 4;
+        self.is_spoiled |= compiled.is_err() && self.lua.used_memory() > self.budget.lua_bytes_max() / 4;
         compiled
     }
 
@@ -186,7 +186,7 @@ impl Machine {
                 let (chunk, name) = (self.role.chunk(), String::from_utf8_lossy(name));
                 let (words, line) = values::raised(&raised, chunk);
                 if words.ends_with(NO_MEMORY) {
-                    self.budget.stop(Stopped::Memory);
+                    self.budget.stop_for_memory();
                 }
                 values::error(&format!("{words} script: {name}, on {chunk}:{line}."))
             }
@@ -221,7 +221,7 @@ impl Machine {
             Ok((true, value)) => Ok(value),
             Ok((false, raised)) => {
                 // Lua 5.1 collects no garbage when an allocation fails.
-                self.is_spoiled = self.lua.used_memory() > MEMORY_BYTES_MAX / 2;
+                self.is_spoiled = self.lua.used_memory() > self.budget.lua_bytes_max() / 2;
                 Err(raised)
             }
             Err(error) => {
@@ -251,7 +251,7 @@ impl Machine {
         let has_failed = reply.first() == Some(&b'-');
         // The command has had its effect, so the script must not go on without its reply.
         let value = values::read(lua, budget, reply, shared.speaks_resp3.get())
-            .inspect_err(|_| budget.stop(Stopped::Memory))?;
+            .inspect_err(|_| budget.stop_for_memory())?;
         if let Value::Table(table) = &value
             && has_failed
             && raises

@@ -38,9 +38,6 @@ pub(crate) use stored::Origin;
 pub use stored::StoredScripts;
 pub use texts::ScriptTexts;
 
-/// Lua's memory for all scripts of a group, and again for all of its functions.
-const MEMORY_BYTES_MAX: usize = 128 << 20;
-
 /// What Lua says when an allocation fails.
 const NO_MEMORY: &str = "not enough memory";
 

@@ -6,10 +6,7 @@ use mlua::{Function, Lua, MultiValue, Table, Value};
 
 use super::numbers::truncated;
 use super::patterns::{Capture, Matcher};
-use super::{
-    Budget, Failed, IntoValue, MEMORY_BYTES_MAX, NO_MEMORY, Results, budget_of, fallible, is_no, number_at,
-    text_at,
-};
+use super::{Budget, Failed, IntoValue, NO_MEMORY, Results, budget_of, fallible, is_no, number_at, text_at};
 
 /// The functions, which the sandbox puts into `string`.
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
@@ -100,23 +97,27 @@ fn next_match(lua: &Lua, budget: &Budget, args: &[Value]) -> Result<Results, Fai
 }
 
 /// The text that `string.gsub` makes. Those of nested calls share a bound, because they lie outside of Lua's memory.
-struct Output<'b>(Vec<u8>, &'b Budget);
+struct Output<'b> {
+    text: Vec<u8>,
+    budget: &'b Budget,
+    bytes_max: usize,
+}
 
 impl Output<'_> {
     fn add(&mut self, bytes: &[u8]) -> Result<(), Failed> {
-        let outside_bytes = self.1.outside_bytes.get() + bytes.len();
-        if outside_bytes > MEMORY_BYTES_MAX {
+        let outside_bytes = self.budget.outside_bytes.get() + bytes.len();
+        if outside_bytes > self.bytes_max {
             return Err(NO_MEMORY.into());
         }
-        self.1.outside_bytes.set(outside_bytes);
-        self.0.extend_from_slice(bytes);
-        Ok(self.1.spend_on(bytes.len())?)
+        self.budget.outside_bytes.set(outside_bytes);
+        self.text.extend_from_slice(bytes);
+        Ok(self.budget.spend_on(bytes.len())?)
     }
 }
 
 impl Drop for Output<'_> {
     fn drop(&mut self) {
-        self.1.outside_bytes.set(self.1.outside_bytes.get() - self.0.len());
+        self.budget.outside_bytes.set(self.budget.outside_bytes.get() - self.text.len());
     }
 }
 
@@ -130,7 +131,8 @@ fn substitute(lua: &Lua, budget: &Budget, args: &[Value]) -> Result<Results, Fai
     let mut matcher = Matcher::new(&text, &pattern, budget);
     let last = if matcher.take_anchor() { 0 } else { text.len() };
     let most = count_of(integer_or(args, 3, i64::MAX)?);
-    let (mut out, mut count, mut copied, mut next) = (Output(Vec::new(), budget), 0_usize, 0, 0);
+    let mut out = Output { text: Vec::new(), budget, bytes_max: budget.outside_bytes_max(lua) };
+    let (mut count, mut copied, mut next) = (0_usize, 0, 0);
     while count < most
         && let Some(found) = matcher.find(next..last + 1)?
     {
@@ -142,7 +144,7 @@ fn substitute(lua: &Lua, budget: &Budget, args: &[Value]) -> Result<Results, Fai
         (count, copied, next) = (count + 1, found.end, found.end + usize::from(found.is_empty()));
     }
     out.add(&text[copied..])?;
-    Ok(vec![Value::String(lua.create_string(&out.0)?), count.into_value()].into())
+    Ok(vec![Value::String(lua.create_string(&out.text)?), count.into_value()].into())
 }
 
 /// Writes a replacement in which `%0` to `%9` stand for the match and its captures.
@@ -190,7 +192,11 @@ fn ask(
 /// `string.rep`.
 fn repeat(lua: &Lua, budget: &Budget, args: &[Value]) -> Result<Results, Failed> {
     let (text, count) = (text_at(args, 0)?, count_of(truncated(number_at(args, 1)?)));
-    let bytes = text.len().checked_mul(count).filter(|bytes| *bytes <= MEMORY_BYTES_MAX).ok_or(NO_MEMORY)?;
+    let bytes = text
+        .len()
+        .checked_mul(count)
+        .filter(|bytes| *bytes <= budget.outside_bytes_max(lua))
+        .ok_or(NO_MEMORY)?;
     budget.spend_on(bytes)?;
     Ok(Value::String(lua.create_string(if bytes == 0 { Vec::new() } else { text.repeat(count) })?).into())
 }

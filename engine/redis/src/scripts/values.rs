@@ -4,7 +4,7 @@ use mlua::{Lua, Table, Value};
 use net::resp::{Proto, reply};
 
 use super::numbers::{general, truncated};
-use super::{Budget, Stopped, as_float, budget_of, first_line};
+use super::{Budget, as_float, budget_of, first_line};
 use crate::proto::{LongReply, is_plain, split, to_proto};
 
 /// Tables that are nested deeper are not answered.
@@ -58,6 +58,9 @@ pub(super) fn read(lua: &Lua, budget: &Budget, reply: &mut Vec<u8>, is_resp3: bo
     let proto = if is_resp3 { Proto::Resp3 } else { Proto::Resp2 };
     let mut spoken = Vec::new();
     if reply.len() > SLICE_BYTES {
+        if reply.len() > budget.outside_bytes_max(lua) {
+            return Err(mlua::Error::MemoryError(super::NO_MEMORY.to_owned()));
+        }
         spoken.reserve(reply.len());
         let mut long = LongReply::new(std::mem::take(reply), proto);
         while !long.append_slice(&mut spoken, SLICE_BYTES) {
@@ -126,7 +129,7 @@ pub(super) fn write(lua: &Lua, value: &Value, is_resp3: bool) -> Vec<u8> {
         _ if out.len() > limits.reply_bytes => error(&limits.too_long()),
         Ok(()) => out,
         Err(_) => {
-            budget_of(lua).stop(Stopped::Memory);
+            budget_of(lua).stop_for_memory();
             error("ERR the script returns something that Lua has no memory for")
         }
     }

@@ -100,6 +100,23 @@ fn a_script_that_lua_has_no_memory_for_changes_nothing() {
 }
 
 #[test]
+fn a_script_takes_no_more_memory_than_its_node_allows_a_request() {
+    let mut cluster = FakeCluster::new(1, Redirect::Proxy);
+    tune(&mut cluster, 3, 50 * MIB, 64 * MIB);
+    fill_36_mib(&mut cluster);
+    for script in [
+        "return #redis.call('lpop', 'q', 36)",
+        "return #('x'):rep(33 * 2^20)",
+        "return #('x'):rep(2^20):gsub('^.*$', ('%0'):rep(33))",
+        "local all = {} for at = 1, 70 do all[at] = string.char(at):rep(2^20) end",
+    ] {
+        let reply = String::from_utf8(cluster.run(&[b"EVAL", script.as_bytes(), b"0"])).unwrap();
+        assert!(reply.ends_with("Lua has 64 MiB; nothing was changed\r\n"), "{script}: {}", start(&reply));
+    }
+    assert_eq!(last(&mut cluster, "EVAL return#redis.call('lpop','q',20) 0;LLEN q"), ":16\r\n");
+}
+
+#[test]
 fn a_value_that_a_script_has_written_counts_as_work_like_any_other() {
     let mut cluster = cluster(3, 32 * MIB);
     let script = "redis.call('setbit', 'b', 2^23, 1) for _ = 1, 20 do redis.call('bitcount', 'b') end";
