@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ringraft::cli::certificates::Certificates;
 use ringraft_tests::client::{Client, Value};
-use ringraft_tests::process::{Cluster, Options, Process, Redis, Spec, data_dir};
+use ringraft_tests::process::{Cluster, Options, Process, Redis, Spec, data_dir, free_ports};
 use ringraft_tests::{needs, poll};
 
 use super::backups::{refused, run, start, succeeded};
@@ -233,14 +234,17 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
 fn follow(cluster: &Cluster, url: &str, dir: &Path) -> Process {
     let targets: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
     let args = ["import", "--from", url, "--target", &targets.join(",")].map(Into::into).into();
-    let log = dir.join("import.log");
-    let import = Process::start(Spec {
+    await_following(Spec {
         name: "import".into(),
         program: cluster.binary().into(),
         args,
-        log: log.clone(),
+        log: dir.join("import.log"),
     })
-    .expect("it starts");
+}
+
+fn await_following(spec: Spec) -> Process {
+    let log = spec.log.clone();
+    let import = Process::start(spec).expect("it starts");
     let follows = || std::fs::read_to_string(&log).is_ok_and(|said| said.contains(", lag "));
     assert!(poll::until(Instant::now() + PATIENCE, follows), "{}", import.explain("does not follow"));
     import
@@ -287,6 +291,35 @@ fn a_server_is_followed_through_a_broken_link_and_a_killed_node() {
     // Redis does not replicate these.
     let ignored = ["seen-time", "entries-read", "lag"];
     assert_same(&contents(cluster.address(2), &ignored), &contents(redis.address(), &ignored));
+}
+
+#[test]
+fn a_server_under_tls_is_shown_a_certificate_and_checked_by_the_systems_authorities() {
+    let Some(program) = needs::program("redis-server") else { return };
+    let dir = data_dir().expect("a directory");
+    let tls = Certificates::make(dir.path()).expect("room for three files");
+    let [ca, cert, key] = [&tls.ca, &tls.cert, &tls.key].map(|path| path.to_str().expect("text"));
+    let port = free_ports(1).to_string();
+    let args =
+        ["--tls-port", &port, "--tls-ca-cert-file", ca, "--tls-cert-file", cert, "--tls-key-file", key];
+    let redis = Redis::start_in(&program, dir.path(), &args).expect("it knows TLS");
+    lines(&mut connect(redis.address()), "CONFIG SET repl-diskless-sync no; SET a 1");
+    let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
+    let (url, target) = (format!("rediss://127.0.0.1:{port}"), cluster.address(1).to_string());
+    let import = ["import", "--from", &url, "--target", &target];
+    let own = ["--from-tls-cert", cert, "--from-tls-key", key];
+    refused(&run(&[&import[..], &["--from-tls-ca", ca]].concat()), 3, &["--from-tls-cert"]);
+    refused(&run(&[&import[..], &own].concat()), 3, &["--from-tls-ca"]);
+
+    let args = import.iter().chain(&own).map(Into::into).collect();
+    let spec = Spec {
+        name: "import".into(),
+        program: cluster.binary().into(),
+        args,
+        log: dir.path().join("import.log"),
+    };
+    let _import = await_following(spec.behind(&["env", &format!("SSL_CERT_FILE={ca}")]));
+    assert_eq!(lines(&mut connect(cluster.address(1)), "GET a"), Value::Bulk(b"1".to_vec()));
 }
 
 #[test]

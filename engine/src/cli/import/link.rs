@@ -13,7 +13,7 @@ use super::{DEFAULT_AUTHORITIES, ImportArgs};
 use crate::cli::access::Stream;
 use crate::cli::{Failure, resp};
 use crate::options::read_text;
-use crate::tls::tool_config;
+use crate::tls::{system_authorities, tool_config};
 
 /// For connecting, and for a reply.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,10 +48,9 @@ impl Server {
             let name = ServerName::try_from(args.from_tls_name.as_ref().unwrap_or(&url.host).clone());
             let name =
                 name.map_err(|_| Failure::usage("--from-tls-name: give a host name or an IP address"))?;
-            tls = Some((
-                tool_config("--from-tls", &args.from_tls_ca, cert, key).map_err(Failure::usage)?,
-                name,
-            ));
+            let ca =
+                system_authorities().filter(|_| !has_authority).unwrap_or_else(|| args.from_tls_ca.clone());
+            tls = Some((tool_config("--from-tls", &ca, cert, key).map_err(Failure::usage)?, name));
         } else if cert.or(key).is_some() || args.from_tls_name.is_some() || has_authority && !has_scheme {
             return Err(Failure::usage("the flags --from-tls-... need TLS: write rediss:// in --from"));
         } else if has_authority {

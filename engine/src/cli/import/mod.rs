@@ -24,6 +24,7 @@ use files::Pass;
 use link::Server;
 use source::Source;
 
+/// The value of `--from-tls-ca` that stands for the system's authorities, wherever it keeps them.
 const DEFAULT_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Flags of `ringraft import`.
@@ -40,8 +41,8 @@ pub struct ImportArgs {
     /// A file whose first line is that server's password; unlike the URL it does not show in the list of processes
     #[arg(long, value_name = "FILE")]
     pub from_password_file: Option<PathBuf>,
-    /// The authority that has signed that server's certificate
-    #[arg(long, value_name = "FILE", default_value = DEFAULT_AUTHORITIES)]
+    /// The authority that has signed that server's certificate [default: the system's authorities]
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_AUTHORITIES, hide_default_value = true)]
     pub from_tls_ca: PathBuf,
     /// The name in that server's certificate, if that is not its host
     #[arg(long, value_name = "HOST", requires = "from")]
