@@ -90,6 +90,11 @@ impl Members {
         self.release(self.node(node)?, None).map(|release| release.boot)
     }
 
+    /// Whether a member has announced that a release of `level`, or a later one, made its data directory.
+    pub(crate) fn is_born_at(&self, node: NodeId, level: Level) -> bool {
+        self.node(node).and_then(|node| self.release(node, None)).is_some_and(|release| release.born >= level)
+    }
+
     fn said_by(&self, node: NodeId, incarnation: u64) -> Option<(String, Release)> {
         let is_of = |release: &Release| (release.node, release.incarnation) == (node, incarnation);
         (0..MEMBERS_MAX).map(place).find_map(|name| {

@@ -9,6 +9,7 @@ use super::run::live_as;
 use super::script::{GROUP, Script};
 use super::versions::{Commands, Version};
 use super::world::World;
+use crate::client::Value;
 use crate::core_sim::trace::Trace;
 
 /// How long the log of a machine takes: longer than all of what happens meanwhile.
@@ -104,6 +105,18 @@ pub fn a_level_is_raised_while_a_node_sleeps(random: Rng, trace: Trace) {
     script.claim(level == Some(Level::FIRST), &format!("one is not prepared, and the level is {level:?}"));
     script.pass(SLEEP_US);
     script.wait("the level to rise", |script| script.level(sleeper) == Some(Level(2)));
+    script.end();
+}
+
+/// Disks are so slow that a new cluster takes seconds to reach its feature level. Its first client waits for that.
+pub fn the_first_client_of_a_slow_cluster_has_all_commands(mut random: Rng, trace: Trace) {
+    let machine = random.usize(0..3);
+    let mut script = Script::begin(random, trace, 3, |profile| {
+        (profile.timing.write_us, profile.timing.sync_us, profile.links.lost_per_mille) =
+            (300_000, 300_000, 0);
+    });
+    let replies = script.pipeline(machine, &["RPUSH list first".to_owned()]);
+    script.claim(replies == [Value::Integer(1)], &format!("the first write gets {replies:?}"));
     script.end();
 }
 

@@ -10,10 +10,12 @@
 //! | `links.rs` | which links a version of the members calls for |
 //! | `reconfiguring.rs` | each leader brings its group's configuration in line with the members |
 //! | `levels.rs` | the feature level |
+//! | `level_wait.rs` | how long the clients of a new cluster wait for its level |
 //! | `reports.rs` | what shard 0 tells group 0 of this node |
 //! | `missing.rs` | log lines about nodes that are missing |
 
 mod bootstrap;
+mod level_wait;
 mod levels;
 mod links;
 mod missing;
@@ -37,6 +39,7 @@ use super::turn::Turn;
 use crate::level::Level;
 use crate::members::Members;
 use bootstrap::Bootstrap;
+use level_wait::LevelWait;
 use levels::Levels;
 use links::MemberList;
 pub(super) use links::end_membership;
@@ -45,16 +48,13 @@ use reports::Reports;
 
 /// The time between two reviews while a change is under way. Catching up takes far longer.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
-/// A new cluster reaches the feature level of its nodes within this time.
-const LEVEL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A shard's view of the members.
 pub(super) struct Membership {
     members: Option<Arc<Members>>,
     /// On shard 0: the version that the other shards were sent.
     published: Option<u64>,
-    /// When the shard started, or the cluster formed.
-    began: Time,
+    level_wait: LevelWait,
     review_at: Time,
     bootstrap: Bootstrap,
     levels: Levels,
@@ -67,7 +67,7 @@ impl Membership {
         Membership {
             members: None,
             published: None,
-            began: turn.now,
+            level_wait: LevelWait::new(turn.now),
             review_at: Time::NEVER,
             bootstrap: Bootstrap::default(),
             levels: Levels::new(turn.settings.prepared),
@@ -157,12 +157,12 @@ impl Membership {
         if groups.have_started() {
             return;
         }
-        self.began = turn.now;
         peers.set_cluster(cluster.record.cluster_id);
         turn.directory.set_cluster(cluster.record.cluster_id.0);
         MemberList::of_cluster(cluster).adopt(turn, peers, groups, &mut self.bootstrap);
         let me = (turn.node(), turn.settings.incarnation);
         let founded = cluster.record.members.iter().any(|founder| (founder.node, founder.incarnation) == me);
+        self.level_wait = LevelWait::formed(turn.now, founded);
         groups.start(turn, cluster, founded);
         groups.offer_unstarted(turn, log, peers);
     }
@@ -201,9 +201,7 @@ impl Membership {
     /// Whether the cluster is new and about to reach its feature level. Clients wait for that, since their
     /// commands may need it.
     pub(super) fn awaits_level(&self, turn: &Turn) -> bool {
-        turn.settings.boot == 1
-            && turn.now < self.began + LEVEL_WAIT_MAX
-            && turn.directory.level() < turn.settings.supports
+        self.level_wait.holds(turn)
     }
 
     /// Prepares the data directory for the data of a peer at `level`. False: that has failed.
@@ -246,6 +244,7 @@ impl Membership {
         }
         MemberList::of_members(&members, roster).adopt(turn, peers, groups, &mut self.bootstrap);
         self.levels.adopt(turn, peers, &members);
+        self.level_wait.adopt(turn, &members);
         groups.adopt_skips(turn, &members);
         (self.members, self.review_at) = (Some(members), self.review_at.min(turn.now));
         true
