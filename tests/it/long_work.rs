@@ -34,6 +34,11 @@ fn writes_wait_for_a_slow_flush() {
 }
 
 #[test]
+fn a_flush_that_hangs_holds_no_write_for_ever() {
+    simulated(long_work::a_flush_that_hangs_holds_no_write_for_ever);
+}
+
+#[test]
 fn a_script_that_is_cut_short_changes_nothing() {
     simulated(long_work::a_script_that_is_cut_short_changes_nothing);
 }

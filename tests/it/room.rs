@@ -30,16 +30,17 @@ struct Small {
     _dir: TempDir,
 }
 
-fn on_small_disks(nodes: u16) -> Option<Small> {
+fn on_small_disks(nodes: u16, shards: u16) -> Option<Small> {
     if !available() {
         return None;
     }
     let dir = data_dir().unwrap();
     let args = ["--segment-bytes", "2097152"].map(String::from).to_vec();
     let options =
-        Options { nodes, groups: Some(4), args, dir: Some(dir.path().into()), ..Options::default() };
+        Options { nodes, shards, groups: Some(4), args, dir: Some(dir.path().into()), ..Options::default() };
     let mut cluster = Cluster::prepare(&options).unwrap();
-    let disks = cluster.ids().map(|id| Disk::start(&cluster.data(id), DISK_BYTES).unwrap()).collect();
+    let bytes = DISK_BYTES * u64::from(shards);
+    let disks = cluster.ids().map(|id| Disk::start(&cluster.data(id), bytes).unwrap()).collect();
     cluster.start_all().unwrap();
     cluster.wait_leaders(PATIENCE).unwrap();
     Some(Small { cluster, _disks: disks, _dir: dir })
@@ -104,8 +105,8 @@ fn last_reply(cluster: &Cluster, lines: &[&str]) -> Value {
     reply.unwrap_or_else(|| panic!("no reply to {lines:?}\n{}", cluster.log(1)))
 }
 
-fn full_disks_are_emptied(nodes: u16) {
-    let Some(Small { cluster, .. }) = &mut on_small_disks(nodes) else { return };
+fn full_disks_are_emptied(nodes: u16, shards: u16) {
+    let Some(Small { cluster, .. }) = &mut on_small_disks(nodes, shards) else { return };
     last_reply(cluster, &["RPUSH list a b c"]);
     let end = fill(cluster, 0);
     assert!((end * VALUE_BYTES) as u64 > DISK_BYTES / 4, "the reserve leaves room for {end} keys");
@@ -135,17 +136,22 @@ fn full_disks_are_emptied(nodes: u16) {
 
 #[test]
 fn a_full_disk_is_emptied_by_commands_that_delete() {
-    full_disks_are_emptied(1);
+    full_disks_are_emptied(1, 1);
 }
 
 #[test]
 fn three_full_disks_are_emptied_by_commands_that_delete() {
-    full_disks_are_emptied(3);
+    full_disks_are_emptied(3, 1);
+}
+
+#[test]
+fn a_full_disk_of_two_shards_is_emptied_by_commands_that_delete() {
+    full_disks_are_emptied(1, 2);
 }
 
 #[test]
 fn a_disk_that_another_program_has_filled_is_emptied_too() {
-    let Some(Small { cluster, .. }) = &mut on_small_disks(1) else { return };
+    let Some(Small { cluster, .. }) = &mut on_small_disks(1, 1) else { return };
     set(cluster, 0..900);
     save(cluster);
     let mut ballast = std::fs::File::create(cluster.data(1).join("ballast")).unwrap();

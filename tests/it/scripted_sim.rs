@@ -7,7 +7,7 @@ use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::needs::size;
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
-use ringraft_tests::node_sim::{clock_scripts, limit_scripts, redis_scripts, scripts};
+use ringraft_tests::node_sim::{clock_scripts, limit_scripts, redis_scripts, scripts, storage_scripts};
 
 /// Plays a script on some seeds; `RINGRAFT_SCRIPT_SEEDS` sets their number.
 fn on_many_seeds(play: impl Fn(Rng, Trace)) {
@@ -244,6 +244,11 @@ fn a_level_is_raised_while_a_node_sleeps() {
 }
 
 #[test]
+fn the_first_client_of_a_slow_cluster_has_all_commands() {
+    on_many_seeds(scripts::the_first_client_of_a_slow_cluster_has_all_commands);
+}
+
+#[test]
 fn users_hold_on_all_nodes() {
     on_many_seeds(redis_scripts::users_hold_on_all_nodes);
 }
@@ -276,4 +281,34 @@ fn long_reads_keep_their_places_in_a_pipeline() {
 #[test]
 fn time_runs_on_when_all_clocks_step() {
     on_many_seeds(clock_scripts::time_runs_on_when_all_clocks_step);
+}
+
+#[test]
+fn keys_outgrow_their_memory() {
+    on_many_seeds(storage_scripts::keys_outgrow_their_memory);
+}
+
+#[test]
+fn a_block_cannot_be_read() {
+    on_many_seeds(storage_scripts::a_block_cannot_be_read);
+}
+
+#[test]
+fn a_block_rots() {
+    on_many_seeds(storage_scripts::a_block_rots);
+}
+
+#[test]
+fn saves_overtake_the_log() {
+    on_many_seeds(storage_scripts::saves_overtake_the_log);
+}
+
+#[test]
+fn a_segment_cannot_be_made() {
+    on_many_seeds(storage_scripts::a_segment_cannot_be_made);
+}
+
+#[test]
+fn entries_are_replaced_while_their_writers_wait() {
+    on_many_seeds(storage_scripts::entries_are_replaced_while_their_writers_wait);
 }

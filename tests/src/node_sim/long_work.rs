@@ -53,13 +53,19 @@ pub fn long_work_keeps_the_leader(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// Writes that wait for a slow flush of the leader's full memtables get their answers, at the leader and at a follower.
-pub fn writes_wait_for_a_slow_flush(mut random: Rng, trace: Trace) {
+/// Three nodes whose memtables are full after a few writes.
+fn three_with_small_memtables(random: &mut Rng, trace: Trace) -> Script {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.snapshot_after_bytes, profile.unsaved_bytes_max) = (8 << 10, 16 << 10);
         profile.links.lost_per_mille = 0;
     });
     script.pass(8_000_000); // the group has gone to its preferred leader
+    script
+}
+
+/// Writes that wait for a slow flush of the leader's full memtables get their answers, at the leader and at a follower.
+pub fn writes_wait_for_a_slow_flush(mut random: Rng, trace: Trace) {
+    let mut script = three_with_small_memtables(&mut random, trace);
     for through in 0..2 {
         script.put(0, "k", "v");
         let leader = script.leader().expect("the group has just taken a request");
@@ -71,6 +77,41 @@ pub fn writes_wait_for_a_slow_flush(mut random: Rng, trace: Trace) {
             script.claim(replies == [Value::Simple("OK".into())], &format!("a write gets {replies:?}"));
         }
         script.claim(script.now_us() > until_us, "the writes are meant to wait for the flush");
+    }
+    script.end();
+}
+
+/// A write that waits for a flush that hangs is applied once. It gets `TIMEOUT` after a minute, or when its leader is lost.
+pub fn a_flush_that_hangs_holds_no_write_for_ever(mut random: Rng, trace: Trace) {
+    const HANG_US: u64 = 80_000_000;
+    let mut script = three_with_small_memtables(&mut random, trace);
+    for (key, loses_leader) in [("waits", false), ("loses", true)] {
+        script.put(0, "k", "v");
+        let leader = script.leader().expect("the group has just taken a request");
+        let (follower, began_us) = ((leader + 1) % 3, script.now_us());
+        script.disk(leader).freeze_others_until(began_us + HANG_US);
+        let mut sent = 0;
+        let waits = |script: &mut Script| {
+            sent += 1;
+            script.send(follower, &[format!("APPEND {key} {}", "v".repeat(8000))]);
+            script.pass(LONG_US / 8);
+            !script.has_reply()
+        };
+        script.wait("a write to wait", waits);
+        if loses_leader {
+            script.cut(&[leader]);
+        }
+        while !script.has_reply() && script.now_us() < began_us + HANG_US {
+            script.pass(100_000);
+        }
+        let (took_us, replies) = (script.now_us() - began_us, script.replies(1));
+        let in_time = if loses_leader { 0..30_000_000 } else { 60_000_000..HANG_US };
+        let has_timed_out = replies.first().and_then(Value::error_code) == Some("TIMEOUT");
+        script.claim(has_timed_out && in_time.contains(&took_us), &format!("{replies:?} after {took_us} us"));
+        script.heal();
+        script.pass(HANG_US.saturating_sub(took_us));
+        let length = script.pipeline(follower, &[format!("STRLEN {key}")]);
+        script.claim(length == [Value::Integer(8000 * sent)], &format!("{sent} writes leave {length:?}"));
     }
     script.end();
 }

@@ -36,6 +36,7 @@ pub mod run;
 pub mod script;
 pub mod scripts;
 mod sockets;
+pub mod storage_scripts;
 mod told;
 mod transactions;
 mod typed;

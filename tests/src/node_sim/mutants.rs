@@ -6,7 +6,7 @@
 //! does harm: `save.ahead_of_log`). A backup that trusts a replaced leader is too rare for random runs;
 //! `cli/backup/leaders.rs` has tests for it.
 
-use super::{clock_scripts, full_disks, limit_scripts, long_work, redis_scripts, scripts};
+use super::{clock_scripts, full_disks, limit_scripts, long_work, redis_scripts, scripts, storage_scripts};
 use crate::core_sim::trace::Trace;
 
 /// One bug: its name where it bites, and what it does.
@@ -101,6 +101,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "level.raised_unprepared",
         "the cluster's feature level rises before all data directories refuse older releases",
     ),
+    ("level.not_awaited", "the first clients of a slow cluster are served before it has its feature level"),
     ("request.write_repeated", "a write whose outcome is unknown is asked again"),
     ("request.keeps_its_place", "an answered request stays in the list of those that wait for answers"),
     ("request.return_forgotten", "a way to a leader never becomes free again"),
@@ -120,6 +121,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
 pub const PLAYED: &[(&str, Play)] = &[
     ("save.replaced_machine_serves", scripts::install_before_a_save_is_recorded),
     ("level.raised_unprepared", scripts::a_level_is_raised_while_a_node_sleeps),
+    ("level.not_awaited", scripts::the_first_client_of_a_slow_cluster_has_all_commands),
     ("stop.leaves_unanswered", scripts::planned_stops_under_load),
     ("skip.promise_forgotten", scripts::an_entry_is_stepped_over),
     ("read.behind_later_writes", scripts::leaders_step_down_amid_pipelines),
@@ -138,6 +140,12 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("room.no_reserve", full_disks::full_disks_are_emptied),
     ("time.stands_still", clock_scripts::time_runs_on_when_all_clocks_step),
     ("time.jumps_with_clocks", clock_scripts::time_runs_on_when_all_clocks_step),
+    ("store.evicted_rows_are_lost", storage_scripts::keys_outgrow_their_memory),
+    ("blocks.unreadable_is_empty", storage_scripts::a_block_cannot_be_read),
+    ("snapshot.block_unverified", storage_scripts::a_block_rots),
+    ("save.ahead_of_log", storage_scripts::saves_overtake_the_log),
+    ("log.full_for_ever", storage_scripts::a_segment_cannot_be_made),
+    ("write.wrong_entry_answers", storage_scripts::entries_are_replaced_while_their_writers_wait),
     ("address.first_only", scripts::snapshot_for_a_node_that_moved),
 ];
 
@@ -148,8 +156,8 @@ pub type Play = fn(fastrand::Rng, Trace);
 /// timing has made one useless, its bug is looked for from seed 0 on, and the seed that catches it then belongs here.
 /// A bug with the seed of a typed life is looked for among those.
 pub const MET_BY: &[(&str, u64)] = &[
-    ("types.old_score_stays", 1_000_000_000),
-    ("no_op.before_all_is_applied", 1_000_000_001),
+    ("types.old_score_stays", 1_000_000_006),
+    ("no_op.before_all_is_applied", 1_000_000_021),
     ("log.failed_write_ignored", 74),
     ("log.bodies_unverified", 429),
     ("log.seam_ignored", 237),
@@ -158,18 +166,10 @@ pub const MET_BY: &[(&str, u64)] = &[
     ("log.damage_taken_for_torn", 43),
     ("log.segment_reused_early", 37),
     ("log.header_not_read_back", 152),
-    ("log.full_for_ever", 1149),
-    ("save.ahead_of_log", 12),
     ("save.merge_forgets_deletes", 92),
     ("store.fill_ends_at_a_gap", 12),
-    ("blocks.unreadable_is_empty", 732),
-    ("store.evicted_rows_are_lost", 58),
-    ("start.refused_is_lost", 22),
-    ("apply.unknown_is_skipped", 24),
-    ("address.first_only", 22),
-    ("clock.believes_itself", 364),
+    ("apply.unknown_is_skipped", 25),
     ("decide.before_all_is_applied", 16),
-    ("snapshot.block_unverified", 43),
     ("write.vote_forgotten", 37),
     ("watch.begins_anew", 26),
 ];

@@ -61,7 +61,7 @@ impl Script {
     }
 
     /// Lets time pass until `is_so`.
-    pub fn wait(&mut self, what: &str, is_so: impl Fn(&mut Script) -> bool) {
+    pub fn wait(&mut self, what: &str, mut is_so: impl FnMut(&mut Script) -> bool) {
         let until_us = self.world.now_us + WAIT_US;
         while !is_so(self) {
             if self.world.now_us >= until_us {
@@ -127,6 +127,11 @@ impl Script {
     pub fn send(&mut self, machine: usize, lines: &[String]) {
         self.world.caller_calls(super::machine::client_address(machine, 0));
         self.world.caller_asks(format!("{}\r\n", lines.join("\r\n")).into_bytes());
+    }
+
+    /// Whether that connection has had a reply.
+    pub fn has_reply(&self) -> bool {
+        !self.world.caller.replies.is_empty()
     }
 
     /// Waits for `count` replies on that connection, and closes it.
@@ -308,6 +313,13 @@ impl Script {
         &self.world.machines[machine].disks[0]
     }
 
+    /// The same for a script that damages it: the node may end and lose data from now on.
+    pub fn damaged_disk(&mut self, machine: usize) -> crate::disk::SimDisk {
+        let here = &mut self.world.machines[machine];
+        (here.is_damaged, here.was_damaged, here.damaged_at_us) = (true, true, self.world.now_us);
+        here.disks[0].clone()
+    }
+
     /// Has a machine save what it has applied, if it has not yet.
     pub fn save(&mut self, machine: usize) {
         self.world.save_all(machine);
@@ -365,6 +377,11 @@ impl Script {
         self.world.kill(machine);
         self.world.plan(1_000, Happening::Start { machine });
         self.wait(&format!("machine {machine} to be up"), |script| script.world.machines[machine].listens());
+    }
+
+    /// A machine loses its power. It stays down until it is restarted, or the script ends.
+    pub fn cut_power(&mut self, machine: usize) {
+        self.world.cut_power(machine);
     }
 
     /// Has a machine's node go on with the newest release.

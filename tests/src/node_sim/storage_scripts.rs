@@ -1,0 +1,131 @@
+//! Scripts about checkpoints, sorted files and segments that random lives meet once in hundreds.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use fastrand::Rng;
+
+use super::profile::Profile;
+use super::script::Script;
+use crate::client::Value;
+use crate::core_sim::trace::Trace;
+use crate::disk::{Fault, SimDisk};
+
+const KEYS: usize = 60;
+
+/// Three nodes whose group has gone to its preferred leader, and that leader.
+fn three(random: Rng, trace: Trace, change: impl FnOnce(&mut Profile)) -> (Script, usize) {
+    let mut script = Script::begin(random, trace, 3, |profile| {
+        profile.links.lost_per_mille = 0;
+        change(profile);
+    });
+    script.pass(8_000_000);
+    let leader = script.leader().expect("the group has had time to elect one");
+    (script, leader)
+}
+
+fn value() -> String {
+    "x".repeat(2000)
+}
+
+/// Writes keys through a machine, and has it save them.
+fn put_and_save(script: &mut Script, machine: usize, keys: std::ops::Range<usize>) {
+    let sets: Vec<String> = keys.map(|key| format!("SET k{key} {}", value())).collect();
+    let replies = script.pipeline(machine, &sets);
+    script
+        .claim(replies.iter().all(|reply| reply.error_code().is_none()), &format!("writes get {replies:?}"));
+    script.save(machine);
+    script.pass(200_000);
+}
+
+/// Reads all keys through a machine. A read may fail, but not answer anything else.
+fn claim_keys(script: &mut Script, machine: usize) {
+    let gets: Vec<String> = (0..KEYS).map(|key| format!("GET k{key}")).collect();
+    let is_right = |reply: &Value| reply.error_code().is_some() || *reply == Value::Bulk(value().into());
+    let wrong = script.pipeline(machine, &gets).iter().position(|reply| !is_right(reply));
+    script.claim(wrong.is_none(), &format!("key {wrong:?} has another value"));
+}
+
+/// The keys outgrow their memory, and are read from the files from then on.
+pub fn keys_outgrow_their_memory(random: Rng, trace: Trace) {
+    let (mut script, leader) = three(random, trace, |profile| profile.state_bytes_max = 100_000);
+    (0..KEYS).step_by(10).for_each(|from| put_and_save(&mut script, leader, from..from + 10));
+    claim_keys(&mut script, leader);
+    script.end();
+}
+
+/// A bit of a value in the leader's file flips.
+pub fn a_block_rots(random: Rng, trace: Trace) {
+    a_block_goes_bad(random, trace, |disk, path, at| disk.flip_bit(path, at, 0));
+}
+
+/// The disk refuses to read a block of the leader's file.
+pub fn a_block_cannot_be_read(random: Rng, trace: Trace) {
+    a_block_goes_bad(random, trace, SimDisk::refuse_block);
+}
+
+/// The leader starts again with a spoiled block. No client gets a wrong value, and the node heals.
+fn a_block_goes_bad(random: Rng, trace: Trace, spoil: fn(&SimDisk, &Path, u64)) {
+    let (mut script, leader) = three(random, trace, |profile| {
+        (profile.state_bytes_max, profile.mapped_bytes_max, profile.checked_at_start_bytes) = (0, 0, 0);
+    });
+    put_and_save(&mut script, leader, 0..KEYS);
+    script.cut_power(leader);
+    let disk = script.damaged_disk(leader);
+    let files = disk.paths().into_iter().filter(|path| path.extension().is_some_and(|end| end == "run"));
+    let files = files.filter_map(|path| Some((disk.bytes(&path)?, path)));
+    let (bytes, path) = files.max_by_key(|(bytes, _)| bytes.len()).expect("the keys were saved");
+    let middle = bytes.len() / 2;
+    let at = middle + bytes[middle..].windows(4).position(|four| four == b"xxxx").expect("a value");
+    spoil(&disk, &path, at as u64);
+    script.restart(leader);
+    script.pass(8_000_000);
+    claim_keys(&mut script, leader);
+    script.end();
+}
+
+/// A follower whose log is slow applies what the others have committed, is asked to save, and loses its power.
+pub fn saves_overtake_the_log(mut random: Rng, trace: Trace) {
+    let saves = random.usize(1..5);
+    let (mut script, leader) = three(random, trace, |_| {});
+    let follower = (leader + 1) % 3;
+    put_and_save(&mut script, follower, 0..KEYS);
+    script.slow_log(follower, 900_000);
+    for _ in 0..saves {
+        put_and_save(&mut script, leader, 0..KEYS);
+        script.save(follower);
+    }
+    script.cut_power(follower);
+    script.end();
+}
+
+/// One new segment cannot be made, and a checkpoint frees old ones before the next try. The log is not full then.
+pub fn a_segment_cannot_be_made(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 1, |_| {});
+    script.put(0, "k", "v");
+    for _ in 0..6 {
+        script.disk(0).fail_next(Fault::Create, ErrorKind::StorageFull);
+        for _ in 0..4 {
+            script.pipeline(0, &vec![format!("SET k {}", value()); KEYS]);
+        }
+        script.save(0);
+        script.pass(2_000_000);
+        script.put(0, "k", "v");
+    }
+    script.end();
+}
+
+/// A leader is cut off with writes in its log, and hears of the entries that replace them before their deadline.
+pub fn entries_are_replaced_while_their_writers_wait(random: Rng, trace: Trace) {
+    let (mut script, leader) = three(random, trace, |_| {});
+    let other = (leader + 1) % 3;
+    script.cut(&[leader]);
+    script.pass(600_000);
+    script.send(leader, &vec!["INCR n".to_owned(); 3]);
+    script.put(other, "k", "v");
+    script.heal();
+    let replies = script.replies(3);
+    let is_own = |reply: &Value| reply.error_code().is_some() || matches!(reply, Value::Integer(_));
+    script.claim(replies.iter().all(is_own), &format!("INCR is answered with {replies:?}"));
+    script.end();
+}
