@@ -256,6 +256,12 @@ pub trait StateMachine: 'static {
         false
     }
 
+    /// Whether the machine may be frozen although [`thaw`](Self::thaw) has work left that cannot wait otherwise.
+    #[doc(hidden)]
+    fn thaw_can_pause(&self) -> bool {
+        false
+    }
+
     /// Takes back one saved entry. Called on a fresh machine with every entry of one save, in the order saved. Where
     /// images are [changes](Frozen::changes), those of several saves follow each other, from the oldest on: a later
     /// entry takes the place of an earlier one with its key. After an error the machine is thrown away.

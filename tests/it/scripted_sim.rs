@@ -312,3 +312,8 @@ fn a_segment_cannot_be_made() {
 fn entries_are_replaced_while_their_writers_wait() {
     on_many_seeds(storage_scripts::entries_are_replaced_while_their_writers_wait);
 }
+
+#[test]
+fn deleting_takes_bounded_memory() {
+    on_many_seeds(storage_scripts::deleting_takes_bounded_memory);
+}

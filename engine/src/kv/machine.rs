@@ -379,7 +379,7 @@ impl StateMachine for Kv {
 
     /// One slice of maintenance.
     fn thaw(&mut self, budget_bytes: usize) -> Progress {
-        if self.has_dropped() {
+        if self.has_dropped() && self.store.maintenance() != Maintenance::Due {
             self.free_space();
         } else if self.store.maintenance() != Maintenance::Done {
             let _more = self.store.maintain(budget_bytes);
@@ -393,6 +393,11 @@ impl StateMachine for Kv {
 
     fn thaw_can_wait(&self) -> bool {
         !self.has_dropped() && self.store.maintenance() != Maintenance::Due
+    }
+
+    /// A checkpoint names the databases that are not freed yet.
+    fn thaw_can_pause(&self) -> bool {
+        self.store.maintenance() != Maintenance::Due
     }
 
     fn restore_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {

@@ -113,6 +113,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("task.not_told", "a leader does not tell other nodes of its long work"),
     ("screen.forgets_unapplied", "a write is screened as if the entries before it added nothing to its keys"),
     ("speculative.write_passes", "a write goes ahead of the reads before it that may be repeated"),
+    (
+        "maintenance.fills_memtable",
+        "the tombstones of a deleted value or database take memory without a bound",
+    ),
     ("room.refuses_removals", "a full disk refuses commands that delete"),
     ("room.no_reserve", "a disk takes writes until no room is left for a flush or a compaction"),
 ];
@@ -140,6 +144,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("room.no_reserve", full_disks::full_disks_are_emptied),
     ("time.stands_still", clock_scripts::time_runs_on_when_all_clocks_step),
     ("time.jumps_with_clocks", clock_scripts::time_runs_on_when_all_clocks_step),
+    ("maintenance.fills_memtable", storage_scripts::deleting_takes_bounded_memory),
     ("store.evicted_rows_are_lost", storage_scripts::keys_outgrow_their_memory),
     ("blocks.unreadable_is_empty", storage_scripts::a_block_cannot_be_read),
     ("snapshot.block_unverified", storage_scripts::a_block_rots),

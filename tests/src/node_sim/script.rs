@@ -233,6 +233,12 @@ impl Script {
         text(read_reply(&mut reply.as_slice()).expect("a machine answers in RESP")).flatten()
     }
 
+    /// The bytes in the memtable of a machine's replica, and whether it has maintenance left.
+    pub fn memtable(&mut self, machine: usize) -> Option<(u64, bool)> {
+        let replica = self.world.machines[machine].running()?.machine(0, GROUP)?;
+        Some((replica.memtable_bytes(), replica.wants_thaw()))
+    }
+
     /// Waits until the replica on a machine has `value` under a key, or nothing.
     pub fn wait_holds(&mut self, machine: usize, key: &str, value: Option<&str>) {
         self.wait(&format!("{key} = {value:?} on machine {machine}"), |script| {

@@ -54,6 +54,38 @@ pub fn keys_outgrow_their_memory(random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A large value is deleted, and a large database emptied, and no entry follows. The tombstones stay within the bound
+/// of the memtables, also on a node that starts again half way.
+pub fn deleting_takes_bounded_memory(mut random: Rng, trace: Trace) {
+    const BOUND_BYTES: u64 = 64 << 10;
+    let (mut script, leader) = three(random.fork(), trace, |profile| {
+        (profile.unsaved_bytes_max, profile.state_bytes_max) = (BOUND_BYTES, 0);
+    });
+    script.pipeline(leader, &["SELECT 1".to_owned(), "SET kept here".to_owned()]);
+    for (adding, deleting) in [("HSET h", "DEL h"), ("MSET", "FLUSHDB")] {
+        for from in (0..12_000).step_by(500) {
+            let pairs: Vec<String> = (from..from + 500).map(|number| format!("f{number} v")).collect();
+            script.pipeline(leader, &[format!("{adding} {}", pairs.join(" "))]);
+        }
+        let replies = script.pipeline(leader, &[deleting.to_owned()]);
+        script.claim(replies.iter().all(|reply| reply.error_code().is_none()), "it is deleted");
+        script.pass(random.u64(..20_000));
+        script.restart((leader + 1) % 3);
+        script.wait_has_all((leader + 1) % 3);
+        script.wait("all to be freed", |script| {
+            let looks: Vec<(u64, bool)> = (0..3).filter_map(|machine| script.memtable(machine)).collect();
+            script.claim(
+                looks.iter().all(|look| look.0 < 4 * BOUND_BYTES),
+                &format!("after {deleting}: {looks:?}"),
+            );
+            looks.len() == 3 && looks.iter().all(|(_, has_work)| !has_work)
+        });
+        let size = script.pipeline(leader, &["DBSIZE".to_owned()]);
+        script.claim(size == [Value::Integer(0)], &format!("{size:?} keys are left"));
+    }
+    script.end();
+}
+
 /// A bit of a value in the leader's file flips.
 pub fn a_block_rots(random: Rng, trace: Trace) {
     a_block_goes_bad(random, trace, |disk, path, at| disk.flip_bit(path, at, 0));

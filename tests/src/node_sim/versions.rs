@@ -92,6 +92,10 @@ macro_rules! passes_on_commands {
             self.machine.memtable_bytes()
         }
 
+        fn thaw_can_pause(&self) -> bool {
+            self.machine.thaw_can_pause()
+        }
+
         fn is_no_op(&self, command: &[u8]) -> bool {
             self.machine.is_no_op(command)
         }

@@ -11,7 +11,7 @@ use raft::{Check, Config, Entry, EntryId, EntryKind, Index, Time};
 use raftlog::{Cached, Log};
 use redis::settings::Settings;
 use runtime::{Buffer, Disk, pulse};
-use snapshot::{Attempts, Lookups, Maintenance};
+use snapshot::{Attempts, Lookups, Maintenance, Progress};
 
 use super::dataset::tuning;
 use super::reading::{PROBED_MAX, hand_over};
@@ -390,12 +390,26 @@ impl Replica {
 
     /// Counts the memtable among the unflushed bytes, and returns those. A short entry can make a large value.
     pub(super) fn measure_memtable(&mut self) -> u64 {
-        // Maintenance writes into the memtable too, but a checkpoint needs a new entry.
+        // A machine may have a memtable without any change, as after a restore.
         if self.unflushed.applied > 0 {
-            let memtable = self.machine.inspect(|machine| machine.memtable_bytes()).unwrap_or(0);
-            self.unflushed.applied = self.unflushed.applied.max(memtable);
+            self.unflushed.applied = self.unflushed.applied.max(self.memtable_bytes());
         }
         self.unflushed.bytes()
+    }
+
+    /// Runs one slice of maintenance. Returns its progress, unless the group has stopped, and the bytes that it has
+    /// added to the memtable: freeing a large value writes a tombstone for each part.
+    pub(crate) fn maintain(&mut self) -> (Option<Progress>, u64) {
+        let before = self.memtable_bytes();
+        let progress = self.machine.maintain();
+        let bytes = self.memtable_bytes().saturating_sub(before);
+        let bytes = if runtime::mutant!("maintenance.fills_memtable") { 0 } else { bytes };
+        self.unflushed.applied += bytes;
+        (progress, bytes)
+    }
+
+    fn memtable_bytes(&self) -> u64 {
+        self.machine.inspect(|machine| machine.memtable_bytes()).unwrap_or(0)
     }
 
     /// Has the machine prefetch for the next entries, if there are several. Returns how many that covers.

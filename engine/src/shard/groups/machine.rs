@@ -247,6 +247,15 @@ impl Machine {
         }
     }
 
+    /// The same, but with full memtables only what a flush waits for is due: other maintenance may fill them further.
+    pub(crate) fn maintenance_beside(&self, are_memtables_full: bool) -> Maintenance {
+        let can_pause = || self.inspect(|machine| machine.thaw_can_pause()) == Some(true);
+        match self.maintenance() {
+            Maintenance::Due if are_memtables_full && can_pause() => Maintenance::CanWait,
+            other => other,
+        }
+    }
+
     /// One slice of background work. `None`: the group has stopped.
     pub(crate) fn maintain(&mut self) -> Option<Progress> {
         self.change(|machine| machine.thaw(SLICE_BYTES))

@@ -22,7 +22,7 @@ use super::compactions::{self, GroupFiles};
 use super::files::{Files, count_milestone};
 use super::maintenance::MaintenanceQueue;
 use super::mutants;
-use super::plan::{CheckpointPlan, LogFacts, due_by_work};
+use super::plan::{CheckpointPlan, LogFacts, REVIEWS_PER_ROUND, due_by_work};
 use super::space::{Needs, Space, file_bytes_of};
 use crate::level::DEAD_BYTES;
 use crate::shard::background::Spawner;
@@ -34,8 +34,6 @@ use crate::snapshot_life::Milestone;
 
 /// Groups that a crowded log names at a time.
 const PINNING_MAX: usize = 16;
-/// Reviews between two rounds, when the log grows fast.
-const REVIEWS_PER_ROUND: u64 = 8;
 /// Requests wait no longer than this for one flush, whose disk may hang.
 const FLUSH_AWAITED_MAX: Duration = Duration::from_secs(60);
 
@@ -170,11 +168,16 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     /// The number of applied entries that a new checkpoint would cover. Zero while one is under way, or if
-    /// the replica has stopped.
+    /// the replica has stopped. What maintenance has written counts as one entry, once the memtables are full.
     fn unflushed(&self, groups: &Groups, replica: usize) -> u64 {
         let raft = &groups[replica].raft;
         let entries = raft.applied_index().0.saturating_sub(raft.compacted().index.0);
-        if self.is_under_way(replica) || groups[replica].has_stopped() { 0 } else { entries }
+        let takes_room = self.plan.are_memtables_full() && groups[replica].unflushed.bytes() > 0;
+        if self.is_under_way(replica) || groups[replica].has_stopped() {
+            0
+        } else {
+            entries.max(takes_room.into())
+        }
     }
 
     /// Those of `replicas` that have unflushed entries, with their number.
@@ -402,7 +405,8 @@ impl<D: Disk> Checkpoints<D> {
                 self.plan.take_next();
                 continue;
             };
-            if groups[replica].machine.maintenance() == Maintenance::Due {
+            if groups[replica].machine.maintenance_beside(self.plan.are_memtables_full()) == Maintenance::Due
+            {
                 runtime::mark!("save.machine_is_busy");
                 self.release(groups, replica);
                 return self.plan.put_last();
@@ -634,7 +638,9 @@ impl<D: Disk> Checkpoints<D> {
         blocks: &mut Blocks,
         is_receiving: bool,
     ) {
-        self.maintenance.run(turn, groups, blocks, self.flushing, is_receiving);
+        let are_full = self.plan.are_memtables_full();
+        self.applied_bytes +=
+            self.maintenance.run(turn, groups, blocks, self.flushing, is_receiving, are_full);
     }
 
     pub(super) fn deadline(&self, pacer: &Pacer) -> Time {

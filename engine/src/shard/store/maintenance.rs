@@ -1,7 +1,8 @@
 //! The maintenance of state machines, a few slices in each turn.
 //!
 //! After a flush the immutable memtable is freed or cached: that is due. After a start, or with new files,
-//! keys are read into memory: that only makes later answers faster, so it can wait.
+//! keys are read into memory: that only makes later answers faster, so it can wait. Freeing deleted
+//! values and databases writes into the memtable, so it pauses while the memtables are full.
 
 use std::collections::VecDeque;
 
@@ -9,6 +10,7 @@ use raft::Time;
 use snapshot::Maintenance;
 
 use super::blocks::Blocks;
+use super::plan::REVIEWS_PER_ROUND;
 use crate::shard::groups::Groups;
 use crate::shard::pacer::{Chore, Pacer};
 use crate::shard::turn::Turn;
@@ -35,7 +37,7 @@ impl MaintenanceQueue {
         self.blocked.take_if(|blocked| *blocked == replica);
     }
 
-    /// Runs as many slices as the pacer allows.
+    /// Runs as many slices as the pacer allows. Returns the bytes that they have added to memtables.
     pub(super) fn run(
         &mut self,
         turn: &mut Turn,
@@ -43,24 +45,31 @@ impl MaintenanceQueue {
         blocks: &mut Blocks,
         flushing: Option<usize>,
         is_receiving: bool,
-    ) {
+        are_memtables_full: bool,
+    ) -> u64 {
+        let mut grown_bytes = 0;
         if self.replicas.is_empty() {
-            return;
+            return grown_bytes;
         }
         for _ in 0..turn.pacer.maintenance_slices() {
             if self.blocked.is_some() {
-                return;
+                return grown_bytes;
             }
             // A snapshot that comes in replaces the files that would be read.
-            if is_receiving {
+            if is_receiving || are_memtables_full {
                 turn.pacer.postpone_maintenance(turn.now);
             }
-            let can_wait = |replica: usize| groups[replica].machine.maintenance() == Maintenance::CanWait;
-            let Some(replica) = self.next(turn.now, &mut turn.pacer, can_wait) else { return };
+            let can_wait = |replica: usize| {
+                groups[replica].machine.maintenance_beside(are_memtables_full) == Maintenance::CanWait
+            };
+            let Some(replica) = self.next(turn.now, &mut turn.pacer, can_wait) else { return grown_bytes };
             if flushing == Some(replica) {
                 continue;
             }
-            match turn.answers.lookups().noting(|| groups[replica].machine.maintain()) {
+            let ((progress, bytes), has_missed) =
+                turn.answers.lookups().noting(|| groups[replica].maintain());
+            grown_bytes += bytes;
+            match (progress, has_missed) {
                 (_, true) => {
                     self.blocked = Some(replica);
                     blocks.wait(replica);
@@ -69,8 +78,12 @@ impl MaintenanceQueue {
                 (Some(Progress::Done), _) => {}
                 (None, _) => groups.mark_dirty(replica), // the replica has stopped
             }
+            if grown_bytes >= turn.settings.unsaved_bytes_max / REVIEWS_PER_ROUND {
+                break; // the memtables are measured first
+            }
         }
         turn.has_more |= !self.replicas.is_empty();
+        grown_bytes
     }
 
     /// Takes out the next replica: first those that are due, then the others as the pacer allows.

@@ -7,6 +7,8 @@ use raft::Time;
 
 use crate::shard::pacer::Lag;
 
+/// Reviews between two rounds, when the log or the memtables grow fast.
+pub(super) const REVIEWS_PER_ROUND: u64 = 8;
 /// After a failed flush, for example on a full disk, none is tried for this long.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// A flush that had no room for its merge is tried without it after this long, once its file is deleted.
