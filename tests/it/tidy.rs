@@ -277,3 +277,12 @@ fn a_part_of_the_shard_imports_only_the_parts_below_it() {
         }
     }
 }
+
+#[test]
+fn a_module_with_files_below_it_is_a_folder_with_mod_rs() {
+    let sources = sources();
+    let has_folder = |stem: &str| sources.iter().any(|source| source.path.starts_with(&format!("{stem}/")));
+    let beside: Vec<&str> =
+        sources.iter().filter_map(|source| source.path.strip_suffix(".rs")).filter(|stem| has_folder(stem)).collect();
+    assert_eq!(beside, [""; 0], "move each into its folder as mod.rs");
+}

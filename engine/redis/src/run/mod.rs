@@ -297,5 +297,4 @@ impl<'a, 'k> Act<'a, 'k> {
 }
 
 #[cfg(test)]
-#[path = "run_tests.rs"]
 mod tests;
