@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use raft::{EntryId, EntryKind, EntrySpec, GroupId, Index, Term, encode_unsummed, entry_bytes};
 use raftlog::{Log, Options};
-use ringraft_tests::disk::{SimDisk, block_on};
+use testkit::disk::{SimDisk, block_on};
 
 /// As in the server.
 #[global_allocator]

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use ringraft_tests::process::{Cluster, Redis};
+use testkit::process::{Cluster, Redis};
 
 use crate::disk::Device;
 use crate::host;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options};
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 use crate::host;
 use crate::summary::limit_line;

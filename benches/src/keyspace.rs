@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use ringraft_tests::client::{Client, Value, encode};
+use testkit::client::{Client, Value, encode};
 
 /// Keys of the plain route: `key:000000000000` and so on, as `redis-benchmark -r` makes them.
 pub const KEYS: u64 = 100_000;

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use ringraft_tests::client::{Client, Value};
+use testkit::client::{Client, Value};
 
 use crate::host;
 use crate::keyspace::{self, Route, VALUE_BYTES};

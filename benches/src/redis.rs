@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use ringraft_tests::process::{Cluster, Options, Redirect, Redis, Share, find_program};
+use testkit::process::{Cluster, Options, Redirect, Redis, Share, find_program};
 
 use crate::calls;
 use crate::cell::{Side, Target};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ringraft::cli::certificates::Certificates;
-use ringraft_tests::process::{Cluster, Options, Redis, Share, find_program, free_ports};
+use testkit::process::{Cluster, Options, Redis, Share, find_program, free_ports};
 
 use crate::cell::{Side, Target};
 use crate::disk::Device;

@@ -3,13 +3,13 @@
 #![cfg(feature = "cli")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use ringraft_tests::client::{Client, Value as Reply};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
+use testkit::client::{Client, Value as Reply};
 
 fn ringraft(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringraft"));
@@ -113,7 +113,7 @@ impl Redis {
             ]);
             command.arg(scratch.path()).stdout(Stdio::null()).stderr(Stdio::null());
             let Ok(process) = command.spawn() else {
-                ringraft_tests::needs::skip("redis-server", "redis-server is not installed");
+                testkit::needs::skip("redis-server", "redis-server is not installed");
                 return None;
             };
             let mut redis = Redis { process, address, _scratch: scratch };

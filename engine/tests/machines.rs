@@ -11,7 +11,7 @@ use ringraft::{
     Builder, Engine, GroupId, Index, NodeId, ProposeError, QueryError, RestoreError, Simple, SimpleMachine,
     SkipError, StartError,
 };
-use ringraft_tests::poll;
+use testkit::poll;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 use ringraft::{Engine, Fatal, GroupId, RestoreError, Simple, SimpleMachine, StartError};
-use ringraft_tests::poll::{until, until_some};
+use testkit::poll::{until, until_some};
 
 const SOON: Duration = Duration::from_secs(30);
 

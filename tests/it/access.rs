@@ -6,12 +6,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ringraft::cli::certificates::Certificates;
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::needs;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Spec, data_dir};
 use ringraft_tests::released;
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::client::{Client, Value};
+use testkit::needs;
+use testkit::poll;
+use testkit::process::{Cluster, Options, Spec, data_dir};
 
 use crate::service::{ALL_SERVE, START, judge, let_work, seed, wait_serves};
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use ringraft::simulation::{Answer, Names};
 use ringraft::{Engine, GroupId, MemberState, RestoreError, Simple, SimpleMachine};
-use ringraft_tests::poll;
-use ringraft_tests::process::free_ports;
+use testkit::poll;
+use testkit::process::free_ports;
 
 const GROUPS: u32 = 4;
 /// Whatever is waited for comes within this, also on a busy machine.

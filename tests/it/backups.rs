@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Redirect, Share, data_dir, find_ringraft};
 use serde_json::Value as Json;
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::{Cluster, Options, Redirect, Share, data_dir, find_ringraft};
 
 use super::import::{assert_same, call, connect, contents, fill_types, lines};
 

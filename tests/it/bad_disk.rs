@@ -5,12 +5,12 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
 use ringraft_tests::fuse_disk::{Disk, Operation, available};
-use ringraft_tests::needs;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Place, Process, Spec, TempDir, data_dir};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::client::{Client, Value};
+use testkit::needs;
+use testkit::poll;
+use testkit::process::{Cluster, Options, Place, Process, Spec, TempDir, data_dir};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// After the fault of one disk of three, every key is served again within this.

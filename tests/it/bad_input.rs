@@ -7,9 +7,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::client::{Client, Value, encode};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Redis};
+use testkit::client::{Client, Value, encode};
+use testkit::poll;
+use testkit::process::{Cluster, Options, Redis};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

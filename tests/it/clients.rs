@@ -10,10 +10,10 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::Client;
-use ringraft_tests::needs;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Redirect, Redis, data_dir, find_ringraft};
+use testkit::client::Client;
+use testkit::needs;
+use testkit::poll;
+use testkit::process::{Cluster, Options, Redirect, Redis, data_dir, find_ringraft};
 
 /// A tool that hangs is stopped after this; none needs more than a few seconds.
 const TOOL_SECONDS: &str = "60";

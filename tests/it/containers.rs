@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use ringraft_tests::client::Value;
-use ringraft_tests::needs;
-use ringraft_tests::process::{Cluster, Options, Place};
+use testkit::client::Value;
+use testkit::needs;
+use testkit::process::{Cluster, Options, Place};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const LIMIT_BYTES: u64 = 256 << 20;

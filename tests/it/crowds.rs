@@ -6,11 +6,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::client::{Client, Value, encode};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Place};
 use ringraft_tests::workload::{Plan, Workload};
 use rustix::process::{Resource, getrlimit, setrlimit};
+use testkit::client::{Client, Value, encode};
+use testkit::poll;
+use testkit::process::{Cluster, Options, Place};
 
 use crate::service::{ALL_SERVE, START, is_connected, judge, let_work, pass, seed, set, up, wait_serves};
 

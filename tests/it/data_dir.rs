@@ -11,9 +11,9 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Process, Spec, free_ports};
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::{Cluster, Options, Process, Spec, free_ports};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

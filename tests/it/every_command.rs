@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value, encode};
-use ringraft_tests::process::{Cluster, NodeStatus, Options, Redis, Share};
-use ringraft_tests::{needs, poll};
+use testkit::client::{Client, Value, encode};
+use testkit::process::{Cluster, NodeStatus, Options, Redis, Share};
+use testkit::{needs, poll};
 
 use crate::backups::start;
 use crate::containers::Limited;

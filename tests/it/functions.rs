@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringraft_tests::client::Value;
-use ringraft_tests::process::{Options, Redis};
+use testkit::client::Value;
+use testkit::process::{Options, Redis};
 
 use super::backups::{run, start};
 use super::import::{call, connect, lines};

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ringraft::cli::certificates::Certificates;
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::process::{Cluster, Options, Process, Redis, Spec, data_dir, free_ports};
-use ringraft_tests::{needs, poll};
+use testkit::client::{Client, Value};
+use testkit::process::{Cluster, Options, Process, Redis, Spec, data_dir, free_ports};
+use testkit::{needs, poll};
 
 use super::backups::{refused, run, start, succeeded};
 

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::needs::size;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Redis};
 use ringraft_tests::types::Threads;
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::client::{Client, Value};
+use testkit::needs::size;
+use testkit::poll;
+use testkit::process::{Cluster, Options, Redis};
 
 /// After a fault that leaves a majority, or after the restart of all, every key is served again within this.
 const BACK_IN_SERVICE: Duration = Duration::from_secs(10);

@@ -4,9 +4,10 @@
 
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value, encode};
-use ringraft_tests::process::{Cluster, Options, Spec};
-use ringraft_tests::{needs, poll, released};
+use ringraft_tests::released;
+use testkit::client::{Client, Value, encode};
+use testkit::process::{Cluster, Options, Spec};
+use testkit::{needs, poll};
 
 use crate::containers::Limited;
 

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use ringraft_tests::client::Value;
-use ringraft_tests::process::{Cluster, Options};
 use serde_json::Value as Json;
+use testkit::client::Value;
+use testkit::process::{Cluster, Options};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const KEYS: usize = 200;
@@ -141,7 +141,7 @@ fn what_rotted_is_named_exactly() {
 #[test]
 fn what_is_no_data_directory_is_said_to_be_none() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let binary = ringraft_tests::process::find_ringraft().expect("the binary is there");
+    let binary = testkit::process::find_ringraft().expect("the binary is there");
     for action in ["ls", "dump", "verify"] {
         let output = Command::new(&binary)
             .args(["log", action, "--data"])

@@ -5,11 +5,11 @@
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::client::{Value, encode};
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::{long_work, run};
-use ringraft_tests::poll;
-use ringraft_tests::process::Options;
+use testkit::client::{Value, encode};
+use testkit::poll;
+use testkit::process::Options;
 
 use super::backups::start;
 use super::import::connect;

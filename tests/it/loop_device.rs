@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::Value;
-use ringraft_tests::needs;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options};
+use testkit::client::Value;
+use testkit::needs;
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 use super::served::starts_and_heals;
 

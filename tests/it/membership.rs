@@ -6,12 +6,12 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::needs::size;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options};
 use ringraft_tests::workload::{Plan, Recorded, Workload};
 use serde_json::Value as Json;
+use testkit::client::{Client, Value};
+use testkit::needs::size;
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 /// A change of membership of a small cluster ends within this, deaths on the way included.
 const CHANGE_TIME: Duration = Duration::from_secs(60);

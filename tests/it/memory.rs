@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
-use ringraft_tests::process::Options;
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::Options;
 
 use super::backups::start;
 use super::import::{connect, lines};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::Value;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options};
+use testkit::client::Value;
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const KEYS: u64 = 200;

@@ -1,7 +1,7 @@
 //! Keyspace notifications and client-side caching on a cluster.
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::process::Options;
+use testkit::client::{Client, Value};
+use testkit::process::Options;
 
 use super::backups::start;
 use super::import::{connect, lines};

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::process::{Cluster, Options};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::client::{Client, Value};
+use testkit::process::{Cluster, Options};
 
 use crate::service::{
     ALL_SERVE, MAJORITY_SERVES, PATIENCE, START, judge, leader_of, let_work, pass, seed, set, up, wait_serves,

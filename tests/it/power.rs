@@ -1,7 +1,7 @@
 //! Power cuts under load on real file systems; `cargo run --release -p ringraft-tests --bin power` does many.
 
-use ringraft_tests::needs::size;
 use ringraft_tests::{fuse_disk, power};
+use testkit::needs::size;
 
 fn cut(nodes: u16, cuts: u32) {
     if !fuse_disk::available() {

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::needs;
-use ringraft_tests::process::{Cluster, Options, free_ports};
+use testkit::client::{Client, Value};
+use testkit::needs;
+use testkit::process::{Cluster, Options, free_ports};
 
 /// Each program has a limit of its own; this one ends a whole file of them, with its child processes.
 const FILE_SECONDS: &str = "600";

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::needs;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Process, Spec, data_dir, find_ringraft};
+use testkit::needs;
+use testkit::poll;
+use testkit::process::{Process, Spec, data_dir, find_ringraft};
 
 const README: &str = include_str!("../../README.md");
 

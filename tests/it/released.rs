@@ -6,10 +6,10 @@ use std::fs;
 use std::time::Duration;
 
 use ringraft::Level;
-use ringraft_tests::client::Client;
-use ringraft_tests::needs;
-use ringraft_tests::process::{Cluster, Options, data_dir};
 use ringraft_tests::released::{Archive, Contents, FIRST, SECOND};
+use testkit::client::Client;
+use testkit::needs;
+use testkit::process::{Cluster, Options, data_dir};
 
 use crate::backups;
 

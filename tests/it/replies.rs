@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ringraft_tests::client::{Client, Value, encode};
-use ringraft_tests::needs;
-use ringraft_tests::process::{Cluster, Options};
+use testkit::client::{Client, Value, encode};
+use testkit::needs;
+use testkit::process::{Cluster, Options};
 
 use crate::backups::start;
 use crate::import::{call, connect};

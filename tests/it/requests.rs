@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value, encode};
-use ringraft_tests::needs;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options};
+use testkit::client::{Client, Value, encode};
+use testkit::needs;
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 /// Within this everything here is answered, on a busy machine too.
 const PATIENCE: Duration = Duration::from_secs(60);

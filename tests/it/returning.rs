@@ -6,10 +6,10 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::Value;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::client::Value;
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 use crate::membership::{add, command, wait_members};
 

@@ -6,13 +6,13 @@ use std::io::Write;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::fuse_disk::{Disk, available};
-use ringraft_tests::needs::is_long;
 use ringraft_tests::node_sim::{full_disks, run, script::Script};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, TempDir, data_dir};
+use testkit::client::{Client, Value};
+use testkit::needs::is_long;
+use testkit::poll;
+use testkit::process::{Cluster, Options, TempDir, data_dir};
 
 use super::bad_disk::walk;
 use super::served::save;

@@ -6,10 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::Value;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, data_dir};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::client::Value;
+use testkit::poll;
+use testkit::process::{Cluster, Options, data_dir};
 
 use super::backups;
 use super::bad_disk::walk;

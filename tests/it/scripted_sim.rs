@@ -4,10 +4,10 @@
 
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
-use ringraft_tests::needs::size;
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{clock_scripts, limit_scripts, redis_scripts, scripts, storage_scripts};
+use testkit::needs::size;
 
 /// Plays a script on some seeds; `RINGRAFT_SCRIPT_SEEDS` sets their number.
 fn on_many_seeds(play: impl Fn(Rng, Trace)) {

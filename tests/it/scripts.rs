@@ -4,9 +4,10 @@
 
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::process::{Cluster, Options, Spec};
-use ringraft_tests::{needs, poll, released};
+use ringraft_tests::released;
+use testkit::client::{Client, Value};
+use testkit::process::{Cluster, Options, Spec};
+use testkit::{needs, poll};
 
 use super::backups::{run, start};
 use super::import::{call, connect, lines};

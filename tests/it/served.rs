@@ -5,9 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options};
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 use super::bad_disk::walk;
 

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
-use ringraft_tests::process::Cluster;
 use ringraft_tests::workload::Workload;
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::Cluster;
 
 /// A majority serves all keys this long after a fault, at the latest. An election takes up to 1.5 s from the last sign
 /// of the old leader, twice that if votes split; measured are 1.0 to 1.5 s. The rest is for a machine with fewer cores

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use ringraft_tests::client::Value;
-use ringraft_tests::process::{Cluster, Options};
 use serde_json::Value as Json;
+use testkit::client::Value;
+use testkit::process::{Cluster, Options};
 
 use super::log_tool::contents;
 
@@ -194,7 +194,7 @@ fn damage_is_named_exactly() {
 #[test]
 fn what_cannot_be_looked_at_or_asked_is_said() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let binary = ringraft_tests::process::find_ringraft().expect("the binary is there");
+    let binary = testkit::process::find_ringraft().expect("the binary is there");
     let run = |args: &[&str]| {
         Command::new(&binary).arg("snapshot").args(args).output().expect("the binary is there")
     };

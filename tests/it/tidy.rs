@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The only test file that may sleep.
-const SLEEPS: &str = "tests/src/poll.rs";
+const SLEEPS: &str = "tests/kit/src/poll.rs";
 /// Where `unsafe` may stand.
 const UNSAFE: [&str; 2] = ["engine/runtime/src/sys", "snapshot/src/mmap.rs"];
 const RUNTIME: &str = "engine/runtime";
@@ -282,7 +282,10 @@ fn a_part_of_the_shard_imports_only_the_parts_below_it() {
 fn a_module_with_files_below_it_is_a_folder_with_mod_rs() {
     let sources = sources();
     let has_folder = |stem: &str| sources.iter().any(|source| source.path.starts_with(&format!("{stem}/")));
-    let beside: Vec<&str> =
-        sources.iter().filter_map(|source| source.path.strip_suffix(".rs")).filter(|stem| has_folder(stem)).collect();
+    let beside: Vec<&str> = sources
+        .iter()
+        .filter_map(|source| source.path.strip_suffix(".rs"))
+        .filter(|stem| has_folder(stem))
+        .collect();
     assert_eq!(beside, [""; 0], "move each into its folder as mod.rs");
 }

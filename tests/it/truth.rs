@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Redirect, free_ports};
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::{Cluster, Options, Redirect, free_ports};
 
 /// Within this everything here is so, on a busy machine too.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -201,7 +201,7 @@ fn prometheus_reads_what_a_load_client_did() {
     let imports =
         Command::new(&python).args(["-c", "import prometheus_client"]).stderr(Stdio::null()).status();
     if !imports.is_ok_and(|status| status.success()) {
-        return ringraft_tests::needs::skip("python-packages", "no Python has prometheus_client");
+        return testkit::needs::skip("python-packages", "no Python has prometheus_client");
     }
     let http = format!("127.0.0.1:{}", free_ports(1));
     let args = ["--http", &http].map(str::to_owned).into();

@@ -4,9 +4,10 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::Value;
-use ringraft_tests::process::{Cluster, Options, Spec, data_dir, free_ports};
-use ringraft_tests::{needs, poll, released};
+use ringraft_tests::released;
+use testkit::client::Value;
+use testkit::process::{Cluster, Options, Spec, data_dir, free_ports};
+use testkit::{needs, poll};
 
 use super::backups::{refused, run, start, succeeded};
 use super::import::{call, connect, lines};

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options, Spec, find_ringraft};
 use ringraft_tests::released::{FIRST, Release, SECOND};
 use ringraft_tests::types::Threads;
 use ringraft_tests::workload::{Plan, Workload};
 use serde_json::Value as Json;
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::{Cluster, Options, Spec, find_ringraft};
 
 use crate::data_dir::assert_refused;
 use crate::membership::{add, wait_members};

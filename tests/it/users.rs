@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use ringraft_tests::client::Client;
-use ringraft_tests::process::Options;
+use testkit::client::Client;
+use testkit::process::Options;
 
 use super::backups::start;
 use super::import::{connect, lines};

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, Value, encode, read_reply};
-use crate::poll;
+use testkit::client::{Client, Value, encode, read_reply};
+use testkit::poll;
 
 /// A connection that says nothing for this long is given up: a little more than a node holds a request (2 s).
 pub const PATIENCE: Duration = Duration::from_millis(2_500);

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use ringraft_tests::poll;
-use ringraft_tests::process::{Process, Spec, free_ports};
+use testkit::poll;
+use testkit::process::{Process, Spec, free_ports};
 
 use super::client::{Clients, Load, random_key};
 use super::messages::StatusResponse;
@@ -129,7 +129,7 @@ impl Target for Etcd {
 
 #[cfg(test)]
 mod tests {
-    use ringraft_tests::process::data_dir;
+    use testkit::process::data_dir;
 
     use super::*;
     use crate::cell::{Times, measure};
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_member_of_etcd_keeps_keys_and_is_measured() {
-        let Some(program) = ringraft_tests::needs::program("etcd") else {
+        let Some(program) = testkit::needs::program("etcd") else {
             return;
         };
         let dir = data_dir().unwrap();

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use ringraft_tests::process::{Cluster, Options, find_program};
+use testkit::process::{Cluster, Options, find_program};
 
 use self::cluster::Etcd;
 use crate::cell::{Side, Target};

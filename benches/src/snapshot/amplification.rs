@@ -11,8 +11,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use ringraft_tests::poll;
-use ringraft_tests::process::Cluster;
+use testkit::poll;
+use testkit::process::Cluster;
 
 use super::{Settings, nodes};
 use crate::host;

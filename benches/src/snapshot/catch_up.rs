@@ -15,9 +15,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, TempDir};
 use rustix::fs::statvfs;
+use testkit::poll;
+use testkit::process::{Cluster, TempDir};
 
 use super::{Settings, nodes};
 use crate::host::Stolen;

@@ -18,8 +18,8 @@ use anyhow::{Context as _, ensure};
 use raft::GroupId;
 use ringraft::kv::{Command, List};
 use ringraft::{Engine, Group};
-use ringraft_tests::poll;
-use ringraft_tests::process::free_ports;
+use testkit::poll;
+use testkit::process::free_ports;
 
 use super::Settings;
 use super::data::{key, overwrites, overwritten, stamp_of, value};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use ringraft::cli::load::Workload;
-use ringraft_tests::process::Redis;
+use testkit::process::Redis;
 
 use super::nodes;
 use crate::host;

@@ -12,9 +12,9 @@ use anyhow::{Context as _, anyhow, ensure};
 use ringraft::cli::load::report::Percentiles;
 use ringraft::cli::load::schedule::Arrival;
 use ringraft::cli::load::{self, Bound, Pace, Report, Workload};
-use ringraft_tests::client::Value;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, NodeStatus, Options};
+use testkit::client::Value;
+use testkit::poll;
+use testkit::process::{Cluster, NodeStatus, Options};
 
 use super::data::VALUE_BYTES;
 
@@ -141,7 +141,7 @@ pub(super) fn applied(cluster: &Cluster, id: u16) -> anyhow::Result<BTreeMap<u64
 pub(super) fn reaches(
     status: &NodeStatus,
     goal: &BTreeMap<u64, u64>,
-    index: fn(&ringraft_tests::process::GroupStatus) -> u64,
+    index: fn(&testkit::process::GroupStatus) -> u64,
 ) -> bool {
     goal.iter()
         .all(|(id, goal)| status.groups.iter().any(|group| group.group == *id && index(group) >= *goal))

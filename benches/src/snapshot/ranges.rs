@@ -10,8 +10,8 @@ use anyhow::{Context as _, ensure};
 use raft::GroupId;
 use ringraft::map::Answer;
 use ringraft::{Batch, Engine, Map};
-use ringraft_tests::poll;
-use ringraft_tests::process::free_ports;
+use testkit::poll;
+use testkit::process::free_ports;
 
 use super::Settings;
 use super::data::{key, value};

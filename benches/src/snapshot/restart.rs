@@ -12,9 +12,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
-use ringraft_tests::process::Cluster;
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::Cluster;
 
 use super::{Settings, forget_cache, nodes};
 use crate::host;

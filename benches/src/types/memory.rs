@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use ringraft::cli::load::{self, Requests, Workload};
-use ringraft_tests::process::Redis;
+use testkit::process::Redis;
 
 use crate::snapshot::nodes;
 use crate::summary::limit_line;

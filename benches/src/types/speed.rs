@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringraft_tests::process::{Redis, find_program};
+use testkit::process::{Redis, find_program};
 
 use super::Settings;
 use crate::cell::{self, Cell, Side};

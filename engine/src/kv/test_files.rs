@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use raft::{EntryId, GroupId, Index, Term};
-use ringraft_tests::disk::{SimDisk, block_on};
 use snapshot::{BuildSpec, Builder, Folder, Limits, Loader, Manifest, OpenMode, Pager};
+use testkit::disk::{SimDisk, block_on};
 
 use super::machine::check_entry;
 use crate::state_machine::{CheckEntry, Saved};

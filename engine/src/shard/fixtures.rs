@@ -11,9 +11,9 @@ use net::forming::{Cluster, Member, Record};
 use net::handshake::{Address, ClusterId};
 use raft::{GroupId, NodeId, Time};
 use raftlog::{Log, RecoveredGroup};
-use ringraft_tests::disk::{SimDisk, block_on};
 use runtime::Disk;
 use snapshot::Lookups;
+use testkit::disk::{SimDisk, block_on};
 
 use super::background::{Background, Job};
 use super::groups::Groups;

@@ -6,9 +6,9 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use raft::{GroupId, Time};
-use ringraft_tests::disk::{SimDisk, block_on};
 use runtime::Disk;
 use snapshot::{Pager, Pause};
+use testkit::disk::{SimDisk, block_on};
 
 use super::Shard;
 use super::background::Job;

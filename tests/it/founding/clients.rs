@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::client::{Client, Value};
-use ringraft_tests::poll;
+use testkit::client::{Client, Value};
+use testkit::poll;
 
 /// A request succeeds within this, whatever goes on: some majority is always connected, but cuts move every half second
 /// and an election takes longer, so service may have to wait for the end of a round.

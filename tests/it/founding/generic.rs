@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::process::{Cluster, Options};
 use ringraft_tests::switch::{Rule, Switch};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::process::{Cluster, Options};
 
 use super::clients::Owner;
 use crate::membership::{add, command, lay_to_rest, wait_members};

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use ringraft_tests::client::Client;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Cluster, Options};
 use ringraft_tests::switch::Switch;
+use testkit::client::Client;
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 use crate::membership::{add, command, lay_to_rest, wait_members};
 use crate::service::{

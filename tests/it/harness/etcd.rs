@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use ringraft_tests::history::{Clock, Operation, Recorder, Reply, Request};
-use ringraft_tests::needs;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Process, Spec, TempDir, data_dir, free_ports};
 use serde_json::{Value as Json, json};
+use testkit::needs;
+use testkit::poll;
+use testkit::process::{Process, Spec, TempDir, data_dir, free_ports};
 
 const MEMBERS: usize = 3;
 /// How long a client waits for an answer.

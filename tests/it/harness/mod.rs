@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use etcd::{Etcd, Load};
 use ringraft_tests::checkers::linearizable::{self, Limits};
-use ringraft_tests::client::Client;
 use ringraft_tests::history::History;
-use ringraft_tests::needs;
-use ringraft_tests::poll;
-use ringraft_tests::process::{Redis, data_dir};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::client::Client;
+use testkit::needs;
+use testkit::poll;
+use testkit::process::{Redis, data_dir};
 
 /// Replicas have caught up, and clients are served, within this.
 const SOON: Duration = Duration::from_secs(30);

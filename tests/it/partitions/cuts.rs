@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::process::Options;
 use ringraft_tests::switch::Rule;
+use testkit::process::Options;
 
 use super::site::Site;
 use crate::service::{MAJORITY_SERVES, get, pass, seed, serves, set};

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use ringraft_tests::poll;
-use ringraft_tests::process::Options;
+use testkit::poll;
+use testkit::process::Options;
 
 use super::site::Site;
 use crate::service::{ALL_SERVE, MAJORITY_SERVES, reaches, seed};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ringraft_tests::process::{Cluster, Options};
 use ringraft_tests::switch::{Inside, Switch};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::process::{Cluster, Options};
 
 use crate::service::{self, ALL_SERVE, START, up};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringraft_tests::process::Options;
 use ringraft_tests::switch::{CLIENTS, Rule};
+use testkit::process::Options;
 
 use super::site::Site;
 use crate::service::{ALL_SERVE, pass, seed};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use raftlog::{Log, OpenError, Options};
-use ringraft_tests::disk::{SimDisk, block_on};
+use testkit::disk::{SimDisk, block_on};
 
 use super::crashes::live;
 use super::harness::{GROUPS, Life, SEGMENT_BYTES, any_options, check, dir, open, options};

@@ -1,8 +1,8 @@
 //! Random work, random crashes, several lives: nothing acknowledged is lost and nothing dropped comes back.
 
 use raft::{EntryId, Index, Term};
-use ringraft_tests::disk::{Fault, block_on};
 use runtime::{Buffer, Disk, File};
+use testkit::disk::{Fault, block_on};
 
 use super::harness::{Life, any_options, check, open};
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use raft::{EntryId, Index, Standing, Term};
 use raftlog::{OpenError, ReadError, Recovered};
-use ringraft_tests::disk::{Silent, SimDisk, Timing, block_on};
+use testkit::disk::{Silent, SimDisk, Timing, block_on};
 
 use super::harness::{GROUPS, Life, SEGMENT_BYTES, check, check_entries, dir, open, options, tight_options};
 

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use raft::Time;
 use raftlog::LogError;
-use ringraft_tests::disk::{Fault, block_on};
+use testkit::disk::{Fault, block_on};
 
 use super::crashes::live;
 use super::harness::{Life, any_options};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use raft::{EntryId, GroupId, Index, Term, Time};
 use raftlog::{Options, ReadError};
-use ringraft_tests::disk::{SimDisk, block_on};
+use testkit::disk::{SimDisk, block_on};
 
 use super::harness::{Life, options};
 

@@ -6,7 +6,7 @@ use raft::{
     EntryId, EntrySpec, GroupId, HardState, Index, NodeId, Standing, Term, Time, encode_entry, entry_bytes,
 };
 use raftlog::{BatchSeq, Log, LogError, OpenError, Options, ReadError, Recovered};
-use ringraft_tests::disk::{SimDisk, block_on};
+use testkit::disk::{SimDisk, block_on};
 
 use super::model::{GroupModel, Model, kind};
 

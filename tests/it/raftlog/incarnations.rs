@@ -1,6 +1,6 @@
 //! Groups that are removed and begin anew under the same number.
 
-use ringraft_tests::disk::block_on;
+use testkit::disk::block_on;
 
 use super::harness::{GROUPS, Life, any_options, check, dir, open};
 

@@ -1,6 +1,6 @@
 //! What lives in complete segments is listed: a start reads the lists, and walks through what is newer or has none.
 
-use ringraft_tests::disk::block_on;
+use testkit::disk::block_on;
 
 use super::harness::{GROUPS, Life, SEGMENT_BYTES, check, open, options, tight_options};
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use raft::EntryId;
 use raftlog::inspect::{Inspection, Said, SlotState};
-use ringraft_tests::disk::SimDisk;
+use testkit::disk::SimDisk;
 
 use super::crashes::live;
 use super::harness::{Life, dir, open, options, tight_options};

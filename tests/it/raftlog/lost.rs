@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use raft::{GroupId, Index, Term};
 use raftlog::inspect::{Inspection, RecordView, Said};
 use raftlog::{Log, Lost, ReadError, Recovered};
-use ringraft_tests::disk::{SimDisk, block_on};
+use testkit::disk::{SimDisk, block_on};
 
 use super::damage::{sealed, slots};
 use super::harness::{Life, SEGMENT_BYTES, dir, open, options};

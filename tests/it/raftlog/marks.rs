@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ringraft_tests::disk::{SimDisk, block_on};
 use ringraft_tests::node_sim::marks::MARKS;
+use testkit::disk::{SimDisk, block_on};
 
 use super::crashes::live;
 use super::harness::{Life, any_options, open};

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 
 use raft::{GroupId, HardState, Index, Time};
 use raftlog::{Cached, Log, Options, Spread, Stats};
-use ringraft_tests::disk::{Fault, SimDisk, block_on};
+use testkit::disk::{Fault, SimDisk, block_on};
 
 use super::harness::{Life, dir, options};
 

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use raft::{EntryId, EntryKind, EntrySpec, GroupId, Index, Standing, Term, Time, encode_entry, entry_bytes};
 use raftlog::{BatchSeq, Log, Options};
-use ringraft_tests::disk::{Fault, block_on};
+use testkit::disk::{Fault, block_on};
 
 use super::harness::{Life, dir, open, options};
 

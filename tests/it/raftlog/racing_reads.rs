@@ -6,8 +6,8 @@ use std::pin::Pin;
 
 use raft::{Check, EntryId, GroupId, Index, Term};
 use raftlog::ReadError;
-use ringraft_tests::disk::block_on;
 use runtime::Buffer;
+use testkit::disk::block_on;
 
 use super::harness::{GROUPS, Life, any_options};
 

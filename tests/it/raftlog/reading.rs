@@ -2,8 +2,8 @@
 
 use raft::{Check, EntryId, GroupId, Index, Term, entry_bytes};
 use raftlog::{Cached, ReadError};
-use ringraft_tests::disk::{Fault, block_on};
 use runtime::Buffer;
+use testkit::disk::{Fault, block_on};
 
 use super::harness::{GROUPS, Life, check_entries};
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use raft::{GroupId, Index};
 use raftlog::{OpenError, ReadError};
-use ringraft_tests::disk::{Fault, SimDisk, block_on};
+use testkit::disk::{Fault, SimDisk, block_on};
 
 use super::damage::{judge, sealed, slots};
 use super::harness::{Life, SEGMENT_BYTES, dir, open};

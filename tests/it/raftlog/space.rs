@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use raft::{GroupId, HardState, NodeId, Term};
 use raftlog::{DiskSpace, Log, Options};
-use ringraft_tests::disk::{SimDisk, block_on};
+use testkit::disk::{SimDisk, block_on};
 
 use super::harness::{GROUPS, Life, SEGMENT_BYTES, dir, options};
 

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use fastrand::Rng;
-use ringraft_tests::poll;
 use ringraft_tests::probes::Probes;
-use ringraft_tests::process::{Cluster, Options};
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 /// What must hold over 50 kills, in seconds.
 const P50_MAX_S: f64 = 2.0;

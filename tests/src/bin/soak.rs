@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use fastrand::Rng;
-use ringraft_tests::poll;
 use ringraft_tests::probes::Probes;
-use ringraft_tests::process::{Cluster, Options};
 use ringraft_tests::soak::faults::Faults;
 use ringraft_tests::soak::judge::{Judge, Tally};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::poll;
+use testkit::process::{Cluster, Options};
 
 /// Faults are active for at most this share of the time: the rest shows that the cluster works.
 const ACTIVE_SHARE_MAX: f64 = 0.3;

@@ -6,7 +6,8 @@
 pub mod table;
 mod trio;
 
-use crate::client::{Value, encode};
+use testkit::client::{Value, encode};
+
 use trio::{Connection, Trio};
 
 /// Connections of the load. All are the leader's.

@@ -10,10 +10,10 @@ use ringraft::simulation::{Action, ClientData, Input, Node, open_data_dir};
 use ringraft::state_machine::Factory;
 use runtime::{BufferMut, SocketId};
 use tempfile::TempDir;
+use testkit::client::{Value, read_reply};
+use testkit::disk::{SimDisk, Timing};
 
 use super::Counter;
-use crate::client::{Value, read_reply};
-use crate::disk::{SimDisk, Timing};
 
 const NODES: usize = 3;
 /// The group of all keys.

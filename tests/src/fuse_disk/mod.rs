@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-pub use serve::serve;
+use testkit::needs;
+use testkit::process::{TempDir, built_binary};
 
-use crate::needs;
-use crate::process::{TempDir, built_binary};
+pub use serve::serve;
 
 /// What a disk can be told to fail at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Disk {
     ///
     /// A sentence, when this machine does not allow it.
     pub fn start(at: &Path, bytes: u64) -> Result<Disk, String> {
-        let fuse = crate::process::data_dir()?;
+        let fuse = testkit::process::data_dir()?;
         let program = built_binary("power")?;
         let failed = |error: std::io::Error| format!("{}: {error}", program.display());
         let mut child = Command::new(&program)
@@ -198,7 +198,7 @@ mod tests {
         if !available() {
             return;
         }
-        let dir = crate::process::data_dir().unwrap();
+        let dir = testkit::process::data_dir().unwrap();
         let at = dir.path().join("mounted");
         let mut disk = Disk::start(&at, BYTES).unwrap();
         std::fs::write(at.join("lost"), "written, not synced").unwrap();
@@ -222,7 +222,7 @@ mod tests {
         if !available() {
             return;
         }
-        let dir = crate::process::data_dir().unwrap();
+        let dir = testkit::process::data_dir().unwrap();
         let at = dir.path().join("mounted");
         let mut disk = Disk::start(&at, BYTES).unwrap();
         let mut file = File::create(at.join("file")).unwrap();

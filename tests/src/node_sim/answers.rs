@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use ringraft::simulation::Input;
+use testkit::client::{Value, read_reply};
 
 use super::clients::{Form, RETRY_US, Waiting};
 use super::world::World;
-use crate::client::{Value, read_reply};
 use crate::history::{Outcome, Reply, Request, printable};
 use crate::workload::session::{Answer, answer};
 

@@ -8,13 +8,13 @@
 use std::collections::HashMap;
 
 use ringraft::kv::{Call, Command, Condition, List, SlotMap, codec, key_slot};
+use testkit::client::read_reply;
 
 use super::clients::unused_key;
 use super::violated;
 use super::witnessed::{Ledger, hash_of, ledger};
 use super::world::World;
 use crate::checkers::witness::{self, Answer, Entry, Witness};
-use crate::client::read_reply;
 use crate::history::{Bytes, Operation, Reply, Request};
 use crate::workload::session;
 

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use ringraft::simulation::Input;
 use runtime::{Part, SocketId};
+use testkit::client::{Value, read_reply};
 
 use super::net::{Party, Reading};
 use super::world::World;
-use crate::client::{Value, read_reply};
 
 /// Its connection, and what came on it.
 #[derive(Default)]

@@ -2,12 +2,12 @@
 
 use ringraft::Redirect;
 use ringraft::simulation::Node;
+use testkit::disk::SimDisk;
 
 use super::machine::Process;
 use super::operator::Errand;
 use super::world::{Happening, World};
 use crate::core_sim::violation::require;
-use crate::disk::SimDisk;
 
 /// Within this a healed cluster serves again, all requests are answered, and all replicas are alike.
 const CALM_US: u64 = 60_000_000;

@@ -6,13 +6,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use ringraft::Redirect;
 use runtime::{Part, SocketId};
+use testkit::client::encode;
 
 use super::expiring::Expiring;
 use super::machine::client_address;
 use super::net::{Party, Reading};
 use super::profile::{PATIENCE_US, Profile};
 use super::world::{Happening, World};
-use crate::client::encode;
 use crate::history::{Bytes, Operation, Outcome, Request, printable};
 use crate::workload::session::command;
 

@@ -1,9 +1,9 @@
 //! A script about wall clocks that all step, as they do behind one wrong time server.
 
 use fastrand::Rng;
+use testkit::client::Value;
 
 use super::script::Script;
-use crate::client::Value;
 use crate::core_sim::trace::Trace;
 
 const SECOND_US: u64 = 1_000_000;

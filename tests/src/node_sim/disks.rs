@@ -2,7 +2,7 @@
 //!
 //! The fault atlas is the damage that a cluster must survive. Only one machine's disks are damaged at a time,
 //! and only while every replica of every group is a normal voter. The last batch is spared until it is sealed
-//! (`crate::disk`, `seal.rs`). The node is restarted and heals from its peers, or says that it cannot and is
+//! (`testkit::disk`, `seal.rs`). The node is restarted and heals from its peers, or says that it cannot and is
 //! replaced. The same budget holds for snapshot blocks that cannot be read (EIO).
 //!
 //! One run in 25 goes beyond the atlas (`Profile::is_beyond`): any number of machines is damaged. The cluster
@@ -10,11 +10,12 @@
 
 use std::path::{Path, PathBuf};
 
+use testkit::disk::{Rates, Silent, SimDisk};
+
 use super::machine::{Machine, Process};
 use super::profile::Profile;
 use super::weather::Spell;
 use super::world::{Happening, World};
-use crate::disk::{Rates, Silent, SimDisk};
 
 /// A silent fault is found at the next start, which follows within this.
 const FOUND_AFTER_US: std::ops::Range<u64> = 500_000..3_000_000;

@@ -1,9 +1,9 @@
 //! Scripts about disks that their own data has filled.
 
 use fastrand::Rng;
+use testkit::client::Value;
 
 use super::script::Script;
-use crate::client::Value;
 use crate::core_sim::trace::Trace;
 
 /// A disk of this size holds the log's three segments, and about a hundred values with their reserve.

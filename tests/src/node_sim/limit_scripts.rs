@@ -1,10 +1,10 @@
 //! Scripts about long replies: a request takes effect whole or not at all, and a pipeline keeps its order.
 
 use fastrand::Rng;
+use testkit::client::Value;
 
 use super::redis_scripts::three;
 use super::script::Script;
-use crate::client::Value;
 use crate::core_sim::trace::Trace;
 
 /// Three strings of this length are more than an entry of the released form may answer.

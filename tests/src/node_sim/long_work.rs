@@ -1,9 +1,9 @@
 //! Scripts about commands that take longer than an election timeout and a deadline.
 
 use fastrand::Rng;
+use testkit::client::Value;
 
 use super::script::Script;
-use crate::client::Value;
 use crate::core_sim::trace::Trace;
 
 /// The members of the set, and the calls of the script.

@@ -11,13 +11,13 @@ use ringraft::simulation::{Input, Node};
 use ringraft::state_machine::Factory;
 use ringraft::{Builder, Engine, Level, Ordered};
 use runtime::SocketId;
+use testkit::disk::SimDisk;
 
 use super::embedder::Drawn;
 use super::expiring::WallClock;
 use super::profile::Profile;
 use super::versions::{Version, Versioned};
 use super::witnessed::Witnessed;
-use crate::disk::SimDisk;
 
 /// Where shard 0 of every machine listens for peers.
 pub const PEER_PORT: u16 = 7000;

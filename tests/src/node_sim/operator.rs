@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 
 use ringraft::simulation::Input;
 use runtime::{Part, SocketId};
+use testkit::client::{Value, encode, read_reply};
 
 use super::machine::{Process, client_address};
 use super::net::{Party, Reading};
 use super::world::{Happening, World};
-use crate::client::{Value, encode, read_reply};
 
 /// How long the operator waits for an answer.
 const PATIENCE_US: u64 = 5_000_000;

@@ -2,6 +2,7 @@
 
 use ringraft::simulation::{End, Node};
 use ringraft::{Fatal, Level, StartError};
+use testkit::disk::SimDisk;
 
 use super::expiring::WallClock;
 use super::machine::{Clock, Machine, Process, Slot, StopEnd, builder, factory};
@@ -9,7 +10,6 @@ use super::profile::Profile;
 use super::versions::{Commands, Version};
 use super::world::{Happening, World};
 use crate::core_sim::violation::{require, violated};
-use crate::disk::SimDisk;
 
 /// What a boot clock shows at most when a life begins.
 const BOOT_US_MAX: u64 = 10_000_000;

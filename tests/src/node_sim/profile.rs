@@ -2,8 +2,8 @@
 //! kind of fault is away often enough for the others to show what they can do alone.
 
 use ringraft::Redirect;
+use testkit::disk::Timing;
 
-use crate::disk::Timing;
 use crate::types::Type;
 
 /// How the links between machines are.

@@ -1,9 +1,9 @@
 //! Scripts about what holds over all nodes: users, eviction, the order of blocked clients, and Lua's scripts.
 
 use fastrand::Rng;
+use testkit::client::Value;
 
 use super::script::Script;
-use crate::client::Value;
 use crate::core_sim::trace::Trace;
 
 /// Three nodes at the newest level, on links that lose nothing.

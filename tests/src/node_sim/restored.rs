@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringraft::cli::backup::simulated::{GroupState, Restore};
+use testkit::client::{Value, encode};
 
 use super::backups::{CHECK, Done};
 use super::machine::client_address;
@@ -13,7 +14,6 @@ use super::violated_if;
 use super::witnessed::aside;
 use super::world::{Happening, World};
 use crate::checkers::witness::Entry;
-use crate::client::{Value, encode};
 use crate::core_sim::violation::violated;
 use crate::history::{Bytes, Operation, Request, printable};
 

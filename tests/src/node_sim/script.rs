@@ -5,13 +5,13 @@
 use raft::{GroupId, Index};
 use ringraft::Level;
 use ringraft::kv::Command;
+use testkit::client::{Value, read_reply};
 
 use super::machine::{Process, StopEnd};
 use super::operator::Errand;
 use super::profile::{Links, Profile};
 use super::versions::Version;
 use super::world::{Happening, World};
-use crate::client::{Value, read_reply};
 use crate::core_sim::trace::Trace;
 use crate::core_sim::violation::violated;
 use crate::history::{Outcome, Request};
@@ -315,12 +315,12 @@ impl Script {
     }
 
     /// The disk of a machine's first shard.
-    pub fn disk(&self, machine: usize) -> &crate::disk::SimDisk {
+    pub fn disk(&self, machine: usize) -> &testkit::disk::SimDisk {
         &self.world.machines[machine].disks[0]
     }
 
     /// The same for a script that damages it: the node may end and lose data from now on.
-    pub fn damaged_disk(&mut self, machine: usize) -> crate::disk::SimDisk {
+    pub fn damaged_disk(&mut self, machine: usize) -> testkit::disk::SimDisk {
         let here = &mut self.world.machines[machine];
         (here.is_damaged, here.was_damaged, here.damaged_at_us) = (true, true, self.world.now_us);
         here.disks[0].clone()

@@ -3,13 +3,13 @@
 use fastrand::Rng;
 use ringraft::Level;
 use ringraft::kv::{Command, Condition};
+use testkit::client::Value;
 
 use super::profile::Profile;
 use super::run::live_as;
 use super::script::{GROUP, Script};
 use super::versions::{Commands, Version};
 use super::world::World;
-use crate::client::Value;
 use crate::core_sim::trace::Trace;
 
 /// How long the log of a machine takes: longer than all of what happens meanwhile.

@@ -4,12 +4,12 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use fastrand::Rng;
+use testkit::client::Value;
+use testkit::disk::{Fault, SimDisk};
 
 use super::profile::Profile;
 use super::script::Script;
-use crate::client::Value;
 use crate::core_sim::trace::Trace;
-use crate::disk::{Fault, SimDisk};
 
 const KEYS: usize = 60;
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use ringraft::simulation::Input;
 use runtime::{Part, SocketId};
+use testkit::client::Value;
 
 use super::answers::moved_to;
 use super::caller::Caller;
@@ -15,7 +16,6 @@ use super::profile::{PATIENCE_US, Profile};
 use super::violated_if;
 use super::world::{Happening, World};
 use crate::checkers::typed;
-use crate::client::Value;
 use crate::types::{Call, Outcome, Recording, Request};
 
 const CLIENTS: usize = 4;

@@ -13,7 +13,7 @@
 
 use std::collections::HashMap;
 
-use crate::client::Value;
+use testkit::client::Value;
 
 /// One request of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

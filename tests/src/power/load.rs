@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use testkit::client::{Client, Value, encode};
+
 use super::ledger::{KINDS, Kind, Sent, Session};
-use crate::client::{Client, Value, encode};
 
 /// Requests that a client sends before it waits for the replies: a multiple of the kinds.
 const PIPELINE: u32 = 2;

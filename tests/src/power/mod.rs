@@ -13,11 +13,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use testkit::client::Client;
+use testkit::poll;
+use testkit::process::{Cluster, Options, TempDir, data_dir};
 
-use crate::client::Client;
 use crate::fuse_disk::Disk;
-use crate::poll;
-use crate::process::{Cluster, Options, TempDir, data_dir};
 use ledger::{Session, Store};
 use load::Load;
 

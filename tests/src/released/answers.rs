@@ -1,9 +1,9 @@
 //! The contents of the repository's archives: a list of commands, each with the reply that the release gave.
 
 use serde_json::Value as Json;
+use testkit::client::Client;
 
 use super::{ask, items, text};
-use crate::client::Client;
 
 /// Sends each command, and compares its reply.
 pub(super) fn compare(client: &mut Client, answers: &[Json]) -> Result<(), String> {

@@ -13,10 +13,9 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value as Json;
-
-use crate::client::{Client, Value};
-use crate::needs;
-use crate::process::built_binary;
+use testkit::client::{Client, Value};
+use testkit::needs;
+use testkit::process::built_binary;
 
 /// The environment variable that names the folder of servers and large archives.
 pub const VARIABLE: &str = "RINGRAFT_RELEASED";

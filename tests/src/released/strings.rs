@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
+use testkit::client::{Client, Value};
 
 use super::scan;
-use crate::client::{Client, Value};
 
 /// The keys of an archive with their values.
 pub(super) type Keys = BTreeMap<Vec<u8>, Vec<u8>>;

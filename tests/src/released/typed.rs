@@ -1,9 +1,9 @@
 //! The contents of the archives `typed-*`: every key with its type, deadline and value, and libraries, users and settings.
 
 use serde_json::{Map, Value as Json, json};
+use testkit::client::Client;
 
 use super::{ask, items, scan, text};
-use crate::client::Client;
 
 /// The databases that have keys.
 const DATABASES: [&str; 2] = ["3", "0"];

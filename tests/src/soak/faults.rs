@@ -5,10 +5,10 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use testkit::poll;
+use testkit::process::Cluster;
 
-use crate::poll;
 use crate::probes::Probes;
-use crate::process::Cluster;
 
 /// Every group is served again within this after a fault, or the run ends: 30 s were asked for, on machines where
 /// nodes, clients and judges share two cores.

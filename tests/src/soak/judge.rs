@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use testkit::client::{Client, Value, encode};
+use testkit::poll;
 
-use crate::client::{Client, Value, encode};
 use crate::history::Bytes;
-use crate::poll;
 use crate::workload::{Recorded, Workload};
 
 /// Every key of a window can be read within this: it spans every fault.

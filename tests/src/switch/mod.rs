@@ -28,7 +28,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use crate::process::Place;
+use testkit::process::Place;
+
 use fabric::Fabric;
 pub use namespace::Inside;
 use namespace::Namespace;
@@ -54,7 +55,7 @@ impl Switch {
     /// If something fails although it was possible to begin.
     pub fn start(nodes: u16, seed: u64) -> Option<Switch> {
         if let Err(why) = namespace::possible() {
-            crate::needs::skip("namespaces", format_args!("no network namespaces: {why}"));
+            testkit::needs::skip("namespaces", format_args!("no network namespaces: {why}"));
             return None;
         }
         let ports = CLIENTS..=nodes;
@@ -81,7 +82,7 @@ impl Switch {
         self.namespaces[usize::from(CLIENTS)].enter()
     }
 
-    /// Where the nodes of a cluster are to run: [`crate::process::Options::places`].
+    /// Where the nodes of a cluster are to run: [`testkit::process::Options::places`].
     pub fn places(&self) -> Vec<Place> {
         let place = |(namespace, port): (&Namespace, u16)| Place {
             address: Some(address(port)),

@@ -10,10 +10,10 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use testkit::process::find_program;
 use tun_tap::{Iface, Mode};
 
 use super::{address, mac};
-use crate::process::find_program;
 
 /// Names begin with this, then the test process's number: so that tests do not meet, and leftovers can be told.
 const PREFIX: &str = "ringraft-";

@@ -4,11 +4,11 @@
 //! before it has too many of them, and every history can be decided.
 
 use fastrand::Rng;
+use testkit::client::Value;
 
 use super::draw::Draw;
 use super::model::Type;
 use super::request::Request;
-use crate::client::Value;
 
 /// A family is replaced when it has this many answers,
 const ANSWERED_MAX: usize = 250;

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use testkit::client::{Value, encode};
+
 use super::model::{NIL, array, integer};
 use super::recording::Outcome;
-use crate::client::{Value, encode};
 use crate::workload::session::is_refusal;
 
 /// What a `~` stands for. Both sort behind all other letters of elements.

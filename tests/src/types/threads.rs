@@ -7,13 +7,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use testkit::client::{Client, Value};
+use testkit::poll;
+use testkit::process::Redis;
 
 use super::{Outcome, Recording, Request, Type};
 use crate::checkers::typed;
-use crate::client::{Client, Value};
 use crate::history::Clock;
-use crate::poll;
-use crate::process::Redis;
 
 const CLIENTS: u64 = 6;
 /// A client's pause between two requests.

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use testkit::client::{Client, Value};
+use testkit::poll;
 
 use super::{Brought, Shared};
-use crate::client::{Client, Value};
 use crate::history::{Call, Recorder, Reply, Request};
-use crate::poll;
 
 /// How a reply ends an operation.
 pub(crate) enum Answer {
@@ -248,5 +248,5 @@ impl Session<'_> {
 /// A request as it goes over the wire.
 pub(crate) fn bytes(key: &[u8], request: &Request) -> Vec<u8> {
     let words = command(key, request);
-    crate::client::encode(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
+    testkit::client::encode(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }

@@ -6,10 +6,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use testkit::client::Client;
+
 use super::Brought;
 use super::session::{Answer, answer, bytes};
 use crate::checkers::{append_list, linearizable};
-use crate::client::Client;
 use crate::history::{Bytes, Clock, History, Operation, Outcome, Reply, Request, printable};
 
 /// Keys per pipeline of the last reads.

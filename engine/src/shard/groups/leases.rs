@@ -48,8 +48,8 @@ mod tests {
 
     use raft::{Body, Config, Event, GroupId, Message, NodeId, Raft, Restored, Term};
     use raftlog::Log;
-    use ringraft_tests::disk::{SimDisk, block_on};
     use runtime::pulse::Pulse;
+    use testkit::disk::{SimDisk, block_on};
 
     use super::*;
     use crate::shard::fixtures::{empty_log, factory, raft_settings};

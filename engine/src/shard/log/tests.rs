@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft::{EntryId, EntryKind, EntrySpec, GroupId, Index, Term, Time};
-use ringraft_tests::disk::SimDisk;
+use testkit::disk::SimDisk;
 
 use super::ShardLog;
 use crate::shard::fixtures::{Parts, START};

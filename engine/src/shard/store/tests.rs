@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raft::{GroupId, Index};
-use ringraft_tests::disk::{SimDisk, block_on};
 use runtime::Disk;
 use snapshot::Pager;
+use testkit::disk::{SimDisk, block_on};
 
 use super::{ServingLimits, Store, StoreJob, open_snapshots};
 use crate::shard::fixtures::{Jobs, Parts};

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use raft::{GroupId, NodeId};
 use ringraft::simulation::SnapshotLook;
+use testkit::disk::Removed;
 
 use crate::core_sim::violation::require;
-use crate::disk::Removed;
 
 /// A shard of a node, on its disk of this life.
 pub type Place = (NodeId, u64, u16);

@@ -1,10 +1,10 @@
 //! Every check condemns what it is there for, and lets pass what is right.
 
 use ringraft::simulation::{Bound, Promise, SnapshotLook};
+use testkit::disk::Removed;
 
 use super::*;
 use crate::core_sim::run::violation_of;
-use crate::disk::Removed;
 
 fn look(node: u16) -> Look {
     Look {

@@ -23,7 +23,7 @@ impl Redis {
         });
         if !found {
             let why = format!("no redis-server {REDIS_VERSION} in the path");
-            ringraft_tests::needs::skip("redis-7.0", why);
+            testkit::needs::skip("redis-7.0", why);
             return None;
         }
         // Another process may take the port between our look and the server's start: then look again.

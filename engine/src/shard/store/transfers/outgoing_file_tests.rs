@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use raft::{EntryId, GroupId, Index, Term};
-use ringraft_tests::disk::{SimDisk, block_on};
 use snapshot::transfer::{CHUNKS_UNDER_WAY_MAX, Message, Offer, Sender, Step, TransferId};
 use snapshot::{BuildSpec, Builder, Folder, Limits, Manifest, Room, Use};
+use testkit::disk::{SimDisk, block_on};
 
 use super::outgoing_file::{CHUNK_BYTES, OutgoingFile};
 
