@@ -279,6 +279,28 @@ fn a_part_of_the_shard_imports_only_the_parts_below_it() {
 }
 
 #[test]
+fn a_low_layer_of_the_redis_package_imports_only_the_layers_below_it() {
+    let sources = sources();
+    for (layer, allowed) in [("base", &["base"][..]), ("data", &["base", "data"])] {
+        let folder = format!("engine/redis/src/{layer}/");
+        let files: Vec<_> =
+            sources.iter().filter(|file| file.path.starts_with(&folder) && !file.is_test()).collect();
+        assert!(files.len() > 5, "{folder} is there");
+        for file in files {
+            // Its own layer is as far as `super` may reach.
+            let below = &file.path[folder.len()..];
+            let beyond =
+                "super::".repeat(below.matches('/').count() + 2 - usize::from(below.ends_with("mod.rs")));
+            for path in paths_in(&file.code(false).collect::<Vec<_>>().join(" ")) {
+                let top = path.strip_prefix("crate::").and_then(|rest| rest.split("::").next());
+                let is_allowed = top.is_none_or(|top| allowed.contains(&top)) && !path.starts_with(&beyond);
+                assert!(is_allowed, "{} imports {path}", file.path);
+            }
+        }
+    }
+}
+
+#[test]
 fn a_module_with_files_below_it_is_a_folder_with_mod_rs() {
     let sources = sources();
     let has_folder = |stem: &str| sources.iter().any(|source| source.path.starts_with(&format!("{stem}/")));

@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, HashMap};
 use net::resp::{Proto, reply};
 
 use crate::activity::Denied;
+use crate::base::glob;
+use crate::base::proto;
 use crate::codec::Reader;
-use crate::glob;
-use crate::proto;
 
 /// What somebody subscribes to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]

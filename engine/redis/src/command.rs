@@ -1,20 +1,11 @@
 //! The commands of the key-value machine, as they are decided on, borrowed from wherever their bytes stand.
 
+use crate::base::limits::Limits;
 use crate::codec::Reader;
 use crate::commands::{other_database, strings::overwrites};
-use crate::limits::Limits;
 use crate::table::by_number;
 use crate::waiting::{Step, Wait};
 use smallvec::SmallVec;
-
-/// Longest key, in bytes.
-pub const KEY_BYTES_MAX: usize = 64 * 1024;
-
-/// Longest value, in bytes, also as the result of a command.
-pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// Longest element of a collection, in bytes: a member, a field with its value, an entry of a stream. It holds the longest value.
-pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX + 32 * 1024;
 
 /// One command on the keys of one group. Writes go through the log as [`encode`](Self::encode) writes them and
 /// come back by [`decode`](Self::decode); reads run as they are, or encoded where they must wait or travel.

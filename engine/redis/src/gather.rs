@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::proto::{self, LongReply};
+use crate::base::proto::{self, LongReply};
 use crate::commands::strings::Picked;
 use crate::commands::transactions::Answered;
 use net::resp::{Proto, reply};

@@ -1,10 +1,10 @@
 //! Common writes that turn out to change nothing. A leader answers them as reads, so polling an empty queue costs no flush.
 
-use crate::args::float;
+use crate::base::args::float;
 use crate::command::Call;
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
+use crate::data::types::{Collection, Set, SortedSet};
 use crate::table::by_number;
-use crate::types::{Collection, Set, SortedSet};
 
 /// The reply of a write, if it surely leaves the keys as they are. The answer depends on nothing but the keys.
 pub fn no_op_reply(keys: &dyn Keyspace, call: &Call<'_>) -> Option<&'static [u8]> {

@@ -8,15 +8,16 @@ use net::resp::reply;
 use raft::GroupId;
 
 use crate::activity::Denied;
+use crate::base::limits::KEY_BYTES_MAX;
+use crate::base::slot::key_slot;
 use crate::channels::Broadcast;
-use crate::command::{Call, Command, KEY_BYTES_MAX, List};
+use crate::command::{Call, Command, List};
 use crate::commands::client::ClientsAsk;
 use crate::commands::files::FilesAsk;
 use crate::commands::{cluster, transactions};
 use crate::gather::Gather;
 use crate::session::{Login, Session};
 use crate::setup::SetupChange;
-use crate::slot::key_slot;
 use crate::table::{self, Row};
 use crate::users::{Denial, User};
 use crate::view::{ClusterView, Leader, Redirect};

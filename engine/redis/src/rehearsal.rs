@@ -12,13 +12,14 @@ use runtime::pulse;
 use smallvec::SmallVec;
 
 use crate::DATABASES;
+use crate::base::errors::Stop;
+use crate::base::hash::Position;
+use crate::base::limits::Limits;
 use crate::command::Command;
-use crate::hash::Position;
-use crate::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Value, Watched};
-use crate::limits::Limits;
-use crate::patched::Patched;
+use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Value, Watched};
+use crate::data::patched::Patched;
 use crate::waiting::Step;
-use crate::work::{Stop, execute, execute_call};
+use crate::work::{execute, execute_call};
 
 /// Reads what a command would read, and changes nothing.
 pub fn rehearse(keys: &dyn Keyspace, command: &Command<'_>) {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use net::resp::reply;
 
-use crate::args::text;
-use crate::pack::{self, Pack};
-use crate::password::Password;
-use crate::settings::Settings;
+use crate::base::args::text;
+use crate::base::pack::{self, Pack};
+use crate::base::password::Password;
+use crate::base::settings::Settings;
 use crate::users::{DEFAULT, PASSWORDS_MAX, User, bad_rule, has_spaces};
 
 /// The stored form of all users. Each change writes it whole.
@@ -109,7 +109,7 @@ impl Setup {
             Ok((changed, deleted)) => {
                 *self = changed;
                 match deleted {
-                    Some(count) => crate::work::count(out, count),
+                    Some(count) => crate::base::answer::count(out, count),
                     None => reply::ok(out),
                 }
             }

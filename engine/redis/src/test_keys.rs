@@ -5,9 +5,9 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::rc::Rc;
 
+use crate::base::hash::Position;
 use crate::command::{Call, List};
-use crate::hash::Position;
-use crate::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Value, Watched};
+use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Value, Watched};
 
 type Place = (u8, Position, Vec<u8>);
 

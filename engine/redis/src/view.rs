@@ -1,9 +1,9 @@
 //! What the cluster looks like from a connection: all that answering clients needs to know about it.
 
 use crate::activity::{CallStatistics, Denied, Journal};
+use crate::base::slot::SlotMap;
 use crate::session::Session;
 use crate::setup::Setup;
-use crate::slot::SlotMap;
 use crate::table::Row;
 use net::level::Level;
 use raft::{GroupId, NodeId};

@@ -6,47 +6,23 @@ use net::level::{Feature, Level};
 use net::resp::{Proto, parse_integer, reply};
 use smallvec::SmallVec;
 
-use crate::answer::Room;
-use crate::command::{Batch, Call, Command, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::base::answer::{Room, count};
+use crate::base::errors::Stop;
+use crate::base::limits::{KEY_BYTES_MAX, Limits, VALUE_BYTES_MAX};
+use crate::command::{Batch, Call, Command};
 use crate::commands::keys::type_name;
 use crate::commands::{everywhere, strings};
-use crate::keyspace::{Expires, Keyspace};
-use crate::limits::Limits;
+use crate::data::keyspace::{Expires, Keyspace};
+use crate::data::types::{Collection, KeyIn};
 use crate::table::{Row, Work, by_number};
-use crate::types::{Collection, KeyIn};
 use crate::waiting::{Step, Want};
 use crate::{NOT_AN_INTEGER, TOO_LONG};
-
-/// The longest result of an entry that names no limit: what one frame between nodes carries, and above the longest value.
-pub(crate) const RESULT_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
-const _: () = assert!(RESULT_BYTES_MAX > VALUE_BYTES_MAX + 64);
 
 /// Within this length the replies of a batch that names no limit are sure to fit.
 pub(crate) const BATCH_REPLY_BYTES_MAX: usize = 24 << 20;
 
 /// Such a batch keeps this much of its reply free for the refusal of each call.
 const REFUSAL_BYTES: usize = 78;
-
-/// Why a command's function ended early.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Stop {
-    /// Its arguments make sense, and no more was asked.
-    Checked,
-    /// It is refused in these words.
-    Refused(Cow<'static, str>),
-}
-
-impl From<&'static str> for Stop {
-    fn from(words: &'static str) -> Stop {
-        Stop::Refused(words.into())
-    }
-}
-
-impl From<String> for Stop {
-    fn from(words: String) -> Stop {
-        Stop::Refused(words.into())
-    }
-}
 
 enum Access<'j> {
     Check,
@@ -439,9 +415,4 @@ pub(crate) fn value(value: Option<&[u8]>, out: &mut Vec<u8>) {
         Some(value) => reply::bulk(out, value),
         None => reply::null(out, Proto::Resp2),
     }
-}
-
-/// Answers a count of things in memory.
-pub(crate) fn count(out: &mut Vec<u8>, count: usize) {
-    reply::integer(out, i64::try_from(count).expect("memory holds less than 2^63 of anything"));
 }

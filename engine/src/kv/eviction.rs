@@ -2,7 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use redis::notice::{Class, Tuning};
+use redis::events::Class;
+use redis::notice::Tuning;
 use redis::settings::{Order, Policy};
 use redis::{Command, DATABASES, Keyspace, List, SLOT_COUNT, Usage, Value};
 

@@ -4,7 +4,8 @@ use std::num::NonZeroU64;
 use std::ops::{Bound, Range};
 use std::rc::Rc;
 
-use redis::notice::{Class, Notice};
+use redis::events::Class;
+use redis::notice::Notice;
 use redis::{Expires, KeysAt, Keyspace, Limits, Stop, Type, Value, Watched};
 use runtime::pulse;
 use snapshot::{NotYet, ValueMut};

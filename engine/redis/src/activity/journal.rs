@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::pack::Pack;
+use crate::base::pack::Pack;
+use crate::base::settings::Settings;
 use crate::session::Session;
-use crate::settings::Settings;
 
 /// LATENCY HISTORY has so many seconds.
 const SPIKES_MAX: usize = 160;
@@ -72,7 +72,7 @@ impl Journal {
     pub fn note_slow(&mut self, settings: &Settings, at: Duration, took_us: u64, words: &[u8], of: &Session) {
         let mut words: Vec<&[u8]> = Pack(words).collect();
         super::words::redact(&mut words);
-        let (id, words) = (self.slow_total, crate::pack::of(words));
+        let (id, words) = (self.slow_total, crate::base::pack::of(words));
         self.slow.push_front(Slow {
             id,
             at,

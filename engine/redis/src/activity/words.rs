@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::args::is;
-use crate::pack;
+use crate::base::args::is;
+use crate::base::pack;
 use crate::session::Session;
 
 const WORDS_MAX: usize = 32;

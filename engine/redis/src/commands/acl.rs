@@ -6,8 +6,8 @@ use net::resp::{parse_integer, reply};
 
 use super::docs::named;
 use super::{ADMIN, help, sub};
-use crate::answer::{field, number};
-use crate::args::{is, text};
+use crate::base::answer::{field, number};
+use crate::base::args::{is, text};
 use crate::plan::{Ask, Plan, container, misused, refuse, syntax_error, wrong_arity};
 use crate::session::{Login, Session};
 use crate::setup::{Edit, SetupChange};

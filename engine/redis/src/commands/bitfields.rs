@@ -4,11 +4,12 @@ use net::resp::{Proto, parse_integer, reply};
 
 use super::bits::{offset, write_bytes};
 use crate::NOT_AN_INTEGER;
-use crate::keyspace::Keyspace;
-use crate::notice::Class;
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::data::keyspace::Keyspace;
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
-use crate::work::{Job, Stop};
+use crate::work::Job;
 
 pub(super) const ROWS: &[Row] = &[
     Row::new("bitfield", -2, on_keys)

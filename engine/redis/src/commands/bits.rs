@@ -2,12 +2,14 @@
 
 use net::resp::{parse_integer, reply};
 
-use crate::command::VALUE_BYTES_MAX;
-use crate::keyspace::{Expires, Keyspace};
-use crate::notice::Class;
+use crate::base::answer::count;
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::base::limits::VALUE_BYTES_MAX;
+use crate::data::keyspace::{Expires, Keyspace};
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
-use crate::work::{Job, Stop, count};
+use crate::work::Job;
 
 pub(super) const ROWS: &[Row] = &[
     Row::new("bitcount", -2, on_keys)

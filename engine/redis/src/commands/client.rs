@@ -2,7 +2,7 @@
 
 use super::tracking;
 use super::transactions::Transaction;
-use crate::args::is;
+use crate::base::args::is;
 use crate::channels::{Broadcast, Sort};
 use crate::gather::Gather;
 use crate::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error};

@@ -1,7 +1,7 @@
 //! CLUSTER: the shape of the cluster as Redis Cluster clients want it. Every shard of every node is a master with
 //! the slots it leads; nobody is a replica.
 
-use crate::hash::sip13;
+use crate::base::hash::sip13;
 use crate::plan::{Ask, Plan, Request, container, refuse};
 use crate::table::{Front, Row};
 use crate::view::{ClusterView, Node, Place};

@@ -1,13 +1,14 @@
 //! CONFIG: the settings that Redis's clients and tools ask for.
 
-use crate::args::{is, text};
-use crate::password::Password;
+use crate::base::args::{is, text};
+use crate::base::glob;
+use crate::base::password::Password;
+use crate::base::settings::Settings;
 use crate::plan::{Ask, CALLS, Plan, container, refuse, syntax_error};
-use crate::settings::Settings;
 use crate::setup::{Edit, SetupChange};
 use crate::table::{Front, Row};
 use crate::view::{ClusterView, Redirect};
-use crate::{DATABASES, VALUE_BYTES_MAX, glob};
+use crate::{DATABASES, VALUE_BYTES_MAX};
 use net::level::Level;
 use net::resp::{Proto, reply};
 use std::borrow::Cow;

@@ -6,11 +6,11 @@ use net::resp::{Proto, parse_integer, reply};
 
 use super::keys::database;
 use super::{acl, client};
+use crate::base::errors::Stop;
 use crate::plan::{Ask, Plan, refuse, refuse_bytes, syntax_error, wrong_arity};
 use crate::session::Login;
 use crate::table::Row;
 use crate::view::Redirect;
-use crate::work::Stop;
 use crate::{NOT_AN_INTEGER, REDIS_VERSION};
 
 const fn row(name: &'static str, arity: i8, front: crate::table::Front) -> Row {

@@ -5,15 +5,16 @@ use std::num::NonZeroU64;
 use net::resp::reply;
 
 use super::scripting::on_leader_of;
-use crate::args::{Options, integer};
-use crate::keyspace::Expires;
-use crate::notice::Class;
+use crate::base::args::{Options, integer};
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::data::keyspace::Expires;
 use crate::plan::{Ask, Plan, on_keys, refuse, syntax_error};
 use crate::rdb::stored::{self, Checked};
 use crate::rdb::{Payload, REPLAY, migrate};
 use crate::table::{Keys, Row};
 use crate::view::Redirect;
-use crate::work::{Job, Stop, value};
+use crate::work::{Job, value};
 
 pub(super) const ROWS: &[Row] = &[
     Row::new("dump", 2, on_keys)

@@ -5,17 +5,19 @@ use raft::GroupId;
 
 use super::keys::database;
 use crate::SYNTAX;
+use crate::base::answer::count;
+use crate::base::errors::Stop;
+use crate::base::glob;
+use crate::base::hash::Position;
+use crate::base::limits::Limits;
+use crate::base::slot::SLOT_COUNT;
 use crate::command::{Call, Command, List};
+use crate::data::keyspace::Keyspace;
 use crate::gather::Gather;
-use crate::glob;
-use crate::hash::Position;
-use crate::keyspace::Keyspace;
-use crate::limits::Limits;
 use crate::plan::{Ask, Plan, Request, refuse};
-use crate::slot::SLOT_COUNT;
 use crate::table::Row;
 use crate::view::{ClusterView, Redirect};
-use crate::work::{Job, Stop, count};
+use crate::work::Job;
 use crate::{NOT_AN_INTEGER, plan};
 
 const FLUSHES: &str = "request_policy:all_shards response_policy:all_succeeded";
@@ -261,7 +263,7 @@ pub(crate) fn scan(
 ) {
     let pattern = pattern.filter(|pattern| pattern != b"*");
     let is_of_kind =
-        |key| kind.is_none_or(|kind| crate::args::is(kind, super::keys::type_name(keys.peek(db, key))));
+        |key| kind.is_none_or(|kind| crate::base::args::is(kind, super::keys::type_name(keys.peek(db, key))));
     let mut left = count.clamp(1, SCAN_COUNT_MAX) as usize;
     let mut next = then;
     let mut found = Array::new(keys.limits());

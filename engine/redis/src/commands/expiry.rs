@@ -5,11 +5,12 @@ use std::num::NonZeroU64;
 use net::resp::{parse_integer, reply};
 
 use crate::NOT_AN_INTEGER;
-use crate::keyspace::Keyspace;
-use crate::notice::Class;
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::data::keyspace::Keyspace;
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
-use crate::work::{Job, Stop};
+use crate::work::Job;
 
 const fn sets(name: &'static str, since: &'static str, summary: &'static str) -> Row {
     Row::new(name, -3, on_keys)

@@ -3,11 +3,12 @@
 use net::resp::reply;
 
 use super::scripting::{FLAGS, READS, as_container, eval, kill, on_all_leaders, on_leader_of};
-use crate::args::is;
+use crate::base::args::is;
+use crate::base::errors::Stop;
 use crate::gather::Gather;
 use crate::plan::{Ask, Plan, container};
 use crate::table::{Front, Keys, Row};
-use crate::work::{Job, Stop};
+use crate::work::Job;
 
 const ON_ALL: &str = "request_policy:all_shards response_policy:all_succeeded";
 

@@ -5,13 +5,13 @@ use net::resp::{INTEGER_BYTES_MAX, format_integer, parse_integer, reply};
 use super::numbers::{Decimal, OVERFLOW};
 use super::sampling::{Sample, Scan};
 use super::{GROWS_FAST, RANDOM, READS, READS_FAST, UNORDERED, WRITES_FAST, length, on_key};
-use crate::answer::BULK_BYTES_MIN;
-use crate::answer::header;
-use crate::args::element;
-use crate::proto::PAIRS;
+use crate::base::answer::{BULK_BYTES_MIN, count, header};
+use crate::base::args::element;
+use crate::base::errors::Stop;
+use crate::base::proto::PAIRS;
+use crate::data::types::{Collection, Hash};
 use crate::table::Row;
-use crate::types::{Collection, Hash};
-use crate::work::{Job, Stop, count, value};
+use crate::work::{Job, value};
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("hash", "@hash")

@@ -2,8 +2,8 @@
 
 use super::cluster;
 use crate::activity::CallStatistics;
+use crate::base::settings::{Settings, policy_name};
 use crate::plan::{Ask, Plan};
-use crate::settings::{Settings, policy_name};
 use crate::table::Row;
 use crate::view::{ClusterView, Redirect, Statistics};
 use crate::{DATABASES, REDIS_VERSION};

@@ -3,15 +3,16 @@
 use net::resp::{parse_integer, reply};
 
 use super::strings::on_many_keys;
-use crate::answer::number;
+use crate::base::answer::{count, number};
+use crate::base::errors::Stop;
+use crate::base::events::Class;
 use crate::command::Command;
-use crate::keyspace::{Expires, Keyspace, Type, Usage, Value};
-use crate::notice::Class;
+use crate::data::keyspace::{Expires, Keyspace, Type, Usage, Value};
+use crate::data::types::{Collection, Extent, KeyIn, Set};
 use crate::plan::{Ask, Plan, on_keys, refuse};
 use crate::table::{Keys, Row};
-use crate::types::{Collection, Extent, KeyIn, Set};
 use crate::view::Redirect;
-use crate::work::{Job, Stop, count, value};
+use crate::work::{Job, value};
 use crate::{DATABASES, NOT_AN_INTEGER};
 
 const fn on_many(name: &'static str, flags: &'static str, key_flags: &'static str) -> Row {

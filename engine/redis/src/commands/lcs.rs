@@ -3,8 +3,10 @@
 use net::resp::{Proto, reply};
 use runtime::pulse;
 
-use crate::limits::Limits;
-use crate::work::{Job, Stop, count};
+use crate::base::answer::count;
+use crate::base::errors::Stop;
+use crate::base::limits::Limits;
+use crate::work::Job;
 
 /// Two strings are compared by a table of at most this many bits: 32 MiB, and twice the cells that Redis allows.
 const CELLS_MAX: usize = 1 << 28;

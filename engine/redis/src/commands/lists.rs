@@ -7,15 +7,18 @@ use net::resp::reply;
 use super::pops::{EndNames, Pop, end};
 use super::{GROWS, GROWS_FAST, READS, READS_FAST, WRITES, WRITES_FAST, length, on_key};
 use crate::SYNTAX;
-use crate::answer::{BULK_BYTES_MIN, Room, no_array, number};
-use crate::args::{NOT_POSITIVE, Options, at_least, element, integer, magnitude, ranks, symmetric, timeout};
-use crate::keyspace::{Expires, Keyspace, Type};
-use crate::notice::Class;
+use crate::base::answer::{BULK_BYTES_MIN, Room, count, no_array, number};
+use crate::base::args::{
+    NOT_POSITIVE, Options, at_least, element, integer, magnitude, ranks, symmetric, timeout,
+};
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::data::keyspace::{Expires, Keyspace, Type};
+use crate::data::types::End::{self, Back, Front};
+use crate::data::types::{Collection, KeyIn, List, Tip};
 use crate::table::{Keys, Row};
-use crate::types::End::{self, Back, Front};
-use crate::types::{Collection, KeyIn, List, Tip};
 use crate::waiting::{Want, Wants};
-use crate::work::{Job, Stop, count, value};
+use crate::work::{Job, value};
 
 const ENDS: EndNames = ["LEFT", "RIGHT"];
 const TAKES: &str = "RW access delete";

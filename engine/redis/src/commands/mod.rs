@@ -1,6 +1,7 @@
 //! The commands, by kind: each file has its rows of the [table](crate::table) and their functions.
 
 mod acl;
+mod activity;
 mod bitfields;
 mod bits;
 pub(crate) mod client;
@@ -34,16 +35,17 @@ pub(crate) mod tracking;
 pub(crate) mod transactions;
 #[cfg(test)]
 mod trial;
-mod watching;
 
+use crate::base::errors::Stop;
+use crate::data::types::Collection;
 use crate::table::{Front, Keys, Row};
-use crate::types::Collection;
-use crate::work::{Job, Stop};
+use crate::work::Job;
 pub(crate) use keys::other_database;
 
 /// The rows of all files.
 pub(crate) const FILES: &[&[Row]] = &[
     acl::ROWS,
+    activity::ROWS,
     bitfields::ROWS,
     bits::ROWS,
     client::ROWS,
@@ -78,7 +80,6 @@ pub(crate) const FILES: &[&[Row]] = &[
     transactions::ROWS,
     #[cfg(test)]
     trial::ROWS,
-    watching::ROWS,
 ];
 
 /// Flags that many commands have.
@@ -116,6 +117,6 @@ const fn help(full_name: &'static str, since: &'static str) -> Row {
 /// HLEN and its kin.
 fn length<C: Collection>(job: &mut Job<'_>) -> Result<(), Stop> {
     let (collection, _, out) = job.view::<C>()?;
-    crate::work::count(out, collection.len());
+    crate::base::answer::count(out, collection.len());
     Ok(())
 }

@@ -3,13 +3,14 @@
 use net::resp::{parse_integer, reply};
 
 use super::strings::add;
-use crate::args::{NOT_A_FLOAT, float};
+use crate::base::args::{NOT_A_FLOAT, float};
+use crate::base::errors::Stop;
+use crate::base::events::Class;
 use crate::command::Command;
-use crate::keyspace::Expires;
-use crate::notice::Class;
+use crate::data::keyspace::Expires;
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
-use crate::work::{Job, Stop};
+use crate::work::Job;
 
 const fn changes(name: &'static str, arity: i8, since: &'static str, summary: &'static str) -> Row {
     Row::new(name, arity, on_keys)

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::SYNTAX;
-use crate::args::{Options, at_least, is, timeout};
-use crate::keyspace::Keyspace;
-use crate::types::{Collection, End, KeyIn};
+use crate::base::args::{Options, at_least, is, timeout};
+use crate::base::errors::Stop;
+use crate::data::keyspace::Keyspace;
+use crate::data::types::{Collection, End, KeyIn};
 use crate::waiting::{Want, Wants};
-use crate::work::Stop;
 
 /// What a type's commands call its front and its back.
 pub(super) type EndNames = [&'static str; 2];

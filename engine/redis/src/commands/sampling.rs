@@ -6,11 +6,13 @@ use fastrand::Rng;
 use net::resp::reply;
 
 use super::everywhere::{SCAN_COUNT_MAX, ScanOptions, cursor};
-use crate::answer::{BULK_BYTES_MIN, Room};
-use crate::args::{Options, magnitude, symmetric};
-use crate::keyspace::Keyspace;
-use crate::work::{Job, Stop};
-use crate::{SYNTAX, glob};
+use crate::SYNTAX;
+use crate::base::answer::{BULK_BYTES_MIN, Room};
+use crate::base::args::{Options, magnitude, symmetric};
+use crate::base::errors::Stop;
+use crate::base::glob;
+use crate::data::keyspace::Keyspace;
+use crate::work::Job;
 
 /// The arguments of HRANDFIELD and its kin.
 pub(super) struct Sample {

@@ -7,14 +7,15 @@ use net::resp::{parse_integer, reply};
 use super::sampling::{Sample, Scan};
 use super::{GROWS, GROWS_FAST, RANDOM, READS, READS_FAST, UNORDERED, WRITES_FAST, length, on_key};
 use crate::SYNTAX;
-use crate::answer::{BULK_BYTES_MIN, Room, header};
-use crate::args::{NOT_POSITIVE, Options, at_least, element};
-use crate::hash::sip13;
-use crate::keyspace::Keyspace;
-use crate::pack::{self, Pack};
+use crate::base::answer::{BULK_BYTES_MIN, Room, count, header};
+use crate::base::args::{NOT_POSITIVE, Options, at_least, element};
+use crate::base::errors::Stop;
+use crate::base::hash::sip13;
+use crate::base::pack::{self, Pack};
+use crate::data::keyspace::Keyspace;
+use crate::data::types::{Collection, Set};
 use crate::table::{Keys, Row};
-use crate::types::{Collection, Set};
-use crate::work::{Job, Stop, count, value};
+use crate::work::{Job, value};
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("set", "@set")
@@ -150,7 +151,7 @@ fn choose<'s>(set: &'s Set, keys: &'s dyn Keyspace, count: usize, seed: u64) -> 
     }
     if count > set.len() / 3 {
         let mut all: Vec<_> = random.zip(set.iter(keys)).collect();
-        all.sort_unstable_by(crate::limits::pulsing(Ord::cmp));
+        all.sort_unstable_by(crate::base::limits::pulsing(Ord::cmp));
         return all.into_iter().take(count).map(|(_, member)| member).collect();
     }
     let mut seen = HashSet::with_capacity(count);

@@ -6,14 +6,16 @@ use net::resp::reply;
 
 use super::on_key;
 use crate::SYNTAX;
-use crate::args::{Options, float, integer};
-use crate::keyspace::{Keyspace, Type};
-use crate::limits::pulsing;
-use crate::pack::{self, Pack};
-use crate::slot::key_slot;
+use crate::base::answer::count;
+use crate::base::args::{Options, float, integer};
+use crate::base::errors::Stop;
+use crate::base::limits::pulsing;
+use crate::base::pack::{self, Pack};
+use crate::base::slot::key_slot;
+use crate::data::keyspace::{Keyspace, Type};
+use crate::data::types::{Collection, Hash, KeyIn, List, Set, SortedSet};
 use crate::table::{Keys, Movable, Places, Row};
-use crate::types::{Collection, Hash, KeyIn, List, Set, SortedSet};
-use crate::work::{Job, Stop, count, value};
+use crate::work::{Job, value};
 
 const CATEGORIES: &str = "@set @sortedset @list @dangerous";
 

@@ -6,15 +6,18 @@ use net::resp::{INTEGER_BYTES_MAX, Proto, format_integer, parse_integer, reply};
 use smallvec::SmallVec;
 
 use super::expiry::{Unit, deadline};
-use crate::command::{Call, Command, Condition, List, VALUE_BYTES_MAX};
+use crate::base::answer::count;
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::base::limits::VALUE_BYTES_MAX;
+use crate::base::slot::key_slot;
+use crate::command::{Call, Command, Condition, List};
+use crate::data::keyspace::{Expires, Keyspace};
 use crate::gather::Gather;
-use crate::keyspace::{Expires, Keyspace};
-use crate::notice::Class;
 use crate::plan::{Ask, CROSSED, Plan, Request, key_too_long, on_keys, refuse, wrong_arity};
-use crate::slot::key_slot;
 use crate::table::{Keys, Row};
 use crate::view::Redirect;
-use crate::work::{Job, Stop, count, value};
+use crate::work::{Job, value};
 use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER, TOO_LONG};
 use raft::GroupId;
 

@@ -3,12 +3,12 @@
 use net::resp::{Proto, reply};
 
 use crate::SYNTAX;
-use crate::answer::field;
-use crate::args::{Options, integer, is, text};
+use crate::base::answer::field;
+use crate::base::args::{Options, integer, is, text};
+use crate::base::errors::Stop;
 use crate::plan::{Ask, Plan, refuse};
 use crate::session::Session;
 use crate::table::Row;
-use crate::work::Stop;
 
 /// A RESP2 connection gets the invalidations of another one as messages of this channel.
 const CHANNEL: &[u8] = b"__redis__:invalidate";

@@ -6,12 +6,12 @@
 use net::resp::reply;
 use raft::GroupId;
 
+use crate::base::slot::key_slot;
 use crate::codec::{encode_batch, encode_exec};
 use crate::command::{Call, Command, List};
 use crate::gather::Gather;
 use crate::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, check_rights, plan, refuse};
 use crate::session::Session;
-use crate::slot::key_slot;
 use crate::table::{Front, Keys, Row, find};
 use crate::work::check_at;
 

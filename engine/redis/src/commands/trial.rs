@@ -6,11 +6,12 @@ use net::level::Level;
 use net::resp::reply;
 use raft::{GroupId, NodeId};
 
+use crate::base::errors::Stop;
 use crate::plan::{Plan, on_keys, plan};
 use crate::table::{Keys, Row};
 use crate::test_keys::TestKeys;
 use crate::view::{ClusterView, Leader, Node, Place, Redirect, Statistics};
-use crate::work::{Job, Stop};
+use crate::work::Job;
 use crate::{Decider, Session, SlotMap};
 
 pub(super) const ROWS: &[Row] = &[

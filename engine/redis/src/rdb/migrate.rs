@@ -9,11 +9,12 @@ use net::resp::{Reply, read_reply, reply};
 use raft::GroupId;
 
 use super::stored::dump;
-use crate::args::{Options, integer};
+use crate::base::args::{Options, integer};
+use crate::base::errors::Stop;
 use crate::command::{Call, Command, List};
 use crate::plan::{Ask, Asked, Plan, Way, on_keys};
 use crate::table::{Keys, Movable, Places};
-use crate::work::{Job, Stop};
+use crate::work::Job;
 
 /// The command's number in logs.
 pub(crate) const NUMBER: u16 = 206;
@@ -262,7 +263,7 @@ impl Migration {
         if let Some(words) = refusal {
             self.error.get_or_insert(format!(
                 "ERR Target instance replied with error: {}",
-                crate::args::text(words)
+                crate::base::args::text(words)
             ));
         } else if line != b"+OK\r\n" {
             return Some(self.fail(Fault::Reading));

@@ -28,7 +28,7 @@ pub use replay::{REPLAY, Replay};
 pub use stored::each_element;
 pub use url::Url;
 
-use crate::types::StreamId;
+use crate::data::types::StreamId;
 
 /// A part of a value. A stream is its entries, then its state, then each group with its consumers, each followed by its pending entries.
 #[derive(Clone, Copy, PartialEq, Debug)]

@@ -1,10 +1,10 @@
 //! Stored values as elements, and back.
 
 use super::{Delivery, Element, Encoder, Payload, RdbError, Sink, StreamState};
-use crate::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::keyspace::{Expires, Keyspace, Parts, Type, Value};
-use crate::types::{Collection, End, Hash, KeyIn, List, Set, SortedSet, Stream, StreamId};
-use crate::work::Stop;
+use crate::base::errors::Stop;
+use crate::base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::data::keyspace::{Expires, Keyspace, Parts, Type, Value};
+use crate::data::types::{Collection, End, Hash, KeyIn, List, Set, SortedSet, Stream, StreamId};
 
 /// What the value of one payload may expand to.
 const RESTORED_BYTES_MAX: usize = 64 << 20;
@@ -35,7 +35,8 @@ impl Element<'_> {
             }
             _ => &[],
         };
-        if words.iter().any(|word| word.len() > VALUE_BYTES_MAX) || crate::args::element(words).is_err() {
+        if words.iter().any(|word| word.len() > VALUE_BYTES_MAX) || crate::base::args::element(words).is_err()
+        {
             return Err(RdbError::Unsupported(format!(
                 "a string or an element of more than {} MiB",
                 VALUE_BYTES_MAX >> 20

@@ -1,7 +1,7 @@
 use super::packed::Listpack;
 use super::payload::seal;
 use super::*;
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
 use crate::test_keys::TestKeys;
 
 /// A value of each encoding that is read and not written, and its elements.

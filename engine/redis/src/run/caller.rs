@@ -5,12 +5,12 @@ use smallvec::{SmallVec, smallvec};
 
 use super::Act;
 use crate::activity::{Denied, Ending};
+use crate::base::slot::{SLOT_COUNT, key_slot};
 use crate::channels::Broadcast;
 use crate::command::{Call, List};
 use crate::commands::keys::database;
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
 use crate::scripts::Host;
-use crate::slot::{SLOT_COUNT, key_slot};
 use crate::table::{Row, find};
 use crate::work::check_at;
 

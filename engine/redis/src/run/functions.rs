@@ -5,9 +5,9 @@ use std::rc::Rc;
 use net::resp::{Proto, reply};
 
 use super::Act;
-use crate::args::is;
+use crate::base::args::is;
 use crate::commands::functions::STORE;
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
 use crate::rdb::Payload;
 use crate::scripts::libraries::{Declared, Libraries, split_header};
 
@@ -127,8 +127,9 @@ fn list(libraries: &Libraries, mut options: &[&[u8]], out: &mut Vec<u8>) -> Resu
         }
     }
     let pattern = pattern.as_deref().unwrap_or(b"*");
-    let listed =
-        libraries.all().filter(|library| crate::glob::matches(pattern, &library.name.to_ascii_lowercase()));
+    let listed = libraries
+        .all()
+        .filter(|library| crate::base::glob::matches(pattern, &library.name.to_ascii_lowercase()));
     reply::array_header(out, listed.clone().count());
     for library in listed {
         reply::map_header(out, 3 + usize::from(with_code), Proto::Resp3);
@@ -158,7 +159,7 @@ fn stats(libraries: &Libraries, out: &mut Vec<u8>) {
     reply::bulk(out, b"LUA");
     reply::map_header(out, 2, Proto::Resp3);
     reply::bulk(out, b"libraries_count");
-    crate::work::count(out, libraries.all().len());
+    crate::base::answer::count(out, libraries.all().len());
     reply::bulk(out, b"functions_count");
-    crate::work::count(out, libraries.all().map(|library| library.functions.len()).sum());
+    crate::base::answer::count(out, libraries.all().map(|library| library.functions.len()).sum());
 }

@@ -3,7 +3,7 @@
 use net::resp::{parse_integer, reply};
 
 use super::{Act, Caller};
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
 use crate::scripts::Host;
 
 impl Act<'_, '_> {

@@ -5,9 +5,11 @@ use std::rc::Rc;
 use net::resp::reply;
 
 use super::Act;
+use crate::base::sha::name_of;
 use crate::commands::scripting::{DROP, NO_SCRIPT, STORE, STORED, Script};
-use crate::keyspace::Keyspace;
-use crate::scripts::{Origin, Source, name_of};
+use crate::data::keyspace::Keyspace;
+use crate::data::scripts::Origin;
+use crate::scripts::Source;
 
 /// A shorter text costs too little to be worth storing when it comes again by EVAL.
 const REUSED_BYTES_MIN: usize = 512;
@@ -19,7 +21,7 @@ impl Act<'_, '_> {
         self.leader.scripts.follow(self.keys.scripts());
         match script {
             Script::Load(text) => {
-                let sha = crate::scripts::sha_of(text);
+                let sha = crate::base::sha::sha_of(text);
                 let is_new = is_stored && !matches!(self.keys.scripts().get(&sha), Some((Origin::Loaded, _)));
                 if is_new {
                     self.keys.scripts().check_room(Origin::Loaded, text)?;

@@ -1,7 +1,7 @@
 use std::num::NonZeroU64;
 
 use super::*;
-use crate::keyspace::{Expires, Watched};
+use crate::data::keyspace::{Expires, Watched};
 use crate::test_keys::TestKeys;
 
 fn call(words: &[&[u8]]) -> Vec<u8> {

@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 
 use net::resp::parse_integer;
 
-use crate::args::is;
-use crate::command::{Call, ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::base::args::is;
+use crate::base::limits::{ELEMENT_BYTES_MAX, Limits, VALUE_BYTES_MAX};
+use crate::command::Call;
 use crate::commands::streams::reading::{entries_max, reads_backlog};
 use crate::commands::strings::overwrites;
-use crate::keyspace::Value;
-use crate::limits::Limits;
+use crate::data::keyspace::Value;
 use crate::table::{Row, by_number, find};
 use crate::work::check;
 

@@ -10,8 +10,8 @@ mod costs;
 
 use net::level::Level;
 
+use crate::base::limits::{LIMITED_ENTRIES, Limits};
 use crate::command::{Call, Command};
-use crate::limits::{LIMITED_ENTRIES, Limits};
 use crate::waiting::Step;
 use crate::work::BATCH_REPLY_BYTES_MAX;
 pub use costs::Size;

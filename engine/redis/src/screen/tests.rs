@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::command::{Batch, List};
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
 use crate::rehearsal::Rehearsal;
 use crate::test_keys::TestKeys;
 use crate::work::execute_call;

@@ -67,7 +67,7 @@ impl<V, const BYTES_MAX: usize> Cache<V, BYTES_MAX> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scripts::sha_of;
+    use crate::base::sha::sha_of;
 
     #[test]
     fn the_least_recently_used_go_at_either_bound() {

@@ -14,7 +14,6 @@ mod packing;
 mod patterns;
 mod registration;
 mod source;
-mod stored;
 mod strings;
 mod texts;
 mod values;
@@ -28,14 +27,14 @@ use mlua::{BorrowedBytes, Function, IntoLuaMulti, Lua, MultiValue, RegistryKey, 
 use net::resp::Proto;
 
 use crate::REDIS_VERSION;
+use crate::base::sha::{Sha, sha_of};
+use crate::data::scripts::StoredScripts;
 pub(crate) use budget::{Budget, Stopped, time_ms};
 pub(crate) use functions::Functions;
 use json::Settings;
 use machine::{Machine, Role};
 use numbers::{general, whole};
-pub(crate) use source::{Flags, Sha, Source, name_of, sha_of};
-pub(crate) use stored::Origin;
-pub use stored::StoredScripts;
+pub(crate) use source::{Flags, Source};
 pub use texts::ScriptTexts;
 
 /// What Lua says when an allocation fails.

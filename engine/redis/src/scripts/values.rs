@@ -5,7 +5,7 @@ use net::resp::{Proto, reply};
 
 use super::numbers::{general, truncated};
 use super::{Budget, as_float, budget_of, first_line};
-use crate::proto::{LongReply, is_plain, split, to_proto};
+use crate::base::proto::{LongReply, is_plain, split, to_proto};
 
 /// Tables that are nested deeper are not answered.
 const DEPTH_MAX: usize = 500;
@@ -215,7 +215,7 @@ fn write_header(lua: &Lua, table: &Table, out: &mut Vec<u8>) -> mlua::Result<Ope
             [key, value].into_iter().take(width).try_for_each(|item| flat.raw_push(item))
         })?;
         let len = flat.raw_len();
-        crate::answer::header(out, head, len / width);
+        crate::base::answer::header(out, head, len / width);
         return Ok((flat, 1..=len));
     }
     let mut len = 0;

@@ -121,7 +121,7 @@ impl super::Row {
         &self,
         args: &'a [&'a [u8]],
     ) -> impl Iterator<Item = (&'a [u8], &'static str)> + use<'a> {
-        let has = |from: usize, word| args.iter().skip(from).any(|arg| crate::args::is(arg, word));
+        let has = |from: usize, word| args.iter().skip(from).any(|arg| crate::base::args::is(arg, word));
         let flags = match self.name {
             "set" if !has(3, "GET") => "OW update",
             "bitfield" if !has(2, "SET") && !has(2, "INCRBY") => "RO access",

@@ -9,12 +9,13 @@ pub use keys::{Keys, Movable, Places};
 
 use net::level::{Feature, Level};
 
+use crate::base::errors::Stop;
 use crate::command::Command;
 use crate::commands::FILES;
 use crate::plan::{Ask, Plan};
 use crate::view::ClusterView;
 use crate::waiting::Blocks;
-use crate::work::{Job, Stop};
+use crate::work::Job;
 
 /// What a node does with a command of its client.
 pub type Front = for<'a, 's> fn(Ask<'a, 's>) -> Plan<'a>;
@@ -284,7 +285,7 @@ pub fn find(name: &[u8]) -> Option<&'static Row> {
 /// The same, or one that the server brings.
 #[inline]
 pub fn find_in(view: &dyn ClusterView, name: &[u8]) -> Option<&'static Row> {
-    find(name).or_else(|| view.own_commands().iter().find(|row| crate::args::is(name, row.name)))
+    find(name).or_else(|| view.own_commands().iter().find(|row| crate::base::args::is(name, row.name)))
 }
 
 /// The command that has this number in logs.

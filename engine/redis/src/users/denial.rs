@@ -1,6 +1,6 @@
 //! Why a user may not run a command, in the words that Redis has for each place.
 
-use crate::args::text;
+use crate::base::args::text;
 
 /// What is not allowed, in the order of the checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

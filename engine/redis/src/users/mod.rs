@@ -12,9 +12,9 @@ use std::sync::{Arc, LazyLock};
 pub use denial::{Denial, Reason};
 pub(crate) use selector::Selector;
 
-use crate::args::{is, text};
+use crate::base::args::{is, text};
+use crate::base::password::Password;
 use crate::channels::Sort;
-use crate::password::Password;
 use crate::table::Row;
 
 /// The user of a connection that has not logged in.

@@ -1,8 +1,8 @@
 //! Commands, keys and channels that are allowed together.
 
 use super::{Denial, Problem, Reason, SYNTAX, has_spaces};
-use crate::args::{is, text};
-use crate::glob;
+use crate::base::args::{is, text};
+use crate::base::glob;
 use crate::table::Row;
 
 /// What may be done to a key, as bits.

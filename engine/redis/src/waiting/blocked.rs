@@ -5,9 +5,9 @@ use std::time::Duration;
 use raft::GroupId;
 
 use super::{Step, WAITS, Wait, Waiter};
+use crate::base::pack::Pack;
 use crate::command::{Call, Command, List};
-use crate::pack::Pack;
-use crate::types::StreamId;
+use crate::data::types::StreamId;
 
 /// A command that may have to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]

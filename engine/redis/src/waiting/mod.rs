@@ -14,10 +14,10 @@ use std::time::Duration;
 pub use blocked::Blocked;
 pub use queues::Queues;
 
+use crate::base::errors::Stop;
 use crate::command::Call;
-use crate::keyspace::Keyspace;
-use crate::types::{Collection, KeyIn, List, SortedSet, Stream, StreamId};
-use crate::work::Stop;
+use crate::data::keyspace::Keyspace;
+use crate::data::types::{Collection, KeyIn, List, SortedSet, Stream, StreamId};
 
 /// The shard that serves a client, in one life of its node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,10 +6,10 @@ use net::resp::reply;
 
 use super::{Home, News, PLENTY, Step, WAITS, Wait, Waiter, Want};
 use crate::DATABASES;
+use crate::base::pack::{self, Pack, put_number};
 use crate::command::Call;
-use crate::keyspace::Keyspace;
-use crate::pack::{self, Pack, put_number};
-use crate::types::{Collection, KeyIn, Stream, StreamId};
+use crate::data::keyspace::Keyspace;
+use crate::data::types::{Collection, KeyIn, Stream, StreamId};
 use crate::work::{attempt_call, wants_of};
 
 /// A turn lapses after so long, which is longer than an election takes.

@@ -9,7 +9,7 @@ use std::str::Split;
 
 use net::resp::{Proto, reply};
 
-use crate::answer::field;
+use crate::base::answer::field;
 
 const FLAGS: [(char, &str); 3] = [('?', "optional"), ('+', "multiple"), ('!', "multiple_token")];
 
@@ -72,7 +72,11 @@ mod tests {
             assert_eq!(crate::table::find(args[0]).map(|row| row.called(&args).full_name), Some(name));
             let (mut words, mut out) = (of(name).unwrap(), Vec::new());
             write(&mut words, Proto::Resp3, &mut out);
-            assert_eq!((words.next(), crate::proto::split_whole(&out).unwrap().1), (None, &[][..]), "{name}");
+            assert_eq!(
+                (words.next(), crate::base::proto::split_whole(&out).unwrap().1),
+                (None, &[][..]),
+                "{name}"
+            );
         }
     }
 }

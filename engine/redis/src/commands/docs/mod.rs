@@ -4,8 +4,8 @@ mod arguments;
 
 use net::resp::{Proto, reply};
 
-use crate::answer::field;
-use crate::glob;
+use crate::base::answer::field;
+use crate::base::glob;
 use crate::plan::{Ask, Plan, refuse, syntax_error};
 use crate::table::{Front, Keys, Movable, Row, all, find};
 use crate::view::ClusterView;

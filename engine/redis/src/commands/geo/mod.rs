@@ -5,12 +5,15 @@ mod sphere;
 
 use net::resp::reply;
 
-use crate::args::{NOT_A_FLOAT, Options, element, float};
+use crate::SYNTAX;
+use crate::base::answer;
+use crate::base::answer::count;
+use crate::base::args::{NOT_A_FLOAT, Options, element, float};
+use crate::base::errors::Stop;
+use crate::data::types::{Collection, SortedSet};
 use crate::plan::on_keys;
 use crate::table::{Keys, Row};
-use crate::types::{Collection, SortedSet};
-use crate::work::{Job, Stop, count, value};
-use crate::{SYNTAX, answer};
+use crate::work::{Job, value};
 use search::{STORE_BEHIND_MEMBER, STORE_BEHIND_POINT, search};
 use sphere::Point;
 

@@ -4,13 +4,14 @@ use net::resp::reply;
 
 use super::sphere::{Point, Shape, hash_of};
 use super::{point, unit, write_distance, write_point};
-use crate::answer::{self, Room};
-use crate::args::{Options, at_least, float, integer};
-use crate::keyspace::Parts;
-use crate::limits::pulsing;
+use crate::base::answer::{self, Room, count};
+use crate::base::args::{Options, at_least, float, integer};
+use crate::base::errors::Stop;
+use crate::base::limits::pulsing;
+use crate::data::keyspace::Parts;
+use crate::data::types::{Collection, End, SortedSet};
 use crate::table::{Keys, Movable, Places};
-use crate::types::{Collection, End, SortedSet};
-use crate::work::{Job, Stop, count};
+use crate::work::Job;
 
 pub(super) const STORE_BEHIND_POINT: Keys = Keys::ONE.found_by(places::<6>, &store_options(6));
 pub(super) const STORE_BEHIND_MEMBER: Keys = Keys::ONE.found_by(places::<5>, &store_options(5));

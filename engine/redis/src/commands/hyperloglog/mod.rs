@@ -4,13 +4,14 @@ mod sketch;
 
 use net::resp::reply;
 
-use crate::args::text;
-use crate::keyspace::{Expires, Keyspace};
-use crate::notice::Class;
+use crate::base::args::text;
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::data::keyspace::{Expires, Keyspace};
+use crate::data::types::KeyIn;
 use crate::plan::{Ask, Plan, on_keys, refuse};
 use crate::table::{Keys, Row};
-use crate::types::KeyIn;
-use crate::work::{Job, Stop};
+use crate::work::Job;
 use sketch::{CACHE, REGISTERS, Run, Sketch, estimate, place};
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, summary: &'static str) -> Row {

@@ -6,14 +6,15 @@ use net::level::{Feature, Level};
 use net::resp::{parse_integer, reply};
 
 use super::everywhere::everywhere;
+use crate::base::errors::Stop;
+use crate::base::slot::key_slot;
 use crate::command::{Call, Command, List};
+use crate::data::scripts::Origin;
 use crate::gather::Gather;
 use crate::plan::{Ask, CROSSED, Plan, key_too_long, refuse};
-use crate::scripts::Origin;
-use crate::slot::key_slot;
 use crate::table::{Front, Keys, Row};
 use crate::view::Redirect;
-use crate::work::{Job, Stop};
+use crate::work::Job;
 use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER};
 pub(super) use sending::prepare_transaction;
 use sending::{by_name, by_text, on_scripts};

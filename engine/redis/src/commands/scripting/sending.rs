@@ -5,14 +5,14 @@ use std::collections::HashSet;
 use net::resp::reply;
 
 use super::{NO_SCRIPT, STORED, Script, as_container, eval, on_all_leaders};
+use crate::base::sha::{name_of, sha_of};
+use crate::base::slot::key_slot;
 use crate::channels::Broadcast;
 use crate::command::{Call, Command, List};
 use crate::commands::everywhere::everywhere;
 use crate::gather::Gather;
 use crate::plan::{Ask, Asked, Plan, Request, Way, refuse};
-use crate::scripts::{name_of, sha_of};
 use crate::session::Session;
-use crate::slot::key_slot;
 use crate::table::{Row, find};
 use crate::view::ClusterView;
 

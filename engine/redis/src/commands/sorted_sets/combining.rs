@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use super::row;
 use crate::SYNTAX;
-use crate::args::{Options, float, integer, magnitude};
+use crate::base::answer::count;
+use crate::base::args::{Options, float, integer, magnitude};
+use crate::base::errors::Stop;
 use crate::commands::sets;
-use crate::keyspace::{Keyspace, Type};
+use crate::data::keyspace::{Keyspace, Type};
+use crate::data::types::{Collection, Set, SortedSet};
 use crate::table::{Keys, Row};
-use crate::types::{Collection, Set, SortedSet};
-use crate::work::{Job, Stop, count};
+use crate::work::Job;
 
 const fn shows(name: &'static str, since: &'static str, summary: &'static str) -> Row {
     row(name, -3, "readonly movablekeys", "RO access").on(Keys::COUNTED_FIRST).since(since, summary)
@@ -184,7 +186,7 @@ fn show(job: &mut Job<'_>, operation: Operation) -> Result<(), Stop> {
     let mut members = room.collect(asked.members(&inputs, keys), size_of_val)?;
     let by_score =
         |a: &(&[u8], f64), b: &(&[u8], f64)| (a.1, a.0).partial_cmp(&(b.1, b.0)).expect("no score is NaN");
-    members.sort_unstable_by(crate::limits::pulsing(by_score));
+    members.sort_unstable_by(crate::base::limits::pulsing(by_score));
     room.members(out, members.len(), members, asked.with_scores)
 }
 

@@ -4,13 +4,15 @@ use std::ops::Range;
 
 use super::row;
 use crate::SYNTAX;
-use crate::args::{Options, integer, ranks};
+use crate::base::answer::count;
+use crate::base::args::{Options, integer, ranks};
+use crate::base::errors::Stop;
 use crate::commands::{GROWS, READS, READS_FAST, WRITES};
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
+use crate::data::types::End::{self, Back, Front};
+use crate::data::types::{Collection, SortedSet};
 use crate::table::{Keys, Row};
-use crate::types::End::{self, Back, Front};
-use crate::types::{Collection, SortedSet};
-use crate::work::{Job, Stop, count};
+use crate::work::Job;
 
 const fn shows(name: &'static str, since: &'static str, summary: &'static str) -> Row {
     row(name, -4, READS, "RO access").since(since, summary)

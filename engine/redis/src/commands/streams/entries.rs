@@ -4,15 +4,16 @@ use net::resp::reply;
 
 use super::{bound, id, ids, number, row, write_entry, write_id};
 use crate::SYNTAX;
-use crate::answer::no_array;
-use crate::args::{Options, element, integer, is, magnitude};
+use crate::base::answer::no_array;
+use crate::base::args::{Options, element, integer, is, magnitude};
+use crate::base::errors::Stop;
+use crate::base::events::Class;
 use crate::commands::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES, WRITES_FAST, length};
-use crate::keyspace::Keyspace;
-use crate::notice::Class;
+use crate::data::keyspace::Keyspace;
+use crate::data::types::End::{self, Back, Front};
+use crate::data::types::{Collection, Stream, StreamId};
 use crate::table::Row;
-use crate::types::End::{self, Back, Front};
-use crate::types::{Collection, Stream, StreamId};
-use crate::work::{Job, Stop, value};
+use crate::work::{Job, value};
 
 pub(in crate::commands) const ROWS: &[Row] = &[
     row("xadd", -5, GROWS_FAST, "RW update").tips(RANDOM).since("5.0.0", "Appends an entry").work(154, add),

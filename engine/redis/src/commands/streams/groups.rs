@@ -4,12 +4,14 @@ use net::resp::reply;
 
 use super::{active_consumer, bound, help, id, name, no_group, sub};
 use crate::SYNTAX;
-use crate::args::{Options, integer, text};
+use crate::base::answer::count;
+use crate::base::args::{Options, integer, text};
+use crate::base::errors::Stop;
 use crate::commands::{GROWS, WRITES};
-use crate::keyspace::Expires;
+use crate::data::keyspace::Expires;
+use crate::data::types::{Collection, End, Stream};
 use crate::table::Row;
-use crate::types::{Collection, End, Stream};
-use crate::work::{Job, Stop, count};
+use crate::work::Job;
 
 const XGROUP: u16 = 163;
 

@@ -5,13 +5,14 @@ use net::resp::reply;
 use super::entries::BATCH_LEN;
 use super::{help, no_group, sub, write_entry, write_id};
 use crate::SYNTAX;
-use crate::answer::{Room, field, header, number};
-use crate::args::{integer, is, text};
+use crate::base::answer::{Room, count, field, header, number};
+use crate::base::args::{integer, is, text};
+use crate::base::errors::Stop;
 use crate::commands::{RANDOM, READS};
-use crate::keyspace::Keyspace;
+use crate::data::keyspace::Keyspace;
+use crate::data::types::{Collection, Consumer, ConsumerGroup, End, Stream, StreamId};
 use crate::table::Row;
-use crate::types::{Collection, Consumer, ConsumerGroup, End, Stream, StreamId};
-use crate::work::{Job, Stop, count, value};
+use crate::work::{Job, value};
 
 const XINFO: u16 = 168;
 

@@ -9,14 +9,14 @@ pub(crate) mod reading;
 use net::resp::reply;
 
 use super::on_key;
-use crate::answer::no_array;
-use crate::args::text;
-use crate::keyspace::Keyspace;
-use crate::notice::Class;
-use crate::pack::Pack;
+use crate::base::answer::no_array;
+use crate::base::args::text;
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::base::pack::Pack;
+use crate::data::keyspace::Keyspace;
+use crate::data::types::{Consumer, ConsumerGroup, End, KeyIn, Stream, StreamId};
 use crate::table::{Keys, Row};
-use crate::types::{Consumer, ConsumerGroup, End, KeyIn, Stream, StreamId};
-use crate::work::Stop;
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("stream", "@stream")

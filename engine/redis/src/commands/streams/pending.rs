@@ -6,14 +6,15 @@ use net::resp::{parse_integer, reply};
 
 use super::{active_consumer, bound, id, ids, name, no_key_or_group, row, write_entry_or_gap, write_id};
 use crate::SYNTAX;
-use crate::answer::{Room, number};
-use crate::args::{Options, at_least, integer, magnitude, text};
+use crate::base::answer::{Room, count, number};
+use crate::base::args::{Options, at_least, integer, magnitude, text};
+use crate::base::errors::Stop;
 use crate::commands::{RANDOM, READS, WRITES_FAST};
-use crate::keyspace::{Expires, Keyspace};
+use crate::data::keyspace::{Expires, Keyspace};
+use crate::data::types::End::{Back, Front};
+use crate::data::types::{Collection, ConsumerGroup, KeyIn, Pending, Stream, StreamId};
 use crate::table::Row;
-use crate::types::End::{Back, Front};
-use crate::types::{Collection, ConsumerGroup, KeyIn, Pending, Stream, StreamId};
-use crate::work::{Job, Stop, count};
+use crate::work::Job;
 
 pub(in crate::commands) const ROWS: &[Row] = &[
     row("xack", -4, WRITES_FAST, "RW update").since("5.0.0", "Acknowledges entries").work(164, acknowledge),

@@ -6,15 +6,16 @@ use net::resp::reply;
 
 use super::{active_consumer, id, name, no_key_or_group, row, write_entry, write_entry_or_gap};
 use crate::SYNTAX;
-use crate::answer::{Room, header, no_array};
-use crate::args::{Options, integer, is, timeout_ms};
+use crate::base::answer::{Room, header, no_array};
+use crate::base::args::{Options, integer, is, timeout_ms};
+use crate::base::errors::Stop;
+use crate::base::proto::NAMED;
 use crate::command::Call;
-use crate::keyspace::{Expires, Keyspace};
-use crate::proto::NAMED;
+use crate::data::keyspace::{Expires, Keyspace};
+use crate::data::types::{Collection, End, KeyIn, Stream, StreamId};
 use crate::table::{Keys, Movable, Places, Row};
-use crate::types::{Collection, End, KeyIn, Stream, StreamId};
 use crate::waiting::{Want, Wants};
-use crate::work::{Job, Stop};
+use crate::work::Job;
 
 const XREAD: u16 = 161;
 const XREADGROUP: u16 = 162;

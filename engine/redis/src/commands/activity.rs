@@ -3,12 +3,11 @@
 use net::resp::{parse_integer, reply};
 
 use super::{ADMIN, help, sub};
-use crate::answer::{field, number};
-use crate::args::{is, text};
-use crate::pack::Pack;
+use crate::base::answer::{count, field, number};
+use crate::base::args::{is, text};
+use crate::base::pack::Pack;
 use crate::plan::{Ask, Plan, container, misused, refuse};
 use crate::table::Row;
-use crate::work::count;
 
 const SLOWLOG: &str = "admin loading stale";
 const OF_ALL: &str = "nondeterministic_output request_policy:all_nodes response_policy:special";

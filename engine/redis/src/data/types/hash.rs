@@ -2,8 +2,8 @@
 
 use super::dictionary::{Dictionary, Pair};
 use super::{Collection, Extent};
-use crate::keyspace::{Keyspace, Parts, Type};
-use crate::pack::Pack;
+use crate::base::pack::Pack;
+use crate::data::keyspace::{Keyspace, Parts, Type};
 
 /// Fields with values.
 #[derive(Clone, Debug, Default)]

@@ -26,9 +26,9 @@ pub use list::{End, List};
 pub use sorted_set::SortedSet;
 pub use stream::{Stream, StreamId};
 
-use crate::keyspace::{Expires, Keyspace, Type, Value};
-use crate::pack::Pack;
-use crate::work::Stop;
+use crate::base::errors::Stop;
+use crate::base::pack::Pack;
+use crate::data::keyspace::{Expires, Keyspace, Type, Value};
 
 /// A database and a key in it.
 pub type KeyIn<'k> = (u8, &'k [u8]);
@@ -106,7 +106,7 @@ pub trait Collection: Default {
         if count > 0 {
             self.save(keys, at, event);
         }
-        crate::work::count(out, count);
+        crate::base::answer::count(out, count);
     }
 
     /// Puts a new one in the place of whatever a key has, as the commands that store a result do.

@@ -1,13 +1,13 @@
 //! The scripts in a group's replicated state, which every leader of the group knows. They exist from feature level 3 on.
 //!
-//! Their bytes are a [pack](crate::pack): the number of flushes, then for each script, in the order of their names, its [`Origin`] as a
+//! Their bytes are a [pack](crate::base::pack): the number of flushes, then for each script, in the order of their names, its [`Origin`] as a
 //! number and its text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Sha, sha_of};
-use crate::pack::{self, Pack};
+use crate::base::pack::{self, Pack};
+use crate::base::sha::{Sha, sha_of};
 
 /// The scripts of one origin.
 const LEN_MAX: usize = 10_000;

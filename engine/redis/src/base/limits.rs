@@ -7,7 +7,20 @@ use std::cmp::Ordering;
 
 use net::level::{Feature, Level};
 
-use crate::work::{RESULT_BYTES_MAX, Stop};
+use crate::base::errors::Stop;
+
+/// Longest key, in bytes.
+pub const KEY_BYTES_MAX: usize = 64 * 1024;
+
+/// Longest value, in bytes, also as the result of a command.
+pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Longest element of a collection, in bytes: a member, a field with its value, an entry of a stream. It holds the longest value.
+pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX + 32 * 1024;
+
+/// The longest result of an entry that names no limit: what one frame between nodes carries, and above the longest value.
+pub(crate) const RESULT_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
+const _: () = assert!(RESULT_BYTES_MAX > VALUE_BYTES_MAX + 64);
 
 /// Entries that [carry the limit of their replies](crate::Command::Limited).
 pub const LIMITED_ENTRIES: Feature = Feature { what: "an entry with a limit", needs: Level(3) };
@@ -129,6 +142,6 @@ mod tests {
         for words in [Limits::default().too_long(), Limits::default().too_large()] {
             assert_eq!(refusal_in(format!("-{words}\r\n").as_bytes()), Some(words));
         }
-        assert_eq!(refusal_in(format!("-{}\r\n", crate::WRONG_TYPE).as_bytes()), None);
+        assert_eq!(refusal_in(format!("-{}\r\n", crate::base::errors::WRONG_TYPE).as_bytes()), None);
     }
 }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use super::extent::{Reader, Writer};
-use crate::pack::{self, Pack, put_number};
+use crate::base::pack::{self, Pack, put_number};
 
 /// A page has at most so many bytes, unless it is one entry. Tests have small pages, and so have high trees.
 pub(super) const PAGE_BYTES_MAX: usize = if cfg!(test) { 200 } else { 2048 };

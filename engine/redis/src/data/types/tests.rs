@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 
 use super::*;
-use crate::keyspace::Parts;
+use crate::data::keyspace::Parts;
 use crate::test_keys::TestKeys;
 
 /// Words of many lengths, some with a long common beginning.

@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 use super::dictionary::Dictionary;
 use super::sequence::Sequence;
 use super::{Collection, End, Extent};
-use crate::keyspace::{Keyspace, Parts, Type};
-use crate::pack::Pack;
+use crate::base::pack::Pack;
+use crate::data::keyspace::{Keyspace, Parts, Type};
 
 const SIGN: u64 = 1 << 63;
 
@@ -78,7 +78,7 @@ impl SortedSet {
     ) -> SortedSet {
         let members = members.into_iter().inspect(|_| runtime::pulse::work(2));
         let mut entries: Vec<_> = members.map(|(member, score)| encode(score, member.as_ref())).collect();
-        entries.sort_unstable_by(crate::limits::pulsing(Ord::cmp));
+        entries.sort_unstable_by(crate::base::limits::pulsing(Ord::cmp));
         let mut set = SortedSet::default();
         set.order.splice(
             &mut set.extent.writer(keys),
@@ -97,7 +97,7 @@ impl SortedSet {
         if self.order.is_small() {
             return;
         }
-        let entries = crate::pack::of(self.order.range(self.extent.reader(keys), 0..self.len(), false));
+        let entries = crate::base::pack::of(self.order.range(self.extent.reader(keys), 0..self.len(), false));
         for (score, member) in Pack(&entries).map(split) {
             self.scores.set(&mut self.extent.writer(keys), member, score);
         }
@@ -197,7 +197,7 @@ impl SortedSet {
         let mut left = ranks.clone();
         while self.is_indexed() && !left.is_empty() {
             let members = self.range(keys, left.clone(), End::Front).map(|(member, _)| member);
-            let members = crate::pack::of(super::extent::slice(members, |member| member.len()));
+            let members = crate::base::pack::of(super::extent::slice(members, |member| member.len()));
             if members.is_empty() {
                 break; // their pages are not in memory
             }

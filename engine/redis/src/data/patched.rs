@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use crate::keyspace::copy_from;
+use crate::data::keyspace::copy_from;
 
 const PAGE_BYTES: usize = 256;
 

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::notice::Events;
+use crate::base::events::Events;
 
 /// Which keys an eviction takes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use super::extent::{FIRST_PAGE, Reader, Writer};
-use crate::hash::sip13;
-use crate::pack::{self, Pack, put_number};
+use crate::base::hash::sip13;
+use crate::base::pack::{self, Pack, put_number};
 
 /// A small dictionary has at most so many fields.
 const SMALL_LEN_MAX: usize = 128;
@@ -201,7 +201,7 @@ impl Dictionary {
         }
         let (mut found, mut bytes) = (Vec::new(), 0);
         for Element { number, part, pair, .. } in elements(parts, cursor.saturating_mul(1 << CHAIN_BITS)) {
-            let is_enough = found.len() >= count || bytes > crate::VALUE_BYTES_MAX / 2;
+            let is_enough = found.len() >= count || bytes > crate::base::limits::VALUE_BYTES_MAX / 2;
             if is_enough && number.trailing_zeros() >= CHAIN_BITS {
                 return (number >> CHAIN_BITS, found);
             }

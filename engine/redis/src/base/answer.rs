@@ -2,8 +2,8 @@
 
 use net::resp::{INTEGER_BYTES_MAX, Proto, format_integer, reply};
 
-use crate::limits::Limits;
-use crate::work::Stop;
+use crate::base::errors::Stop;
+use crate::base::limits::Limits;
 
 /// The shortest bulk string.
 pub(crate) const BULK_BYTES_MIN: usize = b"$0\r\n\r\n".len();
@@ -83,7 +83,7 @@ impl Room {
         with_scores: bool,
     ) -> Result<(), Stop> {
         self.expect(out, len.saturating_mul(BULK_BYTES_MIN))?;
-        header(out, if with_scores { crate::proto::PAIRS } else { b'*' }, len);
+        header(out, if with_scores { crate::base::proto::PAIRS } else { b'*' }, len);
         self.each(out, members, |out, (member, value)| {
             reply::bulk(out, member);
             if with_scores {
@@ -103,6 +103,11 @@ pub(crate) fn header(out: &mut Vec<u8>, kind: u8, len: usize) {
 /// Writes the null array.
 pub(crate) fn no_array(out: &mut Vec<u8>) {
     reply::null_array(out, Proto::Resp2);
+}
+
+/// Writes a count of things in memory.
+pub(crate) fn count(out: &mut Vec<u8>, count: usize) {
+    reply::integer(out, i64::try_from(count).expect("memory holds less than 2^63 of anything"));
 }
 
 /// Writes a number, or a null.

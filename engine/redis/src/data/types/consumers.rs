@@ -10,8 +10,8 @@
 use std::ops::{Range, RangeInclusive};
 
 use super::{Stream, StreamId};
-use crate::keyspace::{Keyspace, Parts};
-use crate::pack::{Pack, put_number};
+use crate::base::pack::{Pack, put_number};
+use crate::data::keyspace::{Keyspace, Parts};
 
 const GROUP: u8 = b'G';
 const CONSUMER: u8 = b'C';

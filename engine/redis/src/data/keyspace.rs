@@ -6,12 +6,12 @@ use std::rc::Rc;
 
 use smallvec::SmallVec;
 
-use crate::hash::Position;
-use crate::limits::Limits;
-use crate::notice::Class;
-use crate::pack::Pack;
-use crate::types::Extent;
-use crate::work::Stop;
+use crate::base::errors::Stop;
+use crate::base::events::Class;
+use crate::base::hash::Position;
+use crate::base::limits::Limits;
+use crate::base::pack::Pack;
+use crate::data::types::Extent;
 
 /// The libraries of functions take at most so much together: they stand in the head of each checkpoint.
 pub const LIBRARIES_BYTES_MAX: usize = 8 << 20;
@@ -73,7 +73,7 @@ impl Type {
 pub struct Value<'k> {
     /// Its type.
     pub kind: Type,
-    /// A string, or an encoded [collection](crate::types::Collection).
+    /// A string, or an encoded [collection](crate::data::types::Collection).
     pub bytes: &'k [u8],
     /// When it expires, in milliseconds since 1970.
     pub expires: Option<NonZeroU64>,
@@ -86,7 +86,7 @@ impl<'k> Value<'k> {
     /// It has another type.
     #[inline]
     pub fn bytes_of(self, kind: Type) -> Result<&'k [u8], Stop> {
-        if self.kind == kind { Ok(self.bytes) } else { Err(crate::WRONG_TYPE.into()) }
+        if self.kind == kind { Ok(self.bytes) } else { Err(crate::base::errors::WRONG_TYPE.into()) }
     }
 
     /// Its parts.
@@ -310,10 +310,10 @@ pub trait Keyspace: Parts {
     fn set_libraries(&mut self, libraries: &[u8]);
 
     /// The stored scripts. They belong to no database.
-    fn scripts(&self) -> &crate::StoredScripts;
+    fn scripts(&self) -> &crate::data::scripts::StoredScripts;
 
     /// Replaces them.
-    fn set_scripts(&mut self, scripts: crate::StoredScripts);
+    fn set_scripts(&mut self, scripts: crate::data::scripts::StoredScripts);
 
     /// Takes away all keys of a database, or of all.
     fn clear(&mut self, db: Option<u8>);

@@ -1,7 +1,7 @@
 //! The parts of one value.
 
-use crate::keyspace::{Keyspace, Parts};
-use crate::pack::{Pack, put_number};
+use crate::base::pack::{Pack, put_number};
+use crate::data::keyspace::{Keyspace, Parts};
 
 /// The number of the first page of sequences. Lower ones are the elements of a dictionary.
 pub(super) const FIRST_PAGE: u64 = 1 << 63;

@@ -4,7 +4,7 @@
 //! zero key. A keyed-quality hash although the key is public: it has no shortcut to many keys of one hash, so
 //! that a client would have to try 2^32 keys for each collision it wants.
 
-use crate::slot::key_slot;
+use crate::base::slot::key_slot;
 use smallvec::SmallVec;
 
 /// A place in the order of what a group holds. Its highest two bits say what stands there:

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use net::resp::parse_integer;
 
-use crate::command::ELEMENT_BYTES_MAX;
-use crate::work::Stop;
-use crate::{NOT_AN_INTEGER, SYNTAX};
+use crate::base::errors::{NOT_AN_INTEGER, SYNTAX, Stop};
+use crate::base::limits::ELEMENT_BYTES_MAX;
 
 pub(crate) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
 pub(crate) const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";

@@ -6,8 +6,8 @@ use std::ops::Range;
 use super::extent::Writer;
 use super::sequence::{PAGE_BYTES_MAX, Sequence};
 use super::{Collection, Extent};
-use crate::keyspace::{Keyspace, Parts, Type, Value};
-use crate::pack::{self, Pack};
+use crate::base::pack::{self, Pack};
+use crate::data::keyspace::{Keyspace, Parts, Type, Value};
 
 /// The sequence at an end has at most so many elements, and bytes.
 const END_LEN_MAX: usize = 48;

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use super::sequence::Sequence;
 use super::{Collection, End, Extent};
-use crate::keyspace::{Keyspace, Parts, Type};
-use crate::pack::{self, Pack, put_number};
+use crate::base::pack::{self, Pack, put_number};
+use crate::data::keyspace::{Keyspace, Parts, Type};
 
 /// The id of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
