@@ -105,10 +105,8 @@ pub struct Call<'a> {
 impl<'a> Call<'a> {
     /// Its key and its first field or member, if it looks that up in a hash or a set.
     pub fn field(&self) -> Option<(&'a [u8], &'a [u8])> {
-        let name = by_number(self.number)?.name;
         let mut args = self.args.iter();
-        matches!(name, "hset" | "hget" | "hdel" | "hincrby" | "hexists" | "sadd" | "srem" | "sismember")
-            .then(|| args.next().zip(args.next()))?
+        by_number(self.number)?.looks_up_field.then(|| args.next().zip(args.next()))?
     }
 
     /// Names each of its keys, with its database.

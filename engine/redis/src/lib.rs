@@ -18,7 +18,6 @@ pub mod command;
 mod commands;
 mod data;
 mod gather;
-mod no_ops;
 pub mod notice;
 mod plan;
 pub mod rdb;
@@ -58,7 +57,6 @@ pub use data::keyspace::{
 pub use data::scripts::StoredScripts;
 pub use data::types;
 pub use gather::{Gather, Worded};
-pub use no_ops::no_op_reply;
 pub use plan::{
     Ask, Asked, CALLS, Plan, Request, Way, container, is_paused, plan, refuse, refuse_bytes, syntax_error,
 };
@@ -68,7 +66,7 @@ pub use scripts::ScriptTexts;
 pub use session::{Login, Session};
 pub use setup::{Setup, SetupChange, USERS_BYTES_MAX};
 pub use view::{ClusterView, Leader, Node, Place, Redirect, Statistics};
-pub use work::{Job, execute, knows, read};
+pub use work::{Job, execute, knows, no_op_reply, read};
 
 /// The version of Redis whose commands and answers these are.
 pub const REDIS_VERSION: &str = "7.0.15";

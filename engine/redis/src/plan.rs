@@ -18,7 +18,7 @@ use crate::commands::{cluster, transactions};
 use crate::gather::Gather;
 use crate::session::{Login, Session};
 use crate::setup::SetupChange;
-use crate::table::{self, Row};
+use crate::table::{self, Flag, Row};
 use crate::users::{Denial, User};
 use crate::view::{ClusterView, Leader, Redirect};
 use crate::waiting::Blocked;
@@ -212,7 +212,7 @@ fn admit(
     if !row.takes(args.len()) {
         return Err(format!("ERR wrong number of arguments for '{name}' command"));
     }
-    if session.login == Login::Missing && !row.has("no_auth") && view.setup().needs_login() {
+    if session.login == Login::Missing && !row.has(Flag::NoAuth) && view.setup().needs_login() {
         return Err("NOAUTH Authentication required.".into());
     }
     if !session.user.has_all_rights() {
@@ -222,7 +222,7 @@ fn admit(
     if row.level > Level::FIRST {
         row.allowed_at(view.level())?;
     }
-    if is_out_of_memory && transactions::runs_any(session, row, |row| row.has("denyoom")) {
+    if is_out_of_memory && transactions::runs_any(session, row, |row| row.has(Flag::DenyOom)) {
         return Err(crate::OUT_OF_MEMORY.into());
     }
     if session.only_listens() && !is_for_listeners(row) {
@@ -269,9 +269,9 @@ pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, hold
     let row = args.first().and_then(|name| table::find_in(view, name)).map(|row| row.called(args));
     // Redis holds these too, since it replicates them.
     let is_replicated = |row: &Row| matches!(row.full_name, "pfcount" | "publish" | "spublish");
-    let may_write = |row: &Row| row.writes() || row.is_led && !row.has("readonly") || is_replicated(row);
+    let may_write = |row: &Row| row.writes() || row.is_led && !row.has(Flag::ReadOnly) || is_replicated(row);
     row.filter(|row| row.takes(args.len())).is_some_and(|row| match holds_reads {
-        true => row.full_name != "client|unpause" && !row.has("no_auth"),
+        true => row.full_name != "client|unpause" && !row.has(Flag::NoAuth),
         false => transactions::runs_any(session, row, may_write),
     })
 }

@@ -142,6 +142,11 @@ impl<'j> Job<'j> {
     }
 }
 
+/// The reply of a write, if it surely [changes nothing](Row::no_op).
+pub fn no_op_reply(keys: &dyn Keyspace, call: &Call<'_>) -> Option<&'static [u8]> {
+    by_number(call.number)?.no_op?(keys, call)
+}
+
 /// What is said of a key that is too long.
 pub(crate) fn key_too_long() -> Stop {
     format!("ERR key exceeds maximum allowed size ({KEY_BYTES_MAX} bytes)").into()
@@ -397,7 +402,7 @@ pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> 
         Command::Call(ref call) if !call.writes => {
             return run(call, Access::Read(keys), Room::behind(out, keys.limits()), &[], out);
         }
-        Command::Call(ref call) => out.extend_from_slice(crate::no_op_reply(keys, call).unwrap_or(NO_QUERY)),
+        Command::Call(ref call) => out.extend_from_slice(no_op_reply(keys, call).unwrap_or(NO_QUERY)),
         _ => out.extend_from_slice(NO_QUERY),
     }
     true

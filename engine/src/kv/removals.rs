@@ -1,6 +1,6 @@
 //! The commands that a full disk still takes: those that Redis takes at `maxmemory`.
 
-use redis::table::by_number;
+use redis::table::{Flag, by_number};
 use redis::waiting::Step;
 use redis::{Call, Command};
 use smallvec::SmallVec;
@@ -26,5 +26,5 @@ pub(super) fn only_removes(command: &Command<'_>) -> bool {
 
 fn adds_nothing(call: &Call<'_>) -> bool {
     let args: SmallVec<[&[u8]; 2]> = std::iter::once(&b""[..]).chain(call.args.iter().take(1)).collect();
-    by_number(call.number).is_some_and(|row| !row.called(&args).has("denyoom"))
+    by_number(call.number).is_some_and(|row| !row.called(&args).has(Flag::DenyOom))
 }

@@ -18,12 +18,14 @@ const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'st
 }
 
 pub(super) const ROWS: &[Row] = &[
-    row("hdel", -3, WRITES_FAST, "RW delete").since("2.0.0", "Removes fields").work(64, remove),
+    row("hdel", -3, WRITES_FAST, "RW delete").since("2.0.0", "Removes fields").on_field().work(64, remove),
     row("hexists", 3, READS_FAST, "RO")
         .since("2.0.0", "Whether a hash has a field")
+        .on_field()
         .work(65, |job| get(job, |found, out| count(out, found.is_some().into()))),
     row("hget", 3, READS_FAST, "RO access")
         .since("2.0.0", "The value of a field")
+        .on_field()
         .work(66, |job| get(job, value)),
     row("hgetall", 2, READS, "RO access")
         .tips(UNORDERED)
@@ -31,6 +33,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(67, |job| all(job, b'%', write_pair)),
     row("hincrby", 4, GROWS_FAST, "RW access update")
         .since("2.0.0", "Adds an integer to a field")
+        .on_field()
         .work(68, add),
     row("hincrbyfloat", 4, GROWS_FAST, "RW access update")
         .since("2.6.0", "Adds a number with a fraction to a field")
@@ -49,7 +52,10 @@ pub(super) const ROWS: &[Row] = &[
         random(job, &sample, |hash: Hash| hash)
     }),
     row("hscan", -3, READS, "RO access").tips(RANDOM).since("2.8.0", "Goes through a hash").work(75, scan),
-    row("hset", -4, GROWS_FAST, "RW update").since("2.0.0", "Sets fields").work(76, |job| set(job, count)),
+    row("hset", -4, GROWS_FAST, "RW update")
+        .since("2.0.0", "Sets fields")
+        .on_field()
+        .work(76, |job| set(job, count)),
     row("hsetnx", 4, GROWS_FAST, "RW insert").since("2.0.0", "Sets a field that is new").work(77, set_new),
     row("hstrlen", 3, READS_FAST, "RO")
         .since("3.2.0", "The length of a field's value")

@@ -5,7 +5,7 @@ use std::ops::Range;
 use net::resp::reply;
 
 use super::pops::{EndNames, Pop, end};
-use super::{GROWS, GROWS_FAST, READS, READS_FAST, WRITES, WRITES_FAST, length, on_key};
+use super::{GROWS, GROWS_FAST, READS, READS_FAST, WRITES, WRITES_FAST, length, no_ops, on_key};
 use crate::SYNTAX;
 use crate::base::answer::{BULK_BYTES_MIN, Room, count, no_array, number};
 use crate::base::args::{
@@ -64,13 +64,17 @@ pub(super) const ROWS: &[Row] = &[
     row("lindex", 3, READS, "RO access").since("1.0.0", "The element at an index").work(85, get),
     row("linsert", 5, GROWS, "RW insert").since("2.2.0", "Inserts next to an element").work(86, insert),
     row("llen", 2, READS_FAST, "RO").since("1.0.0", "The length of a list").work(87, length::<List>),
-    moves("lmove", 5).since("6.2.0", "Moves an element to another list").work(88, move_as_told),
+    moves("lmove", 5)
+        .since("6.2.0", "Moves an element to another list")
+        .no_op(no_ops::move_element::<4>)
+        .work(88, move_as_told),
     row("lmpop", -4, "write movablekeys", TAKES)
         .on(Keys::COUNTED_FIRST)
         .since("7.0.0", "Takes elements from the first list that has some")
         .work(89, |job| pop_any(job, &Pop::many(job.args, ENDS)?)),
     row("lpop", -2, WRITES_FAST, TAKES)
         .since("1.0.0", "Takes the first elements")
+        .no_op(no_ops::pop)
         .work(90, |job| pop(job, Front)),
     row("lpos", -3, READS, "RO access").since("6.0.6", "The indexes of an element").work(91, positions),
     row("lpush", -3, GROWS_FAST, "RW insert")
@@ -85,9 +89,11 @@ pub(super) const ROWS: &[Row] = &[
     row("ltrim", 4, WRITES, "RW delete").since("1.0.0", "Keeps only a range of elements").work(97, trim),
     row("rpop", -2, WRITES_FAST, TAKES)
         .since("1.0.0", "Takes the last elements")
+        .no_op(no_ops::pop)
         .work(98, |job| pop(job, Back)),
     moves("rpoplpush", 3)
         .since("1.2.0", "Moves the last element to the front of a list")
+        .no_op(no_ops::move_element::<2>)
         .work(99, |job| move_element(job, (Back, Front), 3)),
     row("rpush", -3, GROWS_FAST, "RW insert")
         .since("1.0.0", "Appends elements")

@@ -21,6 +21,7 @@ mod info;
 pub(crate) mod keys;
 mod lcs;
 mod lists;
+mod no_ops;
 mod numbers;
 mod pops;
 pub(crate) mod pubsub;

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use net::resp::{parse_integer, reply};
 
 use super::sampling::{Sample, Scan};
-use super::{GROWS, GROWS_FAST, RANDOM, READS, READS_FAST, UNORDERED, WRITES_FAST, length, on_key};
+use super::{GROWS, GROWS_FAST, RANDOM, READS, READS_FAST, UNORDERED, WRITES_FAST, length, no_ops, on_key};
 use crate::SYNTAX;
 use crate::base::answer::{BULK_BYTES_MIN, Room, count, header};
 use crate::base::args::{NOT_POSITIVE, Options, at_least, element};
@@ -32,6 +32,8 @@ const fn stores(name: &'static str, key_flags: &'static str, summary: &'static s
 pub(super) const ROWS: &[Row] = &[
     row("sadd", -3, GROWS_FAST, "RW insert")
         .since("1.0.0", "Adds members")
+        .on_field()
+        .no_op(no_ops::add_members)
         .work(102, |job| change(job, Set::add)),
     row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").work(103, length::<Set>),
     combines("sdiff", "The members that only the first set has").work(104, |job| show(job, difference)),
@@ -46,6 +48,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(108, |job| store(job, intersection)),
     row("sismember", 3, READS_FAST, "RO")
         .since("1.0.0", "Whether a set has a member")
+        .on_field()
         .work(109, |job| contains(job, false)),
     row("smembers", 2, READS, "RO access")
         .tips(UNORDERED)
@@ -61,6 +64,7 @@ pub(super) const ROWS: &[Row] = &[
     row("spop", -2, WRITES_FAST, "RW access delete")
         .tips(RANDOM)
         .since("1.0.0", "Takes random members")
+        .no_op(no_ops::pop)
         .work(113, pop),
     row("srandmember", -2, READS, "RO access")
         .tips(RANDOM)
@@ -68,6 +72,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(114, random),
     row("srem", -3, WRITES_FAST, "RW delete")
         .since("1.0.0", "Removes members")
+        .on_field()
         .work(115, |job| change(job, Set::remove)),
     row("sscan", -3, READS, "RO access").tips(RANDOM).since("2.8.0", "Goes through a set").work(116, scan),
     combines("sunion", "The members that any set has").work(117, |job| show(job, union)),

@@ -8,7 +8,7 @@ use crate::base::args::{Options, integer, is, text};
 use crate::base::errors::Stop;
 use crate::plan::{Ask, Plan, refuse};
 use crate::session::Session;
-use crate::table::Row;
+use crate::table::{Flag, Row};
 
 /// A RESP2 connection gets the invalidations of another one as messages of this channel.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -54,7 +54,7 @@ impl Tracking {
             Mode::OptIn => self.has_opted,
             Mode::Broadcast => false,
         };
-        if is_cached && (row.has("readonly") || row.has("no_mandatory_keys")) {
+        if is_cached && (row.has(Flag::ReadOnly) || row.has(Flag::NoMandatoryKeys)) {
             self.read.extend(row.keys.of(args).map(<[u8]>::to_vec));
         }
     }

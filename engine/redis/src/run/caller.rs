@@ -11,7 +11,7 @@ use crate::command::{Call, List};
 use crate::commands::keys::database;
 use crate::data::keyspace::Keyspace;
 use crate::scripts::Host;
-use crate::table::{Row, find};
+use crate::table::{Flag, Row, find};
 use crate::work::check_at;
 
 /// A script that calls commands.
@@ -77,7 +77,7 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
         if !called.takes(args.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
-        if called.has("noscript") || row.is_led && !row.has("pubsub") {
+        if called.has(Flag::NoScript) || row.is_led && !row.has(Flag::PubSub) {
             return Err(NOT_ALLOWED.into());
         }
         self.check_rights(called, args)?;
@@ -85,7 +85,7 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
         if (called.writes() || row.is_led) && !self.may_write {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
-        if !self.may_grow && called.has("denyoom") {
+        if !self.may_grow && called.has(Flag::DenyOom) {
             return Err(crate::OUT_OF_MEMORY.into());
         }
         self.may_grow |= called.writes();

@@ -11,7 +11,7 @@ use crate::command::Call;
 use crate::commands::streams::reading::{entries_max, reads_backlog};
 use crate::commands::strings::overwrites;
 use crate::data::keyspace::Value;
-use crate::table::{Row, by_number, find};
+use crate::table::{Flag, Row, by_number, find};
 use crate::work::check;
 
 /// What an element takes beside its bytes while it is added or removed.
@@ -156,7 +156,7 @@ static BY_NUMBER: LazyLock<[Known; 256]> = LazyLock::new(|| {
     let mut table = [Known { cost: Cost::Unknown, twin: None, is_fast: false }; 256];
     for (cost, names) in COSTS {
         for name in names.split_whitespace() {
-            let is_fast = cost == Cost::Light && find(name.as_bytes()).is_some_and(|row| row.has("fast"));
+            let is_fast = cost == Cost::Light && find(name.as_bytes()).is_some_and(|row| row.has(Flag::Fast));
             table[number(name)] = Known { cost, twin: None, is_fast };
         }
     }

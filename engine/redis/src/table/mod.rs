@@ -3,15 +3,18 @@
 //! Names, arities, flags, key positions, categories and tips are those of Redis 7.0.15, so that clients that read COMMAND treat
 //! these commands as they treat Redis's. A test compares them with a Redis server.
 
+mod flags;
 mod keys;
 
+pub use flags::{Flag, Flags};
 pub use keys::{Keys, Movable, Places};
 
 use net::level::{Feature, Level};
 
 use crate::base::errors::Stop;
-use crate::command::Command;
+use crate::command::{Call, Command};
 use crate::commands::FILES;
+use crate::data::keyspace::Keyspace;
 use crate::plan::{Ask, Plan};
 use crate::view::ClusterView;
 use crate::waiting::Blocks;
@@ -31,6 +34,9 @@ fn on_leader(job: &mut Job<'_>) -> Result<(), Stop> {
 /// The command in the form of the first release, which is the shortest. `None`: that release does not know it with these arguments.
 pub type Plain = for<'a> fn(&'a [&'a [u8]]) -> Option<Command<'a>>;
 
+/// The reply of a write, if it surely leaves the keys as they are. It depends on nothing but the keys.
+pub type NoOp = for<'a> fn(&dyn Keyspace, &Call<'a>) -> Option<&'static [u8]>;
+
 /// A command or subcommand.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
@@ -40,8 +46,8 @@ pub struct Row {
     pub full_name: &'static str,
     /// How many arguments with the name; negative: at least so many.
     pub arity: i8,
-    /// Flags, parted by spaces.
-    pub flags: &'static str,
+    /// Its flags.
+    pub flags: Flags,
     /// Where its keys are.
     pub keys: Keys,
     /// What it does to its keys, parted by spaces.
@@ -68,6 +74,10 @@ pub struct Row {
     pub is_led: bool,
     /// What it waits for, if it can block.
     pub blocks: Option<Blocks>,
+    /// Tells the cases in which it changes nothing. A leader answers those as reads, so polling an empty queue costs no flush.
+    pub no_op: Option<NoOp>,
+    /// Its second argument is a field or member that it looks up. A replica fetches that ahead.
+    pub looks_up_field: bool,
     /// The feature level that it needs. Beyond that, any [call](crate::Call) needs [`CALLS`](crate::CALLS).
     pub level: Level,
 }
@@ -79,7 +89,7 @@ impl Row {
             name,
             full_name: name,
             arity,
-            flags: "",
+            flags: Flags::NONE,
             keys: Keys::NONE,
             key_flags: "",
             categories: "",
@@ -93,6 +103,8 @@ impl Row {
             plain: None,
             is_led: false,
             blocks: None,
+            no_op: None,
+            looks_up_field: false,
             level: Level::FIRST,
         }
     }
@@ -102,9 +114,9 @@ impl Row {
         Row { full_name, ..Row::new(name, arity, front) }
     }
 
-    /// With these flags.
+    /// With these flags, separated by spaces and in Redis's order.
     pub const fn flags(self, flags: &'static str) -> Row {
-        Row { flags, ..self }
+        Row { flags: Flags::of(flags), ..self }
     }
 
     /// With keys, and what it does to them.
@@ -140,6 +152,16 @@ impl Row {
     /// With what it waits for. Its work answers a null where it would block.
     pub const fn blocks(self, blocks: Blocks) -> Row {
         Row { blocks: Some(blocks), ..self }
+    }
+
+    /// With the test for the cases in which it changes nothing.
+    pub const fn no_op(self, no_op: NoOp) -> Row {
+        Row { no_op: Some(no_op), ..self }
+    }
+
+    /// With a field or member as its second argument.
+    pub const fn on_field(self) -> Row {
+        Row { looks_up_field: true, ..self }
     }
 
     /// With the feature level of the release that brings it.
@@ -195,12 +217,13 @@ impl Row {
 
     /// Whether it may write.
     pub fn writes(&self) -> bool {
-        self.flags.starts_with("write") // the flag that comes first
+        self.has(Flag::Write)
     }
 
     /// Whether it has a flag.
-    pub fn has(&self, flag: &str) -> bool {
-        has_word(self.flags, flag)
+    #[inline]
+    pub fn has(&self, flag: Flag) -> bool {
+        self.flags.has(flag)
     }
 
     /// All its categories, each with its `@`, in Redis's order.
@@ -212,10 +235,10 @@ impl Row {
     pub fn is_in(&self, category: &str) -> bool {
         let follows = match category {
             // Scripts that change nothing read nothing either, as far as rights go.
-            "@read" => self.has("readonly") && !self.has("no_mandatory_keys"),
-            "@dangerous" => self.has("admin"),
-            "@slow" => !self.has("fast"),
-            flag => self.has(&flag[1..]),
+            "@read" => self.has(Flag::ReadOnly) && !self.has(Flag::NoMandatoryKeys),
+            "@dangerous" => self.has(Flag::Admin),
+            "@slow" => !self.has(Flag::Fast),
+            flag => self.flags.words().any(|word| word == &flag[1..]),
         };
         follows || has_word(self.categories, category)
     }

@@ -3,7 +3,7 @@
 use super::{Denial, Problem, Reason, SYNTAX, has_spaces};
 use crate::base::args::{is, text};
 use crate::base::glob;
-use crate::table::Row;
+use crate::table::{Flag, Row};
 
 /// What may be done to a key, as bits.
 const READ: u8 = 1;
@@ -104,7 +104,7 @@ impl Selector {
             None => is(args[0], name),
         };
         let last = self.commands.iter().rfind(|(name, _)| applies(name));
-        last.map_or(self.has_all_commands, |(_, allows)| *allows) || row.has("no_auth")
+        last.map_or(self.has_all_commands, |(_, allows)| *allows) || row.has(Flag::NoAuth)
     }
 
     fn allows_key(&self, key: &[u8], flags: &str) -> bool {

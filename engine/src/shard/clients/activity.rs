@@ -3,6 +3,7 @@
 
 use raft::Time;
 use redis::activity::{Ending, Journal, monitor_line};
+use redis::table::Flag;
 use redis::{ClusterView, Plan};
 
 use super::Clients;
@@ -33,7 +34,7 @@ impl Clients {
         } else {
             self.directory.call_statistics(self.shard).count(row.full_name, 1, 0, ending);
         }
-        if let Some(lines) = self.monitors.lines.as_mut().filter(|_| is_admitted && !row.has("admin")) {
+        if let Some(lines) = self.monitors.lines.as_mut().filter(|_| is_admitted && !row.has(Flag::Admin)) {
             monitor_line(self.view.unix_time(), &client.session, words, lines);
         }
         let is_monitor = client.session.is_monitor;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use net::resp::{Limits, Parse, ProtocolError};
 use raft::Time;
-use redis::table::Row;
+use redis::table::{Flag, Row};
 use runtime::SocketId;
 
 use super::connection::{Connection, INITIAL_WINDOW, LARGE_REQUEST_BYTES, Room, Suspension};
@@ -447,7 +447,7 @@ impl Clients {
 /// Whether the planned read continues a pipeline of reads. It is speculative then although it could be firm, which
 /// keeps far less in memory. A read that may answer a whole collection is so from the third of a pipeline on.
 fn is_in_run(client: &Connection, previous: Option<(&Row, bool)>) -> bool {
-    let is_deep_for = |row: &Row| client.replies.len() >= INITIAL_WINDOW || !row.has("fast");
+    let is_deep_for = |row: &Row| client.replies.len() >= INITIAL_WINDOW || !row.has(Flag::Fast);
     client.replies.len() >= 2
         && !client.mixes_commands
         && client.may_read_speculatively()

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use raft::GroupId;
+use redis::table::Flag;
 
 use super::replies::ReplyQueue;
 use crate::kv::Command;
@@ -35,7 +36,7 @@ impl Class {
             | "hincrby" | "lpush" | "rpush" | "ltrim" | "lrem" | "sadd" | "srem" | "zadd" | "zincrby"
             | "zrem" | "xadd" | "xack" | "xdel" | "pfadd" | "geoadd" | "publish" | "spublish" | "multi"
             | "select" => Class::Short,
-            _ if row.has("readonly") && !row.is_led => Class::Read,
+            _ if row.has(Flag::ReadOnly) && !row.is_led => Class::Read,
             _ => Class::Other,
         }
     }

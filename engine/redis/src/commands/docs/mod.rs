@@ -7,7 +7,7 @@ use net::resp::{Proto, reply};
 use crate::base::answer::field;
 use crate::base::glob;
 use crate::plan::{Ask, Plan, refuse, syntax_error};
-use crate::table::{Front, Keys, Movable, Row, all, find};
+use crate::table::{Flag, Front, Keys, Movable, Row, all, find};
 use crate::view::ClusterView;
 
 const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
@@ -86,13 +86,13 @@ fn describe(row: &Row, proto: Proto, out: &mut Vec<u8>) {
     reply::array_header(out, 10);
     reply::bulk(out, row.full_name.as_bytes());
     reply::integer(out, row.arity.into());
-    words(row.flags, proto, out);
+    words(row.flags.words(), proto, out);
     let Keys { first, last, step, .. } = row.keys;
     for position in [first, last, step] {
         reply::integer(out, position.into());
     }
     let categories = row.all_categories().collect::<Vec<_>>().join(" ");
-    words(&categories, proto, out);
+    words(categories.split_whitespace(), proto, out);
     reply::set_header(out, row.tips.split_whitespace().count(), proto);
     row.tips.split_whitespace().for_each(|tip| reply::bulk(out, tip.as_bytes()));
     key_specs(row, proto, out);
@@ -100,9 +100,9 @@ fn describe(row: &Row, proto: Proto, out: &mut Vec<u8>) {
     row.subcommands.iter().for_each(|sub| describe(sub, proto, out));
 }
 
-fn words(words: &str, proto: Proto, out: &mut Vec<u8>) {
-    reply::set_header(out, words.split_whitespace().count(), proto);
-    for word in words.split_whitespace() {
+fn words<'w>(words: impl Iterator<Item = &'w str> + Clone, proto: Proto, out: &mut Vec<u8>) {
+    reply::set_header(out, words.clone().count(), proto);
+    for word in words {
         reply::simple(out, word);
     }
 }
@@ -128,7 +128,7 @@ fn key_specs(row: &Row, proto: Proto, out: &mut Vec<u8>) {
             Some(Movable::Unknown) => (None, ("unknown", Vec::new()), ("unknown", Vec::new())),
         };
         reply::map_header(out, 3, proto);
-        words(flags, proto, field(out, "flags"));
+        words(flags.split_whitespace(), proto, field(out, "flags"));
         for (name, word, (kind, numbers)) in [("begin_search", word, begin), ("find_keys", None, find)] {
             reply::map_header(field(out, name), 2, proto);
             reply::bulk(field(out, "type"), kind.as_bytes());
@@ -211,7 +211,7 @@ fn get_keys<'a>(ask: Ask<'a, '_>, with_flags: bool) -> Plan<'a> {
         return refuse(out, format_args!("ERR Invalid number of arguments specified for command"));
     }
     let keys: Vec<_> = row.keys_and_flags(command).collect();
-    if keys.is_empty() && !row.has("no_mandatory_keys") {
+    if keys.is_empty() && !row.has(Flag::NoMandatoryKeys) {
         return refuse(out, format_args!("ERR Invalid arguments specified for command"));
     }
     reply::array_header(out, keys.len());
@@ -221,7 +221,7 @@ fn get_keys<'a>(ask: Ask<'a, '_>, with_flags: bool) -> Plan<'a> {
         }
         reply::bulk(out, key);
         if with_flags {
-            words(flags, ask.session.proto, out);
+            words(flags.split_whitespace(), ask.session.proto, out);
         }
     }
     Plan::Done

@@ -13,7 +13,7 @@ use crate::commands::everywhere::everywhere;
 use crate::gather::Gather;
 use crate::plan::{Ask, Asked, Plan, Request, Way, refuse};
 use crate::session::Session;
-use crate::table::{Row, find};
+use crate::table::{Flag, Row, find};
 use crate::view::ClusterView;
 
 /// EVAL and EVAL_RO.
@@ -98,7 +98,7 @@ pub(crate) fn prepare_transaction(
 ) -> Result<(), String> {
     // The scripts whose texts stand in the transaction. Its leader keeps them for the later commands.
     let mut sent = HashSet::new();
-    for (row, words) in queued.iter_mut().filter(|(row, _)| row.has("noscript")) {
+    for (row, words) in queued.iter_mut().filter(|(row, _)| row.has(Flag::NoScript)) {
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         if session.user.denial(row, &args).is_some() {
             continue;

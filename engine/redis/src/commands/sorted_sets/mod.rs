@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::pops::{EndNames, Pop};
 use super::sampling::{Sample, Scan};
-use super::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES_FAST, length, on_key};
+use super::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES_FAST, length, no_ops, on_key};
 use crate::SYNTAX;
 use crate::base::answer::{self, Room, count, header, no_array, number};
 use crate::base::args::{NOT_A_FLOAT, NOT_POSITIVE, Options, at_least, element, float};
@@ -48,6 +48,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(121, |job| pop_any(job, &Pop::one(job.args, Front)?)),
     row("zadd", -4, GROWS_FAST, "RW update")
         .since("1.2.0", "Adds members, or sets their scores")
+        .no_op(no_ops::add_scored)
         .work(122, |job| add(job, Adding::default())),
     row("zcard", 2, READS_FAST, "RO")
         .since("1.2.0", "How many members a sorted set has")
@@ -64,9 +65,11 @@ pub(super) const ROWS: &[Row] = &[
         .work(126, |job| scores(job, true)),
     row("zpopmax", -2, WRITES_FAST, TAKES)
         .since("5.0.0", "Takes the highest members")
+        .no_op(no_ops::pop_scored)
         .work(127, |job| pop(job, Back)),
     row("zpopmin", -2, WRITES_FAST, TAKES)
         .since("5.0.0", "Takes the lowest members")
+        .no_op(no_ops::pop_scored)
         .work(128, |job| pop(job, Front)),
     row("zrandmember", -2, READS, "RO access")
         .tips(RANDOM)
