@@ -14,13 +14,13 @@ const CACHE_BYTES_MAX: u64 = 64 << 20;
 /// Less than that, and the parts that one read of files needs push each other out.
 pub(crate) const MAPPED_BYTES_MIN: u64 = 64 << 20;
 
-/// For keys that are saved, if nobody wants more.
+/// The default memory for keys that are saved, at most.
 const STATE_BYTES_MAX: u64 = 1 << 30;
 
-/// A save comes after so much of log at the latest, if nobody wants another.
+/// The default log between two checkpoints, at most.
 const SNAPSHOT_AFTER_BYTES_MAX: u64 = 256 << 20;
 
-/// Clients are slowed down step by step from three stretches of log on; from so many on nothing more is applied before some is saved.
+/// The rounds of checkpoints by which a shard may lag before applying waits. From three on clients are slowed down.
 const ROUNDS_UNSAVED_MAX: u64 = 6;
 
 /// The longest reply of any node.
@@ -49,16 +49,16 @@ pub(crate) struct Budget {
     pub(crate) state_bytes: u64,
     /// For snapshot files that are read; the system may have most of it back.
     pub(crate) mapped_bytes: u64,
-    /// Each shard saves after so much of log.
+    /// The log of a shard between two checkpoints.
     pub(crate) snapshot_after_bytes: u64,
-    /// So much of log each shard applies at most without a save.
+    /// The most that a shard applies without a checkpoint.
     pub(crate) unsaved_bytes: u64,
     /// Of each shard's log.
     pub(crate) cache_bytes: u64,
 }
 
 impl Budget {
-    /// Of a node with so many shards whose process may take `memory_bytes`.
+    /// The budget of a node with `shards` shards whose process may take `memory_bytes`.
     pub(crate) fn new(memory_bytes: u64, shards: u16, options: &Options) -> Budget {
         let shards = u64::from(shards.max(1));
         let part = memory_bytes.saturating_sub(BESIDES_BYTES) / 4;

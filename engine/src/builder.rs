@@ -43,7 +43,7 @@ pub struct Builder {
     memory_bytes: u64,
     /// However little may be applied without a save.
     unsaved_bytes_max: Option<u64>,
-    /// So many groups a cluster gets that this node helps to form, if nobody says how many. One that has formed knows better.
+    /// The default number of groups of a new cluster. A cluster that has formed keeps its own number.
     pub(crate) groups_if_new: Option<u32>,
     pub(crate) supports: Level,
     pub(crate) fatal: FatalHook,
@@ -69,7 +69,7 @@ impl From<Options> for Builder {
 
 impl Builder {
     pub(crate) fn new(node: u16, data: PathBuf) -> Builder {
-        // A program knows itself who reaches it.
+        // An embedding program controls access to its ports itself.
         Options { node, data, insecure: true, ..Options::default() }.into()
     }
 
@@ -87,7 +87,7 @@ impl Builder {
 
     /// Adds a node of the cluster: its number and where its shard 0 listens for peers (shard k listens on
     /// port + k). Name every node, this one included, the same on all of them; after the cluster has formed
-    /// the list only says whom to ask first.
+    /// the list only names the nodes to ask first.
     #[must_use]
     pub fn peer(mut self, node: u16, address: SocketAddr) -> Builder {
         self.options.cluster.push(Peer { node, address: address.into() });
@@ -95,7 +95,7 @@ impl Builder {
     }
 
     /// [`Builder::peer`] with a name, as `host:port`. It is looked up at the start and again whenever its node is not reached, so the
-    /// node may move; a name that means nothing yet keeps nobody from starting.
+    /// node may move; a name that does not resolve yet does not prevent a start.
     #[must_use]
     pub fn peer_named(mut self, node: u16, address: impl Into<String>) -> Builder {
         let text = address.into();
@@ -117,7 +117,7 @@ impl Builder {
         self
     }
 
-    /// Who looks names up, in place of the operating system.
+    /// The resolver that looks names up, in place of the operating system.
     #[cfg(feature = "simulation")]
     #[doc(hidden)]
     #[must_use]
@@ -146,8 +146,8 @@ impl Builder {
         self
     }
 
-    /// Serves pages about this node at `address`: `/` for people, `/metrics` for Prometheus, `/healthz` and `/readyz` for whoever starts and
-    /// stops it, `/status` as JSON. Whoever reaches the address can read them.
+    /// Serves pages about this node at `address`: `/` for people, `/metrics` for Prometheus, `/healthz` and `/readyz` for a supervisor that starts and
+    /// stops it, `/status` as JSON. Any client that reaches the address can read them.
     #[must_use]
     pub fn http(mut self, address: SocketAddr) -> Builder {
         self.options.http = Some(address.into());
@@ -170,7 +170,7 @@ impl Builder {
         self
     }
 
-    /// How many groups a new cluster has if nobody says so. A node that is to join an older one ends with [`Fatal::OtherGroups`](crate::Fatal)
+    /// The default number of groups of a new cluster. A node that is to join an older one ends with [`Fatal::OtherGroups`](crate::Fatal)
     /// if that has another number, and has it from the next start on.
     #[cfg(feature = "cli")]
     pub(crate) fn groups_if_new(mut self, groups: u32) -> Builder {
@@ -216,7 +216,7 @@ impl Builder {
     }
 
     /// While others are served, a shard's saves move no more than this in a second, or than twice what its log writes if that is
-    /// more: less for steadier answers, more for shorter logs. There is no limit while nobody waits, and once the next save is due
+    /// more: less for steadier answers, more for shorter logs. There is no limit while no client is served, and once the next save is due
     /// before this one is through. At least 1; default 8 MiB.
     #[must_use]
     pub fn save_bytes_per_second(mut self, bytes: u64) -> Builder {
@@ -225,7 +225,7 @@ impl Builder {
     }
 
     /// While others are served, a shard sends snapshots to nodes that lack them no faster than this, or than four times
-    /// what its log writes if that is more: less for steadier answers, more for nodes that are back sooner. While nobody waits it
+    /// what its log writes if that is more: less for steadier answers, more for nodes that are back sooner. While no client is served it
     /// sends 256 MiB a second. At least 1; default 8 MiB.
     #[must_use]
     pub fn transfer_bytes_per_second(mut self, bytes: u64) -> Builder {
@@ -244,7 +244,7 @@ impl Builder {
 
     /// How much of its snapshot files this node keeps in memory, to read them without a disk, in even parts for its shards. It is
     /// page cache, mapped: what is read most stays, and the system takes back what it cannot spare. Reads of what is not there
-    /// wait for it, and nobody else does. At least 64 MiB. Default: half of the memory that the process may use.
+    /// wait for it, and other requests do not. At least 64 MiB. Default: half of the memory that the process may use.
     #[must_use]
     pub fn mapped_bytes_max(mut self, bytes: u64) -> Builder {
         self.options.mapped_memory_mib = Some(Mib::from_bytes(bytes.max(MAPPED_BYTES_MIN)));
@@ -288,14 +288,14 @@ impl Builder {
         self
     }
 
-    /// Looks what this process may use, and says what so many shards make of it.
+    /// Reads the limits of this process, and logs how its shards divide them.
     pub(crate) fn fit(&mut self, shards: u16) {
         let limits = Limits::of_process();
         self.memory_bytes = limits.memory_bytes;
         self.budget(shards).tell(&limits, shards);
     }
 
-    /// How much memory so many shards take for what.
+    /// How the shards divide the memory.
     pub(crate) fn budget(&self, shards: u16) -> Budget {
         let budget = Budget::new(self.memory_bytes, shards, &self.options);
         Budget { unsaved_bytes: self.unsaved_bytes_max.unwrap_or(budget.unsaved_bytes), ..budget }
@@ -348,7 +348,7 @@ impl Builder {
         let given = Given {
             options,
             names: BUILDER,
-            // Who is passed on needs no other address than the one that was found.
+            // A client whose requests are passed on needs only the address that it has found.
             is_advertised: options.advertise.is_some() || options.redirect == Redirect::Proxy,
             shards: shards_of(&options.data, options.shards),
         };
@@ -361,7 +361,7 @@ impl Builder {
         log.check().map_err(|error| StartError::Settings(error.to_string()))
     }
 
-    /// What of its files each of so many shards holds, and checks at a start.
+    /// The bytes of its files that each shard holds, and checks at a start.
     pub(crate) fn serving(&self, shards: u16) -> ServingLimits {
         ServingLimits {
             mapped_bytes_max: self.budget(shards).mapped_bytes / u64::from(shards.max(1)),
@@ -369,7 +369,7 @@ impl Builder {
         }
     }
 
-    /// All that a log holds is read and verified so often, at 4 MiB a second for each shard, so that rot is found while other
+    /// All that a log holds is read and verified at this interval, at 4 MiB a second for each shard, so that rot is found while other
     /// nodes can mend it. The first time comes after a 24th of it. Default 24 h.
     #[must_use]
     pub fn scrub_every(mut self, every: Duration) -> Builder {
@@ -386,7 +386,7 @@ impl Builder {
 
     /// Leaders answer reads by lease: without asking a quorum, for 0.8 s after a quorum last answered (Raft thesis
     /// 6.4.1). Reads stay linearizable as long as no node's clock runs more than 20 % faster or slower than another's.
-    /// Give it on all nodes: a leader counts only followers that promise to elect nobody else meanwhile. A node that has
+    /// Give it on all nodes: a leader counts only followers that promise to elect no other leader meanwhile. A node that has
     /// promised keeps its word after a restart too: it waits 1 s before it votes, also at the first start without.
     /// Default off.
     #[must_use]

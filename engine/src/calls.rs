@@ -45,7 +45,7 @@ pub(crate) struct CallQueue {
 struct State {
     waiting: VecDeque<Call>,
     bytes: usize,
-    /// The shard has ended, and nobody takes a call any more.
+    /// The shard has ended, and takes no more calls.
     is_closed: bool,
 }
 
@@ -100,7 +100,7 @@ impl CallQueue {
         !state.waiting.is_empty()
     }
 
-    /// The shard has ended: whoever waits is told that nothing was applied, and later calls find it dead.
+    /// The shard has ended: waiting callers are told that nothing was applied, and later calls find it dead.
     pub(crate) fn close(&self) {
         let waiting = {
             let mut state = self.lock();

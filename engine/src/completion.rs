@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 struct State<T> {
     value: Option<T>,
     waker: Option<Waker>,
-    /// A thread is blocked. Waking nobody is a system call all the same.
+    /// A thread is blocked. Without this flag each answer would cost a system call.
     is_awaited: bool,
     /// The completing side is gone without a value: the shard is dead.
     abandoned: bool,
@@ -40,7 +40,7 @@ pub(crate) fn completion<T>() -> (Completer<T>, Completion<T>) {
 }
 
 impl<T> Completer<T> {
-    /// Gives the answer and wakes who waits.
+    /// Gives the answer and wakes the waiting caller.
     pub(crate) fn complete(mut self, value: T) {
         finish(self.0.take(), Some(value));
     }

@@ -1,4 +1,4 @@
-//! What the shards of one node know together: who leads which group, and where the other nodes are.
+//! What the shards of one node know together: the leader of each group, and where the other nodes are.
 //!
 //! Each group's line is written by the shard that owns the group and read by all, without a lock; the node
 //! table changes when a peer introduces itself and is read by cold commands only.
@@ -25,9 +25,9 @@ use crate::transfer_facts::TransferFacts;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GroupFacts {
     pub(crate) role: Role,
-    /// Who leads now, if known.
+    /// The present leader, if known.
     pub(crate) leader: Option<NodeId>,
-    /// Who led last: a slot range keeps its last master while it has none.
+    /// The last leader: a slot range keeps its last master while it has none.
     pub(crate) last_leader: Option<NodeId>,
     pub(crate) term: Term,
     pub(crate) last: Index,
@@ -53,7 +53,7 @@ pub(crate) struct GroupMembers {
 
 #[derive(Default)]
 struct GroupLine {
-    /// `last_leader << 16 | leader`; 0 is nobody.
+    /// `last_leader << 16 | leader`; 0 is no node.
     leaders: AtomicU32,
     role: AtomicU8,
     term: AtomicU64,
@@ -95,7 +95,7 @@ impl NodeFacts {
 /// What one shard says of itself to all others.
 #[derive(Default)]
 pub(crate) struct ShardFacts {
-    /// The shard stops, and nobody waits for it.
+    /// The shard stops, and no request waits for it.
     pub(crate) owes_nothing: AtomicBool,
     pub(crate) health: Arc<crate::health::Health>,
     pub(crate) metrics: ShardMetrics,
@@ -137,7 +137,7 @@ pub(crate) struct Directory {
     told_stops: Mutex<Vec<Stop>>,
     /// Where the other nodes are called.
     pub(crate) addresses: Arc<Addresses>,
-    /// Who may use the client ports.
+    /// The users and rules of the client ports.
     pub(crate) access: Access,
 }
 
@@ -268,7 +268,7 @@ impl Directory {
         until > 0 && now.saturating_sub(Time(until)) < LATELY
     }
 
-    /// Whether all shards stop, and nobody waits for any of them.
+    /// Whether all shards stop, and no request waits for any of them.
     pub(crate) fn owes_nothing(&self) -> bool {
         self.shards.iter().all(|shard| shard.owes_nothing.load(Ordering::SeqCst))
     }
@@ -296,7 +296,7 @@ impl Directory {
         })
     }
 
-    /// Who belongs to `group`, as this node knows it.
+    /// The members of `group`, as this node knows it.
     pub(crate) fn group_members(&self, group: GroupId) -> Arc<GroupMembers> {
         self.line(group).map(GroupLine::members).unwrap_or_default()
     }
@@ -393,7 +393,7 @@ impl Directory {
         *self.members.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(members);
     }
 
-    /// Whether [`Directory::members`] is no older than what the leader of group 0 last said: nobody should act on an
+    /// Whether [`Directory::members`] is no older than what the leader of group 0 last said: no caller should act on an
     /// older one.
     pub(crate) fn knows_members(&self) -> bool {
         self.group(GroupId(0)).is_some_and(|facts| facts.leader.is_some() && facts.applied >= facts.committed)
@@ -531,7 +531,7 @@ impl Directory {
         self.close_calls();
     }
 
-    /// No shard takes calls through the library any more: whoever makes one is told so at once.
+    /// No shard takes calls through the library any more: a caller is told so at once.
     pub(crate) fn close_calls(&self) {
         self.calls.iter().for_each(|calls| calls.close());
     }

@@ -80,7 +80,7 @@ impl Engine {
         addresses.look_up_all();
         let prepared = Prepared::with(&builder, credentials, data_dir, addresses)?;
         prepared.directory.limit_clients(host.clients_max);
-        // Before the log is read, which may take a while: whoever looks whether this node lives gets an answer.
+        // Before the log is read, which may take a while: a liveness probe gets an answer meanwhile.
         let pages = resolved("http", builder.options.http.as_ref())?.first().copied();
         let pages = pages.map(|address| serve_pages(address, &prepared.directory)).transpose()?;
         let clients = resolved("client", builder.options.client.as_ref())?;

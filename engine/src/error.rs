@@ -157,7 +157,7 @@ impl TransferError {
         matches!(self, TransferError::Unavailable)
     }
 
-    /// Always false: what matters is who leads, and that can be seen.
+    /// Always false: the status shows which node leads.
     pub fn outcome_unknown(&self) -> bool {
         false
     }
@@ -276,7 +276,7 @@ pub enum SkipError {
     /// There is no such group.
     #[error("there is no group {0}")]
     NoSuchGroup(raft::GroupId),
-    /// So many entries are stepped over already.
+    /// The limit of entries that are stepped over is reached.
     #[error("as many entries are stepped over as may be")]
     TooMany,
     /// The feature level of the cluster is too low; the text says which it needs.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// Why this node cannot go on. Never retried: after a failed sync nobody knows what is on the disk.
+/// Why this node cannot go on. Never retried: after a failed sync the contents of the disk are unknown.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Fatal {

@@ -15,7 +15,7 @@ use crate::shard::request::{Kind, Outcome};
 /// The largest command, in bytes: what one entry holds.
 pub const COMMAND_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
 
-/// A query's memory has room for an answer of so many bytes, which comes back in it: most do.
+/// The room in a query's buffer for its answer. Most answers fit, and come back in that buffer.
 const ANSWER_BYTES: usize = 256;
 
 /// A handle to one group of this engine: cheap to clone, usable from any thread and any executor.

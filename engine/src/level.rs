@@ -10,7 +10,7 @@ pub(crate) const UNSET: Feature = Feature { what: "removing a setting of the clu
 /// Group 0's commands that have all replicas of a group step over an entry.
 pub(crate) const SKIP: Feature = Feature { what: "stepping over an entry", needs: Level(2) };
 
-/// Group 0's command that changes the passwords of clients: nodes of older releases would let everybody in.
+/// Group 0's command that changes the passwords of clients: nodes of older releases would let every client in.
 pub(crate) const PASSWORDS: Feature = Feature { what: "a password for the whole cluster", needs: Level(2) };
 
 /// Estimated numbers of keys in a checkpoint. The first release takes them for exact, so below this level every write

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster and who leads what, through the library: the same on every node, as every request finds
+//! The members of the cluster and the leaders of its groups, through the library: the same on every node, as every request finds
 //! its leader.
 
 use std::future::Future;
@@ -159,7 +159,7 @@ impl Engine {
         self.directory.level()
     }
 
-    /// What this node knows now of itself, its groups and the cluster, without asking anybody.
+    /// What this node knows now of itself, its groups and the cluster, without asking another node.
     pub fn status(&self) -> EngineStatus {
         EngineStatus::of(&self.directory)
     }

@@ -45,7 +45,7 @@ impl Missing {
         }
     }
 
-    /// One sentence about it; `None`: nobody is missing.
+    /// One sentence about it; `None`: no node is missing.
     pub(crate) fn sentence(&self) -> Option<String> {
         let mut nodes = String::new();
         for (place, missing) in self.nodes.iter().enumerate() {

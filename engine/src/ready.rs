@@ -20,7 +20,7 @@ const ASKED_AT_ONCE: usize = 256;
 /// How long a group's leader may take to say whether it answers; then the group is asked again.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
-/// How long who waits rests between two rounds.
+/// The pause of a waiting caller between two rounds.
 const ASK_EVERY: Duration = Duration::from_millis(10);
 
 /// Groups that a message names; it counts the others.

@@ -27,7 +27,7 @@ pub(crate) enum Milestone {
     Loaded,
     /// It is the follower's state, and the record of that is durable: the leader is told.
     Installed,
-    /// Files that nobody needs any more are deleted.
+    /// Files that are no longer needed are deleted.
     Collected,
 }
 

@@ -47,7 +47,7 @@ pub struct EngineStatus {
     pub links_damaged: u64,
     /// The other nodes that this one does not reach, with the reasons.
     pub missing: Vec<MissingNode>,
-    /// A sentence for operators about them and what stands still for want of them; `None`: nobody is missing.
+    /// A sentence for operators about them and what stands still for want of them; `None`: no node is missing.
     pub waiting: Option<String>,
 }
 
@@ -59,7 +59,7 @@ pub struct GroupStatus {
     pub group: GroupId,
     /// What this node is in it.
     pub role: Role,
-    /// Who leads it, if known.
+    /// Its leader, if known.
     pub leader: Option<NodeId>,
     /// The newest term heard of.
     pub term: Term,

@@ -4,7 +4,7 @@ use std::sync::{PoisonError, RwLock};
 
 use raft::{EntryId, GroupId, NodeId};
 
-/// Who has the other end.
+/// Whether a snapshot is sent or received, and the node at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// It is sent to this node.
@@ -21,7 +21,7 @@ pub struct TransferStatus {
     pub group: GroupId,
     /// The last entry in it.
     pub id: EntryId,
-    /// To whom or from whom.
+    /// The receiver or the sender.
     pub direction: Direction,
     /// How much of it has arrived.
     pub bytes_done: u64,

@@ -14,20 +14,20 @@ const DATA: u8 = b'd';
 /// So do the lists of keys that entries changed, before their [`Place`].
 const CHANGED: u8 = b'l';
 
-/// Lists are kept of so many entries before the last change.
+/// The number of entries before the last change whose lists are kept.
 pub(super) const HISTORY: u64 = 65_536;
-/// Older ones are dropped once in so many entries.
+/// The number of entries between two removals of older lists.
 const DROPPED_AT_ONCE: u64 = 1024;
 /// Holds the first entry whose lists are kept.
 const KEPT_FROM: &[u8] = b"t";
 /// Keys of one list: the longest fit one value.
 const LIST_KEYS: usize = 128;
-/// So many changed keys are looked at for one answer to a watch.
+/// The most changed keys that one answer to a watch looks at.
 const LOOKED_AT_MAX: usize = 4096;
-/// An answer ends with the key that brings it to so many bytes. The handle asks for the rest.
+/// An answer ends with the key that brings it to this size. The handle asks for the rest.
 const ANSWER_BYTES: usize = 8 << 20;
 
-/// A page begins with so much room for each key. Growing it step by step is a large part of its time.
+/// The room that a page reserves for each key. Growing it step by step is a large part of its time.
 const USUAL_ITEM_BYTES: usize = 192;
 
 /// A change in the history: the index of its entry, and its number there.
@@ -76,7 +76,7 @@ pub enum Found {
     Changes(Vec<Pair>, Place),
     /// To [`Question::LastEntry`].
     LastEntry(u64),
-    /// Which keys changed so long ago is not known any more; behind this entry it is.
+    /// The changes up to this entry are forgotten. Later ones are known.
     TooOld(u64),
 }
 

@@ -45,7 +45,7 @@ use machine::{Commit, Found, OWN_KEY_BYTES_MAX, Question};
 pub use answer::Answer;
 pub use machine::MapMachine;
 
-/// How long who watches waits between two looks: first this, then ever longer.
+/// The pause of a watch between two looks: first this, then ever longer.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 const LOOK_AGAIN_MAX: Duration = Duration::from_millis(100);
 

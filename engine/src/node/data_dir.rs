@@ -128,7 +128,7 @@ impl DataDir {
         &self.dir
     }
 
-    /// Who the node is.
+    /// The node's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -174,7 +174,7 @@ impl DataDir {
         self.finish_forming(Some((cluster, record.to_vec())))
     }
 
-    /// The cluster that this node is to join has so many groups: the next start has them.
+    /// The cluster that this node is to join has this number of groups, which the next start uses.
     ///
     /// # Errors
     ///
@@ -456,7 +456,7 @@ fn lock(dir: &Path) -> Result<DirLock, DataDirError> {
     })
 }
 
-/// For the message to whoever comes second; not durable, for it means nothing after a crash. A full disk may have no room for it.
+/// For the message to a second process; not durable, for it means nothing after a crash. A full disk may have no room for it.
 fn write_pid(dir: &Path) {
     let path = dir.join(LOCK_FILE_NAME);
     if let Err(error) = fs::write(&path, format!("{}\n", std::process::id())) {

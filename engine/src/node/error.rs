@@ -42,7 +42,7 @@ pub enum DataDirError {
     InUse {
         /// The data directory.
         path: PathBuf,
-        /// The process, if it said who it is.
+        /// The process, if it has left its id.
         pid: Option<u32>,
     },
     /// A newer program wrote it.

@@ -1,4 +1,4 @@
-//! `node.toml`: who this node is and what its directory was made with.
+//! `node.toml`: this node's identity, and what its directory was made with.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -25,7 +25,7 @@ const CHECKSUM_KEY: &str = "checksum = ";
 /// not know, and drops comments when it forms a cluster.
 const BORN_KEY: &str = "# Born with feature level ";
 
-/// A number drawn once, when a data directory is born: a node that lost its disk is not who it was.
+/// A number drawn once, when a data directory is born: a node that lost its disk counts as another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Incarnation(pub u64);
 

@@ -97,7 +97,7 @@ impl FromArgMatches for ServeArgs {
 
 fn arg(setting: &Setting) -> Arg {
     let fallback = match setting.default.unwrap_or(setting.otherwise) {
-        // Nobody wants to read that a switch is off.
+        // The help does not say that a switch is off.
         "" | "false" => String::new(),
         text => format!(" [default: {text}]"),
     };

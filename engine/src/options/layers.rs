@@ -17,7 +17,7 @@ pub enum Origin {
     Environment(String),
     /// A settings file.
     File(PathBuf),
-    /// Nobody said anything else.
+    /// No flag, variable or file gives a value.
     Default,
 }
 

@@ -42,7 +42,7 @@ pub(crate) use text::read_text;
 pub use units::{parse_bytes, parse_duration};
 pub use value::{Kind, Mib, Secret, Value};
 
-/// What a setting is if nobody says it.
+/// The default of a setting.
 #[derive(Clone, Copy)]
 enum Fallback {
     /// It must be said.
@@ -135,7 +135,7 @@ options! {
     /// Data directory; created if it does not exist
     data: PathBuf, "DIR", Required;
     /// All members as ID=HOST:PORT, separated by commas: the peer address of shard 0; shard k uses PORT + k. Once the cluster has
-    /// formed it only says whom to ask first
+    /// formed it only names the nodes to ask first
     cluster: Vec<Peer>, "ID=HOST:PORT,...", Required;
     /// Where shard 0 listens for peers, if not at its address in --cluster: behind a translation of addresses, or at all
     /// addresses of the host; shard k listens on PORT + k
@@ -154,7 +154,7 @@ options! {
     redirect: Redirect, "HOW", Is("proxy");
     /// How long a request may be held, over an election for instance
     deadline: Duration, "TIME", Is("2s"), 10..=60000;
-    /// A shard saves its groups' states after so many MiB of log: less for quicker restarts, more for fewer writes
+    /// A shard saves its groups' states after this amount of log: less for quicker restarts, more for fewer writes
     snapshot_after_mib: Option<Mib>, "MIB", Found("256, or less where the process may use little memory"), 1..=2048;
     /// While clients are served, a shard saves no faster than this, or than twice what its log writes: less for steadier
     /// answers, more for shorter logs
@@ -166,10 +166,10 @@ options! {
     state_memory_mib: Option<Mib>, "MIB", Found("1024, or a quarter of what the process may use"), 1..=1048576;
     /// Memory for parts of the snapshot files that are read
     mapped_memory_mib: Option<Mib>, "MIB", Found("half of what the process may use"), 1..=1048576;
-    /// Snapshot files of a shard up to so much in all are read and checked whole before it starts; larger ones are served at
+    /// Snapshot files of a shard up to this size in all are read and checked whole before it starts; larger ones are served at
     /// once, and checked bit by bit
     check_at_start_mib: Mib, "MIB", Is("128"), 1..=1048576;
-    /// The log's entries are read and verified so often, so that rot is found while other nodes can mend it
+    /// The log's entries are read and verified at this interval, so that rot is found while other nodes can mend it
     scrub_every: Duration, "TIME", Is("24h"), 1000..=18446744073709551615;
     /// Leaders answer reads by lease, without a round of messages: for clocks that run within 20 % of each other's speed, and for
     /// machines that are never paused, as virtual ones may be: one that wakes up may answer with old values for a moment. The same on all nodes
@@ -178,7 +178,7 @@ options! {
     password: Option<Secret>, "PASSWORD", Found("");
     /// The same from a file, a password in each line and no comments: all of them are valid
     password_file: Option<PathBuf>, "FILE", Found("");
-    /// What all nodes of the cluster know and nobody else: they prove it to each other, and talk under TLS. At least 16 characters
+    /// A secret that only the nodes of the cluster know: they prove it to each other, and talk under TLS. At least 16 characters
     secret: Option<Secret>, "SECRET", Found("");
     /// The same from a file. While it is replaced there may be two lines, the old one and the new one
     secret_file: Option<PathBuf>, "FILE", Found("");
@@ -190,11 +190,11 @@ options! {
     tls_key: Option<PathBuf>, "FILE", Found("");
     /// Refuse clients that do not speak TLS
     tls_only: bool, "BOOL", Is("false");
-    /// Who signs the certificates that clients have to show
+    /// The authority that signs the certificates that clients have to show
     tls_client_ca: Option<PathBuf>, "FILE", Found("");
     /// Whether clients without a certificate are refused (required) or let in, too (optional)
     tls_client_certs: ClientCertificates, "HOW", Is("required");
-    /// Serve everybody who reaches this node, without a password and without proof that a peer belongs to the cluster
+    /// Serve every client that reaches this node, without a password and without proof that a peer belongs to the cluster
     insecure: bool, "BOOL", Is("false");
 }
 

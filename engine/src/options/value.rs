@@ -14,7 +14,7 @@ use crate::tls::ClientCertificates;
 pub enum Kind {
     /// A string.
     Text,
-    /// A string that nobody is to see.
+    /// A string that is never shown.
     Secret,
     /// A whole number.
     Integer,
@@ -35,7 +35,7 @@ pub trait Value: Sized {
     /// Why it means nothing.
     fn parse(text: &str, setting: &Setting) -> Result<Self, String>;
 
-    /// What it is if nobody says it. `None`: it must be said.
+    /// Its default. `None`: it must be given.
     #[cfg(feature = "cli")]
     fn unsaid() -> Option<Self> {
         None
@@ -113,7 +113,7 @@ impl<T: Value> Value for Option<T> {
     }
 }
 
-/// A text that shows itself to nobody who does not ask for it.
+/// A text that `Debug` and messages do not show.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Secret(String);
 
@@ -121,7 +121,7 @@ impl Secret {
     /// A secret.
     ///
     /// # Errors
-    /// An empty one keeps nobody out.
+    /// An empty one would protect nothing.
     pub fn new(text: impl Into<String>) -> Result<Secret, String> {
         let text = text.into();
         if text.is_empty() { Err("it is empty".to_owned()) } else { Ok(Secret(text)) }
@@ -144,7 +144,7 @@ impl std::fmt::Debug for Secret {
 pub struct Mib(u64);
 
 impl Mib {
-    /// So many bytes.
+    /// The size of this number of bytes.
     pub fn from_bytes(bytes: u64) -> Mib {
         Mib(bytes)
     }

@@ -64,16 +64,16 @@ pub enum Applied {
 /// once the command has taken effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decided {
-    /// The log is to have a command. The reply is that to who asked, once it is applied.
+    /// The log is to have a command. The caller gets its reply, once it is applied.
     Write {
         /// What is applied.
         command: Vec<u8>,
-        /// What it comes to for who asked.
+        /// The reply for the caller.
         reply: Vec<u8>,
         /// Messages, as [`redis::Broadcast`] encodes them.
         published: Vec<Vec<u8>>,
     },
-    /// Nothing changes. Who asked gets the answer to a query.
+    /// Nothing changes. The caller gets the answer to a query.
     Read {
         /// The query.
         query: Vec<u8>,
@@ -82,7 +82,7 @@ pub enum Decided {
     },
 }
 
-/// So many requests [`StateMachine::prefetch`] is told of at a time: with more, what the first ones need would be pushed out of the
+/// The most requests that [`StateMachine::prefetch`] gets at a time. With more, what the first ones need would be pushed out of the
 /// processor's caches again.
 pub const PREFETCHED_MAX: usize = 16;
 
@@ -135,14 +135,14 @@ pub trait StateMachine: 'static {
     }
 
     /// What the leader proposes of its own accord once that time has come: in front of a `request`, if what that comes to depends on it,
-    /// and now and then while nobody asks anything.
+    /// and now and then while there are no requests.
     fn timely(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
         let _ = (unix_ms, request);
         None
     }
 
     /// Applies one committed command and appends its reply. Cannot fail: what the command's author did wrong is
-    /// part of the reply, which is dropped where nobody waits for it. Commands arrive once each and in log order, but an entry may be
+    /// part of the reply, which is dropped where no caller waits for it. Commands arrive once each and in log order, but an entry may be
     /// applied again after a restart from an older save. A panic stops the group on this node, as [`Applied::Unknown`] does.
     fn apply(&mut self, entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied;
 
@@ -200,7 +200,7 @@ pub trait StateMachine: 'static {
         let _ = requests;
     }
 
-    /// Answers a question about the state as it is. A panic is an error for who asked, and nothing else. Asked again where something that
+    /// Answers a question about the state as it is. A panic is an error for the caller, and nothing else. Asked again where something that
     /// it read of [files](Self::serve) was not in memory and [seemed absent](Saved::get): what it answered then is dropped, and so is a
     /// panic.
     fn query(&self, query: &[u8], reply: &mut Vec<u8>);
@@ -250,8 +250,8 @@ pub trait StateMachine: 'static {
         Progress::Done
     }
 
-    /// Whether what [`thaw`](Self::thaw) does next only makes later answers faster, and nobody waits for it. Then it is called at
-    /// full speed only while nobody is served, or when the machine is to be frozen.
+    /// Whether what [`thaw`](Self::thaw) does next only makes later answers faster, and no request waits for it. Then it is called at
+    /// full speed only while no client is served.
     fn thaw_can_wait(&self) -> bool {
         false
     }

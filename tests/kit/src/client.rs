@@ -102,7 +102,7 @@ impl Client {
         Ok(Client { stream: BufReader::new(stream), address })
     }
 
-    /// Whom it is connected to.
+    /// The address that it is connected to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

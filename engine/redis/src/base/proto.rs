@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 
 use net::resp::{Proto, reply};
 
-/// The header of so many pairs: an array of twice the length in RESP2, and one of pairs in RESP3.
+/// The header of a number of pairs: an array of twice the length in RESP2, and one of pairs in RESP3.
 pub(crate) const PAIRS: u8 = b'&';
-/// The header of so many names with a reply each: an array of pairs in RESP2, and a map in RESP3.
+/// The header of a number of names with a reply each: an array of pairs in RESP2, and a map in RESP3.
 pub(crate) const NAMED: u8 = b'^';
 
 /// Appends a whole reply of a group as `proto` has it: in RESP3 the null string and the null array are the null; RESP2 has arrays, strings

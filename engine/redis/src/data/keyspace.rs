@@ -13,7 +13,7 @@ use crate::base::limits::Limits;
 use crate::base::pack::Pack;
 use crate::data::types::Extent;
 
-/// The libraries of functions take at most so much together: they stand in the head of each checkpoint.
+/// The most bytes of all function libraries together. They stand in the head of each checkpoint.
 pub const LIBRARIES_BYTES_MAX: usize = 8 << 20;
 
 /// What a key takes in memory besides its bytes and those of its value: their lengths, its place in a table, and what is left free there.
@@ -195,7 +195,7 @@ pub trait Keyspace: Parts {
         wall_ms.saturating_add(self.ahead_ms())
     }
 
-    /// The log says that it is so late.
+    /// Advances the group's time to that of an entry.
     fn advance(&mut self, now_ms: u64);
 
     /// Frees the memory of some of the keys that have expired.
@@ -357,6 +357,6 @@ pub trait Keyspace: Parts {
         let _ = token;
     }
 
-    /// The keys that are watched under a number. `None`: one has changed, or nobody here knows the number.
+    /// The keys that are watched under a number. `None`: one has changed, or this replica does not know the number.
     fn watched(&self, token: u64) -> Option<Vec<Watched>>;
 }

@@ -35,7 +35,7 @@ pub enum Movable {
         from: i8,
         /// The last key, counted from the first; negative: from the end.
         last: i8,
-        /// One in so many of the remaining arguments is a key; 0: all.
+        /// The keys are the remaining arguments divided by this number; 0: all of them.
         limit: i8,
     },
     /// It cannot.

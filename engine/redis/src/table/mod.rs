@@ -44,7 +44,7 @@ pub struct Row {
     pub name: &'static str,
     /// `client|id` for the subcommand `id` of `client`.
     pub full_name: &'static str,
-    /// How many arguments with the name; negative: at least so many.
+    /// The number of arguments, the name included. A negative number is a minimum.
     pub arity: i8,
     /// Its flags.
     pub flags: Flags,

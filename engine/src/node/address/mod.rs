@@ -43,7 +43,7 @@ pub enum AddressError {
     /// The node itself is not in the list.
     #[error("--cluster: node {0} itself is not listed")]
     NotListed(NodeId),
-    /// A peer address nobody can dial.
+    /// A peer address that no node can dial.
     #[error("--cluster: node {node} has the address {address}, which no peer can connect to")]
     WildcardMember {
         /// The node.
@@ -79,7 +79,7 @@ pub enum AddressError {
         /// What was given.
         text: String,
     },
-    /// Reachable from outside although nobody is asked for a password.
+    /// Reachable from outside although clients need no password.
     #[error(
         "{flag} {address} is reachable from other machines, and there is no authentication: allow it with --insecure"
     )]

@@ -43,7 +43,7 @@ pub enum Fault {
 pub struct Removed {
     /// Its path.
     pub path: PathBuf,
-    /// Somebody had it open.
+    /// It was open.
     pub was_open: bool,
 }
 
@@ -73,7 +73,7 @@ struct Pending {
 
 #[derive(Clone, Default)]
 pub(super) struct Machine {
-    /// Names that were removed, and whether somebody had the file open.
+    /// Names that were removed, and whether the file was open.
     pub(super) removed: Vec<Removed>,
     inodes: BTreeMap<u64, Inode>,
     pub(super) names: BTreeMap<PathBuf, u64>,
@@ -96,7 +96,7 @@ pub(super) struct Machine {
     pub(super) operations: u64,
     pub(super) time: Option<Time>,
     pub(super) seal: Seal,
-    /// Blocks that cannot be read, by inode, until they are written again or so many reads have failed.
+    /// Blocks that cannot be read, by inode, until they are written again or this number of reads has failed.
     refused: BTreeMap<(u64, usize), u64>,
 }
 

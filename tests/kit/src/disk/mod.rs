@@ -185,7 +185,7 @@ impl SimDisk {
         self.machine.borrow_mut().at_rest(path, |bytes| bytes.resize(at(file_bytes), 0));
     }
 
-    /// The block at `offset` cannot be read any more: whoever tries gets one of the errors that say so, until it is written again.
+    /// The block at `offset` cannot be read any more: a read gets one of the errors that say so, until it is written again.
     pub fn refuse_block(&self, path: &Path, offset: u64) {
         self.machine.borrow_mut().refuse(path, at(offset), u64::MAX);
     }

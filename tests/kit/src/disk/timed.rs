@@ -42,9 +42,9 @@ pub struct Rates {
 pub enum Silent {
     /// It is reported written, and is not.
     Lost,
-    /// It lands so many blocks of 4096 bytes away in the same file, if there is such a place.
+    /// It lands this number of blocks of 4096 bytes away in the same file, if there is such a place.
     Misdirected(i64),
-    /// It lands at its offset in another file, if there is one that reaches so far.
+    /// It lands at its offset in another file, if one is long enough.
     Stray,
 }
 
@@ -141,12 +141,12 @@ impl SimDisk {
         self.with_time(|time| time.others_frozen_until_us = until_us);
     }
 
-    /// Makes everything take so many times as long.
+    /// Multiplies the time of every operation.
     pub fn set_slowness(&self, slowness: u64) {
         self.with_time(|time| time.slowness = slowness.max(1));
     }
 
-    /// The next write goes wrong so, and nobody is told.
+    /// The next write goes wrong in this way, and reports success.
     pub fn arm(&self, silent: Silent) {
         self.with_time(|time| time.armed = Some(silent));
     }
@@ -190,7 +190,7 @@ impl SimDisk {
 }
 
 impl Time {
-    /// The machine stopped: nobody waits any more, and what was armed is away.
+    /// The machine stopped: no operation waits any more, and armed faults are gone.
     pub(super) fn forget(&mut self) {
         self.waits.clear();
         self.armed = None;
@@ -296,7 +296,7 @@ impl Machine {
         Some(spoilt)
     }
 
-    /// Some file but `path` that has at least so many bytes: the next by name, round and round.
+    /// Some file but `path` that has at least this size: the next by name, in a circle.
     fn other_file(&self, path: &Path, bytes_min: usize) -> Option<u64> {
         let (before, after): (Vec<_>, Vec<_>) =
             self.names.iter().filter(|(name, _)| *name != path).partition(|(name, _)| name.as_path() < path);

@@ -12,7 +12,7 @@ use crate::poll;
 const ANSWER_TIME: Duration = Duration::from_secs(3);
 
 impl Cluster {
-    /// Asks some running node; `None`: nobody could answer now.
+    /// Asks some running node; `None`: no node could answer now.
     pub fn ask(&self, line: &str) -> Option<Value> {
         let up = self.ids().filter(|id| self.is_up(*id));
         let mut answers = up.filter_map(|id| {
@@ -23,11 +23,11 @@ impl Cluster {
         answers.find(|answer| !answer.error_code().is_some_and(passes))
     }
 
-    /// Gives a command until somebody takes it.
+    /// Gives a command until a node takes it.
     ///
     /// # Errors
     ///
-    /// The last answer, when nobody took it within `time`.
+    /// The last answer, when no node took it within `time`.
     pub fn command(&self, line: &str, time: Duration) -> Result<(), String> {
         let mut last = None;
         let taken = poll::until(Instant::now() + time, || {
@@ -37,7 +37,7 @@ impl Cluster {
         if taken { Ok(()) } else { Err(format!("{line}: {last:?}")) }
     }
 
-    /// The nodes that the directory lists, with their states; `None`: nobody could answer now.
+    /// The nodes that the directory lists, with their states; `None`: no node could answer now.
     pub fn members(&self) -> Option<Vec<(u64, String)>> {
         let Some(Value::Bulk(text)) = self.ask("RINGRAFT MEMBER LIST") else { return None };
         let json: Json = serde_json::from_slice(&text).ok()?;

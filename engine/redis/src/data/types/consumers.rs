@@ -261,7 +261,7 @@ impl Stream {
         })
     }
 
-    /// Makes an entry pending with a consumer, whoever had it before.
+    /// Makes an entry pending with a consumer, also if another consumer had it.
     pub fn deliver(
         &mut self,
         keys: &mut dyn Keyspace,

@@ -7,9 +7,9 @@ use super::extent::{FIRST_PAGE, Reader, Writer};
 use crate::base::hash::sip13;
 use crate::base::pack::{self, Pack, put_number};
 
-/// A small dictionary has at most so many fields.
+/// The most fields of a small dictionary.
 const SMALL_LEN_MAX: usize = 128;
-/// Beyond so many bytes it takes only short fields with short values, as Redis's compact form does.
+/// Beyond this size it takes only short fields with short values, as Redis's compact form does.
 const SMALL_BYTES_MAX: usize = 2048;
 const SHORT_BYTES_MAX: usize = 128;
 
@@ -18,7 +18,7 @@ const CHAIN_BITS: u32 = 10;
 /// Tests have few bits, and so have chains.
 const HASH_BITS: u32 = if cfg!(test) { 10 } else { 53 };
 
-/// A random field is one of so many behind a random hash: the gaps between hashes differ widely.
+/// The number of fields behind a random hash from which a random field is drawn. The gaps between hashes differ widely.
 const CANDIDATES: usize = 16;
 
 pub(super) type Pair<'a> = (&'a [u8], &'a [u8]);

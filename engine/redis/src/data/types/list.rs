@@ -9,7 +9,7 @@ use super::{Collection, Extent};
 use crate::base::pack::{self, Pack};
 use crate::data::keyspace::{Keyspace, Parts, Type, Value};
 
-/// The sequence at an end has at most so many elements, and bytes.
+/// The most elements, and the most bytes, of the sequence at an end.
 const END_LEN_MAX: usize = 48;
 const END_BYTES_MAX: usize = PAGE_BYTES_MAX / 2;
 

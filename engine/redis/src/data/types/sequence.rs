@@ -11,9 +11,9 @@ use smallvec::SmallVec;
 use super::extent::{Reader, Writer};
 use crate::base::pack::{self, Pack, put_number};
 
-/// A page has at most so many bytes, unless it is one entry. Tests have small pages, and so have high trees.
+/// The most bytes of a page, unless it is one entry. Tests have small pages, and so have high trees.
 pub(super) const PAGE_BYTES_MAX: usize = if cfg!(test) { 200 } else { 2048 };
-/// A leaf has at most so many entries, since it is searched from its front.
+/// The most entries of a leaf, which is searched from its front.
 const LEAF_LEN_MAX: usize = 128;
 const HEIGHT_MAX: u8 = 32;
 
