@@ -5,8 +5,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-use redis::rdb::Url;
-
 /// A host name or IP address and a port; it names shard 0, shard k is at port + k.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Address {
@@ -103,12 +101,7 @@ impl FromStr for Address {
         }
         if let Some((scheme, rest)) = text.split_once("://") {
             return match scheme.to_ascii_lowercase().as_str() {
-                "redis" | "valkey" => {
-                    let url = Url::parse(text.trim_end_matches("/0"));
-                    url.map_err(|_| "write redis://HOST[:PORT], without a database or options")?
-                        .to_string()
-                        .parse()
-                }
+                "redis" | "valkey" => of_url(rest),
                 "tcp" | "http" => rest.trim_end_matches('/').parse(),
                 "rediss" | "valkeys" | "https" => {
                     Err(format!("write HOST:PORT without {scheme}://: TLS has flags of its own"))
@@ -135,6 +128,17 @@ impl FromStr for Address {
             _ => Err(format!("{port:?} is not a port from 1 to 65535")),
         }
     }
+}
+
+/// The address in the `rest` of a URL behind `redis://`.
+fn of_url(rest: &str) -> Result<Address, String> {
+    let rest = rest.trim_end_matches("/0").trim_end_matches('/');
+    let (host, port) = rest.rsplit_once(':').filter(|_| !rest.ends_with(']')).unwrap_or((rest, "6379"));
+    let host = host.trim_matches(['[', ']']);
+    if rest.contains('/') || host.is_empty() || port.parse::<u16>().is_err() {
+        return Err("write redis://HOST[:PORT], without a database or options".into());
+    }
+    format!("[{host}]:{port}").parse()
 }
 
 /// `text` for a message: the login of a URL in it is hidden.

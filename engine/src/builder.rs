@@ -12,6 +12,7 @@ use runtime::Limits;
 use crate::address::Peer;
 use crate::addresses::{Names, SystemNames};
 use crate::budget::{Budget, MAPPED_BYTES_MIN};
+use crate::compat::StateMachine;
 use crate::directory::Directory;
 use crate::engine::Engine;
 use crate::error::StartError;
@@ -22,11 +23,11 @@ use crate::node::Identity;
 use crate::node::MachineId;
 use crate::node::shards_of;
 use crate::options::{BUILDER, Given, Mib, Options};
-use crate::resp::Redirect;
+use crate::shard::front::{Fronts, Protocol};
 use crate::shard::settings::{ShardSettings, SharedDataDir};
 use crate::shard::store::ServingLimits;
-use crate::state_machine::StateMachine;
 use crate::tls::Tls;
+use net::slot::Redirect;
 
 /// Everything an engine is started with. Made by [`Engine::builder`].
 #[derive(Clone)]
@@ -47,6 +48,7 @@ pub struct Builder {
     pub(crate) groups_if_new: Option<u32>,
     pub(crate) supports: Level,
     pub(crate) fatal: FatalHook,
+    pub(crate) protocol: Protocol,
 }
 
 impl From<Options> for Builder {
@@ -63,6 +65,7 @@ impl From<Options> for Builder {
             groups_if_new: None,
             supports: Level::NEWEST,
             fatal: abort_hook(),
+            protocol: crate::shard::clients::protocol(),
         }
     }
 }
@@ -306,7 +309,7 @@ impl Builder {
         &self,
         shard: u16,
         identity: &Identity,
-        directory: Arc<Directory>,
+        (directory, fronts): (Arc<Directory>, &Fronts),
         data_dir: Arc<SharedDataDir>,
         randomness: [u8; 24],
     ) -> ShardSettings {
@@ -328,6 +331,7 @@ impl Builder {
             store: identity.store,
             snapshots_dir: data_dir.shard_dir(u32::from(shard)).join("snapshots"),
             directory,
+            fronts: Arc::clone(fronts),
             tls: Tls::default(),
             data_dir,
             seed: u64::from_le_bytes(*seed),

@@ -13,6 +13,7 @@ use crate::access::Credentials;
 use crate::address::Address as Endpoint;
 use crate::addresses::Addresses;
 use crate::builder::Builder;
+use crate::compat::{Factory, StateMachine};
 use crate::directory::{Directory, NodeFacts};
 use crate::error::StartError;
 use crate::fatal::Fatal;
@@ -25,10 +26,11 @@ use crate::ordered::{Handle, Machine};
 use crate::placement::Placement;
 use crate::recovering::gather;
 use crate::shard::driver::{ShardStart, run};
+use crate::shard::front::Fronts;
+use crate::shard::groups::Machines;
 use crate::shard::message::ShardMessage;
 use crate::shard::opening::Places;
 use crate::shard::settings::{ELECTION_TIMEOUT_MIN, ShardSettings, SharedDataDir};
-use crate::state_machine::{Factory, StateMachine};
 use crate::tls::Tls;
 use net::handshake::Address;
 
@@ -88,6 +90,7 @@ impl Engine {
         let listed = builder.listed()?.into_iter().map(|(node, _)| node).collect();
         builder.fit(shards);
         let factory = make_factory(prepared.identity.groups, builder.budget(shards).state_bytes);
+        let machines = Machines { factory, setup: builder.protocol.setup.clone() };
         let mut randomness = [0; 24];
         system_random(&mut randomness)
             .map_err(|error| StartError::Settings(format!("no randomness: {error}")))?;
@@ -102,7 +105,7 @@ impl Engine {
                 places,
                 client_listeners: listen_for_clients(&clients, shard)?,
                 peer_listener: listen(peer, shard, "peers")?,
-                factory: Arc::clone(&factory),
+                machines: machines.clone(),
                 fatal: Arc::clone(&builder.fatal),
                 ready: ready.clone(),
                 settings,
@@ -153,7 +156,9 @@ impl Engine {
         let id = id.into();
         let placement = self.directory.placement;
         let shard = placement.shard_of(id);
-        placement.contains(id).then(|| Group::new(id, Arc::clone(self.directory.calls(shard)), self.deadline))
+        placement
+            .contains(id)
+            .then(|| Group::new(id, Arc::clone(&self.directory.shard(shard).calls), self.deadline))
     }
 
     /// This node's number.
@@ -183,12 +188,12 @@ impl Engine {
 
     /// The node believed to lead `group` now.
     pub fn leader(&self, group: GroupId) -> Option<NodeId> {
-        self.directory.group(group)?.leader
+        self.directory.groups.get(group)?.leader
     }
 
     /// The newest entry of `group` whose effect is in this node's state.
     pub fn applied(&self, group: GroupId) -> Option<Index> {
-        Some(self.directory.group(group)?.applied)
+        Some(self.directory.groups.get(group)?.applied)
     }
 
     /// Has every shard save the states of its groups and compact its log behind them, in the background.
@@ -237,7 +242,7 @@ impl Engine {
         if result.is_err() {
             self.directory.set_dead();
         }
-        self.directory.close_calls();
+        self.directory.shards.close_calls();
         result
     }
 }
@@ -251,7 +256,7 @@ impl Drop for Engine {
 }
 
 fn monitor(directory: &Directory) -> Result<Monitor, StartError> {
-    Monitor::start(directory.shards().iter().map(|shard| Arc::clone(&shard.health)).collect())
+    Monitor::start(directory.shards.iter().map(|shard| Arc::clone(&shard.health)).collect())
         .map_err(|error| StartError::Settings(format!("no thread to watch the shards: {error}")))
 }
 
@@ -273,6 +278,7 @@ pub(crate) struct Prepared {
     pub(crate) shards: u16,
     peer: SocketAddr,
     tls: Tls,
+    fronts: Fronts,
 }
 
 impl Prepared {
@@ -299,23 +305,26 @@ impl Prepared {
         let identity = data_dir.identity().clone();
         let shards = u16::try_from(identity.shards)
             .map_err(|_| StartError::Settings("shards: at most 65535".into()))?;
-        let placement = Placement { shards, groups: identity.groups };
+        let (placement, setup) = (Placement { shards, groups: identity.groups }, &builder.protocol.setup);
+        let passwords = data_dir.passwords(setup).map_err(|error| StartError::DataDir(error.to_string()))?;
         let directory = Arc::new(Directory::new(
             builder.node(),
             placement,
             addresses,
-            credentials.access(builder.options.insecure, data_dir.passwords()),
+            credentials.access(builder.options.insecure, setup, passwords),
         ));
         directory.raise_level(identity.level);
-        directory.learn(own_facts(builder, &identity, &own, shards)?);
+        directory.nodes.learn(own_facts(builder, &identity, &own, shards)?);
         let data_dir = Arc::new(SharedDataDir::new(data_dir));
-        Ok(Prepared { identity, directory, data_dir, shards, peer, tls: credentials.tls })
+        let fronts = (builder.protocol.fronts)(&directory);
+        Ok(Prepared { fronts, identity, directory, data_dir, shards, peer, tls: credentials.tls })
     }
 
     /// What `shard` is told.
     pub(crate) fn settings(&self, shard: u16, builder: &Builder, randomness: [u8; 24]) -> ShardSettings {
         let (directory, data_dir) = (Arc::clone(&self.directory), Arc::clone(&self.data_dir));
-        let settings = builder.shard_settings(shard, &self.identity, directory, data_dir, randomness);
+        let settings =
+            builder.shard_settings(shard, &self.identity, (directory, &self.fronts), data_dir, randomness);
         ShardSettings { tls: self.tls.clone(), ..settings }
     }
 }

@@ -3,16 +3,19 @@
 use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use net::forming::{Record, Roster};
 use raft::{Config, EntryId, GroupId, Index, Message, NodeId, Raft, Settings, Time};
 use runtime::Disk;
 
+use crate::compat::{Applied, StateMachine};
 use crate::kv::Kv;
 use crate::members::Members;
 use crate::shard;
+use crate::shard::clients::protocol;
+use crate::shard::groups::Machines;
 use crate::shard::opening::Places;
-use crate::state_machine::{Applied, StateMachine};
 use crate::wire::{Beat, Body, Call, Reply};
 
 pub use crate::members::command_again;
@@ -68,12 +71,12 @@ pub struct Directory(Members);
 impl Directory {
     /// As the cluster formed.
     pub fn founded(record: &Record) -> Directory {
-        Directory(Members::founded(record))
+        Directory(Members { setup: protocol().setup, ..Members::founded(record) })
     }
 
     /// As a save has it; `None`: it was refused.
     pub fn restored(bytes: &[u8]) -> Option<Directory> {
-        let mut members = Members::default();
+        let mut members = Members { setup: protocol().setup, ..Members::default() };
         members.restore_entry(b"members", bytes).ok()?;
         members.restore_end().ok()?;
         Some(Directory(members))
@@ -116,9 +119,8 @@ pub async fn open_shard<D: Disk>(
         snapshots_dir: dir.join("snapshots"),
         serving,
     };
-    let opened =
-        shard::opening::open(disk, &places, &|_| Box::new(Kv::new(0..16_384)), snapshot::Pager::Simulated)
-            .await;
+    let machines = Machines { factory: Arc::new(|_| Box::new(Kv::new(0..16_384))), setup: protocol().setup };
+    let opened = shard::opening::open(disk, &places, &machines, snapshot::Pager::Simulated).await;
     let opened = opened.map_err(|error| error.to_string())?;
     let replica = |(known, _machine): (raftlog::RecoveredGroup, _)| {
         let group = known.group;

@@ -2,7 +2,9 @@
 
 pub use net::level::Level;
 pub(crate) use net::level::{Feature, TooLow};
-pub(crate) use redis::CALLS;
+
+/// Requests to a node itself: its clock, broadcasts, and the news of long work.
+pub(crate) const QUESTIONS: Feature = Feature { what: "a question to a node", needs: Level(2) };
 
 /// Group 0's command that removes a setting.
 pub(crate) const UNSET: Feature = Feature { what: "removing a setting of the cluster", needs: Level(2) };

@@ -22,11 +22,14 @@ mod access;
 mod address;
 mod addresses;
 mod admin;
+#[doc(hidden)]
+pub mod app;
 mod budget;
 mod builder;
 mod calls;
 #[cfg(feature = "cli")]
 pub mod cli;
+pub mod compat;
 mod completion;
 mod directory;
 mod engine;
@@ -45,7 +48,6 @@ pub mod map;
 mod members;
 mod membership;
 mod metrics;
-mod missing;
 pub mod node;
 mod options;
 pub mod ordered;
@@ -53,20 +55,25 @@ mod placement;
 mod ready;
 mod recovering;
 pub mod resp;
+mod setup;
 mod shard;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod skip;
 mod snapshot_life;
-pub mod state_machine;
 mod status;
 mod tls;
-mod transfer_facts;
-mod view;
 mod wire;
 
 pub use address::{Address, Peer};
 pub use builder::Builder;
+pub use compat as state_machine;
+pub use compat::{
+    Applied, CheckEntry, Decided, Frozen, IsDeleted, KeyCount, NotYet, Progress, RestoreError, SaveSink,
+    Saved, Simple, SimpleMachine, StateMachine,
+};
+pub use directory::missing::MissingNode;
+pub use directory::transfers::{Direction, TransferStatus};
 pub use engine::Engine;
 pub use error::{
     AddMemberError, MembersError, ProposeError, QueryError, RemoveMemberError, SkipError, StartError,
@@ -78,7 +85,6 @@ pub use level::Level;
 pub use local::LocalCluster;
 pub use map::{Batch, Map, MapError};
 pub use members::{Member, MemberState};
-pub use missing::MissingNode;
 pub use options::{Kind, Mib, Options, SETTINGS, Setting};
 pub use ordered::{Entry, Handle, Items, Machine, Ordered, Prefix, Tx, View};
 pub use raft::{
@@ -86,9 +92,4 @@ pub use raft::{
 };
 pub use ready::{ReadyError, Waiting};
 pub use resp::Redirect;
-pub use state_machine::{
-    Applied, CheckEntry, Decided, Frozen, IsDeleted, KeyCount, NotYet, Progress, RestoreError, SaveSink,
-    Saved, Simple, SimpleMachine, StateMachine,
-};
 pub use status::{EngineStatus, GroupStatus};
-pub use transfer_facts::{Direction, TransferStatus};

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use raft::GroupId;
 
 use crate::builder::Builder;
+use crate::compat::StateMachine;
 use crate::engine::Engine;
 use crate::error::StartError;
 use crate::fatal::Fatal;
 use crate::group::Group;
 use crate::node::NODES_MAX;
 use crate::ordered::{Handle, Machine};
-use crate::state_machine::StateMachine;
 
 /// Several nodes of one cluster in this process, on loopback, with data in a temporary directory that goes
 /// with it. Made by [`Engine::local_cluster`].

@@ -128,7 +128,7 @@ impl Engine {
         if !placement.has(group) {
             return Err(TransferError::NoSuchGroup(group));
         }
-        let calls = Arc::clone(self.directory.calls(placement.shard_of(group)));
+        let calls = Arc::clone(&self.directory.shard(placement.shard_of(group)).calls);
         let group = Group::new(group, calls, self.deadline);
         group.call(Kind::Control, transfer_request(NodeId(to))).ok_or(TransferError::Dead)
     }
@@ -166,7 +166,7 @@ impl Engine {
 
     /// The handle to group 0.
     pub(crate) fn node_directory(&self) -> Group {
-        Group::new(GroupId(0), Arc::clone(self.directory.calls(0)), self.deadline)
+        Group::new(GroupId(0), Arc::clone(&self.directory.shard(0).calls), self.deadline)
     }
 }
 

@@ -128,10 +128,11 @@ impl Asked {
     /// Those of `groups` whose leader does not answer now.
     fn ask(&self, groups: &[GroupId]) -> Result<Vec<GroupId>, ReadyError> {
         let call = |id: GroupId| {
-            let calls = Arc::clone(self.directory.calls(self.directory.placement.shard_of(id)));
+            let calls = Arc::clone(&self.directory.shard(self.directory.placement.shard_of(id)).calls);
             Group::new(id, calls, ANSWER_WITHIN).call(Kind::Control, serves_request())
         };
-        let has_leader = |id: &GroupId| self.directory.group(*id).is_some_and(|facts| facts.leader.is_some());
+        let has_leader =
+            |id: &GroupId| self.directory.groups.get(*id).is_some_and(|facts| facts.leader.is_some());
         let (led, mut silent): (Vec<GroupId>, Vec<GroupId>) = groups.iter().partition(|id| has_leader(id));
         let answers: Vec<_> = led.into_iter().map(|id| (id, call(id))).collect();
         for (id, answer) in answers {
@@ -144,13 +145,13 @@ impl Asked {
     }
 
     fn unreachable(&self) -> Vec<NodeId> {
-        let nodes = self.directory.nodes();
+        let nodes = self.directory.nodes.all();
         let known = nodes.iter().map(|facts| facts.node).filter(|_| nodes.len() > 1);
         let mut missing: Vec<NodeId> = known.collect();
         if missing.is_empty() {
             missing.clone_from(&self.listed);
         }
-        missing.retain(|node| *node != self.directory.node && !self.directory.is_reachable(*node));
+        missing.retain(|node| *node != self.directory.node && !self.directory.nodes.is_reachable(*node));
         missing
     }
 }

@@ -5,15 +5,15 @@
 
 use std::fmt::Write;
 
+use net::slot::SlotMap;
 use raft::{Config, FollowerState, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term};
 
 use crate::directory::Directory;
-use crate::kv::SlotMap;
+use crate::directory::missing::{Missing, MissingNode};
+use crate::directory::transfers::{Direction, TransferStatus};
 use crate::level::Level;
 use crate::members::{Member, Members};
 use crate::metrics::{Counter, ShardMetrics};
-use crate::missing::{Missing, MissingNode};
-use crate::transfer_facts::{Direction, TransferStatus};
 
 /// What one node knows of itself, its groups and its cluster.
 #[derive(Clone, Debug)]
@@ -87,12 +87,12 @@ pub struct GroupStatus {
 
 impl EngineStatus {
     pub(crate) fn of(directory: &Directory) -> EngineStatus {
-        let cluster = directory.cluster();
+        let cluster = directory.nodes.cluster();
         let missing = Missing::of(directory);
         let groups = (0..=directory.placement.groups).filter_map(|id| group_status(directory, GroupId(id)));
         let members = directory.members();
         let supports = |node: &crate::members::Node| {
-            let release = members.release(node, directory.boot(node.node));
+            let release = members.release(node, directory.nodes.boot(node.node));
             (node.node, release.map_or(Level::FIRST, |release| release.supports))
         };
         EngineStatus {
@@ -104,7 +104,7 @@ impl EngineStatus {
             next_level: members.next_level().max(directory.level()),
             supports: members.nodes.iter().filter(|node| node.is_identified()).map(supports).collect(),
             groups_settled: directory.groups_settled().0,
-            transfers: directory.shards().iter().flat_map(|shard| shard.transfers.get()).collect(),
+            transfers: directory.shards.iter().flat_map(|shard| shard.transfers.get()).collect(),
             raft_messages_sent: sum(directory, |metrics| &metrics.raft_messages_total),
             beats_sent: sum(directory, |metrics| &metrics.beats_total),
             links_damaged: sum(directory, |metrics| &metrics.links_damaged_total),
@@ -115,12 +115,12 @@ impl EngineStatus {
 }
 
 fn sum(directory: &Directory, counter: impl Fn(&ShardMetrics) -> &Counter) -> u64 {
-    directory.shards().iter().map(|shard| counter(&shard.metrics).get()).sum()
+    directory.shards.iter().map(|shard| counter(&shard.metrics).get()).sum()
 }
 
 fn group_status(directory: &Directory, group: GroupId) -> Option<GroupStatus> {
-    let facts = directory.group(group)?;
-    let members = directory.group_members(group);
+    let facts = directory.groups.get(group)?;
+    let members = directory.groups.members(group);
     Some(GroupStatus {
         group,
         role: facts.role,
@@ -167,9 +167,9 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
         write_group(out, status.node, group, range)?;
     }
     out.push_str("],\"nodes\":[");
-    for (place, node) in directory.nodes().iter().enumerate() {
+    for (place, node) in directory.nodes.all().iter().enumerate() {
         let comma = if place > 0 { "," } else { "" };
-        let reachable = directory.is_reachable(node.node);
+        let reachable = directory.nodes.is_reachable(node.node);
         let (id, host, port) = (node.node, &node.peer_host, node.peer_port);
         write!(out, "{comma}{{\"id\":{id},\"peer\":\"{host}:{port}\",\"client\":")?;
         match node.client_port {

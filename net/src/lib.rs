@@ -12,6 +12,8 @@
 //! - [`forming`]: how a cluster comes to be, exactly once.
 //! - [`level`]: what the nodes of a cluster may write while releases change.
 //! - [`link`]: one connection to one shard of a peer: dialling, back-off, greeting, silence.
+//! - [`slot`]: which group has a key, and how a client is led there.
+//! - [`password`]: the digests that nodes keep and exchange.
 //!
 //! The bytes of frames and handshakes are written down in `net/FORMAT.md`.
 
@@ -20,7 +22,9 @@ pub mod frame;
 pub mod handshake;
 pub mod level;
 pub mod link;
+pub mod password;
 pub mod resp;
+pub mod slot;
 
 // The formats are little-endian and read in place.
 const _: () = assert!(cfg!(target_endian = "little"), "ringraft runs on little-endian machines");

@@ -38,7 +38,7 @@ mod work;
 pub use base::errors::{NOT_AN_INTEGER, OUT_OF_MEMORY, SYNTAX, Stop, TOO_LONG, WRONG_TYPE};
 pub use base::hash::Position;
 pub use base::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, LIMITED_ENTRIES, Limits, VALUE_BYTES_MAX};
-pub use base::password::{Password, PasswordChange};
+pub use base::password::{Password, password_of};
 pub use base::proto::{LongReply, to_proto};
 pub use base::slot::{SLOT_COUNT, SlotMap, key_slot};
 pub use base::{events, glob, hash, pack, settings, slot};
@@ -48,7 +48,6 @@ pub use command::{Batch, Call, Command, Condition, List};
 pub use commands::client::{ClientFilter, ClientsAsk, line as client_line};
 pub use commands::cluster::{moved, node_id};
 pub use commands::docs::help;
-pub use commands::files::{FilesAsk, READ_BYTES_MAX};
 pub use commands::tracking::Tracking;
 pub use commands::transactions::Watch;
 pub use data::keyspace::{
@@ -65,6 +64,7 @@ pub use run::{Decided, Decider};
 pub use scripts::ScriptTexts;
 pub use session::{Login, Session};
 pub use setup::{Setup, SetupChange, USERS_BYTES_MAX};
+pub use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 pub use view::{ClusterView, Leader, Node, Place, Redirect, Statistics};
 pub use work::{Job, execute, knows, no_op_reply, read};
 

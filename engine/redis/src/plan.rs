@@ -13,7 +13,6 @@ use crate::base::slot::key_slot;
 use crate::channels::Broadcast;
 use crate::command::{Call, Command, List};
 use crate::commands::client::ClientsAsk;
-use crate::commands::files::FilesAsk;
 use crate::commands::{cluster, transactions};
 use crate::gather::Gather;
 use crate::session::{Login, Session};
@@ -23,6 +22,7 @@ use crate::users::{Denial, User};
 use crate::view::{ClusterView, Leader, Redirect};
 use crate::waiting::Blocked;
 use crate::work::check_at;
+use snapshot::transfer::FilesAsk;
 
 /// What must be done for a request.
 #[derive(Debug)]

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use net::password::PASSWORDS_MAX;
 use net::resp::reply;
 
 use crate::base::args::text;
 use crate::base::pack::{self, Pack};
 use crate::base::password::Password;
 use crate::base::settings::Settings;
-use crate::users::{DEFAULT, PASSWORDS_MAX, User, bad_rule, has_spaces};
+use crate::users::{DEFAULT, User, bad_rule, has_spaces};
 
 /// The stored form of all users. Each change writes it whole.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
@@ -233,7 +234,8 @@ mod tests {
         assert_eq!(text(&setup.encode()), stored);
         assert_eq!(Setup::decode(stored.as_bytes()), Some(setup));
         assert_eq!(Setup::decode(&stored.as_bytes()[..9]), None);
-        let with_digest = Setup::decode(format!("{}\n", Password::of(b"a")).as_bytes()).unwrap();
+        let with_digest =
+            Setup::decode(format!("{}\n", crate::base::password::password_of(b"a")).as_bytes()).unwrap();
         assert!(with_digest.needs_login() && with_digest.default_user().accepts(b"a"));
     }
 

@@ -6,19 +6,10 @@ use crate::session::Session;
 use crate::setup::Setup;
 use crate::table::Row;
 use net::level::Level;
+pub use net::slot::Redirect;
 use raft::{GroupId, NodeId};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-/// How clients reach keys that another shard leads.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Redirect {
-    /// The whole cluster looks like one standalone Redis: any port serves any key.
-    #[default]
-    Proxy,
-    /// Every port is a node of a Redis Cluster and answers `-MOVED` for keys led elsewhere.
-    Moved,
-}
 
 /// One shard of one node: what clients take for a node of a Redis Cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

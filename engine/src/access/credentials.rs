@@ -1,12 +1,11 @@
 //! The passwords, secrets and certificates that a node's settings name, read once before its directory is touched.
 
-use redis::Password;
-
-use super::{Access, Valid};
+use super::Access;
+use crate::app::{SharedSetup, Valid};
 use crate::level::Level;
 use crate::node::Identity;
 use crate::options::{Doubtful, Options, Secret, Secrets};
-use crate::tls::Tls;
+use crate::tls::{Tls, password_of};
 
 /// Directories that were born with this level have never taken a comment for a password or a secret.
 const CHECKS_LINES: Level = Level(3);
@@ -39,6 +38,9 @@ impl Credentials {
         if of_passwords == Doubtful::Keep {
             passwords.meant.append(&mut passwords.former);
         }
+        if !passwords.meant.is_empty() && password_of(b"").is_none() {
+            return Err(format!("password: {}", crate::tls::NO_PROVIDER));
+        }
         if password_file.is_some() || secret_file.is_some() {
             let (passwords, secrets) = (passwords.meant.len(), secrets.meant.len());
             tracing::info!(passwords, secrets, "read the passwords and secrets of this node");
@@ -47,9 +49,11 @@ impl Credentials {
     }
 
     /// The access rules of the client ports. `cluster` has the passwords from when this node ran last.
-    pub(crate) fn access(&self, is_insecure: bool, cluster: &Valid) -> Access {
-        let digest = |mark: &str, clear: &Secret| Password::of([mark, clear.reveal()].concat().as_bytes());
-        let adopted = cluster.setup.default_user().passwords();
+    pub(crate) fn access(&self, is_insecure: bool, first: &SharedSetup, cluster: Valid) -> Access {
+        let digest = |mark: &str, clear: &Secret| {
+            password_of([mark, clear.reveal()].concat().as_bytes()).expect("checked when they were read")
+        };
+        let adopted = cluster.setup.passwords();
         let is_marked =
             |own| adopted.contains(&digest("\u{feff}", own)) && !adopted.contains(&digest("", own));
         if self.passwords.iter().any(is_marked) {
@@ -58,8 +62,9 @@ impl Credentials {
                  redis-cli -a \"$(printf '\\357\\273\\277')PASSWORD\" CONFIG SET requirepass PASSWORD"
             );
         }
-        let access = Access::new(self.passwords.iter().map(|own| digest("", own)).collect(), is_insecure);
-        access.adopt(cluster.clone());
+        let access =
+            Access::new(first, self.passwords.iter().map(|own| digest("", own)).collect(), is_insecure);
+        access.adopt(cluster);
         access
     }
 }

@@ -1,4 +1,4 @@
-//! Who may use the client ports of this node: the cluster's users, and what holds without a password.
+//! The right to use the client ports of this node: the cluster's users, and what holds without a password.
 //!
 //! Users belong to the cluster, in group 0. What a node was started with (`--password`) holds there at
 //! once, and becomes the cluster's if that has none. From then on group 0 alone says what is valid.
@@ -7,12 +7,15 @@ mod credentials;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use net::link::LogBudget;
+use net::password::Password;
 use raft::Time;
-use redis::{Password, PasswordChange, Setup};
+
+use crate::app::{SharedSetup, Valid};
+use crate::members::PasswordChange;
 
 pub(crate) use credentials::Credentials;
 
@@ -21,7 +24,7 @@ pub(crate) use credentials::Credentials;
 pub(crate) struct Access {
     /// What this node was started with.
     own: Vec<Password>,
-    /// Without a password anybody may come from anywhere.
+    /// Without a password, clients of all hosts are served.
     is_insecure: bool,
     valid: RwLock<Valid>,
     needs_login: AtomicBool,
@@ -32,28 +35,19 @@ pub(crate) struct Access {
     refusals: Mutex<LogBudget>,
 }
 
-/// The users and settings that hold.
-#[derive(Clone, Default, Debug, PartialEq, Eq)]
-pub(crate) struct Valid {
-    /// The newest change of group 0 that they follow from; 0: none.
-    pub(crate) version: u64,
-    pub(crate) setup: Arc<Setup>,
-}
-
 impl Default for Access {
-    /// Everybody.
+    /// All clients are served.
     fn default() -> Access {
-        Access::new(Vec::new(), true)
+        Access::new(&SharedSetup::default(), Vec::new(), true)
     }
 }
 
 impl Access {
-    pub(crate) fn new(own: Vec<Password>, is_insecure: bool) -> Access {
-        let mut setup = Setup::default();
-        setup.set_passwords(own.clone());
+    /// `first` is the setup of a new cluster, and `own` are the node's passwords.
+    pub(crate) fn new(first: &SharedSetup, own: Vec<Password>, is_insecure: bool) -> Access {
         Access {
             needs_login: AtomicBool::new(!own.is_empty()),
-            valid: RwLock::new(Valid { version: 0, setup: Arc::new(setup) }),
+            valid: RwLock::new(Valid { version: 0, setup: first.with_passwords(own.clone()) }),
             own,
             is_insecure,
             is_cluster_s: AtomicBool::new(false),
@@ -62,7 +56,7 @@ impl Access {
         }
     }
 
-    /// Whether who connects now must log in.
+    /// Whether a new client must log in.
     pub(crate) fn needs_login(&self) -> bool {
         self.needs_login.load(Ordering::Relaxed)
     }
@@ -71,7 +65,7 @@ impl Access {
         self.valid.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Somebody at `from` has failed to log in.
+    /// A client at `from` has failed to log in.
     pub(crate) fn note_wrong_password(&self, now: Time, from: SocketAddr) {
         let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(suppressed) = refusals.allow(now) {
@@ -91,13 +85,13 @@ impl Access {
             return;
         }
         let was_cluster_s = self.is_cluster_s.fetch_or(setup.needs_login(), Ordering::Relaxed);
-        if !was_cluster_s && !self.own.iter().all(|own| setup.default_user().passwords().contains(own)) {
+        if !was_cluster_s && !self.own.iter().all(|own| setup.passwords().contains(own)) {
             if setup.needs_login() {
                 tracing::warn!(
                     "the cluster has another password than this node was started with: the cluster's holds"
                 );
             } else {
-                Arc::make_mut(&mut setup).set_passwords(self.own.clone());
+                setup = setup.with_passwords(self.own.clone());
             }
         }
         self.needs_login.store(setup.needs_login(), Ordering::Relaxed);
@@ -126,36 +120,39 @@ mod tests {
 
     const CLIENT: ([u8; 4], u16) = ([10, 0, 0, 9], 5000);
 
+    fn password(clear: &str) -> Password {
+        Password::from_bytes([clear.bytes().fold(0, u8::wrapping_add); 32])
+    }
+
     fn is_password(access: &Access, clear: &str) -> bool {
-        access.valid().setup.default_user().accepts(clear.as_bytes())
+        access.valid().setup.passwords().contains(&password(clear))
     }
 
     fn adopt(access: &Access, clear: &[&str]) {
-        let mut setup = Setup::default();
-        setup.set_passwords(clear.iter().map(|clear| Password::of(clear.as_bytes())).collect());
-        access.adopt(Valid { version: 1, setup: Arc::new(setup) });
+        let setup = SharedSetup::default().with_passwords(clear.iter().copied().map(password).collect());
+        access.adopt(Valid { version: 1, setup });
     }
 
     #[test]
     fn a_node_s_own_password_holds_until_the_cluster_has_one() {
-        let access = Access::new(vec![Password::of(b"own")], false);
+        let access = Access::new(&SharedSetup::default(), vec![password("own")], false);
         assert!(access.needs_login() && is_password(&access, "own") && !is_password(&access, "other"));
         adopt(&access, &[]);
         assert!(access.needs_login(), "a cluster without one is told of it");
-        assert_eq!(access.offer().unwrap().add, [Password::of(b"own")]);
+        assert_eq!(access.offer().unwrap().add, [password("own")]);
         adopt(&access, &["old", "new"]);
         assert!(is_password(&access, "old") && is_password(&access, "new") && !is_password(&access, "own"));
         assert_eq!(access.offer(), None);
         access.adopt(Valid::default());
         assert!(is_password(&access, "old"), "an older state says nothing");
         adopt(&access, &[]);
-        assert!(!access.needs_login(), "somebody has taken it back");
+        assert!(!access.needs_login(), "an operator has taken it back");
         assert_eq!(access.offer(), None, "and this start does not bring it again");
     }
 
     #[test]
     fn without_a_password_only_this_machine_is_served() {
-        let access = Access::new(Vec::new(), false);
+        let access = Access::new(&SharedSetup::default(), Vec::new(), false);
         let outside = SocketAddr::from(CLIENT).ip();
         assert!(!access.welcomes_without_login(outside));
         for here in ["127.0.0.1", "127.3.2.1", "::1", "::ffff:127.0.0.1"] {

@@ -1,9 +1,11 @@
 //! RINGRAFT FILES, READ and SNAPSHOT: what a backup asks a shard for.
 
-use net::resp::parse_integer;
+use net::resp::{parse_integer, reply};
 use raft::GroupId;
 use redis::{Ask, ClusterView, FilesAsk, Plan, READ_BYTES_MAX, refuse};
-use snapshot::Stage;
+use snapshot::{Manifest, Stage};
+
+use crate::shard::front::FilesAnswer;
 
 pub(super) fn save<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     match &ask.args[2..] {
@@ -47,6 +49,45 @@ fn parse_read(file: &[u8], offset: &[u8], bytes: &[u8]) -> Result<FilesAsk, Stri
     let bytes = bytes.filter(|bytes| (1..=READ_BYTES_MAX).contains(bytes));
     let bytes = bytes.ok_or_else(|| format!("1 to {READ_BYTES_MAX} bytes are read at a time"))?;
     Ok(FilesAsk::Read { name, offset, bytes })
+}
+
+/// Writes a shard's answer as the reply to one of these commands.
+pub(crate) fn encode_answer(answer: FilesAnswer<'_>, out: &mut Vec<u8>) {
+    let error = match answer {
+        FilesAnswer::Requested => return reply::ok(out),
+        FilesAnswer::Listed(manifest) => return write_manifest(manifest, out),
+        FilesAnswer::Read(bytes) => return reply::bulk(out, bytes),
+        FilesAnswer::NoCheckpoint(group) => {
+            format!("TRYAGAIN group {group} has no snapshot yet: RINGRAFT SNAPSHOT {group} has one taken")
+        }
+        FilesAnswer::NotKept(name) => format!(
+            "ERR {} is not kept for this connection: ask RINGRAFT FILES {} first",
+            name.file_name(),
+            name.group
+        ),
+        FilesAnswer::Released(name) => {
+            format!("ERR {} is kept no longer: ask RINGRAFT FILES {} again", name.file_name(), name.group)
+        }
+        FilesAnswer::Later(reason) => format!("TRYAGAIN {reason}"),
+        FilesAnswer::Failed(reason) => format!("ERR {reason}"),
+    };
+    reply::error(out, format_args!("{error}"));
+}
+
+/// `[index, term, [[file, bytes, checksum], ...]]`, the newest file first.
+fn write_manifest(manifest: &Manifest, out: &mut Vec<u8>) {
+    let number =
+        |out: &mut Vec<u8>, value: u64| reply::integer(out, i64::try_from(value).unwrap_or(i64::MAX));
+    reply::array_header(out, 3);
+    number(out, manifest.id.index.0);
+    number(out, manifest.id.term.0);
+    reply::array_header(out, manifest.runs.len());
+    for run in &manifest.runs {
+        reply::array_header(out, 3);
+        reply::bulk(out, run.name.file_name().as_bytes());
+        number(out, run.bytes);
+        number(out, u64::from(run.checksum));
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! RINGRAFT MEMBER, TRANSFER, SKIP and UPGRADE: what operators do to a cluster.
 
-mod files;
+pub(crate) mod files;
 
 use crate::error::SkipError;
 use crate::level::{Level, SKIP};

@@ -4,4 +4,4 @@ pub use crate::address::{Address, Peer as Member};
 pub use crate::options::{
     Kind, Layers, Options, Options as Settings, Origin, SETTINGS, ServeArgs, Setting, SettingsError,
 };
-pub use crate::resp::Redirect;
+pub use net::slot::Redirect;

@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD as STANDARD};
 
+use crate::app::Admission;
 use crate::directory::Directory;
+use crate::directory::missing::Missing;
 use crate::metrics::Format;
-use crate::missing::Missing;
 use crate::shard::clock::now;
 use crate::status;
 use request::{Request, Waiting};
@@ -139,20 +140,19 @@ fn is_open(path: &str) -> bool {
     matches!(path, "/healthz" | "/readyz")
 }
 
-/// Where clients need a password, pages do: that of a user who may run INFO, as browsers and Prometheus send it.
+/// Where clients need a password, pages do, in the form that browsers and Prometheus send.
 fn is_login(directory: &Directory, from: SocketAddr, login: Option<&str>) -> bool {
     let setup = directory.access.valid().setup;
-    if !setup.needs_login() && setup.default_user().permits(&[b"info"]) {
+    if setup.admit_to_pages(None) == Admission::Granted {
         return true;
     }
     let Some(given) = login.and_then(|login| STANDARD.decode(login).ok()) else { return false };
     let mut halves = given.splitn(2, |byte| *byte == b':');
-    let user = halves.next().and_then(|name| setup.user(name));
-    let user = user.filter(|user| halves.next().is_some_and(|password| user.accepts(password)));
-    if user.is_none() {
+    let admission = setup.admit_to_pages(halves.next().zip(halves.next().and_then(crate::tls::password_of)));
+    if admission == Admission::WrongLogin {
         directory.access.note_wrong_password(now(), from);
     }
-    user.is_some_and(|user| user.permits(&[b"info"]))
+    admission == Admission::Granted
 }
 
 fn send(mut stream: TcpStream, answer: &Answer, only_head: bool) -> io::Result<()> {
@@ -198,7 +198,7 @@ fn page(request: &Request, directory: &Directory) -> Answer {
         "/healthz" if directory.is_dead() => {
             answer("503 Service Unavailable", "the engine has ended\n".to_owned())
         }
-        "/healthz" | "/readyz" if directory.shards().iter().any(|shard| shard.health.hung().is_some()) => {
+        "/healthz" | "/readyz" if directory.shards.iter().any(|shard| shard.health.hung().is_some()) => {
             answer("503 Service Unavailable", "a shard hangs: the log says where\n".to_owned())
         }
         "/healthz" => of(TEXT, "ok\n".to_owned()),

@@ -2,12 +2,9 @@
 //! under the empty key, which stands before all others.
 
 use super::hash::Position;
-use crate::state_machine::{KeyCount, RestoreError};
+use crate::compat::{KeyCount, RestoreError};
 use redis::DATABASES;
 use std::ops::Range;
-
-/// Their key in a save. That of an entry has six bytes at least.
-pub(super) const HEAD_KEY: &[u8] = b"";
 
 /// The type in a save, where entries have theirs.
 const COUNTS_TYPE: u8 = 2;

@@ -13,7 +13,7 @@ use redis::{DATABASES, StoredScripts};
 
 use super::counts::Counts;
 use super::hash::Position;
-use crate::state_machine::RestoreError;
+use crate::compat::RestoreError;
 
 /// The type in a save, where entries have theirs.
 const DATABASES_TYPE: u8 = 3;

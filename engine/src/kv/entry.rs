@@ -6,7 +6,7 @@ use redis::{Type, Value};
 use smallvec::SmallVec;
 
 use super::hash::Position;
-use crate::state_machine::RestoreError;
+use crate::compat::RestoreError;
 
 /// The types of the first release; [`Type`] has all. The numbers are part of the saved format; 2 and 3 stand before what a save says of its keys and databases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -193,14 +193,13 @@ impl Kv {
 mod tests {
     use super::*;
     use crate::kv::tests::fixture::FakeCluster;
-    use crate::state_machine::StateMachine;
 
     /// Runs commands 10 ms apart, and tells the group what its node would.
     fn run(cluster: &mut FakeCluster, lines: &str) -> String {
         let run = |line| {
             let kv = &mut cluster.groups[0];
             let (settings, now_ms) = (cluster.view.setup.settings, kv.tuning.now_ms + 10);
-            kv.tune(Tuning { settings, dataset_bytes: kv.counts.bytes(), now_ms, ..Tuning::default() });
+            kv.retune(Tuning { settings, dataset_bytes: kv.counts.bytes(), now_ms, ..Tuning::default() });
             cluster.line(line)
         };
         lines.split(';').map(run).fold(String::new(), |_, reply| reply)

@@ -1,8 +1,12 @@
 //! The machine against a sorted map, through freezes, merges, flushes, saves and restores.
 
 use super::*;
+use crate::app::HEAD_KEY;
+use crate::compat::{Applied, Frozen, Progress, SaveSink, StateMachine};
+use crate::kv::entry::restore_key;
 use crate::kv::{Condition, List, SLOT_COUNT, entry::Entry, key_slot};
-use crate::state_machine::SaveSink;
+use crate::level::Level;
+use raft::EntryId;
 use redis::{Expires, Keyspace, Position};
 use std::collections::BTreeMap;
 
@@ -446,7 +450,7 @@ fn a_read_that_waits_for_blocks_counts_once() {
     shelf.look_ahead(|| exists(&keys[..1]));
     assert!(shelf.look(|| exists(&keys)).is_err(), "the first key is found before the second is missed");
     assert_eq!(shelf.ready(|| exists(&keys)).unwrap(), b":2\r\n");
-    assert_eq!((kv.dataset().hits, kv.dataset().misses), (2, 0));
+    assert_eq!((kv.hits.get(), kv.misses.get()), (2, 0));
 }
 
 #[test]

@@ -2,9 +2,12 @@
 //! behind, is the machine that applied all of them. It answers every command alike, for ever after.
 
 use super::*;
+use crate::compat::{Applied, Progress, StateMachine};
 use crate::kv::test_files::{Entries, Shelf, shelve};
 use crate::kv::{Condition, List, Position, SLOT_COUNT};
+use crate::level::Level;
 use proptest::prelude::*;
+use raft::EntryId;
 
 /// One save.
 type File = Entries;

@@ -1,7 +1,7 @@
 //! The key-value machine: the keys of one group, one [`Kv`] each, on which the commands of [`redis`] work.
 //!
 //! A client's arguments become a [`Command`]; writes go through the group's log encoded and come back to
-//! [`Kv::apply`](crate::state_machine::StateMachine::apply), reads run by [`Kv::read`]. Replies are RESP2 bytes.
+//! [`Kv::apply`](crate::compat::StateMachine::apply), reads run by [`Kv::read`]. Replies are RESP2 bytes.
 //!
 //! The keys stand in an [ordered map](snapshot::Store), by slot, 32-bit hash and key: see [`Position`].
 //!
@@ -22,6 +22,7 @@
 //! # Ok(()) }
 //! ```
 
+mod app;
 mod counting;
 mod counts;
 mod databases;
@@ -36,7 +37,6 @@ mod released;
 mod removals;
 #[cfg(any(feature = "cli", feature = "simulation"))]
 mod saved;
-mod screening;
 #[cfg(test)]
 pub(crate) mod test_files;
 #[cfg(test)]
@@ -57,7 +57,6 @@ pub mod table {
 }
 
 pub use machine::Kv;
-pub(crate) use machine::NAME;
 pub use redis::{
     Batch, Call, Command, Condition, DecodeError, KEY_BYTES_MAX, List, Position, SLOT_COUNT, SlotMap,
     VALUE_BYTES_MAX, codec, command, glob, hash, key_slot, slot,

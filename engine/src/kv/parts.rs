@@ -185,8 +185,8 @@ impl Kv {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compat::{Progress, StateMachine};
     use crate::kv::tests::fixture::FakeCluster;
-    use crate::state_machine::{Progress, StateMachine};
 
     #[test]
     fn no_part_outlives_its_value_however_that_ends() {

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::entry::Kind;
 use super::hash::Position;
-use crate::state_machine::PREFETCHED_MAX;
+use crate::compat::PREFETCHED_MAX;
 
 /// A key with the string under it, or the mark that it was deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]

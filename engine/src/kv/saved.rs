@@ -4,10 +4,10 @@ use std::num::NonZeroU64;
 
 use redis::{Type, Value};
 
-use super::counts::HEAD_KEY;
 use super::databases::{Databases, restore_head};
 use super::entry::{checked_value, restore_key};
-use crate::state_machine::RestoreError;
+use crate::app::HEAD_KEY;
+use crate::compat::RestoreError;
 
 /// A key, and what stands under it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

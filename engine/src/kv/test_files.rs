@@ -6,8 +6,8 @@ use raft::{EntryId, GroupId, Index, Term};
 use snapshot::{BuildSpec, Builder, Folder, Limits, Loader, Manifest, OpenMode, Pager};
 use testkit::disk::{SimDisk, block_on};
 
-use super::machine::check_entry;
-use crate::state_machine::{CheckEntry, Saved};
+use super::app::check_entry;
+use crate::compat::{CheckEntry, Saved};
 
 /// What one save wrote.
 pub(crate) type Entries = Vec<(Vec<u8>, Vec<u8>)>;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use redis::{Command, Redirect};
 
+use crate::compat::{Progress, StateMachine};
 use crate::kv::SavedKeys;
 use crate::kv::tests::fixture::FakeCluster;
-use crate::state_machine::{Progress, StateMachine};
 
 const WALL_MS: u64 = 1_700_000_000_000;
 const HOUR_MS: u64 = 3_600_000;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::ordered::{Entry, KEY_BYTES_MAX, Machine, Tx, View};
-use crate::state_machine::NotYet;
+use snapshot::NotYet;
 
 /// Programs' keys begin so in the ordered map.
 const DATA: u8 = b'd';

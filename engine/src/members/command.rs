@@ -23,8 +23,8 @@
 //! a [`Verdict`]. The only question is `[version]`, list; it is answered with the saved state up to its setup.
 
 use net::handshake::Address;
+use net::password::Password;
 use raft::{EntryId, GroupId, Index, NodeId, Term};
-use redis::{Password, PasswordChange, SetupChange};
 
 #[cfg(feature = "simulation")]
 use crate::level::{Level, PASSWORDS, SKIP, UNSET};
@@ -57,8 +57,30 @@ pub(crate) enum Command {
     Skip { group: GroupId, index: Index },
     /// Clients log in with other passwords. Needs [`crate::level::PASSWORDS`].
     Passwords(PasswordChange),
-    /// Users or settings change. Needs [`crate::level::CALLS`].
+    /// Users or settings change. Needs feature level 2.
     Setup(SetupChange),
+}
+
+/// A change of the passwords of the user `default`, which happens at once or not at all.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct PasswordChange {
+    /// The old passwords are removed first.
+    pub(crate) clear: bool,
+    /// The passwords to add.
+    pub(crate) add: Vec<Password>,
+    /// The passwords to remove.
+    pub(crate) remove: Vec<Password>,
+}
+
+/// A change of the users and settings, which only [their type](crate::app::Setup) can read.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct SetupChange(pub(crate) Vec<u8>);
+
+/// Logs show no digests of passwords.
+impl std::fmt::Debug for SetupChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SetupChange(..)")
+    }
 }
 
 impl Command {
@@ -186,8 +208,7 @@ pub(crate) fn level_needed(command: &[u8]) -> Level {
     match Command::decode(command) {
         Ok(Command::Unset { .. }) => UNSET.needs,
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
-        Ok(Command::Passwords(_)) => PASSWORDS.needs,
-        Ok(Command::Setup(_)) => crate::level::CALLS.needs,
+        Ok(Command::Passwords(_) | Command::Setup(_)) => PASSWORDS.needs,
         _ => Level::FIRST,
     }
 }

@@ -28,7 +28,7 @@ mod whereabouts;
 pub use command::command_again;
 #[cfg(feature = "simulation")]
 pub(crate) use command::level_needed;
-pub(crate) use command::{Ask, Command, Verdict};
+pub(crate) use command::{Ask, Command, PasswordChange, SetupChange, Verdict};
 pub(crate) use levels::Release;
 pub(crate) use reconcile::{Follower, Situation, is_as_wanted, is_done_with, reconcile};
 pub(crate) use skips::{GroupEntry, Stop, names_behind, read_words, write_words};

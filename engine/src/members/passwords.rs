@@ -1,29 +1,26 @@
 //! The passwords of the user `default`, as a node brings them into its cluster.
 
-use std::sync::Arc;
+use net::password::{PASSWORDS_MAX, Password};
 
-use redis::users::PASSWORDS_MAX;
-use redis::{Password, PasswordChange};
-
-use super::command::Verdict;
+use super::command::{PasswordChange, Verdict};
 use super::state::Members;
-use crate::access::Valid;
+use crate::app::Valid;
 
 impl Members {
     fn passwords(&self) -> Vec<Password> {
-        self.setup.default_user().passwords().to_vec()
+        self.setup.passwords().to_vec()
     }
 
     /// The users and settings, and how new they are.
     pub(crate) fn valid(&self) -> Valid {
-        Valid { version: self.version, setup: Arc::clone(&self.setup) }
+        Valid { version: self.version, setup: self.setup.clone() }
     }
 
     /// A state from before there were users has the passwords as a setting.
     pub(super) fn migrate_passwords(&mut self) {
         if let Some(words) = self.settings.remove("passwords") {
             let passwords = words.split(' ').filter_map(|word| Password::from_hex(word.as_bytes()));
-            Arc::make_mut(&mut self.setup).set_passwords(passwords.collect());
+            self.setup = self.setup.with_passwords(passwords.collect());
         }
     }
 
@@ -38,7 +35,7 @@ impl Members {
         if passwords.len() > PASSWORDS_MAX {
             return Verdict::TooMany;
         }
-        Arc::make_mut(&mut self.setup).set_passwords(passwords);
+        self.setup = self.setup.with_passwords(passwords);
         Verdict::Done
     }
 }
@@ -51,13 +48,13 @@ mod tests {
     #[test]
     fn passwords_of_an_older_state_become_those_of_default() {
         let mut old = Members::default();
-        old.set("passwords".into(), Password::of(b"a").to_string());
-        assert_eq!(Members::decode(&old.encode()).unwrap().passwords(), [Password::of(b"a")]);
+        old.set("passwords".into(), Password::from_bytes([1; 32]).to_string());
+        assert_eq!(Members::decode(&old.encode()).unwrap().passwords(), [Password::from_bytes([1; 32])]);
     }
 
     #[test]
     fn two_passwords_may_be_valid_during_a_change() {
-        let [old, new] = [b"old", b"new"].map(|clear| Password::of(clear));
+        let [old, new] = [100, 101].map(|byte| Password::from_bytes([byte; 32]));
         let mut members = Members::default();
         let mut change = |change: PasswordChange| {
             let verdict = members.carry_out(1, Command::Passwords(change));
@@ -70,7 +67,9 @@ mod tests {
         let without_old = PasswordChange { remove: vec![old], ..PasswordChange::default() };
         assert_eq!(change(without_old), (Verdict::Done, vec![new]));
         assert_eq!(change(PasswordChange { clear: true, ..add(old) }), (Verdict::Done, vec![old]));
-        let many = (0..PASSWORDS_MAX).map(|number| Password::of(&[u8::try_from(number).unwrap()])).collect();
+        let many = (0..PASSWORDS_MAX)
+            .map(|number| Password::from_bytes([u8::try_from(number).unwrap(); 32]))
+            .collect();
         let many = PasswordChange { add: many, ..PasswordChange::default() };
         assert_eq!(change(many), (Verdict::TooMany, vec![old]));
         assert_eq!(

@@ -1,15 +1,14 @@
-//! The directory itself: the nodes, who was removed, what holds for the whole cluster.
+//! The state of group 0: the nodes, the removed disks, and the settings of the whole cluster.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use net::forming::{MEMBERS_MAX, REMOVED_MAX, Record, Roster, Tombstone};
 use net::handshake::Address;
 use raft::NodeId;
-use redis::{Setup, SetupChange};
 
-use super::command::{Command, Verdict};
+use super::command::{Command, SetupChange, Verdict};
 use super::encoding::{Fields, Malformed, put_address, put_text, put_u16, put_u64};
+use crate::app::SharedSetup;
 
 /// The version of the state's bytes.
 const VERSION: u8 = 1;
@@ -90,8 +89,8 @@ pub(crate) struct Members {
     /// Disks that were removed, the newest last.
     pub(crate) removed: Vec<Tombstone>,
     pub(crate) settings: BTreeMap<String, String>,
-    /// The users, and the settings of CONFIG SET.
-    pub(crate) setup: Arc<Setup>,
+    /// The users and settings of the clients.
+    pub(crate) setup: SharedSetup,
 }
 
 impl Members {
@@ -180,11 +179,11 @@ impl Members {
         verdict
     }
 
-    /// Carries out such a command of entry `index`, and writes its answer.
-    pub(super) fn change_setup(&mut self, index: u64, change: &SetupChange, out: &mut Vec<u8>) {
-        self.version = index;
+    /// Carries out such a command of entry `index`, and writes its answer. `None`: the change is unknown.
+    pub(super) fn change_setup(&mut self, index: u64, change: &SetupChange, out: &mut Vec<u8>) -> Option<()> {
         put_u64(out, index);
-        Arc::make_mut(&mut self.setup).apply(index, change, out);
+        (self.setup, self.version) = (self.setup.changed(index, &change.0, out)?, index);
+        Some(())
     }
 
     fn node_mut(&mut self, node: NodeId) -> Option<&mut Node> {
@@ -316,10 +315,11 @@ impl Members {
 
     /// Reads what [`Members::encode`] wrote. `None`: damaged, or of a newer version, or what no cluster comes to.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Members> {
-        Members::read(bytes).ok()
+        Members::read(bytes, &SharedSetup::default()).ok()
     }
 
-    fn read(bytes: &[u8]) -> Result<Members, Malformed> {
+    /// The same with a setup of the type of `like`.
+    pub(super) fn read(bytes: &[u8], like: &SharedSetup) -> Result<Members, Malformed> {
         let mut fields = Fields(bytes);
         if fields.byte()? != VERSION {
             return Err(Malformed);
@@ -346,7 +346,7 @@ impl Members {
         for _ in 0..fields.u16()? {
             members.settings.insert(fields.text()?.to_owned(), fields.text()?.to_owned());
         }
-        members.setup = Arc::new(Setup::decode(fields.0).ok_or(Malformed)?);
+        members.setup = like.decode(fields.0).ok_or(Malformed)?;
         members.migrate_passwords();
         let sound = members.nodes.is_sorted_by(|one, next| one.node < next.node)
             && members.nodes.len() <= MEMBERS_MAX

@@ -280,9 +280,9 @@ fn of_node(directory: &Directory) -> Section {
             },)*]
         };
     }
-    let groups = || (0..=directory.placement.groups).filter_map(|id| directory.group(GroupId(id)));
+    let groups = || (0..=directory.placement.groups).filter_map(|id| directory.groups.get(GroupId(id)));
     let that_are = |standing: Standing| groups().filter(|group| group.standing == standing).count() as u64;
-    let stopped = |id: &u32| directory.group_members(GroupId(*id)).stopped.is_some();
+    let stopped = |id: &u32| directory.groups.members(GroupId(*id)).stopped.is_some();
     let usage = runtime::Usage::of_process();
     let rows = rows! {
         "ringraft_groups_led": Gauge = groups().skip(1).filter(|group| group.role == Role::Leader).count() as u64,
@@ -312,7 +312,7 @@ fn micros(time: Duration) -> u64 {
 
 /// Of each shard, joined.
 fn of_shards(directory: &Directory) -> Vec<Section> {
-    let mut all = directory.shards().iter().map(|shard| shard.metrics.sections());
+    let mut all = directory.shards.iter().map(|shard| shard.metrics.sections());
     let mut joined = all.next().unwrap_or_default();
     for sections in all {
         let others = sections.iter().flat_map(|section| &section.rows);

@@ -37,7 +37,7 @@ fn write_all(out: &mut String, format: Format, directory: &Directory) -> fmt::Re
         write_family(out, format, &[row], &[""])?;
     }
     let shards: Vec<Vec<Row>> = directory
-        .shards()
+        .shards
         .iter()
         .map(|shard| shard.metrics.sections().into_iter().flat_map(|section| section.rows).collect())
         .collect();

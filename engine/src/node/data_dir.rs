@@ -4,10 +4,8 @@ use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use raft::NodeId;
-use redis::Setup;
 use runtime::{DirLock, LockError};
 
 use super::address::NODES_MAX;
@@ -19,7 +17,7 @@ use super::lease::LEASE_FILE_NAME;
 use super::machine::{self, MachineId};
 use super::peers;
 use super::record;
-use crate::access::Valid;
+use crate::app::{SharedSetup, Valid};
 use crate::level::Level;
 use crate::members::GroupEntry;
 
@@ -70,7 +68,8 @@ pub struct DataDir {
     pub(super) held: Vec<GroupEntry>,
     /// A version of the members, and whether it has other nodes with the data.
     pub(super) peers: Option<(u64, bool)>,
-    passwords: Valid,
+    /// A version of the members, and its encoded setup.
+    passwords: (u64, Vec<u8>),
     _lock: DirLock,
 }
 
@@ -201,8 +200,9 @@ impl DataDir {
     }
 
     /// What clients of the cluster log in with, as far as this node knew when it ran last.
-    pub(crate) fn passwords(&self) -> &Valid {
-        &self.passwords
+    pub(crate) fn passwords(&self, like: &SharedSetup) -> Result<Valid, DataDirError> {
+        let setup = like.decode(&self.passwords.1).ok_or_else(|| no_passwords(&self.dir))?;
+        Ok(Valid { version: self.passwords.0, setup })
     }
 
     /// Has the next start ask clients for these passwords before it has heard of the cluster.
@@ -211,10 +211,11 @@ impl DataDir {
     ///
     /// `Io`.
     pub(crate) fn store_passwords(&mut self, valid: &Valid) -> Result<(), DataDirError> {
-        if self.passwords.version < valid.version && self.passwords.setup != valid.setup {
-            let lines = [format!("{}\n", valid.version).into_bytes(), valid.setup.encode()].concat();
+        let newer = (self.passwords.0 < valid.version).then(|| valid.setup.encode());
+        if let Some(setup) = newer.filter(|setup| *setup != self.passwords.1) {
+            let lines = [format!("{}\n", valid.version).as_bytes(), &setup].concat();
             durable::replace(&self.dir, PASSWORDS_FILE_NAME, &lines)?;
-            self.passwords = valid.clone();
+            self.passwords = (valid.version, setup);
         }
         Ok(())
     }
@@ -264,21 +265,23 @@ impl DataDir {
     }
 }
 
-/// A line with a version of the node directory, and the [users and settings](Setup::encode) of that version.
+/// A line with a version of the node directory, and the users and settings of that version.
 const PASSWORDS_FILE_NAME: &str = "passwords";
 
-fn read_passwords(dir: &Path) -> Result<Valid, DataDirError> {
-    let Some(text) = durable::read(dir, PASSWORDS_FILE_NAME, 2 * redis::USERS_BYTES_MAX as u64)? else {
-        return Ok(Valid::default());
+/// Twice the limit of a setup.
+const PASSWORDS_BYTES_MAX: u64 = 2 << 20;
+
+fn read_passwords(dir: &Path) -> Result<(u64, Vec<u8>), DataDirError> {
+    let Some(text) = durable::read(dir, PASSWORDS_FILE_NAME, PASSWORDS_BYTES_MAX)? else {
+        return Ok((0, Vec::new()));
     };
     let mut halves = text.splitn(2, |byte| *byte == b'\n');
     let version = halves.next().and_then(|line| String::from_utf8_lossy(line).parse().ok());
-    match version.zip(halves.next().and_then(Setup::decode)) {
-        Some((version, setup)) => Ok(Valid { version, setup: Arc::new(setup) }),
-        None => {
-            Err(DataDirError::damaged(&dir.join(PASSWORDS_FILE_NAME), "it holds no passwords".to_owned()))
-        }
-    }
+    version.zip(halves.next().map(<[u8]>::to_vec)).ok_or_else(|| no_passwords(dir))
+}
+
+fn no_passwords(dir: &Path) -> DataDirError {
+    DataDirError::damaged(&dir.join(PASSWORDS_FILE_NAME), "it holds no passwords".to_owned())
 }
 
 /// What is in a directory, found out without touching it.

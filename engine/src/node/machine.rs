@@ -44,9 +44,9 @@ impl MachineId {
         Err(DataDirError::Machine { path, stored, started })
     }
 
-    /// Whether this machine may have had no name before. Our own always had one.
+    /// Whether this machine may have had no name before. The server's always had one.
     fn may_be_unnamed(&self) -> bool {
-        self.name != crate::kv::NAME
+        !self.name.starts_with("ringraft.")
     }
 
     /// Says from now on that the data in `dir` are this machine's, durably.
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn a_directory_is_its_machines_alone() {
         let dir = tempfile::tempdir().unwrap();
-        let [kv, queue, unnamed] = [machine(crate::kv::NAME, 1), machine("a \"queue\"", 3), machine("", 0)];
+        let [kv, queue, unnamed] = [machine("ringraft.kv", 1), machine("a \"queue\"", 3), machine("", 0)];
         let takes = |machine: &MachineId| machine.check(dir.path()).is_ok();
         assert!([&kv, &queue, &unnamed].into_iter().all(takes), "nobody has said whose it is");
         unnamed.write(dir.path()).unwrap();

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use crate::address::{Address, Peer};
 use crate::node::{GROUPS_MAX, SHARDS_MAX};
-use crate::resp::Redirect;
 use crate::tls::ClientCertificates;
+use net::slot::Redirect;
 
 #[cfg(feature = "cli")]
 pub(crate) use addresses::FLAGS;

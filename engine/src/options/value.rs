@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::Setting;
 use super::units::{parse_duration, parse_size, parse_switch};
 use crate::address::{Address, Peer, parse_members, parse_node};
-use crate::resp::Redirect;
 use crate::tls::ClientCertificates;
+use net::slot::Redirect;
 
 /// How a value may stand in a settings file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

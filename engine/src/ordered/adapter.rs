@@ -1,14 +1,11 @@
-//! A machine over the map as the state machine that the engine replicates.
+//! A machine over the map as the application of a replica.
 
 use raft::EntryId;
-use snapshot::{Maintenance, RangeTombstones, Store};
+use snapshot::{CheckEntry, RangeTombstones, RestoreError, Store};
 
 use super::tx::VALUE;
 use super::{Entry, Machine, Tx, View};
-use crate::level::Level;
-use crate::state_machine::{
-    Applied, CheckEntry, Dataset, Frozen, Progress, RestoreError, Saved, StateMachine,
-};
+use crate::app::{Ahead, App, HEAD_KEY, Head, Intake, Pass, Ran, Stored, Verdict};
 
 /// The first byte of each command; others are of later releases.
 const FORMAT: u8 = 1;
@@ -18,9 +15,6 @@ const QUERY: u8 = 2;
 
 /// A command is its format, the time (8 bytes, by the leader), and what the machine calls a command.
 const PREFIX_BYTES: usize = 9;
-
-/// The key of the head: the time of the last entry, and the range tombstones. No key of a machine is empty.
-const HEAD_KEY: &[u8] = b"";
 
 /// What of the files is held in memory beside them, row by row: ranges are read from the files.
 const ROWS_BYTES_MAX: u64 = 0;
@@ -59,9 +53,11 @@ fn decode<M: Machine>(bytes: &[u8]) -> Option<(u64, M::Command)> {
     (head[0] == FORMAT && rest.is_empty()).then_some((unix_ms, command))
 }
 
-fn decode_head(head: &[u8]) -> Option<(u64, RangeTombstones)> {
-    let (unix_ms, tombstones) = head.strip_prefix(&[VALUE])?.split_first_chunk()?;
-    Some((u64::from_le_bytes(*unix_ms), RangeTombstones::decode(tombstones)?))
+fn decode_head(head: &[u8]) -> Result<(u64, RangeTombstones), RestoreError> {
+    let fields = head.strip_prefix(&[VALUE]).and_then(<[u8]>::split_first_chunk);
+    let decoded = fields
+        .and_then(|(unix_ms, rest)| Some((u64::from_le_bytes(*unix_ms), RangeTombstones::decode(rest)?)));
+    decoded.ok_or_else(|| RestoreError::new("the map's head is of an unknown form"))
 }
 
 impl<M: Machine> Ordered<M> {
@@ -70,32 +66,34 @@ impl<M: Machine> Ordered<M> {
     }
 }
 
-impl<M: Machine> StateMachine for Ordered<M> {
-    fn name() -> &'static str {
-        M::NAME
+impl<M: Machine> App for Ordered<M> {
+    fn prepare(&self, command: &[u8], intake: Intake) -> Verdict {
+        let only_removes = || decode::<M>(command).is_some_and(|(_, command)| M::only_removes(&command));
+        Verdict::plain(intake, || decode::<M>(command).is_some(), only_removes)
     }
 
-    fn version() -> u32 {
-        M::VERSION
-    }
-
-    fn knows(&self, command: &[u8]) -> bool {
-        decode::<M>(command).is_some()
-    }
-
-    fn only_removes(&self, command: &[u8]) -> bool {
-        decode::<M>(command).is_some_and(|(_, command)| M::only_removes(&command))
-    }
-
-    fn stamp(&self, command: &mut [u8], unix_ms: u64) -> bool {
-        let [FORMAT, rest @ ..] = command else { return false };
+    fn stamp(&self, request: &mut [u8], unix_ms: u64) -> bool {
+        let [FORMAT, rest @ ..] = request else { return false };
         let Some(place) = rest.get_mut(..PREFIX_BYTES - 1) else { return false };
         place.copy_from_slice(&unix_ms.to_le_bytes());
         true
     }
 
-    fn apply(&mut self, id: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied {
-        let Some((unix_ms, command)) = decode::<M>(command) else { return Applied::Unknown };
+    fn look_ahead(&self, ahead: Ahead<'_, '_>) {
+        if let Ahead::Blocks(id, _, command) = ahead
+            && !self.store.is_resident()
+            && let Some((unix_ms, command)) = decode::<M>(command)
+        {
+            let _dropped = self.machine.apply(&self.entry(id, unix_ms), command, &mut Tx::new(&self.store));
+        }
+    }
+
+    fn apply(&mut self, id: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
+        let ahead = Ahead::Blocks(id, pass.level, command);
+        if !pass.has_blocks(|| self.look_ahead(ahead)) {
+            return Ran::NeedsBlocks;
+        }
+        let Some((unix_ms, command)) = decode::<M>(command) else { return Ran::Unknown };
         let entry = self.entry(id, unix_ms);
         let mut tx = Tx::new(&self.store);
         let said = self.machine.apply(&entry, command, &mut tx);
@@ -104,81 +102,55 @@ impl<M: Machine> StateMachine for Ordered<M> {
         self.unix_ms = entry.unix_ms;
         *reply = postcard::to_extend(&said, std::mem::take(reply))
             .expect("only a type that cannot be written fails here");
-        Applied::Done
+        Ran::Done
     }
 
-    fn look_ahead_at(&self, id: EntryId, _level: Level, command: &[u8]) {
-        if !self.store.is_resident()
-            && let Some((unix_ms, command)) = decode::<M>(command)
-        {
-            let _dropped = self.machine.apply(&self.entry(id, unix_ms), command, &mut Tx::new(&self.store));
-        }
-    }
-
-    fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
+    fn query(&self, query: &[u8], _in_task: bool, reply: &mut Vec<u8>) -> Ran {
         let query = query.strip_prefix(&[QUERY]).and_then(|query| postcard::from_bytes(query).ok());
         let query = query.expect("a query comes from a handle of this machine");
-        // What is missing was asked for: the engine drops this answer, and asks again.
+        // A missing block has been requested: the engine drops this answer, and asks again.
         if let Ok(answer) = self.machine.query(query, &View { store: &self.store }) {
             *reply = postcard::to_extend(&answer, std::mem::take(reply))
                 .expect("only a type that cannot be written fails here");
         }
+        Ran::Done
     }
+}
 
-    fn freeze(&mut self) -> Box<dyn Frozen> {
-        let mut head = self.unix_ms.to_le_bytes().to_vec();
+/// The head is the time of the last entry, and the range tombstones.
+impl<M: Machine> Stored for Ordered<M> {
+    const IDENTITY: (&'static str, u32) = (M::NAME, M::VERSION);
+    const CHECK: CheckEntry = |key, value| match (key, value) {
+        (HEAD_KEY, head) => decode_head(head).map(|_| ()),
+        (_, [VALUE, ..]) => Ok(()),
+        (_, value) if snapshot::is_deleted(value) => Ok(()),
+        _ => Err(RestoreError::new("a value of the map begins with a one")),
+    };
+
+    fn save_head(&self) -> Vec<u8> {
+        let mut head = [&[VALUE][..], &self.unix_ms.to_le_bytes()].concat();
         self.store.range_tombstones().encode(&mut head);
-        self.store.put(HEAD_KEY, (&[VALUE], &head), |_| ());
-        self.store.freeze()
+        head
     }
 
-    fn saved(&mut self, kept: bool) {
-        self.store.flushed(kept);
+    fn restore_head(&mut self, head: Head<'_>) -> Result<RangeTombstones, RestoreError> {
+        let Head::InFiles(head) = head else { return Err(RestoreError::new("the map's head is missing")) };
+        let tombstones;
+        (self.unix_ms, tombstones) = decode_head(head)?;
+        Ok(tombstones)
     }
+}
 
-    fn forget_saved(&mut self) {
-        self.store.forget_checkpoint();
+#[doc(hidden)]
+impl<M> AsRef<Store> for Ordered<M> {
+    fn as_ref(&self) -> &Store {
+        &self.store
     }
+}
 
-    fn serves(&self) -> Option<CheckEntry> {
-        Some(|key, value| match (key, value) {
-            (HEAD_KEY, head) if decode_head(head).is_none() => {
-                Err(RestoreError::new("the map's head is of an unknown form"))
-            }
-            (_, [VALUE, ..]) => Ok(()),
-            (_, value) if snapshot::is_deleted(value) => Ok(()),
-            _ => Err(RestoreError::new("a value of the map begins with a one")),
-        })
-    }
-
-    fn serve(&mut self, files: Saved) -> bool {
-        if self.store.is_fresh() {
-            let Some((unix_ms, tombstones)) = files.get(HEAD_KEY).and_then(decode_head) else { return false };
-            self.unix_ms = unix_ms;
-            self.store.open(files, tombstones);
-        } else {
-            self.store.replace_files(files);
-        }
-        true
-    }
-
-    fn wants_thaw(&self) -> bool {
-        self.store.maintenance() != Maintenance::Done
-    }
-
-    fn thaw(&mut self, budget_bytes: usize) -> Progress {
-        self.store.maintain(budget_bytes)
-    }
-
-    fn restore_entry(&mut self, _key: &[u8], _value: &[u8]) -> Result<(), RestoreError> {
-        Err(RestoreError::new("the map's head is missing"))
-    }
-
-    fn dataset(&self) -> Dataset {
-        Dataset { hidden_bytes: self.store.hidden_bytes(), ..Dataset::default() }
-    }
-
-    fn state_bytes(&self) -> u64 {
-        self.store.bytes()
+#[doc(hidden)]
+impl<M> AsMut<Store> for Ordered<M> {
+    fn as_mut(&mut self) -> &mut Store {
+        &mut self.store
     }
 }

@@ -52,7 +52,7 @@ use raft::EntryId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::state_machine::NotYet;
+use snapshot::NotYet;
 
 pub use adapter::Ordered;
 pub use handle::Handle;

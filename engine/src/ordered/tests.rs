@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::adapter::{encode, encode_query};
 use super::{Entry, Machine, Ordered, Tx, View};
+use crate::compat::{Applied, NotYet, Progress, StateMachine};
 use crate::kv::test_files::{Entries, index_of, shelve_as};
-use crate::state_machine::{Applied, NotYet, Progress, StateMachine};
 
 type Key = Vec<u8>;
 type Found = Vec<(Key, Vec<u8>)>;

@@ -4,7 +4,7 @@ use snapshot::{Changes, Seen, Store};
 
 use super::keys::{KeyRange, Prefix, own_keys};
 use super::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::state_machine::NotYet;
+use snapshot::NotYet;
 
 /// What stands before each value in the store.
 pub(super) const VALUE: u8 = 1;

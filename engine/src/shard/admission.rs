@@ -1,8 +1,9 @@
 //! Admission control for requests that come from other nodes, other shards and the library. While checkpoints lag they wait for the same
-//! turns as the shard's own clients ([`super::pacer`]), whose bytes wait in `clients/`.
+//! turns as the shard's own clients ([`super::pacer`]), whose input waits here too.
 
 use raft::GroupId;
 
+use super::io::Input;
 use super::request::{Kind, Request, RequestHead};
 use super::turn::Turn;
 
@@ -12,20 +13,11 @@ pub(super) fn must_wait(turn: &Turn, head: &RequestHead) -> bool {
     turn.pacer.holds_clients(turn.now) && head.kind != Kind::Node && head.group != GroupId(0)
 }
 
-/// The requests that wait, oldest first. The limits of their senders on unanswered requests bound them.
+/// What waits, oldest first.
 #[derive(Default)]
-pub(super) struct Deferred(Vec<Request>);
-
-impl Deferred {
-    pub(super) fn push(&mut self, request: Request) {
-        self.0.push(request);
-    }
-
-    pub(super) fn take(&mut self) -> Vec<Request> {
-        std::mem::take(&mut self.0)
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
+pub(super) struct Deferred {
+    /// The limits of their senders on unanswered requests bound them.
+    pub(super) requests: Vec<Request>,
+    /// The shard's receive buffers bound them to a few MiB; further bytes wait in the sockets.
+    pub(super) inputs: Vec<Input>,
 }

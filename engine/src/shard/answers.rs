@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use snapshot::{Attempts, Lookups, NotYet};
 
 use super::request::{Outcome, ReplyTo};
+use crate::app::Ran;
 
 /// A scan of sorted files requests this many blocks at a time: 256 KiB. Most scans are short.
 pub(super) const WALK_BLOCKS: usize = 16;
@@ -53,23 +54,26 @@ impl Answers {
         &self.lookups
     }
 
-    /// Runs a query, adds its answer and returns the answer's position.
-    /// `None`: the query needs blocks that are not resident, and they have been requested.
+    /// Runs a query, and adds its answer unless the query needs a task or blocks. Those have been requested then.
     pub(crate) fn ask(
         &mut self,
         to: ReplyTo,
         attempts: &mut Attempts,
-        query: impl Fn(&mut Vec<u8>) -> Option<()>,
-    ) -> Option<usize> {
-        let (start, place) = (self.bytes.len(), self.next());
+        query: impl Fn(&mut Vec<u8>) -> Option<Ran>,
+    ) -> Ran {
+        let (start, earlier) = (self.bytes.len(), *attempts);
         let bytes = &mut self.bytes;
         let query = || query(bytes);
         let is_answered = match self.lookups.attempt(attempts, WALK_BLOCKS, query) {
+            Ok(Some(Ran::NeedsTask)) => {
+                *attempts = earlier;
+                return Ran::NeedsTask;
+            }
             Ok(answer) => answer.is_some(),
             Err(NotYet) if runtime::mutant!("read.answers_what_it_missed") => true,
             Err(NotYet) => {
                 self.bytes.truncate(start);
-                return None;
+                return Ran::NeedsBlocks;
             }
         };
         if self.refuses_long(to, self.bytes.len() - start) {
@@ -81,7 +85,7 @@ impl Answers {
             self.bytes.truncate(start);
             self.fail(to, Outcome::Failed);
         }
-        Some(place)
+        Ran::Done
     }
 
     /// Adds the answer to a query that has run elsewhere, and takes the buffer of a long one.
@@ -118,34 +122,16 @@ impl Answers {
         is_refused
     }
 
-    /// Runs `apply` and adds its answer. False: the command was not applied here.
-    /// Its outcome is unknown then, because other replicas may have applied it.
-    pub(crate) fn push_applied(&mut self, to: ReplyTo, apply: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
-        let start = self.bytes.len();
-        let is_applied = apply(&mut self.bytes);
-        if is_applied {
-            self.push_written(to, Outcome::Done, start);
-        } else {
-            self.bytes.truncate(start);
-            self.fail(to, Outcome::Unknown);
-        }
-        is_applied
+    /// The arena, for a machine that appends its reply to an entry. [`Answers::push_written`] or
+    /// [`Answers::drop_written`] must follow, with the length that the arena has now.
+    #[inline]
+    pub(crate) fn arena(&mut self) -> (&mut Vec<u8>, &Lookups) {
+        (&mut self.bytes, &self.lookups)
     }
 
-    /// Like [`Answers::push_applied`], but answers with `decided` and drops the machine's answer.
-    pub(crate) fn push_decided(
-        &mut self,
-        to: ReplyTo,
-        decided: Vec<u8>,
-        apply: impl FnOnce(&mut Vec<u8>) -> bool,
-    ) -> bool {
-        let is_applied = self.push_applied(ReplyTo::Nobody, apply);
-        if is_applied {
-            self.push_bytes(to, Outcome::Done, decided.into());
-        } else {
-            self.fail(to, Outcome::Unknown);
-        }
-        is_applied
+    /// Drops the bytes in the arena from `start` on.
+    pub(crate) fn drop_written(&mut self, start: usize) {
+        self.bytes.truncate(start);
     }
 
     /// The position of the next answer, for [`Answers::take_back`].
@@ -168,8 +154,9 @@ impl Answers {
         self.push_written(to, outcome, start);
     }
 
+    /// Adds the answer that stands in the arena from `start` on.
     #[inline]
-    fn push_written(&mut self, to: ReplyTo, outcome: Outcome, start: usize) {
+    pub(crate) fn push_written(&mut self, to: ReplyTo, outcome: Outcome, start: usize) {
         if matches!(to, ReplyTo::Nobody) {
             self.bytes.truncate(start);
         } else if self.bytes.len() - start < LONG_ANSWER_BYTES {
@@ -209,7 +196,9 @@ impl Answers {
 
     /// Adds an answer without bytes. The receiver makes the error text from `outcome`.
     pub(crate) fn fail(&mut self, to: ReplyTo, outcome: Outcome) {
-        self.push(to, outcome, |_| {});
+        if !matches!(to, ReplyTo::Nobody) {
+            self.list.push(Answer { to, outcome, is_long: false, start: 0, end: 0 });
+        }
     }
 
     /// Delivers all answers in the order in which they were added, and empties the list.

@@ -12,6 +12,7 @@ use snapshot::{Pager, Pause};
 
 use super::Shard;
 use super::clock::{now, wall_ms};
+use super::groups::Machines;
 use super::io::{Action, ClientData, Input};
 use super::message::{MAILBOX_MESSAGES_MAX, ShardMessage};
 use super::opening::{Places, open};
@@ -20,7 +21,6 @@ use crate::calls::CallQueue;
 use crate::error::StartError;
 use crate::fatal::{Fatal, FatalHook};
 use crate::health::Health;
-use crate::state_machine::Factory;
 use crate::tls::Sockets;
 
 /// The most messages from other threads in one turn. The rest wait, so that sockets are served too.
@@ -32,7 +32,7 @@ pub(crate) struct ShardStart {
     pub(crate) places: Places,
     pub(crate) client_listeners: Vec<std::net::TcpListener>,
     pub(crate) peer_listener: std::net::TcpListener,
-    pub(crate) factory: Factory,
+    pub(crate) machines: Machines,
     pub(crate) fatal: FatalHook,
     /// Gets one message: the shard has recovered, or has failed to.
     pub(crate) ready: mpsc::Sender<Result<(u16, MailboxSender<ShardMessage>), StartError>>,
@@ -52,7 +52,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
     // The clock is set here because the simulator shares the code that makes the options.
     start.places.log_options.clock = now;
     let opened =
-        match open(&context.disk(), &start.places, &*start.factory, Pager::System(context.clone())).await {
+        match open(&context.disk(), &start.places, &start.machines, Pager::System(context.clone())).await {
             Ok(opened) => opened,
             Err(error) => return drop(start.ready.send(Err(error))),
         };
@@ -67,7 +67,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         Shard::new(
             now(),
             start.settings,
-            Arc::clone(&start.factory),
+            start.machines,
             opened,
             wake,
             pause,
@@ -83,7 +83,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
     }
     // When file descriptors run out, accepting fails ten times a second.
     let accept_log = LogBudget::new(1, Duration::from_secs(10));
-    directory.calls(shard_number).open(ring.doorbell());
+    directory.shard(shard_number).calls.open(ring.doorbell());
     // A panic on a shard's thread is a bug and ends the node: all shards stop sending, then the hook runs.
     let (panic_directory, panic_hook) = (Arc::clone(&directory), Arc::clone(&fatal_hook));
     context.on_panic(move |message| {
@@ -96,7 +96,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         ring,
         shard,
         mailbox,
-        calls: CallQueueGuard(Arc::clone(directory.calls(shard_number))),
+        calls: CallQueueGuard(Arc::clone(&directory.shard(shard_number).calls)),
         listeners,
         inputs: Vec::new(),
         messages: Vec::new(),

@@ -16,19 +16,19 @@ use snapshot::Lookups;
 use testkit::disk::{SimDisk, block_on};
 
 use super::background::{Background, Job};
-use super::groups::Groups;
+use super::groups::{Applier, Groups, Intake, Machines};
 use super::log::{LogJob, ShardLog};
 use super::pacer::Pacer;
 use super::peers::Peers;
-use super::request::{Kind, Outcome, ReplyTo, RequestBody, RequestHead, Requests};
+use super::request::{Kind, Outcome, ReplyTo, RequestHead};
 use super::settings::{ShardSettings, SharedDataDir};
 use super::turn::Turn;
 use crate::access::Access;
 use crate::addresses::Addresses;
+use crate::app::SharedSetup;
 use crate::directory::{Directory, NodeFacts};
 use crate::node::{DataDir, Wanted};
 use crate::placement::Placement;
-use crate::state_machine::AnyMachine;
 use crate::{Builder, RestoreError, Simple, SimpleMachine};
 
 pub(super) const START: Time = Time(1_000_000);
@@ -73,8 +73,11 @@ impl SimpleMachine for Counter {
     }
 }
 
-pub(super) fn factory(_group: GroupId) -> AnyMachine {
-    Box::new(Simple::from(Counter::default()))
+pub(super) fn machines() -> Machines {
+    Machines {
+        factory: Arc::new(|_| Box::new(Simple::from(Counter::default()))),
+        setup: SharedSetup::default(),
+    }
 }
 
 /// The settings of the only shard of a cluster of one.
@@ -98,9 +101,13 @@ pub(super) fn settings_among(
     let wanted = Wanted { node, shards: Some(1), groups: Some(groups), cluster, supports: builder.supports };
     let data_dir = DataDir::open(dir, wanted).unwrap();
     let identity = data_dir.identity().clone();
-    let directory =
-        Arc::new(Directory::new(node, Placement { shards: 1, groups }, addresses, Access::default()));
-    directory.learn(NodeFacts {
+    let directory = Arc::new(Directory::new(
+        node,
+        Placement { shards: 1, groups },
+        addresses,
+        Access::new(&builder.protocol.setup, Vec::new(), true),
+    ));
+    directory.nodes.learn(NodeFacts {
         node,
         incarnation: identity.incarnation.0,
         peer_host: "127.0.0.1".into(),
@@ -110,7 +117,8 @@ pub(super) fn settings_among(
         shards: 1,
     });
     let data_dir = Arc::new(SharedDataDir::new(data_dir));
-    builder.shard_settings(0, &identity, directory, data_dir, [7; 24])
+    let fronts = (builder.protocol.fronts)(&directory);
+    builder.shard_settings(0, &identity, (directory, &fronts), data_dir, [7; 24])
 }
 
 fn peer_port(node: u16) -> u16 {
@@ -162,7 +170,7 @@ impl Parts {
         Parts {
             log: ShardLog::new(START, log, disk.clone(), log_jobs.background.spawner().map(|job| job)),
             peers: Peers::new(&settings, Rc::new(|| 0)),
-            groups: Groups::new(&settings, Arc::new(factory), Vec::new()),
+            groups: Groups::new(&settings, machines(), Vec::new()),
             turn: Turn::new(START, settings, Rc::new(|| START), pacer, Lookups::default()),
             disk,
             log_jobs,
@@ -181,19 +189,15 @@ impl Parts {
     pub(super) fn start_groups(&mut self) {
         let Parts { turn, log, peers, groups, .. } = self;
         groups.start(turn, &cluster(&[&turn.settings]), true);
-        groups.offer_unstarted(turn, log, peers);
+        Intake { turn, log, peers, groups }.offer_unstarted();
     }
 
     /// Dispatches a request to group 1, which has two seconds.
     pub(super) fn request(&mut self, kind: Kind, call: u64) {
         let Parts { turn, log, peers, groups, .. } = self;
         let (reply_to, deadline) = (ReplyTo::Handle { call }, turn.now + Duration::from_secs(2));
-        let mut requests = Requests::default();
-        requests.push(
-            RequestHead { group: GroupId(1), kind, reply_to, deadline, proxied: false },
-            RequestBody::Bytes(b"+"),
-        );
-        groups.dispatch(turn, log, peers, &requests);
+        let head = RequestHead { group: GroupId(1), kind, reply_to, deadline, proxied: false };
+        Intake { turn, log, peers, groups }.dispatch(&[(&head, b"+")]);
     }
 
     /// Persists and applies every 10 ms, for some time.
@@ -208,13 +212,13 @@ impl Parts {
             log_jobs.run().into_iter().for_each(|job| assert!(log.finish_job(turn, job).is_none()));
             groups.tick(turn.now, log);
             for replica in groups.numbers() {
-                groups.take_events(log, replica);
-                groups.retry_held(turn, log, peers, replica);
+                groups.follow_core(log, replica);
+                Intake { turn, log, peers, groups }.retry_held(replica);
                 groups.persist(log, replica);
             }
             log.end_turn(turn.now, |_| false);
             log.spawn_jobs(turn);
-            groups.apply(turn, log, peers, &redis::settings::Settings::default(), None, false);
+            Applier { turn, log, peers, groups }.apply(None, false);
         }
     }
 

@@ -1,15 +1,16 @@
 //! Messages to a shard from other threads: the node's other shards, and users of the library.
 
+use std::any::Any;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use raft::{GroupId, Time};
 use runtime::{MailboxSender, SocketId};
 
-use super::request::{Kind, Outcome, ReplyTo, RequestHead};
+use super::request::{Kind, Outcome, RequestHead};
+use super::store::FilesRequest;
 use crate::completion::Completer;
 use crate::members::Members;
-use crate::resp::{Broadcast, ClientsAsk, FilesAsk};
 
 /// The capacity of a shard's mailbox: a few turns' worth, so that a burst fits and a stuck shard soon causes
 /// back-pressure.
@@ -29,15 +30,11 @@ pub(crate) enum ShardMessage {
     /// The answer to a request of this shard's client, from the shard that owns the group.
     Reply { socket: SocketId, reply: u64, part: u32, outcome: Outcome, bytes: Vec<u8> },
     /// A request of another shard's client about this shard's snapshot files.
-    Files { ask: FilesAsk, client: (u16, SocketId), reply_to: ReplyTo },
-    /// A request of another shard's client about this shard's connections.
-    Clients { ask: ClientsAsk, reply_to: ReplyTo },
-    /// A broadcast for this shard's clients. With `also_nodes`, this shard passes it on to the other nodes.
-    Broadcast { what: Arc<Broadcast>, also_nodes: bool, reply_to: ReplyTo },
-    /// Another shard's answer to broadcast `number`.
-    Counts { number: u64, bytes: Vec<u8> },
-    /// Notices for clients from a replica on another shard.
-    Notices { group: GroupId, notices: Arc<[redis::notice::Notice]> },
+    Files(FilesRequest),
+    /// A message from the front of another shard to this one's.
+    Front(Box<dyn Any + Send>),
+    /// Another shard's answer to question `number` of this shard's front.
+    Part { number: u64, bytes: Vec<u8> },
     /// A call through the library.
     Call { group: GroupId, kind: Kind, deadline: Time, bytes: Vec<u8>, completer: Completer<CallAnswer> },
     /// The cluster has formed, or has added this node. The bytes are the forming record, which is durable.

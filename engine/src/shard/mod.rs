@@ -2,7 +2,7 @@
 //!
 //! | part | owns | may call |
 //! |---|---|---|
-//! | [`clients`] | connections, from bytes to requests and from answers to replies | |
+//! | [`front`] | the clients' connections, from bytes to requests and from answers to replies | |
 //! | [`log`] | the log of all groups | |
 //! | [`peers`] | links to other nodes, heartbeats, the agreed time | log |
 //! | [`groups`] | replicas and the requests that wait for them | log, peers |
@@ -13,15 +13,16 @@
 //! A turn never awaits: time, network and the results of the disk come in as values.
 
 mod admission;
-mod answers;
+pub(crate) mod answers;
 mod background;
 mod calls;
-mod clients;
+pub(crate) mod clients;
 pub(crate) mod clock;
 pub(crate) mod control;
 pub(crate) mod driver;
 #[cfg(test)]
 mod fixtures;
+pub(crate) mod front;
 pub(crate) mod groups;
 #[cfg(feature = "simulation")]
 pub(crate) mod inspection;
@@ -46,8 +47,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use net::link::{PeerShard, Received};
-use raft::{GroupId, Time};
-use redis::notice::Notice;
+use net::slot::Redirect;
+use raft::Time;
 use runtime::{Disk, SocketId};
 use snapshot::Pause;
 
@@ -55,25 +56,23 @@ use crate::fatal::Fatal;
 use crate::health::Doing;
 use crate::level::Level;
 use crate::members::Members;
-use crate::resp::{Broadcast, ClientsAsk, Redirect, SubscriberCounts};
-use crate::state_machine::Factory;
 use crate::wire::Beat;
 use admission::Deferred;
 use background::{Background, Job};
 use calls::Calls;
-use clients::{Clients, FilesRequest};
-use groups::{Groups, Incoming, Output, Replica};
+use front::{Front, Host, StoreRequest};
+use groups::{Applier, Groups, Incoming, Intake, Machines, Output, Placer, Replica};
 use io::{Action, Dialer, Input};
 use log::{LogJob, ShardLog};
 use members::Membership;
 use message::ShardMessage;
 use opening::Opened;
 use pacer::Pacer;
-use peers::{LinkEvent, Peers, Reach, WallClock};
-use request::{Kind, Outcome, ReplyTo, Request, RequestBody, RequestHead, Requests, Unanswered};
+use peers::{LinkEvent, Peers, WallClock};
+use request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, offers};
 use settings::ShardSettings;
-use stopping::{PlannedStop, StopStep};
-use store::{Store, StoreJob};
+use stopping::{PlannedStop, StopAction};
+use store::{FilesRequest, Store, StoreJob};
 use turn::{Clock, Turn};
 
 /// The time between two heartbeats. They fall on its multiples, so that an idle shard wakes once for everything.
@@ -81,7 +80,7 @@ const HEARTBEAT_INTERVAL_US: u64 = 100_000;
 
 /// One shard of one node.
 pub(crate) struct Shard<D: Disk> {
-    clients: Clients,
+    front: Box<dyn Front>,
     peers: Peers,
     pub(crate) groups: Groups,
     pub(crate) log: ShardLog<D>,
@@ -108,7 +107,7 @@ impl<D: Disk> Shard<D> {
     pub(crate) fn new(
         now: Time,
         settings: ShardSettings,
-        factory: Factory,
+        machines: Machines,
         opened: Opened<D>,
         wake: Rc<dyn Fn()>,
         pause: Pause,
@@ -121,9 +120,9 @@ impl<D: Disk> Shard<D> {
         let background = Background::new(wake);
         let log = ShardLog::new(now, log, disk.clone(), background.spawner().map(Finished::Log));
         let mut shard = Shard {
-            clients: Clients::new(&turn.settings),
+            front: (turn.settings.fronts)(&turn.settings),
             peers: Peers::new(&turn.settings, wall_ms),
-            groups: Groups::new(&turn.settings, factory, groups),
+            groups: Groups::new(&turn.settings, machines, groups),
             store: Store::new(&turn, &log, (disk, loader), &background.spawner().map(Finished::Store)),
             log,
             members: Membership::new(&turn),
@@ -150,7 +149,7 @@ impl<D: Disk> Shard<D> {
         messages: &mut Vec<ShardMessage>,
     ) -> Result<(), Fatal> {
         self.turn.begin(now);
-        self.clients.set_time(now);
+        self.front.begin_turn(now);
         self.log.note_time(now);
         // The disk's results come first: durable batches commit entries and make room for new ones.
         self.complete()?;
@@ -172,6 +171,25 @@ impl<D: Disk> Shard<D> {
         // Sending is last: one frame for each peer and one send for each client carry the whole turn.
         self.send();
         Ok(())
+    }
+
+    fn intake(&mut self) -> Intake<'_, D> {
+        let Shard { turn, log, peers, groups, .. } = self;
+        Intake { turn, log, peers, groups }
+    }
+
+    fn applier(&mut self) -> Applier<'_, D> {
+        let Shard { turn, log, peers, groups, .. } = self;
+        Applier { turn, log, peers, groups }
+    }
+
+    fn placer(&mut self) -> Placer<'_> {
+        Placer { turn: &self.turn, peers: &self.peers, groups: &mut self.groups }
+    }
+
+    fn with_front<R>(&mut self, call: impl FnOnce(&mut dyn Front, &mut Host<'_>) -> R) -> R {
+        let Shard { front, turn, peers, groups, .. } = self;
+        call(&mut **front, &mut Host { turn, peers, groups })
     }
 
     // ---- Phase 1: complete
@@ -202,9 +220,8 @@ impl<D: Disk> Shard<D> {
 
     /// Runs a slice of the paused long work. A replica whose work ends may flush before it begins more.
     fn resume(&mut self) {
-        let Shard { turn, log, peers, groups, store, .. } = self;
-        if let Some(applied_bytes) = groups.resume_tasks(turn, log, peers) {
-            store.count_applied(applied_bytes);
+        if let Some(applied_bytes) = self.applier().resume_tasks() {
+            self.store.count_applied(applied_bytes);
             self.route_outputs();
             self.schedule(true);
         }
@@ -223,26 +240,23 @@ impl<D: Disk> Shard<D> {
         if is_admitting {
             self.dispatch_deferred();
         }
-        let deferred = if admits_clients { self.clients.take_deferred() } else { Vec::new() };
+        let deferred = if admits_clients { std::mem::take(&mut self.deferred.inputs) } else { Vec::new() };
         for input in deferred.into_iter().chain(inputs.drain(..)) {
-            let Shard { turn, clients, peers, store, .. } = self;
+            let Shard { turn, front, peers, store, .. } = self;
             if !admits_clients
                 && let Input::ClientData { socket, .. } | Input::Ended { socket, .. } = &input
-                && clients.has_socket(*socket)
+                && front.has_socket(*socket)
             {
-                clients.defer(input);
+                self.deferred.inputs.push(input);
                 continue;
             }
             let Some(input) = store.take_input(now, input, peers.local()) else { continue };
             match input {
-                Input::ClientAccepted { socket, address, local_address } => {
-                    clients.accept(now, socket, [address, local_address], &mut turn.actions)
+                Input::ClientAccepted { .. } | Input::ClientData { .. } | Input::Taken { .. } => {
+                    front.handle_input(input, &mut turn.actions)
                 }
-                Input::ClientData { socket, data } => clients.on_data(socket, data),
-                Input::Taken { socket, bytes } => clients.on_taken(now, socket, bytes),
-                Input::Sent { socket, parts } if clients.has_socket(socket) => clients.on_sent(socket, parts),
-                Input::Ended { socket, orderly } if clients.has_socket(socket) => {
-                    clients.on_ended(socket, orderly, &mut turn.actions)
+                Input::Sent { socket, .. } | Input::Ended { socket, .. } if front.has_socket(socket) => {
+                    front.handle_input(input, &mut turn.actions)
                 }
                 Input::PeerAccepted { socket } => peers.accept(now, socket, &mut turn.actions),
                 Input::Connected { socket } => peers.connected(now, socket),
@@ -261,13 +275,9 @@ impl<D: Disk> Shard<D> {
 
     /// Gives the groups the requests that have waited for admission.
     fn dispatch_deferred(&mut self) {
-        let deferred = self.deferred.take();
+        let deferred = std::mem::take(&mut self.deferred.requests);
         if !deferred.is_empty() {
-            let mut requests = Requests::default();
-            deferred
-                .iter()
-                .for_each(|request| requests.push(request.head, RequestBody::Bytes(&request.bytes)));
-            self.groups.dispatch(&mut self.turn, &mut self.log, &mut self.peers, &requests);
+            self.intake().dispatch(&deferred.iter().map(Request::offer).collect::<Offers<'_>>());
             self.route_outputs();
         }
     }
@@ -318,29 +328,30 @@ impl<D: Disk> Shard<D> {
         }
         self.peers.note_answers(now, link, frame.replies.iter().map(|(_, _, range)| range.len()).sum());
         for (sequence, outcome, range) in frame.replies {
-            if let Some(answered) =
-                self.peers.take_reply(&mut self.turn, link, sequence, outcome, &tail[range])
+            if let Some(answered) = self.peers.handle_reply(link, sequence, outcome, &tail[range])
+                && !self.end_question(&answered.head, answered.outcome, &answered.bytes)
             {
-                self.groups.take_reply(&mut self.turn, peer.node, answered);
+                self.intake().handle_reply(peer.node, answered);
             }
         }
-        let mut requests = Requests::default();
+        let mut requests = Vec::new();
         for (call, range) in frame.calls {
-            let head = RequestHead::proxied(call, peer, now);
+            let (head, bytes) = (RequestHead::proxied(call, peer, now), &tail[range]);
             if admission::must_wait(&self.turn, &head) {
-                self.deferred.push(Request { head, bytes: tail[range].to_vec() });
+                self.deferred.requests.push(Request { head, bytes: bytes.to_vec() });
             } else if head.kind != Kind::Node {
-                requests.push(head, RequestBody::Bytes(&tail[range]));
-            } else if let Some(group) =
-                self.peers.take_busy(&mut self.turn, head.reply_to, &tail[range.clone()])
+                requests.push((head, bytes));
+            } else if let Some(group) = self.peers.take_busy(&mut self.turn, head.reply_to, bytes) {
+                self.applier().handle_busy_leader(group);
+            } else if let Some(question) = self.peers.answer_question(&mut self.turn, head.reply_to, bytes)
+                && !self.with_front(|front, host| front.handle_question(host, question, head.reply_to))
             {
-                self.groups.take_busy_leader(&self.turn, group);
-            } else if let Some(what) = self.peers.answer_question(&mut self.turn, head.reply_to, &tail[range])
-            {
-                self.broadcast(&Arc::new(what), Reach { shards: true, nodes: false }, head.reply_to);
+                self.turn.answers.fail(head.reply_to, Outcome::NotKnown);
             }
         }
-        self.groups.dispatch(&mut self.turn, &mut self.log, &mut self.peers, &requests);
+        if !requests.is_empty() {
+            self.intake().dispatch(&offers(&requests));
+        }
         self.route_outputs();
         true
     }
@@ -389,7 +400,7 @@ impl<D: Disk> Shard<D> {
     /// Has the groups of a link send what they held back.
     fn link_is_up(&mut self, link: usize) {
         self.peers.ask_clock_soon(link);
-        self.groups.mark_link_dirty(&self.peers, link);
+        self.groups.for_link(&self.peers, link, |_| {});
     }
 
     /// A link's peer is silent, unhealthy or has restarted. Groups that rest on it wake, and its requests are given
@@ -404,10 +415,23 @@ impl<D: Disk> Shard<D> {
 
     fn take_unanswered(&mut self, requests: Vec<Unanswered>) {
         for request in requests {
-            if self.peers.end_question(&mut self.turn, &request.0, Outcome::Unknown, &[]) {
-                self.groups.take_unanswered(&mut self.turn, request);
+            if !self.end_question(&request.0, Outcome::Unknown, &[]) {
+                self.intake().handle_unanswered(request);
             }
         }
+    }
+
+    /// Ends a request to another node itself. False: the request is for a group, and was left as it is.
+    fn end_question(&mut self, head: &RequestHead, outcome: Outcome, bytes: &[u8]) -> bool {
+        match (head.reply_to, head.kind) {
+            (ReplyTo::Front { number }, _) => {
+                let part = if outcome == Outcome::Done { bytes } else { &[] };
+                self.with_front(|front, host| front.handle_part(host, number, part));
+            }
+            (to, Kind::Node) => self.turn.answers.push(to, outcome, |out| out.extend_from_slice(bytes)),
+            _ => return false,
+        }
+        true
     }
 
     // ---- Phase 3: dispatch
@@ -415,30 +439,31 @@ impl<D: Disk> Shard<D> {
     /// Makes requests of other threads' messages and of the clients' bytes, and gives them to the groups. Returns
     /// whether there were any.
     fn dispatch(&mut self, messages: &mut Vec<ShardMessage>, admits_clients: bool) -> bool {
-        self.groups.wake_held();
-        let arrivals = if admits_clients { self.clients.take_arrivals() } else { Vec::new() };
+        self.intake().wake_held();
+        let has_input = admits_clients && self.front.gather_input();
         let mut from_threads: Vec<Request> =
             messages.drain(..).filter_map(|message| self.take_message(message)).collect();
         let waiting = from_threads.extract_if(.., |request| admission::must_wait(&self.turn, &request.head));
-        waiting.for_each(|request| self.deferred.push(request));
-        let has_requests = !arrivals.is_empty() || !from_threads.is_empty();
-        let Shard { turn, clients, log, peers, groups, calls, .. } = self;
-        let parsed = clients.parse(&arrivals);
-        {
-            // Requests borrow the bytes that they came in, until they are copied into the log's batch.
-            let (quoted, mut requests) = (parsed.quoted(), Requests::default());
-            from_threads
-                .iter()
-                .for_each(|request| requests.push(request.head, RequestBody::Bytes(&request.bytes)));
-            clients.plan(turn.now, &parsed, &quoted, &mut requests);
-            groups.dispatch(turn, log, peers, &requests);
-        }
+        self.deferred.requests.extend(waiting);
+        let has_requests = has_input || !from_threads.is_empty();
+
+        let Shard { turn, front, log, peers, groups, calls, .. } = self;
+        let mut intake = Intake { turn, log, peers, groups };
+        // Requests borrow the bytes that they came in, until they are copied into the log's batch.
+        front.offer_requests(&mut |of_clients| match from_threads.is_empty() {
+            true => intake.dispatch(of_clients),
+            false => {
+                let all = from_threads.iter().map(Request::offer).chain(of_clients.iter().copied());
+                intake.dispatch(&all.collect::<Offers<'_>>());
+            }
+        });
         from_threads.into_iter().for_each(|request| calls.reuse_buffer(request));
-        let used = parsed.into_used();
-        clients.keep_unparsed(arrivals, &used);
-        groups.propose_overdue_times(turn, log, peers);
+        intake.propose_overdue_times();
         self.route_outputs();
-        self.route_client_outputs();
+        while let Some(request) = self.front.take_store_request() {
+            self.route_store_request(request);
+        }
+        self.with_front(|front, host| front.send_messages(host));
         has_requests
     }
 
@@ -457,15 +482,13 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Reply { socket, reply, part, outcome, bytes } => {
                 turn.answers.push_bytes(ReplyTo::Client { socket, reply, part }, outcome, bytes.into());
             }
-            ShardMessage::Clients { ask, reply_to } => self.ask_clients(&ask, reply_to),
-            ShardMessage::Notices { group, notices } => self.clients.on_notices(group, &notices),
-            ShardMessage::Broadcast { what, also_nodes, reply_to } => {
-                self.broadcast(&what, Reach { shards: false, nodes: also_nodes }, reply_to)
+            ShardMessage::Front(message) => {
+                self.with_front(|front, host| front.handle_message(host, message))
             }
-            ShardMessage::Counts { number, bytes } => peers.add_counts(turn, number, &bytes),
-            ShardMessage::Files { ask, client, reply_to } => {
-                store.answer_backup(turn, groups, ask, client, reply_to)
+            ShardMessage::Part { number, bytes } => {
+                self.with_front(|front, host| front.handle_part(host, number, &bytes))
             }
+            ShardMessage::Files(request) => store.answer_backup(turn, groups, request),
             ShardMessage::TakeSnapshots => store.checkpoint_all(turn, log, groups),
             ShardMessage::Mesh(shards) => {
                 turn.mesh.connect(shards);
@@ -479,59 +502,22 @@ impl<D: Disk> Shard<D> {
         None
     }
 
-    /// Routes what clients ask of others than groups: of the store, of all connections, of all nodes.
-    fn route_client_outputs(&mut self) {
-        let Shard { turn, clients, log, groups, store, .. } = self;
-        let me = turn.shard;
-        if clients.take_snapshot_request() {
-            store.checkpoint_all(turn, log, groups);
-            turn.mesh.others(me).for_each(|shard| turn.mesh.ask_for_snapshots(shard));
-        }
-        for FilesRequest { socket, reply, ask } in clients.take_files_requests() {
-            let (owner, client, part) =
-                (turn.directory.placement.shard_of(ask.group()), (me, socket), ReplyTo::WHOLE);
-            if owner == me {
-                store.answer_backup(turn, groups, ask, client, ReplyTo::Client { socket, reply, part });
-            } else {
-                let reply_to = ReplyTo::Mesh { shard: me, socket, reply, part };
-                turn.mesh.send(owner, ShardMessage::Files { ask, client, reply_to });
+    /// Routes a client's request to the store of the shard that it concerns.
+    fn route_store_request(&mut self, request: StoreRequest) {
+        let Shard { turn, log, groups, store, .. } = self;
+        match request {
+            StoreRequest::CheckpointAll => {
+                store.checkpoint_all(turn, log, groups);
+                turn.mesh.others(turn.shard).for_each(|shard| turn.mesh.ask_for_snapshots(shard));
             }
-        }
-        for ask in self.clients.take_forwarded() {
-            self.ask_clients(&ask, ReplyTo::Nobody);
-            self.turn
-                .mesh
-                .send_to_others(me, || ShardMessage::Clients { ask: ask.clone(), reply_to: ReplyTo::Nobody });
-        }
-        for (ask, socket, reply) in self.clients.take_clients_asks() {
-            for shard in 0..self.turn.directory.placement.shards {
-                let part = u32::from(shard);
-                if shard == me {
-                    self.ask_clients(&ask, ReplyTo::Client { socket, reply, part });
-                } else {
-                    let reply_to = ReplyTo::Mesh { shard: me, socket, reply, part };
-                    self.turn.mesh.send(shard, ShardMessage::Clients { ask: ask.clone(), reply_to });
+            StoreRequest::Files(request) => match turn.directory.placement.shard_of(request.ask.group()) {
+                owner if owner == turn.shard => store.answer_backup(turn, groups, request),
+                owner => {
+                    let reply_to = request.reply_to.seen_from_other_shards(turn.shard);
+                    turn.mesh.send(owner, ShardMessage::Files(FilesRequest { reply_to, ..request }));
                 }
-            }
+            },
         }
-        for (what, reply_to) in self.clients.take_broadcasts() {
-            self.broadcast(&Arc::new(what), Reach::EVERYWHERE, reply_to);
-        }
-    }
-
-    fn ask_clients(&mut self, ask: &ClientsAsk, reply_to: ReplyTo) {
-        let answer = self.clients.on_clients_ask(ask, reply_to, &mut self.turn.actions);
-        self.turn.answers.push(reply_to, Outcome::Done, |out| out.extend_from_slice(&answer));
-    }
-
-    /// Tells this shard's clients, and all others within `reach`.
-    fn broadcast(&mut self, what: &Arc<Broadcast>, reach: Reach, reply_to: ReplyTo) {
-        let counts = match **what {
-            Broadcast::KillScripts => SubscriberCounts::received(self.groups.kill_scripts()),
-            _ => self.clients.on_broadcast(what),
-        };
-        let own_part = (counts, self.clients.setup_in_force().version);
-        self.peers.broadcast(&mut self.turn, what, reach, reply_to, own_part);
     }
 
     // ---- Phase 4: tick
@@ -569,9 +555,9 @@ impl<D: Disk> Shard<D> {
             is_disk_full: log.is_disk_full(),
         });
         if store.is_making_room(turn.now) && !log.is_disk_full() {
-            groups.wait_for_flush(turn);
+            self.applier().wait_for_flush();
         }
-        groups.tell_of_work(turn.now, peers);
+        self.applier().tell_of_work();
         while let Some(link) = self.peers.take_silent(self.turn.now) {
             self.peer_is_lost(link);
         }
@@ -583,31 +569,31 @@ impl<D: Disk> Shard<D> {
         let overdue = self.peers.take_overdue(self.turn.now);
         self.take_unanswered(overdue);
         self.groups.expire_unstarted(&mut self.turn);
-        self.clients.tick(self.turn.now, &mut self.turn.actions);
+        self.front.tick(&mut self.turn.actions);
     }
 
     /// The decisions that are made ten times a second: checkpoints, leaders, members, eviction, expiry.
     fn review(&mut self) {
-        let Shard { turn, clients, log, peers, groups, store, members, .. } = self;
+        let Shard { turn, log, peers, groups, store, members, .. } = self;
         groups.review_room(turn, peers, log.is_disk_full());
         store.review(turn, log, groups);
-        groups.review_backlog();
-        groups.place_leaders(turn, peers, log.is_disk_full(), || members.leader_candidates(peers));
+        let mut placer = Placer { turn, peers, groups };
+        placer.review_backlog();
+        placer.place_leaders(log.is_disk_full(), || members.leader_candidates(peers));
         members.review(turn, log, peers, groups);
         turn.metrics().take_log(&log.stats());
-        groups.measure(turn);
-        clients.measure(turn.now);
-        peers.confirm_setup(turn, clients.setup_in_force().version);
-        groups.evict_if_due(turn, &clients.setup_in_force().setup.settings, log.is_disk_full());
-        groups.propose_times(turn, log, peers);
+        self.applier().measure();
+        self.with_front(|front, host| front.review(host));
+        self.applier().evict_if_due();
+        self.intake().propose_times();
     }
 
     // ---- Phase 5: schedule
 
     /// Starts the store's background work, as far as the pacer allows.
     fn schedule(&mut self, has_requests: bool) {
-        let Shard { turn, clients, log, peers, groups, store, .. } = self;
-        store.advance(turn, log, peers, groups, has_requests, |socket| clients.has_socket(socket));
+        let Shard { turn, front, log, peers, groups, store, .. } = self;
+        store.advance(turn, log, peers, groups, has_requests, |socket| front.has_socket(socket));
     }
 
     // ---- Phase 6: persist
@@ -617,9 +603,9 @@ impl<D: Disk> Shard<D> {
         let mut place = 0;
         while let Some(replica) = self.groups.dirty(place) {
             place += 1;
-            self.groups.take_events(&mut self.log, replica);
+            self.groups.follow_core(&mut self.log, replica);
             self.route_outputs();
-            self.groups.retry_held(&mut self.turn, &mut self.log, &mut self.peers, replica);
+            self.intake().retry_held(replica);
             self.groups.persist(&mut self.log, replica);
         }
         self.route_outputs();
@@ -635,39 +621,30 @@ impl<D: Disk> Shard<D> {
     /// Applies committed entries and answers reads. An ended lease takes answers back, and a damaged
     /// block ends the node.
     fn apply(&mut self) -> Result<(), Fatal> {
-        let Shard { turn, clients, log, peers, groups, store, .. } = self;
-        let settings = &clients.setup_in_force().setup.settings;
-        store.count_applied(groups.apply(
-            turn,
-            log,
-            peers,
-            settings,
-            store.held_replica(),
-            store.are_memtables_full(),
-        ));
+        let (held_replica, are_memtables_full) = (self.store.held_replica(), self.store.are_memtables_full());
+        let applied_bytes = self.applier().apply(held_replica, are_memtables_full);
+        self.store.count_applied(applied_bytes);
         self.route_outputs();
         if let Some(members) = self.members.publish(&mut self.turn, &self.groups) {
             self.adopt_members(members);
         }
-        self.groups.check_leases(&mut self.turn);
+        self.applier().check_leases();
         self.store.load_blocks(&mut self.turn, &mut self.groups)
     }
 
     /// Puts a new version of group 0 in force: its members, users and settings.
     fn adopt_members(&mut self, new: Arc<Members>) {
-        let Shard { turn, clients, peers, groups, members, .. } = self;
-        if members.adopt(turn, peers, groups, new) {
-            let had_memory_limit = clients.setup_in_force().setup.settings.dataset_bytes_max > 0;
-            clients.adopt_setup(&mut turn.actions);
-            let settings = &clients.setup_in_force().setup.settings;
-            if had_memory_limit || settings.dataset_bytes_max > 0 {
-                groups.retune(turn, settings);
+        if self.members.adopt(&mut self.turn, &mut self.peers, &mut self.groups, new) {
+            let had_limit = self.turn.has_dataset_limit;
+            self.turn.adopt_setup();
+            self.with_front(|front, host| front.adopt_setup(host));
+            if had_limit || self.turn.has_dataset_limit {
+                self.applier().retune();
             }
-            peers.confirm_setup(turn, clients.setup_in_force().version);
         }
     }
 
-    /// Gives the groups' outputs to the store and the clients. It follows each call that may have made some.
+    /// Gives the groups' outputs to the store and the front. It follows each call that may have made some.
     #[inline]
     fn route_outputs(&mut self) {
         while let Some(output) = self.groups.take_output() {
@@ -684,26 +661,11 @@ impl<D: Disk> Shard<D> {
             Output::NeedsBlocks(replica) => store.request_blocks(replica),
             Output::NeedsMaintenance(replica) => store.request_maintenance(replica),
             Output::NeedsCheckpoint(replica) => store.heal(turn, groups, replica),
-            Output::Notices(group, notices) => self.route_notices(group, notices),
-            Output::Published(message) => {
-                if let Some(what) = Broadcast::decode(&message) {
-                    self.broadcast(&Arc::new(what), Reach::EVERYWHERE, ReplyTo::Nobody);
-                }
+            Output::Events(group, events) => {
+                self.with_front(|front, host| front.handle_events(host, group, events))
             }
-        }
-    }
-
-    /// Gives a replica's notices to the clients of this shard, and of each other one that they concern.
-    fn route_notices(&mut self, group: GroupId, notices: Vec<Notice>) {
-        let Shard { turn, clients, .. } = self;
-        if let Some(Notice::Calls(calls)) = notices.last() {
-            turn.directory.call_statistics(turn.shard).add(calls);
-        }
-        clients.on_notices(group, &notices);
-        let notices: Arc<[Notice]> = notices.into();
-        for shard in turn.mesh.others(turn.shard) {
-            if notices.iter().any(|notice| clients::concerns(notice, &turn.directory, shard)) {
-                turn.mesh.send(shard, ShardMessage::Notices { group, notices: Arc::clone(&notices) });
+            Output::Published(message) => {
+                self.with_front(|front, host| front.handle_published(host, &message))
             }
         }
     }
@@ -712,29 +674,30 @@ impl<D: Disk> Shard<D> {
 
     /// Delivers the turn's answers, and sends what peers and clients are owed.
     fn send(&mut self) {
-        let Shard { turn, clients, log, peers, groups, members, calls, .. } = self;
+        let Shard { turn, front, log, peers, groups, members, calls, .. } = self;
         let Turn { answers, mesh, now, .. } = turn;
         answers.drain(|to, outcome, bytes| match to {
-            ReplyTo::Client { socket, reply, part } => clients.on_answer(socket, reply, part, outcome, bytes),
+            ReplyTo::Client { socket, reply, part } => {
+                front.handle_answer(socket, reply, part, outcome, bytes)
+            }
             ReplyTo::Peer { node, shard, sequence } => peers.reply(node, shard, sequence, outcome, bytes),
             ReplyTo::Handle { call } => calls.complete(call, outcome, bytes),
             ReplyTo::Mesh { shard, socket, reply, part } => mesh
                 .send(shard, ShardMessage::Reply { socket, reply, part, outcome, bytes: bytes.into_owned() }),
             ReplyTo::Shard { shard, number } => {
-                mesh.send(shard, ShardMessage::Counts { number, bytes: bytes.to_vec() })
+                mesh.send(shard, ShardMessage::Part { number, bytes: bytes.to_vec() })
             }
             ReplyTo::Clock { node, asked } => {
                 if let (Outcome::Done, Ok(unix_ms)) = (outcome, bytes[..].try_into()) {
                     peers.take_clock(*now, members.current(), (node, u64::from_le_bytes(unix_ms), asked));
                 }
             }
-            ReplyTo::Counts { .. } | ReplyTo::Nobody => {}
+            ReplyTo::Front { .. } | ReplyTo::Nobody => {}
         });
         turn.has_more |= turn.mesh.flush();
         peers.flush(turn.now, log, groups.senders());
         self.follow_links();
-        self.clients.record_answered(|| self.turn.read_clock());
-        self.clients.flush(self.turn.now, &mut self.turn.actions);
+        self.with_front(|front, host| front.flush(host));
     }
 
     // ---- The planned stop
@@ -742,50 +705,46 @@ impl<D: Disk> Shard<D> {
     fn begin_stop(&mut self) {
         if self.stop.is_none() {
             (self.stop, self.turn.is_stopping) = (Some(PlannedStop::new(self.turn.now)), true);
-            self.clients.begin_stop();
-            self.groups.transfer_all(self.turn.now, &self.peers, "this node stops", true);
+            self.front.stop(StopAction::Begin, &mut self.turn.actions);
+            self.placer().transfer_all("this node stops", true);
         }
     }
 
     fn advance_stop(&mut self) {
         let Some(mut stop) = self.stop else { return };
         let is_drained = stop.is_draining() && self.is_drained(stop);
-        match stop.next(self.turn.now, is_drained, self.clients.owes_answers()) {
-            StopStep::Wait => {}
-            StopStep::FailRequests => {
+        let action = stop.next(self.turn.now, is_drained, self.front.owes_answers());
+        let has_connections = self.front.stop(action, &mut self.turn.actions);
+        match action {
+            StopAction::Begin | StopAction::Wait | StopAction::FailReplies => {}
+            StopAction::FailRequests => {
                 for link in 0..self.peers.len() {
                     let unanswered = self.peers.give_up(link);
                     self.take_unanswered(unanswered);
                 }
                 self.groups.fail_all(&mut self.turn);
             }
-            StopStep::FailReplies => self.clients.fail_unanswered(),
-            StopStep::FinishClients => {
-                self.clients.finish_all(self.turn.now, &mut self.turn.actions);
-                self.is_stopped = !self.clients.has_connections() && !self.peers.is_any_up();
-            }
-            StopStep::Close => {
-                self.clients.close_all(&mut self.turn.actions);
-                self.is_stopped = true;
-            }
+            StopAction::FinishClients => self.is_stopped = !has_connections && !self.peers.is_any_up(),
+            StopAction::Close => self.is_stopped = true,
         }
         self.stop = Some(stop);
     }
 
     /// Whether all leaderships have gone that can go, all writes are durable, and no shard owes an answer.
     fn is_drained(&mut self, stop: PlannedStop) -> bool {
-        let Shard { turn, clients, peers, groups, calls, .. } = self;
         // Other nodes that stop may have transferred leaderships to this one meanwhile.
-        let has_targets = groups.transfer_all(turn.now, peers, "this node stops", false);
+        let has_targets = self.placer().transfer_all("this node stops", false);
+        let Shard { turn, front, peers, groups, calls, .. } = self;
         let leads = groups.iter().any(|replica| replica.raft.is_leader());
-        let owes = clients.owes_answers()
+        let owes = front.owes_answers()
             || !calls.is_empty()
             || groups.owes_answers()
             || peers.owes_answers(turn.now);
-        let owes = (owes || !self.deferred.is_empty()) && !runtime::mutant!("stop.leaves_unanswered");
+        let owes =
+            (owes || !self.deferred.requests.is_empty()) && !runtime::mutant!("stop.leaves_unanswered");
         turn.directory.shard(turn.shard).owes_nothing.store(!owes, std::sync::atomic::Ordering::SeqCst);
         let is_transferring = leads && (has_targets || stop.waits_for_unfit(turn.now));
-        !is_transferring && !groups.iter().any(Replica::has_writes) && turn.directory.owes_nothing()
+        !is_transferring && !groups.iter().any(Replica::has_writes) && turn.directory.shards.owe_nothing()
     }
 }
 
@@ -811,7 +770,7 @@ impl<D: Disk> Shard<D> {
 
     /// Whether the next turn has work already.
     pub(crate) fn has_more(&self) -> bool {
-        self.turn.has_more || self.clients.has_more() || self.groups.is_any_busy()
+        self.turn.has_more || self.front.has_more() || self.groups.is_any_busy()
     }
 
     /// When the next turn is due even if nothing arrives.
@@ -915,7 +874,9 @@ impl<D: Disk> Shard<D> {
     pub(crate) fn bounds(&self) -> Vec<inspection::Bound> {
         let mut bounds = Vec::new();
         self.store.bounds(&mut bounds);
-        self.clients.bounds(&mut bounds);
+        bounds.extend(
+            self.front.bounds().into_iter().map(|(what, is, max)| inspection::Bound::new(what, is, max)),
+        );
         self.peers.bounds(&mut bounds);
         self.groups.bounds(&mut bounds);
         bounds
@@ -925,7 +886,7 @@ impl<D: Disk> Shard<D> {
         let mut left = Vec::new();
         self.groups.leftovers(&mut left);
         self.store.leftovers(&mut left);
-        self.clients.leftovers(&mut left);
+        left.extend(self.front.leftovers());
         self.peers.leftovers(&mut left);
         left
     }

@@ -3,15 +3,14 @@
 
 use std::path::PathBuf;
 
-use raft::{GroupId, Index};
+use raft::Index;
 use raftlog::{Log, Lost, OpenError, RecoveredGroup};
 use runtime::Disk;
 use snapshot::{Loader, Pager};
 
-use super::groups::Machine;
+use super::groups::{Machine, Machines};
 use super::store::{ServingLimits, open_snapshots};
 use crate::error::StartError;
-use crate::state_machine::AnyMachine;
 
 /// The directories of a shard, and the options to open them with.
 #[derive(Clone)]
@@ -59,7 +58,7 @@ fn log_lost_ranges(shard: u16, lost: &[Lost]) {
 pub(crate) async fn open<D: Disk>(
     disk: &D,
     places: &Places,
-    factory: &dyn Fn(GroupId) -> AnyMachine,
+    machines: &Machines,
     pager: Pager,
 ) -> Result<Opened<D>, StartError> {
     let shard = places.shard;
@@ -75,7 +74,7 @@ pub(crate) async fn open<D: Disk>(
         StartError::Recovery { shard, reason: error.to_string(), corrupt }
     })?;
     log_lost_ranges(shard, &recovered.lost);
-    let machine = |group| Machine::new(group, factory);
+    let machine = |group| machines.make(group);
     let opened = open_snapshots(
         disk,
         &places.snapshots_dir,

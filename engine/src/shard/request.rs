@@ -5,8 +5,8 @@ use std::time::Duration;
 use net::link::PeerShard;
 use raft::{GroupId, NodeId, Time};
 use runtime::SocketId;
+use smallvec::SmallVec;
 
-use crate::kv::Command;
 use crate::wire::Call;
 
 /// Where an answer goes. It is a plain value, so that it can cross the mesh.
@@ -22,10 +22,10 @@ pub(crate) enum ReplyTo {
     Handle { call: u64 },
     /// This shard's comparison of clocks.
     Clock { node: NodeId, asked: Time },
-    /// Broadcast `number` of another shard of this node.
+    /// Question `number` of the front of another shard of this node.
     Shard { shard: u16, number: u64 },
-    /// Broadcast `number` of this shard, for an answer from another node.
-    Counts { number: u64 },
+    /// Question `number` of this shard's front, for an answer from another node.
+    Front { number: u64 },
     /// The answer is dropped: the connection has closed, or the shard proposed the entry itself.
     Nobody,
 }
@@ -43,6 +43,14 @@ impl ReplyTo {
     /// Whether `part` is that of a speculative read.
     pub(crate) fn is_speculative_part(part: u32) -> bool {
         (ReplyTo::LOOKUP - ReplyTo::SPECULATIVE..ReplyTo::LOOKUP).contains(&part)
+    }
+
+    /// The same target for a request that leaves `shard` over the mesh.
+    pub(crate) fn seen_from_other_shards(self, shard: u16) -> ReplyTo {
+        match self {
+            ReplyTo::Client { socket, reply, part } => ReplyTo::Mesh { shard, socket, reply, part },
+            other => other,
+        }
     }
 
     /// The client's connection, with its shard if that is another one.
@@ -85,18 +93,18 @@ pub(crate) enum Kind {
     /// A request to the node itself: its clock, or a broadcast.
     Node,
     /// A command whose effect the leader decides.
-    Run,
+    Decide,
 }
 
 impl Kind {
     /// Whether the request may change the state, so that it must not be repeated if its answer is lost.
     pub(crate) fn may_write(self) -> bool {
-        matches!(self, Kind::Write | Kind::Run)
+        matches!(self, Kind::Write | Kind::Decide)
     }
 
     /// Decodes a peer's byte.
     pub(crate) fn from_wire(byte: u8) -> Option<Kind> {
-        [Kind::Write, Kind::Read, Kind::Control, Kind::Node, Kind::Run]
+        [Kind::Write, Kind::Read, Kind::Control, Kind::Node, Kind::Decide]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
     }
@@ -138,7 +146,7 @@ impl RequestHead {
     /// `no_room`: this node leads the group and its log is full. `is_crowded`: the leader is overloaded.
     pub(crate) fn refusal(&self, no_room: bool, is_crowded: bool) -> Outcome {
         match self.kind {
-            Kind::Write | Kind::Run if no_room => Outcome::NoSpace,
+            Kind::Write | Kind::Decide if no_room => Outcome::NoSpace,
             _ if is_crowded => Outcome::Busy,
             _ => Outcome::Refused,
         }
@@ -215,9 +223,9 @@ pub(crate) trait Encode {
     fn may_need_time(&self) -> bool {
         true
     }
-    /// Whether a write surely needs no [screening](redis::screen).
+    /// Whether a write that is not foreign is known to need no [screening](crate::app::Cost).
     fn is_light(&self) -> bool {
-        self.foreign().is_none_or(redis::screen::looks_light)
+        false
     }
     /// The bytes, if they are encoded already and must be checked. `None`: this shard encodes them itself.
     fn foreign(&self) -> Option<&[u8]>;
@@ -230,92 +238,34 @@ pub(crate) fn encoded(body: &dyn Encode) -> Vec<u8> {
     bytes
 }
 
-/// The command or query of a request. It may borrow from the turn's inputs.
-pub(crate) enum RequestBody<'t> {
-    /// A client's parsed command, not encoded yet.
-    Command(Command<'t>),
-    /// A request to group 0 or to a leader, built from a client's arguments.
-    Owned(Vec<u8>),
-    /// Encoded already: from another shard, another node, or the library.
-    Bytes(&'t [u8]),
+/// A request as a group is offered it. It borrows from the turn's inputs.
+pub(crate) type Offer<'a> = (&'a RequestHead, &'a dyn Encode);
+
+/// The requests of one turn, or of one frame.
+pub(crate) type Offers<'a> = SmallVec<[Offer<'a>; 32]>;
+
+/// Offers requests that stand beside their heads.
+pub(crate) fn offers<B: Encode>(requests: &[(RequestHead, B)]) -> Offers<'_> {
+    requests.iter().map(|(head, body)| (head, body as &dyn Encode)).collect()
 }
 
-/// The requests of one turn. They borrow from its inputs.
-#[derive(Default)]
-pub(crate) struct Requests<'t> {
-    list: Vec<(RequestHead, RequestBody<'t>)>,
-}
-
-impl<'t> Requests<'t> {
-    pub(crate) fn reserve(&mut self, count: usize) {
-        self.list.reserve(count);
-    }
-
-    pub(crate) fn push(&mut self, head: RequestHead, body: RequestBody<'t>) {
-        self.list.push((head, body));
-    }
-
-    pub(crate) fn as_slice(&self) -> &[(RequestHead, RequestBody<'t>)] {
-        &self.list
+impl Request {
+    pub(crate) fn offer(&self) -> Offer<'_> {
+        (&self.head, &self.bytes)
     }
 }
 
-impl Encode for RequestBody<'_> {
+/// Bytes that are encoded already: by another shard, another node, or the library.
+impl<B: AsRef<[u8]>> Encode for B {
     fn encoded_bytes(&self) -> usize {
-        match self {
-            RequestBody::Command(command) => command.encoded_bytes(),
-            RequestBody::Owned(bytes) => bytes.len(),
-            RequestBody::Bytes(bytes) => bytes.len(),
-        }
+        self.as_ref().len()
     }
 
     fn encode(&self, out: &mut [u8]) {
-        match self {
-            RequestBody::Command(command) => command.encode(out),
-            RequestBody::Owned(bytes) => out.copy_from_slice(bytes),
-            RequestBody::Bytes(bytes) => out.copy_from_slice(bytes),
-        }
-    }
-
-    fn may_need_time(&self) -> bool {
-        match self {
-            RequestBody::Command(command) => {
-                matches!(
-                    command,
-                    Command::Call(_) | Command::Batch(_) | Command::Time { .. } | Command::Run(_)
-                )
-            }
-            RequestBody::Owned(_) | RequestBody::Bytes(_) => true,
-        }
-    }
-
-    fn is_light(&self) -> bool {
-        match self {
-            RequestBody::Command(command) => redis::screen::is_light(command),
-            RequestBody::Owned(bytes) => redis::screen::looks_light(bytes),
-            RequestBody::Bytes(bytes) => redis::screen::looks_light(bytes),
-        }
+        out.copy_from_slice(self.as_ref());
     }
 
     fn foreign(&self) -> Option<&[u8]> {
-        match self {
-            RequestBody::Command(_) => None,
-            RequestBody::Owned(bytes) => Some(bytes),
-            RequestBody::Bytes(bytes) => Some(bytes),
-        }
-    }
-}
-
-impl Encode for Vec<u8> {
-    fn encoded_bytes(&self) -> usize {
-        self.len()
-    }
-
-    fn encode(&self, out: &mut [u8]) {
-        out.copy_from_slice(self);
-    }
-
-    fn foreign(&self) -> Option<&[u8]> {
-        Some(self)
+        Some(self.as_ref())
     }
 }

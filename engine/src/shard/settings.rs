@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use raft::{EntryId, GroupId, NodeId};
 
-use crate::access::Valid;
+use super::front::Fronts;
+use crate::app::Valid;
 use crate::directory::Directory;
 use crate::level::Level;
 use crate::node::{ClusterId, DataDir, DataDirError, MachineId};
@@ -50,6 +51,7 @@ pub(crate) struct ShardSettings {
     pub(crate) store: [u8; 16],
     pub(crate) snapshots_dir: PathBuf,
     pub(crate) directory: Arc<Directory>,
+    pub(crate) fronts: Fronts,
     pub(crate) tls: Tls,
     pub(crate) data_dir: Arc<SharedDataDir>,
     /// The seed for elections and back-offs. It differs at every start.

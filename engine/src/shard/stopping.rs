@@ -32,9 +32,12 @@ enum Stage {
     Closing(Time),
 }
 
-/// What the shard does next.
+/// What a shard that stops does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StopStep {
+pub(crate) enum StopAction {
+    /// Refuse new connections and commands.
+    Begin,
+    /// Nothing.
     Wait,
     /// Fail the requests that groups and peers still have.
     FailRequests,
@@ -42,6 +45,7 @@ pub(super) enum StopStep {
     FailReplies,
     /// Tell clients that nothing more comes.
     FinishClients,
+    /// Close all connections.
     Close,
 }
 
@@ -59,15 +63,17 @@ impl PlannedStop {
         now.saturating_sub(self.since) < TRANSFER_TO_UNFIT_WITHIN
     }
 
-    pub(super) fn next(&mut self, now: Time, is_drained: bool, owes_replies: bool) -> StopStep {
+    pub(super) fn next(&mut self, now: Time, is_drained: bool, owes_replies: bool) -> StopAction {
         let waited = now.saturating_sub(self.since);
         let (stage, step) = match self.stage {
-            Stage::Draining if is_drained => (Stage::Closing(now), StopStep::FinishClients),
-            Stage::Draining if waited >= ANSWERS_WITHIN => (Stage::Replying, StopStep::FailRequests),
-            Stage::Replying if owes_replies && waited < REPLIES_WITHIN => (self.stage, StopStep::FailReplies),
-            Stage::Replying => (Stage::Closing(now), StopStep::FinishClients),
-            Stage::Closing(at) if now.saturating_sub(at) >= CLOSE_WITHIN => (self.stage, StopStep::Close),
-            Stage::Draining | Stage::Closing(_) => (self.stage, StopStep::Wait),
+            Stage::Draining if is_drained => (Stage::Closing(now), StopAction::FinishClients),
+            Stage::Draining if waited >= ANSWERS_WITHIN => (Stage::Replying, StopAction::FailRequests),
+            Stage::Replying if owes_replies && waited < REPLIES_WITHIN => {
+                (self.stage, StopAction::FailReplies)
+            }
+            Stage::Replying => (Stage::Closing(now), StopAction::FinishClients),
+            Stage::Closing(at) if now.saturating_sub(at) >= CLOSE_WITHIN => (self.stage, StopAction::Close),
+            Stage::Draining | Stage::Closing(_) => (self.stage, StopAction::Wait),
         };
         self.stage = stage;
         step
@@ -76,7 +82,7 @@ impl PlannedStop {
 
 #[cfg(test)]
 mod tests {
-    use super::StopStep::*;
+    use super::StopAction::*;
     use super::*;
 
     #[test]

@@ -1,7 +1,6 @@
 //! A whole shard, the only one of a cluster of one, on a simulated disk and in simulated time.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -12,8 +11,7 @@ use testkit::disk::{SimDisk, block_on};
 
 use super::Shard;
 use super::background::Job;
-use super::fixtures::{empty_log, factory, settings};
-use super::groups::Machine;
+use super::fixtures::{empty_log, machines, settings};
 use super::message::{CallAnswer, ShardMessage};
 use super::opening::Opened;
 use super::request::{Kind, Outcome};
@@ -46,7 +44,7 @@ impl Alone {
         let (log, recovered) = empty_log(&disk, &dir.path().join("log"));
         block_on(disk.create_dir(&settings.snapshots_dir)).unwrap();
         let pause: Pause = Rc::new(|_rest| Box::pin(std::future::ready(())));
-        let machine = |group| Machine::new(group, factory);
+        let machine = |group| machines().make(group);
         let serving = ServingLimits { mapped_bytes_max: u64::MAX, checked_at_start_bytes: 0 };
         let access = (Pager::Simulated, serving);
         let opened = open_snapshots(&disk, &settings.snapshots_dir, recovered, &machine, access, true);
@@ -61,15 +59,8 @@ impl Alone {
         };
         let now = Time(1_000_000);
         let clock = Rc::new(move || now);
-        let shard = Shard::new(
-            now,
-            settings,
-            Arc::new(factory),
-            opened,
-            Rc::new(|| {}),
-            pause,
-            (clock, Rc::new(|| 0)),
-        );
+        let shard =
+            Shard::new(now, settings, machines(), opened, Rc::new(|| {}), pause, (clock, Rc::new(|| 0)));
         let mut alone =
             Alone { now, disk, shard, background: Vec::new(), is_background_held: false, _dir: dir };
         alone.pass(Duration::from_secs(2));

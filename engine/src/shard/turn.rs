@@ -13,6 +13,7 @@ use super::io::Action;
 use super::mesh::Mesh;
 use super::pacer::Pacer;
 use super::settings::ShardSettings;
+use crate::app::Valid;
 use crate::directory::Directory;
 use crate::fatal::Fatal;
 use crate::health::Health;
@@ -22,7 +23,7 @@ use crate::metrics::ShardMetrics;
 pub(crate) type Clock = Rc<dyn Fn() -> Time>;
 
 /// The inputs and outputs that belong to no single part. It is reused from turn to turn.
-pub(super) struct Turn {
+pub(crate) struct Turn {
     /// When the turn began.
     pub(super) now: Time,
     pub(super) shard: u16,
@@ -30,6 +31,10 @@ pub(super) struct Turn {
     pub(super) directory: Arc<Directory>,
     /// A planned stop is under way: no new work begins.
     pub(super) is_stopping: bool,
+    /// The users and settings that are in force on this shard.
+    pub(super) setup: Valid,
+    /// That setup limits the sum of all keys.
+    pub(super) has_dataset_limit: bool,
     pub(super) pacer: Pacer,
     /// Pauses the long work of state machines.
     pub(super) pulse: Pulse,
@@ -58,7 +63,10 @@ impl Turn {
         lookups: Lookups,
     ) -> Turn {
         let pulse_clock = Rc::clone(&clock);
+        let setup = settings.directory.access.valid();
         Turn {
+            has_dataset_limit: setup.setup.dataset_bytes_max() > 0,
+            setup,
             now,
             pulse: Pulse::new(move || Duration::from_micros(pulse_clock().0), settings.units_per_look),
             shard: settings.shard,
@@ -81,6 +89,12 @@ impl Turn {
         (self.now, self.has_more, self.wake_at) = (now, false, Time::NEVER);
         self.pulse.begin_turn();
         self.health().begin_turn();
+    }
+
+    /// Puts the node's newest setup in force.
+    pub(super) fn adopt_setup(&mut self) {
+        self.setup = self.directory.access.valid();
+        self.has_dataset_limit = self.setup.setup.dataset_bytes_max() > 0;
     }
 
     /// The present time, which is later than [`Turn::now`] by the work done since.

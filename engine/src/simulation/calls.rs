@@ -34,7 +34,7 @@ impl<D: Disk> Node<D> {
     /// Asks this node's replica as it is, behind the back of its shard.
     pub fn inspect<M: Machine>(&mut self, group: GroupId, query: &M::Query) -> Option<M::Answer> {
         let mut answer = Vec::new();
-        self.machine(self.shard_of(group)?, group)?.query(&encode_query::<M>(query), &mut answer);
+        self.machine(self.shard_of(group)?, group)?.query(&encode_query::<M>(query), true, &mut answer);
         postcard::from_bytes(&answer).ok()
     }
 

@@ -19,12 +19,15 @@ use raftlog::Cached;
 use runtime::{Disk, Doorbell, MailboxSender, SocketId, pulse};
 
 pub use crate::addresses::{Answer, Names};
+pub use crate::app;
 pub use crate::shard::inspection::{Bound, Promise, Said, SnapshotLook};
 pub use crate::shard::io::{Action, ClientData, Dialer, Input};
 pub use calls::Pending;
 
 use crate::addresses::Addresses;
+use crate::app::App;
 use crate::builder::Builder;
+use crate::compat::{Factory, RestoreError};
 use crate::directory::Directory;
 use crate::engine::{Prepared, places};
 use crate::error::StartError;
@@ -34,8 +37,8 @@ use crate::level::Level;
 use crate::members::level_needed;
 use crate::node::{DataDir, Random};
 use crate::shard::Shard;
+use crate::shard::groups::Machines;
 use crate::shard::message::ShardMessage;
-use crate::state_machine::{Factory, RestoreError, StateMachine};
 use slot::{Slot, Stage, open_on};
 
 /// Bytes of entries looked at in one go; a single one may be larger.
@@ -100,7 +103,7 @@ const MAIL_MAX: usize = 1024;
 
 /// One node of a simulated cluster, from its start to its end. Dropping it is `kill -9`.
 pub struct Node<D: Disk> {
-    factory: Factory,
+    machines: Machines,
     directory: Arc<Directory>,
     shards: Vec<Slot<D>>,
     senders: Vec<MailboxSender<ShardMessage>>,
@@ -143,7 +146,7 @@ impl<D: Disk> Node<D> {
             wall_ms: Rc::default(),
             meshed: false,
             unit: Duration::ZERO,
-            factory,
+            machines: Machines { factory, setup: builder.protocol.setup.clone() },
             directory: Arc::clone(&prepared.directory),
         };
         for shard in 0..prepared.shards {
@@ -153,7 +156,7 @@ impl<D: Disk> Node<D> {
                 settings.memory_bytes = 256 << 20;
             }
             let places = places(builder, &prepared.identity, &settings, prepared.shards);
-            let opening = Box::pin(open_on(disk(shard), places, Arc::clone(&node.factory)));
+            let opening = Box::pin(open_on(disk(shard), places, node.machines.clone()));
             let doorbell = Doorbell::unheard().map_err(|error| StartError::Settings(error.to_string()))?;
             let (sender, mailbox) = runtime::mailbox(MAIL_MAX, doorbell);
             node.senders.push(sender);
@@ -239,7 +242,7 @@ impl<D: Disk> Node<D> {
         let clocks = (Rc::clone(&self.now), Rc::clone(&self.wall_ms));
         let slot = &mut self.shards[usize::from(shard)];
         slot.again.set(false);
-        slot.go_on_opening(&self.factory, now, self.unit, clocks)?;
+        slot.go_on_opening(&self.machines, now, self.unit, clocks)?;
         if self.shards.iter().all(|slot| matches!(slot.stage, Stage::Running(_))) && !self.meshed {
             self.meshed = true;
             for sender in &self.senders {
@@ -309,7 +312,7 @@ impl<D: Disk> Node<D> {
     }
 
     /// The user's machine of a replica. `None`: it has stopped, or is busy.
-    pub fn machine(&mut self, shard: u16, group: GroupId) -> Option<&mut dyn StateMachine> {
+    pub fn machine(&mut self, shard: u16, group: GroupId) -> Option<&mut dyn App> {
         let Stage::Running(running) = &mut self.shards[usize::from(shard)].stage else { return None };
         let number = running.groups.number_of(group)?;
         running.groups[number].machine.user()

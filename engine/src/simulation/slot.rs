@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -16,11 +15,11 @@ use super::{End, MAIL_MAX};
 use crate::error::StartError;
 use crate::fatal::Fatal;
 use crate::shard::Shard;
+use crate::shard::groups::Machines;
 use crate::shard::io::{Action, Input};
 use crate::shard::message::ShardMessage;
 use crate::shard::opening::{Opened, Places, open};
 use crate::shard::settings::ShardSettings;
-use crate::state_machine::Factory;
 
 type Opening<D> = Pin<Box<dyn Future<Output = Result<Opened<D>, StartError>>>>;
 /// When a visit began, and the count of work then.
@@ -52,20 +51,20 @@ pub(super) enum Stage<D: Disk> {
 pub(super) async fn open_on<D: Disk>(
     disk: D,
     places: Places,
-    factory: Factory,
+    machines: Machines,
 ) -> Result<Opened<D>, StartError> {
     let shard_dir = places.log_dir.parent().expect("folders of a shard stand in its own");
     for dir in [shard_dir, &places.log_dir, &places.snapshots_dir] {
         let made = disk.create_dir(dir).await;
         made.map_err(|error| StartError::DataDir(format!("{}: {error}", dir.display())))?;
     }
-    open(&disk, &places, &*factory, Pager::Simulated).await
+    open(&disk, &places, &machines, Pager::Simulated).await
 }
 
 impl<D: Disk> Slot<D> {
     pub(super) fn go_on_opening(
         &mut self,
-        factory: &Factory,
+        machines: &Machines,
         now: Time,
         unit: Duration,
         (clock, wall_ms): (VisitStart, Rc<Cell<u64>>),
@@ -91,7 +90,7 @@ impl<D: Disk> Slot<D> {
         // A task on a slow processor looks at the clock at each step.
         let units_per_look = if unit.is_zero() { settings.units_per_look } else { 1 };
         let settings = ShardSettings { units_per_look, ..ShardSettings::clone(settings) };
-        let shard = Shard::new(now, settings, Arc::clone(factory), opened, wake, pause, (clock, wall_ms));
+        let shard = Shard::new(now, settings, machines.clone(), opened, wake, pause, (clock, wall_ms));
         self.stage = Stage::Running(Box::new(shard));
         self.again.set(true);
         Ok(())

@@ -58,3 +58,13 @@ impl Tls {
         Ok(Tls { clients: ClientTls::new(options)?.map(Arc::new), peers: peers.map(Arc::new) })
     }
 }
+
+/// Why a setting is refused that needs cryptography.
+pub(crate) const NO_PROVIDER: &str =
+    "this program is built without TLS: turn on the feature aws-lc-rs or ring";
+
+/// The password with this text in clear. `None`: the program is built without cryptography.
+pub(crate) fn password_of(clear: &[u8]) -> Option<net::password::Password> {
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, clear);
+    digest.as_ref().try_into().ok().map(net::password::Password::from_bytes)
+}

@@ -1,4 +1,4 @@
-//! How a store follows its checkpoints: it opens one, freezes its memtable for the next, and tidies up afterwards.
+//! How a store follows its checkpoints: it opens one, hands its memtable to the next flush, and tidies up afterwards.
 
 use std::rc::Rc;
 
@@ -10,8 +10,8 @@ use super::tombstones::{RangeTombstones, is_deleted};
 use crate::compaction::plan::OLDEST_PARTS;
 use crate::frozen::{Frozen, Progress};
 
-/// The background work that a state has left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The background work that a state has left, from the least urgent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Maintenance {
     /// None.
     Done,
@@ -22,7 +22,7 @@ pub enum Maintenance {
 }
 
 impl Store {
-    /// Whether nothing was opened, restored or frozen yet.
+    /// Whether nothing was opened, restored or flushed yet.
     pub fn is_fresh(&self) -> bool {
         self.is_fresh
     }
@@ -45,7 +45,7 @@ impl Store {
         self.rows.lower(sought.spot, sought.item(value));
     }
 
-    /// The deleted ranges. A machine that deletes ranges writes them into its head before each freeze.
+    /// The deleted ranges. A machine that deletes ranges writes them into its head before each flush.
     pub fn range_tombstones(&self) -> &RangeTombstones {
         &self.rows.tombstones
     }
@@ -54,7 +54,7 @@ impl Store {
     ///
     /// # Panics
     /// If the image before is still read.
-    pub fn freeze(&mut self) -> Box<dyn Frozen> {
+    pub fn begin_flush(&mut self) -> Box<dyn Frozen> {
         self.settle();
         assert!(self.immutable.is_none(), "a second image was asked for before the first was dropped");
         self.is_fresh = false;
@@ -76,7 +76,7 @@ impl Store {
         Box::new(Image::new(table, tombstones, bytes, is_whole))
     }
 
-    /// About how many bytes of the checkpoint's files were deleted or replaced since the last freeze.
+    /// About how many bytes of the checkpoint's files were deleted or replaced since the last flush began.
     /// `u64::MAX`: all of them.
     pub fn hidden_bytes(&self) -> u64 {
         if self.is_whole { u64::MAX } else { self.hidden_bytes }

@@ -35,7 +35,7 @@ pub struct Store {
     pub(super) has_tombstones: bool,
     /// Nothing was opened, restored or frozen yet.
     pub(super) is_fresh: bool,
-    /// About how many bytes of the checkpoint were deleted or replaced since the last freeze.
+    /// About how many bytes of the checkpoint were deleted or replaced since the last flush began.
     pub(super) hidden_bytes: u64,
     /// Items that are gone, and are freed slice by slice.
     pub(super) garbage: Vec<Segment>,

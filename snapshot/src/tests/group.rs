@@ -44,7 +44,7 @@ impl Group {
         self.index += 1;
         self.tombstones = self.store.range_tombstones().clone();
         let slot = self.loader.folder.begin_build(GROUP, id(self.index)).unwrap();
-        Flush::new(&self.loader, slot, self.store.freeze(), self.store.wants_files().then_some(CHECK))
+        Flush::new(&self.loader, slot, self.store.begin_flush(), self.store.wants_files().then_some(CHECK))
     }
 
     pub fn end_flush(&mut self, flush: Flush<FakeDisk>, is_kept: bool) {

@@ -14,11 +14,13 @@
 //! A transfer moves one file. A snapshot of several runs is several transfers, whose `Begin`s carry the same manifest
 //! in `meta`; it is installed when all its runs are here. Either side may say `Abort` at any time.
 
+mod backup;
 mod message;
 mod receiver;
 mod sender;
 mod window;
 
+pub use backup::{FilesAsk, READ_BYTES_MAX};
 pub use message::{
     Begin, ChunkHeader, DecodeError, MESSAGE_BYTES_MAX, META_BYTES_MAX, Message, REASON_BYTES_MAX, TransferId,
 };

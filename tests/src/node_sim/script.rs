@@ -229,14 +229,14 @@ impl Script {
     pub fn holds(&mut self, machine: usize, key: &str) -> Option<String> {
         let replica = self.world.machines[machine].running()?.machine(0, GROUP)?;
         let mut reply = Vec::new();
-        replica.query(&Command::Get { key: key.as_bytes() }.to_vec(), &mut reply);
+        replica.query(&Command::Get { key: key.as_bytes() }.to_vec(), true, &mut reply);
         text(read_reply(&mut reply.as_slice()).expect("a machine answers in RESP")).flatten()
     }
 
     /// The bytes in the memtable of a machine's replica, and whether it has maintenance left.
     pub fn memtable(&mut self, machine: usize) -> Option<(u64, bool)> {
         let replica = self.world.machines[machine].running()?.machine(0, GROUP)?;
-        Some((replica.memtable_bytes(), replica.wants_thaw()))
+        Some((replica.memtable_bytes(), replica.maintenance_left() != snapshot::Maintenance::Done))
     }
 
     /// Waits until the replica on a machine has `value` under a key, or nothing.

@@ -3,7 +3,8 @@
 
 use std::panic::resume_unwind;
 
-use ringraft::{Applied, CheckEntry, Decided, EntryId, Frozen, Progress, RestoreError, Saved, StateMachine};
+use ringraft::simulation::app::{self, Ahead, App, Pass, Ran, Storage};
+use ringraft::{CheckEntry, EntryId, Frozen, RestoreError, Saved};
 
 use super::witnessed::hash_of;
 
@@ -57,149 +58,135 @@ impl<S> Versioned<S> {
     }
 }
 
-/// What a machine that wraps another one passes on to it: how commands are made ready for the log.
-macro_rules! passes_on_commands {
+/// The methods of [`App`] that a wrapper passes on to its machine unchanged.
+macro_rules! passes_on_app {
     () => {
-        fn knows(&self, command: &[u8]) -> bool {
-            self.machine.knows(command)
+        fn prepare(&self, command: &[u8], intake: app::Intake) -> app::Verdict {
+            self.machine.prepare(command, intake)
         }
 
-        fn only_removes(&self, command: &[u8]) -> bool {
-            self.machine.only_removes(command)
+        fn stamp(&self, request: &mut [u8], unix_ms: u64) -> bool {
+            self.machine.stamp(request, unix_ms)
         }
 
-        fn stamp(&self, command: &mut [u8], unix_ms: u64) -> bool {
-            self.machine.stamp(command, unix_ms)
+        fn decide(&self, unix_ms: u64, matter: app::Matter<'_, '_>) -> Vec<app::Decided> {
+            self.machine.decide(unix_ms, matter)
         }
 
-        fn look_ahead_at(&self, entry: EntryId, level: ringraft::Level, command: &[u8]) {
-            self.machine.look_ahead_at(entry, level, command);
+        fn tune(&mut self, conditions: &app::Conditions<'_>) {
+            self.machine.tune(conditions);
         }
 
-        fn take_notices(&mut self) -> Vec<redis::notice::Notice> {
-            self.machine.take_notices()
+        fn status(&self, counts: Option<&mut app::Counts>) -> app::Status {
+            self.machine.status(counts)
         }
 
-        fn tune(&mut self, tuning: redis::notice::Tuning) {
-            self.machine.tune(tuning);
+        fn take_events(&mut self) -> Option<app::Events> {
+            self.machine.take_events()
         }
 
-        fn screen(&self, command: &[u8], pending: u64) -> redis::screen::Verdict {
-            self.machine.screen(command, pending)
+        fn maintain(&mut self) {
+            self.machine.maintain();
+        }
+    };
+}
+
+/// The same for [`Storage`].
+macro_rules! passes_on_storage {
+    () => {
+        fn forget_checkpoint(&mut self) {
+            self.machine.forget_checkpoint();
+        }
+
+        fn maintenance(&self) -> snapshot::Maintenance {
+            self.machine.maintenance()
+        }
+
+        fn tidy(&mut self, budget_bytes: usize) -> ringraft::Progress {
+            self.machine.tidy(budget_bytes)
+        }
+
+        fn memory_bytes(&self) -> u64 {
+            self.machine.memory_bytes()
         }
 
         fn memtable_bytes(&self) -> u64 {
             self.machine.memtable_bytes()
         }
 
-        fn thaw_can_pause(&self) -> bool {
-            self.machine.thaw_can_pause()
-        }
-
-        fn is_no_op(&self, command: &[u8]) -> bool {
-            self.machine.is_no_op(command)
-        }
-
-        fn may_take_long(&self, request: &[u8]) -> bool {
-            // Most other requests run as tasks too, so that all kinds of lives have some.
-            self.machine.may_take_long(request) || request.len() > 20
-        }
-
-        fn dataset(&self) -> ringraft::state_machine::Dataset {
-            self.machine.dataset()
-        }
-
-        fn logged_time(&self) -> Option<ringraft::state_machine::LoggedTime> {
-            self.machine.logged_time()
-        }
-
-        fn due_ms(&self) -> u64 {
-            self.machine.due_ms()
-        }
-
-        fn timely(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
-            self.machine.timely(unix_ms, request)
-        }
-
-        fn decide(&self, unix_ms: u64, commands: &mut dyn Iterator<Item = &[u8]>) -> Vec<Decided> {
-            self.machine.decide(unix_ms, commands)
+        fn hidden_bytes(&self) -> u64 {
+            self.machine.hidden_bytes()
         }
     };
 }
-pub(super) use passes_on_commands;
+pub(super) use {passes_on_app, passes_on_storage};
 
 const REFUSED: &str = "a state of another version";
 
-impl<S: StateMachine> StateMachine for Versioned<S> {
-    passes_on_commands!();
+/// Longer requests run as tasks whatever their machine says, so that all kinds of lives have some.
+const SHORT_BYTES_MAX: usize = 20;
 
-    fn apply(&mut self, entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied {
+impl<A: App> App for Versioned<A> {
+    passes_on_app!();
+
+    fn look_ahead(&self, ahead: Ahead<'_, '_>) {
+        self.machine.look_ahead(ahead);
+    }
+
+    fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
+        let ahead = Ahead::Blocks(entry, pass.level, command);
         match self.version {
-            Version::Old(some) if some.has(command) => Applied::Unknown,
+            _ if !pass.in_task && command.len() > SHORT_BYTES_MAX => Ran::NeedsTask,
+            Version::Old(some) if some.has(command) => match pass.has_blocks(|| self.look_ahead(ahead)) {
+                true => Ran::Unknown,
+                false => Ran::NeedsBlocks,
+            },
             Version::Buggy(some) if some.has(command) => {
-                let _half_done = self.machine.apply(entry, command, reply);
-                // As `panic!` does, without a word on the terminal.
-                resume_unwind(Box::new("a bug"))
+                match self.machine.apply(entry, command, pass, reply) {
+                    // As `panic!` does, without a word on the terminal.
+                    Ran::Done | Ran::Unknown => resume_unwind(Box::new("a bug")),
+                    waits => waits,
+                }
             }
-            _ => self.machine.apply(entry, command, reply),
+            _ => self.machine.apply(entry, command, pass, reply),
         }
     }
 
-    fn prefetch(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
-        self.machine.prefetch(requests);
+    fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran {
+        if !in_task && query.len() > SHORT_BYTES_MAX {
+            Ran::NeedsTask
+        } else {
+            self.machine.query(query, in_task, reply)
+        }
     }
+}
 
-    fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
-        self.machine.query(query, reply);
-    }
+impl<A: App> Storage for Versioned<A> {
+    passes_on_storage!();
 
-    fn freeze(&mut self) -> Box<dyn Frozen> {
-        self.machine.freeze()
-    }
-
-    fn saved(&mut self, kept: bool) {
-        self.machine.saved(kept);
-    }
-
-    fn forget_saved(&mut self) {
-        self.machine.forget_saved();
-    }
-
-    fn serves(&self) -> Option<CheckEntry> {
+    fn entry_check(&self) -> Option<CheckEntry> {
         match self.version {
             Version::RefusesStates => Some(|_key, _value| Err(RestoreError::new(REFUSED))),
-            _ => self.machine.serves(),
+            _ => self.machine.entry_check(),
         }
     }
 
-    fn serve(&mut self, saved: Saved) -> bool {
-        self.version != Version::RefusesStates && self.machine.serve(saved)
+    fn use_files(&mut self, files: Saved) -> bool {
+        self.version != Version::RefusesStates && self.machine.use_files(files)
     }
 
-    fn wants_thaw(&self) -> bool {
-        self.machine.wants_thaw()
-    }
-
-    fn thaw_can_wait(&self) -> bool {
-        self.machine.thaw_can_wait()
-    }
-
-    fn thaw(&mut self, budget_bytes: usize) -> Progress {
-        self.machine.thaw(budget_bytes)
-    }
-
-    fn restore_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
+    fn load_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         match self.version {
             Version::RefusesStates => Err(RestoreError::new(REFUSED)),
-            _ => self.machine.restore_entry(key, value),
+            _ => self.machine.load_entry(key, value),
         }
     }
 
-    fn restore_end(&mut self) -> Result<(), RestoreError> {
-        self.machine.restore_end()
+    fn begin_flush(&mut self) -> Box<dyn Frozen> {
+        self.machine.begin_flush()
     }
 
-    fn state_bytes(&self) -> u64 {
-        self.machine.state_bytes()
+    fn end_flush(&mut self, is_kept: bool) {
+        self.machine.end_flush(is_kept);
     }
 }

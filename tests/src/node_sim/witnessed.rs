@@ -8,16 +8,16 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
 use ringraft::{
-    Applied, CheckEntry, Decided, EntryId, Frozen, GroupId, Index, IsDeleted, Progress, RestoreError,
-    SaveSink, Saved, StateMachine, Term,
+    CheckEntry, EntryId, Frozen, GroupId, Index, IsDeleted, Progress, RestoreError, SaveSink, Saved, Term,
 };
 
 use ringraft::kv::Command;
 use ringraft::kv::entry::Entry as SavedEntry;
+use ringraft::simulation::app::{self, Ahead, App, Pass, Ran, Storage};
 use ringraft::simulation::each_saved_key;
 
 use super::told;
-use super::versions::passes_on_commands;
+use super::versions::{passes_on_app, passes_on_storage};
 use crate::core_sim::violation::{require, violated};
 
 const CHECK: &str = "state_machine_safety";
@@ -142,7 +142,7 @@ fn is_deleted(value: &[u8]) -> bool {
     SavedEntry::restore(value).is_ok_and(|entry| !entry.is_live())
 }
 
-impl<S: StateMachine> Witnessed<S> {
+impl<S: App> Witnessed<S> {
     /// The machine of `group`, which begins empty.
     pub fn new(group: GroupId, machine: S) -> Self {
         let image = Rc::default();
@@ -161,7 +161,7 @@ impl<S: StateMachine> Witnessed<S> {
     }
 }
 
-impl<S: StateMachine> Witnessed<S> {
+impl<S: App> Witnessed<S> {
     /// The last command up to an entry.
     fn last_before(&self, id: Option<EntryId>) -> Span {
         let index = id.map_or(Index(0), |id| id.index);
@@ -172,10 +172,16 @@ impl<S: StateMachine> Witnessed<S> {
     }
 }
 
-impl<S: StateMachine> StateMachine for Witnessed<S> {
-    passes_on_commands!();
+impl<S: App> App for Witnessed<S> {
+    passes_on_app!();
 
-    fn apply(&mut self, entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied {
+    fn look_ahead(&self, ahead: Ahead<'_, '_>) {
+        if matches!(ahead, Ahead::Blocks(..)) {
+            self.machine.look_ahead(ahead);
+        }
+    }
+
+    fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
         require!(
             self.last.0 < entry.index,
             CHECK,
@@ -183,11 +189,13 @@ impl<S: StateMachine> StateMachine for Witnessed<S> {
             self.group,
             self.last
         );
-        self.last = (entry.index, entry.index);
         let start = reply.len();
-        let applied = self.machine.apply(entry, command, reply);
-        if applied == Applied::Unknown {
-            return applied; // the engine drops this machine
+        let applied = self.machine.apply(entry, command, pass, reply);
+        if matches!(applied, Ran::Done | Ran::Unknown) {
+            self.last = (entry.index, entry.index);
+        }
+        if applied != Ran::Done {
+            return applied; // the engine repeats the entry, or drops this machine
         }
         let hangs_on_time = matches!(
             Command::decode(command),
@@ -212,42 +220,43 @@ impl<S: StateMachine> StateMachine for Witnessed<S> {
         applied
     }
 
-    fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
+    fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran {
         let start = reply.len();
-        self.machine.query(query, reply);
-        if self.has_missed.as_ref().is_some_and(|has_missed| has_missed()) {
-            return; // nobody will hear of it
+        let ran = self.machine.query(query, in_task, reply);
+        if ran != Ran::Done || self.has_missed.as_ref().is_some_and(|has_missed| has_missed()) {
+            return ran; // the engine repeats the query
         }
         let (group, state, at_us, query) = (self.group, self.last, told::now_us(), hash_of(query));
         let answer = Answer { group, state, at_us, query, reply: reply[start..].to_vec() };
         LEDGER.with_borrow_mut(|ledger| ledger.answers.push(answer));
+        ran
     }
+}
 
-    fn freeze(&mut self) -> Box<dyn Frozen> {
+impl<S: App> Storage for Witnessed<S> {
+    passes_on_storage!();
+
+    fn begin_flush(&mut self) -> Box<dyn Frozen> {
         self.was_frozen = true;
-        let image = self.machine.freeze();
+        let image = self.machine.begin_flush();
         let items = if image.changes().is_some() { self.snapshot.clone() } else { Some(Items::new()) };
         self.image = Rc::new(RefCell::new(items));
         let (group, last, items) = (self.group, self.last, Rc::clone(&self.image));
         Box::new(Image { group, last, image, items, open: None })
     }
 
-    fn saved(&mut self, kept: bool) {
+    fn end_flush(&mut self, kept: bool) {
         if kept {
             self.snapshot = self.image.take();
         }
-        self.machine.saved(kept);
+        self.machine.end_flush(kept);
     }
 
-    fn forget_saved(&mut self) {
-        self.machine.forget_saved();
+    fn entry_check(&self) -> Option<CheckEntry> {
+        self.machine.entry_check()
     }
 
-    fn serves(&self) -> Option<CheckEntry> {
-        self.machine.serves()
-    }
-
-    fn serve(&mut self, saved: Saved) -> bool {
+    fn use_files(&mut self, saved: Saved) -> bool {
         let items = saved.peek().map(|entries| {
             let live = entries.into_iter().filter(|(_, value)| !is_deleted(value));
             live.map(|(key, value)| (key.to_vec(), value.to_vec())).collect::<Items>()
@@ -258,9 +267,9 @@ impl<S: StateMachine> StateMachine for Witnessed<S> {
             let same = items == self.snapshot || items.is_none() || self.snapshot.is_none();
             require!(same, "replicas_equal", "group {}: what is served is not what was saved", self.group);
             self.snapshot = items;
-            return self.machine.serve(saved);
+            return self.machine.use_files(saved);
         }
-        let served = self.machine.serve(saved);
+        let served = self.machine.use_files(saved);
         if served {
             self.snapshot = items;
             self.last = self.restored(id);
@@ -268,35 +277,19 @@ impl<S: StateMachine> StateMachine for Witnessed<S> {
         served
     }
 
-    fn wants_thaw(&self) -> bool {
-        self.machine.wants_thaw()
-    }
-
-    fn thaw_can_wait(&self) -> bool {
-        self.machine.thaw_can_wait()
-    }
-
-    fn thaw(&mut self, budget_bytes: usize) -> Progress {
-        self.machine.thaw(budget_bytes)
-    }
-
-    fn restore_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
+    fn load_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         let snapshot = self.snapshot.as_mut().expect("nothing is served");
         if is_deleted(value) {
             snapshot.remove(key);
         } else {
             snapshot.insert(key.to_vec(), value.to_vec());
         }
-        self.machine.restore_entry(key, value)
+        self.machine.load_entry(key, value)
     }
 
-    fn restore_end(&mut self) -> Result<(), RestoreError> {
+    fn end_load(&mut self) -> Result<(), RestoreError> {
         self.last = self.restored(None);
-        self.machine.restore_end()
-    }
-
-    fn state_bytes(&self) -> u64 {
-        self.machine.state_bytes()
+        self.machine.end_load()
     }
 }
 

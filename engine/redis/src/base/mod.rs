@@ -12,4 +12,5 @@ pub(crate) mod password;
 pub(crate) mod proto;
 pub mod settings;
 pub(crate) mod sha;
-pub mod slot;
+
+pub use net::slot;

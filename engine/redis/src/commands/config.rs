@@ -2,7 +2,7 @@
 
 use crate::base::args::{is, text};
 use crate::base::glob;
-use crate::base::password::Password;
+use crate::base::password::password_of;
 use crate::base::settings::Settings;
 use crate::plan::{Ask, CALLS, Plan, container, refuse, syntax_error};
 use crate::setup::{Edit, SetupChange};
@@ -194,7 +194,7 @@ fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, S
         }
         if *name == PASSWORD {
             let rule =
-                if value.is_empty() { "nopass".to_owned() } else { format!("#{}", Password::of(value)) };
+                if value.is_empty() { "nopass".to_owned() } else { format!("#{}", password_of(value)) };
             change = change.and(Edit::SetUser, ["default", "resetpass", &rule]);
         } else if let Some(tried) = Settings::default().set(name, &text(value)) {
             tried.map_err(|why| failed(&why))?;

@@ -12,7 +12,6 @@ pub(crate) mod docs;
 pub(crate) mod dump;
 pub(crate) mod everywhere;
 pub(crate) mod expiry;
-pub(crate) mod files;
 pub(crate) mod functions;
 mod geo;
 mod hashes;

@@ -13,15 +13,12 @@ pub use denial::{Denial, Reason};
 pub(crate) use selector::Selector;
 
 use crate::base::args::{is, text};
-use crate::base::password::Password;
+use crate::base::password::{Password, password_of};
 use crate::channels::Sort;
 use crate::table::Row;
 
 /// The user of a connection that has not logged in.
 pub const DEFAULT: &[u8] = b"default";
-
-/// Passwords of one user.
-pub const PASSWORDS_MAX: usize = 16;
 
 /// What is wrong with a rule, in Redis's words.
 type Problem = &'static str;
@@ -63,8 +60,8 @@ pub(crate) fn join_selectors(mut args: &[&[u8]]) -> Result<Vec<Vec<u8>>, String>
 /// A rule with the digest in the place of its password.
 pub(crate) fn without_password(rule: &[u8]) -> Vec<u8> {
     match rule {
-        [b'>', clear @ ..] => format!("#{}", Password::of(clear)).into(),
-        [b'<', clear @ ..] => format!("!{}", Password::of(clear)).into(),
+        [b'>', clear @ ..] => format!("#{}", password_of(clear)).into(),
+        [b'<', clear @ ..] => format!("!{}", password_of(clear)).into(),
         _ => rule.to_vec(),
     }
 }
@@ -150,7 +147,12 @@ impl User {
 
     /// Whether a password logs in. Digests are compared, so the time that it takes tells nothing.
     pub fn accepts(&self, clear: &[u8]) -> bool {
-        self.is_open() || self.is_on && self.passwords.contains(&Password::of(clear))
+        self.has_password(password_of(clear))
+    }
+
+    /// The same by the password's digest.
+    pub fn has_password(&self, password: Password) -> bool {
+        self.is_open() || self.is_on && self.passwords.contains(&password)
     }
 
     /// Whether this user can log in and change users.

@@ -13,9 +13,9 @@ use snapshot::Manifest;
 use super::source::{Group, Source};
 use crate::cli::stopped::{Of, Stopped};
 use crate::cli::{Exit, Failure};
+use crate::compat::{Progress, StateMachine};
 use crate::kv::{Command, Kv, SLOT_COUNT, SavedKey, SlotMap};
 use crate::node::snapshots_dir;
-use crate::state_machine::{Progress, StateMachine};
 
 /// Opens the directory of a node. Nothing in it is changed, and no node can start on it meanwhile.
 pub(super) fn open(dir: &Path) -> Result<Source, Failure> {

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use net::resp::reply;
 use raft::{EntryId, GroupId, NodeId};
-use redis::screen::Verdict;
 use redis::{
     Asked, ClientsAsk, ClusterView, Leader, Node, Place, Plan, Redirect, Request, Session, SlotMap,
     Statistics, SubscriberCounts, Way, client_line, plan, to_proto,
 };
 
+use crate::app::{Cost, Intake, Verdict};
+use crate::compat::{Applied, Decided, StateMachine};
 use crate::kv::Kv;
 use crate::level::Level;
-use crate::state_machine::{Applied, Decided, StateMachine};
 
 /// A view whose every answer a test may choose.
 pub(crate) struct FakeView {
@@ -190,8 +190,11 @@ fn carry_out(groups: &mut [Kv], now: Duration, group: GroupId, mut way: Way, mut
         reply.clear();
     }
     if way == Way::Write {
-        match kv.screen(&bytes, 0) {
+        match crate::app::App::prepare(kv, &bytes, Intake { cost: Cost::ByState(0), ..Intake::default() }) {
             Verdict::Append { entry, .. } => bytes = entry.unwrap_or(bytes),
+            Verdict::NeedsScreening | Verdict::NoOp | Verdict::Unknown | Verdict::NoRoom => {
+                unreachable!("not asked for")
+            }
             Verdict::Decide(command) => (way, bytes) = (Way::Run, command),
         }
     }

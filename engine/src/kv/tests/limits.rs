@@ -5,8 +5,8 @@ use redis::notice::Tuning;
 use redis::{Keyspace, Limits, Plan, Redirect, Way};
 
 use super::fixture::FakeCluster;
+use crate::compat::StateMachine;
 use crate::level::Level;
-use crate::state_machine::StateMachine;
 
 const MIB: usize = 1 << 20;
 const TOO_LONG: &str = "-ERR the result is longer than 32 MiB";
@@ -14,7 +14,7 @@ const TOO_LONG: &str = "-ERR the result is longer than 32 MiB";
 fn tune(cluster: &mut FakeCluster, level: u16, reply_bytes: usize, memory_bytes: usize) {
     let limits = Limits { reply_bytes, memory_bytes: memory_bytes as u64 };
     cluster.view.level = Level(level);
-    cluster.groups[0].tune(Tuning { level: Level(level), limits, ..Tuning::default() });
+    cluster.groups[0].retune(Tuning { level: Level(level), limits, ..Tuning::default() });
 }
 
 fn cluster(level: u16, reply_bytes: usize) -> FakeCluster {
@@ -277,7 +277,7 @@ fn run_heavy(cluster: &mut FakeCluster, lines: &str) -> String {
 /// What changes with every write.
 fn fingerprint(cluster: &FakeCluster) -> (u64, u64, u64, usize) {
     let kv = &cluster.groups[0];
-    (kv.dataset().bytes, kv.state_bytes(), kv.drawn(), kv.len())
+    (kv.counts.bytes(), kv.state_bytes(), kv.drawn(), kv.len())
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn a_request_that_needs_too_much_memory_is_refused_whole_and_else_answered() {
             tune(&mut tight, level, 32 * MIB, 3 * MIB);
             let (decided, appended) = (run_heavy(&mut tight, lines), run_heavy(&mut ample, lines));
             assert!(decided == appended && !decided.starts_with('-'), "{lines}: {}", start(&decided));
-            assert_eq!(tight.groups[0].dataset().bytes, ample.groups[0].dataset().bytes, "{lines}");
+            assert_eq!(tight.groups[0].counts.bytes(), ample.groups[0].counts.bytes(), "{lines}");
         }
     }
 }

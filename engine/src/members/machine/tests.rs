@@ -2,9 +2,8 @@ use net::forming::{MEMBERS_MAX, REMOVED_MAX, Record, Tombstone};
 use net::handshake::{Address, ClusterId};
 use raft::{EntryId, Index, NodeId, Term};
 
-use super::super::command::Verdict;
-use super::super::state::MemberState;
-use super::*;
+use crate::compat::{Applied, Progress, StateMachine};
+use crate::members::{Ask, Command, MemberState, Members, Verdict};
 
 fn address(port: u16) -> Address {
     Address::new("127.0.0.1", port).expect("an address")

@@ -9,14 +9,14 @@ use runtime::SocketId;
 use super::Clients;
 use super::connection::{Connection, Suspension};
 use super::errors::{PROTECTED, STOPPING, TOO_MANY_CLIENTS};
-use crate::access::Valid;
+use crate::app::Valid;
 use crate::resp::{ClusterView, Login, Session};
 use crate::shard::io::Action;
 
 impl Clients {
     /// Adds a new connection, given the client's address and this node's. A rejected connection gets an error
     /// and is closed.
-    pub(in crate::shard) fn accept(
+    pub(super) fn accept(
         &mut self,
         now: Time,
         socket: SocketId,
@@ -28,7 +28,7 @@ impl Clients {
         let shards = u64::from(self.directory.placement.shards);
         let id = self.accepted * shards + u64::from(self.shard);
         let mut session = Session::new(id, address, local_address, self.view.unix_time());
-        self.directory.client_ids(id).insert(id);
+        self.shared.client_ids(id).insert(id);
         session.begin(self.view.setup());
         let (login, clients_max) = (session.login, self.directory.clients_max());
         self.unauthenticated.prune(&self.connections, clients_max);
@@ -65,14 +65,9 @@ impl Clients {
         }
     }
 
-    /// The users and settings that are in force on this shard.
-    pub(in crate::shard) fn setup_in_force(&self) -> &Valid {
-        &self.view.valid
-    }
-
-    /// Puts the node's newest setup in force, and closes the connections that it does not allow.
-    pub(in crate::shard) fn adopt_setup(&mut self, actions: &mut Vec<Action>) {
-        self.view.valid = self.directory.access.valid();
+    /// Puts a setup in force, and closes the connections that it does not allow.
+    pub(super) fn put_in_force(&mut self, valid: &Valid, actions: &mut Vec<Action>) {
+        self.view.adopt(valid);
         for index in self.connections.indexes() {
             let Some(client) = self.connections.get_mut(index) else { continue };
             match client.suspended {

@@ -20,7 +20,7 @@ impl Clients {
         let Some(client) = self.connections.get_mut(index) else { return };
         let is_error = self.scratch.starts_with(b"-");
         if is_error {
-            self.directory.call_statistics(self.shard).count_error(&self.scratch);
+            self.shared.call_statistics(self.shard).count_error(&self.scratch);
         }
         let Some((row, is_admitted)) = client.session.planned else { return };
         let ending = match (is_admitted, is_error) {
@@ -32,7 +32,7 @@ impl Clients {
         if is_wanted {
             client.timings.begin(client.replies.next(), row, since, ending, words);
         } else {
-            self.directory.call_statistics(self.shard).count(row.full_name, 1, 0, ending);
+            self.shared.call_statistics(self.shard).count(row.full_name, 1, 0, ending);
         }
         if let Some(lines) = self.monitors.lines.as_mut().filter(|_| is_admitted && !row.has(Flag::Admin)) {
             monitor_line(self.view.unix_time(), &client.session, words, lines);
@@ -45,13 +45,13 @@ impl Clients {
 
     /// Counts the commands whose replies leave in this turn. The clock `now` is read only if a connection was
     /// touched.
-    pub(in crate::shard) fn record_answered(&mut self, now: impl FnOnce() -> Time) {
+    pub(super) fn record_answered(&mut self, now: impl FnOnce() -> Time) {
         if !self.connections.has_touched() {
             return;
         }
         let (now, settings) = (now(), &self.view.setup().settings);
         let (slow_us, spike_us) = Journal::thresholds_us(settings);
-        let mut statistics = self.directory.call_statistics(self.shard);
+        let mut statistics = self.shared.call_statistics(self.shard);
         let (mut slow_left, mut longest_us) = (SLOW_PER_TURN_MAX, 0);
         let is_alike =
             |a: &Timing, b: &Timing| std::ptr::eq(a.row, b.row) && (a.since, a.ending) == (b.since, b.ending);
@@ -66,7 +66,7 @@ impl Clients {
                         let own = words.split_off(..command.words_bytes).unwrap_or_default();
                         if took_us >= slow_us && slow_left > 0 && ending != Ending::Rejected {
                             slow_left -= 1;
-                            self.directory.journal().note_slow(
+                            self.shared.journal().note_slow(
                                 settings,
                                 self.view.unix_time(),
                                 took_us,
@@ -79,7 +79,7 @@ impl Clients {
             });
         });
         if longest_us >= spike_us {
-            self.directory.journal().note_spike(self.view.unix_time(), longest_us / 1000);
+            self.shared.journal().note_spike(self.view.unix_time(), longest_us / 1000);
         }
     }
 }

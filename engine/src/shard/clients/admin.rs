@@ -14,7 +14,7 @@ use crate::shard::request::ReplyTo;
 
 impl Clients {
     /// Applies `ask` to the connections of this shard that its filter selects. Returns the answer as RESP.
-    pub(in crate::shard) fn on_clients_ask(
+    pub(super) fn on_clients_ask(
         &mut self,
         ask: &ClientsAsk,
         asker: ReplyTo,

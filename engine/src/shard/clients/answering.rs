@@ -16,7 +16,8 @@ use crate::shard::request::{Kind, Outcome, ReplyTo};
 
 impl Clients {
     /// Turns the answer to a request into reply number `reply`, or into one part of it.
-    pub(in crate::shard) fn on_answer(
+    #[inline]
+    pub(super) fn on_answer(
         &mut self,
         socket: SocketId,
         reply: u64,

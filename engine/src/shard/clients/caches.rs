@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use redis::{ClientFilter, ClientsAsk, ClusterView};
 
 use super::connections::Connections;
-use crate::view::View;
+use crate::shard::clients::view::View;
 
 /// Above this many bytes of tracked keys, some are invalidated although they have not changed.
 const BYTES_MAX: usize = 64 << 20;

@@ -11,19 +11,21 @@ use runtime::SocketId;
 use super::connection::{Connection, INITIAL_WINDOW, LARGE_REQUEST_BYTES, Room, Suspension};
 use super::connections::request_kind;
 use super::input::{Arrival, ArrivedBytes};
+use super::requests::{RequestBody, Requests};
 use super::speculative::Class;
-use super::{Clients, FilesRequest, limits, setup};
-use crate::kv::Command;
+use super::{Clients, limits, setup};
 use crate::resp::{Asked, Login, Plan, Request, Way, plan};
+use crate::shard::front::{FilesRequest, StoreRequest};
 use crate::shard::io::ClientData;
-use crate::shard::request::{ReplyTo, RequestBody, RequestHead, Requests};
+use crate::shard::request::{ReplyTo, RequestHead};
+use redis::Command;
 
 /// The most words and commands that a turn makes room for before it parses.
 const EXPECTED_MAX: usize = 4096;
 
 /// The commands found in a turn's arrivals, before they are planned.
 #[derive(Default)]
-pub(in crate::shard) struct Parsed<'t> {
+pub(super) struct Parsed<'t> {
     words: Vec<&'t [u8]>,
     /// Words of inline commands that had to be unquoted.
     quoted: Vec<Vec<u8>>,
@@ -48,19 +50,19 @@ struct ParsedCommand {
 
 impl Parsed<'_> {
     /// The unquoted words as the planner takes them.
-    pub(in crate::shard) fn quoted(&self) -> Vec<&[u8]> {
+    pub(super) fn quoted(&self) -> Vec<&[u8]> {
         self.quoted.iter().map(Vec::as_slice).collect()
     }
 
     /// The consumed bytes of each arrival.
-    pub(in crate::shard) fn into_used(self) -> Vec<usize> {
+    pub(super) fn into_used(self) -> Vec<usize> {
         self.used
     }
 }
 
 impl Clients {
     /// Takes bytes from a client. They are copied only if other input of that client is waiting.
-    pub(in crate::shard) fn on_data(&mut self, socket: SocketId, data: ClientData) {
+    pub(super) fn on_data(&mut self, socket: SocketId, data: ClientData) {
         let Some(index) = self.connections.find(socket) else { return };
         self.connections.metrics().received_bytes_total.add(data.len() as u64);
         let client = &mut self.connections[index];
@@ -85,7 +87,7 @@ impl Clients {
     }
 
     /// Takes the input to parse in this turn: new bytes, and buffered input that has room again.
-    pub(in crate::shard) fn take_arrivals(&mut self) -> Vec<Arrival> {
+    pub(super) fn take_arrivals(&mut self) -> Vec<Arrival> {
         for index in std::mem::take(&mut self.unblocked) {
             let Some(client) = self.connections.get_mut(index) else { continue };
             client.is_scheduled = false;
@@ -113,7 +115,7 @@ impl Clients {
     }
 
     /// Parses the commands in `arrivals`, as far as each connection and the shard have room.
-    pub(in crate::shard) fn parse<'t>(&mut self, arrivals: &'t [Arrival]) -> Parsed<'t> {
+    pub(super) fn parse<'t>(&mut self, arrivals: &'t [Arrival]) -> Parsed<'t> {
         if arrivals.is_empty() {
             return Parsed::default();
         }
@@ -208,7 +210,7 @@ impl Clients {
     }
 
     /// Plans every parsed command. Each is answered here or adds requests to `requests`.
-    pub(in crate::shard) fn plan<'t>(
+    pub(super) fn plan<'t>(
         &mut self,
         now: Time,
         parsed: &'t Parsed<'_>,
@@ -357,7 +359,7 @@ impl Clients {
             }
             Plan::One(request) => {
                 let reply_to = reserve_answer(client, command.bytes, &request, is_speculative);
-                requests.push(head(&request, reply_to, deadline), RequestBody::Command(request.command));
+                requests.push((head(&request, reply_to, deadline), RequestBody::Command(request.command)));
             }
             Plan::Scatter(parts, gather) => {
                 let reply = client.reserve_reply(command.bytes);
@@ -366,7 +368,8 @@ impl Clients {
                     client.written.note_request(&request);
                     let part = u32::try_from(part).expect("a command has at most a million arguments");
                     let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
-                    requests.push(head(&request, reply_to, deadline), RequestBody::Command(request.command));
+                    requests
+                        .push((head(&request, reply_to, deadline), RequestBody::Command(request.command)));
                 }
             }
             Plan::Ask(Asked { group, way, bytes }, gather) => {
@@ -378,7 +381,7 @@ impl Clients {
                 let kind = request_kind(way);
                 let reply_to = ReplyTo::Client { socket: client.socket, reply, part: 0 };
                 let head = RequestHead { group, kind, reply_to, deadline, proxied: false };
-                requests.push(head, RequestBody::Owned(bytes));
+                requests.push((head, RequestBody::Owned(bytes)));
             }
             Plan::Clients(ask, gather) => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
@@ -389,17 +392,29 @@ impl Clients {
                 self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
             }
             Plan::ResetStatistics => {
-                self.directory.reset_statistics();
+                for (shard, facts) in (0..).zip(self.directory.shards.iter()) {
+                    *self.shared.call_statistics(shard) = Default::default();
+                    facts.metrics.reset_statistics();
+                }
                 client.replies.push(&self.scratch, &mut client.out);
             }
             Plan::TakeSnapshots => {
-                self.wants_snapshots = true;
+                if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
+                    self.store_requests.push_front(StoreRequest::CheckpointAll);
+                }
                 net::resp::reply::simple(&mut self.scratch, "OK");
                 client.replies.push(&self.scratch, &mut client.out);
             }
             Plan::Files(ask) => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
-                self.files_requests.push(FilesRequest { socket, reply, ask });
+                let reply_to = ReplyTo::Client { socket, reply, part: ReplyTo::WHOLE };
+                let request = FilesRequest {
+                    ask,
+                    client: (self.shard, socket),
+                    reply_to,
+                    encode: crate::admin::files::encode_answer,
+                };
+                self.store_requests.push_back(StoreRequest::Files(request));
             }
             Plan::Status(_) => {
                 let status = crate::status::node_status(&self.directory);
@@ -429,7 +444,7 @@ impl Clients {
     }
 
     /// Keeps the unparsed rest of each arrival for a later turn. `used` is [`Parsed::into_used`].
-    pub(in crate::shard) fn keep_unparsed(&mut self, arrivals: Vec<Arrival>, used: &[usize]) {
+    pub(super) fn keep_unparsed(&mut self, arrivals: Vec<Arrival>, used: &[usize]) {
         for (arrival, used) in arrivals.into_iter().zip(used) {
             let Some(index) = self.connections.find(arrival.socket) else { continue };
             let client = &mut self.connections[index];

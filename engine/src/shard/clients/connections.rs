@@ -8,17 +8,20 @@ use redis::LongReply;
 use runtime::SocketId;
 
 use super::connection::Connection;
+use super::requests::{RequestBody, Requests};
+use super::shared::Shared;
 use crate::directory::Directory;
 use crate::metrics::ShardMetrics;
 use crate::resp::{ClientsAsk, Way, to_proto};
 use crate::shard::answers::LONG_ANSWER_BYTES;
-use crate::shard::request::{Kind, ReplyTo, Request, RequestBody, RequestHead, Requests};
+use crate::shard::request::{Kind, ReplyTo, Request, RequestHead};
 use crate::shard::settings::ShardSettings;
 
 /// The connections of a shard. Each has an index, which is reused after it closes.
 pub(super) struct Connections {
     shard: u16,
     directory: Arc<Directory>,
+    shared: Arc<Shared>,
     /// When this turn began.
     pub(super) now: Time,
     /// How long a request may take.
@@ -37,10 +40,11 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    pub(super) fn new(settings: &ShardSettings) -> Connections {
+    pub(super) fn new(settings: &ShardSettings, shared: Arc<Shared>) -> Connections {
         Connections {
             shard: settings.shard,
             directory: Arc::clone(&settings.directory),
+            shared,
             now: Time(0),
             deadline_us: settings.deadline_us,
             is_stopping: false,
@@ -171,7 +175,7 @@ impl Connections {
     /// Moves the queued steps into this turn's requests.
     pub(super) fn take_steps(&mut self, requests: &mut Requests<'_>) {
         if !self.steps.is_empty() {
-            self.steps.drain(..).for_each(|step| requests.push(step.head, RequestBody::Owned(step.bytes)));
+            self.steps.drain(..).for_each(|step| requests.push((step.head, RequestBody::Owned(step.bytes))));
         }
     }
 
@@ -194,7 +198,7 @@ impl Connections {
     /// Counts an error that fills a reserved reply, and marks its command as failed.
     #[cold]
     pub(super) fn record_error(&mut self, index: usize, reply: u64, error: &[u8]) {
-        self.directory.call_statistics(self.shard).count_error(error);
+        self.shared.call_statistics(self.shard).count_error(error);
         if let Some(client) = self.get_mut(index) {
             client.timings.fail(reply);
         }
@@ -236,6 +240,6 @@ pub(super) fn request_kind(way: Way) -> Kind {
         Way::Write => Kind::Write,
         Way::Read => Kind::Read,
         Way::Control => Kind::Control,
-        Way::Run => Kind::Run,
+        Way::Run => Kind::Decide,
     }
 }

@@ -16,7 +16,7 @@ const SPENT_BYTES_MAX: usize = 4 << 10;
 const SPARE_BYTES_MAX: usize = 64 << 10;
 
 /// The bytes of one client that are parsed in this turn.
-pub(in crate::shard) struct Arrival {
+pub(super) struct Arrival {
     pub(super) socket: SocketId,
     pub(super) bytes: ArrivedBytes,
 }

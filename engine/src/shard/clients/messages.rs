@@ -8,11 +8,12 @@ use redis::notice::Notice;
 use runtime::SocketId;
 
 use super::Clients;
+use crate::directory::Directory;
 use crate::resp::{Broadcast, ClusterView, SubscriberCounts};
 
 impl Clients {
     /// Passes the notices of a replica of `group` to the blocked, tracking and subscribed clients.
-    pub(in crate::shard) fn on_notices(&mut self, group: GroupId, notices: &[Notice]) {
+    pub(super) fn on_notices(&mut self, group: GroupId, notices: &[Notice]) {
         let mut changed = BTreeSet::new();
         for notice in notices {
             match notice {
@@ -24,7 +25,7 @@ impl Clients {
                 Notice::Changed(key) => changed.extend([&key[..]]),
                 Notice::AllChanged => self.caches.invalidate_all(&mut self.connections, &self.view),
                 Notice::Scripts(scripts) if self.shard == 0 => {
-                    self.directory.script_texts().note_stored(group, scripts.clone());
+                    self.shared.script_texts().note_stored(group, scripts.clone());
                 }
                 Notice::Calls(_) | Notice::Scripts(_) => {}
                 Notice::Event { name, db, key } => {
@@ -38,7 +39,7 @@ impl Clients {
     }
 
     /// Carries out a broadcast on this shard and returns the shard's part of the answer.
-    pub(in crate::shard) fn on_broadcast(&mut self, broadcast: &Broadcast) -> SubscriberCounts {
+    pub(super) fn on_broadcast(&mut self, broadcast: &Broadcast) -> SubscriberCounts {
         match broadcast {
             Broadcast::Publish { sort, channel, message } => return self.publish(*sort, channel, message),
             Broadcast::Pause { ms, holds_reads } => {
@@ -47,10 +48,10 @@ impl Clients {
             Broadcast::FlushScripts { from }
                 if self.shard == 0 && *from != u64::from(self.directory.node.0) =>
             {
-                self.directory.script_texts().flush();
+                self.shared.script_texts().flush();
             }
             Broadcast::Denied(denied) if self.shard == 0 => {
-                self.directory.journal().note_denial(
+                self.shared.journal().note_denial(
                     &self.view.setup().settings,
                     self.view.unix_time(),
                     denied.clone(),
@@ -75,5 +76,19 @@ impl Clients {
             self.connections.push_message(index, &self.scratch);
         }
         SubscriberCounts::received(receivers.len() as u64)
+    }
+}
+
+/// Whether a replica's notice concerns the clients of another `shard` of this node.
+pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bool {
+    let metrics = directory.metrics(shard);
+    match notice {
+        Notice::Waiter(waiter, _) => {
+            (waiter.home.node, waiter.home.shard) == (directory.node.0.into(), shard)
+        }
+        Notice::Restored => metrics.blocking_commands.get() + metrics.tracking_clients.get() > 0,
+        Notice::Changed(_) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
+        Notice::Event { .. } | Notice::Scripts(_) => true,
+        Notice::Calls(_) => false,
     }
 }

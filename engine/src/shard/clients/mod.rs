@@ -1,7 +1,7 @@
 //! The clients of one shard: bytes in, requests out; answers in, replies out.
 //!
-//! `commands.rs` turns bytes into requests. `answering.rs` turns answers into replies, and
-//! [`Clients::flush`] sends them. Nothing here touches a socket of a client: the shard passes in the
+//! `front.rs` is what the shard calls. `commands.rs` turns bytes into requests. `answering.rs` turns answers into replies, and
+//! [`Clients::send_replies`] sends them. Nothing here touches a socket of a client: the shard passes in the
 //! inputs and carries out the [`Action`]s.
 
 mod accept;
@@ -9,13 +9,14 @@ mod activity;
 mod admin;
 mod answering;
 mod blocking;
+mod broadcasts;
 mod caches;
 mod commands;
 mod connection;
 mod connections;
 mod errors;
+mod front;
 mod input;
-#[cfg(feature = "simulation")]
 mod inspection;
 mod limits;
 mod messages;
@@ -23,25 +24,29 @@ mod migrating;
 mod monitors;
 mod pausing;
 mod replies;
+mod requests;
 mod setup;
+mod shared;
 mod speculative;
 mod stopping;
 #[cfg(test)]
 mod tests;
 mod timings;
 mod unauthenticated;
+mod view;
 mod wait;
 mod watches;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use net::resp::Limits;
 use raft::Time;
-use redis::notice::Notice;
 use redis::waiting::Home;
 use runtime::{Part, SocketId};
 
 use blocking::Blocking;
+use broadcasts::Broadcasts;
 use caches::Caches;
 use connection::{Suspension, Usage};
 use connections::Connections;
@@ -50,28 +55,25 @@ use limits::{InputLimits, ReplyLimits};
 use migrating::Migrations;
 use monitors::Monitors;
 use pausing::Pause;
+use shared::Shared;
 use unauthenticated::Unauthenticated;
+use view::View;
+
+pub(crate) use front::protocol;
 
 use crate::directory::Directory;
 use crate::metrics::Rates;
-use crate::resp::{Broadcast, Channels, ClientsAsk, FilesAsk};
-use crate::shard::io::{Action, Input};
+use crate::resp::{Broadcast, Channels, ClientsAsk};
+use crate::shard::front::StoreRequest;
+use crate::shard::io::Action;
 use crate::shard::request::{Outcome, ReplyTo};
 use crate::shard::settings::ShardSettings;
-use crate::view::View;
-
-/// A client's request for snapshot files, and where its answer goes.
-pub(super) struct FilesRequest {
-    pub(super) socket: SocketId,
-    /// The number of its reply, as in [`ReplyTo::Client`].
-    pub(super) reply: u64,
-    pub(super) ask: FilesAsk,
-}
 
 /// All clients of a shard.
-pub(super) struct Clients {
+struct Clients {
     shard: u16,
     directory: Arc<Directory>,
+    shared: Arc<Shared>,
     view: View,
     connections: Connections,
     /// Connections accepted since the start. Client ids are made from it.
@@ -82,11 +84,9 @@ pub(super) struct Clients {
     reply_limits: ReplyLimits,
     /// The total of all connections, as of their last flush.
     usage: Usage,
-    /// Inputs that wait for a turn that admits clients, in order. The shard's receive buffers bound them to a
-    /// few MiB; further bytes wait in the sockets.
-    deferred: Vec<Input>,
-    /// This turn's arrivals.
+    /// The input that has arrived, and the part of it that this turn parses.
     arrivals: Vec<Arrival>,
+    gathered: Vec<Arrival>,
     /// The numbers of words and of commands in the last arrivals.
     last_parsed: (usize, usize),
     /// Connections whose buffered input waits until the shard has room for requests.
@@ -103,29 +103,29 @@ pub(super) struct Clients {
     monitors: Monitors,
     pause: Pause,
     rates: Rates,
+    open_broadcasts: Broadcasts,
     // Outputs, until the shard takes them.
-    wants_snapshots: bool,
-    files_requests: Vec<FilesRequest>,
+    store_requests: VecDeque<StoreRequest>,
     broadcasts: Vec<(Broadcast, ReplyTo)>,
     clients_asks: Vec<(ClientsAsk, SocketId, u64)>,
 }
 
 impl Clients {
-    pub(super) fn new(settings: &ShardSettings) -> Clients {
+    fn new(settings: &ShardSettings, shared: Arc<Shared>) -> Clients {
         let input_limits = InputLimits::new(settings.memory_bytes, settings.directory.placement.shards);
         Clients {
             shard: settings.shard,
             directory: Arc::clone(&settings.directory),
-            view: View::new(settings, input_limits.connection_bytes as u64),
-            connections: Connections::new(settings),
+            view: View::new(settings, Arc::clone(&shared), input_limits.connection_bytes as u64),
+            connections: Connections::new(settings, Arc::clone(&shared)),
             accepted: 0,
             unauthenticated: Unauthenticated::default(),
             parser_limits: Limits::default(),
             input_limits,
             reply_limits: ReplyLimits::new(settings.memory_bytes, settings.directory.placement.shards),
             usage: Usage::default(),
-            deferred: Vec::new(),
             arrivals: Vec::new(),
+            gathered: Vec::new(),
             last_parsed: (0, 0),
             starved: Vec::new(),
             unblocked: Vec::new(),
@@ -141,8 +141,9 @@ impl Clients {
             monitors: Monitors::default(),
             pause: Pause::default(),
             rates: Rates::default(),
-            wants_snapshots: false,
-            files_requests: Vec::new(),
+            open_broadcasts: Broadcasts::default(),
+            store_requests: VecDeque::new(),
+            shared,
             broadcasts: Vec::new(),
             clients_asks: Vec::new(),
         }
@@ -158,26 +159,6 @@ impl Clients {
         {
             gauge.set(count as u64);
         }
-    }
-
-    /// Sets the time at which this turn began.
-    pub(super) fn set_time(&mut self, now: Time) {
-        self.connections.now = now;
-    }
-
-    /// Whether `socket` belongs to a client.
-    pub(super) fn has_socket(&self, socket: SocketId) -> bool {
-        self.connections.find(socket).is_some()
-    }
-
-    /// Keeps a client's input until a turn admits clients.
-    pub(super) fn defer(&mut self, input: Input) {
-        self.deferred.push(input);
-    }
-
-    /// Takes the deferred inputs, oldest first.
-    pub(super) fn take_deferred(&mut self) -> Vec<Input> {
-        std::mem::take(&mut self.deferred)
     }
 
     /// Handles the answer to a step of a suspended client's command.
@@ -205,7 +186,7 @@ impl Clients {
 
     /// Ends the turn for every touched connection: sends its replies, pauses or resumes reading, and closes
     /// it if it is done.
-    pub(super) fn flush(&mut self, now: Time, actions: &mut Vec<Action>) {
+    pub(super) fn send_replies(&mut self, now: Time, actions: &mut Vec<Action>) {
         let touched = self.connections.take_touched();
         for index in touched.iter().copied() {
             let Some(mut client) = self.connections.get_mut(index) else { continue };
@@ -292,7 +273,7 @@ impl Clients {
             self.blocking.abandon(&mut self.connections, number, b"");
         }
         self.caches.untrack(&self.connections, client.session.id);
-        self.directory.client_ids(client.session.id).remove(&client.session.id);
+        self.shared.client_ids(client.session.id).remove(&client.session.id);
         self.monitors.set(&self.connections, index, false);
         actions.push(Action::Close { socket: client.socket });
         self.usage.replace(client.counted, Usage::default());
@@ -303,7 +284,7 @@ impl Clients {
 
     /// Does the work that time makes due: blocking commands, migrations, the end of a pause, and the timeouts
     /// of connections.
-    pub(super) fn tick(&mut self, now: Time, actions: &mut Vec<Action>) {
+    pub(super) fn expire(&mut self, now: Time, actions: &mut Vec<Action>) {
         self.unauthenticated.settle(&mut self.connections, &self.directory.access);
         self.blocking.advance_all(&mut self.connections);
         self.migrations.advance_finished(&mut self.connections);
@@ -321,48 +302,5 @@ impl Clients {
                 self.connections.touch(index);
             }
         }
-    }
-
-    /// Whether the next turn has work for the clients already.
-    pub(super) fn has_more(&self) -> bool {
-        !self.unblocked.is_empty() || !self.broadcasts.is_empty() || self.connections.has_output()
-    }
-
-    /// Whether a client has asked for snapshots of all groups of this node since the last call.
-    pub(super) fn take_snapshot_request(&mut self) -> bool {
-        std::mem::take(&mut self.wants_snapshots)
-    }
-
-    pub(super) fn take_files_requests(&mut self) -> Vec<FilesRequest> {
-        std::mem::take(&mut self.files_requests)
-    }
-
-    /// Takes the commands about the connections of all shards, each with its client and its reply number.
-    pub(super) fn take_clients_asks(&mut self) -> Vec<(ClientsAsk, SocketId, u64)> {
-        std::mem::take(&mut self.clients_asks)
-    }
-
-    /// Takes the invalidations and MONITOR lines for the connections of all shards. They get no answer.
-    pub(super) fn take_forwarded(&mut self) -> Vec<ClientsAsk> {
-        self.connections.take_forwarded()
-    }
-
-    /// Takes the broadcasts for all shards of all nodes, each with the target of its answer.
-    pub(super) fn take_broadcasts(&mut self) -> Vec<(Broadcast, ReplyTo)> {
-        std::mem::take(&mut self.broadcasts)
-    }
-}
-
-/// Whether a replica's notice concerns the clients of another `shard` of this node.
-pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bool {
-    let metrics = directory.metrics(shard);
-    match notice {
-        Notice::Waiter(waiter, _) => {
-            (waiter.home.node, waiter.home.shard) == (directory.node.0.into(), shard)
-        }
-        Notice::Restored => metrics.blocking_commands.get() + metrics.tracking_clients.get() > 0,
-        Notice::Changed(_) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
-        Notice::Event { .. } | Notice::Scripts(_) => true,
-        Notice::Calls(_) => false,
     }
 }

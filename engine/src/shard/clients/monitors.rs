@@ -30,7 +30,7 @@ impl Monitors {
 
     /// Starts collecting this turn's lines, if any shard has a monitor.
     pub(super) fn begin_lines(&mut self, directory: &Directory) {
-        self.lines = directory.shards().iter().any(|shard| shard.metrics.monitors.get() > 0).then(Vec::new);
+        self.lines = directory.shards.iter().any(|shard| shard.metrics.monitors.get() > 0).then(Vec::new);
     }
 
     /// Forwards this turn's lines to all shards.

@@ -4,7 +4,7 @@ use raft::Time;
 
 use super::connections::Connections;
 use crate::resp::Session;
-use crate::view::View;
+use crate::shard::clients::view::View;
 
 /// The pause of a shard, if one is in force.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use redis::{Broadcast, SetupChange};
 
 use super::connection::Suspension;
 use super::connections::Connections;
-use crate::members::Command;
+use crate::members::{self, Command};
 use crate::shard::request::{Kind, Outcome, ReplyTo};
 
 /// Suspends the client and sends its change to group 0.
@@ -19,7 +19,12 @@ pub(super) fn begin_change(
     let Some(client) = connections.get_mut(index) else { return };
     client.suspend(Suspension::ChangingSetup, command_end);
     let reply_to = client.suspended_reply_to();
-    connections.ask_group(GroupId(0), Kind::Write, reply_to, Command::Setup(change).encode());
+    connections.ask_group(
+        GroupId(0),
+        Kind::Write,
+        reply_to,
+        Command::Setup(members::SetupChange(change.0)).encode(),
+    );
 }
 
 /// Handles the answer of group 0. Returns the broadcast that waits for the new version on all shards, or

@@ -11,7 +11,7 @@ use raft::GroupId;
 use redis::table::Flag;
 
 use super::replies::ReplyQueue;
-use crate::kv::Command;
+use redis::Command;
 
 /// What is known of a command's reply before it is planned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

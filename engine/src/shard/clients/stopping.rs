@@ -9,19 +9,14 @@ use crate::shard::io::Action;
 impl Clients {
     /// Refuses new connections and new commands for groups from now on. Ends a pause and the blocking
     /// commands that are parked.
-    pub(in crate::shard) fn begin_stop(&mut self) {
+    pub(super) fn begin_stop(&mut self) {
         self.connections.is_stopping = true;
         self.pause.end_if_due(&mut self.connections);
         self.blocking.advance_all(&mut self.connections);
     }
 
-    /// Whether a client has a reply that is not sent yet, or a command that can be parsed.
-    pub(in crate::shard) fn owes_answers(&self) -> bool {
-        self.connections.iter().any(|client| !client.has_sent_all() || client.can_parse())
-    }
-
     /// Fills every open reply with the error "outcome unknown".
-    pub(in crate::shard) fn fail_unanswered(&mut self) {
+    pub(super) fn fail_unanswered(&mut self) {
         for index in self.connections.indexes() {
             let Some(client) = self.connections.get_mut(index) else { continue };
             if !client.replies.is_empty() {
@@ -33,18 +28,10 @@ impl Clients {
     }
 
     /// Shuts down the sending side of every connection.
-    pub(in crate::shard) fn finish_all(&mut self, now: Time, actions: &mut Vec<Action>) {
+    pub(super) fn finish_all(&mut self, now: Time, actions: &mut Vec<Action>) {
         for client in self.connections.iter_mut() {
             client.end_with(&[]);
             client.finish(now, actions);
         }
-    }
-
-    pub(in crate::shard) fn has_connections(&self) -> bool {
-        self.connections.count() > 0
-    }
-
-    pub(in crate::shard) fn close_all(&mut self, actions: &mut Vec<Action>) {
-        self.connections.indexes().for_each(|index| self.close(index, actions));
     }
 }

@@ -1,5 +1,6 @@
 //! [`Clients`] without a shard: the tests play the sockets and the groups.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{GroupId, Time};
@@ -11,10 +12,12 @@ use super::Clients;
 use super::connection::INITIAL_WINDOW;
 use super::errors::{STOPPING, UNKNOWN};
 use super::replies::SLICE_BYTES;
+use super::shared::Shared;
 use crate::resp::Broadcast;
 use crate::shard::fixtures::settings;
+use crate::shard::front::Front;
 use crate::shard::io::{Action, ClientData, Input};
-use crate::shard::request::{Kind, Outcome, ReplyTo, RequestHead, Requests};
+use crate::shard::request::{Kind, Outcome, ReplyTo, RequestHead};
 
 /// A group's answer to a blocking command that has to wait, with ticket 1.
 const WAITS: &[u8] = b"@\x01";
@@ -50,7 +53,7 @@ impl Fixture {
         let settings = settings(dir.path(), 1, 256 << 20);
         settings.directory.raise_level(settings.supports);
         let mut fixture = Fixture {
-            clients: Clients::new(&settings),
+            clients: Clients::new(&settings, Arc::new(Shared::new(1))),
             socket: SocketId::simulated(1, 1),
             waiter: Waiter { home: Home { node: 1, shard: 0, start: settings.seed }, number: 1 },
             now: Time(1_000_000),
@@ -75,16 +78,10 @@ impl Fixture {
 
     /// The first half of a turn: from the input to requests.
     fn plan(&mut self) -> Vec<RequestHead> {
-        self.clients.set_time(self.now);
-        let arrivals = self.clients.take_arrivals();
-        let parsed = self.clients.parse(&arrivals);
-        let quoted = parsed.quoted();
-        let mut requests = Requests::default();
-        self.clients.plan(self.now, &parsed, &quoted, &mut requests);
-        let heads = requests.as_slice().iter().map(|(head, _)| *head).collect();
-        drop(requests);
-        let used = parsed.into_used();
-        self.clients.keep_unparsed(arrivals, &used);
+        self.clients.begin_turn(self.now);
+        self.clients.gather_input();
+        let mut heads = Vec::new();
+        self.clients.offer_requests(&mut |requests| heads.extend(requests.iter().map(|(head, _)| **head)));
         heads
     }
 
@@ -96,7 +93,7 @@ impl Fixture {
     /// The end of a turn. Its sends stay in flight until [`Fixture::complete_send`].
     fn flush(&mut self) -> Vec<Did> {
         self.clients.record_answered(|| self.now);
-        self.clients.flush(self.now, &mut self.actions);
+        self.clients.send_replies(self.now, &mut self.actions);
         let did = |action| match action {
             Action::Receive { .. } => Did::Receive,
             Action::Pause { .. } => Did::Pause,

@@ -5,9 +5,10 @@ use std::time::Duration;
 use raft::{GroupId, Time};
 
 use super::Clients;
+use super::requests::{RequestBody, Requests};
 use crate::resp::Gather;
 use crate::shard::control::{replicas_in_answer, replicas_request};
-use crate::shard::request::{Kind, ReplyTo, RequestBody, RequestHead, Requests};
+use crate::shard::request::{Kind, ReplyTo, RequestHead};
 
 impl Clients {
     /// Asks the leader of each group that the client has written to how many other nodes have its log. A
@@ -21,10 +22,10 @@ impl Clients {
     ) {
         let client = &mut self.connections[index];
         let groups: Vec<GroupId> = client.written.groups(self.directory.placement.groups).collect();
-        let nodes = self.directory.nodes();
+        let nodes = self.directory.nodes.all();
         if groups.is_empty() {
             let others = nodes.iter().filter(|facts| facts.node != self.directory.node);
-            let reachable = others.filter(|facts| self.directory.is_reachable(facts.node)).count();
+            let reachable = others.filter(|facts| self.directory.nodes.is_reachable(facts.node)).count();
             net::resp::reply::integer(&mut self.scratch, i64::try_from(reachable).unwrap_or(i64::MAX));
             return client.replies.push(&self.scratch, &mut client.out);
         }
@@ -36,7 +37,7 @@ impl Clients {
             let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
             let (deadline, bytes) = replicas_request(deadline, replicas, timeout);
             let head = RequestHead { group, kind: Kind::Control, reply_to, deadline, proxied: false };
-            requests.push(head, RequestBody::Owned(bytes));
+            requests.push((head, RequestBody::Owned(bytes)));
         }
     }
 }

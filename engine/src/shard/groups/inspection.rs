@@ -1,7 +1,8 @@
 //! The queues of the groups, for the simulator's checks.
 
-use super::routing::{HELD_BYTES_MAX, HELD_REQUESTS_MAX};
-use super::{Groups, Replica};
+use super::Groups;
+use super::replica::Replica;
+use super::replica::routing::{HELD_BYTES_MAX, HELD_REQUESTS_MAX};
 use crate::shard::inspection::{Bound, Leftovers};
 
 impl Groups {

@@ -1,46 +1,27 @@
-//! The groups of a shard: their replicas, and the requests that wait for them.
+//! The groups of a shard. [`Groups`] is the table of its replicas, and steps their Raft cores. Three workers borrow it:
 //!
-//! Inputs: requests (`dispatch.rs`), Raft messages, durable batches, time.
-//! Outputs: entries for the log, messages for peers, answers (`applying.rs`), and [`Output`]s for the rest.
+//! | worker | does |
+//! |---|---|
+//! | [`Intake`] | takes requests to their leader, and there into the log |
+//! | [`Applier`] | applies committed entries, and answers writes and reads |
+//! | [`Placer`] | moves leaderships to the nodes that should have them |
 //!
 //! A replica is named by its number on this shard. A turn visits only the *dirty* replicas, those with input,
-//! so groups at rest cost nothing.
+//! so groups at rest cost nothing. What other parts must do for a replica is an [`Output`].
 
-mod applying;
+mod applier;
 mod backlog;
-mod busy;
-mod control;
-mod dataset;
-mod deciding;
-mod decisions;
-mod deferred_reads;
-mod demand;
-mod dispatch;
-mod group_clock;
-mod growth;
 mod healing;
 #[cfg(feature = "simulation")]
 mod inspection;
-mod leases;
-mod machine;
-mod placing;
-mod preferences;
-mod reading;
-mod reads;
+mod intake;
+mod placer;
 mod replica;
-mod room;
-mod routing;
-mod screening;
-mod skipping;
-mod skips;
 pub(crate) mod starting;
-mod stopped;
-mod task;
 #[cfg(test)]
 mod tests;
-mod time;
 mod timers;
-mod waiters;
+mod transferring;
 
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut, Range};
@@ -48,7 +29,6 @@ use std::rc::Rc;
 
 use raft::{Event, GroupId, Message, NodeId, Time};
 use raftlog::{BatchSeq, Log, RecoveredGroup};
-use redis::notice::Notice;
 use runtime::{Buffer, Disk};
 
 use super::log::ShardLog;
@@ -56,24 +36,24 @@ use super::peers::{Configs, Peers};
 use super::request::Outcome;
 use super::settings::ShardSettings;
 use super::turn::Turn;
+use crate::app::Events;
 use crate::members::Members;
 use crate::placement::Placement;
-use crate::state_machine::Factory;
+pub(crate) use applier::Applier;
 use backlog::Backlog;
-use demand::Demand;
-pub(crate) use machine::{FlushEnd, Machine};
-use preferences::Preferences;
+pub(crate) use intake::Intake;
+pub(crate) use placer::Placer;
+use placer::demand::Demand;
+use placer::preferences::Preferences;
 pub(crate) use replica::Replica;
-use routing::{Buckets, Route};
+pub(crate) use replica::machine::{FlushEnd, Machine, Machines};
+use replica::routing::{Buckets, Route};
 use timers::Timers;
 
-/// A replica's request to the store, or its output for the clients.
+/// A replica's request to the store, or its output for the front.
 pub(super) enum Output {
     /// The log does not reach back to a follower.
-    NeedsSnapshot {
-        replica: usize,
-        to: NodeId,
-    },
+    NeedsSnapshot { replica: usize, to: NodeId },
     /// The replica waits for blocks that are not resident.
     NeedsBlocks(usize),
     /// Its state machine has maintenance to do.
@@ -82,7 +62,8 @@ pub(super) enum Output {
     NeedsCheckpoint(usize),
     /// A script or transaction has published a message.
     Published(Vec<u8>),
-    Notices(GroupId, Vec<Notice>),
+    /// What a group's application tells the clients.
+    Events(GroupId, Events),
 }
 
 /// A Raft message, with the entries of its append and the configurations among them.
@@ -99,7 +80,7 @@ pub(super) struct Incoming<'a> {
 pub(crate) struct Groups {
     placement: Placement,
     shard: u16,
-    factory: Factory,
+    machines: Machines,
     raft_settings: Rc<raft::Settings>,
     /// The recovered groups, until the cluster has formed and the replicas start.
     recovered: Option<Vec<(RecoveredGroup, Machine)>>,
@@ -145,13 +126,13 @@ pub(crate) struct Groups {
 impl Groups {
     pub(super) fn new(
         settings: &ShardSettings,
-        factory: Factory,
+        machines: Machines,
         recovered: Vec<(RecoveredGroup, Machine)>,
     ) -> Groups {
         Groups {
             placement: settings.directory.placement,
             shard: settings.shard,
-            factory,
+            machines,
             raft_settings: Rc::new(settings.raft()),
             recovered: Some(recovered),
             unstarted: Route::default(),
@@ -213,7 +194,7 @@ impl Groups {
 
     /// An empty state machine for `group`.
     pub(super) fn new_machine(&self, group: GroupId) -> Machine {
-        Machine::new(group, &*self.factory)
+        self.machines.make(group)
     }
 
     /// Has this turn, or else the next, visit a replica.
@@ -260,17 +241,17 @@ impl Groups {
         if is_sender_lost && replica.raft.is_quiesced() {
             replica.raft.peer_lost(now, from);
         }
-        self.take_events(log, number);
+        self.follow_core(log, number);
     }
 
     /// Acts on a core's events. It comes before any other append, so that a new leader's empty entry stands first.
-    pub(super) fn take_events<D: Disk>(&mut self, log: &mut Log<D>, number: usize) {
+    pub(super) fn follow_core<D: Disk>(&mut self, log: &mut Log<D>, number: usize) {
         while let Some(event) = self.replicas[number].raft.take_event() {
-            self.take_event(log, number, event);
+            self.follow_event(log, number, event);
         }
     }
 
-    fn take_event<D: Disk>(&mut self, log: &mut Log<D>, number: usize, event: Event) {
+    fn follow_event<D: Disk>(&mut self, log: &mut Log<D>, number: usize, event: Event) {
         let replica = &mut self.replicas[number];
         match event {
             Event::BecameLeader { term, noop } => {
@@ -318,7 +299,7 @@ impl Groups {
         {
             self.writing.pop_front();
             if self.replicas[number].persisted(log.durable()) {
-                self.take_events(log, number);
+                self.follow_core(log, number);
                 self.mark_dirty(number);
             }
         }
@@ -357,7 +338,7 @@ impl Groups {
             let raft = &mut self.replicas[number].raft;
             if raft.deadline() <= now {
                 raft.tick(now);
-                self.take_events(log, number);
+                self.follow_core(log, number);
                 self.mark_dirty(number);
             } else {
                 self.timers.schedule(number, raft.deadline());
@@ -401,6 +382,55 @@ impl Groups {
         self.unstarted.has_held() || self.iter().any(owes)
     }
 
+    /// Lists a replica whose task has just paused.
+    #[inline]
+    pub(super) fn note_busy(&mut self, number: usize) {
+        if self.replicas[number].is_busy() && !self.busy.contains(&number) {
+            runtime::mark!("task.paused");
+            self.busy.push_back(number);
+        }
+    }
+
+    pub(super) fn is_any_busy(&self) -> bool {
+        !self.busy.is_empty()
+    }
+
+    /// Ends the scripts that run on this shard, and counts them.
+    pub(super) fn kill_scripts(&mut self) -> u64 {
+        let Groups { busy, replicas, .. } = self;
+        let kill = |number: &usize| replicas[*number].task.as_mut().is_some_and(|task| task.kill_script());
+        busy.iter().map(kill).map(u64::from).sum()
+    }
+
+    /// The members have changed, and with them the preferred leaders.
+    pub(super) fn review_leaders(&mut self) {
+        self.preferences.are_outdated = true;
+    }
+
+    /// Whether the shard has so much of its log to apply since its start that others should lead.
+    pub(super) fn has_large_backlog(&self) -> bool {
+        self.backlog.is_large()
+    }
+
+    /// Finds the groups that full disks hold up.
+    pub(super) fn review_room(&mut self, turn: &Turn, peers: &Peers, is_disk_full: bool) {
+        let is_any_full = is_disk_full || peers.is_any_disk_full();
+        for replica in &mut self.replicas {
+            let room = is_any_full.then(|| replica::room::room_of(replica, turn.node(), peers, is_disk_full));
+            replica.room = room.unwrap_or_default();
+        }
+    }
+
+    /// Tells the replicas which entries a new version of the members skips.
+    pub(super) fn adopt_skips(&mut self, turn: &Turn, members: &Members) {
+        let all = members.skipped();
+        for number in self.numbers() {
+            if self.replicas[number].adopt_skips(turn, members, &all) {
+                self.mark_dirty(number);
+            }
+        }
+    }
+
     /// Tells the core of each group that `link` carries, and marks its replica dirty.
     pub(super) fn for_link(&mut self, peers: &Peers, link: usize, tell: impl Fn(&mut raft::Raft)) {
         for number in self.numbers() {
@@ -409,11 +439,6 @@ impl Groups {
                 self.mark_dirty(number);
             }
         }
-    }
-
-    /// Marks the replicas dirty whose groups `link` carries.
-    pub(super) fn mark_link_dirty(&mut self, peers: &Peers, link: usize) {
-        self.for_link(peers, link, |_| {});
     }
 
     /// The replicas, for the frames that they owe.

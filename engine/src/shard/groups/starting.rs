@@ -7,9 +7,11 @@ use raft::{Config, EntryId, NodeId, Raft, Restored, Standing, Term};
 use raftlog::RecoveredGroup;
 use snapshot::Manifest;
 
+use super::Groups;
 use super::backlog::Backlog;
-use super::skips::Skips;
-use super::{Groups, Machine, Replica};
+use super::replica::Replica;
+use super::replica::machine::Machine;
+use super::replica::skips::Skips;
 use crate::fatal::Fatal;
 use crate::members::Members;
 use crate::placement::preferred_leader;
@@ -39,7 +41,7 @@ impl Groups {
             if let Machine::Members(members) = &mut machine
                 && members.is_unfounded()
             {
-                **members = Members::founded(&cluster.record);
+                members.nodes = Members::founded(&cluster.record).nodes;
             }
             let restored = restored(known, &founders, founded);
             let config = match self.replicas.last().map(|replica| &replica.config) {

@@ -8,7 +8,7 @@ use super::reports::REPEAT_AFTER;
 use crate::fatal::Fatal;
 use crate::level::{Level, UNSET};
 use crate::members::{Command, Members, Release};
-use crate::shard::groups::Groups;
+use crate::shard::groups::{Groups, Intake};
 use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
@@ -99,7 +99,7 @@ impl Levels {
         let is_sent =
             |(sent, at): &(Command, Time)| *sent == command && turn.now.saturating_sub(*at) < REPEAT_AFTER;
         if !self.sent.as_ref().is_some_and(is_sent) {
-            groups.propose_to_members(turn, log, peers, &command);
+            Intake { turn, log, peers, groups }.propose_to_members(&command);
             self.sent = Some((command, turn.now));
         }
         true

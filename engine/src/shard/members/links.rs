@@ -60,14 +60,14 @@ impl MemberList {
             known.keep_only(|node| self.addresses.iter().any(|(other, _)| *other == node));
         }
         for member in roster.members.iter().filter(|member| member.node != me) {
-            turn.directory.learn_member(facts(member));
+            turn.directory.nodes.learn_member(facts(member));
             connect(turn, peers, member);
         }
         if turn.shard == 0 {
             self.awaited.iter().for_each(|node| peers.await_node(turn.now, *node));
         }
         peers.retire(turn.now, |node| self.awaited.contains(&node));
-        turn.directory.keep_only(|node| node == me || roster.member(node).is_some());
+        turn.directory.nodes.keep_only(|node| node == me || roster.member(node).is_some());
         groups.review_leaders();
     }
 }

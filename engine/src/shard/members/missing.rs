@@ -5,7 +5,7 @@ use std::time::Duration;
 use net::forming::Former;
 use raft::{NodeId, Time};
 
-use crate::missing::Missing;
+use crate::directory::missing::Missing;
 use crate::shard::turn::Turn;
 
 /// The time between two reviews.
@@ -79,7 +79,7 @@ impl MissingLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::missing::MissingNode;
+    use crate::directory::missing::MissingNode;
 
     #[test]
     fn warnings_begin_within_seconds_and_back_off_and_the_end_is_logged_once() {

@@ -31,7 +31,7 @@ use net::forming::{Cluster, Forming};
 use raft::{NodeId, Time};
 use runtime::Disk;
 
-use super::groups::Groups;
+use super::groups::{Groups, Intake};
 use super::log::ShardLog;
 use super::message::ShardMessage;
 use super::peers::Peers;
@@ -158,13 +158,13 @@ impl Membership {
             return;
         }
         peers.set_cluster(cluster.record.cluster_id);
-        turn.directory.set_cluster(cluster.record.cluster_id.0);
+        turn.directory.nodes.set_cluster(cluster.record.cluster_id.0);
         MemberList::of_cluster(cluster).adopt(turn, peers, groups, &mut self.bootstrap);
         let me = (turn.node(), turn.settings.incarnation);
         let founded = cluster.record.members.iter().any(|founder| (founder.node, founder.incarnation) == me);
         self.level_wait = LevelWait::formed(turn.now, founded);
         groups.start(turn, cluster, founded);
-        groups.offer_unstarted(turn, log, peers);
+        Intake { turn, log, peers, groups }.offer_unstarted();
     }
 
     /// Notes that a node which has not formed yet is connected. `incarnation` identifies its disk.
@@ -281,7 +281,7 @@ impl Membership {
                 }
             }
             for command in self.reports.stops(turn, &members) {
-                groups.propose_to_members(turn, log, peers, &command);
+                Intake { turn, log, peers, groups }.propose_to_members(&command);
             }
         }
         self.bootstrap.resolve_names(turn);
@@ -306,17 +306,17 @@ impl Membership {
             return is_unsettled;
         }
         if let Some(command) = self.reports.password(turn) {
-            groups.propose_to_members(turn, log, peers, &command);
+            Intake { turn, log, peers, groups }.propose_to_members(&command);
         }
         reconfiguring::transfer_if_leaving(turn, peers, groups, members);
         for command in self.reports.progress(turn, groups, members, self.bootstrap.former.as_ref()) {
-            groups.propose_to_members(turn, log, peers, &command);
+            Intake { turn, log, peers, groups }.propose_to_members(&command);
         }
         is_unsettled |= self.levels.follow(turn, log, peers, groups, members);
         if let Some(command) = reports::address(turn, members) {
             is_unsettled = true;
             if self.reports.may_repeat_address(turn.now) {
-                groups.propose_to_members(turn, log, peers, &command);
+                Intake { turn, log, peers, groups }.propose_to_members(&command);
             }
         }
         is_unsettled

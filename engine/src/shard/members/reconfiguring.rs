@@ -7,7 +7,8 @@ use runtime::Disk;
 use crate::members::{
     Follower, MemberState, Members, Node, Situation, is_as_wanted, is_done_with, reconcile,
 };
-use crate::shard::groups::{Groups, Replica};
+use crate::shard::groups::Groups;
+use crate::shard::groups::Replica;
 use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
@@ -67,7 +68,7 @@ pub(super) fn reconfigure<D: Disk>(
                 tracing::debug!(group = %replica.group, %not_now, "changes its members later")
             }
         }
-        groups.take_events(log, number);
+        groups.follow_core(log, number);
         groups.mark_dirty(number);
     }
     true
@@ -92,7 +93,7 @@ fn replaced_disks(replica: &mut Replica, members: &Members) -> Vec<NodeId> {
 /// Whether all groups but 0 have committed the joining or leaving of `node`.
 pub(super) fn are_other_groups_done(turn: &Turn, node: &Node) -> bool {
     let mut groups = (1..=turn.directory.placement.groups).map(GroupId);
-    groups.all(|group| turn.directory.has_settled(group, |config| is_done_with(config, node)))
+    groups.all(|group| turn.directory.groups.has_settled(group, |config| is_done_with(config, node)))
 }
 
 /// Has a node that leaves give up the leadership of group 0. It could not see that all groups are done.

@@ -60,7 +60,7 @@ impl Reports {
 
         let is_done = |node: &&Node| {
             node.is_identified()
-                && turn.directory.has_settled(GroupId(0), |config| is_done_with(config, node))
+                && turn.directory.groups.has_settled(GroupId(0), |config| is_done_with(config, node))
                 && are_other_groups_done(turn, node)
         };
         let changing =
@@ -91,7 +91,7 @@ impl Reports {
             return Vec::new();
         }
         let (node, incarnation) = (turn.node(), turn.settings.incarnation);
-        let mut stops = turn.directory.told_stops();
+        let mut stops = turn.directory.stops.all();
         stops.retain(|stop: &Stop| members.stop_of(node, stop.at.group) != Some(*stop));
         if stops.is_empty() || !take_due(&mut self.stops, turn.now, REPEAT_AFTER / 2) {
             return Vec::new();

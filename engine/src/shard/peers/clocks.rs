@@ -23,7 +23,7 @@ const STEP_MS: u64 = 1000;
 
 /// The wall time that a quorum's clocks have reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::shard) struct WallTime {
+pub(crate) struct WallTime {
     /// In milliseconds since 1970.
     pub(in crate::shard) ms: u64,
     /// How much later it may be by the clocks that have not answered.

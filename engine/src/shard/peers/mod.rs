@@ -3,7 +3,6 @@
 //! Inputs: socket events, requests to pass on, answers to send back, the replicas' outgoing messages.
 //! Outputs: socket actions, [`LinkEvent`]s, received frames, the time that a quorum agrees on.
 
-mod broadcasts;
 mod clocks;
 mod frames;
 mod heartbeats;
@@ -33,8 +32,6 @@ use super::settings::{ELECTION_TIMEOUT_MIN, ShardSettings};
 use crate::directory::Directory;
 use crate::level::{LONG_REPLIES, Level};
 use crate::wire::Beat;
-use broadcasts::Broadcasts;
-pub(super) use broadcasts::Reach;
 use clocks::Clocks;
 pub(super) use clocks::{WallClock, WallTime};
 pub(crate) use frames::open_frame;
@@ -61,7 +58,7 @@ pub(super) enum LinkEvent {
 }
 
 /// All links of one shard.
-pub(super) struct Peers {
+pub(crate) struct Peers {
     directory: Arc<Directory>,
     shard: u16,
     local: Local,
@@ -72,7 +69,6 @@ pub(super) struct Peers {
     builder: FrameBuilder,
     heartbeats: Heartbeats,
     clocks: Clocks,
-    broadcasts: Broadcasts,
     /// This shard's newest heartbeat.
     heartbeat: Beat,
     /// No request is overdue before this time, because a leader on another node does long work.
@@ -87,7 +83,7 @@ pub(super) struct Peers {
 
 impl Peers {
     pub(super) fn new(settings: &ShardSettings, wall_ms: WallClock) -> Peers {
-        let facts = settings.directory.nodes();
+        let facts = settings.directory.nodes.all();
         let own =
             facts.iter().find(|facts| facts.node == settings.node).expect("this node's facts come first");
         let identity = Identity {
@@ -126,7 +122,6 @@ impl Peers {
             ),
             patient_until: Time(0),
             clocks: Clocks::new(wall_ms),
-            broadcasts: Broadcasts::default(),
         }
     }
 
@@ -191,7 +186,7 @@ impl Peers {
         if node == self.directory.node {
             return Some(self.local.identity.boot);
         }
-        self.reaches(node, GroupId(0)).then(|| self.directory.boot(node)).flatten()
+        self.reaches(node, GroupId(0)).then(|| self.directory.nodes.boot(node)).flatten()
     }
 
     /// Takes bytes received on a socket. Returns the socket's link, which may have whole frames now.
@@ -401,11 +396,11 @@ impl Peers {
                 self.note_handshake(link, dialed);
                 let state = &mut self.links[link];
                 tracing::info!(node = %peer.node, shard = peer.shard, "peer is connected");
-                self.directory.learn_client(identity.node, &identity.client_address);
+                self.directory.nodes.learn_client(identity.node, &identity.client_address);
                 state.up = true;
                 self.note_member_greeting(link, now, &identity);
-                self.directory.set_connected(peer.node, (peer.shard, self.shard), true);
-                self.directory.set_boot(peer.node, identity.boot);
+                self.directory.nodes.set_connected(peer.node, (peer.shard, self.shard), true);
+                self.directory.nodes.set_boot(peer.node, identity.boot);
                 let has_restarted = self.heartbeats.connected(link, now, identity.boot);
                 events.push(LinkEvent::Up { link, has_restarted });
             }
@@ -433,7 +428,7 @@ impl Peers {
                 }
                 tracing::info!(node = %peer.node, shard = peer.shard, "peer is gone: {lost}");
                 (state.up, state.heartbeat_due) = (false, false);
-                self.directory.set_connected(peer.node, (peer.shard, self.shard), false);
+                self.directory.nodes.set_connected(peer.node, (peer.shard, self.shard), false);
                 state.loaded.clear();
                 if peer.shard == 0 {
                     self.incarnations.retain(|(known, _)| *known != peer.node);

@@ -1,68 +1,42 @@
-//! Requests to other nodes, and their answers. Requests to a node itself end here: clocks and broadcasts.
+//! Requests to other nodes, and their answers. Requests to a node itself end here: its clock, its front, and the news of long work.
 //!
 //! | question to a node | bytes | answer |
 //! |---|---|---|
 //! | its wall clock | `[version 1][1]` | milliseconds since 1970, 8 bytes |
-//! | a broadcast | `[version 1][2]`, [`Broadcast::encode`] | [`SubscriberCounts::encode`] |
+//! | one for its front | `[version 1][2]`, the question | that of the front |
 //! | patience, as a leader does long work | `[version 1][3]`, the group in 4 bytes | nothing |
-//!
-//! Only shard 0 surely has a link to every node, so broadcasts between nodes go through it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{GroupId, NodeId, Time};
 
-use super::broadcasts::Reach;
 use super::{Answered, Peers, clocks};
-use crate::level::{CALLS, Level};
+use crate::level::{Level, QUESTIONS};
 use crate::members::Members;
-use crate::resp::{Broadcast, SubscriberCounts};
-use crate::shard::message::ShardMessage;
 use crate::shard::request::{Kind, Outcome, ReplyTo, RequestHead, Unanswered};
 use crate::shard::turn::Turn;
 
 const READ_CLOCK: [u8; 2] = [1, 1];
-const BROADCAST: [u8; 2] = [1, 2];
+const FOR_FRONT: [u8; 2] = [1, 2];
 const BUSY: [u8; 2] = [1, 3];
-/// A node that does not answer a broadcast within this time is left out.
-const BROADCAST_TIME: Duration = Duration::from_secs(1);
+/// The time in which the news of long work must reach a node.
+const BUSY_TIME: Duration = Duration::from_secs(1);
 
 impl Peers {
-    /// Takes an answer from `link`, or without `outcome` a piece of one. Returns a whole answer to a request for a group.
-    pub(in crate::shard) fn take_reply<'a>(
+    /// Handles an answer from `link`, or without `outcome` a piece of one. Returns the answer once it is whole.
+    pub(in crate::shard) fn handle_reply<'a>(
         &mut self,
-        turn: &mut Turn,
         link: usize,
         sequence: u64,
         outcome: Option<Outcome>,
         bytes: &'a [u8],
     ) -> Option<Answered<'a>> {
-        let answered = self.links[link].outbox.take_answer(sequence, outcome, bytes)?;
-        self.end_question(turn, &answered.head, answered.outcome, &answered.bytes).then_some(answered)
+        self.links[link].outbox.take_answer(sequence, outcome, bytes)
     }
 
     /// Notes that a frame of `link` has brought `bytes` of answers.
     pub(in crate::shard) fn note_answers(&mut self, now: Time, link: usize, bytes: usize) {
         self.links[link].outbox.note_answers(now, bytes);
-    }
-
-    /// Ends a request to a node itself. True: the request is for a group, and was left as it is.
-    pub(in crate::shard) fn end_question(
-        &mut self,
-        turn: &mut Turn,
-        head: &RequestHead,
-        outcome: Outcome,
-        bytes: &[u8],
-    ) -> bool {
-        match (head.reply_to, head.kind) {
-            (ReplyTo::Counts { number }, _) => {
-                self.add_counts(turn, number, if outcome == Outcome::Done { bytes } else { &[] })
-            }
-            (to, Kind::Node) => turn.answers.push(to, outcome, |out| out.extend_from_slice(bytes)),
-            _ => return true,
-        }
-        false
     }
 
     /// Takes out the requests whose answers are overdue.
@@ -75,11 +49,12 @@ impl Peers {
 
     /// Tells `nodes` that the leader of `group` does long work, so that their requests wait.
     pub(in crate::shard) fn tell_busy(&mut self, now: Time, group: GroupId, nodes: &[NodeId]) {
-        let (reply_to, deadline) = (ReplyTo::Nobody, now + BROADCAST_TIME);
+        let (reply_to, deadline) = (ReplyTo::Nobody, now + BUSY_TIME);
         let head = RequestHead { group: GroupId(0), kind: Kind::Node, reply_to, deadline, proxied: false };
         let question = [&BUSY[..], &group.0.to_le_bytes()].concat();
         for node in nodes {
-            if let Some(link) = self.for_group(*node, group).filter(|_| self.directory.allows(&CALLS).is_ok())
+            if let Some(link) =
+                self.for_group(*node, group).filter(|_| self.directory.allows(&QUESTIONS).is_ok())
             {
                 self.pass_on(link, head, &question);
             }
@@ -95,7 +70,7 @@ impl Peers {
     ) -> Option<GroupId> {
         let group = GroupId(u32::from_le_bytes(question.strip_prefix(&BUSY)?.try_into().ok()?));
         let deadline = Time(turn.now.0.saturating_add(turn.settings.deadline_us));
-        self.patient_until = deadline + BROADCAST_TIME;
+        self.patient_until = deadline + BUSY_TIME;
         turn.answers.fail(to, Outcome::Done);
         Some(group)
     }
@@ -114,24 +89,29 @@ impl Peers {
         state.outbox.lost()
     }
 
-    /// Answers another node's question.
-    /// A broadcast is returned instead, because the clients add to its answer.
-    pub(in crate::shard) fn answer_question(
+    /// Answers another node's question. One for the front is returned instead.
+    pub(in crate::shard) fn answer_question<'q>(
         &self,
         turn: &mut Turn,
         to: ReplyTo,
-        question: &[u8],
-    ) -> Option<Broadcast> {
+        question: &'q [u8],
+    ) -> Option<&'q [u8]> {
+        let for_front = question.strip_prefix(&FOR_FRONT);
         if question == READ_CLOCK {
             let now = self.clocks.own_ms().to_le_bytes();
             turn.answers.push(to, Outcome::Done, |out| out.extend_from_slice(&now));
-            return None;
-        }
-        let broadcast = question.strip_prefix(&BROADCAST).and_then(Broadcast::decode);
-        if broadcast.is_none() {
+        } else if for_front.is_none() {
             turn.answers.fail(to, Outcome::NotKnown);
         }
-        broadcast
+        for_front
+    }
+
+    /// Asks the front of every connected node, if the cluster's level allows it. Returns how many were asked.
+    pub(in crate::shard) fn ask_fronts(&mut self, number: u64, question: &[u8], deadline: Time) -> usize {
+        if self.directory.allows(&QUESTIONS).is_err() {
+            return 0;
+        }
+        self.ask_nodes([&FOR_FRONT[..], question].concat(), deadline, |_| ReplyTo::Front { number })
     }
 
     /// Asks every connected node once. Returns how many were asked.
@@ -180,7 +160,7 @@ impl Peers {
         }
         self.clocks.schedule(now, members.map(|members| members.active().len()));
         self.take_clock(now, members, (turn.node(), self.clocks.own_ms(), now));
-        if self.directory.allows(&CALLS).is_ok() {
+        if self.directory.allows(&QUESTIONS).is_ok() {
             self.clocks.asked(now);
             self.ask_nodes(READ_CLOCK.to_vec(), now + clocks::ANSWER_TIME, |node| ReplyTo::Clock {
                 node,
@@ -201,46 +181,5 @@ impl Peers {
         if let Some(members) = members {
             self.clocks.agree(now, &members.active());
         }
-    }
-
-    /// Sends a broadcast as far as `reach`. `counts` and `setup_version` are those of this shard's clients.
-    pub(in crate::shard) fn broadcast(
-        &mut self,
-        turn: &mut Turn,
-        what: &Arc<Broadcast>,
-        reach: Reach,
-        reply_to: ReplyTo,
-        (counts, setup_version): (SubscriberCounts, u64),
-    ) {
-        let (number, deadline) = (self.broadcasts.next_number(), turn.now + BROADCAST_TIME);
-        let mut missing = 0;
-        if let Broadcast::AwaitSetup(version) = **what
-            && setup_version < version
-            && !runtime::mutant!("setup.answered_early")
-        {
-            self.broadcasts.await_setup(number, version, deadline);
-            missing += 1;
-        }
-        for shard in turn.mesh.others(self.shard).filter(|_| reach.shards) {
-            let reply_to = ReplyTo::Shard { shard: self.shard, number };
-            let also_nodes = reach.nodes && shard == 0;
-            turn.mesh.send(shard, ShardMessage::Broadcast { what: Arc::clone(what), also_nodes, reply_to });
-            missing += 1;
-        }
-        if reach.nodes && self.shard == 0 && self.directory.allows(&CALLS).is_ok() {
-            let question = [&BROADCAST[..], &what.encode()].concat();
-            missing += self.ask_nodes(question, deadline, |_| ReplyTo::Counts { number });
-        }
-        self.broadcasts.open(&mut turn.answers, number, reply_to, counts, missing);
-    }
-
-    /// Adds the answer of a shard or a node to broadcast `number`.
-    pub(in crate::shard) fn add_counts(&mut self, turn: &mut Turn, number: u64, bytes: &[u8]) {
-        self.broadcasts.add(&mut turn.answers, number, bytes);
-    }
-
-    /// Answers the broadcasts that waited for a version of the setup up to `in_force`.
-    pub(in crate::shard) fn confirm_setup(&mut self, turn: &mut Turn, in_force: u64) {
-        self.broadcasts.confirm_setup(&mut turn.answers, turn.now, in_force);
     }
 }

@@ -26,7 +26,9 @@ use super::plan::{CheckpointPlan, LogFacts, REVIEWS_PER_ROUND, due_by_work};
 use super::space::{Needs, Space, file_bytes_of};
 use crate::level::DEAD_BYTES;
 use crate::shard::background::Spawner;
-use crate::shard::groups::{FlushEnd, Groups, Replica};
+use crate::shard::groups::FlushEnd;
+use crate::shard::groups::Groups;
+use crate::shard::groups::Replica;
 use crate::shard::pacer::{Lag, Pacer};
 use crate::shard::settings::ShardSettings;
 use crate::shard::turn::Turn;
@@ -242,7 +244,7 @@ impl<D: Disk> Checkpoints<D> {
         for number in groups.numbers() {
             let replica = &groups[number];
             let (seen, files) =
-                ((replica.raft.applied_index(), replica.dataset.hidden_bytes), self.files_of(groups, number));
+                ((replica.raft.applied_index(), replica.hidden_bytes), self.files_of(groups, number));
             if replica.dataset.is_weighed {
                 files.note_live(replica.dataset.bytes, seen.1);
             }
@@ -309,18 +311,13 @@ impl<D: Disk> Checkpoints<D> {
         let mut needs = Needs {
             largest_group_bytes: groups.numbers().map(size).max().unwrap_or(0),
             entries_bytes: log.stats().live_bytes,
-            flushed_bytes: turn
-                .directory
-                .shards()
-                .iter()
-                .map(|shard| shard.flushed_bytes.load(Relaxed))
-                .sum(),
+            flushed_bytes: turn.directory.shards.iter().map(|shard| shard.flushed_bytes.load(Relaxed)).sum(),
             surplus_bytes: log.surplus_bytes(),
             own_surplus_bytes: log.surplus_bytes(),
         };
         // The shards share the disk. One that has published no segment has not started yet.
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let shards = turn.directory.shards().iter().enumerate();
+        let shards = turn.directory.shards.iter().enumerate();
         let others =
             shards.filter(|(number, _)| *number != usize::from(turn.shard)).map(|(_, shard)| &shard.metrics);
         for other in others.filter(|other| other.log_segments_live.get() > 0) {
@@ -435,7 +432,7 @@ impl<D: Disk> Checkpoints<D> {
     /// Step 2. False: the folder has no place for the file yet.
     fn spawn_flush(&mut self, turn: &Turn, groups: &mut Groups, number: usize, id: EntryId) -> bool {
         let (files, replica) = (*self.files_of(groups, number), &mut groups[number]);
-        let hidden_bytes = replica.machine.inspect(|machine| machine.dataset().hidden_bytes).unwrap_or(0);
+        let hidden_bytes = replica.machine.hidden_bytes();
         let merges = if files.merges_all(turn.now, hidden_bytes, self.space.free_bytes) {
             Merges::All
         } else if self.space.holds(turn.now, files.bytes + file_bytes_of(replica.unflushed.bytes())) {
@@ -661,7 +658,7 @@ impl<D: Disk> Checkpoints<D> {
 /// Whether a connected follower lacks entries up to `index` that this leader could send.
 fn followers_need(turn: &Turn, replica: &Replica, index: Index) -> bool {
     let needs = |follower: &raft::FollowerStatus| {
-        follower.matched < index && turn.directory.is_reachable(follower.node)
+        follower.matched < index && turn.directory.nodes.is_reachable(follower.node)
     };
     replica.raft.is_leader()
         && !replica.needs_checkpoint()

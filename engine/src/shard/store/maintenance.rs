@@ -11,10 +11,10 @@ use snapshot::Maintenance;
 
 use super::blocks::Blocks;
 use super::plan::REVIEWS_PER_ROUND;
+use crate::compat::Progress;
 use crate::shard::groups::Groups;
 use crate::shard::pacer::{Chore, Pacer};
 use crate::shard::turn::Turn;
-use crate::state_machine::Progress;
 
 /// The replicas that have maintenance to do.
 #[derive(Default)]

@@ -41,15 +41,14 @@ use super::io::Input;
 use super::log::ShardLog;
 use super::pacer::{Activity, Lag};
 use super::peers::Peers;
-use super::request::ReplyTo;
 use super::turn::Turn;
 use crate::fatal::Fatal;
-use crate::resp::FilesAsk;
 use blocks::{Blocks, BlocksLoaded};
 use checkpoints::{Checkpoints, FlushDone};
 use files::Files;
 pub(crate) use restore::{ServingLimits, open_snapshots};
-use transfers::{ClientId, Context, TransferJob, Transfers};
+use transfers::{Context, TransferJob, Transfers};
+pub(crate) use transfers::{FilesAnswer, FilesRequest};
 
 /// The store of one shard.
 pub(super) struct Store<D: Disk> {
@@ -262,15 +261,8 @@ impl<D: Disk> Store<D> {
     }
 
     /// Answers a request of a backup's client.
-    pub(super) fn answer_backup(
-        &mut self,
-        turn: &mut Turn,
-        groups: &Groups,
-        ask: FilesAsk,
-        client: ClientId,
-        to: ReplyTo,
-    ) {
-        self.transfers.answer_backup(turn, groups, &mut self.checkpoints, ask, (client, to));
+    pub(super) fn answer_backup(&mut self, turn: &mut Turn, groups: &Groups, request: FilesRequest) {
+        self.transfers.answer_backup(turn, groups, &mut self.checkpoints, request);
     }
 
     pub(super) fn deadline(&self, turn: &Turn) -> Time {

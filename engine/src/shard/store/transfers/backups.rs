@@ -4,12 +4,11 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use net::resp::reply;
 use raft::{GroupId, Time};
 use runtime::{Buffer, Disk, File, SocketId};
+use snapshot::transfer::FilesAsk;
 use snapshot::{FileReference, Guard, Manifest, Refused, SnapshotName, Use};
 
-use crate::resp::FilesAsk;
 use crate::shard::background::Spawner;
 use crate::shard::groups::Groups;
 use crate::shard::pacer::Transfer;
@@ -49,10 +48,48 @@ struct HeldFile<D: Disk> {
     file: Option<D::File>,
 }
 
-/// A client's request for a part of a file.
+/// A client's request about the files of a group.
+#[derive(Clone, Copy)]
+pub(crate) struct FilesRequest {
+    /// What it asks.
+    pub(crate) ask: FilesAsk,
+    /// The client, for which files are kept.
+    pub(crate) client: ClientId,
+    /// Where the answer goes.
+    pub(crate) reply_to: ReplyTo,
+    /// Writes the answer in the client's protocol.
+    pub(crate) encode: fn(FilesAnswer<'_>, &mut Vec<u8>),
+}
+
+impl FilesRequest {
+    fn answer(&self, turn: &mut Turn, answer: FilesAnswer<'_>) {
+        turn.answers.push(self.reply_to, Outcome::Done, |out| (self.encode)(answer, out));
+    }
+}
+
+/// The answer to a [`FilesRequest`].
+pub(crate) enum FilesAnswer<'a> {
+    /// A checkpoint will be taken.
+    Requested,
+    /// The files of the group's checkpoint, which are kept now.
+    Listed(&'a Manifest),
+    /// Bytes of a file.
+    Read(&'a [u8]),
+    /// The group has no checkpoint yet.
+    NoCheckpoint(GroupId),
+    /// The file was not listed for this client.
+    NotKept(SnapshotName),
+    /// The file was released while the read waited.
+    Released(SnapshotName),
+    /// A refusal that passes, with its reason.
+    Later(String),
+    /// Any other failure, with its reason.
+    Failed(String),
+}
+
+/// A request for a part of a file.
 struct Read {
-    to: ReplyTo,
-    client: ClientId,
+    request: FilesRequest,
     name: SnapshotName,
     offset: u64,
     bytes: u32,
@@ -101,27 +138,24 @@ impl<D: Disk> Backups<D> {
         turn: &mut Turn,
         groups: &Groups,
         checkpoints: &mut Checkpoints<D>,
-        ask: FilesAsk,
-        (client, to): (ClientId, ReplyTo),
+        request: FilesRequest,
     ) {
         let replica = |group| {
-            groups.number_of(group).ok_or_else(|| format!("TRYAGAIN group {group} has not started here"))
+            groups
+                .number_of(group)
+                .ok_or_else(|| FilesAnswer::Later(format!("group {group} has not started here")))
         };
-        let answered = match ask {
+        let answered = match request.ask {
             FilesAsk::Save(group) => replica(group).map(|replica| {
                 checkpoints.request(turn, groups, replica);
-                turn.answers.push(to, Outcome::Done, reply::ok);
+                request.answer(turn, FilesAnswer::Requested);
             }),
             FilesAsk::List(group) => {
-                replica(group).and_then(|_| self.list_files(turn, checkpoints.files(), group, client, to))
+                replica(group).and_then(|_| self.list_files(turn, checkpoints.files(), request))
             }
-            FilesAsk::Read { name, offset, bytes } => {
-                self.queue_read(Read { to, client, name, offset, bytes })
-            }
+            FilesAsk::Read { name, offset, bytes } => self.queue_read(Read { request, name, offset, bytes }),
         };
-        if let Err(problem) = answered {
-            turn.answers.push(to, Outcome::Done, |out| reply::error(out, format_args!("{problem}")));
-        }
+        answered.unwrap_or_else(|refusal| request.answer(turn, refusal));
     }
 
     /// Lists the files of a group, and keeps them for the client in place of its earlier ones.
@@ -129,41 +163,37 @@ impl<D: Disk> Backups<D> {
         &mut self,
         turn: &mut Turn,
         all: &Files<D>,
-        group: GroupId,
-        client: ClientId,
-        to: ReplyTo,
-    ) -> Result<(), String> {
+        request: FilesRequest,
+    ) -> Result<(), FilesAnswer<'static>> {
+        let (group, client) = (request.ask.group(), request.client);
         self.release(all, |held| held.client == client);
         if self.held.len() >= GROUPS_HELD_MAX {
-            return Err(format!("TRYAGAIN files of {GROUPS_HELD_MAX} groups are kept for backups already"));
+            return Err(FilesAnswer::Later(format!(
+                "files of {GROUPS_HELD_MAX} groups are kept for backups already"
+            )));
         }
-        let none =
-            || format!("TRYAGAIN group {group} has no snapshot yet: RINGRAFT SNAPSHOT {group} has one taken");
-        let manifest = all.folder().manifest(group).ok_or_else(none)?;
+        let manifest = all.folder().manifest(group).ok_or(FilesAnswer::NoCheckpoint(group))?;
         let hold = |run: &FileReference| {
             let guard = all.folder().hold(run.name, Use::BackingUp)?;
             Ok(HeldFile { reference: *run, _guard: guard, file: None })
         };
         let files = manifest.runs.iter().map(hold).collect::<Result<_, Refused>>();
-        let files = files.map_err(|refused| format!("TRYAGAIN {refused}"))?;
+        let files = files.map_err(|refused| FilesAnswer::Later(format!("{refused}")))?;
         self.held.push(Held { client, files, used: turn.now });
-        turn.answers.push(to, Outcome::Done, |out| write_manifest(&manifest, out));
+        request.answer(turn, FilesAnswer::Listed(&manifest));
         Ok(())
     }
 
-    fn queue_read(&mut self, read: Read) -> Result<(), String> {
-        let Some(held) = self.file(read.client, read.name) else {
-            let (file, group) = (read.name.file_name(), read.name.group);
-            return Err(format!(
-                "ERR {file} is not kept for this connection: ask RINGRAFT FILES {group} first"
-            ));
+    fn queue_read(&mut self, read: Read) -> Result<(), FilesAnswer<'static>> {
+        let Some(held) = self.file(read.request.client, read.name) else {
+            return Err(FilesAnswer::NotKept(read.name));
         };
         let file_bytes = held.reference.bytes;
         if read.offset > file_bytes {
-            return Err(format!("ERR {} has {file_bytes} bytes", read.name.file_name()));
+            return Err(FilesAnswer::Failed(format!("{} has {file_bytes} bytes", read.name.file_name())));
         }
         if self.waiting.len() >= READS_WAITING_MAX {
-            return Err(format!("TRYAGAIN {READS_WAITING_MAX} reads wait already"));
+            return Err(FilesAnswer::Later(format!("{READS_WAITING_MAX} reads wait already")));
         }
         self.waiting.push_back(read);
         Ok(())
@@ -194,14 +224,8 @@ impl<D: Disk> Backups<D> {
     }
 
     fn start_read(&mut self, turn: &mut Turn, files: &Files<D>, read: Read) {
-        let Some(held) = self.file(read.client, read.name) else {
-            let (file, group) = (read.name.file_name(), read.name.group);
-            return turn.answers.push(read.to, Outcome::Done, |out| {
-                reply::error(
-                    out,
-                    format_args!("ERR {file} is kept no longer: ask RINGRAFT FILES {group} again"),
-                );
-            });
+        let Some(held) = self.file(read.request.client, read.name) else {
+            return read.request.answer(turn, FilesAnswer::Released(read.name));
         };
         let (mut file, mut name) = (held.file.clone(), read.name);
         runtime::mark!("backup.reads_superseded", mutants::newer_file(files, name).is_some());
@@ -226,23 +250,21 @@ impl<D: Disk> Backups<D> {
         let ReadEnd { read, result } = end;
         let now = turn.now;
         self.running -= 1;
-        if let Some(held) = self.held.iter_mut().find(|held| held.client == read.client) {
+        if let Some(held) = self.held.iter_mut().find(|held| held.client == read.request.client) {
             held.used = now;
         }
         match result {
             Ok((file, data)) => {
-                if let Some(held) = self.file(read.client, read.name) {
+                if let Some(held) = self.file(read.request.client, read.name) {
                     held.file = Some(file);
                 }
-                turn.answers.push(read.to, Outcome::Done, |out| reply::bulk(out, &data));
+                read.request.answer(turn, FilesAnswer::Read(&data));
             }
             Err(error) => {
                 runtime::mark!("backup.cannot_read");
                 let file = read.name.file_name();
                 tracing::warn!(file, %error, "cannot read a snapshot for a backup");
-                turn.answers.push(read.to, Outcome::Done, |out| {
-                    reply::error(out, format_args!("ERR {file} cannot be read: {error}"));
-                });
+                read.request.answer(turn, FilesAnswer::Failed(format!("{file} cannot be read: {error}")));
             }
         }
     }
@@ -253,21 +275,5 @@ impl<D: Disk> Backups<D> {
         if self.held.len() < before {
             files.delete_unused();
         }
-    }
-}
-
-/// `[index, term, [[file, bytes, checksum], ...]]`, the newest file first.
-fn write_manifest(manifest: &Manifest, out: &mut Vec<u8>) {
-    let number =
-        |out: &mut Vec<u8>, value: u64| reply::integer(out, i64::try_from(value).unwrap_or(i64::MAX));
-    reply::array_header(out, 3);
-    number(out, manifest.id.index.0);
-    number(out, manifest.id.term.0);
-    reply::array_header(out, manifest.runs.len());
-    for run in &manifest.runs {
-        reply::array_header(out, 3);
-        reply::bulk(out, run.name.file_name().as_bytes());
-        number(out, run.bytes);
-        number(out, u64::from(run.checksum));
     }
 }

@@ -21,16 +21,14 @@ use raft::{EntryId, NodeId, Time};
 use runtime::{Disk, SocketId};
 
 use super::checkpoints::Checkpoints;
-use crate::resp::FilesAsk;
 use crate::shard::background::Spawner;
 use crate::shard::groups::Groups;
 #[cfg(feature = "simulation")]
 use crate::shard::inspection::{Bound, Leftovers};
 use crate::shard::io::{Action, Input};
-use crate::shard::request::ReplyTo;
 use crate::shard::turn::Turn;
-pub(super) use backups::ClientId;
 use backups::{Backups, ReadEnd};
+pub(crate) use backups::{FilesAnswer, FilesRequest};
 pub(super) use context::Context;
 use context::Numbers;
 use receives::{ReceiveEnd, Receives};
@@ -130,10 +128,9 @@ impl<D: Disk> Transfers<D> {
         turn: &mut Turn,
         groups: &Groups,
         checkpoints: &mut Checkpoints<D>,
-        ask: FilesAsk,
-        from: (ClientId, ReplyTo),
+        request: FilesRequest,
     ) {
-        self.backups.answer(turn, groups, checkpoints, ask, from);
+        self.backups.answer(turn, groups, checkpoints, request);
     }
 
     /// Takes an input at a snapshot's socket; any other comes back.

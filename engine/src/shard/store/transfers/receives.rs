@@ -13,13 +13,13 @@ use snapshot::{FileReference, Folder, Guard, Limits, Manifest, OpenMode, Snapsho
 
 use super::context::{Context, Numbers};
 use super::senders::Senders;
+use crate::directory::transfers::{Direction, TransferStatus};
 use crate::shard::background::Spawner;
 use crate::shard::groups::Machine;
 use crate::shard::pacer::Transfer;
 use crate::shard::store::files::count_milestone;
 use crate::shard::store::restore::{LoadError, check_files};
 use crate::snapshot_life::Milestone;
-use crate::transfer_facts::{Direction, TransferStatus};
 
 /// A partial snapshot is kept this long without a sender, so that the transfer can resume.
 const KEEP_FOR: Duration = Duration::from_secs(60);

@@ -11,12 +11,12 @@ use snapshot::{FileReference, Folder, Guard, Manifest, Refused, SnapshotError, U
 use super::connection::Connection;
 use super::context::{Context, Numbers};
 use super::outgoing_file::{CHUNK_BYTES, Chunk, OutgoingFile};
+use crate::directory::transfers::{Direction, TransferStatus};
 use crate::shard::background::Spawner;
 use crate::shard::io::Action;
 use crate::shard::pacer::Transfer;
 use crate::shard::store::files::count_milestone;
 use crate::snapshot_life::Milestone;
-use crate::transfer_facts::{Direction, TransferStatus};
 
 /// A send is given up when the follower is silent for this long. The core asks again once it is back.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
@@ -137,7 +137,7 @@ impl<D: Disk> Sends<D> {
             cx.groups[replica].raft.offer_snapshot(cx.turn.now, to, id);
             return;
         }
-        if !cx.turn.directory.is_reachable(to) {
+        if !cx.turn.directory.nodes.is_reachable(to) {
             return; // the core asks again once the follower is back
         }
         let group = cx.groups[replica].group;

@@ -1,0 +1,50 @@
+//! What the clients of all shards of a node share.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use redis::ScriptTexts;
+use redis::activity::{CallStatistics, Journal};
+
+pub(super) struct Shared {
+    journal: Mutex<Journal>,
+    script_texts: Mutex<ScriptTexts>,
+    shards: Box<[OfShard]>,
+}
+
+/// Aligned, so that two shards do not write to one cache line.
+#[derive(Default)]
+#[repr(align(128))]
+struct OfShard {
+    call_statistics: Mutex<CallStatistics>,
+    client_ids: Mutex<BTreeSet<u64>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    pub(super) fn new(shards: u16) -> Shared {
+        let shards = (0..shards).map(|_| OfShard::default()).collect();
+        Shared { journal: Mutex::default(), script_texts: Mutex::default(), shards }
+    }
+
+    pub(super) fn journal(&self) -> MutexGuard<'_, Journal> {
+        lock(&self.journal)
+    }
+
+    pub(super) fn script_texts(&self) -> MutexGuard<'_, ScriptTexts> {
+        lock(&self.script_texts)
+    }
+
+    pub(super) fn call_statistics(&self, shard: u16) -> MutexGuard<'_, CallStatistics> {
+        lock(&self.shards[usize::from(shard)].call_statistics)
+    }
+
+    /// The ids of the open connections of the shard that gives out this one.
+    pub(super) fn client_ids(&self, id: u64) -> MutexGuard<'_, BTreeSet<u64>> {
+        let shard = usize::try_from(id % self.shards.len() as u64).expect("it is below the shards");
+        lock(&self.shards[shard].client_ids)
+    }
+}

@@ -1,0 +1,105 @@
+//! Busy replicas: those whose state machine is in a paused task.
+//!
+//! A busy replica goes on in Raft: it sends heartbeats, takes entries and votes. It applies nothing else, and as a
+//! leader it holds new requests. Each turn begins with a slice of its task. Other groups are served as always.
+//!
+//! Time that a group spends on long work does not count against its requests: they fail only after a whole deadline
+//! without such work. A leader tells the other nodes of its work, for the requests that they have passed on.
+
+use std::time::Duration;
+
+use raft::{GroupId, NodeId};
+use runtime::Disk;
+
+use super::Applier;
+use crate::shard::groups::Output;
+
+/// A task that takes longer than this is logged.
+const LOGGED_AFTER: Duration = Duration::from_secs(1);
+
+impl<D: Disk> Applier<'_, D> {
+    /// Resumes each paused task. They share one slice of time, and take turns in being first.
+    /// Returns the bytes of the entries that were applied, if a task has ended.
+    pub(crate) fn resume_tasks(&mut self) -> Option<u64> {
+        let mut applied_bytes = None;
+        for _ in 0..self.groups.busy.len() {
+            let number = self.groups.busy.pop_front().expect("counted above");
+            if let Some(bytes) = self.resume_task(number) {
+                *applied_bytes.get_or_insert(0) += bytes;
+                self.follow_applying(number, false);
+                self.groups.mark_dirty(number);
+            }
+            self.groups.note_busy(number);
+        }
+        self.groups.busy.rotate_left(self.groups.busy.len().min(1));
+        applied_bytes
+    }
+
+    /// Runs a slice of a replica's task. If that ends it, returns the bytes of the entry that it applied.
+    fn resume_task(&mut self, number: usize) -> Option<u64> {
+        if !self.groups.worked.contains(&number) {
+            self.groups.worked.push(number);
+        }
+        let replica = &mut self.groups.replicas[number];
+        let task = replica.task.as_mut().expect("a busy replica has a task");
+        if !replica.raft.is_leader() {
+            task.kill_script(); // the next leader runs it
+        }
+        let (doing, since) = (task.doing, *task.since.get_or_insert(self.turn.now));
+        self.turn.health().does(doing);
+        let ended = task.resume(self.turn.answers.lookups());
+        let now = self.turn.read_clock();
+        replica.be_patient(now, self.turn);
+        let (worker, ended) = ended?;
+        let took = now.saturating_sub(since);
+        if took >= LOGGED_AFTER {
+            tracing::warn!(?took, "{doing} took long, and the group's other requests waited");
+        }
+        let before = replica.unflushed.bytes();
+        if replica.take_back(worker) {
+            replica.end_task(ended, &mut self.turn.answers);
+        }
+        let bytes = replica.measure_memtable() - before;
+        if bytes > 0 {
+            replica.unflushed.add_work(took);
+        }
+        replica.has_resumed = true;
+        if replica.needs_blocks {
+            self.groups.outputs.push_back(Output::NeedsBlocks(number));
+        }
+        Some(bytes)
+    }
+
+    /// Counts a flush as long work of the leaders whose committed entries wait for it.
+    pub(crate) fn wait_for_flush(&mut self) {
+        for (number, replica) in self.groups.replicas.iter_mut().enumerate() {
+            let waits = replica.raft.is_leader() && replica.raft.applied_index() < replica.raft.committed();
+            if waits
+                && !self.groups.worked.contains(&number)
+                && !runtime::mutant!("flush.counts_against_deadline")
+            {
+                replica.be_patient(self.turn.now, self.turn);
+                self.groups.worked.push(number);
+            }
+        }
+    }
+
+    /// Tells the other nodes of the long work that this shard's leaders have done since the last call.
+    pub(crate) fn tell_of_work(&mut self) {
+        for number in self.groups.worked.drain(..) {
+            let replica = &self.groups.replicas[number];
+            let followers = replica.raft.status().followers;
+            let nodes: Vec<NodeId> = followers.iter().map(|follower| follower.node).collect();
+            if replica.raft.is_leader() && !runtime::mutant!("task.not_told") {
+                self.peers.tell_busy(self.turn.now, replica.group, &nodes);
+            }
+        }
+    }
+
+    /// The leader of `group`, on another node, does long work.
+    pub(crate) fn handle_busy_leader(&mut self, group: GroupId) {
+        if let Some(number) = self.groups.number_of(group) {
+            self.groups.replicas[number].be_patient(self.turn.now, self.turn);
+        }
+    }
+}

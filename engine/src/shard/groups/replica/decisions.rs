@@ -1,0 +1,47 @@
+//! The answers of decided commands. They are known when the command is proposed, and leave when it is
+//! applied.
+
+use std::collections::VecDeque;
+
+use raft::EntryId;
+
+use super::task::Decision;
+
+/// The answer of a decided command, and the command's entry.
+pub(crate) struct Answer {
+    pub(crate) entry: EntryId,
+    pub(crate) reply: Vec<u8>,
+    /// Messages to publish once it is applied.
+    pub(crate) published: Vec<Vec<u8>>,
+}
+
+/// The decided commands of one replica.
+#[derive(Default)]
+pub(crate) struct Decisions {
+    pub(crate) answers: VecDeque<Answer>,
+    /// Messages that are ready to be published.
+    pub(crate) published: Vec<Vec<u8>>,
+    /// A request waits until the whole log is applied.
+    pub(crate) is_awaited: bool,
+    /// The result of a task that has ended in this turn. Its requests are held, and take it when they are offered.
+    pub(crate) ready: Option<Box<Decision>>,
+}
+
+impl Decisions {
+    /// Takes the answer for the entry `id`, which is being applied. `None`: it was not decided here.
+    #[inline(always)]
+    pub(crate) fn take(&mut self, id: EntryId) -> Option<Vec<u8>> {
+        if self.answers.is_empty() { None } else { self.take_front(id) }
+    }
+
+    fn take_front(&mut self, id: EntryId) -> Option<Vec<u8>> {
+        // Answers at lower indexes belong to entries that were overwritten.
+        while self.answers.front().is_some_and(|first| first.entry.index < id.index) {
+            self.answers.pop_front();
+        }
+        self.answers.front().filter(|first| first.entry == id)?;
+        let answer = self.answers.pop_front()?;
+        self.published.extend(answer.published);
+        Some(answer.reply)
+    }
+}
