@@ -1,75 +1,100 @@
 //! Redis's commands, without I/O: what each is, what a node answers to it, and what it does to the keys of a group.
 //!
-//! Every command is a [row](table::Row) of one table, beside its functions, in a file of `commands`. A node [plans](plan)
-//! what a client asks: it answers on the spot, or says which groups must do what. What a group does is a [`Command`]: it goes
-//! through the group's log or is asked of its state, and is [carried out](execute) on a [`Keyspace`] alike on every replica. Replies of
-//! groups are RESP2; [`to_proto`] turns them into what the connection speaks, [`Gather`] makes one reply of many.
+//! A node [plans](plan) a client's request: it answers at once, or says which groups must do what. A group gets a
+//! [`Command`], through its log or as a question, and [carries it out](execute) on a [`Keyspace`] alike on every replica.
+//! Its leader first [decides](Decider) scripts and watched transactions. Groups answer in RESP2; [`to_proto`] translates
+//! a reply for its connection, and [`Gather`] joins the replies of several groups.
+//!
+//! Each layer imports only those above it in this table.
+//!
+//! | layer | holds |
+//! |---|---|
+//! | `base/` | errors, limits, encodings, hashes |
+//! | `data/` | keys, their values, and the RDB format |
+//! | `spec/` | the facts about a command: name, arity, flags, keys, level, cost |
+//! | `entry/` | [`Command`] and its bytes in the log |
+//! | `exec/` | what a group does: [`Job`], screening, deciding, scripts, waiters, the rights of users |
+//! | `front/` | what a node does: [`Session`], [`Plan`], channels, [`Gather`], and the [`Row`](table::Row) |
+//! | `commands/` | the row and the functions of each command |
+//! | `registry.rs` | the table of all rows, and the lookups that the layers declare as traits |
 //!
 //! # To add a command
 //!
-//! Write its row and its function in the file of its kind, and a test beside it. A command on keys gets the next free number of
-//! the table: that is what stands in logs, for ever.
+//! Write its row and its function in the file of its kind in `commands/`, and a test beside them. No other layer lists
+//! commands: the row says all, with the methods in `front/table.rs`. A command on keys gets `.work(number, cost,
+//! function)` with the next free number, which stands in logs for ever and is pinned by a test in `registry.rs`. Its
+//! `.level(..)` is the feature level of the release that brings it. A new file joins `FILES` in `commands/mod.rs`.
 
-pub mod activity;
 mod base;
-pub mod channels;
-pub mod codec;
-pub mod command;
 mod commands;
 mod data;
-mod gather;
-pub mod notice;
-mod plan;
-pub mod rdb;
-mod rehearsal;
-mod run;
-pub mod screen;
-mod scripts;
-mod session;
-mod setup;
-pub mod table;
+mod entry;
+mod exec;
+mod front;
+mod registry;
+mod spec;
 #[cfg(test)]
 mod test_keys;
-pub mod users;
-mod view;
-pub mod waiting;
-mod work;
 
 pub use base::errors::{NOT_AN_INTEGER, OUT_OF_MEMORY, SYNTAX, Stop, TOO_LONG, WRONG_TYPE};
 pub use base::hash::Position;
-pub use base::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, LIMITED_ENTRIES, Limits, VALUE_BYTES_MAX};
+pub use base::limits::{
+    DATABASES, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, LIMITED_ENTRIES, Limits, VALUE_BYTES_MAX,
+};
 pub use base::password::{Password, PasswordChange};
 pub use base::proto::{LongReply, to_proto};
 pub use base::slot::{SLOT_COUNT, SlotMap, key_slot};
-pub use base::{events, glob, hash, pack, settings, slot};
-pub use channels::{Broadcast, Channels, SubscriberCounts};
-pub use codec::DecodeError;
-pub use command::{Batch, Call, Command, Condition, List};
-pub use commands::client::{ClientFilter, ClientsAsk, line as client_line};
-pub use commands::cluster::{moved, node_id};
-pub use commands::docs::help;
-pub use commands::files::{FilesAsk, READ_BYTES_MAX};
-pub use commands::tracking::Tracking;
-pub use commands::transactions::Watch;
+pub use base::{REDIS_VERSION, events, glob, hash, pack, settings, slot};
 pub use data::keyspace::{
     Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Usage, Value, Watched, copy_from,
 };
-pub use data::scripts::StoredScripts;
-pub use data::types;
-pub use gather::{Gather, Worded};
-pub use plan::{
+pub use data::{scripts::StoredScripts, types};
+pub use entry::command::{Batch, Call, Command, Condition, List};
+pub use entry::{codec, codec::DecodeError, command};
+pub use exec::deciding::{Decided, Decider};
+pub use exec::work::{Job, execute, knows, no_op_reply, read};
+pub use exec::{broadcast::Broadcast, notice, rehearsal::rehearse, screen, scripts::ScriptTexts, users};
+pub use front::channels::{Channels, SubscriberCounts};
+pub use front::clients::{ClientFilter, ClientsAsk, line as client_line};
+pub use front::files::{FilesAsk, READ_BYTES_MAX};
+pub use front::gather::{Gather, Worded};
+pub use front::plan::{
     Ask, Asked, CALLS, Plan, Request, Way, container, is_paused, plan, refuse, refuse_bytes, syntax_error,
 };
-pub use rehearsal::rehearse;
-pub use run::{Decided, Decider};
-pub use scripts::ScriptTexts;
-pub use session::{Login, Session};
-pub use setup::{Setup, SetupChange, USERS_BYTES_MAX};
-pub use view::{ClusterView, Leader, Node, Place, Redirect, Statistics};
-pub use work::{Job, execute, knows, no_op_reply, read};
+pub use front::session::{Login, Session};
+pub use front::setup::{Setup, SetupChange, USERS_BYTES_MAX};
+pub use front::view::{ClusterView, Leader, Node, Place, Redirect, Statistics, moved, node_id};
+pub use front::{tracking::Tracking, transaction::Watch};
+pub use registry::help;
 
-/// The version of Redis whose commands and answers these are.
-pub const REDIS_VERSION: &str = "7.0.15";
+/// What a node remembers of its clients' commands, for INFO, SLOWLOG, LATENCY, ACL LOG and MONITOR.
+pub mod activity {
+    pub use crate::exec::{calls::*, users::Denied};
+    pub use crate::front::activity::*;
+}
 
-/// How many databases a standalone server has.
-pub const DATABASES: u8 = 16;
+/// Subscriptions, and what all shards are told or asked.
+pub mod channels {
+    pub use crate::{exec::broadcast::*, front::channels::*};
+}
+
+/// Redis's RDB format: files, and the payloads of DUMP and FUNCTION DUMP.
+pub mod rdb {
+    pub use crate::data::rdb::*;
+    pub use crate::exec::scripts::libraries::{library_codes, library_counts};
+
+    /// MIGRATE, without I/O.
+    pub mod migrate {
+        pub use crate::front::migrate::{Fault, Migration, MigrationAction, MigrationAction as Step};
+    }
+}
+
+/// The table of commands: the facts and the functions of each.
+pub mod table {
+    pub use crate::{exec::operation::*, front::table::*, registry::by_number, spec::*};
+}
+
+/// Blocking commands: their entries, and the queues of a group.
+pub mod waiting {
+    pub use crate::{entry::wait::WaiterAction as Step, entry::wait::*, exec::waiting::*};
+}

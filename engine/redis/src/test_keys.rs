@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use crate::base::hash::Position;
-use crate::command::{Call, List};
 use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Value, Watched};
+use crate::entry::command::{Call, List};
 
 type Place = (u8, Position, Vec<u8>);
 
@@ -37,13 +37,13 @@ impl TestKeys {
 
     /// The group's reply to a command.
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> Vec<u8> {
-        let row = crate::table::find(args[0]).unwrap();
+        let row = crate::front::table::find(args[0]).unwrap();
         let ((number, work), mut out) = (row.work.unwrap(), Vec::new());
-        if let Err(words) = crate::work::check(row.name, work, args) {
+        if let Err(words) = crate::exec::work::check(row.name, work, args) {
             return format!("-{words}\r\n").into_bytes();
         }
         let call = Call { time_ms: 0, writes: true, db: 0, number, args: List::slice(&args[1..]) };
-        assert!(crate::work::execute_call(&call, self, &mut out));
+        assert!(crate::exec::work::execute_call(&call, self, &mut out));
         out
     }
 

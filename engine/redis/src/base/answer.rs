@@ -137,3 +137,11 @@ pub(crate) fn field<'o>(out: &'o mut Vec<u8>, name: &str) -> &'o mut Vec<u8> {
     reply::bulk(out, name.as_bytes());
     out
 }
+
+/// Answers a value, or that there is none.
+pub(crate) fn value(value: Option<&[u8]>, out: &mut Vec<u8>) {
+    match value {
+        Some(value) => reply::bulk(out, value),
+        None => reply::null(out, net::resp::Proto::Resp2),
+    }
+}

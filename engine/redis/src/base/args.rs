@@ -6,7 +6,7 @@ use std::time::Duration;
 use net::resp::parse_integer;
 
 use crate::base::errors::{NOT_AN_INTEGER, SYNTAX, Stop};
-use crate::base::limits::ELEMENT_BYTES_MAX;
+use crate::base::limits::{DATABASES, ELEMENT_BYTES_MAX};
 
 pub(crate) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
 pub(crate) const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
@@ -23,6 +23,13 @@ pub(crate) fn text(arg: &[u8]) -> std::borrow::Cow<'_, str> {
 
 pub(crate) fn integer(arg: &[u8]) -> Result<i64, Stop> {
     parse_integer(arg).ok_or(NOT_AN_INTEGER.into())
+}
+
+/// A database by its number.
+pub(crate) fn database(number: &[u8]) -> Result<u8, Stop> {
+    let number = parse_integer(number).ok_or(NOT_AN_INTEGER)?;
+    let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
+    number.ok_or("ERR DB index is out of range".into())
 }
 
 /// An integer whose negative is one, too.

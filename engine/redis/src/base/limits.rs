@@ -122,6 +122,9 @@ pub(crate) fn refusal_in(reply: &[u8]) -> Option<String> {
     is_refusal.then(|| String::from_utf8_lossy(words.trim_ascii_end()).into_owned())
 }
 
+/// How many databases a standalone server has.
+pub const DATABASES: u8 = 16;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,3 +13,6 @@ pub(crate) mod proto;
 pub mod settings;
 pub(crate) mod sha;
 pub mod slot;
+
+/// The version of Redis whose commands and answers these are.
+pub const REDIS_VERSION: &str = "7.0.15";

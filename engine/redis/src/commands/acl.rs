@@ -8,17 +8,18 @@ use super::docs::named;
 use super::{ADMIN, help, sub};
 use crate::base::answer::{field, number};
 use crate::base::args::{is, text};
-use crate::plan::{Ask, Plan, container, misused, refuse, syntax_error, wrong_arity};
-use crate::session::{Login, Session};
-use crate::setup::{Edit, SetupChange};
-use crate::table::{self, CATEGORIES, Row};
-use crate::users::{DEFAULT, Selector, bad_rule, inner_rules, join_selectors, without_password};
-use crate::view::ClusterView;
+use crate::exec::users::{DEFAULT, Selector, bad_rule, inner_rules, join_selectors, without_password};
+use crate::front::plan::{Ask, Plan, container, misused, refuse, syntax_error, wrong_arity};
+use crate::front::session::{Login, Session};
+use crate::front::setup::{Edit, SetupChange};
+use crate::front::table::{self, Row};
+use crate::front::view::ClusterView;
+use crate::spec::CATEGORIES;
 
 const OPEN: &str = "noscript loading stale";
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("acl", -2, container).about("server", "6.0.0", "Commands about users").with(&[
+    Row::new("acl", -2, container).secrets(&[("setuser", usize::MAX)]).about("server", "6.0.0", "Commands about users").with(&[
         sub("acl|cat", -2, OPEN, categories).since("6.0.0", "The categories, or the commands of one"),
         sub("acl|deluser", -3, ADMIN, |ask| {
             let change = SetupChange::default().and(Edit::DeleteUsers, &ask.args[2..]);
@@ -58,7 +59,7 @@ pub(super) const ROWS: &[Row] = &[
         })
         .since("6.0.0", "The user of this connection"),
     ]),
-    Row::new("auth", -2, auth)
+    Row::new("auth", -2, auth).secrets(&[("auth", usize::MAX)])
         .flags("noscript loading stale fast no_auth allow_busy")
         .hints("@connection", "")
         .about("connection", "1.0.0", "Authenticates the connection"),
@@ -103,7 +104,7 @@ pub(super) fn log_in(
 ) -> Result<(), &'static str> {
     let Some(user) = view.setup().user(name).filter(|user| user.accepts(password)) else {
         view.note_wrong_password(session);
-        view.note_denial(session, crate::activity::Denied::new("auth", "toplevel", b"AUTH", name));
+        view.note_denial(session, crate::exec::users::Denied::new("auth", "toplevel", b"AUTH", name));
         return Err("WRONGPASS invalid username-password pair or user is disabled.");
     };
     // A node that has just started may not know yet that `default` has a password.

@@ -6,8 +6,8 @@ use super::{ADMIN, help, sub};
 use crate::base::answer::{count, field, number};
 use crate::base::args::{is, text};
 use crate::base::pack::Pack;
-use crate::plan::{Ask, Plan, container, misused, refuse};
-use crate::table::Row;
+use crate::front::plan::{Ask, Plan, container, misused, refuse};
+use crate::front::table::Row;
 
 const SLOWLOG: &str = "admin loading stale";
 const OF_ALL: &str = "nondeterministic_output request_policy:all_nodes response_policy:special";

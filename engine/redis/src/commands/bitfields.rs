@@ -2,36 +2,34 @@
 
 use net::resp::{Proto, parse_integer, reply};
 
+use super::bits::row;
 use super::bits::{offset, write_bytes};
 use crate::NOT_AN_INTEGER;
+use crate::base::args::is;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::Keyspace;
-use crate::plan::on_keys;
-use crate::table::{Keys, Row};
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{ExtendsBits, Light};
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("bitfield", -2, on_keys)
-        .flags("write denyoom")
-        .keys(Keys::ONE, "RW access update variable_flags")
-        .hints("@bitmap", "")
-        .about("bitmap", "3.2.0", "Reads, sets and adds to integers within a string")
-        .work(24, |job| {
-            let steps = parse(job)?;
-            write(job, &steps)
+    row("bitfield", -2, "write denyoom", "RW access update variable_flags")
+        .since("3.2.0", "Reads, sets and adds to integers within a string")
+        .narrower_key_flags(reading_flags)
+        .reading_twin(25)
+        .work(24, ExtendsBits, |job| {
+            let fields = parse(job)?;
+            write(job, &fields)
         }),
-    Row::new("bitfield_ro", -2, on_keys)
-        .flags("readonly fast")
-        .keys(Keys::ONE, "RO access")
-        .hints("@bitmap", "")
-        .about("bitmap", "6.0.0", "Reads integers within a string")
-        .work(25, |job| {
-            let steps = parse(job)?;
-            if steps.iter().any(|step| !matches!(step.change, Change::None)) {
+    row("bitfield_ro", -2, "readonly fast", "RO access")
+        .since("6.0.0", "Reads integers within a string")
+        .work(25, Light, |job| {
+            let fields = parse(job)?;
+            if fields.iter().any(|field| !matches!(field.change, Change::None)) {
                 return Err("ERR BITFIELD_RO only supports the GET subcommand".into());
             }
-            read(job, &steps)
+            read(job, &fields)
         }),
 ];
 
@@ -51,7 +49,7 @@ enum Change {
 }
 
 /// An integer within a string, and what is done with it.
-struct Step {
+struct Field {
     change: Change,
     overflow: Overflow,
     is_signed: bool,
@@ -59,8 +57,8 @@ struct Step {
     offset: u64,
 }
 
-fn parse(job: &Job<'_>) -> Result<Vec<Step>, Stop> {
-    let (mut steps, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 2);
+fn parse(job: &Job<'_>) -> Result<Vec<Field>, Stop> {
+    let (mut fields, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 2);
     while at < job.args.len() {
         let left = job.args.len() - at - 1;
         if job.is(at, "OVERFLOW") && left >= 1 {
@@ -89,10 +87,10 @@ fn parse(job: &Job<'_>) -> Result<Vec<Step>, Stop> {
         };
         let offset = offset(job, (text, factor), bits.into(), takes == 3)?;
         let number = if takes == 3 { parse_integer(job.args[at + 3]).ok_or(NOT_AN_INTEGER)? } else { 0 };
-        steps.push(Step { change: change(number), overflow, is_signed, bits, offset });
+        fields.push(Field { change: change(number), overflow, is_signed, bits, offset });
         at += 1 + takes;
     }
-    Ok(steps)
+    Ok(fields)
 }
 
 /// Whether a type has a sign, and its bits.
@@ -109,7 +107,7 @@ fn kind(text: &[u8]) -> Result<(bool, u32), Stop> {
     })
 }
 
-impl Step {
+impl Field {
     /// The bytes it lies in: the first one, and the one behind the last.
     fn bytes(&self) -> (usize, usize) {
         let byte = |bit: u64| usize::try_from(bit / 8).expect("an offset has 32 bits");
@@ -169,47 +167,52 @@ fn integer(out: &mut Vec<u8>, number: i128) {
     reply::integer(out, i64::try_from(number).expect("no type has more than 64 bits"));
 }
 
-fn read(job: &mut Job<'_>, steps: &[Step]) -> Result<(), Stop> {
+fn read(job: &mut Job<'_>, fields: &[Field]) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (keys, out) = job.read()?;
     keys.read_at(db, key, 0, &mut [])?;
-    reply::array_header(out, steps.len());
-    steps
+    reply::array_header(out, fields.len());
+    fields
         .iter()
-        .try_for_each(|step| step.window(keys, (db, key)).map(|window| integer(out, step.read(window))))
+        .try_for_each(|field| field.window(keys, (db, key)).map(|window| integer(out, field.read(window))))
 }
 
-fn write(job: &mut Job<'_>, steps: &[Step]) -> Result<(), Stop> {
+fn write(job: &mut Job<'_>, fields: &[Field]) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
-    let writes = steps.iter().filter(|step| !matches!(step.change, Change::None));
-    let Some(end) = writes.map(|step| step.bytes().1).max() else { return read(job, steps) };
+    let writes = fields.iter().filter(|field| !matches!(field.change, Change::None));
+    let Some(end) = writes.map(|field| field.bytes().1).max() else { return read(job, fields) };
     let (keys, out) = job.write()?;
-    // The string is long enough from the first step on, whatever comes of it.
+    // The string is long enough from the first field on, whatever comes of it.
     if keys.read_at(db, key, 0, &mut [])?.is_none_or(|len| len < end) {
         write_bytes(keys, (db, key), end - 1, &[0]);
     }
     keys.notify(Class::String, "setbit", db, key);
-    reply::array_header(out, steps.len());
-    for step in steps {
-        let window = step.window(keys, (db, key))?;
-        let before = step.read(window);
-        let asked = match step.change {
+    reply::array_header(out, fields.len());
+    for field in fields {
+        let window = field.window(keys, (db, key))?;
+        let before = field.read(window);
+        let asked = match field.change {
             Change::None => {
                 integer(out, before);
                 continue;
             }
-            Change::Set(number) if step.is_signed => i128::from(number),
+            Change::Set(number) if field.is_signed => i128::from(number),
             Change::Set(number) => i128::from(number.cast_unsigned()),
             Change::Add(number) => before + i128::from(number),
         };
-        match step.fit(asked) {
+        match field.fit(asked) {
             None => reply::null(out, Proto::Resp2),
             Some(after) => {
-                let bytes = step.written(window, after);
-                keys.write_at(db, key, step.bytes().0, &bytes);
-                integer(out, if matches!(step.change, Change::Set(_)) { before } else { after });
+                let bytes = field.written(window, after);
+                keys.write_at(db, key, field.bytes().0, &bytes);
+                integer(out, if matches!(field.change, Change::Set(_)) { before } else { after });
             }
         }
     }
     Ok(())
+}
+
+/// The flags of the key of a BITFIELD that only reads.
+fn reading_flags(args: &[&[u8]]) -> Option<&'static str> {
+    (!args.iter().skip(2).any(|arg| is(arg, "SET") || is(arg, "INCRBY"))).then_some("RO access")
 }

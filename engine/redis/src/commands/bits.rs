@@ -7,41 +7,31 @@ use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::base::limits::VALUE_BYTES_MAX;
 use crate::data::keyspace::{Expires, Keyspace};
-use crate::plan::on_keys;
-use crate::table::{Keys, Row};
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{ExtendsBits, Light, Stores};
+use crate::spec::Keys;
+
+pub(super) const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
+    super::on_key(name, arity, flags, key_flags).family("bitmap", "@bitmap")
+}
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("bitcount", -2, on_keys)
-        .flags("readonly")
-        .keys(Keys::ONE, "RO access")
-        .hints("@bitmap", "")
-        .about("bitmap", "2.6.0", "How many bits are set")
-        .work(23, bit_count),
-    Row::new("bitop", -4, on_keys)
-        .flags("write denyoom")
-        .keys(Keys::BEHIND_ONE, "OW update; RO access")
-        .hints("@bitmap", "")
-        .about("bitmap", "2.6.0", "Sets a key to what a logical operation makes of others")
-        .work(26, bit_op),
-    Row::new("bitpos", -3, on_keys)
-        .flags("readonly")
-        .keys(Keys::ONE, "RO access")
-        .hints("@bitmap", "")
-        .about("bitmap", "2.8.7", "Where the first set or clear bit is")
-        .work(27, bit_pos),
-    Row::new("getbit", 3, on_keys)
-        .flags("readonly fast")
-        .keys(Keys::ONE, "RO access")
-        .hints("@bitmap", "")
-        .about("bitmap", "2.2.0", "One bit")
-        .work(28, get_bit),
-    Row::new("setbit", 4, on_keys)
-        .flags("write denyoom")
-        .keys(Keys::ONE, "RW access update")
-        .hints("@bitmap", "")
-        .about("bitmap", "2.2.0", "Sets or clears a bit and answers what it was")
-        .work(29, set_bit),
+    row("bitcount", -2, "readonly", "RO access")
+        .since("2.6.0", "How many bits are set")
+        .work(23, Light, bit_count),
+    row("bitop", -4, "write denyoom", "OW update; RO access")
+        .on(Keys::BEHIND_ONE)
+        .since("2.6.0", "Sets a key to what a logical operation makes of others")
+        .work(26, Stores, bit_op),
+    row("bitpos", -3, "readonly", "RO access")
+        .since("2.8.7", "Where the first set or clear bit is")
+        .work(27, Light, bit_pos),
+    row("getbit", 3, "readonly fast", "RO access").since("2.2.0", "One bit").work(28, Light, get_bit),
+    row("setbit", 4, "write denyoom", "RW access update")
+        .since("2.2.0", "Sets or clears a bit and answers what it was")
+        .short()
+        .work(29, ExtendsBits, set_bit),
 ];
 
 const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
@@ -232,7 +222,7 @@ fn bit_op(job: &mut Job<'_>) -> Result<(), Stop> {
     if result.is_empty() {
         keys.delete(db, into);
     } else {
-        super::strings::store(keys, (db, into), &result, Expires::Never);
+        crate::exec::strings::store(keys, (db, into), &result, Expires::Never);
     }
     count(out, len);
     Ok(())

@@ -1,16 +1,15 @@
 //! CLIENT: what a connection is called, and what is known about it.
 
 use super::tracking;
-use super::transactions::Transaction;
 use crate::base::args::is;
-use crate::channels::{Broadcast, Sort};
-use crate::gather::Gather;
-use crate::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error};
-use crate::session::Session;
-use crate::table::{Front, Row};
-use net::resp::{Proto, parse_integer, reply};
-use std::fmt::Write;
-use std::time::Duration;
+use crate::exec::broadcast::Broadcast;
+use crate::front::clients::{ClientFilter, ClientsAsk, line};
+use crate::front::gather::Gather;
+use crate::front::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error};
+use crate::front::session::Session;
+use crate::front::table::{Front, Row};
+use crate::spec::Mark;
+use net::resp::{parse_integer, reply};
 
 /// Redis's words for a name that would not fit into CLIENT LIST.
 pub(super) const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
@@ -21,7 +20,10 @@ pub(super) fn is_valid_name(name: &[u8]) -> bool {
 }
 
 const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
-    Row::sub(name, full_name, arity, front).flags("noscript loading stale").hints("@connection", "")
+    Row::sub(name, full_name, arity, front)
+        .flags("noscript loading stale")
+        .hints("@connection", "")
+        .mark(Mark::KeepsCaching)
 }
 
 pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
@@ -41,17 +43,15 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             }
             Plan::Done
         })
-        .about("", "2.6.9", "The name of the connection"),
-        row("help", "client|help", 2, super::docs::help).flags("loading stale").about(
-            "",
-            "5.0.0",
-            "Lists the subcommands",
-        ),
+        .since("2.6.9", "The name of the connection"),
+        row("help", "client|help", 2, super::docs::help)
+            .flags("loading stale")
+            .since("5.0.0", "Lists the subcommands"),
         row("id", "client|id", 2, |ask| {
             reply::integer(ask.out, ask.session.id.cast_signed());
             Plan::Done
         })
-        .about("", "5.0.0", "The number of the connection"),
+        .since("5.0.0", "The number of the connection"),
         row("info", "client|info", 2, |ask| {
             ask.session.is_blocked = false;
             let line = line(ask.session, ask.view.unix_time());
@@ -59,26 +59,19 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             Plan::Done
         })
         .hints("@connection", "nondeterministic_output")
-        .about("", "6.2.0", "A line about this connection"),
-        row("kill", "client|kill", -3, kill).flags("admin noscript loading stale").about(
-            "",
-            "2.4.0",
-            "Ends connections, by their address, number, age or kind",
-        ),
+        .since("6.2.0", "A line about this connection"),
+        row("kill", "client|kill", -3, kill)
+            .flags("admin noscript loading stale")
+            .since("2.4.0", "Ends connections, by their address, number, age or kind"),
         row("list", "client|list", -2, |ask| list(&ask.args[2..], ask.out))
             .flags("admin noscript loading stale")
             .hints("@connection", "nondeterministic_output")
-            .about("", "2.4.0", "A line about each connection asked for"),
-        row("no-evict", "client|no-evict", 3, on_or_off).flags("admin noscript loading stale").about(
-            "",
-            "7.0.0",
-            "Accepted: clients are never evicted",
-        ),
-        row("no-touch", "client|no-touch", 3, on_or_off).about(
-            "",
-            "7.2.0",
-            "Accepted: accesses leave no trace on keys",
-        ),
+            .since("2.4.0", "A line about each connection asked for"),
+        row("no-evict", "client|no-evict", 3, on_or_off)
+            .flags("admin noscript loading stale")
+            .since("7.0.0", "Accepted: clients are never evicted"),
+        row("no-touch", "client|no-touch", 3, on_or_off)
+            .since("7.2.0", "Accepted: accesses leave no trace on keys"),
         row("pause", "client|pause", -3, pause)
             .flags(super::ADMIN)
             .since("2.9.50", "Holds the commands, or the writes, of all clients for a time"),
@@ -95,9 +88,9 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             }
             Plan::Done
         })
-        .about("", "3.2.0", "Whether the connection gets replies"),
+        .since("3.2.0", "Whether the connection gets replies"),
         row("setinfo", "client|setinfo", 4, |ask| set_info(ask.session, ask.args[2], ask.args[3], ask.out))
-            .about("", "7.2.0", "Tells which library the client uses"),
+            .since("7.2.0", "Tells which library the client uses"),
         row("setname", "client|setname", 3, |ask| {
             if !is_valid_name(ask.args[2]) {
                 return refuse(ask.out, format_args!("{BAD_NAME}"));
@@ -106,7 +99,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             reply::ok(ask.out);
             Plan::Done
         })
-        .about("", "2.6.9", "Names the connection"),
+        .since("2.6.9", "Names the connection"),
         row("tracking", "client|tracking", -3, tracking::switch)
             .since("6.0.0", "Whether the connection hears of keys that change"),
         row("trackinginfo", "client|trackinginfo", 2, tracking::describe)
@@ -115,6 +108,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             .flags("admin noscript loading stale")
             .since("5.0.0", "Ends the blocking command of a connection"),
         row("unpause", "client|unpause", 2, |_| pause_all(0, false))
+            .mark(Mark::EndsPause)
             .flags(super::ADMIN)
             .since("6.2.0", "Ends a pause"),
     ])];
@@ -124,7 +118,7 @@ fn pause<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         [] => true,
         [mode] if is(mode, "ALL") || is(mode, "WRITE") => is(mode, "ALL"),
         [_] => return refuse(ask.out, format_args!("ERR CLIENT PAUSE mode must be WRITE or ALL")),
-        _ => return crate::plan::misused(ask),
+        _ => return crate::front::plan::misused(ask),
     };
     match parse_integer(ask.args[2]).map(u64::try_from) {
         Some(Ok(0)) => ask.ok(),
@@ -144,8 +138,8 @@ fn pause_all<'a>(ms: u64, holds_reads: bool) -> Plan<'a> {
 
 fn unblock<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let reply = match ask.args[3..] {
-        [] => crate::waiting::Blocked::TIMED_OUT,
-        [how] if is(how, "TIMEOUT") => crate::waiting::Blocked::TIMED_OUT,
+        [] => crate::exec::waiting::Blocked::TIMED_OUT,
+        [how] if is(how, "TIMEOUT") => crate::exec::waiting::Blocked::TIMED_OUT,
         [how] if is(how, "ERROR") => b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n",
         _ => return refuse(ask.out, format_args!("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
     };
@@ -183,70 +177,6 @@ fn set_info<'a>(session: &mut Session, name: &[u8], value: &[u8], out: &mut Vec<
     *field = value.to_vec();
     reply::ok(out);
     Plan::Done
-}
-
-/// Which connections of the node a command is about.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientFilter {
-    ids: Option<Vec<i64>>,
-    address: Option<String>,
-    local_address: Option<String>,
-    user: Option<Vec<u8>>,
-    /// Of a kind that there is not.
-    is_empty: bool,
-    /// Not this one.
-    skipped: Option<u64>,
-    /// Only those that get messages, or only others.
-    listens: Option<bool>,
-    /// Connected for longer than so many seconds.
-    age_min: Option<u64>,
-}
-
-/// What is asked of the clients of all shards.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientsAsk {
-    /// A line about each.
-    List(ClientFilter),
-    /// To be disconnected.
-    Kill(ClientFilter),
-    /// To end a blocking command with this reply.
-    Unblock(ClientFilter, &'static [u8]),
-    /// Those in MONITOR: to be told these lines.
-    Monitor(Vec<u8>),
-    /// To be told that keys have changed, or all of them.
-    Invalidate(ClientFilter, Option<Vec<Vec<u8>>>),
-}
-
-impl ClientFilter {
-    /// The connection of an id.
-    pub fn of(id: u64) -> ClientFilter {
-        ClientFilter { ids: Some(vec![id.cast_signed()]), ..ClientFilter::default() }
-    }
-
-    /// Whether it takes a connection.
-    pub fn takes(&self, session: &Session, now: Duration) -> bool {
-        let is = |wanted: &Option<String>, address: std::net::SocketAddr| {
-            wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())
-        };
-        !self.is_empty
-            && self.skipped != Some(session.id)
-            && self.ids.as_ref().is_none_or(|ids| ids.contains(&session.id.cast_signed()))
-            && self.user.as_ref().is_none_or(|name| *name == session.user.name)
-            && is(&self.address, session.address)
-            && is(&self.local_address, session.local_address)
-            && self.listens.is_none_or(|listens| listens != session.subscriptions.is_empty())
-            && self.age_min.is_none_or(|age| now.saturating_sub(session.since).as_secs() > age)
-    }
-
-    fn of_kind(&mut self, kind: &[u8]) -> Result<(), Vec<u8>> {
-        let known = [&b"normal"[..], b"master", b"replica", b"slave", b"pubsub"];
-        if !known.iter().any(|known| kind.eq_ignore_ascii_case(known)) {
-            return Err([b"ERR Unknown client type '", kind, b"'"].concat());
-        }
-        self.is_empty |= kind.len() != 6; // replicas are no clients here
-        self.listens = Some(kind.eq_ignore_ascii_case(b"pubsub"));
-        Ok(())
-    }
 }
 
 fn list<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
@@ -312,35 +242,4 @@ fn kill<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         }
     }
     Plan::Clients(ClientsAsk::Kill(filter), Gather::sum)
-}
-
-/// The line about a connection. What is not counted here stands as 0.
-pub fn line(session: &Session, now: Duration) -> String {
-    let age = now.saturating_sub(session.since).as_secs();
-    let name = String::from_utf8_lossy(&session.name);
-    let resp = if session.proto == Proto::Resp3 { 3 } else { 2 };
-    let count = |sort| session.subscriptions.names(sort).len();
-    let mut line = format!(
-        "id={} addr={} laddr={} fd=0 name={name} age={age} idle=0 flags={} db={} sub={} psub={} ssub={} multi={} \
-         qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
-         user={} redir={} resp={resp}",
-        session.id,
-        session.address,
-        session.local_address,
-        session.flags(),
-        session.db,
-        count(Sort::Channel),
-        count(Sort::Pattern),
-        count(Sort::Shard),
-        session.transaction.as_ref().map_or(-1, Transaction::len),
-        session.last_command,
-        String::from_utf8_lossy(&session.user.name),
-        session.redirect(),
-    );
-    let library = [("lib-name", &session.lib_name), ("lib-ver", &session.lib_version)];
-    for (field, value) in library.into_iter().filter(|(_, value)| !value.is_empty()) {
-        write!(line, " {field}={}", String::from_utf8_lossy(value)).expect("writing to memory cannot fail");
-    }
-    line.push('\n');
-    line
 }

@@ -1,37 +1,12 @@
 //! CLUSTER: the shape of the cluster as Redis Cluster clients want it. Every shard of every node is a master with
 //! the slots it leads; nobody is a replica.
 
-use crate::base::hash::sip13;
-use crate::plan::{Ask, Plan, Request, container, refuse};
-use crate::table::{Front, Row};
-use crate::view::{ClusterView, Node, Place};
+use crate::front::plan::{Ask, Plan, Request, container, refuse};
+use crate::front::table::{Front, Row};
+use crate::front::view::{ClusterView, Node, Place, node_id};
 use crate::{Command, NOT_AN_INTEGER, SLOT_COUNT, key_slot};
 use net::resp::{Proto, parse_integer, reply};
 use std::fmt::Write;
-
-/// Writes the reply that sends a client to the shard at `place` for a slot.
-pub fn moved(view: &dyn ClusterView, slot: u16, place: Place, out: &mut Vec<u8>) {
-    match view.nodes().iter().find(|node| node.id == place.node) {
-        Some(node) => {
-            reply::error(out, format_args!("MOVED {slot} {}:{}", node.host, node.shard_port(place.shard)));
-        }
-        None => reply::error(out, format_args!("CLUSTERDOWN Hash slot not served")),
-    }
-}
-
-/// The identity of a shard of a node towards Redis Cluster clients: 40 hexadecimal digits, the same for ever.
-pub fn node_id(cluster_id: [u8; 16], place: Place) -> String {
-    let mut seed = cluster_id.to_vec();
-    seed.extend_from_slice(&place.node.0.to_le_bytes());
-    seed.extend_from_slice(&place.shard.to_le_bytes());
-    let mut id = String::with_capacity(48);
-    for word in 0_u8..3 {
-        seed.push(word);
-        write!(id, "{:016x}", sip13(&seed)).expect("writing to memory cannot fail");
-    }
-    id.truncate(40);
-    id
-}
 
 const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
     Row::sub(name, full_name, arity, front).flags("stale")
@@ -41,55 +16,48 @@ const CHANGES: &str = "nondeterministic_output";
 
 pub(super) const ROWS: &[Row] =
     &[Row::new("cluster", -2, container).about("cluster", "3.0.0", "Commands about the cluster").with(&[
-        row("countkeysinslot", "cluster|countkeysinslot", 3, count_keys_in_slot).about(
-            "",
-            "3.0.0",
-            "How many keys a slot has",
-        ),
-        row("getkeysinslot", "cluster|getkeysinslot", 4, get_keys_in_slot).hints("", CHANGES).about(
-            "",
-            "3.0.0",
-            "Some keys of a slot",
-        ),
-        row("help", "cluster|help", 2, super::docs::help).flags("loading stale").about(
-            "",
-            "5.0.0",
-            "Lists the subcommands",
-        ),
+        row("countkeysinslot", "cluster|countkeysinslot", 3, count_keys_in_slot)
+            .since("3.0.0", "How many keys a slot has"),
+        row("getkeysinslot", "cluster|getkeysinslot", 4, get_keys_in_slot)
+            .hints("", CHANGES)
+            .since("3.0.0", "Some keys of a slot"),
+        row("help", "cluster|help", 2, super::docs::help)
+            .flags("loading stale")
+            .since("5.0.0", "Lists the subcommands"),
         row("info", "cluster|info", 2, |ask| {
             reply::verbatim(ask.out, *b"txt", info(ask.view).as_bytes(), ask.session.proto);
             Plan::Done
         })
         .hints("", CHANGES)
-        .about("", "3.0.0", "The state of the cluster"),
+        .since("3.0.0", "The state of the cluster"),
         row("keyslot", "cluster|keyslot", 3, |ask| {
             reply::integer(ask.out, key_slot(ask.args[2]).into());
             Plan::Done
         })
-        .about("", "3.0.0", "The slot of a key"),
+        .since("3.0.0", "The slot of a key"),
         row("myid", "cluster|myid", 2, |ask| {
             reply::bulk(ask.out, node_id(ask.view.cluster_id(), ask.view.own()).as_bytes());
             Plan::Done
         })
-        .about("", "3.0.0", "The identity of this port"),
+        .since("3.0.0", "The identity of this port"),
         row("nodes", "cluster|nodes", 2, |ask| {
             reply::verbatim(ask.out, *b"txt", nodes(ask.view).as_bytes(), ask.session.proto);
             Plan::Done
         })
         .hints("", CHANGES)
-        .about("", "3.0.0", "A line about each shard of each node"),
+        .since("3.0.0", "A line about each shard of each node"),
         row("shards", "cluster|shards", 2, |ask| {
             shards(ask.view, ask.session.proto, ask.out);
             Plan::Done
         })
         .hints("", CHANGES)
-        .about("", "7.0.0", "Each shard with the slots it leads"),
+        .since("7.0.0", "Each shard with the slots it leads"),
         row("slots", "cluster|slots", 2, |ask| {
             slots(ask.view, ask.session.proto, ask.out);
             Plan::Done
         })
         .hints("", CHANGES)
-        .about("", "3.0.0", "Each range of slots with who leads it"),
+        .since("3.0.0", "Each range of slots with who leads it"),
     ])];
 
 fn count_keys_in_slot<'a>(ask: Ask<'a, '_>) -> Plan<'a> {

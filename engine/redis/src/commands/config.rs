@@ -4,10 +4,10 @@ use crate::base::args::{is, text};
 use crate::base::glob;
 use crate::base::password::Password;
 use crate::base::settings::Settings;
-use crate::plan::{Ask, CALLS, Plan, container, refuse, syntax_error};
-use crate::setup::{Edit, SetupChange};
-use crate::table::{Front, Row};
-use crate::view::{ClusterView, Redirect};
+use crate::front::plan::{Ask, CALLS, Plan, container, refuse, syntax_error};
+use crate::front::setup::{Edit, SetupChange};
+use crate::front::table::{Front, Row};
+use crate::front::view::{ClusterView, Redirect};
 use crate::{DATABASES, VALUE_BYTES_MAX};
 use net::level::Level;
 use net::resp::{Proto, reply};
@@ -77,27 +77,26 @@ const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Fron
     Row::sub(name, full_name, arity, front).flags("admin noscript loading stale")
 }
 
-pub(super) const ROWS: &[Row] =
-    &[Row::new("config", -2, container).about("server", "2.0.0", "Commands about settings").with(&[
-        row("get", "config|get", -3, |ask| get(&ask.args[2..], ask.view, ask.session.proto, ask.out)).about(
-            "",
-            "2.0.0",
-            "The values of settings",
-        ),
-        row("help", "config|help", 2, super::docs::help).flags("loading stale").about(
-            "",
-            "5.0.0",
-            "Lists the subcommands",
-        ),
+const SECRETS: &[(&str, usize)] = &[("requirepass", 1), ("masterauth", 1)];
+
+pub(super) const ROWS: &[Row] = &[Row::new("config", -2, container)
+    .secrets(SECRETS)
+    .about("server", "2.0.0", "Commands about settings")
+    .with(&[
+        row("get", "config|get", -3, |ask| get(&ask.args[2..], ask.view, ask.session.proto, ask.out))
+            .since("2.0.0", "The values of settings"),
+        row("help", "config|help", 2, super::docs::help)
+            .flags("loading stale")
+            .since("5.0.0", "Lists the subcommands"),
         row("resetstat", "config|resetstat", 2, |ask| {
             reply::ok(ask.out);
             Plan::ResetStatistics
         })
-        .about("", "2.0.0", "Starts the counters of INFO anew"),
+        .since("2.0.0", "Starts the counters of INFO anew"),
         row("rewrite", "config|rewrite", 2, |ask| ask.ok()).since("2.8.0", "Accepted: each change is saved"),
         row("set", "config|set", -4, set)
             .hints("", "request_policy:all_nodes response_policy:all_succeeded")
-            .about("", "2.0.0", "Changes settings"),
+            .since("2.0.0", "Changes settings"),
     ])];
 
 /// A setting asked for by its very name is answered under the name as it was asked for, like Redis does.

@@ -4,16 +4,19 @@ use std::time::Duration;
 
 use net::resp::{Proto, parse_integer, reply};
 
-use super::keys::database;
 use super::{acl, client};
+use crate::base::args::database;
 use crate::base::errors::Stop;
-use crate::plan::{Ask, Plan, refuse, refuse_bytes, syntax_error, wrong_arity};
-use crate::session::Login;
-use crate::table::Row;
-use crate::view::Redirect;
+use crate::data::keyspace::Keyspace;
+use crate::exec::deciding::{Caller, NOT_ALLOWED};
+use crate::front::plan::{Ask, Plan, refuse, refuse_bytes, syntax_error, wrong_arity};
+use crate::front::session::Login;
+use crate::front::table::{InMulti, Row};
+use crate::front::view::Redirect;
+use crate::spec::Mark;
 use crate::{NOT_AN_INTEGER, REDIS_VERSION};
 
-const fn row(name: &'static str, arity: i8, front: crate::table::Front) -> Row {
+const fn row(name: &'static str, arity: i8, front: crate::front::table::Front) -> Row {
     Row::new(name, arity, front).hints("@connection", "")
 }
 
@@ -29,12 +32,12 @@ pub(super) const ROWS: &[Row] = &[
         Plan::Done
     })
     .flags("loading stale fast")
+    .in_script(echo_in_script)
     .about("connection", "1.0.0", "Answers its argument"),
-    row("hello", -1, hello).flags("noscript loading stale fast no_auth allow_busy").about(
-        "connection",
-        "6.0.0",
-        "Chooses the protocol",
-    ),
+    row("hello", -1, hello)
+        .flags("noscript loading stale fast no_auth allow_busy")
+        .secrets(&[("auth", 2)])
+        .about("connection", "6.0.0", "Chooses the protocol"),
     row("ping", -1, |ask| {
         match ask.args[1..] {
             [] | [_] if ask.session.only_listens() => {
@@ -50,12 +53,16 @@ pub(super) const ROWS: &[Row] = &[
     })
     .flags("fast")
     .hints("@connection", "request_policy:all_shards response_policy:all_succeeded")
+    .mark(Mark::ForSubscribers)
+    .in_script(echo_in_script)
     .about("connection", "1.0.0", "Answers"),
     row("quit", -1, |ask| {
         reply::ok(ask.out);
         Plan::Close
     })
     .flags("noscript loading stale fast no_auth allow_busy")
+    .mark(Mark::ForSubscribers)
+    .in_multi(InMulti::AtOnce)
     .about("connection", "1.0.0", "Closes the connection"),
     row("readonly", 1, |ask| {
         ask.session.readonly = true;
@@ -76,6 +83,8 @@ pub(super) const ROWS: &[Row] = &[
         Plan::Done
     })
     .flags("noscript loading stale fast no_auth allow_busy")
+    .mark(Mark::ForSubscribers)
+    .in_multi(InMulti::AtOnce)
     .about("connection", "6.2.0", "Makes the connection as good as new"),
     Row::new("role", 1, |ask| {
         reply::array_header(ask.out, 3);
@@ -87,22 +96,48 @@ pub(super) const ROWS: &[Row] = &[
     .flags("noscript loading stale fast")
     .hints("@admin @dangerous", "")
     .about("server", "2.8.12", "Always a master"),
-    row("select", 2, select).flags("loading stale fast").about("connection", "1.0.0", "Chooses the database"),
+    row("select", 2, select)
+        .flags("loading stale fast")
+        .short()
+        .in_script(|caller, args, out| {
+            caller.db = database(args[1]).map_err(|_| "ERR DB index is out of range")?;
+            reply::ok(out);
+            Ok(())
+        })
+        .about("connection", "1.0.0", "Chooses the database"),
     Row::new("time", 1, |ask| {
-        let now = ask.view.unix_time();
-        reply::array_header(ask.out, 2);
-        reply::bulk(ask.out, now.as_secs().to_string().as_bytes());
-        reply::bulk(ask.out, now.subsec_micros().to_string().as_bytes());
+        time(ask.view.unix_time(), ask.out);
         Plan::Done
     })
     .flags("loading stale fast")
     .hints("", "nondeterministic_output")
+    .in_script(|caller, _, out| {
+        let keys = &caller.decision.keys;
+        time(Duration::from_millis(keys.to_wall_ms(keys.now_ms())), out);
+        Ok(())
+    })
     .about("server", "2.6.0", "The time of day here"),
     row("wait", 3, |ask| wait(ask.args, ask.out))
         .flags("noscript")
         .hints("@connection", "request_policy:all_shards response_policy:agg_min")
         .about("generic", "3.0.0", "Waits until replicas hold the writes of this connection"),
 ];
+
+/// PING and ECHO in a script.
+fn echo_in_script(_: &mut Caller<'_, '_, '_>, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), &'static str> {
+    match args {
+        [_] => reply::simple(out, "PONG"),
+        [_, text] => reply::bulk(out, text),
+        _ => return Err(NOT_ALLOWED),
+    }
+    Ok(())
+}
+
+fn time(now: Duration, out: &mut Vec<u8>) {
+    reply::array_header(out, 2);
+    reply::bulk(out, now.as_secs().to_string().as_bytes());
+    reply::bulk(out, now.subsec_micros().to_string().as_bytes());
+}
 
 fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let Ask { args, session, view, out, .. } = ask;

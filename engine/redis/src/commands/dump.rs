@@ -4,17 +4,21 @@ use std::num::NonZeroU64;
 
 use net::resp::reply;
 
-use super::scripting::on_leader_of;
+use super::scripting::decided_for;
+use crate::base::answer::value;
 use crate::base::args::{Options, integer};
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::Expires;
-use crate::plan::{Ask, Plan, on_keys, refuse, syntax_error};
-use crate::rdb::stored::{self, Checked};
-use crate::rdb::{Payload, REPLAY, migrate};
-use crate::table::{Keys, Row};
-use crate::view::Redirect;
-use crate::work::{Job, value};
+use crate::data::rdb::stored::{self, Checked};
+use crate::data::rdb::{Payload, REPLAY};
+use crate::exec::work::Job;
+use crate::front::migrate;
+use crate::front::plan::{Ask, Plan, on_keys, refuse, syntax_error};
+use crate::front::table::Row;
+use crate::front::view::Redirect;
+use crate::spec::Cost::Unknown;
+use crate::spec::Keys;
 
 pub(super) const ROWS: &[Row] = &[
     Row::new("dump", 2, on_keys)
@@ -22,19 +26,20 @@ pub(super) const ROWS: &[Row] = &[
         .keys(Keys::ONE, "RO access")
         .hints("@keyspace", "nondeterministic_output")
         .about("generic", "2.6.0", "A value as a payload for RESTORE")
-        .work(203, dump),
+        .work(203, Unknown, dump),
     Row::new("restore", -4, on_keys)
         .flags("write denyoom")
         .keys(Keys::ONE, "OW update")
         .hints("@keyspace @dangerous", "")
         .about("generic", "2.6.0", "Makes a key of a payload")
-        .work(204, restore),
+        .short()
+        .work(204, Unknown, restore),
     Row::new("restore-asking", -4, on_keys)
         .flags("write denyoom asking")
         .keys(Keys::ONE, "OW update")
         .hints("@keyspace @dangerous", "")
         .about("server", "3.0.0", "RESTORE, as MIGRATE of a Redis Cluster sends it")
-        .work(205, restore),
+        .work(205, Unknown, restore),
     Row::new("migrate", -6, |ask| {
         migrate::Migration::plan(ask)
             .map_or(crate::Plan::Done, |migration| crate::Plan::Migrate(Box::new(migration)))
@@ -43,7 +48,8 @@ pub(super) const ROWS: &[Row] = &[
     .keys(migrate::KEYS, "RW access delete; RW access delete incomplete")
     .hints("@keyspace @dangerous", "nondeterministic_output")
     .about("generic", "2.6.0", "Moves keys to another server")
-    .work(migrate::NUMBER, migrate::work),
+    .secrets(&[("auth", 1), ("auth2", 2)])
+    .work(migrate::NUMBER, Unknown, migrate::work),
     Row::new(REPLAY, -3, replay)
         .flags("write denyoom admin noscript")
         .keys(Keys::ONE, "RW access update")
@@ -52,7 +58,7 @@ pub(super) const ROWS: &[Row] = &[
             "7.0.0",
             "Applies a numbered batch of commands once, for ringraft import and restore",
         )
-        .on_leader(207),
+        .decided(207, |decision, _, args, out| decision.replay(args, out)),
 ];
 
 fn dump(job: &mut Job<'_>) -> Result<(), Stop> {
@@ -124,10 +130,10 @@ fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn replay<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let Some((_, steps)) = crate::rdb::replay::parse(ask.args) else { return syntax_error(ask.out) };
+    let Some((_, steps)) = crate::data::rdb::replay::parse(ask.args) else { return syntax_error(ask.out) };
     if ask.view.redirect() == Redirect::Moved && steps.iter().any(|(db, _)| *db != 0) {
         return refuse(ask.out, format_args!("ERR there is only database 0 in cluster mode"));
     }
     let marker = &ask.args[1..2];
-    on_leader_of(ask, marker)
+    decided_for(ask, marker)
 }

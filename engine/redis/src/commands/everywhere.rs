@@ -3,22 +3,21 @@
 use net::resp::{parse_integer, reply};
 use raft::GroupId;
 
-use super::keys::database;
-use crate::SYNTAX;
 use crate::base::answer::count;
+use crate::base::args::database;
 use crate::base::errors::Stop;
-use crate::base::glob;
 use crate::base::hash::Position;
-use crate::base::limits::Limits;
 use crate::base::slot::SLOT_COUNT;
-use crate::command::{Call, Command, List};
-use crate::data::keyspace::Keyspace;
-use crate::gather::Gather;
-use crate::plan::{Ask, Plan, Request, refuse};
-use crate::table::Row;
-use crate::view::{ClusterView, Redirect};
-use crate::work::Job;
-use crate::{NOT_AN_INTEGER, plan};
+use crate::entry::command::{Call, Command, List};
+use crate::exec::walks::{keys, pick, scan};
+use crate::exec::work::Job;
+use crate::front::gather::Gather;
+use crate::front::plan;
+use crate::front::plan::{Ask, Plan, Request, refuse};
+use crate::front::table::Row;
+use crate::front::view::{ClusterView, Redirect};
+use crate::spec::Cost::{Light, Swaps, Unknown};
+use crate::{NOT_AN_INTEGER, SYNTAX};
 
 const FLUSHES: &str = "request_policy:all_shards response_policy:all_succeeded";
 
@@ -27,7 +26,7 @@ pub(super) const ROWS: &[Row] = &[
         .flags("readonly fast")
         .hints("@keyspace", "request_policy:all_shards response_policy:agg_sum")
         .about("server", "1.0.0", "How many keys there are")
-        .work(51, |job| {
+        .work(51, Light, |job| {
             let db = job.db;
             let (keys, out) = job.read()?;
             count(out, keys.len(db));
@@ -38,18 +37,18 @@ pub(super) const ROWS: &[Row] = &[
         .flags("write")
         .hints("@keyspace @dangerous", FLUSHES)
         .about("server", "1.0.0", "Deletes all keys of all databases")
-        .work(52, |job| flush(job, None)),
+        .work(52, Light, |job| flush(job, None)),
     Row::new("flushdb", -1, |ask| on_all(ask, Gather::ok))
         .flags("write")
         .hints("@keyspace @dangerous", FLUSHES)
         .about("server", "1.0.0", "Deletes all keys of the database")
-        .work(53, |job| flush(job, Some(job.db)))
+        .work(53, Light, |job| flush(job, Some(job.db)))
         .plain(|args| how_to_flush(&args[1..]).ok().map(|()| Command::Flush)),
     Row::new("keys", 2, |ask| on_all(ask, Gather::concat))
         .flags("readonly")
         .hints("@keyspace @dangerous", "request_policy:all_shards nondeterministic_output_order")
         .about("generic", "1.0.0", "All keys that match a pattern")
-        .work(36, |job| {
+        .work(36, Unknown, |job| {
             let (db, pattern) = (job.db, job.args[1]);
             let (found, out) = job.read()?;
             keys(found, db, pattern, out);
@@ -60,7 +59,7 @@ pub(super) const ROWS: &[Row] = &[
         .flags("readonly")
         .hints("@keyspace", "request_policy:all_shards nondeterministic_output")
         .about("generic", "1.0.0", "Any key")
-        .work(43, |job| {
+        .work(43, Unknown, |job| {
             let db = job.db;
             let (keys, out) = job.read()?;
             match pick(keys, db, keys.random()) {
@@ -73,7 +72,7 @@ pub(super) const ROWS: &[Row] = &[
         .flags("readonly")
         .hints("@keyspace", "nondeterministic_output request_policy:special")
         .about("generic", "2.8.0", "Goes through the keys")
-        .work(46, |job| {
+        .work(46, Unknown, |job| {
             let (db, cursor, options) = (job.db, cursor(job.args[1])?, ScanOptions::parse(&job.args[2..])?);
             let (keys, out) = job.read()?;
             let slots = keys.slots();
@@ -89,7 +88,7 @@ pub(super) const ROWS: &[Row] = &[
     .flags("write fast")
     .hints("@keyspace @dangerous", "")
     .about("server", "4.0.0", "Has two databases change their names")
-    .work(54, |job| {
+    .work(54, Swaps, |job| {
         parse_integer(job.args[1]).ok_or("ERR invalid first DB index")?;
         parse_integer(job.args[2]).ok_or("ERR invalid second DB index")?;
         let (a, b) = (database(job.args[1])?, database(job.args[2])?);
@@ -247,141 +246,4 @@ pub(super) fn cursor(text: &[u8]) -> Result<u64, Stop> {
     });
     let value = value.ok_or(INVALID)?;
     Ok(if negative { value.wrapping_neg() } else { value })
-}
-
-/// How many keys one SCAN looks at, whatever COUNT it asks for, so that no scan holds up the shard.
-pub(super) const SCAN_COUNT_MAX: u32 = 16_384;
-
-/// Some keys from a cursor on; after the last one the next cursor is `then`.
-pub(crate) fn scan(
-    keys: &(impl Keyspace + ?Sized),
-    db: u8,
-    (cursor, then): (u64, u64),
-    count: u32,
-    (pattern, kind): (Option<&[u8]>, Option<&[u8]>),
-    out: &mut Vec<u8>,
-) {
-    let pattern = pattern.filter(|pattern| pattern != b"*");
-    let is_of_kind =
-        |key| kind.is_none_or(|kind| crate::base::args::is(kind, super::keys::type_name(keys.peek(db, key))));
-    let mut left = count.clamp(1, SCAN_COUNT_MAX) as usize;
-    let mut next = then;
-    let mut found = Array::new(keys.limits());
-    for (position, keys) in keys.walk(db, Position::from_cursor(cursor)) {
-        if left == 0 {
-            next = position.cursor();
-            break;
-        }
-        left = left.saturating_sub(keys.len().max(1));
-        for key in keys {
-            if pattern.is_none_or(|pattern| glob::matches(pattern, key)) && is_of_kind(key) {
-                found.push(key);
-            }
-        }
-    }
-    if found.is_too_long() && found.limits != Limits::RELEASED {
-        return found.write(out);
-    }
-    reply::array_header(out, 2);
-    reply::bulk(out, next.to_string().as_bytes());
-    found.write(out);
-}
-
-/// All keys that match a pattern.
-pub(crate) fn keys(keys: &(impl Keyspace + ?Sized), db: u8, pattern: &[u8], out: &mut Vec<u8>) {
-    let all = pattern == b"*";
-    let mut found = Array::new(keys.limits());
-    for (_, keys) in keys.walk(db, Position::slot_start(0)) {
-        keys.into_iter().filter(|key| all || glob::matches(pattern, key)).for_each(|key| found.push(key));
-        if found.is_too_long() {
-            break;
-        }
-    }
-    found.write(out);
-}
-
-/// Some keys of a slot of database 0.
-pub(crate) fn slot_keys(keys: &(impl Keyspace + ?Sized), slot: u16, count: u32, out: &mut Vec<u8>) {
-    let mut found = Array::new(keys.limits());
-    let in_slot =
-        keys.walk(0, Position::slot_start(slot)).take_while(|(position, _)| position.slot() == slot);
-    in_slot.flat_map(|(_, keys)| keys).take(count as usize).for_each(|key| found.push(key));
-    found.write(out);
-}
-
-/// How many keys there are and, if any, one of them.
-pub(crate) fn random_key(keys: &(impl Keyspace + ?Sized), db: u8, seed: u64, out: &mut Vec<u8>) {
-    match pick(keys, db, seed) {
-        Some(key) => {
-            reply::array_header(out, 2);
-            count(out, keys.len(db).max(1));
-            reply::bulk(out, key);
-        }
-        None => {
-            reply::array_header(out, 1);
-            reply::integer(out, 0);
-        }
-    }
-}
-
-/// Picks a slot by how many keys it has, then the first key from a random hash on. So every key can come, though not all equally
-/// often. Of databases whose slots are not counted any slot may be picked.
-fn pick(keys: &(impl Keyspace + ?Sized), db: u8, seed: u64) -> Option<&[u8]> {
-    let mut rng = fastrand::Rng::with_seed(seed);
-    let slots = keys.slots();
-    let mut slot = slots.start;
-    if db == 0 {
-        let mut nth = rng.usize(..keys.len(db).max(1));
-        for candidate in slots {
-            slot = candidate;
-            match nth.checked_sub(keys.slot_len(candidate)) {
-                None => break,
-                Some(rest) => nth = rest,
-            }
-        }
-    } else if !slots.is_empty() {
-        slot = rng.u16(slots);
-    }
-    let start = Position::slot_start(slot);
-    let from = Position::from_cursor(start.cursor() | u64::from(rng.u32(..)));
-    let in_slot = keys.walk(db, from).take_while(|(position, _)| position.slot() == slot);
-    let found = in_slot
-        .chain(keys.walk(db, start))
-        .chain(keys.walk(db, Position::slot_start(0)))
-        .map(|(_, keys)| keys)
-        .find(|keys| !keys.is_empty());
-    // What is not in memory seems not to be there, and then this is asked again; and keys that have expired are still counted.
-    found.map(|keys| keys[rng.usize(..keys.len())])
-}
-
-/// An array reply whose length is known at its end.
-struct Array {
-    limits: Limits,
-    len: usize,
-    body: Vec<u8>,
-}
-
-impl Array {
-    fn new(limits: Limits) -> Array {
-        Array { limits, len: 0, body: Vec::new() }
-    }
-
-    fn is_too_long(&self) -> bool {
-        self.body.len() > self.limits.reply_bytes.saturating_sub(64)
-    }
-
-    fn push(&mut self, bulk: &[u8]) {
-        self.len += 1;
-        if !self.is_too_long() {
-            reply::bulk(&mut self.body, bulk);
-        }
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        if self.is_too_long() {
-            return reply::error(out, format_args!("{}", self.limits.too_long()));
-        }
-        reply::array_header(out, self.len);
-        out.extend_from_slice(&self.body);
-    }
 }

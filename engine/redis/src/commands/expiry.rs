@@ -8,15 +8,18 @@ use crate::NOT_AN_INTEGER;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::Keyspace;
-use crate::plan::on_keys;
-use crate::table::{Keys, Row};
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::front::plan::on_keys;
+use crate::front::table::Row;
+use crate::spec::Cost::{Edits, Light};
+use crate::spec::Keys;
 
 const fn sets(name: &'static str, since: &'static str, summary: &'static str) -> Row {
     Row::new(name, -3, on_keys)
         .flags("write fast")
         .keys(Keys::ONE, "RW update")
         .hints("@keyspace", "")
+        .short()
         .about("generic", since, summary)
 }
 
@@ -29,27 +32,38 @@ const fn tells(name: &'static str, tips: &'static str, since: &'static str, summ
 }
 
 pub(super) const ROWS: &[Row] = &[
-    sets("expire", "1.0.0", "Has a key expire after seconds").work(33, |job| expire(job, Unit::Seconds)),
+    sets("expire", "1.0.0", "Has a key expire after seconds")
+        .work(33, Edits, |job| expire(job, Unit::Seconds)),
     sets("expireat", "1.2.0", "Has a key expire at a time in seconds since 1970")
-        .work(34, |job| expire(job, Unit::SecondsSince1970)),
+        .work(34, Edits, |job| expire(job, Unit::SecondsSince1970)),
     tells("expiretime", "", "7.0.0", "When a key expires, in seconds since 1970")
-        .work(35, |job| tell(job, Unit::SecondsSince1970)),
+        .work(35, Light, |job| tell(job, Unit::SecondsSince1970)),
     Row::new("persist", 2, on_keys)
         .flags("write fast")
         .keys(Keys::ONE, "RW update")
         .hints("@keyspace", "")
         .about("generic", "2.2.0", "Has a key never expire")
-        .work(38, persist),
+        .short()
+        .work(38, Edits, persist),
     sets("pexpire", "2.6.0", "Has a key expire after milliseconds")
-        .work(39, |job| expire(job, Unit::Milliseconds)),
-    sets("pexpireat", "2.6.0", "Has a key expire at a time in milliseconds since 1970")
-        .work(40, |job| expire(job, Unit::MillisecondsSince1970)),
-    tells("pexpiretime", "", "7.0.0", "When a key expires, in milliseconds since 1970")
-        .work(41, |job| tell(job, Unit::MillisecondsSince1970)),
-    tells("pttl", "nondeterministic_output", "2.6.0", "Milliseconds until a key expires")
-        .work(42, |job| tell(job, Unit::Milliseconds)),
+        .work(39, Edits, |job| expire(job, Unit::Milliseconds)),
+    sets("pexpireat", "2.6.0", "Has a key expire at a time in milliseconds since 1970").work(
+        40,
+        Edits,
+        |job| expire(job, Unit::MillisecondsSince1970),
+    ),
+    tells("pexpiretime", "", "7.0.0", "When a key expires, in milliseconds since 1970").work(
+        41,
+        Light,
+        |job| tell(job, Unit::MillisecondsSince1970),
+    ),
+    tells("pttl", "nondeterministic_output", "2.6.0", "Milliseconds until a key expires").work(
+        42,
+        Light,
+        |job| tell(job, Unit::Milliseconds),
+    ),
     tells("ttl", "nondeterministic_output", "1.0.0", "Seconds until a key expires")
-        .work(48, |job| tell(job, Unit::Seconds)),
+        .work(48, Light, |job| tell(job, Unit::Seconds)),
 ];
 
 /// What the number means that comes with an expiry.

@@ -2,68 +2,97 @@
 
 use net::resp::{INTEGER_BYTES_MAX, format_integer, parse_integer, reply};
 
-use super::numbers::{Decimal, OVERFLOW};
+use super::numbers::Decimal;
 use super::sampling::{Sample, Scan};
 use super::{GROWS_FAST, RANDOM, READS, READS_FAST, UNORDERED, WRITES_FAST, length, on_key};
-use crate::base::answer::{BULK_BYTES_MIN, count, header};
+use crate::base::answer::{BULK_BYTES_MIN, count, header, value};
 use crate::base::args::element;
 use crate::base::errors::Stop;
 use crate::base::proto::PAIRS;
 use crate::data::types::{Collection, Hash};
-use crate::table::Row;
-use crate::work::{Job, value};
+use crate::exec::strings::OVERFLOW;
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{Gives, GivesEach, Light, Shows, Unknown};
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("hash", "@hash")
 }
 
 pub(super) const ROWS: &[Row] = &[
-    row("hdel", -3, WRITES_FAST, "RW delete").since("2.0.0", "Removes fields").on_field().work(64, remove),
-    row("hexists", 3, READS_FAST, "RO")
-        .since("2.0.0", "Whether a hash has a field")
+    row("hdel", -3, WRITES_FAST, "RW delete")
+        .since("2.0.0", "Removes fields")
         .on_field()
-        .work(65, |job| get(job, |found, out| count(out, found.is_some().into()))),
-    row("hget", 3, READS_FAST, "RO access")
-        .since("2.0.0", "The value of a field")
-        .on_field()
-        .work(66, |job| get(job, value)),
+        .short()
+        .work(64, Light, remove),
+    row("hexists", 3, READS_FAST, "RO").since("2.0.0", "Whether a hash has a field").on_field().work(
+        65,
+        Light,
+        |job| get(job, |found, out| count(out, found.is_some().into())),
+    ),
+    row("hget", 3, READS_FAST, "RO access").since("2.0.0", "The value of a field").on_field().work(
+        66,
+        Gives,
+        |job| get(job, value),
+    ),
     row("hgetall", 2, READS, "RO access")
         .tips(UNORDERED)
         .since("2.0.0", "All fields with their values")
-        .work(67, |job| all(job, b'%', write_pair)),
+        .work(67, Shows, |job| all(job, b'%', write_pair)),
     row("hincrby", 4, GROWS_FAST, "RW access update")
         .since("2.0.0", "Adds an integer to a field")
         .on_field()
-        .work(68, add),
+        .short()
+        .work(68, Light, add),
     row("hincrbyfloat", 4, GROWS_FAST, "RW access update")
         .since("2.6.0", "Adds a number with a fraction to a field")
-        .work(69, add_fraction),
+        .work(69, Light, add_fraction),
     row("hkeys", 2, READS, "RO access")
         .tips(UNORDERED)
         .since("2.0.0", "All fields")
-        .work(70, |job| all(job, b'*', write_field)),
-    row("hlen", 2, READS_FAST, "RO").since("2.0.0", "How many fields a hash has").work(71, length::<Hash>),
-    row("hmget", -3, READS_FAST, "RO access").since("2.0.0", "The values of fields").work(72, get_many),
+        .work(70, Shows, |job| all(job, b'*', write_field)),
+    row("hlen", 2, READS_FAST, "RO").since("2.0.0", "How many fields a hash has").work(
+        71,
+        Light,
+        length::<Hash>,
+    ),
+    row("hmget", -3, READS_FAST, "RO access")
+        .since("2.0.0", "The values of fields")
+        .work(72, GivesEach, get_many),
     row("hmset", -4, GROWS_FAST, "RW update")
         .since("2.0.0", "Sets fields")
-        .work(73, |job| set(job, |out, _| reply::ok(out))),
-    row("hrandfield", -2, READS, "RO access").tips(RANDOM).since("6.2.0", "Random fields").work(74, |job| {
-        let sample = Sample::parse(job.args, "WITHVALUES")?;
-        random(job, &sample, |hash: Hash| hash)
-    }),
-    row("hscan", -3, READS, "RO access").tips(RANDOM).since("2.8.0", "Goes through a hash").work(75, scan),
-    row("hset", -4, GROWS_FAST, "RW update")
-        .since("2.0.0", "Sets fields")
-        .on_field()
-        .work(76, |job| set(job, count)),
-    row("hsetnx", 4, GROWS_FAST, "RW insert").since("2.0.0", "Sets a field that is new").work(77, set_new),
-    row("hstrlen", 3, READS_FAST, "RO")
-        .since("3.2.0", "The length of a field's value")
-        .work(78, |job| get(job, |found, out| count(out, found.map_or(0, <[u8]>::len)))),
+        .short()
+        .work(73, Light, |job| set(job, |out, _| reply::ok(out))),
+    row("hrandfield", -2, READS, "RO access").tips(RANDOM).since("6.2.0", "Random fields").work(
+        74,
+        Unknown,
+        |job| {
+            let sample = Sample::parse(job.args, "WITHVALUES")?;
+            random(job, &sample, |hash: Hash| hash)
+        },
+    ),
+    row("hscan", -3, READS, "RO access")
+        .tips(RANDOM)
+        .since("2.8.0", "Goes through a hash")
+        .work(75, Shows, scan),
+    row("hset", -4, GROWS_FAST, "RW update").since("2.0.0", "Sets fields").on_field().short().work(
+        76,
+        Light,
+        |job| set(job, count),
+    ),
+    row("hsetnx", 4, GROWS_FAST, "RW insert")
+        .since("2.0.0", "Sets a field that is new")
+        .short()
+        .work(77, Light, set_new),
+    row("hstrlen", 3, READS_FAST, "RO").since("3.2.0", "The length of a field's value").work(
+        78,
+        Light,
+        |job| get(job, |found, out| count(out, found.map_or(0, <[u8]>::len))),
+    ),
     row("hvals", 2, READS, "RO access")
         .tips(UNORDERED)
         .since("2.0.0", "All values")
-        .work(79, |job| all(job, b'*', |out, (_, value)| reply::bulk(out, value))),
+        .work(79, Shows, |job| all(job, b'*', |out, (_, value)| reply::bulk(out, value))),
 ];
 
 fn write_field(out: &mut Vec<u8>, (field, _): (&[u8], &[u8])) {

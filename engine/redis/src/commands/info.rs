@@ -1,11 +1,10 @@
 //! INFO: the state of the server as text, in Redis's sections and under Redis's names.
 
-use super::cluster;
-use crate::activity::CallStatistics;
 use crate::base::settings::{Settings, policy_name};
-use crate::plan::{Ask, Plan};
-use crate::table::Row;
-use crate::view::{ClusterView, Redirect, Statistics};
+use crate::exec::calls::CallStatistics;
+use crate::front::plan::{Ask, Plan};
+use crate::front::table::Row;
+use crate::front::view::{ClusterView, Redirect, Statistics};
 use crate::{DATABASES, REDIS_VERSION};
 use net::resp::reply;
 use std::fmt::Write;
@@ -238,7 +237,7 @@ fn server(statistics: &Statistics, view: &dyn ClusterView) -> Fields {
         ("arch_bits", usize::BITS.to_string()),
         ("multiplexing_api", "io_uring".into()),
         ("process_id", std::process::id().to_string()),
-        ("run_id", cluster::node_id(view.cluster_id(), own)),
+        ("run_id", crate::node_id(view.cluster_id(), own)),
         ("tcp_port", port.to_string()),
         ("server_time_usec", view.unix_time().as_micros().to_string()),
         ("uptime_in_seconds", uptime.to_string()),

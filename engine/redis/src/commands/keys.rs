@@ -3,17 +3,20 @@
 use net::resp::{parse_integer, reply};
 
 use super::strings::on_many_keys;
-use crate::base::answer::{count, number};
+use crate::base::answer::{count, number, value};
+use crate::base::args::database;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
-use crate::command::Command;
 use crate::data::keyspace::{Expires, Keyspace, Type, Usage, Value};
 use crate::data::types::{Collection, Extent, KeyIn, Set};
-use crate::plan::{Ask, Plan, on_keys, refuse};
-use crate::table::{Keys, Row};
-use crate::view::Redirect;
-use crate::work::{Job, value};
-use crate::{DATABASES, NOT_AN_INTEGER};
+use crate::entry::command::Command;
+use crate::exec::walks::type_name;
+use crate::exec::work::Job;
+use crate::front::plan::{Ask, Plan, on_keys, refuse};
+use crate::front::table::Row;
+use crate::front::view::Redirect;
+use crate::spec::Cost::{Light, Renames, Stores};
+use crate::spec::{Keys, Mark};
 
 const fn on_many(name: &'static str, flags: &'static str, key_flags: &'static str) -> Row {
     Row::new(name, -2, on_many_keys)
@@ -35,8 +38,8 @@ const fn of_object(
 ) -> Row {
     about_key(name, full_name, 3)
         .hints("@keyspace", "nondeterministic_output")
-        .about("", since, summary)
-        .work(55, object)
+        .since(since, summary)
+        .work(55, Light, object)
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -45,33 +48,37 @@ pub(super) const ROWS: &[Row] = &[
         .keys(Keys::TWO, "RO access; OW update")
         .hints("@keyspace", "")
         .about("generic", "6.2.0", "Sets a key to the value of another one")
-        .work(30, copy),
-    on_many("del", "write", "RM delete").about("generic", "1.0.0", "Deletes keys").work(31, del),
+        .other_database(target_of_copy)
+        .work(30, Stores, copy),
+    on_many("del", "write", "RM delete")
+        .about("generic", "1.0.0", "Deletes keys")
+        .short()
+        .mark(Mark::IgnoresMissingKeys)
+        .work(31, Light, del),
     on_many("exists", "readonly fast", "RO")
         .about("generic", "1.0.0", "How many of the keys exist")
-        .work(32, exists),
-    Row::new("memory", -2, crate::plan::container)
+        .work(32, Light, exists),
+    Row::new("memory", -2, crate::front::plan::container)
         .about("server", "4.0.0", "What takes memory")
-        .work(56, memory_usage)
+        .work(56, Light, memory_usage)
         .with(&[
-            Row::sub("help", "memory|help", 2, super::docs::help).flags("loading stale").about(
-                "",
-                "4.0.0",
-                "Lists the subcommands",
-            ),
+            Row::sub("help", "memory|help", 2, super::docs::help)
+                .flags("loading stale")
+                .since("4.0.0", "Lists the subcommands"),
             about_key("usage", "memory|usage", -3)
-                .about("", "4.0.0", "About how many bytes of memory a key takes, its name aside")
-                .work(56, memory_usage),
+                .since("4.0.0", "About how many bytes of memory a key takes, its name aside")
+                .work(56, Light, memory_usage),
         ]),
     Row::new("move", 3, on_two_databases)
         .flags("write fast")
         .keys(Keys::ONE, "RW access update")
         .hints("@keyspace", "")
         .about("generic", "1.0.0", "Moves a key to another database")
-        .work(37, move_key),
-    Row::new("object", -2, crate::plan::container)
+        .other_database(|args| database(args.get(2)?).ok())
+        .work(37, Renames, move_key),
+    Row::new("object", -2, crate::front::plan::container)
         .about("generic", "2.2.3", "How a key is stored")
-        .work(55, object)
+        .work(55, Light, object)
         .with(&[
             of_object(
                 "encoding",
@@ -83,7 +90,7 @@ pub(super) const ROWS: &[Row] = &[
             Row::sub("help", "object|help", 2, super::docs::help)
                 .flags("loading stale")
                 .hints("@keyspace", "")
-                .about("", "6.2.0", "Lists the subcommands"),
+                .since("6.2.0", "Lists the subcommands"),
             of_object(
                 "idletime",
                 "object|idletime",
@@ -97,7 +104,7 @@ pub(super) const ROWS: &[Row] = &[
         .keys(Keys::TWO, "RW access delete; OW update")
         .hints("@keyspace", "")
         .about("generic", "1.0.0", "Gives a key another name")
-        .work(44, |job| {
+        .work(44, Renames, |job| {
             rename(job, false)?;
             reply::ok(job.write()?.1);
             Ok(())
@@ -107,33 +114,32 @@ pub(super) const ROWS: &[Row] = &[
         .keys(Keys::TWO, "RW access delete; OW insert")
         .hints("@keyspace", "")
         .about("generic", "1.0.0", "Gives a key another name, if there is no such key")
-        .work(45, |job| {
+        .work(45, Renames, |job| {
             let is_renamed = rename(job, true)?;
             reply::integer(job.write()?.1, is_renamed.into());
             Ok(())
         }),
     on_many("touch", "readonly fast", "RO")
         .about("generic", "3.2.1", "How many of the keys exist")
-        .work(47, exists),
+        .work(47, Light, exists),
     Row::new("type", 2, on_keys)
         .flags("readonly fast")
         .keys(Keys::ONE, "RO")
         .hints("@keyspace", "")
         .about("generic", "1.0.0", "The type of a key")
-        .work(49, |job| {
+        .work(49, Light, |job| {
             let (db, key) = (job.db, job.key(1)?);
             let (keys, out) = job.read()?;
             reply::simple(out, type_name(keys.peek(db, key)));
             Ok(())
         })
         .plain(|args| Some(Command::Type { key: args[1] })),
-    on_many("unlink", "write fast", "RM delete").about("generic", "4.0.0", "Deletes keys").work(50, del),
+    on_many("unlink", "write fast", "RM delete")
+        .about("generic", "4.0.0", "Deletes keys")
+        .short()
+        .mark(Mark::IgnoresMissingKeys)
+        .work(50, Light, del),
 ];
-
-/// What TYPE answers.
-pub(crate) fn type_name(value: Option<Value<'_>>) -> &'static str {
-    value.map_or("none", |value| value.kind.name())
-}
 
 fn del(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, args) = (job.db, job.args);
@@ -154,21 +160,9 @@ fn exists(job: &mut Job<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// A database by its number.
-pub(crate) fn database(number: &[u8]) -> Result<u8, Stop> {
-    let number = parse_integer(number).ok_or(NOT_AN_INTEGER)?;
-    let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
-    number.ok_or("ERR DB index is out of range".into())
-}
-
-/// The database besides its own that a command looks at.
-pub(crate) fn other_database(name: &str, args: &[&[u8]]) -> Option<u8> {
-    let named = match name {
-        "move" => args.get(2),
-        "copy" => args.iter().skip(3).skip_while(|arg| !arg.eq_ignore_ascii_case(b"DB")).nth(1),
-        _ => None,
-    };
-    database(named?).ok()
+/// The database that the option DB of COPY names.
+fn target_of_copy(args: &[&[u8]]) -> Option<u8> {
+    database(args.iter().skip(3).skip_while(|arg| !arg.eq_ignore_ascii_case(b"DB")).nth(1)?).ok()
 }
 
 /// COPY and MOVE: a Redis Cluster has one database.

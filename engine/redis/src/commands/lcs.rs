@@ -6,7 +6,7 @@ use runtime::pulse;
 use crate::base::answer::count;
 use crate::base::errors::Stop;
 use crate::base::limits::Limits;
-use crate::work::Job;
+use crate::exec::work::Job;
 
 /// Two strings are compared by a table of at most this many bits: 32 MiB, and twice the cells that Redis allows.
 const CELLS_MAX: usize = 1 << 28;

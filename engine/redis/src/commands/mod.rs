@@ -4,44 +4,44 @@ mod acl;
 mod activity;
 mod bitfields;
 mod bits;
-pub(crate) mod client;
-pub(crate) mod cluster;
+mod client;
+mod cluster;
 mod config;
 mod connection;
 pub(crate) mod docs;
-pub(crate) mod dump;
-pub(crate) mod everywhere;
-pub(crate) mod expiry;
-pub(crate) mod files;
-pub(crate) mod functions;
+mod dump;
+mod everywhere;
+mod expiry;
+mod functions;
 mod geo;
 mod hashes;
 mod hyperloglog;
 mod info;
-pub(crate) mod keys;
+mod keys;
 mod lcs;
 mod lists;
 mod no_ops;
 mod numbers;
 mod pops;
-pub(crate) mod pubsub;
+mod pubsub;
+mod replay;
 mod sampling;
-pub(crate) mod scripting;
+mod scripting;
 mod sets;
-pub(crate) mod sort;
+mod sort;
 mod sorted_sets;
-pub(crate) mod streams;
-pub(crate) mod strings;
-pub(crate) mod tracking;
-pub(crate) mod transactions;
+mod streams;
+mod strings;
+mod tracking;
+mod transactions;
 #[cfg(test)]
 mod trial;
 
 use crate::base::errors::Stop;
 use crate::data::types::Collection;
-use crate::table::{Front, Keys, Row};
-use crate::work::Job;
-pub(crate) use keys::other_database;
+use crate::exec::work::Job;
+use crate::front::table::{Front, Row};
+use crate::spec::Keys;
 
 /// The rows of all files.
 pub(crate) const FILES: &[&[Row]] = &[
@@ -98,7 +98,7 @@ const UNORDERED: &str = "nondeterministic_output_order";
 
 /// A command on the key that is its first argument.
 const fn on_key(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
-    Row::new(name, arity, crate::plan::on_keys).flags(flags).keys(Keys::ONE, key_flags)
+    Row::new(name, arity, crate::front::plan::on_keys).flags(flags).keys(Keys::ONE, key_flags)
 }
 
 /// A subcommand, by its full name.

@@ -1,9 +1,9 @@
 //! The [tests](crate::table::NoOp) for common writes that turn out to change nothing.
 
 use crate::base::args::float;
-use crate::command::Call;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Collection, Set, SortedSet};
+use crate::entry::command::Call;
 
 type Reply = Option<&'static [u8]>;
 
@@ -49,8 +49,8 @@ pub(super) fn add_scored(keys: &dyn Keyspace, call: &Call<'_>) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exec::rehearsal::Rehearsal;
     use crate::no_op_reply;
-    use crate::rehearsal::Rehearsal;
     use crate::test_keys::TestKeys;
 
     #[test]
@@ -62,12 +62,12 @@ mod tests {
             keys.run(before);
             for line in lines.split(';') {
                 let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-                let (number, _) = crate::table::find(words[0]).unwrap().work.unwrap();
+                let (number, _) = crate::front::table::find(words[0]).unwrap().work.unwrap();
                 let call =
                     Call { time_ms: 0, writes: true, db: 0, number, args: crate::List::slice(&words[1..]) };
                 let Some(reply) = no_op_reply(&keys, &call) else { continue };
                 let (mut rehearsal, mut out) = (Rehearsal::new(&keys, 0), Vec::new());
-                assert!(crate::work::execute_call(&call, &mut rehearsal, &mut out));
+                assert!(crate::exec::work::execute_call(&call, &mut rehearsal, &mut out));
                 assert_eq!((&out[..], rehearsal.changes()), (reply, 0), "{before}; {line}");
                 found += 1;
             }

@@ -2,45 +2,51 @@
 
 use net::resp::{parse_integer, reply};
 
-use super::strings::add;
 use crate::base::args::{NOT_A_FLOAT, float};
 use crate::base::errors::Stop;
 use crate::base::events::Class;
-use crate::command::Command;
 use crate::data::keyspace::Expires;
-use crate::plan::on_keys;
-use crate::table::{Keys, Row};
-use crate::work::Job;
+use crate::entry::command::Command;
+use crate::exec::strings::add;
+use crate::exec::work::Job;
+use crate::front::plan::on_keys;
+use crate::front::table::Row;
+use crate::spec::Cost::Light;
+use crate::spec::Keys;
 
 const fn changes(name: &'static str, arity: i8, since: &'static str, summary: &'static str) -> Row {
     Row::new(name, arity, on_keys)
         .flags("write denyoom fast")
         .keys(Keys::ONE, "RW access update")
         .hints("@string", "")
+        .short()
         .about("string", since, summary)
 }
 
 pub(super) const ROWS: &[Row] = &[
     changes("decr", 2, "1.0.0", "Takes one from the integer of a key")
-        .work(2, |job| add_to(job, -1))
+        .work(2, Light, |job| add_to(job, -1))
         .plain(|args| Some(Command::IncrBy { key: args[1], by: -1 })),
     changes("decrby", 3, "1.0.0", "Takes a number from the integer of a key")
-        .work(3, |job| {
+        .work(3, Light, |job| {
             let by = job.integer(2)?.checked_neg().ok_or("ERR decrement would overflow")?;
             add_to(job, by)
         })
         .plain(|args| Some(Command::IncrBy { key: args[1], by: parse_integer(args[2])?.checked_neg()? })),
     changes("incr", 2, "1.0.0", "Adds one to the integer of a key")
-        .work(9, |job| add_to(job, 1))
+        .work(9, Light, |job| add_to(job, 1))
         .plain(|args| Some(Command::IncrBy { key: args[1], by: 1 })),
     changes("incrby", 3, "1.0.0", "Adds a number to the integer of a key")
-        .work(10, |job| {
+        .work(10, Light, |job| {
             let by = job.integer(2)?;
             add_to(job, by)
         })
         .plain(|args| Some(Command::IncrBy { key: args[1], by: parse_integer(args[2])? })),
-    changes("incrbyfloat", 3, "2.6.0", "Adds a number with a fraction to that of a key")
-        .work(11, add_fraction),
+    changes("incrbyfloat", 3, "2.6.0", "Adds a number with a fraction to that of a key").work(
+        11,
+        Light,
+        add_fraction,
+    ),
 ];
 
 fn add_to(job: &mut Job<'_>, by: i64) -> Result<(), Stop> {
@@ -50,7 +56,6 @@ fn add_to(job: &mut Job<'_>, by: i64) -> Result<(), Stop> {
 }
 
 const NO_NUMBER: &str = "ERR increment would produce NaN or Infinity";
-pub(super) const OVERFLOW: &str = "ERR increment or decrement would overflow";
 
 fn add_fraction(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key, by) = (job.db, job.key(1)?, Decimal::increment(job.args[2], NO_NUMBER)?);

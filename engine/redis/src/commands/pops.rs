@@ -7,7 +7,7 @@ use crate::base::args::{Options, at_least, is, timeout};
 use crate::base::errors::Stop;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Collection, End, KeyIn};
-use crate::waiting::{Want, Wants};
+use crate::exec::waiting::{Want, Wants};
 
 /// What a type's commands call its front and its back.
 pub(super) type EndNames = [&'static str; 2];

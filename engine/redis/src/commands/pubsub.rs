@@ -2,13 +2,18 @@
 
 use net::resp::reply;
 
-use crate::channels::{Broadcast, Sort, SubscriberCounts, push_header};
-use crate::gather::Gather;
-use crate::plan::{Ask, Plan, refuse};
-use crate::table::{Front, Keys, Row};
+use crate::exec::broadcast::{Broadcast, Sort};
+use crate::front::channels::{SubscriberCounts, push_header};
+use crate::front::gather::Gather;
+use crate::front::plan::{Ask, Plan, refuse};
+use crate::front::table::{Front, Row};
+use crate::spec::{Keys, Mark, Touches};
 
 const fn subscribing(name: &'static str, arity: i8, front: Front) -> Row {
-    Row::new(name, arity, front).flags("pubsub noscript loading stale").hints("@pubsub", "")
+    Row::new(name, arity, front)
+        .flags("pubsub noscript loading stale")
+        .hints("@pubsub", "")
+        .mark(Mark::ForSubscribers)
 }
 
 const fn asking(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
@@ -17,7 +22,7 @@ const fn asking(name: &'static str, full_name: &'static str, arity: i8, front: F
 
 pub(super) const ROWS: &[Row] =
     &[
-        subscribing("psubscribe", -2, |ask| subscribe(ask, Sort::Pattern)).about(
+        subscribing("psubscribe", -2, |ask| subscribe(ask, Sort::Pattern)).touches(Touches::Patterns).about(
             "pubsub",
             "2.0.0",
             "Gets the messages of all channels that match patterns",
@@ -26,39 +31,29 @@ pub(super) const ROWS: &[Row] =
             .flags("pubsub loading stale fast")
             .hints("@pubsub", "")
             .about("pubsub", "2.0.0", "Sends a message to who has subscribed to a channel")
-            .on_leader(62),
-        Row::new("pubsub", -2, crate::plan::container)
+            .touches(Touches::Channel)
+            .short()
+            .decided(62, |decision, _, args, out| decision.publish(Sort::Channel, args, out)),
+        Row::new("pubsub", -2, crate::front::plan::container)
             .about("pubsub", "2.8.0", "Commands about channels")
             .with(&[
-                asking("channels", "pubsub|channels", -2, |ask| names(ask, Sort::Channel)).about(
-                    "",
-                    "2.8.0",
-                    "The channels that somebody has subscribed to",
-                ),
+                asking("channels", "pubsub|channels", -2, |ask| names(ask, Sort::Channel))
+                    .since("2.8.0", "The channels that somebody has subscribed to"),
                 asking("help", "pubsub|help", 2, super::docs::help)
                     .flags("loading stale")
                     .hints("", "")
-                    .about("", "6.2.0", "Lists the subcommands"),
+                    .since("6.2.0", "Lists the subcommands"),
                 asking("numpat", "pubsub|numpat", 2, |_| {
                     let broadcast = Broadcast::Names { sort: Sort::Pattern, pattern: None };
                     Plan::Broadcast(broadcast, Gather::words(SubscriberCounts::number))
                 })
-                .about("", "2.8.0", "How many patterns somebody has subscribed to"),
-                asking("numsub", "pubsub|numsub", -2, |ask| counts(ask, Sort::Channel)).about(
-                    "",
-                    "2.8.0",
-                    "How many have subscribed to each of some channels",
-                ),
-                asking("shardchannels", "pubsub|shardchannels", -2, |ask| names(ask, Sort::Shard)).about(
-                    "",
-                    "7.0.0",
-                    "The channels of SPUBLISH that somebody has subscribed to",
-                ),
-                asking("shardnumsub", "pubsub|shardnumsub", -2, |ask| counts(ask, Sort::Shard)).about(
-                    "",
-                    "7.0.0",
-                    "How many have subscribed to each of some channels of SPUBLISH",
-                ),
+                .since("2.8.0", "How many patterns somebody has subscribed to"),
+                asking("numsub", "pubsub|numsub", -2, |ask| counts(ask, Sort::Channel))
+                    .since("2.8.0", "How many have subscribed to each of some channels"),
+                asking("shardchannels", "pubsub|shardchannels", -2, |ask| names(ask, Sort::Shard))
+                    .since("7.0.0", "The channels of SPUBLISH that somebody has subscribed to"),
+                asking("shardnumsub", "pubsub|shardnumsub", -2, |ask| counts(ask, Sort::Shard))
+                    .since("7.0.0", "How many have subscribed to each of some channels of SPUBLISH"),
             ]),
         subscribing("punsubscribe", -1, |ask| unsubscribe(ask, Sort::Pattern)).about(
             "pubsub",
@@ -70,13 +65,14 @@ pub(super) const ROWS: &[Row] =
             .keys(Keys::ONE, "not_key")
             .hints("@pubsub", "")
             .about("pubsub", "7.0.0", "Sends a message to who has subscribed with SSUBSCRIBE")
-            .on_leader(63),
-        subscribing("ssubscribe", -2, |ask| subscribe(ask, Sort::Shard)).keys(Keys::ALL, "not_key").about(
-            "pubsub",
-            "7.0.0",
-            "Gets the messages that SPUBLISH sends to channels",
-        ),
-        subscribing("subscribe", -2, |ask| subscribe(ask, Sort::Channel)).about(
+            .touches(Touches::Channel)
+            .short()
+            .decided(63, |decision, _, args, out| decision.publish(Sort::Shard, args, out)),
+        subscribing("ssubscribe", -2, |ask| subscribe(ask, Sort::Shard))
+            .touches(Touches::Channels)
+            .keys(Keys::ALL, "not_key")
+            .about("pubsub", "7.0.0", "Gets the messages that SPUBLISH sends to channels"),
+        subscribing("subscribe", -2, |ask| subscribe(ask, Sort::Channel)).touches(Touches::Channels).about(
             "pubsub",
             "2.0.0",
             "Gets the messages of channels",
@@ -147,7 +143,7 @@ fn names<'a>(ask: Ask<'a, '_>, sort: Sort) -> Plan<'a> {
             let pattern = Some(pattern.to_vec());
             Plan::Broadcast(Broadcast::Names { sort, pattern }, Gather::words(SubscriberCounts::names))
         }
-        _ => crate::plan::wrong_arity(ask.out, ask.row.full_name),
+        _ => crate::front::plan::wrong_arity(ask.out, ask.row.full_name),
     }
 }
 

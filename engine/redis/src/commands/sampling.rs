@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use net::resp::reply;
 
-use super::everywhere::{SCAN_COUNT_MAX, ScanOptions, cursor};
+use super::everywhere::{ScanOptions, cursor};
 use crate::SYNTAX;
 use crate::base::answer::{BULK_BYTES_MIN, Room};
 use crate::base::args::{Options, magnitude, symmetric};
 use crate::base::errors::Stop;
 use crate::base::glob;
 use crate::data::keyspace::Keyspace;
-use crate::work::Job;
+use crate::exec::walks::SCAN_COUNT_MAX;
+use crate::exec::work::Job;
 
 /// The arguments of HRANDFIELD and its kin.
 pub(super) struct Sample {

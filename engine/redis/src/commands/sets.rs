@@ -7,15 +7,17 @@ use net::resp::{parse_integer, reply};
 use super::sampling::{Sample, Scan};
 use super::{GROWS, GROWS_FAST, RANDOM, READS, READS_FAST, UNORDERED, WRITES_FAST, length, no_ops, on_key};
 use crate::SYNTAX;
-use crate::base::answer::{BULK_BYTES_MIN, Room, count, header};
+use crate::base::answer::{BULK_BYTES_MIN, Room, count, header, value};
 use crate::base::args::{NOT_POSITIVE, Options, at_least, element};
 use crate::base::errors::Stop;
 use crate::base::hash::sip13;
 use crate::base::pack::{self, Pack};
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Collection, Set};
-use crate::table::{Keys, Row};
-use crate::work::{Job, value};
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{Light, Pops, Shows, Stores, Unknown};
+use crate::spec::Keys;
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("set", "@set")
@@ -34,50 +36,67 @@ pub(super) const ROWS: &[Row] = &[
         .since("1.0.0", "Adds members")
         .on_field()
         .no_op(no_ops::add_members)
-        .work(102, |job| change(job, Set::add)),
-    row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").work(103, length::<Set>),
-    combines("sdiff", "The members that only the first set has").work(104, |job| show(job, difference)),
+        .short()
+        .work(102, Light, |job| change(job, Set::add)),
+    row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").work(
+        103,
+        Light,
+        length::<Set>,
+    ),
+    combines("sdiff", "The members that only the first set has")
+        .work(104, Shows, |job| show(job, difference)),
     stores("sdiffstore", "OW update; RO access", "Stores the difference of sets")
-        .work(105, |job| store(job, difference)),
-    combines("sinter", "The members that all sets have").work(106, |job| show(job, intersection)),
+        .work(105, Stores, |job| store(job, difference)),
+    combines("sinter", "The members that all sets have").work(106, Shows, |job| show(job, intersection)),
     row("sintercard", -3, "readonly movablekeys", "RO access")
         .on(Keys::COUNTED_FIRST)
         .since("7.0.0", "How many members all sets have")
-        .work(107, count_common),
-    stores("sinterstore", "RW update; RO access", "Stores the intersection of sets")
-        .work(108, |job| store(job, intersection)),
-    row("sismember", 3, READS_FAST, "RO")
-        .since("1.0.0", "Whether a set has a member")
-        .on_field()
-        .work(109, |job| contains(job, false)),
-    row("smembers", 2, READS, "RO access")
-        .tips(UNORDERED)
-        .since("1.0.0", "All members")
-        .work(110, |job| show(job, difference)),
-    row("smismember", -3, READS_FAST, "RO access")
-        .since("6.2.0", "Which of some members a set has")
-        .work(111, |job| contains(job, true)),
+        .work(107, Light, count_common),
+    stores("sinterstore", "RW update; RO access", "Stores the intersection of sets").work(
+        108,
+        Stores,
+        |job| store(job, intersection),
+    ),
+    row("sismember", 3, READS_FAST, "RO").since("1.0.0", "Whether a set has a member").on_field().work(
+        109,
+        Light,
+        |job| contains(job, false),
+    ),
+    row("smembers", 2, READS, "RO access").tips(UNORDERED).since("1.0.0", "All members").work(
+        110,
+        Shows,
+        |job| show(job, difference),
+    ),
+    row("smismember", -3, READS_FAST, "RO access").since("6.2.0", "Which of some members a set has").work(
+        111,
+        Light,
+        |job| contains(job, true),
+    ),
     row("smove", 4, WRITES_FAST, "RW access delete; RW insert")
         .on(Keys::TWO)
         .since("1.0.0", "Moves a member to another set")
-        .work(112, move_member),
+        .work(112, Light, move_member),
     row("spop", -2, WRITES_FAST, "RW access delete")
         .tips(RANDOM)
         .since("1.0.0", "Takes random members")
         .no_op(no_ops::pop)
-        .work(113, pop),
+        .work(113, Pops, pop),
     row("srandmember", -2, READS, "RO access")
         .tips(RANDOM)
         .since("1.0.0", "Random members")
-        .work(114, random),
-    row("srem", -3, WRITES_FAST, "RW delete")
-        .since("1.0.0", "Removes members")
-        .on_field()
-        .work(115, |job| change(job, Set::remove)),
-    row("sscan", -3, READS, "RO access").tips(RANDOM).since("2.8.0", "Goes through a set").work(116, scan),
-    combines("sunion", "The members that any set has").work(117, |job| show(job, union)),
+        .work(114, Unknown, random),
+    row("srem", -3, WRITES_FAST, "RW delete").since("1.0.0", "Removes members").on_field().short().work(
+        115,
+        Light,
+        |job| change(job, Set::remove),
+    ),
+    row("sscan", -3, READS, "RO access")
+        .tips(RANDOM)
+        .since("2.8.0", "Goes through a set")
+        .work(116, Shows, scan),
+    combines("sunion", "The members that any set has").work(117, Shows, |job| show(job, union)),
     stores("sunionstore", "OW update; RO access", "Stores the union of sets")
-        .work(118, |job| store(job, union)),
+        .work(118, Stores, |job| store(job, union)),
 ];
 
 /// Redis keeps up to so many integers in their order, and programs have come to expect that.

@@ -6,7 +6,7 @@ use net::resp::reply;
 
 use super::on_key;
 use crate::SYNTAX;
-use crate::base::answer::count;
+use crate::base::answer::{count, value};
 use crate::base::args::{Options, float, integer};
 use crate::base::errors::Stop;
 use crate::base::limits::pulsing;
@@ -14,8 +14,10 @@ use crate::base::pack::{self, Pack};
 use crate::base::slot::key_slot;
 use crate::data::keyspace::{Keyspace, Type};
 use crate::data::types::{Collection, Hash, KeyIn, List, Set, SortedSet};
-use crate::table::{Keys, Movable, Places, Row};
-use crate::work::{Job, value};
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::Unknown;
+use crate::spec::{Keys, Movable, Places, Touches};
 
 const CATEGORIES: &str = "@set @sortedset @list @dangerous";
 
@@ -24,12 +26,15 @@ pub(super) const ROWS: &[Row] = &[
         .on(Keys::ONE.found_by(keys, &[Movable::Unknown; 2]))
         .family("generic", CATEGORIES)
         .since("1.0.0", "Sorts a list, set or sorted set, and may store the result")
-        .work(169, |job| sort(job, true)),
+        .reading_twin(170)
+        .touches(Touches::AnyKey(option_with_keys))
+        .work(169, Unknown, |job| sort(job, true)),
     on_key("sort_ro", -2, "readonly movablekeys", "RO access; RO access")
         .on(Keys::ONE.found_by(|_| Places::from_slice(&[1]), &[Movable::Unknown]))
         .family("generic", CATEGORIES)
         .since("7.0.0", "Sorts a list, set or sorted set")
-        .work(170, |job| sort(job, false)),
+        .touches(Touches::AnyKey(option_with_keys))
+        .work(170, Unknown, |job| sort(job, false)),
 ];
 
 /// What SORT stores is at most this many times the longest reply: GET can repeat a large value for each element.
@@ -43,7 +48,7 @@ fn keys(args: &[&[u8]]) -> Places {
 }
 
 /// The first option whose pattern names keys.
-pub(crate) fn option_with_keys(args: &[&[u8]]) -> Option<&'static str> {
+fn option_with_keys(args: &[&[u8]]) -> Option<&'static str> {
     let sorting = Sorting::parse(args, true).ok()?;
     sorting.by.map(|_| "BY").or(sorting.gets.iter().find(|pattern| pattern.contains(&b'*')).map(|_| "GET"))
 }

@@ -2,95 +2,79 @@
 
 use std::num::NonZeroU64;
 
-use net::resp::{INTEGER_BYTES_MAX, Proto, format_integer, parse_integer, reply};
-use smallvec::SmallVec;
+use net::resp::{parse_integer, reply};
 
 use super::expiry::{Unit, deadline};
-use crate::base::answer::count;
+use crate::base::answer::{count, value};
 use crate::base::errors::Stop;
-use crate::base::events::Class;
 use crate::base::limits::VALUE_BYTES_MAX;
 use crate::base::slot::key_slot;
-use crate::command::{Call, Command, Condition, List};
-use crate::data::keyspace::{Expires, Keyspace};
-use crate::gather::Gather;
-use crate::plan::{Ask, CROSSED, Plan, Request, key_too_long, on_keys, refuse, wrong_arity};
-use crate::table::{Keys, Row};
-use crate::view::Redirect;
-use crate::work::{Job, value};
+use crate::data::keyspace::Expires;
+use crate::entry::command::{Command, Condition, List};
+use crate::exec::strings::{append_to, get_and_delete, offsets, put, put_new, store, write_range};
+use crate::exec::work::Job;
+use crate::front::gather::{Gather, Picked};
+use crate::front::plan::{Ask, CROSSED, Plan, Request, key_too_long, on_keys, refuse, wrong_arity};
+use crate::front::table::Row;
+use crate::front::view::Redirect;
+use crate::spec::Cost::{Edits, ExtendsBytes, Gives, Light, Unknown};
+use crate::spec::Keys;
 use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER, TOO_LONG};
 use raft::GroupId;
 
 /// The longest string of Redis. Beyond it the error is in Redis's words.
 const REDIS_BYTES_MAX: u64 = 512 << 20;
 
-const PSETEX: u16 = 16;
-const SET: u16 = 17;
-const SETEX: u16 = 18;
+const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
+    super::on_key(name, arity, flags, key_flags).family("string", "@string")
+}
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("append", 3, on_keys)
-        .flags("write denyoom fast")
-        .keys(Keys::ONE, "RW insert")
-        .hints("@string", "")
-        .about("string", "2.0.0", "Appends to the value of a key")
-        .work(1, append)
+    row("append", 3, "write denyoom fast", "RW insert")
+        .since("2.0.0", "Appends to the value of a key")
+        .short()
+        .work(1, Edits, append)
         .plain(|args| plain_value(args[2]).map(|value| Command::Append { key: args[1], value })),
-    Row::new("get", 2, on_keys)
-        .flags("readonly fast")
-        .keys(Keys::ONE, "RO access")
-        .hints("@string", "")
-        .about("string", "1.0.0", "The value of a key")
-        .work(4, get)
+    row("get", 2, "readonly fast", "RO access")
+        .since("1.0.0", "The value of a key")
+        .work(4, Gives, get)
         .plain(|args| Some(Command::Get { key: args[1] })),
-    Row::new("getdel", 2, on_keys)
-        .flags("write fast")
-        .keys(Keys::ONE, "RW access delete")
-        .hints("@string", "")
-        .about("string", "6.2.0", "The value of a key, which is deleted")
-        .work(5, get_del)
+    row("getdel", 2, "write fast", "RW access delete")
+        .since("6.2.0", "The value of a key, which is deleted")
+        .work(5, Gives, get_del)
         .plain(|args| Some(Command::GetDel { key: args[1] })),
-    Row::new("getex", -2, on_keys)
-        .flags("write fast")
-        .keys(Keys::ONE, "RW access update")
-        .hints("@string", "")
-        .about("string", "6.2.0", "The value of a key, and sets when it expires")
-        .work(6, get_ex),
-    Row::new("getrange", 4, on_keys)
-        .flags("readonly")
-        .keys(Keys::ONE, "RO access")
-        .hints("@string", "")
-        .about("string", "2.4.0", "A part of the value of a key")
-        .work(7, get_range)
+    row("getex", -2, "write fast", "RW access update")
+        .since("6.2.0", "The value of a key, and sets when it expires")
+        .reading_twin(4)
+        .work(6, Gives, get_ex),
+    row("getrange", 4, "readonly", "RO access")
+        .since("2.4.0", "A part of the value of a key")
+        .work(7, Gives, get_range)
         .plain(plain_range),
-    Row::new("getset", 3, on_keys)
-        .flags("write denyoom fast")
-        .keys(Keys::ONE, "RW access update")
-        .hints("@string", "")
-        .about("string", "1.0.0", "Sets a key and answers its old value")
-        .work(8, get_set)
+    row("getset", 3, "write denyoom fast", "RW access update")
+        .since("1.0.0", "Sets a key and answers its old value")
+        .work(8, Gives, get_set)
         .plain(|args| {
             let value = plain_value(args[2])?;
             Some(Command::Set { key: args[1], value, condition: Condition::Always, get: true })
         }),
-    Row::new("lcs", -3, on_keys)
-        .flags("readonly")
-        .keys(Keys::TWO, "RO access")
-        .hints("@string", "")
-        .about("string", "7.0.0", "The longest sequence that two values have in common")
-        .work(12, super::lcs::lcs),
+    row("lcs", -3, "readonly", "RO access")
+        .on(Keys::TWO)
+        .since("7.0.0", "The longest sequence that two values have in common")
+        .work(12, Unknown, super::lcs::lcs),
     Row::new("mget", -2, on_many_keys)
         .flags("readonly fast")
         .keys(Keys::ALL, "RO access")
         .hints("@string", "request_policy:multi_shard")
         .about("string", "1.0.0", "The values of keys")
-        .work(13, mget),
+        .work(13, Gives, mget),
     Row::new("mset", -3, on_pairs)
         .flags("write denyoom")
         .keys(Keys::PAIRS, "OW update")
         .hints("@string", "request_policy:multi_shard response_policy:all_succeeded")
         .about("string", "1.0.1", "Sets keys")
-        .work(14, mset)
+        .short()
+        .work(14, Light, mset)
         .plain(|args| {
             let is_plain = args[1..].iter().all(|arg| arg.len() <= VALUE_BYTES_MAX);
             is_plain.then(|| Command::MSet { pairs: List::slice(&args[1..]) })
@@ -100,56 +84,45 @@ pub(super) const ROWS: &[Row] = &[
         .keys(Keys::PAIRS, "OW insert")
         .hints("@string", "request_policy:multi_shard response_policy:agg_min")
         .about("string", "1.0.1", "Sets keys if none of them exists")
-        .work(15, msetnx),
-    Row::new("psetex", 4, on_keys)
-        .flags("write denyoom")
-        .keys(Keys::ONE, "OW update")
-        .hints("@string", "")
-        .about("string", "2.6.0", "Sets a key that expires after milliseconds")
-        .work(PSETEX, |job| set_ex(job, Unit::Milliseconds)),
-    Row::new("set", -3, on_keys)
-        .flags("write denyoom")
-        .keys(Keys::ONE, "RW access update variable_flags")
-        .hints("@string", "")
-        .about("string", "1.0.0", "Sets a key")
-        .work(SET, set)
+        .short()
+        .work(15, Light, msetnx),
+    row("psetex", 4, "write denyoom", "OW update")
+        .since("2.6.0", "Sets a key that expires after milliseconds")
+        .short()
+        .overwrites(|_| true)
+        .work(16, Light, |job| set_ex(job, Unit::Milliseconds)),
+    row("set", -3, "write denyoom", "RW access update variable_flags")
+        .since("1.0.0", "Sets a key")
+        .narrower_key_flags(|args| (!gets(args)).then_some("OW update"))
+        .short_if(|args| !gets(args))
+        .overwrites(overwrites)
+        .work(17, Gives, set)
         .plain(short_set),
-    Row::new("setex", 4, on_keys)
-        .flags("write denyoom")
-        .keys(Keys::ONE, "OW update")
-        .hints("@string", "")
-        .about("string", "2.0.0", "Sets a key that expires after seconds")
-        .work(SETEX, |job| set_ex(job, Unit::Seconds)),
-    Row::new("setnx", 3, on_keys)
-        .flags("write denyoom fast")
-        .keys(Keys::ONE, "OW insert")
-        .hints("@string", "")
-        .about("string", "1.0.0", "Sets a key that does not exist")
-        .work(19, set_nx)
+    row("setex", 4, "write denyoom", "OW update")
+        .since("2.0.0", "Sets a key that expires after seconds")
+        .short()
+        .overwrites(|_| true)
+        .work(18, Light, |job| set_ex(job, Unit::Seconds)),
+    row("setnx", 3, "write denyoom fast", "OW insert")
+        .since("1.0.0", "Sets a key that does not exist")
+        .short()
+        .work(19, Light, set_nx)
         .plain(|args| plain_value(args[2]).map(|value| Command::SetNx { key: args[1], value })),
-    Row::new("setrange", 4, on_keys)
-        .flags("write denyoom")
-        .keys(Keys::ONE, "RW update")
-        .hints("@string", "")
-        .about("string", "2.2.0", "Overwrites a part of the value of a key")
-        .work(20, set_range)
+    row("setrange", 4, "write denyoom", "RW update")
+        .since("2.2.0", "Overwrites a part of the value of a key")
+        .short()
+        .work(20, ExtendsBytes, set_range)
         .plain(|args| {
             let (offset, value) = range_offset(args[2], args[3]).ok()?;
             Some(Command::SetRange { key: args[1], offset, value })
         }),
-    Row::new("strlen", 2, on_keys)
-        .flags("readonly fast")
-        .keys(Keys::ONE, "RO")
-        .hints("@string", "")
-        .about("string", "2.2.0", "The length of the value of a key")
-        .work(21, str_len)
+    row("strlen", 2, "readonly fast", "RO")
+        .since("2.2.0", "The length of the value of a key")
+        .work(21, Light, str_len)
         .plain(|args| Some(Command::StrLen { key: args[1] })),
-    Row::new("substr", 4, on_keys)
-        .flags("readonly")
-        .keys(Keys::ONE, "RO access")
-        .hints("@string", "")
-        .about("string", "1.0.0", "A part of the value of a key")
-        .work(22, get_range)
+    row("substr", 4, "readonly", "RO access")
+        .since("1.0.0", "A part of the value of a key")
+        .work(22, Gives, get_range)
         .plain(plain_range),
 ];
 
@@ -224,18 +197,17 @@ fn set(job: &mut Job<'_>) -> Result<(), Stop> {
     put(keys, (db, key), value, options.condition, options.get, expires, out)
 }
 
-/// Whether a command puts a value under its key whatever is there.
-pub(crate) fn overwrites(call: &Call<'_>) -> bool {
-    let args: SmallVec<[&[u8]; 4]> = call.args.iter().collect();
-    match (call.number, &args[..]) {
-        (SET, [_, _, options @ ..]) => {
-            // KEEPTTL has no number.
-            let options = Options::parse(options, |_, number| number.map(|_| Expires::At(NonZeroU64::MIN)));
-            options.is_some_and(|options| options.condition == Condition::Always && !options.get)
-        }
-        (SETEX | PSETEX, _) => true,
-        _ => false,
-    }
+/// Whether a SET stores its value whatever the key holds.
+fn overwrites(args: &[&[u8]]) -> bool {
+    let Some(options) = args.get(3..) else { return false };
+    // KEEPTTL has no number.
+    let options = Options::parse(options, |_, number| number.map(|_| Expires::At(NonZeroU64::MIN)));
+    options.is_some_and(|options| options.condition == Condition::Always && !options.get)
+}
+
+/// Whether a SET has the option GET.
+fn gets(args: &[&[u8]]) -> bool {
+    args.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"GET"))
 }
 
 fn set_ex(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
@@ -249,65 +221,11 @@ fn set_ex(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Puts a string under a key, and tells of it.
-pub(crate) fn store(
-    keys: &mut (impl Keyspace + ?Sized),
-    (db, key): (u8, &[u8]),
-    value: &[u8],
-    expires: Expires,
-) {
-    keys.put(db, key, value, expires);
-    keys.notify(Class::String, "set", db, key);
-    if let Expires::At(_) = expires {
-        keys.notify(Class::Generic, "expire", db, key);
-    }
-}
-
-/// What every SET does.
-pub(crate) fn put(
-    keys: &mut (impl Keyspace + ?Sized),
-    (db, key): (u8, &[u8]),
-    new: &[u8],
-    condition: Condition,
-    get: bool,
-    expires: Expires,
-    out: &mut Vec<u8>,
-) -> Result<(), Stop> {
-    if get {
-        value(keys.string(db, key)?, out);
-    }
-    let holds = match condition {
-        Condition::Always => true,
-        Condition::Absent => !keys.exists(db, key),
-        Condition::Present => keys.exists(db, key),
-    };
-    if holds {
-        store(keys, (db, key), new, expires);
-    }
-    if !get {
-        if holds { reply::ok(out) } else { reply::null(out, Proto::Resp2) }
-    }
-    Ok(())
-}
-
 fn set_nx(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key, value) = (job.db, job.key(1)?, job.value(2)?);
     let (keys, out) = job.write()?;
     put_new(keys, (db, key), value, out);
     Ok(())
-}
-
-pub(crate) fn put_new(
-    keys: &mut (impl Keyspace + ?Sized),
-    (db, key): (u8, &[u8]),
-    value: &[u8],
-    out: &mut Vec<u8>,
-) {
-    let absent = !keys.exists(db, key);
-    if absent {
-        store(keys, (db, key), value, Expires::Never);
-    }
-    reply::integer(out, i64::from(absent));
 }
 
 fn get(job: &mut Job<'_>) -> Result<(), Stop> {
@@ -326,17 +244,7 @@ fn get_set(job: &mut Job<'_>) -> Result<(), Stop> {
 fn get_del(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (keys, out) = job.write()?;
-    take(keys, (db, key), out)
-}
-
-pub(crate) fn take(
-    keys: &mut (impl Keyspace + ?Sized),
-    (db, key): (u8, &[u8]),
-    out: &mut Vec<u8>,
-) -> Result<(), Stop> {
-    value(keys.string(db, key)?, out);
-    keys.delete(db, key);
-    Ok(())
+    get_and_delete(keys, (db, key), out)
 }
 
 fn get_ex(job: &mut Job<'_>) -> Result<(), Stop> {
@@ -407,24 +315,6 @@ fn append(job: &mut Job<'_>) -> Result<(), Stop> {
     append_to(keys, (db, key), value, out)
 }
 
-pub(crate) fn append_to(
-    keys: &mut (impl Keyspace + ?Sized),
-    (db, key): (u8, &[u8]),
-    value: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Stop> {
-    let before = keys.read_at(db, key, 0, &mut [])?.unwrap_or(0);
-    if before + value.len() > VALUE_BYTES_MAX {
-        return Err(TOO_LONG.into());
-    }
-    if keys.write_at(db, key, before, value).is_none() {
-        keys.put(db, key, value, Expires::Never);
-    }
-    keys.notify(Class::String, "append", db, key);
-    count(out, before + value.len());
-    Ok(())
-}
-
 fn range_offset<'a>(offset: &[u8], value: &'a [u8]) -> Result<(u64, &'a [u8]), Stop> {
     let offset = parse_integer(offset).ok_or(NOT_AN_INTEGER)?;
     let offset = u64::try_from(offset).map_err(|_| "ERR offset is out of range")?;
@@ -445,29 +335,6 @@ fn set_range(job: &mut Job<'_>) -> Result<(), Stop> {
     write_range(keys, (db, key), offset, value, out)
 }
 
-pub(crate) fn write_range(
-    keys: &mut (impl Keyspace + ?Sized),
-    (db, key): (u8, &[u8]),
-    offset: u64,
-    value: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Stop> {
-    let before = keys.read_at(db, key, 0, &mut [])?;
-    if value.is_empty() {
-        count(out, before.unwrap_or(0));
-        return Ok(());
-    }
-    let end = usize::try_from(offset).ok().and_then(|offset| offset.checked_add(value.len()));
-    let end = end.filter(|&end| end <= VALUE_BYTES_MAX).ok_or(TOO_LONG)?;
-    if before.is_none() {
-        keys.put(db, key, b"", Expires::Never);
-    }
-    let len = keys.write_at(db, key, end - value.len(), value);
-    keys.notify(Class::String, "setrange", db, key);
-    count(out, len.expect("the key was put above"));
-    Ok(())
-}
-
 fn get_range(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key, start, end) = (job.db, job.key(1)?, job.integer(2)?, job.integer(3)?);
     let (keys, out) = job.read()?;
@@ -478,48 +345,10 @@ fn get_range(job: &mut Job<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The bytes `start..=end` of a value; negative numbers count from its end, and what lies outside is cut.
-pub(crate) fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
-    &value[offsets(value.len(), start, end)]
-}
-
-/// Where those bytes stand in a value of `len` bytes.
-fn offsets(len: usize, start: i64, end: i64) -> std::ops::Range<usize> {
-    let len = i64::try_from(len).expect("a value is far below 2^63 bytes");
-    if start < 0 && end < 0 && start > end {
-        return 0..0;
-    }
-    let from_front = |at: i64| if at < 0 { (len + at).max(0) } else { at };
-    let (start, end) = (from_front(start.max(-len)), from_front(end.max(-len)).min(len - 1));
-    if start > end {
-        return 0..0;
-    }
-    let at = |at: i64| usize::try_from(at).expect("within the value");
-    at(start)..at(end) + 1
-}
-
 fn str_len(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (keys, out) = job.read()?;
     count(out, keys.read_at(db, key, 0, &mut [])?.unwrap_or(0));
-    Ok(())
-}
-
-/// What every command does that adds an integer.
-pub(crate) fn add(
-    keys: &mut (impl Keyspace + ?Sized),
-    (db, key): (u8, &[u8]),
-    by: i64,
-    out: &mut Vec<u8>,
-) -> Result<(), Stop> {
-    let before = match keys.string(db, key)? {
-        None => 0,
-        Some(value) => parse_integer(value).ok_or(NOT_AN_INTEGER)?,
-    };
-    let after = before.checked_add(by).ok_or(super::numbers::OVERFLOW)?;
-    keys.put(db, key, format_integer(after, &mut [0; INTEGER_BYTES_MAX]), Expires::AsBefore);
-    keys.notify(Class::String, "incrby", db, key);
-    reply::integer(out, after);
     Ok(())
 }
 
@@ -573,9 +402,6 @@ impl<'a> Ask<'a, '_> {
     }
 }
 
-/// Which arguments go to a group.
-pub(crate) type Picked = SmallVec<[u32; 4]>;
-
 /// The keys behind the command's name by group, groups ascending.
 fn by_group(args: &[&[u8]], group: impl Fn(&[u8]) -> GroupId) -> Vec<(GroupId, Picked)> {
     let mut keys: Vec<(GroupId, u32)> =
@@ -583,31 +409,4 @@ fn by_group(args: &[&[u8]], group: impl Fn(&[u8]) -> GroupId) -> Vec<(GroupId, P
     keys.sort_unstable();
     let groups = keys.chunk_by(|a, b| a.0 == b.0);
     groups.map(|keys| (keys[0].0, keys.iter().map(|&(_, at)| at).collect())).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_are_cut_to_the_value() {
-        let cases: [(i64, i64, &[u8]); 12] = [
-            (0, 3, b"This"),
-            (0, -1, b"This is"),
-            (-2, -1, b"is"),
-            (5, 100, b"is"),
-            (7, 100, b""),
-            (3, 2, b""),
-            (-1, -2, b""),
-            (-100, 3, b"This"),
-            (-100, -100, b"T"),
-            (i64::MIN, i64::MAX, b"This is"),
-            (i64::MAX, i64::MIN, b""),
-            (0, i64::MIN, b"T"),
-        ];
-        for (start, end, expected) in cases {
-            assert_eq!(range(b"This is", start, end), expected, "{start}..={end}");
-            assert_eq!(range(b"", start, end), b"");
-        }
-    }
 }

@@ -1,69 +1,18 @@
 //! CLIENT TRACKING: a client caches what it reads, and is told which keys change.
 
-use net::resp::{Proto, reply};
+use net::resp::reply;
 
 use crate::SYNTAX;
 use crate::base::answer::field;
 use crate::base::args::{Options, integer, is, text};
 use crate::base::errors::Stop;
-use crate::plan::{Ask, Plan, refuse};
-use crate::session::Session;
-use crate::table::{Flag, Row};
-
-/// A RESP2 connection gets the invalidations of another one as messages of this channel.
-const CHANNEL: &[u8] = b"__redis__:invalidate";
+use crate::front::plan::{Ask, Plan, refuse};
+use crate::front::session::Session;
+use crate::front::tracking::{Mode, Tracking};
 
 const PREFIXES_MAX: usize = 1024;
 
-/// Which keys a client hears of.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Mode {
-    /// Those that it has read.
-    #[default]
-    Read,
-    /// Those that it has read right behind CLIENT CACHING, or not right behind it.
-    OptIn,
-    OptOut,
-    /// All with one of its prefixes.
-    Broadcast,
-}
-
-/// How a connection tracks keys.
-#[derive(Clone, Debug, Default)]
-pub struct Tracking {
-    /// The id of the connection that is told in its place.
-    pub redirect: Option<u64>,
-    /// It hears of all keys that begin with one of these.
-    pub prefixes: Vec<Vec<u8>>,
-    /// The keys that its last command has read. Its shard takes them.
-    pub read: Vec<Vec<u8>>,
-    mode: Mode,
-    /// NOLOOP. It hears of its own writes all the same: an entry does not name its client.
-    has_no_loop: bool,
-    /// The connection of `redirect` has missed an invalidation, as it is gone.
-    has_lost_redirect: bool,
-    /// CLIENT CACHING came before.
-    has_opted: bool,
-}
-
 impl Tracking {
-    /// Notes the keys that a command reads.
-    pub(crate) fn note(&mut self, row: &Row, args: &[&[u8]]) {
-        let is_cached = match self.mode {
-            Mode::Read | Mode::OptOut => !self.has_opted,
-            Mode::OptIn => self.has_opted,
-            Mode::Broadcast => false,
-        };
-        if is_cached && (row.has(Flag::ReadOnly) || row.has(Flag::NoMandatoryKeys)) {
-            self.read.extend(row.keys.of(args).map(<[u8]>::to_vec));
-        }
-    }
-
-    /// A command has ended. CLIENT CACHING holds for one, or for one transaction.
-    pub(crate) fn end(&mut self, row: &Row) {
-        self.has_opted &= row.name == "multi" || row.full_name.starts_with("client|");
-    }
-
     fn parse(mut options: Options<'_, '_>, view: &dyn crate::ClusterView) -> Result<Tracking, Stop> {
         let mut asked = Tracking::default();
         while !options.is_empty() {
@@ -134,40 +83,6 @@ impl Tracking {
             }
         }
         Ok(self)
-    }
-}
-
-impl Session {
-    /// Writes that keys have changed, or all of them, if the connection can tell that from a reply.
-    pub fn invalidation(&self, keys: Option<&[Vec<u8>]>, out: &mut Vec<u8>) {
-        if self.proto == Proto::Resp3 {
-            reply::push_header(out, 2, self.proto);
-            field(out, "invalidate");
-        } else if !self.subscriptions.is_empty() {
-            reply::array_header(out, 3);
-            reply::bulk(field(out, "message"), CHANNEL);
-        } else {
-            return;
-        }
-        let Some(keys) = keys else { return reply::null(out, self.proto) };
-        reply::array_header(out, keys.len());
-        keys.iter().for_each(|key| reply::bulk(out, key));
-    }
-
-    /// The connection that gets its invalidations is gone. Answers what it is told of that.
-    pub fn lose_redirect(&mut self) -> Vec<u8> {
-        self.tracking.iter_mut().for_each(|tracking| tracking.has_lost_redirect = true);
-        let mut out = Vec::new();
-        if self.proto == Proto::Resp3 {
-            reply::push_header(&mut out, 2, self.proto);
-            reply::integer(field(&mut out, "tracking-redir-broken"), self.redirect());
-        }
-        out
-    }
-
-    /// What CLIENT GETREDIR answers.
-    pub(super) fn redirect(&self) -> i64 {
-        self.tracking.as_ref().map_or(-1, |tracking| tracking.redirect.unwrap_or(0).cast_signed())
     }
 }
 

@@ -4,16 +4,17 @@
 //! leader has to decide, a [run](crate::Decider). All others the node answers itself.
 
 use net::resp::reply;
-use raft::GroupId;
 
 use crate::base::slot::key_slot;
-use crate::codec::{encode_batch, encode_exec};
-use crate::command::{Call, Command, List};
-use crate::gather::Gather;
-use crate::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, check_rights, plan, refuse};
-use crate::session::Session;
-use crate::table::{Front, Keys, Row, find};
-use crate::work::check_at;
+use crate::entry::codec::{encode_batch, encode_exec};
+use crate::entry::command::{Call, Command, List};
+use crate::exec::work::check_at;
+use crate::front::gather::{Answered, Gather};
+use crate::front::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, check_rights, plan, refuse};
+use crate::front::session::Session;
+use crate::front::table::{Front, InMulti, Row, find};
+use crate::front::transaction::{Transaction, Watch};
+use crate::spec::{Keys, Mark};
 
 const fn row(name: &'static str, arity: i8, front: Front) -> Row {
     Row::new(name, arity, front).flags("noscript loading stale fast allow_busy").hints("@transaction", "")
@@ -28,8 +29,9 @@ pub(super) const ROWS: &[Row] = &[
         reply::ok(ask.out);
         Plan::Done
     })
+    .in_multi(InMulti::AtOnce)
     .about("transactions", "2.0.0", "Forgets the commands since MULTI"),
-    row("exec", 1, exec).flags("noscript loading stale skip_slowlog").about(
+    row("exec", 1, exec).flags("noscript loading stale skip_slowlog").in_multi(InMulti::Executes).about(
         "transactions",
         "1.2.0",
         "Carries out the commands since MULTI as one",
@@ -39,6 +41,9 @@ pub(super) const ROWS: &[Row] = &[
         reply::ok(ask.out);
         Plan::Done
     })
+    .in_multi(InMulti::Refused("ERR MULTI calls can not be nested"))
+    .mark(Mark::KeepsCaching)
+    .short()
     .about("transactions", "1.2.0", "Has the next commands wait for EXEC"),
     row("unwatch", 1, |ask| {
         ask.session.watch = None;
@@ -46,98 +51,11 @@ pub(super) const ROWS: &[Row] = &[
         Plan::Done
     })
     .about("transactions", "2.2.0", "Forgets what WATCH said"),
-    row("watch", -2, watch).keys(Keys::ALL, "RO").about(
-        "transactions",
-        "2.2.0",
-        "Has the next EXEC do nothing if one of the keys changes before",
-    ),
+    row("watch", -2, watch)
+        .keys(Keys::ALL, "RO")
+        .in_multi(InMulti::Refused("ERR WATCH inside MULTI is not allowed"))
+        .about("transactions", "2.2.0", "Has the next EXEC do nothing if one of the keys changes before"),
 ];
-
-/// The commands since MULTI.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Transaction {
-    queued: Vec<(&'static Row, Vec<Vec<u8>>)>,
-    bytes: usize,
-    /// One of them was refused.
-    is_broken: bool,
-}
-
-impl Transaction {
-    pub(crate) fn len(&self) -> i64 {
-        i64::try_from(self.queued.len()).unwrap_or(i64::MAX)
-    }
-}
-
-/// Keys that are watched: all of one group, whose leader knows them by the token of the newest WATCH.
-#[derive(Clone, Copy, Debug)]
-pub struct Watch {
-    group: GroupId,
-    token: u64,
-    /// This node has refused a WATCH, so EXEC answers nil.
-    is_broken: bool,
-}
-
-impl Watch {
-    pub(crate) fn new(group: GroupId, token: u64) -> Watch {
-        Watch { group, token, is_broken: false }
-    }
-
-    /// The request that gives it back. A leader of release 0.2.0 answers it with an error, which does no harm.
-    pub fn release(self) -> Asked {
-        Asked { group: self.group, way: Way::Read, bytes: Command::Unwatch { token: self.token }.to_vec() }
-    }
-}
-
-impl Session {
-    /// The watch that the next EXEC depends on.
-    #[inline]
-    pub fn watch(&self) -> Option<Watch> {
-        self.watch
-    }
-
-    /// Whether MULTI has come, and no command is queued yet.
-    pub fn has_begun_transaction(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|transaction| transaction.queued.is_empty())
-    }
-}
-
-/// Bytes of the commands of one transaction: as many as an entry has.
-const QUEUED_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
-
-/// Keeps a command between MULTI and EXEC, or refuses it, and answers so. False: the command is to be carried out at once.
-pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &'static Row, out: &mut Vec<u8>) -> bool {
-    let Some(transaction) = &mut session.transaction else { return false };
-    match row.full_name {
-        "exec" | "discard" | "quit" | "reset" => return false,
-        "multi" => reply::error(out, format_args!("ERR MULTI calls can not be nested")),
-        "watch" => reply::error(out, format_args!("ERR WATCH inside MULTI is not allowed")),
-        _ => {
-            transaction.bytes += args.iter().map(|arg| arg.len() + 8).sum::<usize>();
-            if transaction.bytes > QUEUED_BYTES_MAX {
-                (transaction.is_broken, transaction.queued) = (true, Vec::new());
-                reply::error(out, format_args!("ERR the commands of one transaction have at most 32 MiB"));
-                return true;
-            }
-            transaction.queued.push((row, args.iter().map(|arg| arg.to_vec()).collect()));
-            reply::simple(out, "QUEUED");
-        }
-    }
-    true
-}
-
-/// Whether a command is of some kind or, if it is EXEC, one of those that wait for it.
-pub(crate) fn runs_any(session: &Session, row: &Row, is_wanted: impl Fn(&Row) -> bool) -> bool {
-    let transaction = session.transaction.as_ref().filter(|_| row.name == "exec");
-    is_wanted(row)
-        || transaction.is_some_and(|transaction| transaction.queued.iter().any(|(row, _)| is_wanted(row)))
-}
-
-/// A command was refused before it could wait.
-pub(crate) fn refused(session: &mut Session) {
-    if let Some(transaction) = &mut session.transaction {
-        transaction.is_broken = true;
-    }
-}
 
 /// WATCH. Each call takes a new token and names the one before, so the leader knows the last token only if it has
 /// carried out every call. EXEC answers nil to an unknown token: after a WATCH that timed out, met another leader, or met
@@ -166,9 +84,6 @@ fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     };
     Plan::One(Request { group, slot, command })
 }
-
-/// What stands in the reply of EXEC: what this node answered, or (`None`) the next answer of the group.
-pub(crate) type Answered = Vec<Option<Vec<u8>>>;
 
 fn error(words: &str) -> Option<Vec<u8>> {
     let mut answer = Vec::new();
@@ -212,7 +127,7 @@ fn plan_queued<'a>(
             answered.push(error(&denial.to_exec()));
             continue;
         }
-        let row = find(args[0]).filter(|row| row.is_led).unwrap_or(called);
+        let row = find(args[0]).filter(|row| row.is_decided()).unwrap_or(called);
         let Some((number, work)) = row.work else {
             let mut answer = Vec::new();
             answered.push(match plan(session, &args, view, &mut answer) {
@@ -233,7 +148,7 @@ fn plan_queued<'a>(
             return refuse(out, format_args!("EXECABORT {CROSSED}: nothing was applied"));
         }
         session.tracking.iter_mut().for_each(|tracking| tracking.note(row, &args));
-        needs_leader |= row.is_led;
+        needs_leader |= row.is_decided();
         calls.push((number, session.db, words));
         answered.push(None);
     }

@@ -7,16 +7,18 @@ use net::resp::reply;
 use raft::{GroupId, NodeId};
 
 use crate::base::errors::Stop;
-use crate::plan::{Plan, on_keys, plan};
-use crate::table::{Keys, Row};
+use crate::exec::work::Job;
+use crate::front::plan::{Plan, on_keys, plan};
+use crate::front::table::Row;
+use crate::front::view::{ClusterView, Leader, Node, Place, Redirect, Statistics};
+use crate::spec::Cost::Unknown;
+use crate::spec::Keys;
 use crate::test_keys::TestKeys;
-use crate::view::{ClusterView, Leader, Node, Place, Redirect, Statistics};
-use crate::work::Job;
 use crate::{Decider, Session, SlotMap};
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("trial-new", 2, on_keys).flags("write").keys(Keys::ONE, "RW").work(255, work).level(3),
-    Row::new("trial-old", -2, on_keys).flags("write").keys(Keys::ONE, "RW").work(254, work),
+    Row::new("trial-new", 2, on_keys).flags("write").keys(Keys::ONE, "RW").work(255, Unknown, work).level(3),
+    Row::new("trial-old", -2, on_keys).flags("write").keys(Keys::ONE, "RW").work(254, Unknown, work),
 ];
 
 fn work(job: &mut Job<'_>) -> Result<(), Stop> {

@@ -2,5 +2,6 @@
 
 pub(crate) mod keyspace;
 pub(crate) mod patched;
+pub(crate) mod rdb;
 pub(crate) mod scripts;
 pub mod types;

@@ -69,7 +69,7 @@ mod tests {
     fn each_line_is_of_a_command_and_is_read_to_its_end() {
         for name in include_str!("arguments.txt").lines().filter_map(|line| line.split(' ').next()) {
             let args: Vec<&[u8]> = name.split('|').map(str::as_bytes).collect();
-            assert_eq!(crate::table::find(args[0]).map(|row| row.called(&args).full_name), Some(name));
+            assert_eq!(crate::front::table::find(args[0]).map(|row| row.called(&args).full_name), Some(name));
             let (mut words, mut out) = (of(name).unwrap(), Vec::new());
             write(&mut words, Proto::Resp3, &mut out);
             assert_eq!(

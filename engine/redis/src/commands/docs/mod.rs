@@ -6,9 +6,10 @@ use net::resp::{Proto, reply};
 
 use crate::base::answer::field;
 use crate::base::glob;
-use crate::plan::{Ask, Plan, refuse, syntax_error};
-use crate::table::{Flag, Front, Keys, Movable, Row, all, find};
-use crate::view::ClusterView;
+use crate::front::plan::{Ask, Plan, refuse, syntax_error};
+use crate::front::table::{Front, Row, all, find};
+use crate::front::view::ClusterView;
+use crate::spec::{Flag, Keys, Movable};
 
 const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
     Row::sub(name, full_name, arity, front)
@@ -26,25 +27,19 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
             Plan::Done
         })
         .hints("@connection", "")
-        .about("", "2.8.13", "How many commands there are"),
+        .since("2.8.13", "How many commands there are"),
         row("docs", "command|docs", -2, |ask| {
             docs(&ask.args[2..], ask.view, ask.session.proto, ask.out);
             Plan::Done
         })
-        .about("", "7.0.0", "What commands are for"),
-        row("getkeys", "command|getkeys", -4, |ask| get_keys(ask, false)).hints("@connection", "").about(
-            "",
-            "2.8.13",
-            "The keys in a command",
-        ),
+        .since("7.0.0", "What commands are for"),
+        row("getkeys", "command|getkeys", -4, |ask| get_keys(ask, false))
+            .hints("@connection", "")
+            .since("2.8.13", "The keys in a command"),
         row("getkeysandflags", "command|getkeysandflags", -4, |ask| get_keys(ask, true))
             .tips("")
             .since("7.0.0", "The keys in a command, and what it does to each"),
-        row("help", "command|help", 2, help).hints("@connection", "").about(
-            "",
-            "5.0.0",
-            "Lists the subcommands",
-        ),
+        row("help", "command|help", 2, help).hints("@connection", "").since("5.0.0", "Lists the subcommands"),
         row("info", "command|info", -2, |ask| {
             if ask.args.len() == 2 {
                 return describe_all(ask);
@@ -58,17 +53,14 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
             }
             Plan::Done
         })
-        .about("", "2.8.13", "Describes some commands"),
-        row("list", "command|list", -2, |ask| list(&ask.args[2..], ask.view, ask.out)).about(
-            "",
-            "7.0.0",
-            "The names of commands",
-        ),
+        .since("2.8.13", "Describes some commands"),
+        row("list", "command|list", -2, |ask| list(&ask.args[2..], ask.view, ask.out))
+            .since("7.0.0", "The names of commands"),
     ])];
 
 /// The command `get`, or the subcommand `client|id`.
 pub(super) fn named(name: &[u8], view: &dyn ClusterView) -> Option<&'static Row> {
-    let known = |name| crate::table::find_in(view, name);
+    let known = |name| crate::front::table::find_in(view, name);
     match name.iter().position(|&byte| byte == b'|') {
         None => known(name),
         Some(at) => known(&name[..at])?.subcommand(&name[at + 1..]),

@@ -7,13 +7,15 @@ use net::resp::reply;
 
 use crate::SYNTAX;
 use crate::base::answer;
-use crate::base::answer::count;
+use crate::base::answer::{count, value};
 use crate::base::args::{NOT_A_FLOAT, Options, element, float};
 use crate::base::errors::Stop;
 use crate::data::types::{Collection, SortedSet};
-use crate::plan::on_keys;
-use crate::table::{Keys, Row};
-use crate::work::{Job, value};
+use crate::exec::work::Job;
+use crate::front::plan::on_keys;
+use crate::front::table::Row;
+use crate::spec::Cost::{Light, Shows, Stores, Unknown};
+use crate::spec::Keys;
 use search::{STORE_BEHIND_MEMBER, STORE_BEHIND_POINT, search};
 use sphere::Point;
 
@@ -31,27 +33,31 @@ pub(super) const ROWS: &[Row] = &[
     row("geoadd", -5, "3.2.0", "Adds or moves places")
         .flags("write denyoom")
         .keys(Keys::ONE, "RW update")
-        .work(212, add),
-    row("geodist", -4, "3.2.0", "The distance between two places").work(213, distance),
-    row("geohash", -2, "3.2.0", "The standard geohashes of places").work(214, |job| {
+        .short()
+        .work(212, Light, add),
+    row("geodist", -4, "3.2.0", "The distance between two places").work(213, Light, distance),
+    row("geohash", -2, "3.2.0", "The standard geohashes of places").work(214, Light, |job| {
         each_place(job, |out, point| value(point.map(Point::text).as_ref().map(|text| &text[..]), out))
     }),
-    row("geopos", -2, "3.2.0", "The coordinates of places").work(215, |job| each_place(job, write_point)),
+    row("geopos", -2, "3.2.0", "The coordinates of places")
+        .work(215, Light, |job| each_place(job, write_point)),
     row("georadius", -6, "3.2.0", "Finds or stores the places around a point")
         .flags("write denyoom movablekeys")
         .keys(STORE_BEHIND_POINT, MAY_STORE)
-        .work(216, search),
-    row("georadius_ro", -6, "3.2.10", "Finds the places around a point").work(217, search),
+        .reading_twin(217)
+        .work(216, Unknown, search),
+    row("georadius_ro", -6, "3.2.10", "Finds the places around a point").work(217, Shows, search),
     row("georadiusbymember", -5, "3.2.0", "Finds or stores the places around a place")
         .flags("write denyoom movablekeys")
         .keys(STORE_BEHIND_MEMBER, MAY_STORE)
-        .work(218, search),
-    row("georadiusbymember_ro", -5, "3.2.10", "Finds the places around a place").work(219, search),
-    row("geosearch", -7, "6.2.0", "Finds the places in a circle or a box").work(220, search),
+        .reading_twin(219)
+        .work(218, Unknown, search),
+    row("georadiusbymember_ro", -5, "3.2.10", "Finds the places around a place").work(219, Shows, search),
+    row("geosearch", -7, "6.2.0", "Finds the places in a circle or a box").work(220, Shows, search),
     row("geosearchstore", -8, "6.2.0", "Stores the places in a circle or a box")
         .flags("write denyoom")
         .keys(Keys::TWO, "OW update; RO access")
-        .work(221, search),
+        .work(221, Stores, search),
 ];
 
 fn point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Stop> {

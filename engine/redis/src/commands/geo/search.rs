@@ -10,8 +10,8 @@ use crate::base::errors::Stop;
 use crate::base::limits::pulsing;
 use crate::data::keyspace::Parts;
 use crate::data::types::{Collection, End, SortedSet};
-use crate::table::{Keys, Movable, Places};
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::spec::{Keys, Movable, Places};
 
 pub(super) const STORE_BEHIND_POINT: Keys = Keys::ONE.found_by(places::<6>, &store_options(6));
 pub(super) const STORE_BEHIND_MEMBER: Keys = Keys::ONE.found_by(places::<5>, &store_options(5));

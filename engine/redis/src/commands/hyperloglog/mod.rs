@@ -9,9 +9,11 @@ use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::{Expires, Keyspace};
 use crate::data::types::KeyIn;
-use crate::plan::{Ask, Plan, on_keys, refuse};
-use crate::table::{Keys, Row};
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::front::plan::{Ask, Plan, on_keys, refuse};
+use crate::front::table::Row;
+use crate::spec::Cost::{ExtendsSketch, Light, Stores, Unknown};
+use crate::spec::{Keys, Mark};
 use sketch::{CACHE, REGISTERS, Run, Sketch, estimate, place};
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, summary: &'static str) -> Row {
@@ -25,16 +27,18 @@ const fn row(name: &'static str, arity: i8, flags: &'static str, summary: &'stat
 pub(super) const ROWS: &[Row] = &[
     row("pfadd", -2, "write denyoom fast", "Adds elements to a HyperLogLog")
         .keys(Keys::ONE, "RW insert")
-        .work(208, add),
+        .short()
+        .work(208, ExtendsSketch, add),
     row("pfcount", -2, "readonly", "Estimates the distinct elements of HyperLogLogs")
         .keys(Keys::ALL, "RW access")
-        .work(209, count),
+        .mark(Mark::PausedAsWrite)
+        .work(209, Light, count),
     row("pfmerge", -2, "write denyoom", "Adds HyperLogLogs to another one")
         .keys(Keys::ALL, "RW access insert; RO access")
-        .work(210, merge),
+        .work(210, Stores, merge),
     row("pfdebug", 3, "write denyoom admin", "Shows or changes the encoding of a HyperLogLog")
         .keys(Keys::SECOND, "RW access")
-        .work(211, debug),
+        .work(211, Unknown, debug),
     Row { front: self_test, ..row("pfselftest", 1, "admin", "Tests the encodings and the estimate") },
 ];
 

@@ -1,30 +1,30 @@
 //! EVAL and SCRIPT: what a node does with them. A group's [leader](crate::Decider) runs scripts.
 
+mod deciding;
 mod sending;
 
-use net::level::{Feature, Level};
 use net::resp::{parse_integer, reply};
 
 use super::everywhere::everywhere;
 use crate::base::errors::Stop;
 use crate::base::slot::key_slot;
-use crate::command::{Call, Command, List};
 use crate::data::scripts::Origin;
-use crate::gather::Gather;
-use crate::plan::{Ask, CROSSED, Plan, key_too_long, refuse};
-use crate::table::{Front, Keys, Row};
-use crate::view::Redirect;
-use crate::work::Job;
+use crate::entry::command::{Call, Command, List};
+use crate::exec::deciding::STORE;
+use crate::exec::operation::Decide;
+use crate::exec::work::Job;
+use crate::front::gather::Gather;
+use crate::front::plan::{Ask, CROSSED, Plan, key_too_long, refuse};
+use crate::front::table::{Front, Row};
+use crate::front::view::Redirect;
+use crate::spec::Cost::Unknown;
+use crate::spec::Keys;
 use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER};
 pub(super) use sending::prepare_transaction;
 use sending::{by_name, by_text, on_scripts};
 
-/// The entries that change a group's [stored scripts](crate::StoredScripts), and the broadcast of SCRIPT FLUSH.
-pub(crate) const STORED: Feature = Feature { what: "storing scripts", needs: Level(3) };
-
-/// The subcommands that stand in logs: one with an origin and a text, and one that removes all. Clients cannot send them.
-pub(crate) const STORE: &[u8] = b"store";
-pub(crate) const DROP: &[u8] = b"drop";
+/// The subcommand that removes all stored scripts in a log. Clients cannot send it.
+const DROP: &[u8] = b"drop";
 
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
@@ -35,34 +35,37 @@ const fn script(name: &'static str, full_name: &'static str, arity: i8, front: F
     Row::sub(name, full_name, arity, front).flags("noscript")
 }
 
+const EVAL: Decide = |decision, db, args, out| decision.eval(db, args, out);
+
 pub(super) const ROWS: &[Row] = &[
     Row::new("eval", -3, by_text)
         .flags(FLAGS)
         .keys(Keys::COUNTED, "RW access update")
         .hints("@scripting", "")
         .about("scripting", "2.6.0", "Runs a script")
-        .on_leader(57),
+        .decided(57, EVAL),
     Row::new("evalsha", -3, by_name)
         .flags(FLAGS)
         .keys(Keys::COUNTED, "RW access update")
         .hints("@scripting", "")
         .about("scripting", "2.6.0", "Runs a script by its name")
-        .on_leader(58),
+        .decided(58, EVAL),
     Row::new("eval_ro", -3, by_text)
         .flags(READS)
         .keys(Keys::COUNTED, "RO access")
         .hints("@scripting", "")
         .about("scripting", "7.0.0", "Runs a script that changes nothing")
-        .on_leader(59),
+        .decided(59, EVAL),
     Row::new("evalsha_ro", -3, by_name)
         .flags(READS)
         .keys(Keys::COUNTED, "RO access")
         .hints("@scripting", "")
         .about("scripting", "7.0.0", "Runs a script that changes nothing, by its name")
-        .on_leader(60),
-    Row { is_led: true, ..Row::new("script", -2, crate::plan::container) }
+        .decided(60, EVAL),
+    Row::new("script", -2, crate::front::plan::container)
+        .decided(61, |decision, _, args, out| decision.script(&args[1..], out))
         .about("scripting", "2.6.0", "Commands about the scripts that the server keeps")
-        .work(61, change_stored)
+        .work(61, Unknown, change_stored)
         .with(&[
             script("debug", "script|debug", 3, |ask| {
                 if !ask.args[2].eq_ignore_ascii_case(b"NO") {
@@ -72,25 +75,25 @@ pub(super) const ROWS: &[Row] = &[
                 Plan::Done
             })
             .hints("@scripting", "")
-            .about("", "3.2.0", "Accepted with NO: scripts are not debugged here"),
+            .since("3.2.0", "Accepted with NO: scripts are not debugged here"),
             script("exists", "script|exists", -3, on_scripts)
                 .hints("@scripting", "request_policy:all_shards response_policy:agg_logical_and")
-                .about("", "2.6.0", "Which scripts the server keeps"),
+                .since("2.6.0", "Which scripts the server keeps"),
             script("flush", "script|flush", -2, on_scripts)
                 .hints("@scripting", "request_policy:all_nodes response_policy:all_succeeded")
-                .about("", "2.6.0", "Forgets all scripts"),
+                .since("2.6.0", "Forgets all scripts"),
             script("help", "script|help", 2, super::docs::help)
                 .flags("loading stale")
                 .hints("@scripting", "")
-                .about("", "5.0.0", "Lists the subcommands"),
+                .since("5.0.0", "Lists the subcommands"),
             script("kill", "script|kill", 2, kill)
                 .flags("noscript allow_busy")
                 .hints("@scripting", "request_policy:all_shards response_policy:one_succeeded")
-                .about("", "2.6.0", "Ends the scripts that run, on any node; they change nothing"),
+                .since("2.6.0", "Ends the scripts that run, on any node; they change nothing"),
             script("load", "script|load", 3, on_scripts)
                 .flags("noscript stale")
                 .hints("@scripting", "request_policy:all_nodes response_policy:all_succeeded")
-                .about("", "2.6.0", "Keeps a script and answers its name"),
+                .since("2.6.0", "Keeps a script and answers its name"),
         ]),
 ];
 
@@ -115,11 +118,11 @@ pub(super) fn eval<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         Ok(split) => split,
         Err(words) => return refuse(ask.out, format_args!("{words}")),
     };
-    on_leader_of(ask, keys)
+    decided_for(ask, keys)
 }
 
 /// Has the leader of the group of `keys` carry out a command.
-pub(super) fn on_leader_of<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> {
+pub(super) fn decided_for<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> {
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
         return key_too_long(ask.out);
     }
@@ -200,11 +203,11 @@ pub(super) fn kill<'a>(_ask: Ask<'a, '_>) -> Plan<'a> {
 
 /// A subcommand with the row of its container, which has the number.
 pub(super) fn as_container<'a, 's>(ask: Ask<'a, 's>) -> Ask<'a, 's> {
-    Ask { row: crate::table::find(ask.args[0]).expect("it stands in the table"), ..ask }
+    Ask { row: crate::front::table::find(ask.args[0]).expect("it stands in the table"), ..ask }
 }
 
 /// Has the leaders of all groups carry out a command.
-pub(super) fn on_all_leaders<'a>(mut ask: Ask<'a, '_>, gather: fn(usize) -> Gather) -> Plan<'a> {
+pub(super) fn decided_by_all<'a>(mut ask: Ask<'a, '_>, gather: fn(usize) -> Gather) -> Plan<'a> {
     match ask.call(List::slice(&ask.args[1..])) {
         Some(call) => everywhere(ask.view, &Command::Run(Call { writes: true, ..call }), gather),
         None => Plan::Done,

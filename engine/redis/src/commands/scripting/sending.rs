@@ -4,17 +4,19 @@ use std::collections::HashSet;
 
 use net::resp::reply;
 
-use super::{NO_SCRIPT, STORED, Script, as_container, eval, on_all_leaders};
+use super::{NO_SCRIPT, Script, as_container, decided_by_all, eval};
 use crate::base::sha::{name_of, sha_of};
 use crate::base::slot::key_slot;
-use crate::channels::Broadcast;
-use crate::command::{Call, Command, List};
 use crate::commands::everywhere::everywhere;
-use crate::gather::Gather;
-use crate::plan::{Ask, Asked, Plan, Request, Way, refuse};
-use crate::session::Session;
-use crate::table::{Flag, Row, find};
-use crate::view::ClusterView;
+use crate::entry::command::{Call, Command, List};
+use crate::exec::broadcast::Broadcast;
+use crate::exec::deciding::STORED;
+use crate::front::gather::Gather;
+use crate::front::plan::{Ask, Asked, Plan, Request, Way, refuse};
+use crate::front::session::Session;
+use crate::front::table::{Row, find};
+use crate::front::view::ClusterView;
+use crate::spec::Flag;
 
 /// EVAL and EVAL_RO.
 pub(super) fn by_text<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
@@ -83,7 +85,7 @@ pub(super) fn on_scripts<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let gather = if matches!(script, Script::Flush) { Gather::ok } else { Gather::alike };
     let mut ask = as_container(ask);
     if !is_stored(view) {
-        return on_all_leaders(ask, gather);
+        return decided_by_all(ask, gather);
     }
     let Some(call) = ask.call(List::slice(args)) else { return Plan::Done };
     let gather = |parts| if known.is_empty() { gather(parts) } else { Gather::exists(parts, known) };

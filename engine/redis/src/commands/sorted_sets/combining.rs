@@ -10,8 +10,10 @@ use crate::base::errors::Stop;
 use crate::commands::sets;
 use crate::data::keyspace::{Keyspace, Type};
 use crate::data::types::{Collection, Set, SortedSet};
-use crate::table::{Keys, Row};
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{Light, Shows, Stores};
+use crate::spec::Keys;
 
 const fn shows(name: &'static str, since: &'static str, summary: &'static str) -> Row {
     row(name, -3, "readonly movablekeys", "RO access").on(Keys::COUNTED_FIRST).since(since, summary)
@@ -25,18 +27,18 @@ const fn stores(name: &'static str, since: &'static str, summary: &'static str) 
 
 pub(in crate::commands) const ROWS: &[Row] = &[
     shows("zdiff", "6.2.0", "The members that only the first sorted set has")
-        .work(147, |job| show(job, Operation::Difference)),
+        .work(147, Shows, |job| show(job, Operation::Difference)),
     stores("zdiffstore", "6.2.0", "Stores the difference of sorted sets")
-        .work(148, |job| store(job, Operation::Difference)),
+        .work(148, Stores, |job| store(job, Operation::Difference)),
     shows("zinter", "6.2.0", "The members that all sorted sets have")
-        .work(149, |job| show(job, Operation::Intersection)),
-    shows("zintercard", "7.0.0", "How many members all sorted sets have").work(150, count_common),
+        .work(149, Shows, |job| show(job, Operation::Intersection)),
+    shows("zintercard", "7.0.0", "How many members all sorted sets have").work(150, Light, count_common),
     stores("zinterstore", "2.0.0", "Stores the intersection of sorted sets")
-        .work(151, |job| store(job, Operation::Intersection)),
+        .work(151, Stores, |job| store(job, Operation::Intersection)),
     shows("zunion", "6.2.0", "The members that any sorted set has")
-        .work(152, |job| show(job, Operation::Union)),
+        .work(152, Shows, |job| show(job, Operation::Union)),
     stores("zunionstore", "2.0.0", "Stores the union of sorted sets")
-        .work(153, |job| store(job, Operation::Union)),
+        .work(153, Stores, |job| store(job, Operation::Union)),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]

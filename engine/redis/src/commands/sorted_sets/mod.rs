@@ -10,16 +10,18 @@ use super::pops::{EndNames, Pop};
 use super::sampling::{Sample, Scan};
 use super::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES_FAST, length, no_ops, on_key};
 use crate::SYNTAX;
-use crate::base::answer::{self, Room, count, header, no_array, number};
+use crate::base::answer::{self, Room, count, header, no_array, number, value};
 use crate::base::args::{NOT_A_FLOAT, NOT_POSITIVE, Options, at_least, element, float};
 use crate::base::errors::Stop;
 use crate::base::proto::PAIRS;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::End::{self, Back, Front};
 use crate::data::types::{Collection, KeyIn, SortedSet};
-use crate::table::{Keys, Row};
-use crate::waiting::Want;
-use crate::work::{Job, value};
+use crate::exec::waiting::Want;
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{Light, Pops, Shows, Takes, Unknown};
+use crate::spec::{Keys, Mark};
 
 const ENDS: EndNames = ["MIN", "MAX"];
 const TAKES: &str = "RW access delete";
@@ -34,62 +36,81 @@ const fn pops_blocking(name: &'static str) -> Row {
         .blocks(|args| Ok(Pop::one(args, Front)?.wants(&Want::Member)))
 }
 
-pub(super) const ROWS: &[Row] = &[
-    row("bzmpop", -5, "write blocking movablekeys", TAKES)
-        .on(Keys::COUNTED)
-        .since("7.0.0", "Takes members from the first sorted set that has some, or waits")
-        .blocks(|args| Ok(Pop::many_blocking(args, ENDS)?.wants(&Want::Member)))
-        .work(119, |job| pop_any(job, &Pop::many_blocking(job.args, ENDS)?)),
-    pops_blocking("bzpopmax")
-        .since("5.0.0", "Takes the highest member, or waits for one")
-        .work(120, |job| pop_any(job, &Pop::one(job.args, Back)?)),
-    pops_blocking("bzpopmin")
-        .since("5.0.0", "Takes the lowest member, or waits for one")
-        .work(121, |job| pop_any(job, &Pop::one(job.args, Front)?)),
-    row("zadd", -4, GROWS_FAST, "RW update")
-        .since("1.2.0", "Adds members, or sets their scores")
-        .no_op(no_ops::add_scored)
-        .work(122, |job| add(job, Adding::default())),
-    row("zcard", 2, READS_FAST, "RO")
-        .since("1.2.0", "How many members a sorted set has")
-        .work(123, length::<SortedSet>),
-    row("zincrby", 4, GROWS_FAST, "RW access update")
-        .since("1.2.0", "Adds to the score of a member")
-        .work(124, |job| add(job, Adding { increments: true, ..Adding::default() })),
-    row("zmpop", -4, "write movablekeys", TAKES)
-        .on(Keys::COUNTED_FIRST)
-        .since("7.0.0", "Takes members from the first sorted set that has some")
-        .work(125, |job| pop_any(job, &Pop::many(job.args, ENDS)?)),
-    row("zmscore", -3, READS_FAST, "RO access")
-        .since("6.2.0", "The scores of members")
-        .work(126, |job| scores(job, true)),
-    row("zpopmax", -2, WRITES_FAST, TAKES)
-        .since("5.0.0", "Takes the highest members")
-        .no_op(no_ops::pop_scored)
-        .work(127, |job| pop(job, Back)),
-    row("zpopmin", -2, WRITES_FAST, TAKES)
-        .since("5.0.0", "Takes the lowest members")
-        .no_op(no_ops::pop_scored)
-        .work(128, |job| pop(job, Front)),
-    row("zrandmember", -2, READS, "RO access")
-        .tips(RANDOM)
-        .since("6.2.0", "Random members")
-        .work(129, random),
-    row("zrank", 3, READS_FAST, "RO access")
-        .since("2.0.0", "How many members are lower than one")
-        .work(130, |job| rank(job, Front)),
-    row("zrem", -3, WRITES_FAST, "RW delete").since("1.2.0", "Removes members").work(131, remove),
-    row("zrevrank", 3, READS_FAST, "RO access")
-        .since("2.0.0", "How many members are higher than one")
-        .work(132, |job| rank(job, Back)),
-    row("zscan", -3, READS, "RO access")
-        .tips(RANDOM)
-        .since("2.8.0", "Goes through a sorted set")
-        .work(133, scan),
-    row("zscore", 3, READS_FAST, "RO access")
-        .since("1.2.0", "The score of a member")
-        .work(134, |job| scores(job, false)),
-];
+pub(super) const ROWS: &[Row] =
+    &[
+        row("bzmpop", -5, "write blocking movablekeys", TAKES)
+            .on(Keys::COUNTED)
+            .since("7.0.0", "Takes members from the first sorted set that has some, or waits")
+            .blocks(|args| Ok(Pop::many_blocking(args, ENDS)?.wants(&Want::Member)))
+            .mark(Mark::PopsMembers)
+            .work(119, Takes, |job| pop_any(job, &Pop::many_blocking(job.args, ENDS)?)),
+        pops_blocking("bzpopmax").since("5.0.0", "Takes the highest member, or waits for one").work(
+            120,
+            Takes,
+            |job| pop_any(job, &Pop::one(job.args, Back)?),
+        ),
+        pops_blocking("bzpopmin").since("5.0.0", "Takes the lowest member, or waits for one").work(
+            121,
+            Takes,
+            |job| pop_any(job, &Pop::one(job.args, Front)?),
+        ),
+        row("zadd", -4, GROWS_FAST, "RW update")
+            .since("1.2.0", "Adds members, or sets their scores")
+            .no_op(no_ops::add_scored)
+            .short()
+            .work(122, Light, |job| add(job, Adding::default())),
+        row("zcard", 2, READS_FAST, "RO").since("1.2.0", "How many members a sorted set has").work(
+            123,
+            Light,
+            length::<SortedSet>,
+        ),
+        row("zincrby", 4, GROWS_FAST, "RW access update")
+            .since("1.2.0", "Adds to the score of a member")
+            .short()
+            .work(124, Light, |job| add(job, Adding { increments: true, ..Adding::default() })),
+        row("zmpop", -4, "write movablekeys", TAKES)
+            .on(Keys::COUNTED_FIRST)
+            .since("7.0.0", "Takes members from the first sorted set that has some")
+            .work(125, Takes, |job| pop_any(job, &Pop::many(job.args, ENDS)?)),
+        row("zmscore", -3, READS_FAST, "RO access").since("6.2.0", "The scores of members").work(
+            126,
+            Light,
+            |job| scores(job, true),
+        ),
+        row("zpopmax", -2, WRITES_FAST, TAKES)
+            .since("5.0.0", "Takes the highest members")
+            .no_op(no_ops::pop_scored)
+            .work(127, Pops, |job| pop(job, Back)),
+        row("zpopmin", -2, WRITES_FAST, TAKES)
+            .since("5.0.0", "Takes the lowest members")
+            .no_op(no_ops::pop_scored)
+            .work(128, Pops, |job| pop(job, Front)),
+        row("zrandmember", -2, READS, "RO access")
+            .tips(RANDOM)
+            .since("6.2.0", "Random members")
+            .work(129, Unknown, random),
+        row("zrank", 3, READS_FAST, "RO access").since("2.0.0", "How many members are lower than one").work(
+            130,
+            Light,
+            |job| rank(job, Front),
+        ),
+        row("zrem", -3, WRITES_FAST, "RW delete")
+            .since("1.2.0", "Removes members")
+            .short()
+            .work(131, Light, remove),
+        row("zrevrank", 3, READS_FAST, "RO access")
+            .since("2.0.0", "How many members are higher than one")
+            .work(132, Light, |job| rank(job, Back)),
+        row("zscan", -3, READS, "RO access")
+            .tips(RANDOM)
+            .since("2.8.0", "Goes through a sorted set")
+            .work(133, Shows, scan),
+        row("zscore", 3, READS_FAST, "RO access").since("1.2.0", "The score of a member").work(
+            134,
+            Light,
+            |job| scores(job, false),
+        ),
+    ];
 
 /// The options of ZADD.
 #[derive(Clone, Copy, Default)]

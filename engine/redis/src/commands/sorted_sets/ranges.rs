@@ -11,8 +11,10 @@ use crate::commands::{GROWS, READS, READS_FAST, WRITES};
 use crate::data::keyspace::Keyspace;
 use crate::data::types::End::{self, Back, Front};
 use crate::data::types::{Collection, SortedSet};
-use crate::table::{Keys, Row};
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{Light, Removes, Shows, Stores};
+use crate::spec::Keys;
 
 const fn shows(name: &'static str, since: &'static str, summary: &'static str) -> Row {
     row(name, -4, READS, "RO access").since(since, summary)
@@ -23,33 +25,41 @@ const fn removes(name: &'static str, since: &'static str, summary: &'static str)
 }
 
 pub(in crate::commands) const ROWS: &[Row] = &[
-    row("zcount", 4, READS_FAST, "RO access")
-        .since("2.0.0", "How many members lie between two scores")
-        .work(135, |job| measure(job, By::Score)),
+    row("zcount", 4, READS_FAST, "RO access").since("2.0.0", "How many members lie between two scores").work(
+        135,
+        Light,
+        |job| measure(job, By::Score),
+    ),
     row("zlexcount", 4, READS_FAST, "RO access")
         .since("2.8.9", "How many members lie between two strings")
-        .work(136, |job| measure(job, By::Member)),
-    shows("zrange", "1.2.0", "A range of members").work(137, |job| show(job, None)),
+        .work(136, Light, |job| measure(job, By::Member)),
+    shows("zrange", "1.2.0", "A range of members").work(137, Shows, |job| show(job, None)),
     shows("zrangebylex", "2.8.9", "The members between two strings")
-        .work(138, |job| show(job, Some((By::Member, Front)))),
+        .work(138, Shows, |job| show(job, Some((By::Member, Front)))),
     shows("zrangebyscore", "1.0.5", "The members between two scores")
-        .work(139, |job| show(job, Some((By::Score, Front)))),
+        .work(139, Shows, |job| show(job, Some((By::Score, Front)))),
     row("zrangestore", -5, GROWS, "OW update; RO access")
         .on(Keys::TWO)
         .since("6.2.0", "Stores a range of members")
-        .work(140, store),
+        .work(140, Stores, store),
     removes("zremrangebylex", "2.8.9", "Removes the members between two strings")
-        .work(141, |job| remove(job, By::Member)),
+        .work(141, Removes, |job| remove(job, By::Member)),
     removes("zremrangebyrank", "2.0.0", "Removes the members between two ranks")
-        .work(142, |job| remove(job, By::Rank)),
-    removes("zremrangebyscore", "1.2.0", "Removes the members between two scores")
-        .work(143, |job| remove(job, By::Score)),
+        .work(142, Removes, |job| remove(job, By::Rank)),
+    removes("zremrangebyscore", "1.2.0", "Removes the members between two scores").work(
+        143,
+        Removes,
+        |job| remove(job, By::Score),
+    ),
     shows("zrevrange", "1.2.0", "The members between two ranks, descending")
-        .work(144, |job| show(job, Some((By::Rank, Back)))),
+        .work(144, Shows, |job| show(job, Some((By::Rank, Back)))),
     shows("zrevrangebylex", "2.8.9", "The members between two strings, descending")
-        .work(145, |job| show(job, Some((By::Member, Back)))),
-    shows("zrevrangebyscore", "2.2.0", "The members between two scores, descending")
-        .work(146, |job| show(job, Some((By::Score, Back)))),
+        .work(145, Shows, |job| show(job, Some((By::Member, Back)))),
+    shows("zrevrangebyscore", "2.2.0", "The members between two scores, descending").work(
+        146,
+        Shows,
+        |job| show(job, Some((By::Score, Back))),
+    ),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]

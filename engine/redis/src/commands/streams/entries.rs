@@ -4,7 +4,7 @@ use net::resp::reply;
 
 use super::{bound, id, ids, number, row, write_entry, write_id};
 use crate::SYNTAX;
-use crate::base::answer::no_array;
+use crate::base::answer::{no_array, value};
 use crate::base::args::{Options, element, integer, is, magnitude};
 use crate::base::errors::Stop;
 use crate::base::events::Class;
@@ -12,25 +12,42 @@ use crate::commands::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES, WRITES_FAST
 use crate::data::keyspace::Keyspace;
 use crate::data::types::End::{self, Back, Front};
 use crate::data::types::{Collection, Stream, StreamId};
-use crate::table::Row;
-use crate::work::{Job, value};
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{Light, MayTrim, Shows, Trims};
 
-pub(in crate::commands) const ROWS: &[Row] = &[
-    row("xadd", -5, GROWS_FAST, "RW update").tips(RANDOM).since("5.0.0", "Appends an entry").work(154, add),
-    row("xdel", -3, WRITES_FAST, "RW delete").since("5.0.0", "Deletes entries").work(155, delete),
-    row("xlen", 2, READS_FAST, "RO").since("5.0.0", "The length of a stream").work(156, length::<Stream>),
-    row("xrange", -4, READS, "RO access")
-        .since("5.0.0", "The entries between two ids")
-        .work(157, |job| range(job, Front)),
-    row("xrevrange", -4, READS, "RO access")
-        .since("5.0.0", "The entries between two ids, descending")
-        .work(158, |job| range(job, Back)),
-    row("xsetid", -3, GROWS_FAST, "RW update").since("5.0.0", "Sets a stream's last id").work(159, set_id),
-    row("xtrim", -4, WRITES, "RW delete")
-        .tips(RANDOM)
-        .since("5.0.0", "Removes the oldest entries")
-        .work(160, trim),
-];
+pub(in crate::commands) const ROWS: &[Row] =
+    &[
+        row("xadd", -5, GROWS_FAST, "RW update")
+            .tips(RANDOM)
+            .since("5.0.0", "Appends an entry")
+            .short()
+            .work(154, MayTrim, add),
+        row("xdel", -3, WRITES_FAST, "RW delete")
+            .since("5.0.0", "Deletes entries")
+            .short()
+            .work(155, Light, delete),
+        row("xlen", 2, READS_FAST, "RO").since("5.0.0", "The length of a stream").work(
+            156,
+            Light,
+            length::<Stream>,
+        ),
+        row("xrange", -4, READS, "RO access").since("5.0.0", "The entries between two ids").work(
+            157,
+            Shows,
+            |job| range(job, Front),
+        ),
+        row("xrevrange", -4, READS, "RO access")
+            .since("5.0.0", "The entries between two ids, descending")
+            .work(158, Shows, |job| range(job, Back)),
+        row("xsetid", -3, GROWS_FAST, "RW update")
+            .since("5.0.0", "Sets a stream's last id")
+            .work(159, Light, set_id),
+        row("xtrim", -4, WRITES, "RW delete")
+            .tips(RANDOM)
+            .since("5.0.0", "Removes the oldest entries")
+            .work(160, Trims, trim),
+    ];
 
 /// With `~` entries go so many at a time, as in a Redis with its default settings.
 pub(super) const BATCH_LEN: usize = 100;

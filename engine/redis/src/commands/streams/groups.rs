@@ -10,31 +10,32 @@ use crate::base::errors::Stop;
 use crate::commands::{GROWS, WRITES};
 use crate::data::keyspace::Expires;
 use crate::data::types::{Collection, End, Stream};
-use crate::table::Row;
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::Removes;
 
 const XGROUP: u16 = 163;
 
-pub(in crate::commands) const ROWS: &[Row] = &[Row::new("xgroup", -2, crate::plan::container)
+pub(in crate::commands) const ROWS: &[Row] = &[Row::new("xgroup", -2, crate::front::plan::container)
     .about("stream", "5.0.0", "Commands on consumer groups")
-    .work(XGROUP, change)
+    .work(XGROUP, Removes, change)
     .with(&[
         sub("create", "xgroup|create", -5, GROWS, "RW insert")
             .since("5.0.0", "Adds a group")
-            .work(XGROUP, change),
+            .work(XGROUP, Removes, change),
         sub("createconsumer", "xgroup|createconsumer", 5, GROWS, "RW insert")
             .since("6.2.0", "Adds a consumer")
-            .work(XGROUP, change),
+            .work(XGROUP, Removes, change),
         sub("delconsumer", "xgroup|delconsumer", 5, WRITES, "RW delete")
             .since("5.0.0", "Removes a consumer")
-            .work(XGROUP, change),
+            .work(XGROUP, Removes, change),
         sub("destroy", "xgroup|destroy", 4, WRITES, "RW delete")
             .since("5.0.0", "Removes a group")
-            .work(XGROUP, change),
+            .work(XGROUP, Removes, change),
         help("xgroup|help"),
         sub("setid", "xgroup|setid", -5, WRITES, "RW update")
             .since("5.0.0", "Sets where a group reads on")
-            .work(XGROUP, change),
+            .work(XGROUP, Removes, change),
     ])];
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.";

@@ -5,32 +5,33 @@ use net::resp::reply;
 use super::entries::BATCH_LEN;
 use super::{help, no_group, sub, write_entry, write_id};
 use crate::SYNTAX;
-use crate::base::answer::{Room, count, field, header, number};
+use crate::base::answer::{Room, count, field, header, number, value};
 use crate::base::args::{integer, is, text};
 use crate::base::errors::Stop;
 use crate::commands::{RANDOM, READS};
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Collection, Consumer, ConsumerGroup, End, Stream, StreamId};
-use crate::table::Row;
-use crate::work::{Job, value};
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::Unknown;
 
 const XINFO: u16 = 168;
 
-pub(in crate::commands) const ROWS: &[Row] = &[Row::new("xinfo", -2, crate::plan::container)
+pub(in crate::commands) const ROWS: &[Row] = &[Row::new("xinfo", -2, crate::front::plan::container)
     .about("stream", "5.0.0", "Describes streams")
-    .work(XINFO, describe)
+    .work(XINFO, Unknown, describe)
     .with(&[
         sub("consumers", "xinfo|consumers", 4, READS, "RO access")
             .tips(RANDOM)
             .since("5.0.0", "The consumers of a group")
-            .work(XINFO, describe),
+            .work(XINFO, Unknown, describe),
         sub("groups", "xinfo|groups", 3, READS, "RO access")
             .since("5.0.0", "The groups of a stream")
-            .work(XINFO, describe),
+            .work(XINFO, Unknown, describe),
         help("xinfo|help"),
         sub("stream", "xinfo|stream", -3, READS, "RO access")
             .since("5.0.0", "Describes a stream")
-            .work(XINFO, describe),
+            .work(XINFO, Unknown, describe),
     ])];
 
 /// FULL shows so many entries of each kind, unless it is told.

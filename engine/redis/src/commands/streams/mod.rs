@@ -16,7 +16,8 @@ use crate::base::events::Class;
 use crate::base::pack::Pack;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Consumer, ConsumerGroup, End, KeyIn, Stream, StreamId};
-use crate::table::{Keys, Row};
+use crate::front::table::Row;
+use crate::spec::Keys;
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("stream", "@stream")
@@ -30,7 +31,7 @@ const fn sub(
     flags: &'static str,
     key_flags: &'static str,
 ) -> Row {
-    Row { full_name, ..row(name, arity, flags, key_flags).on(Keys::SECOND) }
+    row(name, arity, flags, key_flags).on(Keys::SECOND).full_name(full_name)
 }
 
 const fn help(full_name: &'static str) -> Row {

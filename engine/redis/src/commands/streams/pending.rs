@@ -13,23 +13,28 @@ use crate::commands::{RANDOM, READS, WRITES_FAST};
 use crate::data::keyspace::{Expires, Keyspace};
 use crate::data::types::End::{Back, Front};
 use crate::data::types::{Collection, ConsumerGroup, KeyIn, Pending, Stream, StreamId};
-use crate::table::Row;
-use crate::work::Job;
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{Claims, Light, Unknown};
 
 pub(in crate::commands) const ROWS: &[Row] = &[
-    row("xack", -4, WRITES_FAST, "RW update").since("5.0.0", "Acknowledges entries").work(164, acknowledge),
+    row("xack", -4, WRITES_FAST, "RW update").since("5.0.0", "Acknowledges entries").short().work(
+        164,
+        Light,
+        acknowledge,
+    ),
     row("xautoclaim", -6, WRITES_FAST, "RW delete")
         .tips(RANDOM)
         .since("6.2.0", "Gives a consumer entries that are pending for long")
-        .work(165, claim_idle),
+        .work(165, Claims, claim_idle),
     row("xclaim", -6, WRITES_FAST, "RW update")
         .tips(RANDOM)
         .since("5.0.0", "Gives pending entries to a consumer")
-        .work(166, claim_named),
+        .work(166, Claims, claim_named),
     row("xpending", -3, READS, "RO access")
         .tips(RANDOM)
         .since("5.0.0", "The pending entries of a group")
-        .work(167, |job| if job.args.len() == 3 { summary(job) } else { list(job) }),
+        .work(167, Unknown, |job| if job.args.len() == 3 { summary(job) } else { list(job) }),
 ];
 
 /// The group that the second argument names.

@@ -10,15 +10,13 @@ use crate::base::answer::{Room, header, no_array};
 use crate::base::args::{Options, integer, is, timeout_ms};
 use crate::base::errors::Stop;
 use crate::base::proto::NAMED;
-use crate::command::Call;
 use crate::data::keyspace::{Expires, Keyspace};
 use crate::data::types::{Collection, End, KeyIn, Stream, StreamId};
-use crate::table::{Keys, Movable, Places, Row};
-use crate::waiting::{Want, Wants};
-use crate::work::Job;
-
-const XREAD: u16 = 161;
-const XREADGROUP: u16 = 162;
+use crate::exec::waiting::{Want, Wants};
+use crate::exec::work::Job;
+use crate::front::table::Row;
+use crate::spec::Cost::{Delivers, Shows};
+use crate::spec::{Keys, Mark, Movable, Places};
 
 const fn streams(from: i8) -> [Movable; 1] {
     [Movable::Keyword { word: "STREAMS", from, last: -1, limit: 2 }]
@@ -29,12 +27,14 @@ pub(in crate::commands) const ROWS: &[Row] = &[
         .on(Keys::NONE.found_by(keys, &streams(1)))
         .since("5.0.0", "The entries behind an id, of several streams; may wait for some")
         .blocks(wants)
-        .work(XREAD, read),
+        .mark(Mark::ReadsBacklog)
+        .work(161, Shows, read),
     row("xreadgroup", -7, "write blocking movablekeys", "RO access")
         .on(Keys::NONE.found_by(keys, &streams(4)))
         .since("5.0.0", "Gives a consumer new entries of its group, or its pending ones; may wait")
         .blocks(wants)
-        .work(XREADGROUP, read),
+        .mark(Mark::ReadsBacklog)
+        .work(162, Delivers(entries_max), read),
 ];
 
 const UNBALANCED: &str =
@@ -181,15 +181,9 @@ fn insert(out: &mut Vec<u8>, start: usize, write: impl FnOnce(&mut Vec<u8>)) {
     out[start..].rotate_right(len);
 }
 
-/// Whether a call is XREAD or XREADGROUP, whose replies end at [`backlog_bytes`](crate::Limits::backlog_bytes).
-pub(crate) fn reads_backlog(call: &Call<'_>) -> bool {
-    matches!(call.number, XREAD | XREADGROUP)
-}
-
-/// How many entries such a call gives at most.
-pub(crate) fn entries_max(call: &Call<'_>) -> u64 {
-    let args: Vec<&[u8]> = std::iter::once(&b""[..]).chain(call.args.iter()).collect();
-    Reading::parse(&args, true).map_or(0, |asked| asked.most.saturating_mul(asked.keys.len()) as u64)
+/// How many entries an XREADGROUP gives at most.
+fn entries_max(args: &[&[u8]]) -> u64 {
+    Reading::parse(args, true).map_or(0, |asked| asked.most.saturating_mul(asked.keys.len()) as u64)
 }
 
 fn keys(args: &[&[u8]]) -> Places {

@@ -1,0 +1,121 @@
+//! SCRIPT and EVAL on a group's leader.
+
+use std::rc::Rc;
+
+use net::resp::reply;
+
+use super::{DROP, NO_SCRIPT, Script, keys_and_args};
+use crate::base::limits::refusal_in;
+use crate::base::sha::name_of;
+use crate::data::keyspace::Keyspace;
+use crate::data::scripts::Origin;
+use crate::exec::deciding::{Caller, Decision, STORE};
+use crate::exec::scripts::{Flags, Host, Run, Source};
+
+/// A shorter text costs too little to be worth storing when it comes again by EVAL.
+const REUSED_BYTES_MIN: usize = 512;
+
+impl Decision<'_, '_> {
+    /// SCRIPT.
+    pub(super) fn script(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
+        let (script, is_stored) = Script::parse_sent(args).ok_or("ERR syntax error")?;
+        self.leader.scripts.follow(self.keys.scripts());
+        match script {
+            Script::Load(text) => {
+                let sha = crate::base::sha::sha_of(text);
+                let is_new = is_stored && !matches!(self.keys.scripts().get(&sha), Some((Origin::Loaded, _)));
+                if is_new {
+                    self.keys.scripts().check_room(Origin::Loaded, text)?;
+                }
+                self.leader.scripts.keep(text, &self.leader.budget)?;
+                if is_new && !runtime::mutant!("scripts.load_stays_with_leader") {
+                    self.write_own(&[b"script", STORE, &[Origin::Loaded as u8], text]);
+                }
+                reply::bulk(out, &sha);
+            }
+            Script::Exists(names) => {
+                reply::array_header(out, names.len());
+                for sha in names.iter().map(|name| name_of(name)) {
+                    // The next leader lacks what this one merely has in its cache.
+                    let is_known = sha.is_some_and(|sha| match is_stored {
+                        true => self.keys.scripts().get(&sha).is_some(),
+                        false => self.leader.scripts.find(&sha).is_some(),
+                    });
+                    reply::integer(out, i64::from(is_known));
+                }
+            }
+            Script::Flush => {
+                self.leader.scripts.forget();
+                self.reused.clear();
+                if is_stored || !self.keys.scripts().is_unused() {
+                    self.write_own(&[b"script", DROP]);
+                }
+                reply::ok(out);
+            }
+        }
+        Ok(())
+    }
+
+    /// EVAL and its like.
+    pub(super) fn eval(&mut self, db: u8, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
+        let is_by_name = args[0].starts_with(b"evalsha");
+        let source = self.source(args[1], is_by_name)?;
+        let is_reused = source.has_run.replace(true) && source.text().len() >= REUSED_BYTES_MIN;
+        if (is_by_name || is_reused) && self.keys.scripts().get(&source.sha).is_none() {
+            self.reused.insert(source.sha, Rc::clone(&source));
+        }
+        let mut scripts = std::mem::take(&mut self.leader.scripts);
+        let answer =
+            self.run_lua(db, args, &source.sha, source.flags, |run, host| scripts.run(&source, run, host));
+        self.leader.scripts = scripts;
+        answer.map(|answer| out.extend(answer))
+    }
+
+    /// Runs the script or function `name` by `start`, for the command `args`.
+    pub(in crate::commands) fn run_lua(
+        &mut self,
+        db: u8,
+        args: &[&[u8]],
+        name: &[u8],
+        flags: Option<Flags>,
+        start: impl FnOnce(&Run<'_>, &mut dyn Host) -> Vec<u8>,
+    ) -> Result<Vec<u8>, String> {
+        let (keys, rest) = keys_and_args(args)?;
+        let is_read_only = args[0].ends_with(b"_ro");
+        let may_write = flags.map_or(!is_read_only, |flags| !flags.has("no-writes"));
+        if is_read_only && may_write {
+            return Err("ERR Can not execute a script with write flag using *_ro command.".to_owned());
+        }
+        if self.is_out_of_memory && may_write && flags.is_some_and(|flags| !flags.has("allow-oom")) {
+            return Err(crate::OUT_OF_MEMORY.to_owned());
+        }
+        let may_grow = !self.is_out_of_memory || flags.is_some();
+        let budget = &Rc::clone(&self.leader.budget);
+        let run = Run { keys, args: rest, seed: self.keys.random() ^ self.keys.now_ms(), budget };
+        let mut caller = Caller::new(self, db);
+        (caller.may_write, caller.may_grow) = (may_write, may_grow);
+        let answer = start(&run, &mut caller);
+        caller.count_last_error(&answer);
+        if self.refused.is_none() {
+            self.refused = refusal_in(&answer);
+        }
+        if let Some(stopped) = budget.stopped() {
+            self.refused.get_or_insert_with(|| stopped.words(&format!("script {}", name.escape_ascii())));
+        }
+        Ok(answer)
+    }
+
+    /// The script of a name or of a text.
+    fn source(&mut self, given: &[u8], is_name: bool) -> Result<Rc<Source>, String> {
+        let (scripts, stored) = (&mut self.leader.scripts, self.keys.scripts());
+        scripts.follow(stored);
+        if !is_name {
+            return scripts.keep(given, &self.leader.budget);
+        }
+        let sha = name_of(given).ok_or(NO_SCRIPT)?;
+        match scripts.find(&sha) {
+            Some(source) => Ok(source),
+            None => scripts.keep(stored.get(&sha).ok_or(NO_SCRIPT)?.1, &self.leader.budget),
+        }
+    }
+}

@@ -1,0 +1,545 @@
+//! Commands as bytes: what stands in the log.
+//!
+//! One byte of operation, then its arguments in order: byte strings as length and bytes, lists as count and byte
+//! strings, lengths and counts as LEB128 (7 bits per byte, low ones first, shortest form only), numbers as 8 bytes
+//! little-endian, flags as one byte. Operations below 64 write, others only read. A number, once given, keeps its
+//! meaning for ever; a new meaning takes a new number.
+//!
+//! The first release knows operations 1 to 9 and 64 to 75: a few commands of database 0. From feature level 2 on any command of the
+//! [table](crate::table) stands in a log as a [call](Call): database, number of the command, arguments. Operations 10 to 14, and 76, begin
+//! with the time, which the leader [writes down](stamp) when it takes them in. What stands in the log is the only clock that keys expire
+//! by; that of a question says how long they have.
+
+mod v1;
+
+use crate::base::limits::DATABASES;
+use crate::entry::command::{Batch, Call, Command, List};
+use crate::entry::wait::{Home, Wait, Waiter, WaiterAction};
+use crate::spec::{Cost, Flag, Registry, Specs};
+
+/// Bytes are not a command of this version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum DecodeError {
+    /// A newer version wrote an operation that this one does not know.
+    #[error("unknown operation {0}")]
+    Unknown(u8),
+    /// The operation is known, its arguments are not as they should be.
+    #[error("malformed command at byte {offset}")]
+    Malformed {
+        /// Where in the command.
+        offset: usize,
+    },
+}
+
+mod op {
+    pub use super::v1::op::*;
+
+    pub const TIME: u8 = 10;
+    pub const CALL: u8 = 11;
+    pub const BATCH: u8 = 12;
+    pub const WAIT: u8 = 13;
+    pub const EVICT: u8 = 14;
+    /// The last one that begins with the time.
+    pub const TIMED_LAST: u8 = 14;
+    pub const LIMITED: u8 = 15;
+    pub const SHIFT: u8 = 16;
+    /// The first one that no log has: leaders carry these out, and log what they write.
+    pub const RUN: u8 = 32;
+    pub const EXEC: u8 = 33;
+    pub const RESTRICTED: u8 = 34;
+    pub const ASK: u8 = 76;
+    pub const ANSWER: u8 = 77;
+    pub const WATCH: u8 = 78;
+    pub const WATCH_MORE: u8 = 79;
+    pub const UNWATCH: u8 = 80;
+}
+
+/// What a [limit](Command::Limited) adds before its command: the operation, a flag and a number.
+pub(crate) const LIMITED_BYTES: usize = 10;
+
+/// The number in the table of an encoded call that writes.
+#[inline]
+pub(crate) fn call_number(command: &[u8]) -> Option<u16> {
+    let [op::CALL, _, _, _, _, _, _, _, _, _db, low, high, ..] = *command else { return None };
+    Some(u16::from_le_bytes([low, high]))
+}
+
+/// Whether a write has an operation that a leader [screens](crate::screen).
+#[inline]
+pub(crate) fn needs_screening(command: &[u8]) -> bool {
+    matches!(command, [op::SET_RANGE | op::CALL | op::BATCH | op::WAIT, ..])
+}
+
+/// A longer command may have arguments enough to take long.
+const BRIEF_BYTES_MAX: usize = 1024;
+
+/// Whether a command or query may take long. False for the operations on one string or a few elements, and for those
+/// that only count.
+#[inline]
+pub fn may_take_long(request: &[u8]) -> bool {
+    match *request {
+        [op::SET | op::SET_NX | op::GET_DEL | op::APPEND | op::SET_RANGE | op::INCR_BY, ..]
+        | [op::GET | op::TYPE | op::STR_LEN | op::GET_RANGE | op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => {
+            false
+        }
+        [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, ..] => {
+            let spec =
+                Registry::spec(u16::from_le_bytes([low, high])).filter(|_| request.len() <= BRIEF_BYTES_MAX);
+            !spec.is_some_and(|spec| matches!(spec.cost, Cost::Light) && spec.has(Flag::Fast))
+        }
+        _ => true,
+    }
+}
+
+/// Writes the time into a command that has a place for it, unless it is there. Answers whether it has one.
+pub fn stamp(command: &mut [u8], unix_ms: u64) -> bool {
+    let is_limited = command.len() > LIMITED_BYTES && command[0] == op::LIMITED;
+    let command = &mut command[if is_limited { LIMITED_BYTES } else { 0 }..];
+    let [op::TIME..=op::TIMED_LAST | op::RUN | op::EXEC | op::ASK, place @ ..] = command else {
+        return false;
+    };
+    let Some(place) = place.first_chunk_mut() else { return false };
+    // What a leader has decided on hangs on the time that it saw.
+    if *place == [0; 8] {
+        *place = unix_ms.to_le_bytes();
+    }
+    true
+}
+
+/// Several calls as one command.
+pub fn encode_batch<'a>(calls: impl ExactSizeIterator<Item = Call<'a>>) -> Vec<u8> {
+    encode_calls(&[op::BATCH, 0, 0, 0, 0, 0, 0, 0, 0], calls)
+}
+
+/// Several calls for a leader to carry out, if nothing has changed that is watched under `watch`; 0: nothing is.
+pub(crate) fn encode_exec<'a>(watch: u64, calls: impl ExactSizeIterator<Item = Call<'a>>) -> Vec<u8> {
+    encode_calls(&[&[op::EXEC, 0, 0, 0, 0, 0, 0, 0, 0][..], &watch.to_le_bytes()].concat(), calls)
+}
+
+fn encode_calls<'a>(head: &[u8], calls: impl ExactSizeIterator<Item = Call<'a>>) -> Vec<u8> {
+    let mut out = head.to_vec();
+    out.length(calls.len());
+    calls.for_each(|call| out.call(&call));
+    out
+}
+
+/// Writes strings one after the other.
+pub(crate) fn put_strings(out: &mut Vec<u8>, strings: &[&[u8]]) {
+    out.strings(strings);
+}
+
+/// Calls that become a [batch](Batch) one after the other.
+#[derive(Debug, Default)]
+pub(crate) struct Calls {
+    len: usize,
+    bytes: Vec<u8>,
+}
+
+impl Calls {
+    pub(crate) fn add(&mut self, call: &Call<'_>) {
+        self.len += 1;
+        self.bytes.call(call);
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The batch of them at a time; `None`: there are none.
+    pub(crate) fn batch(&self, time_ms: u64) -> Option<Vec<u8>> {
+        self.command(time_ms).map(|command| command.to_vec())
+    }
+
+    /// The same, for replicas that drop the replies. Each may have `reply_bytes`.
+    pub(crate) fn muted_batch(&self, time_ms: u64, reply_bytes: usize) -> Option<Vec<u8>> {
+        let command = Box::new(self.command(time_ms)?);
+        Some(Command::Limited { reply_bytes, is_muted: true, command }.to_vec())
+    }
+
+    fn command(&self, time_ms: u64) -> Option<Command<'_>> {
+        (self.len > 0).then_some(Command::Batch(Batch { time_ms, len: self.len, bytes: &self.bytes }))
+    }
+}
+
+impl<'a> Command<'a> {
+    /// How many bytes [`encode`](Self::encode) writes.
+    pub fn encoded_bytes(&self) -> usize {
+        let mut length = Length(0);
+        self.write(&mut length);
+        length.0
+    }
+
+    /// Encodes into `out`, straight from where the arguments stand.
+    ///
+    /// # Panics
+    /// If `out` is not exactly [`encoded_bytes`](Self::encoded_bytes) long.
+    pub fn encode(&self, out: &mut [u8]) {
+        let mut rest = Rest(out);
+        self.write(&mut rest);
+        assert!(rest.0.is_empty(), "room for a command is exactly its size");
+    }
+
+    /// The encoded form in a buffer of its own, for commands that must wait or travel.
+    pub fn to_vec(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.encoded_bytes());
+        self.write(&mut out);
+        out
+    }
+
+    fn write(&self, out: &mut impl Write) {
+        match self {
+            Self::Time { ms } => {
+                out.put(&[op::TIME]);
+                out.put(&ms.to_le_bytes());
+            }
+            Self::Shift { ms, ahead_ms } => {
+                out.put(&[op::SHIFT]);
+                out.put(&ms.to_le_bytes());
+                out.put(&ahead_ms.to_le_bytes());
+            }
+            Self::Call(call) if call.writes => {
+                out.put(&[op::CALL]);
+                out.put(&call.time_ms.to_le_bytes());
+                out.call(call);
+            }
+            Self::Batch(batch) => {
+                out.put(&[op::BATCH]);
+                out.batch(batch);
+            }
+            Self::Run(call) => {
+                out.put(&[op::RUN]);
+                out.put(&call.time_ms.to_le_bytes());
+                out.call(call);
+            }
+            Self::Exec { watch, batch } => {
+                out.put(&[op::EXEC]);
+                out.put(&batch.time_ms.to_le_bytes());
+                out.put(&watch.to_le_bytes());
+                out.length(batch.len);
+                out.put(batch.bytes);
+            }
+            Self::Wait(wait) => out.wait(wait),
+            Self::Limited { reply_bytes, is_muted, command } => out.limited(*reply_bytes, *is_muted, command),
+            Self::Evict { ms, is_volatile, keys } => {
+                out.put(&[op::EVICT]);
+                out.put(&ms.to_le_bytes());
+                out.op_list((*is_volatile).into(), keys);
+            }
+            Self::Restricted { user, is_out_of_memory, command } => {
+                out.put(&[op::RESTRICTED, (*is_out_of_memory).into()]);
+                out.strings(&[user, command]);
+            }
+            Self::Call(call) => {
+                out.put(&[op::ASK]);
+                out.put(&call.time_ms.to_le_bytes());
+                out.call(call);
+            }
+            Self::Answer { reply } => out.op_strings(op::ANSWER, &[reply]),
+            Self::Watch { token, db, keys } => {
+                out.put(&[op::WATCH]);
+                out.put(&token.to_le_bytes());
+                out.put(&[*db]);
+                out.list(keys);
+            }
+            Self::WatchMore { previous, token, db, keys } => {
+                out.put(&[op::WATCH_MORE]);
+                out.put(&previous.to_le_bytes());
+                out.put(&token.to_le_bytes());
+                out.put(&[*db]);
+                out.list(keys);
+            }
+            Self::Unwatch { token } => {
+                out.put(&[op::UNWATCH]);
+                out.put(&token.to_le_bytes());
+            }
+            released => released.write_v1(out),
+        }
+    }
+
+    /// The command behind an encoded form, borrowed from it. All of its bounds are checked here.
+    ///
+    /// # Errors
+    /// The bytes are no command of this version: see [`DecodeError`].
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        let reader = &mut Reader::new(bytes);
+        let op = reader.byte()?;
+        let command = match op {
+            op::TIME => Self::Time { ms: u64::from_le_bytes(reader.array()?) },
+            op::SHIFT => Self::Shift { ms: reader.number()?, ahead_ms: reader.number()? },
+            op::CALL => {
+                let time_ms = u64::from_le_bytes(reader.array()?);
+                Self::Call(Call { time_ms, ..reader.call(true)? })
+            }
+            op::BATCH => {
+                let time_ms = u64::from_le_bytes(reader.array()?);
+                Self::Batch(reader.batch(time_ms)?)
+            }
+            op::RUN => {
+                let time_ms = u64::from_le_bytes(reader.array()?);
+                Self::Run(Call { time_ms, ..reader.call(true)? })
+            }
+            op::EXEC => {
+                let (time_ms, watch) =
+                    (u64::from_le_bytes(reader.array()?), u64::from_le_bytes(reader.array()?));
+                Self::Exec { watch, batch: reader.batch(time_ms)? }
+            }
+            op::LIMITED => reader.limited()?,
+            op::WAIT => Self::Wait(Box::new(reader.wait()?)),
+            op::EVICT => {
+                Self::Evict { ms: reader.number()?, is_volatile: reader.flag()?, keys: reader.list()? }
+            }
+            op::RESTRICTED => Self::Restricted {
+                is_out_of_memory: reader.flag()?,
+                user: reader.bytes()?,
+                command: reader.bytes()?,
+            },
+            op::ASK => {
+                let time_ms = u64::from_le_bytes(reader.array()?);
+                Self::Call(Call { time_ms, ..reader.call(false)? })
+            }
+            op::ANSWER => Self::Answer { reply: reader.bytes()? },
+            op::WATCH => Self::Watch { token: reader.number()?, db: reader.db()?, keys: reader.list()? },
+            op::WATCH_MORE => {
+                let (previous, token) = (reader.number()?, reader.number()?);
+                Self::WatchMore { previous, token, db: reader.db()?, keys: reader.list()? }
+            }
+            op::UNWATCH => Self::Unwatch { token: reader.number()? },
+            _ => Self::decode_v1(op, reader)?,
+        };
+        if reader.rest.is_empty() { Ok(command) } else { Err(reader.malformed()) }
+    }
+}
+
+/// Where an encoder writes: a buffer, or a mere count of bytes, so that both are told by the same code.
+trait Write {
+    fn put(&mut self, bytes: &[u8]);
+
+    fn length(&mut self, mut value: usize) {
+        loop {
+            let low = u8::try_from(value & 0x7f).expect("7 bits");
+            value >>= 7;
+            if value == 0 {
+                return self.put(&[low]);
+            }
+            self.put(&[low | 0x80]);
+        }
+    }
+
+    fn strings(&mut self, strings: &[&[u8]]) {
+        for string in strings {
+            self.length(string.len());
+            self.put(string);
+        }
+    }
+
+    fn op_strings(&mut self, op: u8, strings: &[&[u8]]) {
+        self.put(&[op]);
+        self.strings(strings);
+    }
+
+    fn op_list(&mut self, op: u8, list: &List<'_>) {
+        self.put(&[op]);
+        self.list(list);
+    }
+
+    fn list(&mut self, list: &List<'_>) {
+        self.length(list.len());
+        for item in list.iter() {
+            self.strings(&[item]);
+        }
+    }
+
+    fn batch(&mut self, batch: &Batch<'_>) {
+        self.put(&batch.time_ms.to_le_bytes());
+        self.length(batch.len);
+        self.put(batch.bytes);
+    }
+
+    fn limited(&mut self, reply_bytes: usize, is_muted: bool, command: &Command<'_>)
+    where
+        Self: Sized,
+    {
+        self.put(&[op::LIMITED, is_muted.into()]);
+        self.put(&(reply_bytes as u64).to_le_bytes());
+        command.write(self);
+    }
+
+    fn wait(&mut self, Wait { time_ms, waiter, epoch, step }: &Wait<'_>) {
+        let Home { node, shard, start } = waiter.home;
+        self.put(&[op::WAIT]);
+        for number in [*time_ms, node, shard.into(), start, waiter.number, *epoch] {
+            self.put(&number.to_le_bytes());
+        }
+        match step {
+            WaiterAction::Attempt(ticket, call) => {
+                self.put(&[0]);
+                self.put(&ticket.to_le_bytes());
+                self.call(call);
+            }
+            WaiterAction::Leave => self.put(&[1]),
+            WaiterAction::Fence => self.put(&[2]),
+        }
+    }
+
+    fn call(&mut self, call: &Call<'_>) {
+        let [low, high] = call.number.to_le_bytes();
+        self.put(&[call.db, low, high]);
+        self.list(&call.args);
+    }
+}
+
+struct Length(usize);
+
+impl Write for Length {
+    fn put(&mut self, bytes: &[u8]) {
+        self.0 += bytes.len();
+    }
+}
+
+struct Rest<'o>(&'o mut [u8]);
+
+impl Write for Rest<'_> {
+    #[inline]
+    fn put(&mut self, bytes: &[u8]) {
+        let (here, rest) = std::mem::take(&mut self.0).split_at_mut(bytes.len());
+        here.copy_from_slice(bytes);
+        self.0 = rest;
+    }
+}
+
+impl Write for Vec<u8> {
+    fn put(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
+
+/// Reads encoded arguments; never beyond the end.
+#[derive(Clone, Debug)]
+pub struct Reader<'a> {
+    rest: &'a [u8],
+    size: usize,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+        Self { rest: bytes, size: bytes.len() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    #[cold]
+    fn malformed(&self) -> DecodeError {
+        DecodeError::Malformed { offset: self.size - self.rest.len() }
+    }
+
+    #[inline]
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let (array, rest) = self.rest.split_first_chunk().ok_or_else(|| self.malformed())?;
+        self.rest = rest;
+        Ok(*array)
+    }
+
+    #[inline]
+    fn byte(&mut self) -> Result<u8, DecodeError> {
+        self.array().map(|[byte]| byte)
+    }
+
+    fn flag(&mut self) -> Result<bool, DecodeError> {
+        let byte = self.byte()?;
+        if byte > 1 { Err(self.malformed()) } else { Ok(byte == 1) }
+    }
+
+    fn db(&mut self) -> Result<u8, DecodeError> {
+        let db = self.byte()?;
+        if db < DATABASES { Ok(db) } else { Err(self.malformed()) }
+    }
+
+    fn number<N: TryFrom<u64>>(&mut self) -> Result<N, DecodeError> {
+        let number = u64::from_le_bytes(self.array()?);
+        N::try_from(number).map_err(|_| self.malformed())
+    }
+
+    /// A length: at most 32 bits, in its shortest form.
+    #[inline]
+    fn length(&mut self) -> Result<usize, DecodeError> {
+        let [short @ ..0x80, rest @ ..] = self.rest else { return self.long_length() };
+        self.rest = rest;
+        Ok((*short).into())
+    }
+
+    fn long_length(&mut self) -> Result<usize, DecodeError> {
+        let mut value = 0_u64;
+        for shift in (0..35).step_by(7) {
+            let byte = self.byte()?;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte & 0x80 == 0 {
+                let shortest = shift == 0 || byte != 0;
+                let value = u32::try_from(value).ok().filter(|_| shortest).ok_or_else(|| self.malformed())?;
+                return Ok(value as usize);
+            }
+        }
+        Err(self.malformed())
+    }
+
+    fn limited(&mut self) -> Result<Command<'a>, DecodeError> {
+        let (is_muted, reply_bytes) = (self.flag()?, self.number::<u32>()? as usize);
+        if !matches!(self.rest, [op::CALL | op::BATCH | op::WAIT, ..]) {
+            return Err(self.malformed());
+        }
+        let command = Box::new(Command::decode(std::mem::take(&mut self.rest))?);
+        Ok(Command::Limited { reply_bytes, is_muted, command })
+    }
+
+    fn wait(&mut self) -> Result<Wait<'a>, DecodeError> {
+        let time_ms = self.number()?;
+        let home = Home { node: self.number()?, shard: self.number()?, start: self.number()? };
+        let (waiter, epoch) = (Waiter { home, number: self.number()? }, self.number()?);
+        let step = match self.byte()? {
+            0 => WaiterAction::Attempt(self.number()?, self.call(true)?),
+            1 => WaiterAction::Leave,
+            2 => WaiterAction::Fence,
+            _ => return Err(self.malformed()),
+        };
+        Ok(Wait { time_ms, waiter, epoch, step })
+    }
+
+    /// One call.
+    pub(crate) fn call(&mut self, writes: bool) -> Result<Call<'a>, DecodeError> {
+        let [db, low, high] = self.array()?;
+        if db >= DATABASES {
+            return Err(self.malformed());
+        }
+        Ok(Call { time_ms: 0, writes, db, number: u16::from_le_bytes([low, high]), args: self.list()? })
+    }
+
+    fn batch(&mut self, time_ms: u64) -> Result<Batch<'a>, DecodeError> {
+        let len = self.length()?;
+        let start = self.rest;
+        for _ in 0..len {
+            self.call(true)?;
+        }
+        Ok(Batch { time_ms, len, bytes: &start[..start.len() - self.rest.len()] })
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
+        let len = self.length()?;
+        let (bytes, rest) = self.rest.split_at_checked(len).ok_or_else(|| self.malformed())?;
+        self.rest = rest;
+        Ok(bytes)
+    }
+
+    fn list(&mut self) -> Result<List<'a>, DecodeError> {
+        let len = self.length()?;
+        let start = self.rest;
+        for _ in 0..len {
+            self.bytes()?;
+        }
+        Ok(List::encoded(&start[..start.len() - self.rest.len()], len))
+    }
+}
+
+#[cfg(test)]
+mod tests;

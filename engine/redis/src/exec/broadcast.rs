@@ -1,0 +1,131 @@
+//! What all shards of all nodes are told or asked, and its bytes. A script makes broadcasts, and so does a connection.
+
+use super::users::Denied;
+use crate::entry::codec::Reader;
+
+/// What somebody subscribes to.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+#[repr(u8)]
+pub enum Sort {
+    /// A channel.
+    Channel = 0,
+    /// All channels that match a pattern.
+    Pattern,
+    /// A channel of SPUBLISH.
+    Shard,
+}
+
+impl Sort {
+    fn from_byte(byte: u8) -> Option<Sort> {
+        [Sort::Channel, Sort::Pattern, Sort::Shard].into_iter().find(|sort| *sort as u8 == byte)
+    }
+
+    /// What clients are told of a message, of a subscription and of its end.
+    pub(crate) fn words(self) -> [&'static str; 3] {
+        match self {
+            Sort::Channel => ["message", "subscribe", "unsubscribe"],
+            Sort::Pattern => ["pmessage", "psubscribe", "punsubscribe"],
+            Sort::Shard => ["smessage", "ssubscribe", "sunsubscribe"],
+        }
+    }
+}
+
+/// What all shards of all nodes are told, or asked.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Broadcast {
+    /// A message; the answer is how many get it.
+    Publish {
+        /// Whom for.
+        sort: Sort,
+        /// The channel.
+        channel: Vec<u8>,
+        /// The message.
+        message: Vec<u8>,
+    },
+    /// What somebody has subscribed to.
+    Names {
+        /// Of this sort.
+        sort: Sort,
+        /// That matches.
+        pattern: Option<Vec<u8>>,
+    },
+    /// How many have subscribed to each.
+    Counts {
+        /// Of this sort.
+        sort: Sort,
+        /// The channels.
+        names: Vec<Vec<u8>>,
+    },
+    /// CLIENT PAUSE.
+    Pause {
+        /// For how long; 0 ends it.
+        ms: u64,
+        /// Whether all commands wait, or writes only.
+        holds_reads: bool,
+    },
+    /// Answer once this version of the [setup](crate::Setup) is in force.
+    AwaitSetup(u64),
+    /// A script has called what its user may not.
+    Denied(Denied),
+    /// SCRIPT FLUSH: forget the [texts of scripts](crate::ScriptTexts).
+    FlushScripts {
+        /// The node of the client, which has done so in the order of that client's commands.
+        from: u64,
+    },
+    /// SCRIPT KILL and FUNCTION KILL; the answer is how many scripts end.
+    KillScripts,
+}
+
+impl Broadcast {
+    /// As bytes for another node: `[what 1][sort 1]`, then strings as in [logs](crate::codec).
+    pub fn encode(&self) -> Vec<u8> {
+        let number;
+        let (what, sort, strings): (u8, Sort, Vec<&[u8]>) = match self {
+            Broadcast::Publish { sort, channel, message } => (0, *sort, vec![channel, message]),
+            Broadcast::Names { sort, pattern } => (1, *sort, pattern.iter().map(Vec::as_slice).collect()),
+            Broadcast::Counts { sort, names } => (2, *sort, names.iter().map(Vec::as_slice).collect()),
+            Broadcast::Pause { ms, holds_reads } => {
+                number = ms.to_le_bytes();
+                (3 + u8::from(*holds_reads), Sort::Channel, vec![&number])
+            }
+            Broadcast::AwaitSetup(version) => {
+                number = version.to_le_bytes();
+                (5, Sort::Channel, vec![&number])
+            }
+            Broadcast::FlushScripts { from } => {
+                number = from.to_le_bytes();
+                (9, Sort::Channel, vec![&number])
+            }
+            Broadcast::Denied(denied) => (6, Sort::Channel, denied.0.iter().map(Vec::as_slice).collect()),
+            Broadcast::KillScripts => (7, Sort::Channel, Vec::new()),
+        };
+        let mut out = vec![what, sort as u8];
+        crate::entry::codec::put_strings(&mut out, &strings);
+        out
+    }
+
+    /// From bytes of another node; `None`: they are nothing that this version knows.
+    pub fn decode(bytes: &[u8]) -> Option<Broadcast> {
+        let [what, sort, rest @ ..] = bytes else { return None };
+        let sort = Sort::from_byte(*sort)?;
+        let (mut reader, mut strings) = (Reader::new(rest), Vec::new());
+        while !reader.is_empty() {
+            strings.push(reader.bytes().ok()?.to_vec());
+        }
+        let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
+        Some(match (what, strings.len()) {
+            (0, 2) => {
+                let message = strings.pop()?;
+                Broadcast::Publish { sort, channel: strings.pop()?, message }
+            }
+            (1, 0 | 1) => Broadcast::Names { sort, pattern: strings.pop() },
+            (2, _) => Broadcast::Counts { sort, names: strings },
+            (3 | 4, 1) => Broadcast::Pause { ms: number(&strings[0])?, holds_reads: *what == 4 },
+            (5, 1) => Broadcast::AwaitSetup(number(&strings[0])?),
+            (9, 1) => Broadcast::FlushScripts { from: number(&strings[0])? },
+            (6, _) => Broadcast::Denied(Denied(strings.try_into().ok()?)),
+            (7, 0) => Broadcast::KillScripts,
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,53 @@
+//! What a replica tells its own node of the entries that it applies. Every node has a replica of every group, so no
+//! notice crosses the network.
+
+use crate::base::limits::Limits;
+use crate::data::scripts::StoredScripts;
+use crate::entry::wait::Waiter;
+use crate::exec::waiting::News;
+
+/// Something that clients of this node may want to know.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants name their fields")]
+pub enum Notice {
+    /// A keyspace event.
+    Event { name: &'static str, db: u8, key: Vec<u8> },
+    /// A key has changed, in any database.
+    Changed(Vec<u8>),
+    /// Any key may have changed.
+    AllChanged,
+    /// A snapshot has taken the place of entries, whose notices are lost.
+    Restored,
+    /// The commands that scripts have called on this leader. It comes last.
+    Calls(Box<crate::exec::calls::CallStatistics>),
+    /// The stored scripts, after a change.
+    Scripts(StoredScripts),
+    /// News for a blocked client.
+    Waiter(Waiter, News),
+}
+
+/// What a node asks of its replicas beside the log. No replicated state depends on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tuning {
+    /// The cluster's settings.
+    pub settings: crate::base::settings::Settings,
+    /// What the keys of all groups take at this node; 0 where there is no limit.
+    pub dataset_bytes: u64,
+    /// Whether some group is above its share of the limit and has keys that may go.
+    pub some_can_spare: bool,
+    /// This node's monotonic clock.
+    pub now_ms: u64,
+    /// Whether to tell which keys change.
+    pub tells_changes: bool,
+    /// The cluster's feature level. It may decide what a leader proposes, never what an entry does.
+    pub level: net::level::Level,
+    /// What a read or a rehearsal may take.
+    pub limits: Limits,
+}
+
+impl Tuning {
+    /// How many bytes all groups together are to evict.
+    pub fn excess_bytes(&self) -> u64 {
+        self.settings.policy.map_or(0, |_| self.dataset_bytes.saturating_sub(self.settings.dataset_bytes_max))
+    }
+}

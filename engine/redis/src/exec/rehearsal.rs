@@ -1,0 +1,476 @@
+//! What a group's keys would be after commands that its log does not have yet.
+
+use std::borrow::Cow;
+use std::cell::{Cell, OnceCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::rc::Rc;
+
+use foldhash::HashMap;
+use runtime::pulse;
+use smallvec::SmallVec;
+
+use crate::base::errors::{Stop, WRONG_TYPE};
+use crate::base::hash::Position;
+use crate::base::limits::{DATABASES, Limits};
+use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Usage, Value, Watched};
+use crate::data::patched::Patched;
+use crate::data::scripts::StoredScripts;
+use crate::entry::command::Command;
+use crate::entry::wait::WaiterAction;
+use crate::exec::work::{execute, execute_call};
+
+/// Reads what a command would read, and changes nothing.
+pub fn rehearse(keys: &dyn Keyspace, command: &Command<'_>) {
+    let out = &mut Vec::new();
+    let _is_known = match command.with_limits().0 {
+        Command::Wait(wait) => match &wait.step {
+            WaiterAction::Attempt(_, call) => {
+                execute_call(call, &mut Rehearsal::new(keys, wait.time_ms), out)
+            }
+            WaiterAction::Leave | WaiterAction::Fence => true,
+        },
+        _ => execute(&mut Rehearsal::new(keys, 0), command, out),
+    };
+}
+
+/// The keys of a group, with changes above them that it never sees: a leader finds out here what commands come to.
+pub struct Rehearsal<'k> {
+    base: &'k dyn Keyspace,
+    now_ms: u64,
+    databases: [Database<'k>; DATABASES as usize],
+    /// Changed parts, by id and number; `None`: removed.
+    parts: BTreeMap<(u64, u64), Option<Vec<u8>>>,
+    drawn: u64,
+    libraries: Rc<[u8]>,
+    scripts: StoredScripts,
+    /// How often something was changed.
+    changes: u64,
+    /// A key was passed over that has expired since the log was told the time last.
+    missed_expired: Cell<bool>,
+    /// The memory that the changes take, here or in a replica that applies them.
+    taken_bytes: u64,
+    /// What they may take with the request that runs.
+    allowed_bytes: u64,
+}
+
+/// What a changed key, and a changed part, take beside their bytes.
+const KEY_BYTES: u64 = 256;
+const PART_BYTES: u64 = 96;
+
+/// The [work](pulse::work) of finding or changing one of them.
+const LOOKUP_UNITS: u64 = 6;
+
+/// What has changed of a database.
+struct Database<'k> {
+    /// Which one of the base it is; none: that one was emptied.
+    base: Option<u8>,
+    /// Where in `changed` the keys of a position stand.
+    places: HashMap<Position, usize>,
+    changed: Vec<SmallVec<[Changed<'k>; 1]>>,
+    /// The same positions in their order, from the first walk on.
+    order: OnceCell<BTreeSet<Position>>,
+    added: usize,
+    removed: usize,
+}
+
+struct Changed<'k> {
+    key: Vec<u8>,
+    /// None: it was taken away.
+    value: Option<Kept<'k>>,
+}
+
+struct Kept<'k> {
+    kind: Type,
+    value: Patched<'k>,
+    expires: Option<NonZeroU64>,
+}
+
+impl<'k> Database<'k> {
+    fn new(base: Option<u8>) -> Database<'k> {
+        let (places, order) = Default::default();
+        Database { base, places, changed: Vec::new(), order, added: 0, removed: 0 }
+    }
+
+    /// The changed keys at a position.
+    fn at(&self, position: Position) -> &[Changed<'k>] {
+        self.places.get(&position).map_or(&[], |place| &self.changed[*place])
+    }
+
+    fn at_mut(&mut self, position: Position) -> &mut SmallVec<[Changed<'k>; 1]> {
+        let place = self.places.entry(position).or_insert_with(|| {
+            self.order.get_mut().map(|order| order.insert(position));
+            self.changed.push(SmallVec::new());
+            self.changed.len() - 1
+        });
+        &mut self.changed[*place]
+    }
+
+    fn find(&self, key: &[u8]) -> Option<&Changed<'k>> {
+        if self.changed.is_empty() {
+            return None;
+        }
+        self.at(Position::of(key)).iter().find(|changed| changed.key == key)
+    }
+
+    /// The positions with changed keys, in their order.
+    fn positions_from(&self, from: Position) -> impl Iterator<Item = Position> {
+        let order = self.order.get_or_init(|| {
+            let mut order = BTreeSet::new();
+            order.extend(self.places.keys().inspect(|_| pulse::work(LOOKUP_UNITS)));
+            order
+        });
+        order.range(from..).copied()
+    }
+}
+
+impl<'k> Rehearsal<'k> {
+    /// Of these keys at a time.
+    pub fn new(base: &'k dyn Keyspace, unix_ms: u64) -> Rehearsal<'k> {
+        let mut number = 0..DATABASES;
+        let databases = std::array::from_fn(|_| Database::new(number.next()));
+        let now_ms = unix_ms.max(base.now_ms());
+        Rehearsal {
+            base,
+            now_ms,
+            databases,
+            parts: BTreeMap::new(),
+            drawn: base.drawn(),
+            libraries: Rc::clone(base.libraries()),
+            scripts: base.scripts().clone(),
+            changes: 0,
+            missed_expired: Cell::new(false),
+            taken_bytes: 0,
+            allowed_bytes: base.limits().memory_bytes,
+        }
+    }
+
+    /// How often something was changed.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// The memory that the changes take.
+    pub(crate) fn taken_bytes(&self) -> u64 {
+        self.taken_bytes
+    }
+
+    /// Gives the next request its own allowance of memory.
+    pub(crate) fn begin_request(&mut self) {
+        self.allowed_bytes = self.taken_bytes.saturating_add(self.base.limits().memory_bytes);
+    }
+
+    /// Whether the request has changed more than memory allows. All parts are absent from then on, so that its command
+    /// soon ends. Its result is void.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.taken_bytes > self.allowed_bytes
+    }
+
+    /// Whether a key was passed over, since this was asked last, that has expired though no log says so yet.
+    pub(crate) fn take_missed_expired(&self) -> bool {
+        self.missed_expired.take()
+    }
+
+    /// Whether nothing has changed that is watched under a number.
+    pub(crate) fn is_unchanged(&self, token: u64) -> bool {
+        let is_as_before = |watched: &Watched| {
+            let database = &self.databases[usize::from(watched.db)];
+            let is_touched = database.find(&watched.key).is_some();
+            database.base == Some(watched.db) && !is_touched && self.is_alive(watched.expires)
+        };
+        self.base.watched(token).is_some_and(|watched| watched.iter().all(is_as_before))
+    }
+
+    fn is_alive(&self, expires: Option<NonZeroU64>) -> bool {
+        expires.is_none_or(|at| at.get() > self.now_ms)
+    }
+
+    /// What was written under a key. `None`: it is as in the base. `Some(None)`: it is gone.
+    fn kept(&self, db: u8, key: &[u8]) -> Option<Option<&Kept<'k>>> {
+        pulse::work(LOOKUP_UNITS);
+        let changed = self.databases[usize::from(db)].find(key)?;
+        Some(changed.value.as_ref().filter(|kept| self.is_alive(kept.expires)))
+    }
+
+    /// The value of a key that is still there.
+    fn find(&self, db: u8, key: &[u8], is_use: bool) -> Option<Value<'_>> {
+        let Some(kept) = self.kept(db, key) else {
+            return self.of_base(self.databases[usize::from(db)].base?, key, is_use);
+        };
+        // The caller may go through the whole value, as the base assumes too.
+        pulse::work(kept.filter(|_| is_use).map_or(0, |kept| kept.value.len() as u64 / 64));
+        kept.map(|kept| Value { kind: kept.kind, bytes: kept.value.bytes(), expires: kept.expires })
+    }
+
+    fn of_base(&self, base: u8, key: &[u8], is_use: bool) -> Option<Value<'k>> {
+        let value = if is_use { self.base.value(base, key) } else { self.base.peek(base, key) }?;
+        if !self.is_alive(value.expires) {
+            self.missed_expired.set(true);
+            return None;
+        }
+        Some(value)
+    }
+
+    fn set(&mut self, db: u8, key: &[u8], value: Option<Kept<'k>>) {
+        let (was_there, is_there) = (self.expires(db, key).is_some(), value.is_some());
+        let bytes =
+            |value: &Option<Kept<'_>>| -> u64 { value.as_ref().map_or(0, |kept| kept.value.len() as u64) };
+        self.changes += 1;
+        let database = &mut self.databases[usize::from(db)];
+        database.added += usize::from(is_there && !was_there);
+        database.removed += usize::from(was_there && !is_there);
+        let some = database.at_mut(Position::of(key));
+        match some.iter_mut().find(|changed| changed.key == key) {
+            Some(changed) => {
+                self.taken_bytes += bytes(&value).saturating_sub(bytes(&changed.value));
+                changed.value = value;
+            }
+            None => {
+                self.taken_bytes += KEY_BYTES + key.len() as u64 + bytes(&value);
+                some.push(Changed { key: key.to_vec(), value });
+            }
+        }
+    }
+
+    /// What stands under a key that exists, to be changed. A replica may copy it for that, so its memory counts.
+    fn edit(&mut self, db: u8, key: &[u8]) -> Option<&mut Kept<'k>> {
+        if let Some(kept) = self.kept(db, key) {
+            kept?;
+        } else {
+            let Value { kind, bytes, expires } =
+                self.of_base(self.databases[usize::from(db)].base?, key, false)?;
+            self.set(db, key, Some(Kept { kind, value: Patched::new(Cow::Borrowed(bytes)), expires }));
+        }
+        self.changes += 1;
+        let some = self.databases[usize::from(db)].at_mut(Position::of(key));
+        some.iter_mut().find(|changed| changed.key == key)?.value.as_mut()
+    }
+
+    /// The keys at a position of a database of which some may have changed.
+    fn at<'s>(&'s self, db: u8, position: Position, base: KeysAt<'s>) -> KeysAt<'s> {
+        let database = &self.databases[usize::from(db)];
+        let is_left = |key: &&[u8]| {
+            let of_base = || database.base.and_then(|base| self.of_base(base, key, false)).is_some();
+            database.find(key).is_none() && of_base()
+        };
+        let mut keys: KeysAt<'_> = base.into_iter().filter(is_left).collect();
+        for changed in database.at(position) {
+            if changed.value.as_ref().is_some_and(|kept| self.is_alive(kept.expires)) {
+                keys.push(&changed.key);
+            }
+        }
+        keys.sort_unstable();
+        keys
+    }
+}
+
+impl Parts for Rehearsal<'_> {
+    fn part(&self, id: u64, number: u64) -> Option<&[u8]> {
+        if self.is_exhausted() {
+            return None;
+        }
+        pulse::work(LOOKUP_UNITS);
+        self.parts.get(&(id, number)).map_or_else(|| self.base.part(id, number), Option::as_deref)
+    }
+
+    fn parts(&self, id: u64, from: u64) -> Box<dyn Iterator<Item = (u64, &[u8])> + '_> {
+        if self.is_exhausted() {
+            return Box::new(std::iter::empty());
+        }
+        let base =
+            self.base.parts(id, from).filter(move |(number, _)| !self.parts.contains_key(&(id, *number)));
+        let changed = self.parts.range((id, from)..=(id, u64::MAX));
+        let changed = changed.filter_map(|((_, number), part)| Some((*number, part.as_deref()?)));
+        let (mut base, mut changed) = (base.peekable(), changed.peekable());
+        Box::new(std::iter::from_fn(move || {
+            pulse::work(1);
+            let end = changed.peek().map(|(number, _)| *number);
+            base.next_if(|(number, _)| end.is_none_or(|end| *number < end)).or_else(|| changed.next())
+        }))
+    }
+}
+
+impl Keyspace for Rehearsal<'_> {
+    fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    fn ahead_ms(&self) -> u64 {
+        self.base.ahead_ms()
+    }
+
+    fn advance(&mut self, now_ms: u64) {
+        self.now_ms = self.now_ms.max(now_ms);
+    }
+
+    fn remove_expired(&mut self) {}
+
+    fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
+        self.find(db, key, false)
+    }
+
+    fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
+        self.find(db, key, true)
+    }
+
+    fn read_at(&self, db: u8, key: &[u8], offset: usize, part: &mut [u8]) -> Result<Option<usize>, Stop> {
+        let base = self.databases[usize::from(db)].base;
+        match (self.kept(db, key), base) {
+            (Some(Some(kept)), _) if kept.kind != Type::String => Err(WRONG_TYPE.into()),
+            (Some(Some(kept)), _) => {
+                kept.value.read_at(offset, part);
+                Ok(Some(kept.value.len()))
+            }
+            (None, Some(base)) if self.of_base(base, key, false).is_some() => {
+                self.base.read_at(base, key, offset, part)
+            }
+            _ => {
+                part.fill(0);
+                Ok(None)
+            }
+        }
+    }
+
+    fn prefetch(&self, db: u8, keys: &[&[u8]]) {
+        self.databases[usize::from(db)].base.inspect(|base| self.base.prefetch(*base, keys));
+    }
+
+    fn limits(&self) -> Limits {
+        self.base.limits()
+    }
+
+    fn exists(&self, db: u8, key: &[u8]) -> bool {
+        self.expires(db, key).is_some()
+    }
+
+    fn expires(&self, db: u8, key: &[u8]) -> Option<Option<NonZeroU64>> {
+        match self.kept(db, key) {
+            Some(kept) => kept.map(|kept| kept.expires),
+            None => Some(self.of_base(self.databases[usize::from(db)].base?, key, false)?.expires),
+        }
+    }
+
+    fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {
+        let expires = expires.or_before(|| self.expires(db, key).flatten());
+        pulse::work(bytes.len() as u64 / 64);
+        self.set(db, key, Some(Kept { kind, value: Patched::new(bytes.to_vec().into()), expires }));
+    }
+
+    fn put_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
+        self.changes += 1;
+        if self.is_exhausted() {
+            return;
+        }
+        let bytes = part.map_or(0, <[u8]>::len) as u64;
+        pulse::work(LOOKUP_UNITS + bytes / 64);
+        self.taken_bytes += match self.parts.insert((id, number), part.map(<[u8]>::to_vec)) {
+            Some(old) => bytes.saturating_sub(old.map_or(0, |old| old.len() as u64)),
+            None => PART_BYTES + bytes,
+        };
+    }
+
+    fn draw(&mut self) -> u64 {
+        self.changes += 1;
+        self.drawn += 1;
+        self.drawn
+    }
+
+    fn drawn(&self) -> u64 {
+        self.drawn
+    }
+
+    fn scripts(&self) -> &StoredScripts {
+        &self.scripts
+    }
+
+    fn set_scripts(&mut self, scripts: StoredScripts) {
+        self.changes += 1;
+        self.scripts = scripts;
+    }
+
+    fn libraries(&self) -> &Rc<[u8]> {
+        &self.libraries
+    }
+
+    fn set_libraries(&mut self, libraries: &[u8]) {
+        self.changes += 1;
+        self.libraries = libraries.into();
+    }
+
+    fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {
+        let value = &mut self.edit(db, key)?.value;
+        let before = value.len();
+        value.write_at(offset, part);
+        let len = value.len();
+        pulse::work((len - before + part.len()) as u64 / 64);
+        self.taken_bytes += (len - before) as u64;
+        Some(len)
+    }
+
+    fn expire(&mut self, db: u8, key: &[u8], at_ms: Option<NonZeroU64>) -> bool {
+        self.edit(db, key).map(|kept| kept.expires = at_ms).is_some()
+    }
+
+    fn remove(&mut self, db: u8, key: &[u8]) -> bool {
+        let is_there = self.expires(db, key).is_some();
+        if is_there {
+            self.set(db, key, None);
+        }
+        is_there
+    }
+
+    fn clear(&mut self, db: Option<u8>) {
+        self.changes += 1;
+        match db {
+            Some(db) => self.databases[usize::from(db)] = Database::new(None),
+            None => self.databases = std::array::from_fn(|_| Database::new(None)),
+        }
+    }
+
+    fn swap(&mut self, a: u8, b: u8) {
+        self.changes += 1;
+        self.databases.swap(a.into(), b.into());
+    }
+
+    fn len(&self, db: u8) -> usize {
+        let database = &self.databases[usize::from(db)];
+        let of_base = database.base.map_or(0, |base| self.base.len(base));
+        (of_base + database.added).saturating_sub(database.removed)
+    }
+
+    fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_> {
+        let database = &self.databases[usize::from(db)];
+        let base = database.base.map(|base| self.base.walk(base, from)).into_iter().flatten();
+        let mut base = base.peekable();
+        let mut changed = database.positions_from(from).peekable();
+        Box::new(std::iter::from_fn(move || {
+            let next = [base.peek().map(|(position, _)| *position), changed.peek().copied()];
+            let position = next.into_iter().flatten().min()?;
+            pulse::work(1);
+            changed.next_if(|next| *next == position);
+            let of_base = base.next_if(|(next, _)| *next == position);
+            Some((position, self.at(db, position, of_base.map(|(_, keys)| keys).unwrap_or_default())))
+        }))
+    }
+
+    fn usage(&self, db: u8, key: &[u8]) -> Usage {
+        self.base.usage(db, key)
+    }
+
+    fn random(&self) -> u64 {
+        self.base.random()
+    }
+
+    fn slots(&self) -> Range<u16> {
+        self.base.slots()
+    }
+
+    fn slot_len(&self, slot: u16) -> usize {
+        if self.databases[0].base == Some(0) { self.base.slot_len(slot) } else { 0 }
+    }
+
+    fn watched(&self, token: u64) -> Option<Vec<Watched>> {
+        self.base.watched(token)
+    }
+}

@@ -1,0 +1,61 @@
+//! A blocking command, as its client's shard keeps it between attempts.
+
+use std::time::Duration;
+
+use raft::GroupId;
+
+use super::WAITS;
+use crate::base::pack::Pack;
+use crate::data::types::StreamId;
+use crate::entry::command::{Call, List};
+use crate::entry::wait::{Waiter, WaiterAction};
+
+/// A command that may have to wait.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blocked {
+    /// The group of its keys.
+    pub group: GroupId,
+    /// `None`: it waits for ever.
+    pub timeout: Option<Duration>,
+    db: u8,
+    number: u16,
+    args: Vec<Vec<u8>>,
+    ticket: u64,
+}
+
+impl Blocked {
+    /// The reply when its time is up.
+    pub const TIMED_OUT: &[u8] = b"*-1\r\n";
+
+    /// Before its first attempt.
+    pub fn new(group: GroupId, call: &Call<'_>, timeout: Option<Duration>) -> Blocked {
+        let args = call.args.iter().map(<[u8]>::to_vec).collect();
+        Blocked { group, timeout, db: call.db, number: call.number, args, ticket: 0 }
+    }
+
+    /// Whether it has a place in the queues.
+    pub fn is_queued(&self) -> bool {
+        self.ticket != 0
+    }
+
+    /// The entry of its next attempt.
+    pub fn attempt(&self, waiter: Waiter, epoch: u64) -> Vec<u8> {
+        let args: Vec<&[u8]> = self.args.iter().map(Vec::as_slice).collect();
+        let call =
+            Call { time_ms: 0, writes: true, db: self.db, number: self.number, args: List::slice(&args) };
+        WaiterAction::Attempt(self.ticket, call).entry(waiter, epoch)
+    }
+
+    /// Takes in the reply to an attempt. False: the command has ended, and the reply is the client's.
+    pub fn waits_on(&mut self, reply: &[u8]) -> bool {
+        let [WAITS, rest @ ..] = reply else { return false };
+        let mut rest = Pack(rest);
+        self.ticket = rest.number().unwrap_or(self.ticket);
+        // The ids are XREAD's last arguments. `$` keeps the meaning that it had at the first attempt.
+        let ids: Vec<StreamId> = std::iter::from_fn(|| StreamId::take(&mut rest)).collect();
+        for (arg, id) in self.args.iter_mut().rev().zip(ids.iter().rev()) {
+            *arg = id.to_string().into_bytes();
+        }
+        true
+    }
+}

@@ -1,0 +1,93 @@
+//! The last slow commands, spikes of latency and denials of a node.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::base::pack::Pack;
+use crate::base::settings::Settings;
+use crate::exec::users::{Denied, cut};
+use crate::front::session::Session;
+
+/// LATENCY HISTORY has so many seconds.
+const SPIKES_MAX: usize = 160;
+/// A denial is counted with an equal one among so many, if that is younger than so long.
+const MERGED: (usize, Duration) = (10, Duration::from_secs(60));
+
+/// An entry of SLOWLOG.
+#[derive(Debug)]
+pub(crate) struct Slow {
+    pub(crate) id: u64,
+    pub(crate) at: Duration,
+    pub(crate) took_us: u64,
+    /// A pack.
+    pub(crate) words: Vec<u8>,
+    pub(crate) address: SocketAddr,
+    pub(crate) client_name: Vec<u8>,
+}
+
+/// An entry of ACL LOG.
+#[derive(Debug)]
+pub(crate) struct Denials {
+    pub(crate) what: Denied,
+    pub(crate) count: u64,
+    pub(crate) at: Duration,
+    pub(crate) client: Vec<u8>,
+}
+
+/// All three lists, each with the newest entry first. Times are since 1970.
+#[derive(Debug, Default)]
+pub struct Journal {
+    pub(crate) slow: VecDeque<Slow>,
+    slow_total: u64,
+    /// A second, and the milliseconds of its slowest command.
+    pub(crate) spikes: VecDeque<(u64, u64)>,
+    pub(crate) highest_spike_ms: u64,
+    pub(crate) denials: VecDeque<Denials>,
+}
+
+impl Journal {
+    /// From how many microseconds on a command is an entry of SLOWLOG, and a spike.
+    pub fn thresholds_us(settings: &Settings) -> (u64, u64) {
+        let spike_us = if settings.spike_ms == 0 { u64::MAX } else { settings.spike_ms.saturating_mul(1000) };
+        (u64::try_from(settings.slow_us).unwrap_or(u64::MAX), spike_us)
+    }
+
+    /// Notes a slow command by its [shortened](super::put_shortened) words.
+    pub fn note_slow(&mut self, settings: &Settings, at: Duration, took_us: u64, words: &[u8], of: &Session) {
+        let mut words: Vec<&[u8]> = Pack(words).collect();
+        super::words::redact(&mut words);
+        let (id, words) = (self.slow_total, crate::base::pack::of(words));
+        self.slow.push_front(Slow {
+            id,
+            at,
+            took_us,
+            words,
+            address: of.address,
+            client_name: cut(&of.name),
+        });
+        self.slow.truncate(settings.slow_commands_max);
+        self.slow_total += 1;
+    }
+
+    /// Notes a spike.
+    pub fn note_spike(&mut self, at: Duration, took_ms: u64) {
+        match self.spikes.front_mut() {
+            Some((second, ms)) if *second == at.as_secs() => *ms = took_ms.max(*ms),
+            _ => self.spikes.push_front((at.as_secs(), took_ms)),
+        }
+        self.spikes.truncate(SPIKES_MAX);
+        self.highest_spike_ms = self.highest_spike_ms.max(took_ms);
+    }
+
+    /// Notes a denial. That of a script has no connection.
+    pub fn note_denial(&mut self, settings: &Settings, at: Duration, what: Denied, of: Option<&Session>) {
+        let is_equal = |old: &Denials| old.what == what && at.saturating_sub(old.at) < MERGED.1;
+        let place = self.denials.iter().take(MERGED.0).position(is_equal);
+        let count = 1 + place.and_then(|place| self.denials.remove(place)).map_or(0, |old| old.count);
+        let client =
+            of.map_or_else(|| "id=0 cmd=eval".into(), |session| crate::front::clients::line(session, at));
+        self.denials.push_front(Denials { what, count, at, client: cut(client.trim_end().as_bytes()) });
+        self.denials.truncate(settings.denials_max);
+    }
+}

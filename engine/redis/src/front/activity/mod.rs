@@ -1,0 +1,7 @@
+//! What a node remembers of its clients' commands, for INFO, SLOWLOG, LATENCY, ACL LOG and MONITOR.
+
+mod journal;
+mod words;
+
+pub use journal::Journal;
+pub use words::{monitor_line, put_shortened};

@@ -1,0 +1,16 @@
+//! What a node does with a client's request: it keeps the connection's state, answers at once or plans what groups must
+//! do, and joins their replies.
+
+pub(crate) mod activity;
+pub(crate) mod channels;
+pub(crate) mod clients;
+pub(crate) mod files;
+pub(crate) mod gather;
+pub(crate) mod migrate;
+pub(crate) mod plan;
+pub(crate) mod session;
+pub(crate) mod setup;
+pub(crate) mod table;
+pub(crate) mod tracking;
+pub(crate) mod transaction;
+pub(crate) mod view;

@@ -1,0 +1,443 @@
+//! From a request to what must be done for it.
+
+use std::fmt::Arguments;
+use std::time::Duration;
+
+use net::level::{Feature, Level};
+use net::resp::reply;
+use raft::GroupId;
+
+use crate::base::errors::OUT_OF_MEMORY;
+use crate::base::limits::KEY_BYTES_MAX;
+use crate::base::slot::key_slot;
+use crate::entry::command::{Call, Command, List};
+use crate::exec::broadcast::Broadcast;
+use crate::exec::users::{Denial, Denied, User};
+use crate::exec::waiting::Blocked;
+use crate::exec::work::check_at;
+use crate::front::clients::ClientsAsk;
+use crate::front::files::FilesAsk;
+use crate::front::gather::Gather;
+use crate::front::session::{Login, Session};
+use crate::front::setup::{SetupChange, USERS_BYTES_MAX};
+use crate::front::table::{self, Row};
+use crate::front::transaction;
+use crate::front::view::{ClusterView, Leader, Redirect, moved};
+use crate::spec::{Flag, Mark};
+
+/// What must be done for a request.
+#[derive(Debug)]
+#[must_use = "a plan that nobody carries out leaves its client waiting"]
+pub enum Plan<'a> {
+    /// Nothing: the reply is written.
+    Done,
+    /// Nothing: the reply is written; close the connection once it is sent.
+    Close,
+    /// One group answers; its reply goes through [`to_proto`](crate::to_proto).
+    One(Request<'a>),
+    /// Each part goes to its group, in any order or at once; the replies make one in the [`Gather`].
+    Scatter(Vec<Request<'a>>, Gather),
+    /// A command that may have to wait for its keys. The client's next commands wait for its reply.
+    Block(Box<Blocked>),
+    /// MIGRATE. The client's next commands wait for its reply.
+    Migrate(Box<crate::front::migrate::Migration>),
+    /// A change of users or settings, for group 0. The client's next commands wait until it is in force on all nodes.
+    ChangeSetup(SetupChange),
+    /// WAIT: answer, as an integer, how many replicas besides the leader hold all writes of this connection, once
+    /// there are `replicas` of them or after `timeout` (none: wait for as long as it takes).
+    Wait {
+        /// How many are asked for.
+        replicas: u64,
+        /// How long to wait.
+        timeout: Option<Duration>,
+    },
+    /// CLIENT LIST and KILL: all shards are asked, and their answers, one for each, go through the [`Gather`] for so many.
+    Clients(ClientsAsk, fn(usize) -> Gather),
+    /// A group is asked something that is encoded already; its answer goes, as the only part, through the [`Gather`].
+    Ask(Asked, Gather),
+    /// The client is told something that it gets whether it wants replies or not.
+    Push,
+    /// All shards of all nodes are told or asked something; what they answer together goes, as the only part, through the [`Gather`].
+    Broadcast(Broadcast, Gather),
+    /// RINGRAFT STATUS: the arguments behind STATUS.
+    Status(&'a [&'a [u8]]),
+    /// CONFIG RESETSTAT: the reply is written; what is counted for INFO starts anew.
+    ResetStatistics,
+    /// RINGRAFT SNAPSHOT: every group of this node is to be saved; the reply, `OK`, does not wait for that.
+    TakeSnapshots,
+    /// RINGRAFT FILES, READ and SNAPSHOT GROUP: this shard's files of a group are asked for; its answer is the reply.
+    Files(FilesAsk),
+}
+
+/// What a group is asked beside keys.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Asked {
+    /// The group.
+    pub group: GroupId,
+    /// How it is answered.
+    pub way: Way,
+    /// The question, encoded.
+    pub bytes: Vec<u8>,
+}
+
+/// The way a question takes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Way {
+    /// Through the log.
+    Write,
+    /// From the state.
+    Read,
+    /// By the leader itself.
+    Control,
+    /// By the leader, who decides what goes through the log.
+    Run,
+}
+
+/// One group's part of a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Request<'a> {
+    /// The group.
+    pub group: GroupId,
+    /// The slot of its first key, or the group's first slot: what `-MOVED` would name.
+    pub slot: u16,
+    /// What the group shall do.
+    pub command: Command<'a>,
+}
+
+impl Request<'_> {
+    /// Whether it goes through the log, or may.
+    pub fn may_write(&self) -> bool {
+        self.command.is_write() || self.command.is_run()
+    }
+
+    /// The way it takes.
+    pub fn way(&self) -> Way {
+        match &self.command {
+            command if command.is_run() => Way::Run,
+            command if command.is_write() => Way::Write,
+            _ => Way::Read,
+        }
+    }
+}
+
+/// A client's command, and all that answering it needs.
+pub struct Ask<'a, 's> {
+    /// What the table says of it.
+    pub row: &'static Row,
+    /// Its name and arguments, as many as the table allows.
+    pub args: &'a [&'a [u8]],
+    /// Who asks.
+    pub session: &'s mut Session,
+    /// The cluster as this shard sees it.
+    pub view: &'s dyn ClusterView,
+    /// Where a reply goes that is known at once.
+    pub out: &'s mut Vec<u8>,
+}
+
+/// Says what must be done for a request, and answers it into `out` if that is all.
+///
+/// `args` is the command's name and its arguments, as parsed; no arguments at all are no request. Nothing is
+/// allocated for commands of one key.
+pub fn plan<'a>(
+    session: &mut Session,
+    args: &'a [&'a [u8]],
+    view: &dyn ClusterView,
+    out: &mut Vec<u8>,
+) -> Plan<'a> {
+    let Some(&name) = args.first() else { return Plan::Done };
+    session.planned = None;
+    let Some(row) = table::find_in(view, name) else {
+        transaction::refused(session);
+        return unknown_command(args, out);
+    };
+    let row = match args.get(1) {
+        Some(&sub) if !row.subcommands.is_empty() => match row.subcommand(sub) {
+            Some(found) => found,
+            None => {
+                transaction::refused(session);
+                let upper = row.name.to_ascii_uppercase();
+                return refuse_bytes(
+                    out,
+                    &[b"ERR unknown subcommand '", cut(sub), b"'. Try ", upper.as_bytes(), b" HELP."],
+                );
+            }
+        },
+        _ => row,
+    };
+    let is_out_of_memory = view.is_out_of_memory();
+    if let Err(words) = admit(session, row, args, view, is_out_of_memory) {
+        session.planned = Some((row, false));
+        if row.is_exec() && session.transaction.take().is_some() {
+            session.watch = None;
+            let words = words.trim_start_matches("ERR ");
+            return refuse(out, format_args!("EXECABORT Transaction discarded because of: {words}"));
+        }
+        transaction::refused(session);
+        return refuse(out, format_args!("{words}"));
+    }
+    session.planned = Some((row, true));
+    if session.transaction.is_some() && transaction::queue(session, args, row, out) {
+        return Plan::Done;
+    }
+    session.asking = false;
+    session.last_command = row.full_name;
+    // A row's `front` makes its plan; for most commands it is `on_keys`.
+    if session.tracking.is_none() && !row.is_decided() && !row.is_exec() {
+        return (row.front)(Ask { row, args, session, view, out });
+    }
+    // A transaction may log in as somebody else.
+    let user =
+        (is_out_of_memory || !session.user.has_all_rights()).then(|| session.user.with_passwords(Vec::new()));
+    let plan = (row.front)(Ask { row, args, session, view, out });
+    session.planned = Some((row, true)); // EXEC plans other commands
+    if let Some(tracking) = &mut session.tracking {
+        tracking.note(row, args);
+        tracking.end(row);
+    }
+    match user {
+        Some(user) => restricted(plan, &user, is_out_of_memory),
+        None => plan,
+    }
+}
+
+/// Says why a connection may not run a command now.
+#[inline]
+fn admit(
+    session: &Session,
+    row: &Row,
+    args: &[&[u8]],
+    view: &dyn ClusterView,
+    is_out_of_memory: bool,
+) -> Result<(), String> {
+    let name = row.full_name;
+    if !row.takes(args.len()) {
+        return Err(format!("ERR wrong number of arguments for '{name}' command"));
+    }
+    if session.login == Login::Missing && !row.has(Flag::NoAuth) && view.setup().needs_login() {
+        return Err("NOAUTH Authentication required.".into());
+    }
+    if !session.user.has_all_rights() {
+        let context = if session.transaction.is_some() { "multi" } else { "toplevel" };
+        check_rights(session, row, args, view, context).map_err(Denial::to_client)?;
+    }
+    if row.level > Level::FIRST {
+        row.allowed_at(view.level())?;
+    }
+    if is_out_of_memory && transaction::runs_any(session, row, |row| row.has(Flag::DenyOom)) {
+        return Err(OUT_OF_MEMORY.into());
+    }
+    if session.only_listens() && !row.is(Mark::ForSubscribers) {
+        return Err(format!(
+            "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks the rights of a connection's user, and notes a denial.
+pub(crate) fn check_rights<'a>(
+    session: &Session,
+    row: &Row,
+    args: &'a [&'a [u8]],
+    view: &dyn ClusterView,
+    context: &str,
+) -> Result<(), Denial<'a>> {
+    let Some(denial) = session.user.denial(row, args) else { return Ok(()) };
+    view.note_denial(session, Denied::new(denial.reason.word(), context, denial.object, &session.user.name));
+    Err(denial)
+}
+
+/// Tells the leader that runs a plan's scripts what they may not call.
+fn restricted<'a>(plan: Plan<'a>, user: &User, is_out_of_memory: bool) -> Plan<'a> {
+    let (group, command, gather) = match plan {
+        Plan::One(Request { group, command, .. }) if command.is_run() => {
+            (group, command.to_vec(), Gather::only())
+        }
+        // RINGRAFT IN has planned its command already.
+        Plan::Ask(Asked { group, way: Way::Run, bytes }, gather)
+            if !matches!(Command::decode(&bytes), Ok(Command::Restricted { .. })) =>
+        {
+            (group, bytes, gather)
+        }
+        other => return other,
+    };
+    let bytes = Command::Restricted { user: &user.encode(), is_out_of_memory, command: &command }.to_vec();
+    Plan::Ask(Asked { group, way: Way::Run, bytes }, gather)
+}
+
+/// Whether a request waits during CLIENT PAUSE. What it takes to end a pause does not.
+pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, holds_reads: bool) -> bool {
+    let row = args.first().and_then(|name| table::find_in(view, name)).map(|row| row.called(args));
+    let may_write = |row: &Row| {
+        row.writes() || row.is_decided() && !row.has(Flag::ReadOnly) || row.is(Mark::PausedAsWrite)
+    };
+    row.filter(|row| row.takes(args.len())).is_some_and(|row| match holds_reads {
+        true => !row.is(Mark::EndsPause) && !row.has(Flag::NoAuth),
+        false => transaction::runs_any(session, row, may_write),
+    })
+}
+
+/// A command that consists of subcommands only.
+pub fn container<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    wrong_arity(ask.out, ask.row.full_name)
+}
+
+/// A command on one key, or on several that must be in one slot.
+pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
+    let keys = ask.row.keys;
+    if keys.is_one() && ask.row.blocks.is_none() && ask.args[1].len() <= KEY_BYTES_MAX {
+        return ask.command().map_or(Plan::Done, |command| ask.at_slot(key_slot(ask.args[1]), command));
+    }
+    let mut places = keys.places(ask.args);
+    let Some(first) = places.next() else {
+        return if ask.command().is_some() { syntax_error(ask.out) } else { Plan::Done };
+    };
+    let key = ask.args[first];
+    let slot = key_slot(key);
+    let is_elsewhere = |at: usize| key_slot(ask.args[at]) != slot;
+    if ask.args[first].len() > KEY_BYTES_MAX || places.clone().any(|at| ask.args[at].len() > KEY_BYTES_MAX) {
+        return key_too_long(ask.out);
+    }
+    if places.any(is_elsewhere) && ask.view.slot_map().groups() > 1 {
+        return refuse(ask.out, format_args!("{CROSSED}"));
+    }
+    match ask.command() {
+        Some(command) if ask.row.blocks.is_some() => blocking(ask.at_slot(slot, command), &ask),
+        Some(command) => ask.at_slot(slot, command),
+        None => Plan::Done,
+    }
+}
+
+/// The plan of a command that can block, from its plan as one that cannot.
+fn blocking<'a>(plan: Plan<'a>, ask: &Ask<'a, '_>) -> Plan<'a> {
+    match (&plan, ask.row.blocks.and_then(|blocks| blocks(ask.args).ok()?)) {
+        (Plan::One(Request { group, command: Command::Call(call), .. }), Some(wants)) => {
+            Plan::Block(Box::new(Blocked::new(*group, call, wants.timeout)))
+        }
+        _ => plan,
+    }
+}
+
+/// What Redis Cluster says of keys that are in several slots.
+pub(crate) const CROSSED: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+/// Commands that the first release does not know stand in logs from this level on.
+pub const CALLS: Feature = Feature { what: "this command", needs: Level(2) };
+
+impl<'a> Ask<'a, '_> {
+    /// Answers OK.
+    pub(crate) fn ok(self) -> Plan<'a> {
+        reply::ok(self.out);
+        Plan::Done
+    }
+
+    /// Has the whole cluster take a change, if its level allows that.
+    pub(crate) fn change_setup(self, change: SetupChange) -> Plan<'a> {
+        match CALLS.allowed_at(self.view.level()) {
+            Ok(()) if change.0.len() > USERS_BYTES_MAX => {
+                refuse(self.out, format_args!("ERR a change of users or settings has at most 1 MiB"))
+            }
+            Ok(()) => Plan::ChangeSetup(change),
+            Err(too_low) => refuse(self.out, format_args!("LEVEL {too_low}")),
+        }
+    }
+
+    /// What groups shall do, in its shortest form. `None`: the arguments make no sense, or the cluster's level is too low, and that is
+    /// answered.
+    pub(crate) fn command(&mut self) -> Option<Command<'a>> {
+        if self.session.db == 0
+            && let Some(plain) = self.row.plain
+            && let Some(command) = plain(self.args)
+        {
+            return Some(command);
+        }
+        self.call(List::slice(&self.args[1..])).map(Command::Call)
+    }
+
+    /// The command as a call with these of its arguments, if they all make sense.
+    pub(crate) fn call(&mut self, args: List<'a>) -> Option<Call<'a>> {
+        let (number, work) = self.row.work.expect("a command on keys has a number");
+        if let Err(words) = check_at(self.view.level(), self.row.name, work, self.args) {
+            reply::error(self.out, format_args!("{words}"));
+            return None;
+        }
+        if let Err(too_low) = CALLS.allowed_at(self.view.level()) {
+            reply::error(self.out, format_args!("LEVEL {too_low}"));
+            return None;
+        }
+        let twin = crate::exec::screen::reading_twin(self.row, self.args);
+        let (number, writes) = (twin.unwrap_or(number), self.row.writes() && twin.is_none());
+        Some(Call { time_ms: 0, writes, db: self.session.db, number, args })
+    }
+
+    /// A plan for the group of a slot, or where that is led if that is where the client should go.
+    pub(crate) fn at_slot(&mut self, slot: u16, command: Command<'a>) -> Plan<'a> {
+        let group = self.view.slot_map().group(slot);
+        // No MOVED while no current leader is known: the request waits here for the election.
+        if self.view.redirect() == Redirect::Moved
+            && let Some(Leader { place, current: true }) = self.view.leader(group)
+            && place != self.view.own()
+        {
+            moved(self.view, slot, place, self.out);
+            return Plan::Done;
+        }
+        Plan::One(Request { group, slot, command })
+    }
+}
+
+/// Writes an error reply; nothing is left to do.
+pub fn refuse<'a>(out: &mut Vec<u8>, message: Arguments<'_>) -> Plan<'a> {
+    reply::error(out, message);
+    Plan::Done
+}
+
+/// Writes an error reply that quotes a client's bytes as Redis does: up to a zero byte, line ends as blanks.
+pub fn refuse_bytes<'a>(out: &mut Vec<u8>, parts: &[&[u8]]) -> Plan<'a> {
+    out.push(b'-');
+    for part in parts {
+        let shown = part.iter().take_while(|&&byte| byte != 0);
+        out.extend(shown.map(|&byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+    }
+    out.extend_from_slice(b"\r\n");
+    Plan::Done
+}
+
+/// Options that make no sense.
+pub fn syntax_error<'a>(out: &mut Vec<u8>) -> Plan<'a> {
+    refuse(out, format_args!("ERR syntax error"))
+}
+
+/// A subcommand with too many arguments.
+pub(crate) fn misused<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let start = b"ERR unknown subcommand or wrong number of arguments for '";
+    refuse_bytes(ask.out, &[start, ask.args[1], b"'. Try ", &ask.args[0].to_ascii_uppercase(), b" HELP."])
+}
+
+pub(crate) fn wrong_arity<'a>(out: &mut Vec<u8>, name: &str) -> Plan<'a> {
+    refuse(out, format_args!("ERR wrong number of arguments for '{name}' command"))
+}
+
+pub(crate) fn key_too_long<'a>(out: &mut Vec<u8>) -> Plan<'a> {
+    refuse(out, format_args!("ERR key exceeds maximum allowed size ({KEY_BYTES_MAX} bytes)"))
+}
+
+/// Redis quotes at most this much of a name, and of all arguments together.
+const QUOTED_BYTES_MAX: usize = 128;
+
+fn cut(bytes: &[u8]) -> &[u8] {
+    &bytes[..bytes.len().min(QUOTED_BYTES_MAX)]
+}
+
+fn unknown_command<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
+    let mut quoted = Vec::new();
+    for arg in &args[1..] {
+        if quoted.len() >= QUOTED_BYTES_MAX {
+            break;
+        }
+        let room = QUOTED_BYTES_MAX - quoted.len();
+        quoted.push(b'\'');
+        quoted.extend(arg.iter().take(room).take_while(|&&byte| byte != 0));
+        quoted.extend_from_slice(b"' ");
+    }
+    refuse_bytes(out, &[b"ERR unknown command '", cut(args[0]), b"', with args beginning with: ", &quoted])
+}

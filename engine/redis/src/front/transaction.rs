@@ -1,0 +1,94 @@
+//! The state of a connection between WATCH, MULTI and EXEC.
+
+use net::resp::reply;
+use raft::GroupId;
+
+use super::plan::{Asked, Way};
+use super::session::Session;
+use super::table::{InMulti, Row};
+use crate::entry::command::Command;
+
+/// The commands since MULTI.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Transaction {
+    pub(crate) queued: Vec<(&'static Row, Vec<Vec<u8>>)>,
+    bytes: usize,
+    /// One of them was refused.
+    pub(crate) is_broken: bool,
+}
+
+impl Transaction {
+    pub(crate) fn len(&self) -> i64 {
+        i64::try_from(self.queued.len()).unwrap_or(i64::MAX)
+    }
+}
+
+/// Keys that are watched: all of one group, whose leader knows them by the token of the newest WATCH.
+#[derive(Clone, Copy, Debug)]
+pub struct Watch {
+    pub(crate) group: GroupId,
+    pub(crate) token: u64,
+    /// This node has refused a WATCH, so EXEC answers nil.
+    pub(crate) is_broken: bool,
+}
+
+impl Watch {
+    pub(crate) fn new(group: GroupId, token: u64) -> Watch {
+        Watch { group, token, is_broken: false }
+    }
+
+    /// The request that gives it back. A leader of release 0.2.0 answers it with an error, which does no harm.
+    pub fn release(self) -> Asked {
+        Asked { group: self.group, way: Way::Read, bytes: Command::Unwatch { token: self.token }.to_vec() }
+    }
+}
+
+impl Session {
+    /// The watch that the next EXEC depends on.
+    #[inline]
+    pub fn watch(&self) -> Option<Watch> {
+        self.watch
+    }
+
+    /// Whether MULTI has come, and no command is queued yet.
+    pub fn has_begun_transaction(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.queued.is_empty())
+    }
+}
+
+/// Bytes of the commands of one transaction: as many as an entry has.
+const QUEUED_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
+
+/// Keeps a command between MULTI and EXEC, or refuses it, and answers so. False: the command is to be carried out at once.
+pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &'static Row, out: &mut Vec<u8>) -> bool {
+    let Some(transaction) = &mut session.transaction else { return false };
+    match row.in_multi {
+        InMulti::AtOnce | InMulti::Executes => return false,
+        InMulti::Refused(words) => reply::error(out, format_args!("{words}")),
+        InMulti::Queued => {
+            transaction.bytes += args.iter().map(|arg| arg.len() + 8).sum::<usize>();
+            if transaction.bytes > QUEUED_BYTES_MAX {
+                (transaction.is_broken, transaction.queued) = (true, Vec::new());
+                reply::error(out, format_args!("ERR the commands of one transaction have at most 32 MiB"));
+                return true;
+            }
+            transaction.queued.push((row, args.iter().map(|arg| arg.to_vec()).collect()));
+            reply::simple(out, "QUEUED");
+        }
+    }
+    true
+}
+
+/// Whether a command is of some kind or, if it is EXEC, one of those that wait for it.
+pub(crate) fn runs_any(session: &Session, row: &Row, is_wanted: impl Fn(&Row) -> bool) -> bool {
+    let transaction = session.transaction.as_ref().filter(|_| row.is_exec());
+    is_wanted(row)
+        || transaction.is_some_and(|transaction| transaction.queued.iter().any(|(row, _)| is_wanted(row)))
+}
+
+/// A command was refused before it could wait.
+pub(crate) fn refused(session: &mut Session) {
+    if let Some(transaction) = &mut session.transaction {
+        transaction.is_broken = true;
+    }
+}

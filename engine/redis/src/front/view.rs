@@ -1,0 +1,243 @@
+//! What the cluster looks like from a connection: all that answering clients needs to know about it.
+
+use crate::base::hash::sip13;
+use crate::base::slot::SlotMap;
+use crate::exec::calls::CallStatistics;
+use crate::exec::scripts::ScriptTexts;
+use crate::exec::users::Denied;
+use crate::front::activity::Journal;
+use crate::front::session::Session;
+use crate::front::setup::Setup;
+use crate::front::table::Row;
+use net::level::Level;
+use net::resp::reply;
+use raft::{GroupId, NodeId};
+use std::fmt::Write;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// How clients reach keys that another shard leads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Redirect {
+    /// The whole cluster looks like one standalone Redis: any port serves any key.
+    #[default]
+    Proxy,
+    /// Every port is a node of a Redis Cluster and answers `-MOVED` for keys led elsewhere.
+    Moved,
+}
+
+/// One shard of one node: what clients take for a node of a Redis Cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Place {
+    /// The node.
+    pub node: NodeId,
+    /// The shard on it.
+    pub shard: u16,
+}
+
+/// A node as clients reach it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Node {
+    /// Its number.
+    pub id: NodeId,
+    /// The advertised host: an address or a name.
+    pub host: String,
+    /// The client port of shard 0; shard k listens on `port + k`.
+    pub port: u16,
+    /// How many shards it has.
+    pub shards: u16,
+    /// Whether it is thought to be alive.
+    pub reachable: bool,
+}
+
+impl Node {
+    /// The client port of one of its shards.
+    pub fn shard_port(&self, shard: u16) -> u16 {
+        self.port.saturating_add(shard)
+    }
+}
+
+/// Who leads a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Leader {
+    /// Where it is.
+    pub place: Place,
+    /// Whether it leads as far as is known here; if not, it was the last to lead and an election is going on.
+    pub current: bool,
+}
+
+/// The cluster as one shard of one node sees it.
+pub trait ClusterView {
+    /// The cluster's identity.
+    fn cluster_id(&self) -> [u8; 16];
+    /// All nodes, by ascending id.
+    fn nodes(&self) -> &[Node];
+    /// The shard whose port this is.
+    fn own(&self) -> Place;
+    /// How slots are dealt to groups.
+    fn slot_map(&self) -> SlotMap;
+    /// The leader of a group, or the last one known; `None` until one was ever known.
+    fn leader(&self, group: GroupId) -> Option<Leader>;
+    /// Whether this shard has led a group lately: a walk over all keys may count on finding its keys here.
+    fn has_led(&self, group: GroupId) -> bool {
+        let _ = group;
+        false
+    }
+    /// The feature level of the cluster.
+    fn level(&self) -> Level {
+        Level::FIRST
+    }
+    /// The users and settings.
+    fn setup(&self) -> &Setup {
+        static FIRST: LazyLock<Setup> = LazyLock::new(Setup::default);
+        &FIRST
+    }
+    /// A client has failed to log in.
+    fn note_wrong_password(&self, from: &Session) {
+        let _ = from;
+    }
+    /// Whether this node has a connection of this id.
+    fn has_client(&self, id: u64) -> bool {
+        let _ = id;
+        true
+    }
+    /// Whether the keys take more than `maxmemory`, and none can be evicted.
+    fn is_out_of_memory(&self) -> bool {
+        false
+    }
+    /// This node's slow commands, spikes and denials.
+    fn journal(&self) -> MutexGuard<'_, Journal> {
+        static OF_PROCESS: LazyLock<Mutex<Journal>> = LazyLock::new(Mutex::default);
+        OF_PROCESS.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+    /// The texts of the scripts that this node's clients have sent. `None`: it keeps none.
+    fn script_texts(&self) -> Option<MutexGuard<'_, ScriptTexts>> {
+        None
+    }
+    /// This node's calls, by command.
+    fn call_statistics(&self) -> CallStatistics {
+        CallStatistics::default()
+    }
+    /// The level of this node's log, by its name in Redis.
+    fn log_level(&self) -> &'static str {
+        "notice"
+    }
+    /// Changes that level.
+    ///
+    /// # Errors
+    /// Why it stays as it is.
+    fn set_log_level(&self, name: &[u8]) -> Result<(), &'static str> {
+        let _ = name;
+        Ok(())
+    }
+    /// Commands that the server has beside those of the table.
+    fn own_commands(&self) -> &'static [Row] {
+        &[]
+    }
+    /// Grows whenever a leader or the nodes change.
+    fn epoch(&self) -> u64;
+    /// Bytes of commands that may wait on one connection.
+    fn input_bytes_max(&self) -> u64 {
+        1 << 30
+    }
+    /// What clients get to see.
+    fn redirect(&self) -> Redirect;
+    /// The wall clock, as time since 1970.
+    fn unix_time(&self) -> Duration;
+    /// Numbers for INFO.
+    fn statistics(&self) -> Statistics;
+}
+
+impl dyn ClusterView + '_ {
+    /// Notes a denial for ACL LOG.
+    pub(crate) fn note_denial(&self, of: &Session, what: Denied) {
+        self.journal().note_denial(&self.setup().settings, self.unix_time(), what, Some(of));
+    }
+}
+
+/// Numbers for INFO, of this node unless said otherwise.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Statistics {
+    /// Time since the process started.
+    pub uptime: Duration,
+    /// Open client connections.
+    pub clients: u64,
+    /// Those that wait in a blocking command.
+    pub blocked_clients: u64,
+    /// How many there may be.
+    pub clients_max: u64,
+    /// Connections accepted since the start or CONFIG RESETSTAT.
+    pub connections_total: u64,
+    /// Connections turned away since the start.
+    pub rejected_total: u64,
+    /// Commands answered since then.
+    pub commands_total: u64,
+    /// Commands answered in the last second.
+    pub commands_per_second: u64,
+    /// Bytes received from clients since then.
+    pub received_bytes_total: u64,
+    /// Bytes sent to clients since then.
+    pub sent_bytes_total: u64,
+    /// Reads that found their key since then.
+    pub hits_total: u64,
+    /// Reads that did not.
+    pub misses_total: u64,
+    /// Resident memory of the process.
+    pub memory_bytes: u64,
+    /// The most it ever was.
+    pub memory_bytes_peak: u64,
+    /// Processor time used, in the process and in the kernel for it.
+    pub cpu_user: Duration,
+    /// See `cpu_user`.
+    pub cpu_system: Duration,
+    /// How many keys there are: in the whole cluster, or, as a node of a Redis Cluster, in the slots of this shard.
+    pub keys: u64,
+    /// Of each database that has some its number, how many there are, and how many of them will expire.
+    pub databases: Vec<(u8, u64, u64)>,
+    /// Keys that were removed since the start as they had expired.
+    pub expired_keys: u64,
+    /// All that the node measures: fields of INFO and their values.
+    pub metrics: Vec<(&'static str, u64)>,
+    /// Not used any more.
+    #[deprecated(note = "it is among `metrics`")]
+    pub applied_total: u64,
+    /// Not used any more.
+    #[deprecated(note = "it is among `metrics`")]
+    pub groups_led: u64,
+    /// Not used any more.
+    #[deprecated(note = "it is among `metrics`")]
+    pub groups_recovering: u64,
+    /// Not used any more.
+    #[deprecated(note = "it is among `metrics`")]
+    pub groups_faulted: u64,
+    /// Not used any more.
+    #[deprecated(note = "they are among `metrics`")]
+    pub logs: Vec<(&'static str, u64)>,
+    /// Not used any more.
+    #[deprecated(note = "they are among `metrics`")]
+    pub snapshots: Vec<(&'static str, u64)>,
+}
+
+/// Writes the reply that sends a client to the shard at `place` for a slot.
+pub fn moved(view: &dyn ClusterView, slot: u16, place: Place, out: &mut Vec<u8>) {
+    match view.nodes().iter().find(|node| node.id == place.node) {
+        Some(node) => {
+            reply::error(out, format_args!("MOVED {slot} {}:{}", node.host, node.shard_port(place.shard)));
+        }
+        None => reply::error(out, format_args!("CLUSTERDOWN Hash slot not served")),
+    }
+}
+
+/// The identity of a shard of a node towards Redis Cluster clients: 40 hexadecimal digits, the same for ever.
+pub fn node_id(cluster_id: [u8; 16], place: Place) -> String {
+    let mut seed = cluster_id.to_vec();
+    seed.extend_from_slice(&place.node.0.to_le_bytes());
+    seed.extend_from_slice(&place.shard.to_le_bytes());
+    let mut id = String::with_capacity(48);
+    for word in 0_u8..3 {
+        seed.push(word);
+        write!(id, "{:016x}", sip13(&seed)).expect("writing to memory cannot fail");
+    }
+    id.truncate(40);
+    id
+}
