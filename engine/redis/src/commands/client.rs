@@ -19,9 +19,8 @@ pub(super) fn is_valid_name(name: &[u8]) -> bool {
     name.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 
-const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
-    Row::sub(name, full_name, arity, front)
-        .flags("noscript loading stale")
+const fn row(full_name: &'static str, arity: i8, front: Front) -> Row {
+    super::sub(full_name, arity, "noscript loading stale", front)
         .hints("@connection", "")
         .mark(Mark::KeepsCaching)
 }
@@ -29,14 +28,14 @@ const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Fron
 pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
     .about("connection", "2.4.0", "Commands about the connection")
     .with(&[
-        row("caching", "client|caching", 3, tracking::caching)
+        row("client|caching", 3, tracking::caching)
             .since("6.0.0", "Whether the keys of the next command are tracked"),
-        row("getredir", "client|getredir", 2, |ask| {
+        row("client|getredir", 2, |ask| {
             reply::integer(ask.out, ask.session.redirect());
             Plan::Done
         })
         .since("6.0.0", "Which connection gets this one's invalidations"),
-        row("getname", "client|getname", 2, |ask| {
+        row("client|getname", 2, |ask| {
             match ask.session.name.as_slice() {
                 b"" => reply::null(ask.out, ask.session.proto),
                 name => reply::bulk(ask.out, name),
@@ -44,15 +43,13 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             Plan::Done
         })
         .since("2.6.9", "The name of the connection"),
-        row("help", "client|help", 2, super::docs::help)
-            .flags("loading stale")
-            .since("5.0.0", "Lists the subcommands"),
-        row("id", "client|id", 2, |ask| {
+        super::help("client|help", "5.0.0").hints("@connection", "").mark(Mark::KeepsCaching),
+        row("client|id", 2, |ask| {
             reply::integer(ask.out, ask.session.id.cast_signed());
             Plan::Done
         })
         .since("5.0.0", "The number of the connection"),
-        row("info", "client|info", 2, |ask| {
+        row("client|info", 2, |ask| {
             ask.session.is_blocked = false;
             let line = line(ask.session, ask.view.unix_time());
             reply::verbatim(ask.out, *b"txt", line.as_bytes(), ask.session.proto);
@@ -60,22 +57,21 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         })
         .hints("@connection", "nondeterministic_output")
         .since("6.2.0", "A line about this connection"),
-        row("kill", "client|kill", -3, kill)
+        row("client|kill", -3, kill)
             .flags("admin noscript loading stale")
             .since("2.4.0", "Ends connections, by their address, number, age or kind"),
-        row("list", "client|list", -2, |ask| list(&ask.args[2..], ask.out))
+        row("client|list", -2, |ask| list(&ask.args[2..], ask.out))
             .flags("admin noscript loading stale")
             .hints("@connection", "nondeterministic_output")
             .since("2.4.0", "A line about each connection asked for"),
-        row("no-evict", "client|no-evict", 3, on_or_off)
+        row("client|no-evict", 3, on_or_off)
             .flags("admin noscript loading stale")
             .since("7.0.0", "Accepted: clients are never evicted"),
-        row("no-touch", "client|no-touch", 3, on_or_off)
-            .since("7.2.0", "Accepted: accesses leave no trace on keys"),
-        row("pause", "client|pause", -3, pause)
+        row("client|no-touch", 3, on_or_off).since("7.2.0", "Accepted: accesses leave no trace on keys"),
+        row("client|pause", -3, pause)
             .flags(super::ADMIN)
             .since("2.9.50", "Holds the commands, or the writes, of all clients for a time"),
-        row("reply", "client|reply", 3, |ask| {
+        row("client|reply", 3, |ask| {
             let is = |word: &str| ask.args[2].eq_ignore_ascii_case(word.as_bytes());
             match () {
                 () if is("on") => {
@@ -89,9 +85,9 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             Plan::Done
         })
         .since("3.2.0", "Whether the connection gets replies"),
-        row("setinfo", "client|setinfo", 4, |ask| set_info(ask.session, ask.args[2], ask.args[3], ask.out))
+        row("client|setinfo", 4, |ask| set_info(ask.session, ask.args[2], ask.args[3], ask.out))
             .since("7.2.0", "Tells which library the client uses"),
-        row("setname", "client|setname", 3, |ask| {
+        row("client|setname", 3, |ask| {
             if !is_valid_name(ask.args[2]) {
                 return refuse(ask.out, format_args!("{BAD_NAME}"));
             }
@@ -100,14 +96,13 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             Plan::Done
         })
         .since("2.6.9", "Names the connection"),
-        row("tracking", "client|tracking", -3, tracking::switch)
+        row("client|tracking", -3, tracking::switch)
             .since("6.0.0", "Whether the connection hears of keys that change"),
-        row("trackinginfo", "client|trackinginfo", 2, tracking::describe)
-            .since("6.2.0", "How the connection tracks keys"),
-        row("unblock", "client|unblock", -3, unblock)
+        row("client|trackinginfo", 2, tracking::describe).since("6.2.0", "How the connection tracks keys"),
+        row("client|unblock", -3, unblock)
             .flags("admin noscript loading stale")
             .since("5.0.0", "Ends the blocking command of a connection"),
-        row("unpause", "client|unpause", 2, |_| pause_all(0, false))
+        row("client|unpause", 2, |_| pause_all(0, false))
             .mark(Mark::EndsPause)
             .flags(super::ADMIN)
             .since("6.2.0", "Ends a pause"),

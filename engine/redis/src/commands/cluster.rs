@@ -8,51 +8,48 @@ use crate::{Command, NOT_AN_INTEGER, SLOT_COUNT, key_slot};
 use net::resp::{Proto, parse_integer, reply};
 use std::fmt::Write;
 
-const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
-    Row::sub(name, full_name, arity, front).flags("stale")
+const fn row(full_name: &'static str, arity: i8, front: Front) -> Row {
+    super::sub(full_name, arity, "stale", front)
 }
 
 const CHANGES: &str = "nondeterministic_output";
 
 pub(super) const ROWS: &[Row] =
     &[Row::new("cluster", -2, container).about("cluster", "3.0.0", "Commands about the cluster").with(&[
-        row("countkeysinslot", "cluster|countkeysinslot", 3, count_keys_in_slot)
-            .since("3.0.0", "How many keys a slot has"),
-        row("getkeysinslot", "cluster|getkeysinslot", 4, get_keys_in_slot)
+        row("cluster|countkeysinslot", 3, count_keys_in_slot).since("3.0.0", "How many keys a slot has"),
+        row("cluster|getkeysinslot", 4, get_keys_in_slot)
             .hints("", CHANGES)
             .since("3.0.0", "Some keys of a slot"),
-        row("help", "cluster|help", 2, super::docs::help)
-            .flags("loading stale")
-            .since("5.0.0", "Lists the subcommands"),
-        row("info", "cluster|info", 2, |ask| {
+        super::help("cluster|help", "5.0.0"),
+        row("cluster|info", 2, |ask| {
             reply::verbatim(ask.out, *b"txt", info(ask.view).as_bytes(), ask.session.proto);
             Plan::Done
         })
         .hints("", CHANGES)
         .since("3.0.0", "The state of the cluster"),
-        row("keyslot", "cluster|keyslot", 3, |ask| {
+        row("cluster|keyslot", 3, |ask| {
             reply::integer(ask.out, key_slot(ask.args[2]).into());
             Plan::Done
         })
         .since("3.0.0", "The slot of a key"),
-        row("myid", "cluster|myid", 2, |ask| {
+        row("cluster|myid", 2, |ask| {
             reply::bulk(ask.out, node_id(ask.view.cluster_id(), ask.view.own()).as_bytes());
             Plan::Done
         })
         .since("3.0.0", "The identity of this port"),
-        row("nodes", "cluster|nodes", 2, |ask| {
+        row("cluster|nodes", 2, |ask| {
             reply::verbatim(ask.out, *b"txt", nodes(ask.view).as_bytes(), ask.session.proto);
             Plan::Done
         })
         .hints("", CHANGES)
         .since("3.0.0", "A line about each shard of each node"),
-        row("shards", "cluster|shards", 2, |ask| {
+        row("cluster|shards", 2, |ask| {
             shards(ask.view, ask.session.proto, ask.out);
             Plan::Done
         })
         .hints("", CHANGES)
         .since("7.0.0", "Each shard with the slots it leads"),
-        row("slots", "cluster|slots", 2, |ask| {
+        row("cluster|slots", 2, |ask| {
             slots(ask.view, ask.session.proto, ask.out);
             Plan::Done
         })

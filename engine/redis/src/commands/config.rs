@@ -73,8 +73,8 @@ const HARMLESS: [(&str, &str); 28] = [
     ("zset-max-ziplist-value", "64"),
 ];
 
-const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
-    Row::sub(name, full_name, arity, front).flags("admin noscript loading stale")
+const fn row(full_name: &'static str, arity: i8, front: Front) -> Row {
+    super::sub(full_name, arity, "admin noscript loading stale", front)
 }
 
 const SECRETS: &[(&str, usize)] = &[("requirepass", 1), ("masterauth", 1)];
@@ -83,18 +83,16 @@ pub(super) const ROWS: &[Row] = &[Row::new("config", -2, container)
     .secrets(SECRETS)
     .about("server", "2.0.0", "Commands about settings")
     .with(&[
-        row("get", "config|get", -3, |ask| get(&ask.args[2..], ask.view, ask.session.proto, ask.out))
+        row("config|get", -3, |ask| get(&ask.args[2..], ask.view, ask.session.proto, ask.out))
             .since("2.0.0", "The values of settings"),
-        row("help", "config|help", 2, super::docs::help)
-            .flags("loading stale")
-            .since("5.0.0", "Lists the subcommands"),
-        row("resetstat", "config|resetstat", 2, |ask| {
+        super::help("config|help", "5.0.0"),
+        row("config|resetstat", 2, |ask| {
             reply::ok(ask.out);
             Plan::ResetStatistics
         })
         .since("2.0.0", "Starts the counters of INFO anew"),
-        row("rewrite", "config|rewrite", 2, |ask| ask.ok()).since("2.8.0", "Accepted: each change is saved"),
-        row("set", "config|set", -4, set)
+        row("config|rewrite", 2, |ask| ask.ok()).since("2.8.0", "Accepted: each change is saved"),
+        row("config|set", -4, set)
             .hints("", "request_policy:all_nodes response_policy:all_succeeded")
             .since("2.0.0", "Changes settings"),
     ])];

@@ -17,7 +17,7 @@ use crate::spec::Mark;
 use crate::{NOT_AN_INTEGER, REDIS_VERSION};
 
 const fn row(name: &'static str, arity: i8, front: crate::front::table::Front) -> Row {
-    Row::new(name, arity, front).hints("@connection", "")
+    Row::new(name, arity, front).family("connection", "@connection")
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -33,11 +33,11 @@ pub(super) const ROWS: &[Row] = &[
     })
     .flags("loading stale fast")
     .in_script(echo_in_script)
-    .about("connection", "1.0.0", "Answers its argument"),
+    .since("1.0.0", "Answers its argument"),
     row("hello", -1, hello)
         .flags("noscript loading stale fast no_auth allow_busy")
         .secrets(&[("auth", 2)])
-        .about("connection", "6.0.0", "Chooses the protocol"),
+        .since("6.0.0", "Chooses the protocol"),
     row("ping", -1, |ask| {
         match ask.args[1..] {
             [] | [_] if ask.session.only_listens() => {
@@ -55,7 +55,7 @@ pub(super) const ROWS: &[Row] = &[
     .hints("@connection", "request_policy:all_shards response_policy:all_succeeded")
     .mark(Mark::ForSubscribers)
     .in_script(echo_in_script)
-    .about("connection", "1.0.0", "Answers"),
+    .since("1.0.0", "Answers"),
     row("quit", -1, |ask| {
         reply::ok(ask.out);
         Plan::Close
@@ -63,7 +63,7 @@ pub(super) const ROWS: &[Row] = &[
     .flags("noscript loading stale fast no_auth allow_busy")
     .mark(Mark::ForSubscribers)
     .in_multi(InMulti::AtOnce)
-    .about("connection", "1.0.0", "Closes the connection"),
+    .since("1.0.0", "Closes the connection"),
     row("readonly", 1, |ask| {
         ask.session.readonly = true;
         ask.ok()
@@ -85,7 +85,7 @@ pub(super) const ROWS: &[Row] = &[
     .flags("noscript loading stale fast no_auth allow_busy")
     .mark(Mark::ForSubscribers)
     .in_multi(InMulti::AtOnce)
-    .about("connection", "6.2.0", "Makes the connection as good as new"),
+    .since("6.2.0", "Makes the connection as good as new"),
     Row::new("role", 1, |ask| {
         reply::array_header(ask.out, 3);
         reply::bulk(ask.out, b"master");
@@ -104,7 +104,7 @@ pub(super) const ROWS: &[Row] = &[
             reply::ok(out);
             Ok(())
         })
-        .about("connection", "1.0.0", "Chooses the database"),
+        .since("1.0.0", "Chooses the database"),
     Row::new("time", 1, |ask| {
         time(ask.view.unix_time(), ask.out);
         Plan::Done

@@ -14,29 +14,23 @@ use crate::data::rdb::stored::{self, Checked};
 use crate::data::rdb::{Payload, REPLAY};
 use crate::exec::work::Job;
 use crate::front::migrate;
-use crate::front::plan::{Ask, Plan, on_keys, refuse, syntax_error};
+use crate::front::plan::{Ask, Plan, refuse, syntax_error};
 use crate::front::table::Row;
 use crate::front::view::Redirect;
 use crate::spec::Cost::Unknown;
 use crate::spec::Keys;
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("dump", 2, on_keys)
-        .flags("readonly")
-        .keys(Keys::ONE, "RO access")
+    super::on_key("dump", 2, "readonly", "RO access")
         .hints("@keyspace", "nondeterministic_output")
         .about("generic", "2.6.0", "A value as a payload for RESTORE")
         .work(203, Unknown, dump),
-    Row::new("restore", -4, on_keys)
-        .flags("write denyoom")
-        .keys(Keys::ONE, "OW update")
+    super::on_key("restore", -4, "write denyoom", "OW update")
         .hints("@keyspace @dangerous", "")
         .about("generic", "2.6.0", "Makes a key of a payload")
         .short()
         .work(204, Unknown, restore),
-    Row::new("restore-asking", -4, on_keys)
-        .flags("write denyoom asking")
-        .keys(Keys::ONE, "OW update")
+    super::on_key("restore-asking", -4, "write denyoom asking", "OW update")
         .hints("@keyspace @dangerous", "")
         .about("server", "3.0.0", "RESTORE, as MIGRATE of a Redis Cluster sends it")
         .work(205, Unknown, restore),

@@ -9,24 +9,18 @@ use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::Keyspace;
 use crate::exec::work::Job;
-use crate::front::plan::on_keys;
 use crate::front::table::Row;
 use crate::spec::Cost::{Edits, Light};
-use crate::spec::Keys;
 
 const fn sets(name: &'static str, since: &'static str, summary: &'static str) -> Row {
-    Row::new(name, -3, on_keys)
-        .flags("write fast")
-        .keys(Keys::ONE, "RW update")
+    super::on_key(name, -3, "write fast", "RW update")
         .hints("@keyspace", "")
         .short()
         .about("generic", since, summary)
 }
 
 const fn tells(name: &'static str, tips: &'static str, since: &'static str, summary: &'static str) -> Row {
-    Row::new(name, 2, on_keys)
-        .flags("readonly fast")
-        .keys(Keys::ONE, "RO access")
+    super::on_key(name, 2, "readonly fast", "RO access")
         .hints("@keyspace", tips)
         .about("generic", since, summary)
 }
@@ -38,9 +32,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(34, Edits, |job| expire(job, Unit::SecondsSince1970)),
     tells("expiretime", "", "7.0.0", "When a key expires, in seconds since 1970")
         .work(35, Light, |job| tell(job, Unit::SecondsSince1970)),
-    Row::new("persist", 2, on_keys)
-        .flags("write fast")
-        .keys(Keys::ONE, "RW update")
+    super::on_key("persist", 2, "write fast", "RW update")
         .hints("@keyspace", "")
         .about("generic", "2.2.0", "Has a key never expire")
         .short()

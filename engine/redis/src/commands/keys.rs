@@ -22,21 +22,17 @@ const fn on_many(name: &'static str, flags: &'static str, key_flags: &'static st
     Row::new(name, -2, on_many_keys)
         .flags(flags)
         .keys(Keys::ALL, key_flags)
-        .hints("@keyspace", "request_policy:multi_shard response_policy:agg_sum")
+        .family("generic", "@keyspace")
+        .tips("request_policy:multi_shard response_policy:agg_sum")
 }
 
 /// A subcommand about the key behind it.
-const fn about_key(name: &'static str, full_name: &'static str, arity: i8) -> Row {
-    Row::sub(name, full_name, arity, on_keys).flags("readonly").keys(Keys::SECOND, "RO")
+const fn about_key(full_name: &'static str, arity: i8) -> Row {
+    super::sub(full_name, arity, "readonly", on_keys).keys(Keys::SECOND, "RO")
 }
 
-const fn of_object(
-    name: &'static str,
-    full_name: &'static str,
-    since: &'static str,
-    summary: &'static str,
-) -> Row {
-    about_key(name, full_name, 3)
+const fn of_object(full_name: &'static str, since: &'static str, summary: &'static str) -> Row {
+    about_key(full_name, 3)
         .hints("@keyspace", "nondeterministic_output")
         .since(since, summary)
         .work(55, Light, object)
@@ -51,21 +47,19 @@ pub(super) const ROWS: &[Row] = &[
         .other_database(target_of_copy)
         .work(30, Stores, copy),
     on_many("del", "write", "RM delete")
-        .about("generic", "1.0.0", "Deletes keys")
+        .since("1.0.0", "Deletes keys")
         .short()
         .mark(Mark::IgnoresMissingKeys)
         .work(31, Light, del),
     on_many("exists", "readonly fast", "RO")
-        .about("generic", "1.0.0", "How many of the keys exist")
+        .since("1.0.0", "How many of the keys exist")
         .work(32, Light, exists),
     Row::new("memory", -2, crate::front::plan::container)
         .about("server", "4.0.0", "What takes memory")
         .work(56, Light, memory_usage)
         .with(&[
-            Row::sub("help", "memory|help", 2, super::docs::help)
-                .flags("loading stale")
-                .since("4.0.0", "Lists the subcommands"),
-            about_key("usage", "memory|usage", -3)
+            super::help("memory|help", "4.0.0"),
+            about_key("memory|usage", -3)
                 .since("4.0.0", "About how many bytes of memory a key takes, its name aside")
                 .work(56, Light, memory_usage),
         ]),
@@ -81,23 +75,14 @@ pub(super) const ROWS: &[Row] = &[
         .work(55, Light, object)
         .with(&[
             of_object(
-                "encoding",
                 "object|encoding",
                 "2.2.3",
                 "What Redis calls the way in which it would store the value",
             ),
-            of_object("freq", "object|freq", "4.0.0", "How often the key is used, under an LFU policy"),
-            Row::sub("help", "object|help", 2, super::docs::help)
-                .flags("loading stale")
-                .hints("@keyspace", "")
-                .since("6.2.0", "Lists the subcommands"),
-            of_object(
-                "idletime",
-                "object|idletime",
-                "2.2.3",
-                "Seconds since the key was used, under an LRU policy",
-            ),
-            of_object("refcount", "object|refcount", "2.2.3", "How many keys share the value"),
+            of_object("object|freq", "4.0.0", "How often the key is used, under an LFU policy"),
+            super::help("object|help", "6.2.0").hints("@keyspace", ""),
+            of_object("object|idletime", "2.2.3", "Seconds since the key was used, under an LRU policy"),
+            of_object("object|refcount", "2.2.3", "How many keys share the value"),
         ]),
     Row::new("rename", 3, on_keys)
         .flags("write")
@@ -120,11 +105,9 @@ pub(super) const ROWS: &[Row] = &[
             Ok(())
         }),
     on_many("touch", "readonly fast", "RO")
-        .about("generic", "3.2.1", "How many of the keys exist")
+        .since("3.2.1", "How many of the keys exist")
         .work(47, Light, exists),
-    Row::new("type", 2, on_keys)
-        .flags("readonly fast")
-        .keys(Keys::ONE, "RO")
+    super::on_key("type", 2, "readonly fast", "RO")
         .hints("@keyspace", "")
         .about("generic", "1.0.0", "The type of a key")
         .work(49, Light, |job| {
@@ -135,7 +118,7 @@ pub(super) const ROWS: &[Row] = &[
         })
         .plain(|args| Some(Command::Type { key: args[1] })),
     on_many("unlink", "write fast", "RM delete")
-        .about("generic", "4.0.0", "Deletes keys")
+        .since("4.0.0", "Deletes keys")
         .short()
         .mark(Mark::IgnoresMissingKeys)
         .work(50, Light, del),

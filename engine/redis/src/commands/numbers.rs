@@ -9,15 +9,11 @@ use crate::data::keyspace::Expires;
 use crate::entry::command::Command;
 use crate::exec::strings::add;
 use crate::exec::work::Job;
-use crate::front::plan::on_keys;
 use crate::front::table::Row;
 use crate::spec::Cost::Light;
-use crate::spec::Keys;
 
 const fn changes(name: &'static str, arity: i8, since: &'static str, summary: &'static str) -> Row {
-    Row::new(name, arity, on_keys)
-        .flags("write denyoom fast")
-        .keys(Keys::ONE, "RW access update")
+    super::on_key(name, arity, "write denyoom fast", "RW access update")
         .hints("@string", "")
         .short()
         .about("string", since, summary)

@@ -12,80 +12,66 @@ use crate::spec::{Keys, Mark, Touches};
 const fn subscribing(name: &'static str, arity: i8, front: Front) -> Row {
     Row::new(name, arity, front)
         .flags("pubsub noscript loading stale")
-        .hints("@pubsub", "")
+        .family("pubsub", "@pubsub")
         .mark(Mark::ForSubscribers)
 }
 
-const fn asking(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
-    Row::sub(name, full_name, arity, front).flags("pubsub loading stale").hints("@pubsub", "")
+const fn asking(full_name: &'static str, arity: i8, front: Front) -> Row {
+    super::sub(full_name, arity, "pubsub loading stale", front).hints("@pubsub", "")
 }
 
-pub(super) const ROWS: &[Row] =
-    &[
-        subscribing("psubscribe", -2, |ask| subscribe(ask, Sort::Pattern)).touches(Touches::Patterns).about(
-            "pubsub",
-            "2.0.0",
-            "Gets the messages of all channels that match patterns",
-        ),
-        Row::new("publish", 3, |ask| publish(ask, Sort::Channel))
-            .flags("pubsub loading stale fast")
-            .hints("@pubsub", "")
-            .about("pubsub", "2.0.0", "Sends a message to who has subscribed to a channel")
-            .touches(Touches::Channel)
-            .short()
-            .decided(62, |decision, _, args, out| decision.publish(Sort::Channel, args, out)),
-        Row::new("pubsub", -2, crate::front::plan::container)
-            .about("pubsub", "2.8.0", "Commands about channels")
-            .with(&[
-                asking("channels", "pubsub|channels", -2, |ask| names(ask, Sort::Channel))
-                    .since("2.8.0", "The channels that somebody has subscribed to"),
-                asking("help", "pubsub|help", 2, super::docs::help)
-                    .flags("loading stale")
-                    .hints("", "")
-                    .since("6.2.0", "Lists the subcommands"),
-                asking("numpat", "pubsub|numpat", 2, |_| {
-                    let broadcast = Broadcast::Names { sort: Sort::Pattern, pattern: None };
-                    Plan::Broadcast(broadcast, Gather::words(SubscriberCounts::number))
-                })
-                .since("2.8.0", "How many patterns somebody has subscribed to"),
-                asking("numsub", "pubsub|numsub", -2, |ask| counts(ask, Sort::Channel))
-                    .since("2.8.0", "How many have subscribed to each of some channels"),
-                asking("shardchannels", "pubsub|shardchannels", -2, |ask| names(ask, Sort::Shard))
-                    .since("7.0.0", "The channels of SPUBLISH that somebody has subscribed to"),
-                asking("shardnumsub", "pubsub|shardnumsub", -2, |ask| counts(ask, Sort::Shard))
-                    .since("7.0.0", "How many have subscribed to each of some channels of SPUBLISH"),
-            ]),
-        subscribing("punsubscribe", -1, |ask| unsubscribe(ask, Sort::Pattern)).about(
-            "pubsub",
-            "2.0.0",
-            "Ends subscriptions to patterns",
-        ),
-        Row::new("spublish", 3, |ask| publish(ask, Sort::Shard))
-            .flags("pubsub loading stale fast")
-            .keys(Keys::ONE, "not_key")
-            .hints("@pubsub", "")
-            .about("pubsub", "7.0.0", "Sends a message to who has subscribed with SSUBSCRIBE")
-            .touches(Touches::Channel)
-            .short()
-            .decided(63, |decision, _, args, out| decision.publish(Sort::Shard, args, out)),
-        subscribing("ssubscribe", -2, |ask| subscribe(ask, Sort::Shard))
-            .touches(Touches::Channels)
-            .keys(Keys::ALL, "not_key")
-            .about("pubsub", "7.0.0", "Gets the messages that SPUBLISH sends to channels"),
-        subscribing("subscribe", -2, |ask| subscribe(ask, Sort::Channel)).touches(Touches::Channels).about(
-            "pubsub",
-            "2.0.0",
-            "Gets the messages of channels",
-        ),
-        subscribing("sunsubscribe", -1, |ask| unsubscribe(ask, Sort::Shard))
-            .keys(Keys::ALL, "not_key")
-            .about("pubsub", "7.0.0", "Ends subscriptions of SSUBSCRIBE"),
-        subscribing("unsubscribe", -1, |ask| unsubscribe(ask, Sort::Channel)).about(
-            "pubsub",
-            "2.0.0",
-            "Ends subscriptions to channels",
-        ),
-    ];
+pub(super) const ROWS: &[Row] = &[
+    subscribing("psubscribe", -2, |ask| subscribe(ask, Sort::Pattern))
+        .touches(Touches::Patterns)
+        .since("2.0.0", "Gets the messages of all channels that match patterns"),
+    Row::new("publish", 3, |ask| publish(ask, Sort::Channel))
+        .flags("pubsub loading stale fast")
+        .hints("@pubsub", "")
+        .about("pubsub", "2.0.0", "Sends a message to who has subscribed to a channel")
+        .touches(Touches::Channel)
+        .short()
+        .decided(62, |decision, _, args, out| decision.publish(Sort::Channel, args, out)),
+    Row::new("pubsub", -2, crate::front::plan::container)
+        .about("pubsub", "2.8.0", "Commands about channels")
+        .with(&[
+            asking("pubsub|channels", -2, |ask| names(ask, Sort::Channel))
+                .since("2.8.0", "The channels that somebody has subscribed to"),
+            super::help("pubsub|help", "6.2.0"),
+            asking("pubsub|numpat", 2, |_| {
+                let broadcast = Broadcast::Names { sort: Sort::Pattern, pattern: None };
+                Plan::Broadcast(broadcast, Gather::words(SubscriberCounts::number))
+            })
+            .since("2.8.0", "How many patterns somebody has subscribed to"),
+            asking("pubsub|numsub", -2, |ask| counts(ask, Sort::Channel))
+                .since("2.8.0", "How many have subscribed to each of some channels"),
+            asking("pubsub|shardchannels", -2, |ask| names(ask, Sort::Shard))
+                .since("7.0.0", "The channels of SPUBLISH that somebody has subscribed to"),
+            asking("pubsub|shardnumsub", -2, |ask| counts(ask, Sort::Shard))
+                .since("7.0.0", "How many have subscribed to each of some channels of SPUBLISH"),
+        ]),
+    subscribing("punsubscribe", -1, |ask| unsubscribe(ask, Sort::Pattern))
+        .since("2.0.0", "Ends subscriptions to patterns"),
+    Row::new("spublish", 3, |ask| publish(ask, Sort::Shard))
+        .flags("pubsub loading stale fast")
+        .keys(Keys::ONE, "not_key")
+        .hints("@pubsub", "")
+        .about("pubsub", "7.0.0", "Sends a message to who has subscribed with SSUBSCRIBE")
+        .touches(Touches::Channel)
+        .short()
+        .decided(63, |decision, _, args, out| decision.publish(Sort::Shard, args, out)),
+    subscribing("ssubscribe", -2, |ask| subscribe(ask, Sort::Shard))
+        .touches(Touches::Channels)
+        .keys(Keys::ALL, "not_key")
+        .since("7.0.0", "Gets the messages that SPUBLISH sends to channels"),
+    subscribing("subscribe", -2, |ask| subscribe(ask, Sort::Channel))
+        .touches(Touches::Channels)
+        .since("2.0.0", "Gets the messages of channels"),
+    subscribing("sunsubscribe", -1, |ask| unsubscribe(ask, Sort::Shard))
+        .keys(Keys::ALL, "not_key")
+        .since("7.0.0", "Ends subscriptions of SSUBSCRIBE"),
+    subscribing("unsubscribe", -1, |ask| unsubscribe(ask, Sort::Channel))
+        .since("2.0.0", "Ends subscriptions to channels"),
+];
 
 /// One connection subscribes to at most so many channels and patterns.
 const SUBSCRIPTIONS_MAX: usize = 100_000;

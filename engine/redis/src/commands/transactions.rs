@@ -17,7 +17,9 @@ use crate::front::transaction::{Transaction, Watch};
 use crate::spec::{Keys, Mark};
 
 const fn row(name: &'static str, arity: i8, front: Front) -> Row {
-    Row::new(name, arity, front).flags("noscript loading stale fast allow_busy").hints("@transaction", "")
+    Row::new(name, arity, front)
+        .flags("noscript loading stale fast allow_busy")
+        .family("transactions", "@transaction")
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -30,12 +32,11 @@ pub(super) const ROWS: &[Row] = &[
         Plan::Done
     })
     .in_multi(InMulti::AtOnce)
-    .about("transactions", "2.0.0", "Forgets the commands since MULTI"),
-    row("exec", 1, exec).flags("noscript loading stale skip_slowlog").in_multi(InMulti::Executes).about(
-        "transactions",
-        "1.2.0",
-        "Carries out the commands since MULTI as one",
-    ),
+    .since("2.0.0", "Forgets the commands since MULTI"),
+    row("exec", 1, exec)
+        .flags("noscript loading stale skip_slowlog")
+        .in_multi(InMulti::Executes)
+        .since("1.2.0", "Carries out the commands since MULTI as one"),
     row("multi", 1, |ask| {
         ask.session.transaction = Some(Transaction::default());
         reply::ok(ask.out);
@@ -44,17 +45,17 @@ pub(super) const ROWS: &[Row] = &[
     .in_multi(InMulti::Refused("ERR MULTI calls can not be nested"))
     .mark(Mark::KeepsCaching)
     .short()
-    .about("transactions", "1.2.0", "Has the next commands wait for EXEC"),
+    .since("1.2.0", "Has the next commands wait for EXEC"),
     row("unwatch", 1, |ask| {
         ask.session.watch = None;
         reply::ok(ask.out);
         Plan::Done
     })
-    .about("transactions", "2.2.0", "Forgets what WATCH said"),
+    .since("2.2.0", "Forgets what WATCH said"),
     row("watch", -2, watch)
         .keys(Keys::ALL, "RO")
         .in_multi(InMulti::Refused("ERR WATCH inside MULTI is not allowed"))
-        .about("transactions", "2.2.0", "Has the next EXEC do nothing if one of the keys changes before"),
+        .since("2.2.0", "Has the next EXEC do nothing if one of the keys changes before"),
 ];
 
 /// WATCH. Each call takes a new token and names the one before, so the leader knows the last token only if it has

@@ -76,8 +76,7 @@ impl Row {
     }
 
     setters! {
-        /// As a subcommand with this full name.
-        pub(crate) full_name(full_name: &'static str) => operation.spec.full_name = full_name;
+        full_name(full_name: &'static str) => operation.spec.full_name = full_name;
         /// With these flags, separated by spaces and in Redis's order.
         pub flags(flags: &'static str) => operation.spec.flags = Flags::of(flags);
         /// With keys, and what it does to them.

@@ -11,10 +11,8 @@ use crate::front::table::{Front, Row, all, find};
 use crate::front::view::ClusterView;
 use crate::spec::{Flag, Keys, Movable};
 
-const fn row(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
-    Row::sub(name, full_name, arity, front)
-        .flags("loading stale")
-        .hints("@connection", "nondeterministic_output_order")
+const fn row(full_name: &'static str, arity: i8, front: Front) -> Row {
+    super::sub(full_name, arity, "loading stale", front).hints("@connection", "nondeterministic_output_order")
 }
 
 pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
@@ -22,25 +20,25 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
     .hints("@connection", "nondeterministic_output_order")
     .about("server", "2.8.13", "Describes all commands")
     .with(&[
-        row("count", "command|count", 2, |ask| {
+        row("command|count", 2, |ask| {
             reply::integer(ask.out, i64::try_from(all(ask.view).count()).expect("a short table"));
             Plan::Done
         })
         .hints("@connection", "")
         .since("2.8.13", "How many commands there are"),
-        row("docs", "command|docs", -2, |ask| {
+        row("command|docs", -2, |ask| {
             docs(&ask.args[2..], ask.view, ask.session.proto, ask.out);
             Plan::Done
         })
         .since("7.0.0", "What commands are for"),
-        row("getkeys", "command|getkeys", -4, |ask| get_keys(ask, false))
+        row("command|getkeys", -4, |ask| get_keys(ask, false))
             .hints("@connection", "")
             .since("2.8.13", "The keys in a command"),
-        row("getkeysandflags", "command|getkeysandflags", -4, |ask| get_keys(ask, true))
+        row("command|getkeysandflags", -4, |ask| get_keys(ask, true))
             .tips("")
             .since("7.0.0", "The keys in a command, and what it does to each"),
-        row("help", "command|help", 2, help).hints("@connection", "").since("5.0.0", "Lists the subcommands"),
-        row("info", "command|info", -2, |ask| {
+        row("command|help", 2, help).hints("@connection", "").since("5.0.0", "Lists the subcommands"),
+        row("command|info", -2, |ask| {
             if ask.args.len() == 2 {
                 return describe_all(ask);
             }
@@ -54,7 +52,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
             Plan::Done
         })
         .since("2.8.13", "Describes some commands"),
-        row("list", "command|list", -2, |ask| list(&ask.args[2..], ask.view, ask.out))
+        row("command|list", -2, |ask| list(&ask.args[2..], ask.view, ask.out))
             .since("7.0.0", "The names of commands"),
     ])];
 

@@ -4,7 +4,7 @@ mod deciding;
 
 use net::resp::reply;
 
-use super::scripting::{FLAGS, READS, as_container, decided_by_all, decided_for, eval, kill};
+use super::scripting::{as_container, decided_by_all, decided_for, eval, kill, lua, read_only_lua};
 use crate::base::args::is;
 use crate::base::errors::Stop;
 use crate::exec::operation::Decide;
@@ -13,7 +13,6 @@ use crate::front::gather::Gather;
 use crate::front::plan::{Ask, Plan, container};
 use crate::front::table::{Front, Row};
 use crate::spec::Cost::Unknown;
-use crate::spec::Keys;
 
 const ON_ALL: &str = "request_policy:all_shards response_policy:all_succeeded";
 
@@ -33,17 +32,9 @@ const fn sub(
 const FCALL: Decide = |decision, db, args, out| decision.fcall(db, args, out);
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("fcall", -3, eval)
-        .flags(FLAGS)
-        .keys(Keys::COUNTED, "RW access update")
-        .hints("@scripting", "")
-        .about("scripting", "7.0.0", "Calls a function")
-        .decided(200, FCALL),
-    Row::new("fcall_ro", -3, eval)
-        .flags(READS)
-        .keys(Keys::COUNTED, "RO access")
-        .hints("@scripting", "")
-        .about("scripting", "7.0.0", "Calls a function that changes nothing")
+    lua("fcall", eval).since("7.0.0", "Calls a function").decided(200, FCALL),
+    read_only_lua("fcall_ro", eval)
+        .since("7.0.0", "Calls a function that changes nothing")
         .decided(201, FCALL),
     Row::new("function", -2, container)
         .decided(202, |decision, _, args, out| decision.function(args, out))

@@ -12,7 +12,6 @@ use crate::base::args::{NOT_A_FLOAT, Options, element, float};
 use crate::base::errors::Stop;
 use crate::data::types::{Collection, SortedSet};
 use crate::exec::work::Job;
-use crate::front::plan::on_keys;
 use crate::front::table::Row;
 use crate::spec::Cost::{Light, Shows, Stores, Unknown};
 use crate::spec::Keys;
@@ -20,11 +19,7 @@ use search::{STORE_BEHIND_MEMBER, STORE_BEHIND_POINT, search};
 use sphere::Point;
 
 const fn row(name: &'static str, arity: i8, since: &'static str, summary: &'static str) -> Row {
-    Row::new(name, arity, on_keys)
-        .flags("readonly")
-        .keys(Keys::ONE, "RO access")
-        .hints("@geo", "")
-        .about("geo", since, summary)
+    super::on_key(name, arity, "readonly", "RO access").hints("@geo", "").about("geo", since, summary)
 }
 
 const MAY_STORE: &str = "RO access; OW update; OW update";

@@ -28,46 +28,39 @@ const DROP: &[u8] = b"drop";
 
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
-pub(super) const FLAGS: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys";
-pub(super) const READS: &str = "readonly noscript stale skip_monitor no_mandatory_keys movablekeys";
+/// A command that calls Lua.
+pub(super) const fn lua(name: &'static str, front: Front) -> Row {
+    Row::new(name, -3, front)
+        .flags("noscript stale skip_monitor no_mandatory_keys movablekeys")
+        .keys(Keys::COUNTED, "RW access update")
+        .family("scripting", "@scripting")
+}
 
-const fn script(name: &'static str, full_name: &'static str, arity: i8, front: Front) -> Row {
-    Row::sub(name, full_name, arity, front).flags("noscript")
+pub(super) const fn read_only_lua(name: &'static str, front: Front) -> Row {
+    lua(name, front)
+        .flags("readonly noscript stale skip_monitor no_mandatory_keys movablekeys")
+        .keys(Keys::COUNTED, "RO access")
+}
+
+const fn script(full_name: &'static str, arity: i8, front: Front) -> Row {
+    super::sub(full_name, arity, "noscript", front)
 }
 
 const EVAL: Decide = |decision, db, args, out| decision.eval(db, args, out);
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("eval", -3, by_text)
-        .flags(FLAGS)
-        .keys(Keys::COUNTED, "RW access update")
-        .hints("@scripting", "")
-        .about("scripting", "2.6.0", "Runs a script")
-        .decided(57, EVAL),
-    Row::new("evalsha", -3, by_name)
-        .flags(FLAGS)
-        .keys(Keys::COUNTED, "RW access update")
-        .hints("@scripting", "")
-        .about("scripting", "2.6.0", "Runs a script by its name")
-        .decided(58, EVAL),
-    Row::new("eval_ro", -3, by_text)
-        .flags(READS)
-        .keys(Keys::COUNTED, "RO access")
-        .hints("@scripting", "")
-        .about("scripting", "7.0.0", "Runs a script that changes nothing")
-        .decided(59, EVAL),
-    Row::new("evalsha_ro", -3, by_name)
-        .flags(READS)
-        .keys(Keys::COUNTED, "RO access")
-        .hints("@scripting", "")
-        .about("scripting", "7.0.0", "Runs a script that changes nothing, by its name")
+    lua("eval", by_text).since("2.6.0", "Runs a script").decided(57, EVAL),
+    lua("evalsha", by_name).since("2.6.0", "Runs a script by its name").decided(58, EVAL),
+    read_only_lua("eval_ro", by_text).since("7.0.0", "Runs a script that changes nothing").decided(59, EVAL),
+    read_only_lua("evalsha_ro", by_name)
+        .since("7.0.0", "Runs a script that changes nothing, by its name")
         .decided(60, EVAL),
     Row::new("script", -2, crate::front::plan::container)
         .decided(61, |decision, _, args, out| decision.script(&args[1..], out))
         .about("scripting", "2.6.0", "Commands about the scripts that the server keeps")
         .work(61, Unknown, change_stored)
         .with(&[
-            script("debug", "script|debug", 3, |ask| {
+            script("script|debug", 3, |ask| {
                 if !ask.args[2].eq_ignore_ascii_case(b"NO") {
                     return refuse(ask.out, format_args!("ERR scripts cannot be debugged here"));
                 }
@@ -76,21 +69,18 @@ pub(super) const ROWS: &[Row] = &[
             })
             .hints("@scripting", "")
             .since("3.2.0", "Accepted with NO: scripts are not debugged here"),
-            script("exists", "script|exists", -3, on_scripts)
+            script("script|exists", -3, on_scripts)
                 .hints("@scripting", "request_policy:all_shards response_policy:agg_logical_and")
                 .since("2.6.0", "Which scripts the server keeps"),
-            script("flush", "script|flush", -2, on_scripts)
+            script("script|flush", -2, on_scripts)
                 .hints("@scripting", "request_policy:all_nodes response_policy:all_succeeded")
                 .since("2.6.0", "Forgets all scripts"),
-            script("help", "script|help", 2, super::docs::help)
-                .flags("loading stale")
-                .hints("@scripting", "")
-                .since("5.0.0", "Lists the subcommands"),
-            script("kill", "script|kill", 2, kill)
+            super::help("script|help", "5.0.0").hints("@scripting", ""),
+            script("script|kill", 2, kill)
                 .flags("noscript allow_busy")
                 .hints("@scripting", "request_policy:all_shards response_policy:one_succeeded")
                 .since("2.6.0", "Ends the scripts that run, on any node; they change nothing"),
-            script("load", "script|load", 3, on_scripts)
+            script("script|load", 3, on_scripts)
                 .flags("noscript stale")
                 .hints("@scripting", "request_policy:all_nodes response_policy:all_succeeded")
                 .since("2.6.0", "Keeps a script and answers its name"),

@@ -20,20 +20,20 @@ pub(in crate::commands) const ROWS: &[Row] = &[Row::new("xgroup", -2, crate::fro
     .about("stream", "5.0.0", "Commands on consumer groups")
     .work(XGROUP, Removes, change)
     .with(&[
-        sub("create", "xgroup|create", -5, GROWS, "RW insert")
+        sub("xgroup|create", -5, GROWS, "RW insert")
             .since("5.0.0", "Adds a group")
             .work(XGROUP, Removes, change),
-        sub("createconsumer", "xgroup|createconsumer", 5, GROWS, "RW insert")
+        sub("xgroup|createconsumer", 5, GROWS, "RW insert")
             .since("6.2.0", "Adds a consumer")
             .work(XGROUP, Removes, change),
-        sub("delconsumer", "xgroup|delconsumer", 5, WRITES, "RW delete")
+        sub("xgroup|delconsumer", 5, WRITES, "RW delete")
             .since("5.0.0", "Removes a consumer")
             .work(XGROUP, Removes, change),
-        sub("destroy", "xgroup|destroy", 4, WRITES, "RW delete")
+        sub("xgroup|destroy", 4, WRITES, "RW delete")
             .since("5.0.0", "Removes a group")
             .work(XGROUP, Removes, change),
         help("xgroup|help"),
-        sub("setid", "xgroup|setid", -5, WRITES, "RW update")
+        sub("xgroup|setid", -5, WRITES, "RW update")
             .since("5.0.0", "Sets where a group reads on")
             .work(XGROUP, Removes, change),
     ])];

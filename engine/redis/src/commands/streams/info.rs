@@ -21,15 +21,15 @@ pub(in crate::commands) const ROWS: &[Row] = &[Row::new("xinfo", -2, crate::fron
     .about("stream", "5.0.0", "Describes streams")
     .work(XINFO, Unknown, describe)
     .with(&[
-        sub("consumers", "xinfo|consumers", 4, READS, "RO access")
+        sub("xinfo|consumers", 4, READS, "RO access")
             .tips(RANDOM)
             .since("5.0.0", "The consumers of a group")
             .work(XINFO, Unknown, describe),
-        sub("groups", "xinfo|groups", 3, READS, "RO access")
+        sub("xinfo|groups", 3, READS, "RO access")
             .since("5.0.0", "The groups of a stream")
             .work(XINFO, Unknown, describe),
         help("xinfo|help"),
-        sub("stream", "xinfo|stream", -3, READS, "RO access")
+        sub("xinfo|stream", -3, READS, "RO access")
             .since("5.0.0", "Describes a stream")
             .work(XINFO, Unknown, describe),
     ])];

@@ -24,14 +24,10 @@ const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'st
 }
 
 /// A subcommand on the key behind it.
-const fn sub(
-    name: &'static str,
-    full_name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    key_flags: &'static str,
-) -> Row {
-    row(name, arity, flags, key_flags).on(Keys::SECOND).full_name(full_name)
+const fn sub(full_name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
+    super::sub(full_name, arity, flags, crate::front::plan::on_keys)
+        .keys(Keys::SECOND, key_flags)
+        .family("stream", "@stream")
 }
 
 const fn help(full_name: &'static str) -> Row {
