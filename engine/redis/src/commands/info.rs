@@ -276,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_for_people() {
+    fn sizes_are_shown_with_units() {
         let cases = [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (1_572_864, "1.50M"), (1 << 30, "1.00G")];
         for (bytes, text) in cases {
             assert_eq!(human(bytes), text);

@@ -1,4 +1,4 @@
-//! The commands, by kind: each file has its rows of the [table](crate::table) and their functions.
+//! The handlers, by kind: each file has its rows of the [table](crate::table) and their functions.
 
 mod acl;
 mod activity;
@@ -115,7 +115,7 @@ const fn help(full_name: &'static str, since: &'static str) -> Row {
     Row::sub("help", full_name, 2, docs::help).flags("loading stale").since(since, "Lists the subcommands")
 }
 
-/// HLEN and its kin.
+/// Answers the length of a collection.
 fn length<C: Collection>(job: &mut Job<'_>) -> Result<(), Stop> {
     let (collection, _, out) = job.view::<C>()?;
     crate::base::answer::count(out, collection.len());

@@ -1,4 +1,4 @@
-//! A [replayed batch](crate::rdb::replay) on a group's leader.
+//! How a group's leader decides a [replayed batch](crate::rdb::Replay).
 
 use net::resp::{parse_integer, reply};
 
@@ -14,7 +14,7 @@ impl Decision<'_, '_> {
         match last.and_then(|last| number.checked_sub(last)) {
             Some(0) => {}
             Some(1) => {
-                // The marker is away meanwhile, or SWAPDB would take it along.
+                // The marker is removed meanwhile, or SWAPDB would move it.
                 self.write_own(&[b"del", marker]);
                 for (db, command) in steps {
                     if let Err(words) = self.replay_one(db, command) {

@@ -1,7 +1,7 @@
 //! MULTI, EXEC, DISCARD, WATCH: several commands as one.
 //!
-//! The commands wait with the connection. EXEC sends those on keys to their group as one: a [batch](crate::Batch) in its log, or, where a
-//! leader has to decide, a [run](crate::Decider). All others the node answers itself.
+//! The commands wait in the connection. EXEC sends those on keys to their group: as a [batch](crate::Batch)
+//! for its log, or for its leader to [decide](crate::Decider). The node answers the others itself.
 
 use net::resp::reply;
 

@@ -1,4 +1,4 @@
-//! A value of a [rehearsal](crate::rehearsal): bytes that it does not own, with the pages that were written since.
+//! A value of a [rehearsal](crate::rehearse): bytes that it does not own, with the pages that were written since.
 //!
 //! So a script that sets a few bits of a large bitmap copies a few pages.
 

@@ -1,4 +1,4 @@
-//! The commands of the key-value machine, as they are decided on, borrowed from wherever their bytes stand.
+//! The commands of the key-value machine. They borrow their bytes from a request or from an entry.
 
 use crate::base::limits::{DATABASES, Limits};
 use crate::entry::codec::Reader;
@@ -58,38 +58,38 @@ pub enum Command<'a> {
     Call(Call<'a>),
     /// Several of them, as one: a transaction.
     Batch(Batch<'a>),
-    /// A command that only the group's leader can carry out.
+    /// A command that the group's leader [decides](crate::Decider).
     Run(Call<'a>),
-    /// EXEC, where only the leader can decide: if nothing has changed that is watched under this number; 0: nothing is.
+    /// An EXEC that the leader decides, if no key of the watch has changed. Watch 0 has no keys.
     Exec { watch: u64, batch: Batch<'a> },
     /// An encoded `Run` or `Exec` whose scripts have the rights of a user, and may find memory full.
     Restricted { user: &'a [u8], is_out_of_memory: bool, command: &'a [u8] },
-    /// `Time`, and keys that the leader has chosen for eviction, each behind a byte for its database. With `is_volatile` a key
-    /// stays that has lost its deadline since.
+    /// `Time`, and the keys that the leader evicts, each behind a byte for its database. With `is_volatile` a
+    /// key that has lost its deadline stays.
     Evict { ms: u64, is_volatile: bool, keys: List<'a> },
-    /// It is so late: what a leader says of its own accord when a key expires.
+    /// Advances the group's clock. A leader proposes it when a key expires.
     Time { ms: u64 },
     /// The group's time is `ms`, and runs `ahead_ms` ahead of the wall clock from here on. It needs feature level 3.
     Shift { ms: u64, ahead_ms: u64 },
     /// A `Call`, `Batch` or `Wait` whose calls may each answer `reply_bytes`. With `is_muted` their replies are dropped: the
     /// leader has them from its rehearsal. It needs feature level 3.
     Limited { reply_bytes: usize, is_muted: bool, command: Box<Command<'a>> },
-    /// A step of a blocking command.
+    /// An action of a blocked client.
     Wait(Box<Wait<'a>>),
-    /// A question that was answered before: the answer waits for the proof that its leader still led.
+    /// A decided reply, which waits for the proof that its leader still leads.
     Answer { reply: &'a [u8] },
     /// WATCH: the leader notes under this number whether one of the keys changes.
     Watch { token: u64, db: u8, keys: List<'a> },
     /// A later WATCH of a transaction: the watch `previous`, if the leader has it, gets these keys and the new number.
     WatchMore { previous: u64, token: u64, db: u8, keys: List<'a> },
-    /// Gives a watch back.
+    /// Ends a watch.
     Unwatch { token: u64 },
 }
 
 /// A command by its number in the [table](crate::table).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Call<'a> {
-    /// The time, in milliseconds since 1970, as the leader [wrote it down](crate::codec::stamp).
+    /// The time, in milliseconds since 1970, that the leader [stamped](crate::codec::stamp).
     pub time_ms: u64,
     /// Whether it may write.
     pub writes: bool,
@@ -97,7 +97,7 @@ pub struct Call<'a> {
     pub db: u8,
     /// Which command.
     pub number: u16,
-    /// What stands behind its name.
+    /// The arguments behind its name.
     pub args: List<'a>,
 }
 
@@ -138,10 +138,10 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Several commands that are carried out as one.
+/// Several commands that take effect as one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Batch<'a> {
-    /// The time, in milliseconds since 1970, as the leader wrote it down.
+    /// The time, in milliseconds since 1970, that the leader stamped.
     pub time_ms: u64,
     pub(crate) len: usize,
     pub(crate) bytes: &'a [u8],
@@ -166,7 +166,7 @@ impl<'a> Batch<'a> {
 }
 
 impl Command<'_> {
-    /// Whether the group's leader must carry it out, who decides what goes through the log.
+    /// Whether the group's leader [decides](crate::Decider) it, and logs only what it writes.
     pub fn is_run(&self) -> bool {
         matches!(self, Command::Run(_) | Command::Exec { .. } | Command::Restricted { .. })
     }
@@ -237,7 +237,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Names each key that it looks at, with its database, unless those are all there are.
+    /// Names each key that it reads or writes, with its database. A walk over all keys names none.
     pub fn for_each_key(&self, mut name: impl FnMut(u8, &'a [u8])) {
         match self {
             Command::Get { key }

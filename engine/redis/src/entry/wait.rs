@@ -25,7 +25,7 @@ pub struct Waiter {
 /// An entry about a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait<'a> {
-    /// The time, as the leader wrote it down.
+    /// The time that the leader stamped.
     pub time_ms: u64,
     /// The waiter.
     pub waiter: Waiter,
@@ -38,7 +38,7 @@ pub struct Wait<'a> {
 /// What a waiter does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaiterAction<'a> {
-    /// It tries its command, with the ticket that it was given before, or 0.
+    /// It tries its command, with the ticket of its last attempt, or 0.
     Attempt(u64, Call<'a>),
     /// It gives up its place.
     Leave,
@@ -47,7 +47,7 @@ pub enum WaiterAction<'a> {
 }
 
 impl WaiterAction<'_> {
-    /// The entry by which a waiter takes it.
+    /// The entry for this action of a waiter.
     pub fn entry(self, waiter: Waiter, epoch: u64) -> Vec<u8> {
         Command::Wait(Box::new(Wait { time_ms: 0, waiter, epoch, step: self })).to_vec()
     }

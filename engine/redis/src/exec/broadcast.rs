@@ -1,9 +1,9 @@
-//! What all shards of all nodes are told or asked, and its bytes. A script makes broadcasts, and so does a connection.
+//! What all shards of all nodes are told or asked, and its bytes. Scripts and connections send it.
 
 use super::users::Denied;
 use crate::entry::codec::Reader;
 
-/// What somebody subscribes to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum Sort {
@@ -33,25 +33,25 @@ impl Sort {
 /// What all shards of all nodes are told, or asked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Broadcast {
-    /// A message; the answer is how many get it.
+    /// A message. The answer is the number of its receivers.
     Publish {
-        /// Whom for.
+        /// The kind of channel.
         sort: Sort,
         /// The channel.
         channel: Vec<u8>,
         /// The message.
         message: Vec<u8>,
     },
-    /// What somebody has subscribed to.
+    /// Asks for the names that have subscribers.
     Names {
-        /// Of this sort.
+        /// The kind of subscription.
         sort: Sort,
-        /// That matches.
+        /// The pattern that the names must match.
         pattern: Option<Vec<u8>>,
     },
-    /// How many have subscribed to each.
+    /// Asks for the number of subscribers of each name.
     Counts {
-        /// Of this sort.
+        /// The kind of subscription.
         sort: Sort,
         /// The channels.
         names: Vec<Vec<u8>>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// So many kinds of errors are told apart: scripts can make up any.
+/// The most kinds of errors that are counted, because scripts can make up any.
 const ERROR_CODES_MAX: usize = 128;
 const ERROR_CODE_BYTES_MAX: usize = 32;
 
@@ -20,7 +20,7 @@ pub enum Ending {
 /// The calls of one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Calls {
-    /// Those that ran, by the power of two of microseconds that they were within.
+    /// The calls that ran, by the power of two of microseconds that bounds their time.
     within: [u64; 32],
     pub(crate) total_us: u64,
     pub(crate) rejected: u64,
@@ -41,7 +41,7 @@ impl Calls {
     }
 }
 
-/// Those of a shard or of a node.
+/// The calls and errors of a shard or of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallStatistics {
     commands: foldhash::HashMap<&'static str, Calls>,
@@ -78,7 +78,7 @@ impl CallStatistics {
         }
     }
 
-    /// Adds those of another shard.
+    /// Adds the counts of another shard.
     pub fn add(&mut self, other: &CallStatistics) {
         for (name, more) in &other.commands {
             let calls = self.commands.entry(name).or_default();

@@ -1,4 +1,4 @@
-//! What a group's keys would be after commands that its log does not have yet.
+//! A rehearsal: a throw-away overlay that shows a group's keys after commands that are not in its log.
 
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
@@ -35,7 +35,7 @@ pub fn rehearse(keys: &dyn Keyspace, command: &Command<'_>) {
     };
 }
 
-/// The keys of a group, with changes above them that it never sees: a leader finds out here what commands come to.
+/// The keys of a group under an overlay of changes. A leader decides commands on it.
 pub struct Rehearsal<'k> {
     base: &'k dyn Keyspace,
     now_ms: u64,
@@ -47,7 +47,7 @@ pub struct Rehearsal<'k> {
     scripts: StoredScripts,
     /// How often something was changed.
     changes: u64,
-    /// A key was passed over that has expired since the log was told the time last.
+    /// A lookup has skipped a key that expired after the log's time.
     missed_expired: Cell<bool>,
     /// The memory that the changes take, here or in a replica that applies them.
     taken_bytes: u64,
@@ -64,7 +64,7 @@ const LOOKUP_UNITS: u64 = 6;
 
 /// What has changed of a database.
 struct Database<'k> {
-    /// Which one of the base it is; none: that one was emptied.
+    /// The database of the base that lies below it. `None`: it was emptied.
     base: Option<u8>,
     /// Where in `changed` the keys of a position stand.
     places: HashMap<Position, usize>,
@@ -77,7 +77,7 @@ struct Database<'k> {
 
 struct Changed<'k> {
     key: Vec<u8>,
-    /// None: it was taken away.
+    /// `None`: the key was removed.
     value: Option<Kept<'k>>,
 }
 
@@ -126,7 +126,7 @@ impl<'k> Database<'k> {
 }
 
 impl<'k> Rehearsal<'k> {
-    /// Of these keys at a time.
+    /// An empty overlay on `base` at a time.
     pub fn new(base: &'k dyn Keyspace, unix_ms: u64) -> Rehearsal<'k> {
         let mut number = 0..DATABASES;
         let databases = std::array::from_fn(|_| Database::new(number.next()));
@@ -167,7 +167,7 @@ impl<'k> Rehearsal<'k> {
         self.taken_bytes > self.allowed_bytes
     }
 
-    /// Whether a key was passed over, since this was asked last, that has expired though no log says so yet.
+    /// Hands out whether a lookup has skipped a key that has expired though the log does not say so yet.
     pub(crate) fn take_missed_expired(&self) -> bool {
         self.missed_expired.take()
     }

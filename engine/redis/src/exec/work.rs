@@ -31,10 +31,10 @@ enum Access<'j> {
     Write(&'j mut dyn Keyspace),
 }
 
-/// A command that is being carried out.
+/// A command while a group checks or applies it.
 ///
-/// Its function reads the arguments first. With its first look at the keys they are accepted: what makes no sense never reaches a log.
-/// An argument that a later release understands must therefore [ask](Job::needs) for that release's feature level.
+/// Its function parses the arguments before it looks at the keys, so invalid arguments never reach a log. An
+/// argument that a later release adds must [ask](Job::needs) for that release's feature level.
 pub struct Job<'j> {
     /// The name and the arguments.
     pub args: &'j [&'j [u8]],
@@ -42,11 +42,12 @@ pub struct Job<'j> {
     pub name: &'static str,
     /// The database.
     pub db: u8,
-    /// The time, in milliseconds since 1970: that of the log, or, of a question, when it was asked. Nothing expires by the latter.
+    /// The time in milliseconds since 1970: the log's, or when a question was asked. Keys expire by the
+    /// log's.
     pub now_ms: u64,
     /// How long the reply may get.
     pub(crate) room: Room,
-    /// For each key that a blocking command waits on: whether it is to pass it over.
+    /// For each key of a blocking command: whether the attempt skips it.
     pub(crate) skipped: &'j [bool],
     /// The level that the arguments may ask for: the cluster's while they are checked, and else the newest.
     level: Level,
@@ -78,7 +79,7 @@ impl<'j> Job<'j> {
         }
     }
 
-    /// The same for commands that write.
+    /// The keys for changing, and where the reply goes.
     ///
     /// # Errors
     /// [`Stop::Checked`]: only the arguments were asked about.
@@ -101,7 +102,7 @@ impl<'j> Job<'j> {
         Ok((C::open(keys, at)?, keys, out))
     }
 
-    /// The same for commands that write, with the key to save it under.
+    /// Like `view`, for changing, with the key to save the collection under.
     pub(crate) fn edit<C: Collection>(
         &mut self,
     ) -> Result<(C, KeyIn<'j>, &mut dyn Keyspace, &mut Vec<u8>), Stop> {
@@ -148,19 +149,19 @@ pub fn no_op_reply(keys: &dyn Keyspace, call: &Call<'_>) -> Option<&'static [u8]
     Registry::operation(call.number)?.no_op?(keys, call)
 }
 
-/// What is said of a key that is too long.
+/// The error for a key that is too long.
 pub(crate) fn key_too_long() -> Stop {
     format!("ERR key exceeds maximum allowed size ({KEY_BYTES_MAX} bytes)").into()
 }
 
 type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// Whether the arguments of a command make sense to this release; else the words of the error. `args` has the name first.
+/// Checks the arguments for this release, and returns the error's words. `args` begins with the name.
 pub(crate) fn check(name: &'static str, work: Work, args: &[&[u8]]) -> Result<(), Cow<'static, str>> {
     check_at(Level::NEWEST, name, work, args)
 }
 
-/// The same in a cluster at `level`, for a command that is on its way to a log.
+/// Checks the arguments of a command on its way to a log, in a cluster at `level`.
 pub(crate) fn check_at(
     level: Level,
     name: &'static str,
@@ -219,7 +220,7 @@ fn knows_call(call: &Call<'_>) -> bool {
     known(call, &mut args).is_some_and(|(row, work)| check(row.name, work, &args).is_ok())
 }
 
-/// Carries out a command that the keys may be changed by. False: this version does not know it, and nothing was done.
+/// Applies a call that may write. False: this version does not know it, and nothing was done.
 pub(crate) fn execute_call(call: &Call<'_>, keys: &mut dyn Keyspace, out: &mut Vec<u8>) -> bool {
     let room = Room::behind(out, keys.limits());
     run(call, Access::Write(keys), room, &[], out)
@@ -233,7 +234,7 @@ pub(crate) fn wants_of(call: &Call<'_>) -> Option<Vec<(Vec<u8>, Want)>> {
     Some(row.blocks?(&args).ok()??.keys.into_iter().map(|(key, want)| (key.to_vec(), want)).collect())
 }
 
-/// Carries out such a command on those of its keys that are not skipped.
+/// Applies a blocking command to the keys that are not skipped.
 pub(crate) fn attempt_call(call: &Call<'_>, keys: &mut dyn Keyspace, skipped: &[bool], out: &mut Vec<u8>) {
     let room = Room::behind(out, keys.limits());
     let is_known = run(call, Access::Write(keys), room, skipped, out);
@@ -271,7 +272,7 @@ fn run(call: &Call<'_>, keys: Access<'_>, room: Room, skipped: &[bool], out: &mu
     };
     match done.and_then(|()| room.check(out)) {
         Ok(()) => {}
-        // Whoever proposed it found its arguments right.
+        // The proposer accepted these arguments, so it runs a newer release.
         Err(_) if !has_looked => return false,
         Err(Stop::Refused(words)) => {
             out.truncate(start);
@@ -282,7 +283,7 @@ fn run(call: &Call<'_>, keys: Access<'_>, room: Room, skipped: &[bool], out: &mu
     true
 }
 
-/// Carries out what a client's command came to, and writes the reply. False: this version does not know it, and nothing was done.
+/// Applies a command and writes its reply. False: this version does not know it, and nothing was done.
 #[must_use]
 pub fn execute<K: Keyspace>(keys: &mut K, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
     match *command {
@@ -338,7 +339,7 @@ enum Replies {
     Dropped,
 }
 
-/// All or, if one of them is not known, none; replies as one array.
+/// Applies all calls, or none if one is unknown. The replies form one array.
 fn execute_batch<K: Keyspace>(keys: &mut K, batch: &Batch<'_>, replies: Replies, out: &mut Vec<u8>) -> bool {
     if !batch.calls().all(|call| knows_call(&call)) {
         return false;
@@ -360,7 +361,8 @@ fn execute_batch<K: Keyspace>(keys: &mut K, batch: &Batch<'_>, replies: Replies,
 
 const NO_QUERY: &[u8] = b"-ERR a write was sent as a query\r\n";
 
-/// Answers a question about the keys. A writing command changes nothing, and is refused unless it is a no-op. False: this version does not know the question.
+/// Answers a question about the keys. A write is refused unless it is a no-op. False: this version does not
+/// know the question.
 #[must_use]
 pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
     match *command {

@@ -1,4 +1,4 @@
-//! Channels: who has subscribed to what, and what all shards of all nodes are told or asked about it.
+//! The subscriptions of a connection and of a shard, and the messages to subscribers.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -17,10 +17,10 @@ pub(crate) struct Subscriptions {
     changes: Vec<Change>,
 }
 
-/// A connection has subscribed, or does no longer.
+/// A subscription begins or ends.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// To what.
+    /// The kind of subscription.
     pub sort: Sort,
     /// The channel or pattern.
     pub name: Vec<u8>,
@@ -52,7 +52,7 @@ impl Subscriptions {
         }
     }
 
-    /// Ends all.
+    /// Ends all subscriptions.
     pub(crate) fn end(&mut self) {
         self.to_shards = 0;
         for (sort, name) in std::mem::take(&mut self.all) {
@@ -65,7 +65,7 @@ impl Subscriptions {
     }
 }
 
-/// Who, of the connections of a shard, has subscribed to what.
+/// The subscribers among the connections of a shard, by channel and pattern.
 #[derive(Debug)]
 pub struct Channels<Id> {
     /// By sort: each message goes through all patterns, and no further.
@@ -79,7 +79,7 @@ impl<Id> Default for Channels<Id> {
 }
 
 impl<Id: Copy + PartialEq> Channels<Id> {
-    /// A connection has subscribed, or does no longer.
+    /// A subscription begins or ends.
     pub fn change(&mut self, of: Id, Change { sort, name, is_on }: Change) {
         let names = &mut self.by_name[sort as usize];
         if is_on {
@@ -97,7 +97,7 @@ impl<Id: Copy + PartialEq> Channels<Id> {
         self.by_name.each_ref().map(HashMap::len)
     }
 
-    /// Who gets a message and, of a subscription to a pattern, the pattern.
+    /// The receivers of a message, each with its pattern if it has subscribed to one.
     pub fn receivers<'s>(
         &'s self,
         sort: Sort,
@@ -156,12 +156,12 @@ pub(crate) fn push_header(len: usize, proto: Proto, out: &mut Vec<u8>) {
 pub struct SubscriberCounts(Vec<(Vec<u8>, u64)>);
 
 impl SubscriberCounts {
-    /// So many got a message.
+    /// The number of receivers of a message.
     pub fn received(count: u64) -> SubscriberCounts {
         SubscriberCounts(vec![(Vec::new(), count)])
     }
 
-    /// Adds what others have.
+    /// Adds the counts of other shards.
     pub fn add(&mut self, other: SubscriberCounts) {
         let mut places: HashMap<Vec<u8>, usize> =
             self.0.iter().enumerate().map(|(at, (name, _))| (name.clone(), at)).collect();

@@ -16,28 +16,28 @@ pub struct ClientFilter {
     pub(crate) address: Option<String>,
     pub(crate) local_address: Option<String>,
     pub(crate) user: Option<Vec<u8>>,
-    /// Of a kind that there is not.
+    /// It names a type of client that this server never has, so it matches nothing.
     pub(crate) is_empty: bool,
-    /// Not this one.
+    /// The id of a connection to leave out.
     pub(crate) skipped: Option<u64>,
-    /// Only those that get messages, or only others.
+    /// Only subscribers, or only the others.
     pub(crate) listens: Option<bool>,
-    /// Connected for longer than so many seconds.
+    /// Connected for longer than this, in seconds.
     pub(crate) age_min: Option<u64>,
 }
 
 /// What is asked of the clients of all shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientsAsk {
-    /// A line about each.
+    /// Describe each connection in a line.
     List(ClientFilter),
-    /// To be disconnected.
+    /// End the connections.
     Kill(ClientFilter),
-    /// To end a blocking command with this reply.
+    /// End their blocking command with this reply.
     Unblock(ClientFilter, &'static [u8]),
-    /// Those in MONITOR: to be told these lines.
+    /// Send these lines to the connections in MONITOR.
     Monitor(Vec<u8>),
-    /// To be told that keys have changed, or all of them.
+    /// Tell them that these keys have changed. `None`: all keys.
     Invalidate(ClientFilter, Option<Vec<Vec<u8>>>),
 }
 
@@ -47,7 +47,7 @@ impl ClientFilter {
         ClientFilter { ids: Some(vec![id.cast_signed()]), ..ClientFilter::default() }
     }
 
-    /// Whether it takes a connection.
+    /// Whether a connection matches.
     pub fn takes(&self, session: &Session, now: Duration) -> bool {
         let is = |wanted: &Option<String>, address: std::net::SocketAddr| {
             wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())

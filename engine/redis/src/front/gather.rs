@@ -1,4 +1,4 @@
-//! One reply of many: what the parts of a scattered request answer, put together.
+//! Joins the replies of a scattered request's parts into one reply.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ pub(crate) type Answered = Vec<Option<Vec<u8>>>;
 /// Errors that promise that nothing was applied.
 const NOT_APPLIED: [&[u8]; 3] = [b"-CLUSTERDOWN ", b"-NOSPACE ", b"-TRYAGAIN "];
 
-/// What is said of a command of which one part was not applied, and another was or may be.
+/// The error for a command of which one part was not applied, and another was or may be.
 const PARTLY: &[u8] =
     b"-TIMEOUT outcome unknown: one part of the command was not applied, another was or may be\r\n";
 
@@ -45,13 +45,14 @@ enum Merge {
     AnyKey(u64),
     /// Texts end to end.
     Lines,
-    /// Alike, or arrays of 0 and 1, which are 1 where all say so.
+    /// The common reply of all parts. Of arrays of 0 and 1, an element is 1 where it is 1 in all.
     Alike,
     /// Such arrays, which are also 1 where this node knows the script.
     Exists(Vec<bool>),
     /// How many connections were ended: one, or it was not there.
     Killed,
-    /// How many other nodes have a write: of several writes the fewest. So many are known of the leaders that do not say.
+    /// WAIT: the least number of other nodes that have a write. The number stands for leaders that report
+    /// none.
     Replicas(u16, fn(&[u8], u16) -> u16),
     /// The reply of the only part.
     Only,
@@ -108,7 +109,8 @@ impl Gather {
         Self::new(Merge::Killed, parts)
     }
 
-    /// WAIT: each part is what a leader answers, which `told` reads; of each at least `known` other nodes have all that it acknowledged.
+    /// WAIT: `told` reads each leader's answer. At least `known` other nodes have all that a leader
+    /// acknowledged.
     pub fn replicas(parts: usize, known: u16, told: fn(&[u8], u16) -> u16) -> Self {
         Self::new(Merge::Replicas(known, told), parts)
     }
@@ -350,7 +352,7 @@ fn values(replies: &[&[u8]], picked: &[Picked], proto: Proto, out: &mut Vec<u8>)
     Some(())
 }
 
-/// Of parts that answered how many keys they have and one of them: one, as if picked from all keys.
+/// Picks one key fairly from parts that each answered their number of keys and one key.
 fn random_key<'r>(replies: &[&'r [u8]], seed: u64) -> Option<Option<&'r [u8]>> {
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut total = 0_u64;

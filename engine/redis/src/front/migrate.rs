@@ -215,7 +215,7 @@ impl Migration {
         MigrationAction::Ask(Asked { group: self.group, way: Way::Run, bytes: Command::Run(call).to_vec() })
     }
 
-    /// Takes the group's reply, or the next bytes from the target. `None`: more must arrive from the target.
+    /// Reads the group's reply, or the next bytes from the target. `None`: more must arrive from the target.
     pub fn hear(&mut self, bytes: &[u8]) -> Option<MigrationAction> {
         match self.phase {
             Phase::Watching | Phase::Removing if bytes.starts_with(b"-") => Some(self.reply(bytes)),

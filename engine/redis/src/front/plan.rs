@@ -51,13 +51,13 @@ pub enum Plan<'a> {
         /// How long to wait.
         timeout: Option<Duration>,
     },
-    /// CLIENT LIST and KILL: all shards are asked, and their answers, one for each, go through the [`Gather`] for so many.
+    /// CLIENT LIST and KILL: all shards are asked. The function makes the [`Gather`] for their number.
     Clients(ClientsAsk, fn(usize) -> Gather),
-    /// A group is asked something that is encoded already; its answer goes, as the only part, through the [`Gather`].
+    /// A group gets an encoded request. Its answer is the only part of the [`Gather`].
     Ask(Asked, Gather),
-    /// The client is told something that it gets whether it wants replies or not.
+    /// A push is written, which the client gets even if it wants no replies.
     Push,
-    /// All shards of all nodes are told or asked something; what they answer together goes, as the only part, through the [`Gather`].
+    /// All shards of all nodes get a broadcast. Their joint answer is the only part of the [`Gather`].
     Broadcast(Broadcast, Gather),
     /// RINGRAFT STATUS: the arguments behind STATUS.
     Status(&'a [&'a [u8]]),
@@ -69,7 +69,7 @@ pub enum Plan<'a> {
     Files(FilesAsk),
 }
 
-/// What a group is asked beside keys.
+/// An encoded request to a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Asked {
     /// The group.
@@ -89,7 +89,7 @@ pub enum Way {
     Read,
     /// By the leader itself.
     Control,
-    /// By the leader, who decides what goes through the log.
+    /// The leader [decides](crate::Decider) what goes through the log.
     Run,
 }
 
@@ -126,7 +126,7 @@ pub struct Ask<'a, 's> {
     pub row: &'static Row,
     /// Its name and arguments, as many as the table allows.
     pub args: &'a [&'a [u8]],
-    /// Who asks.
+    /// The connection that asks.
     pub session: &'s mut Session,
     /// The cluster as this shard sees it.
     pub view: &'s dyn ClusterView,
@@ -185,7 +185,7 @@ pub fn plan<'a>(
     if session.tracking.is_none() && !row.is_decided() && !row.is_exec() {
         return (row.front)(Ask { row, args, session, view, out });
     }
-    // A transaction may log in as somebody else.
+    // A transaction may log in as another user.
     let user =
         (is_out_of_memory || !session.user.has_all_rights()).then(|| session.user.with_passwords(Vec::new()));
     let plan = (row.front)(Ask { row, args, session, view, out });
@@ -200,7 +200,7 @@ pub fn plan<'a>(
     }
 }
 
-/// Says why a connection may not run a command now.
+/// Checks that a connection may send a command in its present state.
 #[inline]
 fn admit(
     session: &Session,
@@ -247,7 +247,7 @@ pub(crate) fn check_rights<'a>(
     Err(denial)
 }
 
-/// Tells the leader that runs a plan's scripts what they may not call.
+/// Tells the leader that decides a plan's scripts what they may not call.
 fn restricted<'a>(plan: Plan<'a>, user: &User, is_out_of_memory: bool) -> Plan<'a> {
     let (group, command, gather) = match plan {
         Plan::One(Request { group, command, .. }) if command.is_run() => {
@@ -265,7 +265,7 @@ fn restricted<'a>(plan: Plan<'a>, user: &User, is_out_of_memory: bool) -> Plan<'
     Plan::Ask(Asked { group, way: Way::Run, bytes }, gather)
 }
 
-/// Whether a request waits during CLIENT PAUSE. What it takes to end a pause does not.
+/// Whether a request waits during CLIENT PAUSE. Logging in and ending the pause never wait.
 pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, holds_reads: bool) -> bool {
     let row = args.first().and_then(|name| table::find_in(view, name)).map(|row| row.called(args));
     let may_write = |row: &Row| {
@@ -331,7 +331,7 @@ impl<'a> Ask<'a, '_> {
         Plan::Done
     }
 
-    /// Has the whole cluster take a change, if its level allows that.
+    /// Plans a change of users or settings, if the cluster's level allows it.
     pub(crate) fn change_setup(self, change: SetupChange) -> Plan<'a> {
         match CALLS.allowed_at(self.view.level()) {
             Ok(()) if change.0.len() > USERS_BYTES_MAX => {
@@ -342,8 +342,7 @@ impl<'a> Ask<'a, '_> {
         }
     }
 
-    /// What groups shall do, in its shortest form. `None`: the arguments make no sense, or the cluster's level is too low, and that is
-    /// answered.
+    /// The command for groups, in its shortest form. `None`: it is refused, and the error is written.
     pub(crate) fn command(&mut self) -> Option<Command<'a>> {
         if self.session.db == 0
             && let Some(plain) = self.row.plain
@@ -354,7 +353,7 @@ impl<'a> Ask<'a, '_> {
         self.call(List::slice(&self.args[1..])).map(Command::Call)
     }
 
-    /// The command as a call with these of its arguments, if they all make sense.
+    /// The command as a call with these of its arguments. `None`: it is refused, and the error is written.
     pub(crate) fn call(&mut self, args: List<'a>) -> Option<Call<'a>> {
         let (number, work) = self.row.work.expect("a command on keys has a number");
         if let Err(words) = check_at(self.view.level(), self.row.name, work, self.args) {
@@ -370,7 +369,7 @@ impl<'a> Ask<'a, '_> {
         Some(Call { time_ms: 0, writes, db: self.session.db, number, args })
     }
 
-    /// A plan for the group of a slot, or where that is led if that is where the client should go.
+    /// A plan for the group of a slot, or `-MOVED` if the client is to go to that group's leader.
     pub(crate) fn at_slot(&mut self, slot: u16, command: Command<'a>) -> Plan<'a> {
         let group = self.view.slot_map().group(slot);
         // No MOVED while no current leader is known: the request waits here for the election.
@@ -402,7 +401,7 @@ pub fn refuse_bytes<'a>(out: &mut Vec<u8>, parts: &[&[u8]]) -> Plan<'a> {
     Plan::Done
 }
 
-/// Options that make no sense.
+/// Refuses invalid options.
 pub fn syntax_error<'a>(out: &mut Vec<u8>) -> Plan<'a> {
     refuse(out, format_args!("ERR syntax error"))
 }

@@ -12,14 +12,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How a connection stands to the password.
+/// Whether a connection has logged in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Login {
-    /// It must give one first.
+    /// It must log in first.
     Missing,
-    /// There was none when it came.
+    /// No password was set when it connected.
     NotNeeded,
-    /// It has given it.
+    /// It has logged in.
     Given,
 }
 
@@ -30,7 +30,7 @@ pub struct Session {
     pub id: u64,
     /// Whether it may ask for anything.
     pub login: Login,
-    /// Whose rights it has.
+    /// Its user.
     pub(crate) user: Arc<User>,
     /// Set by MONITOR.
     pub is_monitor: bool,
@@ -50,15 +50,15 @@ pub struct Session {
     pub db: u8,
     /// Between MULTI and its end.
     pub(crate) transaction: Option<Transaction>,
-    /// What the next EXEC hangs on.
+    /// The watch that the next EXEC depends on.
     pub(crate) watch: Option<Watch>,
     /// Which keys it caches.
     pub tracking: Option<Box<Tracking>>,
     /// What it has subscribed to.
     pub(crate) subscriptions: Subscriptions,
-    /// CLIENT REPLY: it wants none.
+    /// CLIENT REPLY OFF: it gets no replies.
     pub(crate) is_silent: bool,
-    /// Nor to so many commands, this one among them.
+    /// CLIENT REPLY SKIP: the commands, the current one included, that get no reply.
     pub(crate) skipped_replies: u8,
     /// What its library says it is.
     pub lib_name: Vec<u8>,
@@ -72,7 +72,7 @@ pub struct Session {
     pub since: Duration,
     /// The command that runs, such as `client|info`.
     pub last_command: &'static str,
-    /// What all nodes are to be told before the command that was planned last is answered. Its shard takes it.
+    /// The broadcast that must precede the reply to the command planned last. Its shard takes it.
     pub broadcast: Option<Box<Broadcast>>,
     /// Seeds what RANDOMKEY picks.
     pub(crate) random: u64,
@@ -110,13 +110,14 @@ impl Session {
         }
     }
 
-    /// Makes it the user `default`, who may have to log in.
+    /// Gives it the user `default`, for which it may have to log in.
     pub fn begin(&mut self, setup: &Setup) {
         self.user = Arc::clone(setup.default_user());
         self.login = if setup.needs_login() { Login::Missing } else { Login::NotNeeded };
     }
 
-    /// Takes its user's new rights. False: it must end, as the user is gone or may not hear what it listens to.
+    /// Adopts its user's new rights. False: it must end, as the user is gone or may not keep its
+    /// subscriptions.
     pub fn follow(&mut self, setup: &Setup) -> bool {
         let Some(user) = setup.user(&self.user.name).filter(|user| user.since == self.user.since) else {
             return false;
@@ -143,7 +144,7 @@ impl Session {
         self.subscriptions.end();
     }
 
-    /// What its last command has changed in its subscriptions.
+    /// Hands out the changes that its last command made to its subscriptions.
     pub fn take_subscription_changes(&mut self) -> Vec<Change> {
         self.subscriptions.take_changes()
     }

@@ -14,7 +14,7 @@ use crate::exec::users::{DEFAULT, PASSWORDS_MAX, User, bad_rule, has_spaces};
 
 /// The stored form of all users. Each change writes it whole.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
-/// That of one user. Each command of theirs may go through all rules.
+/// The most bytes of one user, because each of its commands may go through all its rules.
 const USER_BYTES_MAX: usize = 32 << 10;
 
 /// Users and settings.
@@ -118,7 +118,7 @@ impl Setup {
         }
     }
 
-    /// What a change makes of it and, if it deletes users, how many.
+    /// The setup after a change and, if that deletes users, their number.
     fn changed(&self, index: u64, change: &SetupChange) -> Result<(Setup, Option<usize>), String> {
         let (mut new, mut deleted) = (self.clone(), None);
         for edit in Pack(&change.0) {
@@ -152,7 +152,7 @@ impl Setup {
         Ok((new, deleted))
     }
 
-    /// What rules make of a user, who is new in entry `index` if there is none.
+    /// Applies rules to a user. A user that does not exist is created in entry `index`.
     pub(crate) fn user_after(
         &self,
         name: &[u8],

@@ -37,7 +37,7 @@ impl Watch {
         Watch { group, token, is_broken: false }
     }
 
-    /// The request that gives it back. A leader of release 0.2.0 answers it with an error, which does no harm.
+    /// The request that ends the watch. A leader of release 0.2.0 answers it with a harmless error.
     pub fn release(self) -> Asked {
         Asked { group: self.group, way: Way::Read, bytes: Command::Unwatch { token: self.token }.to_vec() }
     }
@@ -59,7 +59,7 @@ impl Session {
 /// Bytes of the commands of one transaction: as many as an entry has.
 const QUEUED_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
 
-/// Keeps a command between MULTI and EXEC, or refuses it, and answers so. False: the command is to be carried out at once.
+/// Queues or refuses a command after MULTI, and answers. False: the command is to be planned at once.
 pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &'static Row, out: &mut Vec<u8>) -> bool {
     let Some(transaction) = &mut session.transaction else { return false };
     match row.in_multi {
@@ -79,14 +79,14 @@ pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &'static Row, ou
     true
 }
 
-/// Whether a command is of some kind or, if it is EXEC, one of those that wait for it.
+/// Whether `is_wanted` holds for a command or, if that is EXEC, for a queued one.
 pub(crate) fn runs_any(session: &Session, row: &Row, is_wanted: impl Fn(&Row) -> bool) -> bool {
     let transaction = session.transaction.as_ref().filter(|_| row.is_exec());
     is_wanted(row)
         || transaction.is_some_and(|transaction| transaction.queued.iter().any(|(row, _)| is_wanted(row)))
 }
 
-/// A command was refused before it could wait.
+/// Notes that a command was refused before it was queued, so that EXEC fails.
 pub(crate) fn refused(session: &mut Session) {
     if let Some(transaction) = &mut session.transaction {
         transaction.is_broken = true;

@@ -57,7 +57,7 @@ impl Node {
     }
 }
 
-/// Who leads a group.
+/// The leader of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leader {
     /// Where it is.
@@ -192,28 +192,28 @@ pub struct Statistics {
     pub cpu_system: Duration,
     /// How many keys there are: in the whole cluster, or, as a node of a Redis Cluster, in the slots of this shard.
     pub keys: u64,
-    /// Of each database that has some its number, how many there are, and how many of them will expire.
+    /// For each database with keys: its number, its keys, and its keys with a deadline.
     pub databases: Vec<(u8, u64, u64)>,
     /// Keys that were removed since the start as they had expired.
     pub expired_keys: u64,
     /// All that the node measures: fields of INFO and their values.
     pub metrics: Vec<(&'static str, u64)>,
-    /// Not used any more.
+    /// Unused; kept because it is released.
     #[deprecated(note = "it is among `metrics`")]
     pub applied_total: u64,
-    /// Not used any more.
+    /// Unused; kept because it is released.
     #[deprecated(note = "it is among `metrics`")]
     pub groups_led: u64,
-    /// Not used any more.
+    /// Unused; kept because it is released.
     #[deprecated(note = "it is among `metrics`")]
     pub groups_recovering: u64,
-    /// Not used any more.
+    /// Unused; kept because it is released.
     #[deprecated(note = "it is among `metrics`")]
     pub groups_faulted: u64,
-    /// Not used any more.
+    /// Unused; kept because it is released.
     #[deprecated(note = "they are among `metrics`")]
     pub logs: Vec<(&'static str, u64)>,
-    /// Not used any more.
+    /// Unused; kept because it is released.
     #[deprecated(note = "they are among `metrics`")]
     pub snapshots: Vec<(&'static str, u64)>,
 }

@@ -88,7 +88,7 @@ pub struct Spec {
     pub since: &'static str,
     /// What it does, for people.
     pub summary: &'static str,
-    /// Whether its group's leader [decides](crate::Decider) it.
+    /// The same as [`Operation::is_decided`](crate::table::Operation::is_decided).
     pub is_led: bool,
     /// Its second argument is a field or member that it looks up. A replica fetches that ahead.
     pub looks_up_field: bool,

@@ -1,4 +1,4 @@
-//! FUNCTION and FCALL on a group's leader.
+//! How a group's leader decides FUNCTION and FCALL.
 
 use std::rc::Rc;
 

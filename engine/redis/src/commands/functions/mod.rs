@@ -1,4 +1,5 @@
-//! FUNCTION and FCALL: what a node does with them. Every group stores all libraries, and its [leader](crate::Decider) runs them.
+//! FUNCTION and FCALL. Every group stores all libraries, and its leader [decides](crate::Decider) their
+//! calls.
 
 mod deciding;
 

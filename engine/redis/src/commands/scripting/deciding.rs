@@ -1,4 +1,4 @@
-//! SCRIPT and EVAL on a group's leader.
+//! How a group's leader decides SCRIPT and EVAL.
 
 use std::rc::Rc;
 
@@ -56,7 +56,7 @@ impl Decision<'_, '_> {
         Ok(())
     }
 
-    /// EVAL and its like.
+    /// EVAL, EVALSHA and their read-only forms.
     pub(super) fn eval(&mut self, db: u8, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
         let is_by_name = args[0].starts_with(b"evalsha");
         let source = self.source(args[1], is_by_name)?;

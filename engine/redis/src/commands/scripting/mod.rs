@@ -1,4 +1,4 @@
-//! EVAL and SCRIPT: what a node does with them. A group's [leader](crate::Decider) runs scripts.
+//! EVAL and SCRIPT. A node sends them to a group's leader, which [decides](crate::Decider) them.
 
 mod deciding;
 mod sending;
@@ -111,7 +111,7 @@ pub(super) fn eval<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     decided_for(ask, keys)
 }
 
-/// Has the leader of the group of `keys` carry out a command.
+/// Plans a command that the leader of the group of `keys` decides.
 pub(super) fn decided_for<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> {
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
         return key_too_long(ask.out);
@@ -196,7 +196,7 @@ pub(super) fn as_container<'a, 's>(ask: Ask<'a, 's>) -> Ask<'a, 's> {
     Ask { row: crate::front::table::find(ask.args[0]).expect("it stands in the table"), ..ask }
 }
 
-/// Has the leaders of all groups carry out a command.
+/// Plans a command that the leader of each group decides.
 pub(super) fn decided_by_all<'a>(mut ask: Ask<'a, '_>, gather: fn(usize) -> Gather) -> Plan<'a> {
     match ask.call(List::slice(&ask.args[1..])) {
         Some(call) => everywhere(ask.view, &Command::Run(Call { writes: true, ..call }), gather),

@@ -92,7 +92,7 @@ pub(super) fn on_scripts<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     everywhere(view, &Command::Run(Call { writes: true, ..call }), gather)
 }
 
-/// Does the same for the commands of a transaction, and rewrites them for its leader. An error refuses the whole transaction.
+/// Keeps the texts in a transaction, and rewrites its commands for its leader. An error refuses all of it.
 pub(crate) fn prepare_transaction(
     session: &mut Session,
     view: &dyn ClusterView,

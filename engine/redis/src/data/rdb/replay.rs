@@ -1,7 +1,7 @@
 //! `RINGRAFT-REPLAY marker number [db count word ...] ...`: a batch of commands that takes effect once, however often it is sent.
 //!
-//! The marker is a key of database 0 that holds the number of the last batch. A batch is applied, whole or not at all, if its number is
-//! the next one, and is only acknowledged if it is the last one.
+//! The marker is a key of database 0 that holds the number of the last batch. The next batch is applied
+//! atomically, and a repetition of the last one is only acknowledged.
 
 use net::resp::{parse_integer, reply};
 

@@ -5,10 +5,10 @@
 //! little-endian, flags as one byte. Operations below 64 write, others only read. A number, once given, keeps its
 //! meaning for ever; a new meaning takes a new number.
 //!
-//! The first release knows operations 1 to 9 and 64 to 75: a few commands of database 0. From feature level 2 on any command of the
-//! [table](crate::table) stands in a log as a [call](Call): database, number of the command, arguments. Operations 10 to 14, and 76, begin
-//! with the time, which the leader [writes down](stamp) when it takes them in. What stands in the log is the only clock that keys expire
-//! by; that of a question says how long they have.
+//! Operations 1 to 9 and 64 to 75 are the forms of release 0.1 (`v1.rs`). From feature level 2 on, any
+//! command of the [table](crate::table) stands in a log as a [call](Call): database, number, arguments.
+//! Operations 10 to 14 and 76 begin with the time, which the leader [stamps](stamp). Keys expire only by the
+//! time in the log; the time of a question serves to say how long they have left.
 
 mod v1;
 
@@ -43,7 +43,7 @@ mod op {
     pub const TIMED_LAST: u8 = 14;
     pub const LIMITED: u8 = 15;
     pub const SHIFT: u8 = 16;
-    /// The first one that no log has: leaders carry these out, and log what they write.
+    /// The first one that no log has: a leader decides these, and logs what they write.
     pub const RUN: u8 = 32;
     pub const EXEC: u8 = 33;
     pub const RESTRICTED: u8 = 34;
@@ -91,7 +91,7 @@ pub fn may_take_long(request: &[u8]) -> bool {
     }
 }
 
-/// Writes the time into a command that has a place for it, unless it is there. Answers whether it has one.
+/// Writes the time into a command that has an empty place for it. Returns whether it has a place.
 pub fn stamp(command: &mut [u8], unix_ms: u64) -> bool {
     let is_limited = command.len() > LIMITED_BYTES && command[0] == op::LIMITED;
     let command = &mut command[if is_limited { LIMITED_BYTES } else { 0 }..];
@@ -99,7 +99,7 @@ pub fn stamp(command: &mut [u8], unix_ms: u64) -> bool {
         return false;
     };
     let Some(place) = place.first_chunk_mut() else { return false };
-    // What a leader has decided on hangs on the time that it saw.
+    // A leader's decision depends on the time that it saw.
     if *place == [0; 8] {
         *place = unix_ms.to_le_bytes();
     }
@@ -111,7 +111,7 @@ pub fn encode_batch<'a>(calls: impl ExactSizeIterator<Item = Call<'a>>) -> Vec<u
     encode_calls(&[op::BATCH, 0, 0, 0, 0, 0, 0, 0, 0], calls)
 }
 
-/// Several calls for a leader to carry out, if nothing has changed that is watched under `watch`; 0: nothing is.
+/// Several calls for a leader to decide, if no key of the watch has changed. Watch 0 has no keys.
 pub(crate) fn encode_exec<'a>(watch: u64, calls: impl ExactSizeIterator<Item = Call<'a>>) -> Vec<u8> {
     encode_calls(&[&[op::EXEC, 0, 0, 0, 0, 0, 0, 0, 0][..], &watch.to_le_bytes()].concat(), calls)
 }
@@ -145,12 +145,12 @@ impl Calls {
         self.bytes.len()
     }
 
-    /// The batch of them at a time; `None`: there are none.
+    /// Their batch at `time_ms`. `None`: there are no calls.
     pub(crate) fn batch(&self, time_ms: u64) -> Option<Vec<u8>> {
         self.command(time_ms).map(|command| command.to_vec())
     }
 
-    /// The same, for replicas that drop the replies. Each may have `reply_bytes`.
+    /// Like `batch`, for replicas that drop the replies. Each reply may have `reply_bytes`.
     pub(crate) fn muted_batch(&self, time_ms: u64, reply_bytes: usize) -> Option<Vec<u8>> {
         let command = Box::new(self.command(time_ms)?);
         Some(Command::Limited { reply_bytes, is_muted: true, command }.to_vec())
@@ -310,7 +310,7 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Where an encoder writes: a buffer, or a mere count of bytes, so that both are told by the same code.
+/// Where an encoder writes: a buffer, or a count of bytes, so that one function gives both.
 trait Write {
     fn put(&mut self, bytes: &[u8]);
 

@@ -105,7 +105,7 @@ proptest! {
 }
 
 #[test]
-fn long_strings_come_back() {
+fn long_strings_survive_encoding() {
     for len in [0, 127, 128, 16_383, 16_384, 3_000_000] {
         let value = vec![7; len];
         let command = Command::Append { key: b"k", value: &value };

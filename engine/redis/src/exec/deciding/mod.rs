@@ -1,7 +1,7 @@
-//! What only a group's leader can carry out: scripts, and transactions that hang on what has changed.
+//! A group's leader *decides* scripts and watched transactions: it alone finds out what they write.
 //!
-//! It finds out what they come to on a [`Rehearsal`] of the keys, when all that its log has is applied. What they write is what the log
-//! gets: a batch of calls, alike for every replica. What they answer is kept until that is committed.
+//! When its whole log is applied, it tries them on a [`Rehearsal`] of the keys. The log gets their writes as
+//! a batch of calls, which every replica applies alike. Their replies wait until that entry is committed.
 
 mod caller;
 
@@ -29,17 +29,17 @@ use crate::exec::work::{BATCH_REPLY_BYTES_MAX, execute_call};
 use crate::spec::{Mark, Registry};
 pub(crate) use caller::{Caller, NOT_ALLOWED};
 
-/// What a leader carries out in one go: others of its shard wait for that.
-const RUNS_MAX: usize = 256;
+/// The most commands that a leader decides in one round, during which its shard does nothing else.
+const ROUND_COMMANDS_MAX: usize = 256;
 
-/// After this time a leader proposes what it has decided, before it runs more.
-const RUNS_TIME_MAX: Duration = Duration::from_millis(50);
+/// After this time a leader proposes what it has decided, before it decides more.
+const ROUND_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// The messages that one request publishes, which wait in memory until it is committed.
 const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 
-/// Commands whose replies or changes take this much memory are proposed before more are run.
-const RUNS_BYTES_MAX: u64 = 8 << 20;
+/// A round ends when its replies and changes take this much memory.
+const ROUND_BYTES_MAX: u64 = 8 << 20;
 
 /// The entries that change a group's [stored scripts](crate::StoredScripts), and the broadcast of SCRIPT FLUSH.
 pub(crate) const STORED: Feature = Feature { what: "storing scripts", needs: Level(3) };
@@ -47,18 +47,18 @@ pub(crate) const STORED: Feature = Feature { what: "storing scripts", needs: Lev
 /// The subcommand of SCRIPT that stores a text in a log, with its origin. Clients cannot send it.
 pub(crate) const STORE: &[u8] = b"store";
 
-/// What became of a command that a leader has carried out.
+/// The result of a decision.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Decided {
-    /// The answer, once the entry is applied, or, if there is none, once it is proven that this leader still led.
+    /// The reply. It leaves once the entry is applied or, without one, once the leader has proven its lead.
     pub reply: Vec<u8>,
-    /// What the log is to say.
+    /// The entry for the log.
     pub entry: Option<Vec<u8>>,
-    /// What is [broadcast](crate::Broadcast) then, encoded.
+    /// The encoded [broadcasts](crate::Broadcast), which leave with the reply.
     pub published: Vec<Vec<u8>>,
 }
 
-/// What the leader of a group knows that no log has. Followers have it, too, and it stays empty there.
+/// Decides commands for a group's leader, and keeps its compiled scripts. On a follower it stays empty.
 #[derive(Debug, Default)]
 pub struct Decider {
     /// The cluster's level and settings.
@@ -71,13 +71,13 @@ pub struct Decider {
 }
 
 impl Decider {
-    /// The commands that scripts have called since this was asked last.
+    /// Hands out the counts of the commands that scripts have called.
     pub fn take_calls(&mut self) -> Option<Box<CallStatistics>> {
         self.calls.take()
     }
 
-    /// Carries out commands in their order, each as if the log had what those before it came to. Fewer than there are if the rest has to
-    /// wait until that is so.
+    /// Decides commands in order, each on the effects of the earlier ones. It may return fewer results than
+    /// there are commands: the rest must wait until these are applied.
     pub fn decide(
         &mut self,
         keys: &dyn Keyspace,
@@ -88,7 +88,7 @@ impl Decider {
         let (mut decided, began) = (Vec::new(), pulse::now());
         let (limits, mut replies_bytes) = (keys.limits(), 0);
         self.budget.limits.set(limits);
-        for command in commands.take(RUNS_MAX) {
+        for command in commands.take(ROUND_COMMANDS_MAX) {
             rehearsal.begin_request();
             self.budget.renew(time_ms(self.tuning.settings.script_ms));
             let mut decision = Decision::new(self, &mut rehearsal);
@@ -104,19 +104,19 @@ impl Decider {
                 break; // the rehearsal has what it wrote
             }
             let now_ms = rehearsal.now_ms();
-            // What has expired for this answer must not come back for the next.
+            // A key that has expired for this reply must stay expired for the next.
             let tells_time = rehearsal.take_missed_expired();
             let time = || tells_time.then(|| Command::Time { ms: now_ms }.to_vec());
             // Any other batch has the same effect in the released form.
-            let is_large = rehearsal.taken_bytes().max(reply_bytes as u64) > RUNS_BYTES_MAX;
+            let is_large = rehearsal.taken_bytes().max(reply_bytes as u64) > ROUND_BYTES_MAX;
             let entry = match (is_large || has_delivered) && self.tuning.level >= LIMITED_ENTRIES.needs {
                 true => writes.muted_batch(now_ms, limits.reply_bytes),
                 false => writes.batch(now_ms),
             };
             replies_bytes += reply.len() as u64;
             decided.push(Decided { reply, entry: entry.or_else(time), published });
-            if replies_bytes + rehearsal.taken_bytes() > RUNS_BYTES_MAX
-                || pulse::now() >= began + RUNS_TIME_MAX
+            if replies_bytes + rehearsal.taken_bytes() > ROUND_BYTES_MAX
+                || pulse::now() >= began + ROUND_TIME_MAX
             {
                 break;
             }
@@ -125,12 +125,12 @@ impl Decider {
     }
 }
 
-/// A command while it is carried out.
+/// One command while its leader decides it.
 pub(crate) struct Decision<'a, 'k> {
     pub(crate) leader: &'a mut Decider,
     pub(crate) keys: &'a mut Rehearsal<'k>,
     writes: Calls,
-    /// What these have answered.
+    /// The bytes of the replies to `writes`.
     reply_bytes: usize,
     /// One of them gave a consumer entries, as many as the limit on replies allows.
     has_delivered: bool,
@@ -138,9 +138,9 @@ pub(crate) struct Decision<'a, 'k> {
     published_bytes: usize,
     /// The scripts that it has used and that are worth storing.
     pub(crate) reused: BTreeMap<Sha, Rc<Source>>,
-    /// It went beyond a limit, and nothing of it counts.
+    /// The error of a limit that it exceeded. Its writes are then dropped.
     pub(crate) refused: Option<String>,
-    /// Whose rights its scripts have; `None`: all.
+    /// The user whose rights its scripts have. `None`: they have all rights.
     user: Option<User>,
     pub(crate) is_out_of_memory: bool,
 }
@@ -164,8 +164,8 @@ impl<'a, 'k> Decision<'a, 'k> {
 
     fn decide(&mut self, command: &[u8], out: &mut Vec<u8>) {
         match Command::decode(command) {
-            Ok(Command::Run(call)) => self.carry_out(&call, out),
-            Ok(Command::Exec { watch, batch }) => self.execute(watch, &batch, out),
+            Ok(Command::Run(call)) => self.decide_call(&call, out),
+            Ok(Command::Exec { watch, batch }) => self.decide_exec(watch, &batch, out),
             Ok(Command::Restricted { user, is_out_of_memory, command }) if self.user.is_none() => {
                 // Rules that cannot be read allow nothing.
                 (self.user, self.is_out_of_memory) =
@@ -177,15 +177,15 @@ impl<'a, 'k> Decision<'a, 'k> {
     }
 
     /// EXEC.
-    fn execute(&mut self, watch: u64, batch: &Batch<'_>, out: &mut Vec<u8>) {
+    fn decide_exec(&mut self, watch: u64, batch: &Batch<'_>, out: &mut Vec<u8>) {
         if watch != 0 && !self.keys.is_unchanged(watch) {
             return out.extend_from_slice(b"*-1\r\n");
         }
         reply::array_header(out, batch.len());
-        batch.calls().for_each(|call| self.carry_out(&call, out));
+        batch.calls().for_each(|call| self.decide_call(&call, out));
     }
 
-    fn carry_out(&mut self, call: &Call<'_>, out: &mut Vec<u8>) {
+    fn decide_call(&mut self, call: &Call<'_>, out: &mut Vec<u8>) {
         if self.refused.is_some() {
             return;
         }
@@ -206,7 +206,7 @@ impl<'a, 'k> Decision<'a, 'k> {
         }
     }
 
-    /// Has a message published with the rest. How many get it is not known before.
+    /// Adds a message to the broadcasts, and answers 0 because its receivers are not known yet.
     pub(crate) fn publish(&mut self, sort: Sort, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
         let broadcast = Broadcast::Publish { sort, channel: args[1].to_vec(), message: args[2].to_vec() };
         self.published.push(broadcast.encode());
@@ -219,7 +219,7 @@ impl<'a, 'k> Decision<'a, 'k> {
         Ok(())
     }
 
-    /// Carries out a command on keys, and notes it if it changes them.
+    /// Applies a call to the rehearsal, and adds it to the entry if it changes keys.
     fn write(&mut self, call: &Call<'_>, out: &mut Vec<u8>) {
         let (before, start) = (self.keys.changes(), out.len());
         if !execute_call(call, self.keys, out) {
@@ -246,7 +246,7 @@ impl<'a, 'k> Decision<'a, 'k> {
         }
     }
 
-    /// Writes by a command of the server's own making.
+    /// Like `write`, for a command that the leader itself composes.
     pub(crate) fn write_own(&mut self, args: &[&[u8]]) {
         let (number, _) =
             Registry::operation_named(args).and_then(|(row, _)| row.work).expect("it stands in the table");

@@ -20,7 +20,7 @@ pub(super) struct Settings {
     precision: usize,
     /// An array with many holes becomes an object, and is no error.
     sparse_as_object: bool,
-    /// An array has holes if its last index is above so many times its length; 0: none has.
+    /// An array is sparse if its last index exceeds its length by this factor. 0: none is.
     sparse_ratio: usize,
     /// Up to this index it has none.
     sparse_from: usize,

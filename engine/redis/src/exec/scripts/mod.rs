@@ -80,7 +80,7 @@ impl From<Vec<Value>> for Results {
     }
 }
 
-/// What is a value of a script at once.
+/// A Rust value that converts to a Lua value without failing.
 trait IntoValue {
     fn into_value(self) -> Value;
 }
@@ -103,7 +103,7 @@ impl IntoValue for usize {
     }
 }
 
-/// Why a function of a library came to nothing.
+/// Why a function of a library failed.
 enum Failed {
     /// The script is told so.
     Words(String),
@@ -211,7 +211,7 @@ pub(crate) struct Run<'r> {
     pub(crate) args: &'r [&'r [u8]],
     /// Its random numbers begin here.
     pub(crate) seed: u64,
-    /// The same for all runs of one leader.
+    /// The budget, which all scripts of one leader share.
     pub(crate) budget: &'r Rc<Budget>,
 }
 
@@ -246,7 +246,7 @@ impl Scripts {
         self.sources.len()
     }
 
-    /// Keeps a script, if it makes sense.
+    /// Compiles a script and keeps it.
     ///
     /// # Errors
     /// What Redis says of it.
@@ -263,7 +263,7 @@ impl Scripts {
         Ok(source)
     }
 
-    /// Forgets all.
+    /// Forgets all scripts.
     pub(crate) fn forget(&mut self) {
         *self = Scripts::default();
     }

@@ -5,7 +5,7 @@ use mlua::{Lua, Table, Value, Variadic};
 use super::numbers::{truncated, whole};
 use super::{Budget, Failed, Results, as_float, budget_of, check_results, fallible, number_at, text_at};
 
-/// Tables below so many others are written as nil: so one that holds itself has an end.
+/// Tables nested deeper than this are written as nil, so a table that holds itself has an end.
 const DEPTH_MAX: usize = 16;
 
 /// What is read may not be nested deeper: each level takes a piece of this thread's stack.
@@ -179,7 +179,7 @@ impl Reader<'_> {
         Ok(taken)
     }
 
-    /// A number of so many bytes, the highest first.
+    /// Reads a big-endian number.
     fn number(&mut self, bytes: usize) -> Result<u64, Failed> {
         Ok(self.take(bytes)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }

@@ -1,6 +1,6 @@
 //! Numbers as C writes them, which is what scripts expect.
 
-/// A number with at most so many significant digits: C's `%.{digits}g`.
+/// A number with at most `digits` significant digits: C's `%.{digits}g`.
 pub(super) fn general(number: f64, digits: usize) -> String {
     if number.is_nan() || number.is_infinite() {
         let sign = if number.is_sign_negative() { "-" } else { "" };

@@ -71,7 +71,7 @@ fn nothing_outlives_a_script() {
 }
 
 #[test]
-fn commands_answer_values() {
+fn replies_of_commands_become_lua_values() {
     assert_eq!(run("return redis.call('a', 1, 2.5)"), "+a12.5|");
     let answer = run("\n\nredis.call('fail')");
     assert!(

@@ -26,7 +26,7 @@ impl Reason {
     }
 }
 
-/// A check that failed. A greater one came further.
+/// A failed check of rights. Of two denials the greater has passed more checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Denial<'a> {
     pub(crate) reason: Reason,
@@ -83,7 +83,7 @@ impl Denial<'_> {
     }
 }
 
-/// So much of a name or a key is kept.
+/// The bytes that are kept of a name or a key.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// What ACL LOG says of a denial: its reason, context, object and user.

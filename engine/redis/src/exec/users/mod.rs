@@ -28,7 +28,7 @@ pub const PASSWORDS_MAX: usize = 16;
 type Problem = &'static str;
 const SYNTAX: Problem = "Syntax error";
 
-/// Who logs in, and what they may do.
+/// A user: name, passwords and rights.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
     /// The name.
@@ -81,7 +81,7 @@ pub(crate) fn inner_rules(rule: &[u8]) -> Option<impl Iterator<Item = &[u8]>> {
 }
 
 impl User {
-    /// One who is off and may do nothing.
+    /// A disabled user without rights.
     pub(crate) fn new(name: &[u8], since: u64) -> User {
         User { name: name.to_vec(), since, ..User::default() }
     }
@@ -144,7 +144,7 @@ impl User {
         User { takes_any_password: passwords.is_empty(), passwords, ..self.clone() }
     }
 
-    /// Whether anybody can log in as this user.
+    /// Whether this user is enabled and takes any password.
     pub fn is_open(&self) -> bool {
         self.is_on && self.takes_any_password
     }
@@ -170,7 +170,7 @@ impl User {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// Why no selector allows a command. The one that came furthest tells.
+    /// Why no selector allows a command, from the selector that passed the most checks.
     pub(crate) fn denial<'a>(&self, row: &Spec, args: &'a [&'a [u8]]) -> Option<Denial<'a>> {
         if self.has_all_rights() {
             return None;

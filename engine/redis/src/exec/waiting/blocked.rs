@@ -27,7 +27,7 @@ impl Blocked {
     /// The reply when its time is up.
     pub const TIMED_OUT: &[u8] = b"*-1\r\n";
 
-    /// Before its first attempt.
+    /// A command that has made no attempt yet.
     pub fn new(group: GroupId, call: &Call<'_>, timeout: Option<Duration>) -> Blocked {
         let args = call.args.iter().map(<[u8]>::to_vec).collect();
         Blocked { group, timeout, db: call.db, number: call.number, args, ticket: 0 }
@@ -46,7 +46,7 @@ impl Blocked {
         WaiterAction::Attempt(self.ticket, call).entry(waiter, epoch)
     }
 
-    /// Takes in the reply to an attempt. False: the command has ended, and the reply is the client's.
+    /// Reads the reply to an attempt. False: the command has ended, and the reply is the client's.
     pub fn waits_on(&mut self, reply: &[u8]) -> bool {
         let [WAITS, rest @ ..] = reply else { return false };
         let mut rest = Pack(rest);

@@ -13,13 +13,13 @@ use crate::entry::command::Call;
 use crate::entry::wait::{Home, Wait, Waiter, WaiterAction};
 use crate::exec::work::{attempt_call, wants_of};
 
-/// A turn lapses after so long, which is longer than an election takes.
+/// The time after which a turn lapses. It is longer than an election takes.
 const TURN_MS: u64 = 3000;
 
-/// So many waiters at the front of a queue have their turn at once.
+/// The most waiters at the front of a queue that have their turn at once.
 const TURNS_MAX: usize = 64;
 
-/// The encoded queues take at most so much: they stand in the head of each checkpoint.
+/// The most bytes of the encoded queues, which stand in the head of each checkpoint.
 const BYTES_MAX: usize = 4 << 20;
 const TOO_MANY: &str = "ERR the blocked clients of a group take more than 4 MiB with their keys";
 

@@ -9,9 +9,9 @@ use crate::base::settings::Settings;
 use crate::exec::users::{Denied, cut};
 use crate::front::session::Session;
 
-/// LATENCY HISTORY has so many seconds.
+/// The most samples of LATENCY HISTORY, one a second.
 const SPIKES_MAX: usize = 160;
-/// A denial is counted with an equal one among so many, if that is younger than so long.
+/// A denial joins an equal one within this number of entries and this age.
 const MERGED: (usize, Duration) = (10, Duration::from_secs(60));
 
 /// An entry of SLOWLOG.

@@ -33,7 +33,7 @@ fn put_more(start: &[u8], count: usize, end: &str, out: &mut Vec<u8>) {
     parts.iter().for_each(|part| out.extend_from_slice(part));
 }
 
-/// Hides passwords.
+/// Hides the passwords that the command's row names.
 pub(super) fn redact(mut words: &mut [&[u8]]) {
     while words.len() > 3 && is(words[0], "ringraft") && is(words[1], "in") {
         words = &mut words[3..];
