@@ -278,26 +278,52 @@ fn a_part_of_the_shard_imports_only_the_parts_below_it() {
     }
 }
 
+/// The layers of `engine/redis`, from the lowest. Above them stands `registry.rs`, which no layer imports.
+const REDIS_LAYERS: [&str; 7] = ["base", "data", "spec", "entry", "exec", "front", "commands"];
+
+/// The product files of `engine/redis`, each with its path below `src` and the paths in its code.
+fn paths_in_the_redis_package() -> Vec<(String, Vec<String>)> {
+    let paths = |source: &Source| {
+        let file = source.path.strip_prefix("engine/redis/src/").filter(|file| *file != "test_keys.rs")?;
+        let text = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let code: Vec<&str> = text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect();
+        Some((file.to_owned(), paths_in(&code.join(" "))))
+    };
+    let files: Vec<_> = sources().iter().filter(|source| !source.is_test()).filter_map(paths).collect();
+    assert!(files.len() > 100, "the package was found");
+    files
+}
+
 #[test]
-fn a_low_layer_of_the_redis_package_imports_only_the_layers_below_it() {
-    let sources = sources();
-    for (layer, allowed) in [("base", &["base"][..]), ("data", &["base", "data"])] {
-        let folder = format!("engine/redis/src/{layer}/");
-        let files: Vec<_> =
-            sources.iter().filter(|file| file.path.starts_with(&folder) && !file.is_test()).collect();
-        assert!(files.len() > 5, "{folder} is there");
-        for file in files {
-            // Its own layer is as far as `super` may reach.
-            let below = &file.path[folder.len()..];
-            let beyond =
-                "super::".repeat(below.matches('/').count() + 2 - usize::from(below.ends_with("mod.rs")));
-            for path in paths_in(&file.code(false).collect::<Vec<_>>().join(" ")) {
-                let top = path.strip_prefix("crate::").and_then(|rest| rest.split("::").next());
-                let is_allowed = top.is_none_or(|top| allowed.contains(&top)) && !path.starts_with(&beyond);
-                assert!(is_allowed, "{} imports {path}", file.path);
-            }
+fn a_layer_of_the_redis_package_imports_only_the_layers_below_it() {
+    for (file, paths) in paths_in_the_redis_package() {
+        let Some((layer, below)) = file.split_once('/') else {
+            assert!(matches!(file.as_str(), "lib.rs" | "registry.rs"), "{file} belongs in a layer");
+            continue;
+        };
+        let height = REDIS_LAYERS.iter().position(|name| *name == layer).expect("each folder is a layer");
+        // Its own layer is as far as `super` may reach.
+        let beyond =
+            "super::".repeat(below.matches('/').count() + 2 - usize::from(below.ends_with("mod.rs")));
+        let is_allowed = |top: &str| match layer {
+            // The crate's public names are those of lower layers, but for the two that lead to the registry.
+            "commands" => !matches!(top, "registry" | "table" | "help"),
+            _ => REDIS_LAYERS[..=height].contains(&top),
+        };
+        for path in paths {
+            let top = path.strip_prefix("crate::").and_then(|rest| rest.split("::").next());
+            assert!(top.is_none_or(is_allowed) && !path.starts_with(&beyond), "{file} imports {path}");
         }
     }
+}
+
+#[test]
+fn only_the_registry_imports_the_redis_commands() {
+    let mut files = paths_in_the_redis_package();
+    files.retain(|(file, paths)| {
+        !file.starts_with("commands/") && paths.iter().any(|path| path.contains("commands::"))
+    });
+    assert_eq!(files.iter().map(|(file, _)| file).collect::<Vec<_>>(), ["registry.rs"]);
 }
 
 #[test]

@@ -141,7 +141,7 @@ static NUMBERS: [u16; NUMBERS_LEN] = {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::front::table::find;
+    use crate::front::table::{ReplyClass, find};
 
     #[test]
     fn every_command_is_found_in_any_case_and_nothing_else() {
@@ -169,6 +169,22 @@ mod tests {
         let firsts = INDEX.iter().filter(|&&at| at != NO_COMMAND);
         let longest = firsts.map(|&first| std::iter::successors(Some(first), next).count()).max();
         assert!(longest <= Some(4), "{longest:?}");
+    }
+
+    /// A connection takes these commands beyond its bound on the memory of replies.
+    #[test]
+    fn only_commands_that_answer_no_value_have_a_short_reply() {
+        let class = |line: &str| ReplyClass::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        let mut short: Vec<_> =
+            COMMANDS.iter().map(|row| row.name).filter(|name| class(name) == ReplyClass::Short).collect();
+        short.sort_unstable();
+        let expected = "\
+append decr decrby del expire expireat geoadd hdel hincrby hmset hset hsetnx incr incrby incrbyfloat \
+lpush lrem ltrim mset msetnx multi persist pexpire pexpireat pfadd psetex publish restore rpush sadd \
+select set setbit setex setnx setrange spublish srem unlink xack xadd xdel zadd zincrby zrem";
+        assert_eq!(short.join(" "), expected);
+        assert_eq!(["GET k", "hgetall k"].map(class), [ReplyClass::Read; 2]);
+        assert_eq!(["set k v GET", "eval_ro s 0", "lpop k", "nosuch"].map(class), [ReplyClass::Other; 4]);
     }
 
     /// What stands in logs keeps its meaning for ever: this list only grows.

@@ -19,7 +19,7 @@ use crate::spec::CATEGORIES;
 const OPEN: &str = "noscript loading stale";
 
 pub(super) const ROWS: &[Row] = &[
-    Row::new("acl", -2, container).secrets(&[("setuser", usize::MAX)]).about("server", "6.0.0", "Commands about users").with(&[
+    Row::new("acl", -2, container).about("server", "6.0.0", "Commands about users").with(&[
         sub("acl|cat", -2, OPEN, categories).since("6.0.0", "The categories, or the commands of one"),
         sub("acl|deluser", -3, ADMIN, |ask| {
             let change = SetupChange::default().and(Edit::DeleteUsers, &ask.args[2..]);
@@ -58,8 +58,10 @@ pub(super) const ROWS: &[Row] = &[
             Plan::Done
         })
         .since("6.0.0", "The user of this connection"),
-    ]),
-    Row::new("auth", -2, auth).secrets(&[("auth", usize::MAX)])
+    ])
+    .secrets(&[("setuser", usize::MAX)]),
+    Row::new("auth", -2, auth)
+        .secrets(&[("auth", usize::MAX)])
         .flags("noscript loading stale fast no_auth allow_busy")
         .hints("@connection", "")
         .about("connection", "1.0.0", "Authenticates the connection"),
