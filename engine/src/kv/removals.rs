@@ -1,7 +1,7 @@
 //! The commands that a full disk still takes: those that Redis takes at `maxmemory`.
 
 use redis::table::{Flag, by_number};
-use redis::waiting::Step;
+use redis::waiting::WaiterAction;
 use redis::{Call, Command};
 use smallvec::SmallVec;
 
@@ -17,7 +17,7 @@ pub(super) fn only_removes(command: &Command<'_>) -> bool {
         Command::Call(call) => adds_nothing(call),
         Command::Batch(batch) => batch.calls().all(|call| adds_nothing(&call)),
         Command::Wait(wait) => match &wait.step {
-            Step::Attempt(_, call) => adds_nothing(call),
+            WaiterAction::Attempt(_, call) => adds_nothing(call),
             _ => true,
         },
         _ => false,

@@ -19,7 +19,7 @@ fn of(directory: &Directory, name: &str) -> u64 {
 #[test]
 fn shards_are_joined_by_kind() {
     let node = node(2);
-    for (shard, metrics) in (1..).zip(node.shards().iter().map(|shard| &shard.metrics)) {
+    for (shard, metrics) in (1..).zip(node.shards.iter().map(|shard| &shard.metrics)) {
         let mut stats = raftlog::Stats::default();
         (stats.batches, stats.is_full, stats.written.longest_us) = (shard, true, shard * 10);
         metrics.take_log(&stats);

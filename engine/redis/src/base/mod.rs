@@ -14,3 +14,6 @@ pub mod settings;
 pub(crate) mod sha;
 
 pub use net::slot;
+
+/// The version of Redis whose commands and answers these are.
+pub const REDIS_VERSION: &str = "7.0.15";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft::{GroupId, Time};
-use redis::waiting::{Blocked, Home, News, Step, Waiter};
+use redis::waiting::{Blocked, Home, News, Waiter, WaiterAction};
 use runtime::SocketId;
 
 use super::connections::Connections;
@@ -99,7 +99,12 @@ impl Blocking {
             }
             (Phase::Uncertain { fence_at, .. }, _) if *fence_at <= now => {
                 *fence_at = Time(now.0 + FENCE_US);
-                connections.tell_group(client.socket, group, Kind::Write, Step::Fence.entry(waiter, epoch));
+                connections.tell_group(
+                    client.socket,
+                    group,
+                    Kind::Write,
+                    WaiterAction::Fence.entry(waiter, epoch),
+                );
             }
             _ => {}
         }
@@ -181,7 +186,7 @@ impl Blocking {
     /// Ends a waiter that was not served, and removes it from the group's queues.
     pub(super) fn abandon(&mut self, connections: &mut Connections, number: u64, reply: &[u8]) {
         let Some(blocked) = self.waiters.get(&number) else { return };
-        let leave = Step::Leave.entry(Waiter { home: self.home, number }, self.epoch);
+        let leave = WaiterAction::Leave.entry(Waiter { home: self.home, number }, self.epoch);
         connections.tell_group(blocked.socket, blocked.command.group, Kind::Write, leave);
         self.end(connections, number, reply);
     }

@@ -5,14 +5,13 @@ use std::ops::Range;
 
 use net::resp::{Limits, Parse, ProtocolError};
 use raft::Time;
-use redis::table::{Flag, Row};
+use redis::table::{Flag, ReplyClass, Row};
 use runtime::SocketId;
 
 use super::connection::{Connection, INITIAL_WINDOW, LARGE_REQUEST_BYTES, Room, Suspension};
 use super::connections::request_kind;
 use super::input::{Arrival, ArrivedBytes};
 use super::requests::{RequestBody, Requests};
-use super::speculative::Class;
 use super::{Clients, limits, setup};
 use crate::resp::{Asked, Login, Plan, Request, Way, plan};
 use crate::shard::front::{FilesRequest, StoreRequest};
@@ -282,10 +281,10 @@ impl Clients {
             return client.rewind(command.end - command.bytes);
         }
         let is_deep = client.speculative.is_open() || client.replies.len() >= self.reply_limits.firm_requests;
-        let must_be_speculative = match is_deep.then(|| Class::of(words)) {
+        let must_be_speculative = match is_deep.then(|| ReplyClass::of(words)) {
             None => false,
-            Some(Class::Short) if client.speculative.lets_writes_pass() => false,
-            Some(Class::Read) if client.may_read_speculatively() => true,
+            Some(ReplyClass::Short) if client.speculative.lets_writes_pass() => false,
+            Some(ReplyClass::Read) if client.may_read_speculatively() => true,
             Some(_) => return client.hold(command.end - command.bytes),
         };
         let previous = client.session.planned;

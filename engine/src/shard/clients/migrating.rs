@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::thread::JoinHandle;
 
-use redis::rdb::migrate::{Fault, Migration, Step};
+use redis::rdb::migrate::{Fault, Migration, MigrationAction};
 use runtime::SocketId;
 
 use super::connection::Suspension;
@@ -15,7 +15,7 @@ use super::errors::{NO_THREAD, TOO_MANY_MIGRATIONS};
 const EXCHANGES_MAX: usize = 16;
 
 /// A client, and the thread that talks to its target.
-type Exchange = (SocketId, JoinHandle<(Box<Migration>, Step)>);
+type Exchange = (SocketId, JoinHandle<(Box<Migration>, MigrationAction)>);
 
 /// The migrations of a shard that wait for their targets.
 #[derive(Default)]
@@ -30,20 +30,20 @@ impl Migrations {
         connections: &mut Connections,
         index: usize,
         mut migration: Box<Migration>,
-        step: Step,
+        step: MigrationAction,
     ) {
         let Some(client) = connections.get_mut(index) else { return };
         let (socket, reply_to) = (client.socket, client.suspended_reply_to());
         let Some((_, suspension)) = &mut client.suspended else { return };
         match step {
-            Step::Ask(asked) => {
+            MigrationAction::Ask(asked) => {
                 *suspension = Suspension::Migrating(Some(migration));
                 connections.ask_group(asked.group, request_kind(asked.way), reply_to, asked.bytes);
             }
-            Step::Send(_) if self.exchanges.len() >= EXCHANGES_MAX => {
+            MigrationAction::Send(_) if self.exchanges.len() >= EXCHANGES_MAX => {
                 connections.resume(index, TOO_MANY_MIGRATIONS)
             }
-            Step::Send(request) => {
+            MigrationAction::Send(request) => {
                 let thread = std::thread::Builder::new().name("migrate".into()).spawn(move || {
                     let step =
                         exchange(&mut migration, &request).unwrap_or_else(|fault| migration.fail(fault));
@@ -54,7 +54,7 @@ impl Migrations {
                     Err(_) => connections.resume(index, NO_THREAD),
                 }
             }
-            Step::Reply(reply) => connections.resume(index, &reply),
+            MigrationAction::Reply(reply) => connections.resume(index, &reply),
         }
     }
 
@@ -73,7 +73,7 @@ impl Migrations {
 }
 
 /// Sends `request` to the target and reads until its replies yield the next step. Blocks.
-fn exchange(migration: &mut Migration, request: &[u8]) -> Result<Step, Fault> {
+fn exchange(migration: &mut Migration, request: &[u8]) -> Result<MigrationAction, Fault> {
     let timeout = migration.timeout;
     let mut addresses =
         (migration.host.as_str(), migration.port).to_socket_addrs().map_err(|_| Fault::Connecting)?;

@@ -8,39 +8,9 @@
 use std::collections::VecDeque;
 
 use raft::GroupId;
-use redis::table::Flag;
 
 use super::replies::ReplyQueue;
 use redis::Command;
-
-/// What is known of a command's reply before it is planned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Class {
-    /// It is a status, a number or an error.
-    Short,
-    /// The command is a read, and can be repeated.
-    Read,
-    /// It may hold values, and the command may change something.
-    Other,
-}
-
-impl Class {
-    pub(super) fn of(words: &[&[u8]]) -> Class {
-        let Some(row) = words.first().and_then(|name| redis::table::find(name)) else { return Class::Other };
-        match row.name {
-            "get" => Class::Read,
-            "set" if !words.iter().skip(3).any(|option| option.eq_ignore_ascii_case(b"get")) => Class::Short,
-            "setex" | "psetex" | "setnx" | "mset" | "msetnx" | "append" | "setrange" | "setbit" | "incr"
-            | "incrby" | "decr" | "decrby" | "incrbyfloat" | "del" | "unlink" | "expire" | "pexpire"
-            | "expireat" | "pexpireat" | "persist" | "restore" | "hset" | "hmset" | "hsetnx" | "hdel"
-            | "hincrby" | "lpush" | "rpush" | "ltrim" | "lrem" | "sadd" | "srem" | "zadd" | "zincrby"
-            | "zrem" | "xadd" | "xack" | "xdel" | "pfadd" | "geoadd" | "publish" | "spublish" | "multi"
-            | "select" => Class::Short,
-            _ if row.has(Flag::ReadOnly) && !row.is_led => Class::Read,
-            _ => Class::Other,
-        }
-    }
-}
 
 /// A speculative read whose reply has not left.
 struct Read {

@@ -15,8 +15,8 @@ use super::replies::SLICE_BYTES;
 use super::shared::Shared;
 use crate::resp::Broadcast;
 use crate::shard::fixtures::settings;
-use crate::shard::front::Front;
-use crate::shard::io::{Action, ClientData, Input};
+use crate::shard::front::{Front, StopAction};
+use crate::shard::io::{Action, ClientData};
 use crate::shard::request::{Kind, Outcome, ReplyTo, RequestHead};
 
 /// A group's answer to a blocking command that has to wait, with ticket 1.
@@ -210,8 +210,8 @@ fn a_blocked_client_times_out_and_leaves_its_queue() {
     let mut fixture = Fixture::new();
     fixture.block(b"BLPOP list 1\r\n");
     fixture.now = fixture.now + Duration::from_millis(1001);
-    fixture.clients.set_time(fixture.now);
-    fixture.clients.tick(fixture.now, &mut fixture.actions);
+    fixture.clients.begin_turn(fixture.now);
+    fixture.clients.tick(&mut fixture.actions);
     assert_eq!(fixture.flush(), [send(b"*-1\r\n")]);
     let [leave] = fixture.plan()[..] else { panic!("one request") };
     assert_eq!(leave.kind, Kind::Write);
@@ -232,9 +232,8 @@ fn a_stopping_node_refuses_new_requests_and_answers_the_earlier_ones() {
     fixture.complete_send();
     assert!(!fixture.clients.owes_answers());
     fixture.clients.finish_all(fixture.now, &mut fixture.actions);
-    fixture.clients.close_all(&mut fixture.actions);
+    assert!(!fixture.clients.stop(StopAction::Close, &mut fixture.actions), "no connection is left");
     assert_eq!(fixture.flush(), [Did::Finish, Did::Close]);
-    assert!(!fixture.clients.has_connections());
 }
 
 #[test]
@@ -275,15 +274,6 @@ fn a_stopping_node_ends_blocking_commands_and_rejects_new_connections() {
     fixture.clients.on_sent(late, Vec::new());
     assert_eq!(fixture.flush(), [Did::Close]);
     assert!(!fixture.clients.has_socket(late));
-}
-
-#[test]
-fn deferred_inputs_come_back_once_and_in_order() {
-    let Fixture { mut clients, socket, .. } = Fixture::new();
-    clients.defer(Input::ClientData { socket, data: ClientData::Owned(b"PING\r\n".to_vec()) });
-    clients.defer(Input::Ended { socket, orderly: true });
-    assert!(matches!(clients.take_deferred()[..], [Input::ClientData { .. }, Input::Ended { .. }]));
-    assert!(clients.take_deferred().is_empty());
 }
 
 fn is_speculative(request: &RequestHead) -> bool {

@@ -16,21 +16,18 @@ use crate::base::events::Class;
 use crate::base::pack::Pack;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Consumer, ConsumerGroup, End, KeyIn, Stream, StreamId};
-use crate::table::{Keys, Row};
+use crate::front::table::Row;
+use crate::spec::Keys;
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("stream", "@stream")
 }
 
 /// A subcommand on the key behind it.
-const fn sub(
-    name: &'static str,
-    full_name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    key_flags: &'static str,
-) -> Row {
-    Row { full_name, ..row(name, arity, flags, key_flags).on(Keys::SECOND) }
+const fn sub(full_name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
+    super::sub(full_name, arity, flags, crate::front::plan::on_keys)
+        .keys(Keys::SECOND, key_flags)
+        .family("stream", "@stream")
 }
 
 const fn help(full_name: &'static str) -> Row {

@@ -1,0 +1,277 @@
+//! A group's leader *decides* scripts and watched transactions: it alone finds out what they write.
+//!
+//! When its whole log is applied, it tries them on a [`Rehearsal`] of the keys. The log gets their writes as
+//! a batch of calls, which every replica applies alike. Their replies wait until that entry is committed.
+
+mod caller;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use net::level::{Feature, Level};
+use net::resp::reply;
+use runtime::pulse;
+
+use crate::base::limits::{LIMITED_ENTRIES, refusal_in};
+use crate::base::sha::Sha;
+use crate::data::keyspace::Keyspace;
+use crate::data::scripts::Origin;
+use crate::entry::codec::Calls;
+use crate::entry::command::{Batch, Call, Command, List};
+use crate::exec::broadcast::{Broadcast, Sort};
+use crate::exec::calls::CallStatistics;
+use crate::exec::operation::Operations;
+use crate::exec::rehearsal::Rehearsal;
+use crate::exec::scripts::{Budget, Functions, Scripts, Source, time_ms};
+use crate::exec::users::User;
+use crate::exec::work::{BATCH_REPLY_BYTES_MAX, execute_call};
+use crate::spec::{Mark, Registry};
+pub(crate) use caller::{Caller, NOT_ALLOWED};
+
+/// The most commands that a leader decides in one round, during which its shard does nothing else.
+const ROUND_COMMANDS_MAX: usize = 256;
+
+/// After this time a leader proposes what it has decided, before it decides more.
+const ROUND_TIME_MAX: Duration = Duration::from_millis(50);
+
+/// The messages that one request publishes, which wait in memory until it is committed.
+const PUBLISHED_BYTES_MAX: usize = 64 << 20;
+
+/// A round ends when its replies and changes take this much memory.
+const ROUND_BYTES_MAX: u64 = 8 << 20;
+
+/// The entries that change a group's [stored scripts](crate::StoredScripts), and the broadcast of SCRIPT FLUSH.
+pub(crate) const STORED: Feature = Feature { what: "storing scripts", needs: Level(3) };
+
+/// The subcommand of SCRIPT that stores a text in a log, with its origin. Clients cannot send it.
+pub(crate) const STORE: &[u8] = b"store";
+
+/// The result of a decision.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Decided {
+    /// The reply. It leaves once the entry is applied or, without one, once the leader has proven its lead.
+    pub reply: Vec<u8>,
+    /// The entry for the log.
+    pub entry: Option<Vec<u8>>,
+    /// The encoded [broadcasts](crate::Broadcast), which leave with the reply.
+    pub published: Vec<Vec<u8>>,
+}
+
+/// Decides commands for a group's leader, and keeps its compiled scripts. On a follower it stays empty.
+#[derive(Debug, Default)]
+pub struct Decider {
+    /// The cluster's level and settings.
+    pub tuning: crate::exec::notice::Tuning,
+    pub(crate) scripts: Scripts,
+    pub(crate) functions: Functions,
+    pub(crate) budget: Rc<Budget>,
+    /// The commands that scripts have called, until the node takes them.
+    calls: Option<Box<CallStatistics>>,
+}
+
+impl Decider {
+    /// Hands out the counts of the commands that scripts have called.
+    pub fn take_calls(&mut self) -> Option<Box<CallStatistics>> {
+        self.calls.take()
+    }
+
+    /// Decides commands in order, each on the effects of the earlier ones. It may return fewer results than
+    /// there are commands: the rest must wait until these are applied.
+    pub fn decide(
+        &mut self,
+        keys: &dyn Keyspace,
+        unix_ms: u64,
+        commands: &mut dyn Iterator<Item = &[u8]>,
+    ) -> Vec<Decided> {
+        let mut rehearsal = Rehearsal::new(keys, unix_ms);
+        let (mut decided, began) = (Vec::new(), pulse::now());
+        let (limits, mut replies_bytes) = (keys.limits(), 0);
+        self.budget.limits.set(limits);
+        for command in commands.take(ROUND_COMMANDS_MAX) {
+            rehearsal.begin_request();
+            self.budget.renew(time_ms(self.tuning.settings.script_ms));
+            let mut decision = Decision::new(self, &mut rehearsal);
+            let mut reply = Vec::new();
+            decision.decide(command, &mut reply);
+            decision.store_reused();
+            let Decision { writes, reply_bytes, has_delivered, published, refused, .. } = decision;
+            let refused = refused.or_else(|| (reply.len() > limits.reply_bytes).then(|| limits.too_long()));
+            if let Some(words) = &refused {
+                reply = Vec::new();
+                reply::error(&mut reply, format_args!("{words}"));
+                decided.push(Decided { reply, ..Decided::default() });
+                break; // the rehearsal has what it wrote
+            }
+            let now_ms = rehearsal.now_ms();
+            // A key that has expired for this reply must stay expired for the next.
+            let tells_time = rehearsal.take_missed_expired();
+            let time = || tells_time.then(|| Command::Time { ms: now_ms }.to_vec());
+            // Any other batch has the same effect in the released form.
+            let is_large = rehearsal.taken_bytes().max(reply_bytes as u64) > ROUND_BYTES_MAX;
+            let entry = match (is_large || has_delivered) && self.tuning.level >= LIMITED_ENTRIES.needs {
+                true => writes.muted_batch(now_ms, limits.reply_bytes),
+                false => writes.batch(now_ms),
+            };
+            replies_bytes += reply.len() as u64;
+            decided.push(Decided { reply, entry: entry.or_else(time), published });
+            if replies_bytes + rehearsal.taken_bytes() > ROUND_BYTES_MAX
+                || pulse::now() >= began + ROUND_TIME_MAX
+            {
+                break;
+            }
+        }
+        decided
+    }
+}
+
+/// One command while its leader decides it.
+pub(crate) struct Decision<'a, 'k> {
+    pub(crate) leader: &'a mut Decider,
+    pub(crate) keys: &'a mut Rehearsal<'k>,
+    writes: Calls,
+    /// The bytes of the replies to `writes`.
+    reply_bytes: usize,
+    /// One of them gave a consumer entries, as many as the limit on replies allows.
+    has_delivered: bool,
+    published: Vec<Vec<u8>>,
+    published_bytes: usize,
+    /// The scripts that it has used and that are worth storing.
+    pub(crate) reused: BTreeMap<Sha, Rc<Source>>,
+    /// The error of a limit that it exceeded. Its writes are then dropped.
+    pub(crate) refused: Option<String>,
+    /// The user whose rights its scripts have. `None`: they have all rights.
+    user: Option<User>,
+    pub(crate) is_out_of_memory: bool,
+}
+
+impl<'a, 'k> Decision<'a, 'k> {
+    fn new(leader: &'a mut Decider, keys: &'a mut Rehearsal<'k>) -> Decision<'a, 'k> {
+        Decision {
+            leader,
+            keys,
+            writes: Calls::default(),
+            reply_bytes: 0,
+            has_delivered: false,
+            published: Vec::new(),
+            published_bytes: 0,
+            reused: BTreeMap::new(),
+            refused: None,
+            user: None,
+            is_out_of_memory: false,
+        }
+    }
+
+    fn decide(&mut self, command: &[u8], out: &mut Vec<u8>) {
+        match Command::decode(command) {
+            Ok(Command::Run(call)) => self.decide_call(&call, out),
+            Ok(Command::Exec { watch, batch }) => self.decide_exec(watch, &batch, out),
+            Ok(Command::Restricted { user, is_out_of_memory, command }) if self.user.is_none() => {
+                // Rules that cannot be read allow nothing.
+                (self.user, self.is_out_of_memory) =
+                    (Some(User::decode(user).unwrap_or_default()), is_out_of_memory);
+                self.decide(command, out);
+            }
+            _ => reply::error(out, format_args!("ERR no leader carries this out")),
+        }
+    }
+
+    /// EXEC.
+    fn decide_exec(&mut self, watch: u64, batch: &Batch<'_>, out: &mut Vec<u8>) {
+        if watch != 0 && !self.keys.is_unchanged(watch) {
+            return out.extend_from_slice(b"*-1\r\n");
+        }
+        reply::array_header(out, batch.len());
+        batch.calls().for_each(|call| self.decide_call(&call, out));
+    }
+
+    fn decide_call(&mut self, call: &Call<'_>, out: &mut Vec<u8>) {
+        if self.refused.is_some() {
+            return;
+        }
+        let Some(row) = Registry::operation(call.number) else {
+            return reply::error(out, format_args!("ERR unknown command"));
+        };
+        let Some(decide) = row.decide else { return self.write(call, out) };
+        let args: Vec<&[u8]> = std::iter::once(row.name.as_bytes()).chain(call.args.iter()).collect();
+        if !row.takes(args.len()) {
+            return reply::error(out, format_args!("ERR syntax error"));
+        }
+        let done = decide(self, call.db, &args, out);
+        if let Some(stopped) = self.leader.budget.stopped() {
+            self.refused.get_or_insert_with(|| stopped.words("the script"));
+        }
+        if let Err(words) = done {
+            reply::error(out, format_args!("{words}"));
+        }
+    }
+
+    /// Adds a message to the broadcasts, and answers 0 because its receivers are not known yet.
+    pub(crate) fn publish(&mut self, sort: Sort, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
+        let broadcast = Broadcast::Publish { sort, channel: args[1].to_vec(), message: args[2].to_vec() };
+        self.published.push(broadcast.encode());
+        self.published_bytes += size_of::<Broadcast>() + args[1].len() + args[2].len();
+        if self.published_bytes > PUBLISHED_BYTES_MAX {
+            let limit = PUBLISHED_BYTES_MAX >> 20;
+            self.refused = Some(format!("ERR it publishes more than {limit} MiB; nothing was changed"));
+        }
+        reply::integer(out, 0);
+        Ok(())
+    }
+
+    /// Applies a call to the rehearsal, and adds it to the entry if it changes keys.
+    fn write(&mut self, call: &Call<'_>, out: &mut Vec<u8>) {
+        let (before, start) = (self.keys.changes(), out.len());
+        if !execute_call(call, self.keys, out) {
+            reply::error(out, format_args!("ERR unknown command"));
+        }
+        let limits = self.keys.limits();
+        if self.keys.is_exhausted() {
+            self.refused = Some(limits.too_large());
+        } else if let Some(words) = refusal_in(&out[start..]) {
+            self.refused = Some(words);
+        } else if out.len() > limits.reply_bytes {
+            self.refused = Some(limits.too_long());
+        } else if self.keys.changes() > before {
+            self.writes.add(call);
+            self.has_delivered |= call.is(Mark::ReadsBacklog);
+            // In the released form all calls of the batch have one reply, and a pop that does not fit there takes nothing.
+            self.reply_bytes += out.len() - start;
+            if self.reply_bytes > BATCH_REPLY_BYTES_MAX && self.leader.tuning.level < LIMITED_ENTRIES.needs {
+                self.refused = Some(crate::data::rdb::Replay::ANSWERS_TOO_MUCH.to_owned());
+            }
+            if self.writes.bytes() > raft::COMMAND_BYTES_MAX - 64 {
+                self.refused = Some("ERR it writes more than 32 MiB; nothing was changed".to_owned());
+            }
+        }
+    }
+
+    /// Like `write`, for a command that the leader itself composes.
+    pub(crate) fn write_own(&mut self, args: &[&[u8]]) {
+        let (number, _) =
+            Registry::operation_named(args).and_then(|(row, _)| row.work).expect("it stands in the table");
+        self.write(
+            &Call { time_ms: 0, writes: true, db: 0, number, args: List::slice(&args[1..]) },
+            &mut Vec::new(),
+        );
+    }
+
+    /// Stores the scripts that this request has used again, where there is room. Only a request with an entry of its own does, so
+    /// that one that reads stays a read.
+    fn store_reused(&mut self) {
+        if self.refused.is_some() || STORED.allowed_at(self.leader.tuning.level).is_err() {
+            return;
+        }
+        for (sha, source) in std::mem::take(&mut self.reused) {
+            let fits = (1..raft::COMMAND_BYTES_MAX / 2).contains(&self.writes.bytes());
+            let stored = self.keys.scripts();
+            if fits && stored.get(&sha).is_none() && stored.check_room(Origin::Reused, source.text()).is_ok()
+            {
+                self.write_own(&[b"script", STORE, &[Origin::Reused as u8], source.text()]);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
