@@ -15,3 +15,5 @@ pub mod disk;
 pub mod needs;
 pub mod poll;
 pub mod process;
+#[cfg(feature = "shelf")]
+pub mod shelf;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::fs;
 use std::path::PathBuf;
 
-use ringraft::cli::backup::simulated::{self, Backup, GroupState, Heard, Next, Said};
+use ringraft::cli::restore::simulated::{self, Backup, GroupState, Heard, Next, Said};
 
 use super::machine::{client_address, client_listener_at};
 use super::violated_if;

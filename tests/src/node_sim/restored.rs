@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringraft::cli::backup::simulated::{GroupState, Restore};
+use ringraft::cli::restore::simulated::{GroupState, Restore};
 use testkit::client::{Value, encode};
 
 use super::backups::{CHECK, Done};

@@ -3,7 +3,7 @@
 use net::forming::{Cluster, Member, Record};
 use net::handshake::{Address, ClusterId};
 use raft::{Index, NodeId};
-use ringraft::fuzzing::{Directory, command_again};
+use ringraft::fuzzing::{Directory, command_again, protocol};
 
 use crate::feed::{Feed, parts};
 
@@ -32,13 +32,13 @@ pub fn record() -> Record {
 /// The directory of that cluster.
 #[must_use]
 pub fn founded() -> Directory {
-    Directory::founded(&record())
+    Directory::founded(&record(), protocol().setup)
 }
 
 /// The first part is a save; if it is none, the directory is as founded. The others are commands.
 pub fn directory(data: &[u8]) {
     let mut feed = Feed(data);
-    let mut directory = Directory::restored(feed.part()).unwrap_or_else(founded);
+    let mut directory = Directory::restored(feed.part(), protocol().setup).unwrap_or_else(founded);
     assert_sound(&directory);
     let mut index = 1;
     while !feed.is_empty() {
@@ -54,7 +54,7 @@ pub fn directory(data: &[u8]) {
 /// It survives a save, and can be told to other nodes.
 fn assert_sound(directory: &Directory) {
     let saved = directory.save();
-    assert_eq!(Directory::restored(&saved).as_ref(), Some(directory), "a save restored");
+    assert_eq!(Directory::restored(&saved, protocol().setup).as_ref(), Some(directory), "a save restored");
     let cluster = Cluster { record: record(), roster: directory.roster() };
     assert!(cluster.roster.is_possible(), "what other nodes are told is possible: {:?}", cluster.roster);
     assert_eq!(Cluster::decode(&cluster.encode()), Ok(cluster), "what other nodes are told");

@@ -9,7 +9,8 @@ use raft::{
 };
 use raftlog::fuzzing::{batch_again, repair, segment_header_again};
 use raftlog::{Log, Options, Recovered, RecoveredGroup};
-use ringraft::fuzzing::open_shard;
+use ringraft::fuzzing::{Apps, open_shard, protocol};
+use ringraft::kv::{Kv, SLOT_COUNT};
 use snapshot::{BuildSpec, Builder, Folder, Limits, Manifest};
 
 use super::core::settings;
@@ -134,7 +135,10 @@ pub fn recovery(data: &[u8]) {
     }
     let disk = MemoryDisk::with(image);
     let settings = settings(true, false);
-    if let Ok(mut replicas) = block_on(open_shard(&disk, Path::new(DIR), options(2), &settings)) {
+    let apps: Apps = std::sync::Arc::new(|_| Box::new(Kv::new(0..SLOT_COUNT)));
+    if let Ok(mut replicas) =
+        block_on(open_shard(&disk, Path::new(DIR), options(2), &settings, (apps, protocol().setup)))
+    {
         for replica in &mut replicas {
             replica.tick(Time(60_000_000));
             while replica.take_event().is_some() {}

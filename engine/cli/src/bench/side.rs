@@ -1,0 +1,69 @@
+//! A side of a comparison: one server or cluster, and what it says about itself.
+
+use crate::arguments::settings::Address;
+use load::Findings;
+use serde::Serialize;
+use std::str::FromStr;
+use tool::connection::client::Client;
+use tool::connection::resp::Reply;
+
+/// Products by the field of INFO that holds their version. All of them have the last one.
+const PRODUCTS: [(&str, &str); 4] = [
+    ("ringraft_version:", "ringraft"),
+    ("valkey_version:", "Valkey"),
+    ("dragonfly_version:", "Dragonfly"),
+    ("redis_version:", "Redis"),
+];
+
+/// The servers of a side: `[NAME=]HOST:PORT,...`.
+#[derive(Debug, Clone)]
+pub struct Side {
+    pub(super) name: Option<String>,
+    pub(super) targets: Vec<Address>,
+}
+
+impl FromStr for Side {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Side, String> {
+        let (name, targets) = text.rsplit_once('=').map_or((None, text), |(name, rest)| (Some(name), rest));
+        let targets = targets.split(',').map(Address::of_target);
+        Ok(Side { name: name.map(str::to_owned), targets: targets.collect::<Result<_, _>>()? })
+    }
+}
+
+impl Side {
+    /// How reports call it: by its name, else by the product that `server` says it is, and its first address.
+    pub(super) fn title(&self, server: &mut Client) -> String {
+        let name = self.name.clone().or_else(|| product(server));
+        format!("{} at {}", name.as_deref().unwrap_or("server"), self.targets[0])
+    }
+}
+
+fn product(server: &mut Client) -> Option<String> {
+    let info = server.ask(&[b"INFO", b"server"], |reply| match reply {
+        Reply::Bulk(text) => Ok(String::from_utf8_lossy(text).into_owned()),
+        _ => Err("INFO is no text".into()),
+    });
+    let info = info.ok()?;
+    PRODUCTS.iter().find_map(|(field, product)| {
+        let version = info.lines().find_map(|line| line.strip_prefix(field))?;
+        Some(format!("{product} {version}"))
+    })
+}
+
+/// A side that was measured.
+#[derive(Debug, Serialize)]
+pub(super) struct Measured {
+    pub(super) server: String,
+    #[serde(flatten)]
+    pub(super) findings: Findings,
+}
+
+impl Measured {
+    /// Its throughput over that of `first`; none if that answered nothing.
+    pub(super) fn ratio_to(&self, first: &Measured) -> Option<f64> {
+        let [own, first] = [self, first].map(|side| side.findings.report.requests_per_second);
+        (first > 0.0).then(|| own / first)
+    }
+}

@@ -1,0 +1,59 @@
+//! `ringraft upgrade`: the feature level of a cluster.
+
+use crate::cluster::member::{self, Target};
+use crate::cluster::status::{self, Status};
+use clap::Args;
+use std::time::{Duration, Instant};
+use tool::terminal::exit::Failure;
+use tool::terminal::{output, quantity};
+
+/// How often the level is looked at while it rises.
+const ASK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Flags of `ringraft upgrade`.
+#[derive(Debug, Clone, Args)]
+pub struct UpgradeArgs {
+    /// Raise the cluster to this feature level, once every node supports it; older releases refuse its data directories then
+    #[arg(long, value_name = "LEVEL")]
+    pub to: Option<u16>,
+    /// How long to wait until it has that level; exit code 4 if that takes longer
+    #[arg(long, value_name = "TIME", value_parser = quantity::parse_duration, default_value = "30s")]
+    pub wait: Duration,
+    /// Whom to ask.
+    #[command(flatten)]
+    pub target: Target,
+}
+
+/// Runs `ringraft upgrade`: without `--to` it changes nothing.
+///
+/// # Errors
+/// [`tool::terminal::exit::Exit::Unavailable`]: nobody answered, or there is no leader. [`tool::terminal::exit::Exit::Failed`]: a node does not support the
+/// level. [`tool::terminal::exit::Exit::Timeout`]: it has begun, and some node was not prepared in time; it goes on.
+pub fn run(args: &UpgradeArgs) -> Result<(), Failure> {
+    let targets = args.target.resolve()?;
+    let Some(to) = args.to else { return output::print(levels(&status::fetch(&targets)?)) };
+    member::command(&targets, &[b"RINGRAFT", b"UPGRADE", to.to_string().as_bytes()])?;
+    let deadline = Instant::now() + args.wait;
+    loop {
+        let status = status::fetch(&targets)?;
+        if status.level >= to {
+            return output::print(format!("feature level {}", status.level));
+        }
+        if Instant::now() >= deadline {
+            let (level, wait) = (status.level, args.wait);
+            return Err(Failure::timeout(format!(
+                "the cluster has level {level} after {wait:?}, and goes to {to} once all nodes are there: `ringraft status` \
+                 names the missing ones. The other nodes may refuse older releases already"
+            )));
+        }
+        std::thread::sleep(ASK_INTERVAL);
+    }
+}
+
+fn levels(status: &Status) -> String {
+    let nodes =
+        status.supports.iter().map(|support| format!("node {} supports {}\n", support.node, support.level));
+    let said = status::levels(status);
+    let said = if said.is_empty() { format!("feature level {}\n", status.level) } else { said };
+    format!("{said}{}", nodes.collect::<String>().trim_end())
+}

@@ -1,0 +1,147 @@
+//! Reads the files of a [`Source`]: RDB data, commands of an append-only file, or the one followed by the other.
+
+use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
+
+use net::resp::{Limits, Parse, Parser};
+
+use super::Summary;
+use super::changes::{Changes, Sink, refusal};
+use super::load::{Loader, Role, at};
+use super::source::Source;
+use crate::process::progress::Amount;
+use tool::terminal::exit::{Exit, Failure};
+
+/// The first bytes of compressed files, and the programs that unpack them.
+const COMPRESSED: [(&[u8], &str); 6] = [
+    (b"\x1f\x8b", "zcat"),
+    (b"\x28\xb5\x2f\xfd", "zstdcat"),
+    (b"\xfd7zXZ", "xzcat"),
+    (b"BZh", "bzcat"),
+    (b"\x04\x22\x4d\x18", "lz4cat"),
+    (b"PK\x03\x04", "unzip -p"),
+];
+
+/// One pass over a source.
+pub(super) struct Pass<'p, 't> {
+    pub(super) sink: Sink<'p, 't>,
+    pub(super) summary: &'p mut Summary,
+    /// Deadlines were [held](super::deadlines), since a later command may extend one that has passed by now.
+    pub(super) holds_deadlines: bool,
+    /// The cluster has keys. Commands would act on these: an old FLUSHALL would delete them, and a second import count twice.
+    pub(super) refuses_commands: bool,
+}
+
+impl Pass<'_, '_> {
+    pub(super) fn read(&mut self, source: &Source) -> Result<(), Failure> {
+        for (number, path) in (1..).zip(&source.files) {
+            self.file(path, source.is_listed, number == source.files.len())?;
+        }
+        Ok(())
+    }
+
+    fn file(&mut self, path: &Path, is_listed: bool, is_last: bool) -> Result<(), Failure> {
+        let name = path.display().to_string();
+        let unreadable = |error| Failure::usage(format!("{name}: {error}"));
+        let file = std::fs::File::open(path).map_err(unreadable)?;
+        let bytes = file.metadata().map_or(0, |data| data.len());
+        let mut input = BufReader::with_capacity(1 << 20, file);
+        let front = input.fill_buf().map_err(unreadable)?;
+        if let Some((_, program)) = COMPRESSED.iter().find(|(magic, _)| front.starts_with(magic)) {
+            return Err(Failure::usage(format!(
+                "{name} is compressed: run `{program} FILE | ringraft import -`"
+            )));
+        }
+        if front.starts_with(b"file ") {
+            return Err(Failure::usage(format!(
+                "{name} is the manifest of an append-only directory: name that directory"
+            )));
+        }
+        let is_commands = |front: &[u8]| matches!(front.first(), Some(b'*' | b'#'));
+        if !(is_commands(front) || is_listed && front.is_empty()) {
+            let amount = Amount::new(if self.sink.target.is_some() { "imported" } else { "checked" });
+            amount.more(bytes);
+            let mut loader = Loader {
+                target: self.sink.target.as_deref_mut(),
+                summary: self.summary,
+                amount,
+                role: if is_listed { Role::Base } else { Role::Whole },
+            };
+            let outcome = loader.load(&name, &mut input);
+            let is_base = loader.role == Role::Base;
+            self.holds_deadlines |= is_base;
+            outcome?;
+            let rest = input.fill_buf().map_err(unreadable)?;
+            if rest.is_empty() || !is_base && !is_commands(rest) {
+                return Ok(());
+            }
+        }
+        self.holds_deadlines = true;
+        let mut changes = Changes::default();
+        let is_whole = self.commands(&mut input, &mut changes);
+        self.summary.changes += changes.count;
+        match is_whole.map_err(|failure| at(format!("{name} after {} changes", changes.count), failure))? {
+            true => {}
+            false if !is_last => {
+                return Err(damaged(&format!("{name} ends inside a command or a transaction")));
+            }
+            // Redis was killed while it wrote this, and drops it too when it starts.
+            false if self.sink.target.is_some() => {
+                eprintln!("ringraft: {name} ends inside a command or a transaction, which is left out");
+            }
+            false => {}
+        }
+        Ok(())
+    }
+
+    /// Passes on all commands. Answers whether the input has ended between two of them, outside a transaction.
+    fn commands(&mut self, input: &mut impl Read, changes: &mut Changes) -> Result<bool, Failure> {
+        let (mut parser, limits, mut buffer, mut used) = (Parser::new(), Limits::default(), Vec::new(), 0);
+        let mut is_skipping = false;
+        loop {
+            let rest = &buffer[used..];
+            let step = match rest.first() {
+                None => None,
+                // An annotation, such as a timestamp.
+                Some(b'#') if !is_skipping => rest.iter().position(|byte| *byte == b'\n').map(|end| end + 1),
+                Some(first) if *first != b'*' && !is_skipping => {
+                    return Err(damaged("a command does not begin with *"));
+                }
+                Some(_) => match parser.next(rest, &limits) {
+                    Parse::Incomplete { .. } => None,
+                    Parse::Empty { consumed } => Some(consumed),
+                    Parse::Skipped { consumed } => {
+                        is_skipping = true;
+                        Some(consumed)
+                    }
+                    Parse::Command { args, .. }
+                        if self.refuses_commands && !args[0].eq_ignore_ascii_case(b"select") =>
+                    {
+                        return Err(Failure::usage(
+                            "the commands of an append-only file would act on the keys that the cluster has: empty the \
+                             cluster, or import an RDB file",
+                        ));
+                    }
+                    Parse::Command { args, consumed } => {
+                        changes.take(args.iter().map(|word| word.to_vec()).collect(), &mut self.sink)?;
+                        Some(consumed)
+                    }
+                    Parse::Refused { error, .. } => return Err(Failure::failed(refusal(&error))),
+                    Parse::Quoted { .. } | Parse::Error(_) => return Err(damaged("a command is not RESP")),
+                },
+            };
+            if let Some(bytes) = step {
+                used += bytes;
+                continue;
+            }
+            buffer.drain(..std::mem::take(&mut used));
+            if input.by_ref().take(1 << 20).read_to_end(&mut buffer).map_err(Failure::failed)? == 0 {
+                return Ok(buffer.is_empty() && !is_skipping && changes.transaction.is_none());
+            }
+        }
+    }
+}
+
+fn damaged(why: &str) -> Failure {
+    Failure::new(Exit::Corruption, anyhow::anyhow!("damaged append-only data: {why}"))
+}

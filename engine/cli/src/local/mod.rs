@@ -1,0 +1,6 @@
+//! Clusters on this machine, for trying ringraft.
+
+pub mod certificates;
+pub mod demo;
+pub mod dev;
+pub mod launch;

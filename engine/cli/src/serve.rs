@@ -1,0 +1,138 @@
+//! `ringraft serve`: runs one node through the library's public API.
+
+use crate::arguments::settings::{Options, ServeArgs};
+use crate::process::logging;
+use crate::process::ready::Ready;
+use crate::process::signals::Ending;
+use embed::{Builder, Engine, Fatal, Redirect, StartError};
+use node::access::Credentials;
+use tool::terminal::exit::{Exit, ExitContext, Failure};
+use tool::terminal::output;
+
+/// Runs one node until SIGTERM or SIGINT.
+///
+/// # Errors
+/// Usage errors before anything is touched; [`Exit::Unavailable`] when the machine lacks something;
+/// [`Exit::Corruption`] when acknowledged data is damaged; else [`Exit::Failed`].
+pub fn run(args: &ServeArgs) -> Result<(), Failure> {
+    run_as_told(args, &Beside::default())
+}
+
+/// What the flags that all commands share say to `serve`.
+#[derive(Default)]
+pub(super) struct Beside {
+    /// The flags that ask for TLS as tools do: `--tls`, `--tls-ca` or `--tls-name`.
+    pub(super) tls_flags: Vec<&'static str>,
+    /// What is wrong with `--log`.
+    pub(super) log: Option<String>,
+}
+
+impl Beside {
+    /// Refuses flags without an effect on a new node. One that exists has started with them before, and gets warnings.
+    fn check(&self, options: &Options) -> Result<(), Failure> {
+        let mut doubts: Vec<String> = self.log.iter().cloned().collect();
+        let data = node::base::address::without_login(&options.data.to_string_lossy());
+        doubts.extend(
+            crate::arguments::places::doubt(&options.data)
+                .map(|why| format!("the data directory {data} {why}")),
+        );
+        for flag in &self.tls_flags {
+            let advice = match *flag {
+                "--tls" if options.tls_only => continue,
+                "--tls" if options.tls_cert.is_some() => {
+                    "with --tls-cert a node serves TLS beside plain RESP, and --tls-only refuses the latter"
+                }
+                "--tls-ca" if options.tls_cert.is_some() => {
+                    "--tls-client-ca has a node check the certificates of clients"
+                }
+                _ if options.tls_cert.is_some() => "leave it out",
+                _ => "this node serves WITHOUT TLS until it is given --tls-cert and --tls-key",
+            };
+            doubts.push(format!(
+                "{flag} is for tools that connect to a cluster, and has no effect on a node: {advice}"
+            ));
+        }
+        if !doubts.is_empty() && node::data_dir::is_new(&options.data) {
+            return Err(Failure::usage(doubts.join("\n")));
+        }
+        doubts.iter().for_each(|doubt| eprintln!("ringraft: warning: {doubt}"));
+        Ok(())
+    }
+}
+
+/// [`run`] with the flags that all commands share.
+pub(super) fn run_as_told(args: &ServeArgs, beside: &Beside) -> Result<(), Failure> {
+    let (options, layers) = Options::load(args).exit(Exit::Usage)?;
+    beside.check(&options)?;
+    if args.print_config {
+        Credentials::read(&options).map_err(Failure::usage)?;
+        return output::print(layers.to_string().trim_end());
+    }
+    // Signals are caught before the first thread starts, so that none of them ends the process half-way.
+    let ending = Ending::new(args.until_stdin_closes).map_err(Failure::failed)?;
+    runtime::end_on_sigbus(Exit::FatalIo as i32).map_err(Failure::failed)?;
+    runtime::raise_descriptor_limit();
+    let engine = start(args, &options)?;
+    output::print(ready_line(&options, &engine)?)?;
+    ending.wait().map_err(Failure::failed)?;
+    tracing::info!("stopping: handing leaderships over");
+    engine.shutdown().map_err(Failure::failed)
+}
+
+fn start(args: &ServeArgs, options: &Options) -> Result<Engine, Failure> {
+    let mut builder = sized(args, options.clone().into());
+    // One group holds all keys: then whatever commands name together is one entry of one log, as in one Redis.
+    if options.redirect == Redirect::Proxy {
+        builder = builder.groups_if_new(1);
+    }
+    let builder = builder.on_fatal(|fatal| {
+        eprintln!("ringraft: fatal: {fatal}");
+        logging::flush();
+        if let Fatal::OtherGroups(_) = fatal {
+            start_again();
+        }
+        std::process::exit(fatal.exit_code());
+    });
+    builder.start_kv().map_err(|error| Failure::new(exit_code(&error), error))
+}
+
+/// Puts a new start of this program in the place of this process.
+fn start_again() {
+    use std::os::unix::process::CommandExt;
+    if let Ok(program) = std::env::current_exe() {
+        let error = std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
+        eprintln!("ringraft: cannot start again: {error}");
+    }
+}
+
+/// The sizes that tests choose.
+fn sized(args: &ServeArgs, mut builder: Builder) -> Builder {
+    if let Some(bytes) = args.segment_bytes {
+        builder = builder.segment_bytes(bytes);
+    }
+    if let Some(bytes) = args.log_bytes_max {
+        builder = builder.log_bytes_max(bytes);
+    }
+    builder
+}
+
+fn exit_code(error: &StartError) -> Exit {
+    match error {
+        StartError::Settings(_) | StartError::DataDir(_) => Exit::Usage,
+        StartError::Host(_) | StartError::Bind { .. } => Exit::Unavailable,
+        StartError::Recovery { corrupt: true, .. } => Exit::Corruption,
+        _ => Exit::Failed,
+    }
+}
+
+fn ready_line(options: &Options, engine: &Engine) -> Result<String, Failure> {
+    let ready = Ready {
+        node: options.node,
+        client: engine.client_address().ok_or_else(|| Failure::failed("no client address"))?,
+        peer: engine.peer_address(),
+        shards: u32::from(engine.shards()),
+        groups: engine.groups(),
+        pid: std::process::id(),
+    };
+    Ok(ready.to_string())
+}

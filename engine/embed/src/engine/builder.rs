@@ -1,0 +1,334 @@
+//! The settings of an engine: the builder is the configuration.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::slot::Redirect;
+use raft::GroupId;
+
+use crate::engine::Engine;
+use node::base::address::Peer;
+use node::base::error::StartError;
+use node::base::fatal::Fatal;
+use node::compat::StateMachine;
+use node::data_dir::MachineId;
+use node::options::budget::MAPPED_BYTES_MIN;
+use node::options::{Mib, Options};
+use node::start::Config;
+
+/// Everything an engine is started with. Made by [`Engine::builder`].
+#[derive(Clone)]
+pub struct Builder {
+    config: Config,
+}
+
+impl From<Options> for Builder {
+    fn from(options: Options) -> Builder {
+        let config = Config::from(options);
+        #[cfg(feature = "redis")]
+        let config = config.with_protocol(server::protocol());
+        Builder { config }
+    }
+}
+
+#[doc(hidden)]
+impl AsRef<Config> for Builder {
+    fn as_ref(&self) -> &Config {
+        &self.config
+    }
+}
+
+impl Builder {
+    pub(crate) fn new(node: u16, data: PathBuf) -> Builder {
+        // An embedding program controls access to its ports itself.
+        Options { node, data, insecure: true, ..Options::default() }.into()
+    }
+
+    /// Changes [`Options`]: every setting of `ringraft serve` is there, also those that have no method here.
+    #[must_use]
+    pub fn options(mut self, change: impl FnOnce(&mut Options)) -> Builder {
+        change(&mut self.config.options);
+        self
+    }
+
+    /// Adds a node of the cluster: its number and where its shard 0 listens for peers (shard k listens on
+    /// port + k). Name every node, this one included, the same on all of them; after the cluster has formed
+    /// the list only names the nodes to ask first.
+    #[must_use]
+    pub fn peer(mut self, node: u16, address: SocketAddr) -> Builder {
+        self.config.options.cluster.push(Peer { node, address: address.into() });
+        self
+    }
+
+    /// [`Builder::peer`] with a name, as `host:port`. It is looked up at the start and again whenever its node is not reached, so the
+    /// node may move; a name that does not resolve yet does not prevent a start.
+    #[must_use]
+    pub fn peer_named(mut self, node: u16, address: impl Into<String>) -> Builder {
+        let text = address.into();
+        match text.parse() {
+            Ok(address) => self.config.options.cluster.push(Peer { node, address }),
+            Err(problem) => {
+                self.config
+                    .wrong
+                    .get_or_insert_with(|| format!("the peer address of node {node}, {text:?}: {problem}"));
+            }
+        }
+        self
+    }
+
+    /// Where this node's shard 0 listens for peers (shard k at port + k), if that is not where they reach it: behind a
+    /// translation of addresses, or at a wildcard address.
+    #[must_use]
+    pub fn peer_listen(mut self, address: SocketAddr) -> Builder {
+        self.config.options.peer_listen = Some(address.into());
+        self
+    }
+
+    /// The resolver that looks names up, in place of the operating system.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn names(mut self, names: Arc<dyn node::address_book::Names>) -> Builder {
+        self.config.names = names;
+        self
+    }
+
+    /// Serves the Redis protocol at `address` (shard k at port + k). Only with `Kv` machines, as
+    /// [`start_kv`](Builder::start_kv) makes them: no other knows these commands.
+    #[must_use]
+    pub fn client(mut self, address: SocketAddr) -> Builder {
+        self.config.options.client = Some(address.into());
+        self
+    }
+
+    /// Serves pages about this node at `address`: `/` for people, `/metrics` for Prometheus, `/healthz` and `/readyz` for a supervisor that starts and
+    /// stops it, `/status` as JSON. Any client that reaches the address can read them.
+    #[must_use]
+    pub fn http(mut self, address: SocketAddr) -> Builder {
+        self.config.options.http = Some(address.into());
+        self
+    }
+
+    /// The host name or address that clients are told to connect to, `host` or `host:port` (shard k at port + k); needed when the
+    /// client address is a wildcard, or not the one that clients reach.
+    #[must_use]
+    pub fn advertise(mut self, host: impl Into<String>) -> Builder {
+        self.config.options.advertise = Some(host.into());
+        self
+    }
+
+    /// How many shards (threads) this node has: stored at the first start, then used when not given; another
+    /// number is refused. Default: the cores this process may use.
+    #[must_use]
+    pub fn shards(mut self, shards: u16) -> Builder {
+        self.config.options.shards = Some(shards.into());
+        self
+    }
+
+    /// The default number of groups of a new cluster. A node that is to join an older one ends with [`Fatal::OtherGroups`](crate::Fatal)
+    /// if that has another number, and has it from the next start on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn groups_if_new(mut self, groups: u32) -> Builder {
+        self.config.groups_if_new = Some(groups);
+        self
+    }
+
+    /// How many groups the cluster has: stored at the first start like the shards. Default: 16, and at least
+    /// one for every shard of every node.
+    #[must_use]
+    pub fn groups(mut self, groups: u32) -> Builder {
+        self.config.options.groups = Some(groups);
+        self
+    }
+
+    /// How Redis clients are led to the right node.
+    #[must_use]
+    pub fn redirect(mut self, redirect: Redirect) -> Builder {
+        self.config.options.redirect = redirect;
+        self
+    }
+
+    /// The size of one log segment file: a multiple of 4096, from 32 KiB to 1 GiB. A command fits into one. Default 64 MiB.
+    #[must_use]
+    pub fn segment_bytes(mut self, bytes: u64) -> Builder {
+        self.config.segment_bytes = bytes;
+        self
+    }
+
+    /// The disk space the log of one shard may take at most: at least four segments. Default 4 GiB.
+    #[must_use]
+    pub fn log_bytes_max(mut self, bytes: u64) -> Builder {
+        self.config.log_bytes_max = bytes;
+        self
+    }
+
+    /// A shard saves its groups' states once this many bytes of log were written since: what a restart
+    /// replays at most. Default 256 MiB, and less where the process may use less than about 6 GiB of memory for each shard.
+    #[must_use]
+    pub fn snapshot_after_bytes(mut self, bytes: u64) -> Builder {
+        self.config.options.snapshot_after_mib = Some(Mib::from_bytes(bytes));
+        self
+    }
+
+    /// While others are served, a shard's saves move no more than this in a second, or than twice what its log writes if that is
+    /// more: less for steadier answers, more for shorter logs. There is no limit while no client is served, and once the next save is due
+    /// before this one is through. At least 1; default 8 MiB.
+    #[must_use]
+    pub fn save_bytes_per_second(mut self, bytes: u64) -> Builder {
+        self.config.options.save_mib_per_second = Mib::from_bytes(bytes);
+        self
+    }
+
+    /// While others are served, a shard sends snapshots to nodes that lack them no faster than this, or than four times
+    /// what its log writes if that is more: less for steadier answers, more for nodes that are back sooner. While no client is served it
+    /// sends 256 MiB a second. At least 1; default 8 MiB.
+    #[must_use]
+    pub fn transfer_bytes_per_second(mut self, bytes: u64) -> Builder {
+        self.config.options.transfer_mib_per_second = Mib::from_bytes(bytes);
+        self
+    }
+
+    /// Memory of this node for the keys of [`start_kv`](Builder::start_kv) that are saved, in even parts for its groups: what is more
+    /// is read where it lies in the snapshot files. What was written since the last save comes on top. Default 1 GiB, or
+    /// a quarter of what the process may use if that is less.
+    #[must_use]
+    pub fn state_bytes_max(mut self, bytes: u64) -> Builder {
+        self.config.options.state_memory_mib = Some(Mib::from_bytes(bytes));
+        self
+    }
+
+    /// How much of its snapshot files this node keeps in memory, to read them without a disk, in even parts for its shards. It is
+    /// page cache, mapped: what is read most stays, and the system takes back what it cannot spare. Reads of what is not there
+    /// wait for it, and other requests do not. At least 64 MiB. Default: half of the memory that the process may use.
+    #[must_use]
+    pub fn mapped_bytes_max(mut self, bytes: u64) -> Builder {
+        self.config.options.mapped_memory_mib = Some(Mib::from_bytes(bytes.max(MAPPED_BYTES_MIN)));
+        self
+    }
+
+    /// Where all snapshot files of a shard are not larger than this, a start reads and checks them whole, which takes about a second
+    /// for each GiB, and heals what is damaged in them before it serves. Others are served at once and looked at block by block:
+    /// damage that is found then ends the node, and the start after that heals. Default 128 MiB.
+    #[must_use]
+    pub fn checked_at_start_bytes(mut self, bytes: u64) -> Builder {
+        self.config.options.check_at_start_mib = Mib::from_bytes(bytes);
+        self
+    }
+
+    /// A node of an older release, as far as that shows: one that supports no newer feature level.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn supports(mut self, level: node::base::level::Level) -> Builder {
+        self.config.supports = level;
+        self
+    }
+
+    /// However little of each shard's snapshot files is kept in memory, and read and checked whole at a start.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn serving_bytes(mut self, mapped_bytes_max: u64, checked_at_start_bytes: u64) -> Builder {
+        self.config.options.mapped_memory_mib = Some(Mib::from_bytes(mapped_bytes_max));
+        self.config.options.check_at_start_mib = Mib::from_bytes(checked_at_start_bytes);
+        self
+    }
+
+    /// However little may be applied without a save.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unsaved_bytes_max(mut self, bytes: u64) -> Builder {
+        self.config.unsaved_bytes_max = Some(bytes);
+        self
+    }
+
+    /// All that a log holds is read and verified at this interval, at 4 MiB a second for each shard, so that rot is found while other
+    /// nodes can mend it. The first time comes after a 24th of it. Default 24 h.
+    #[must_use]
+    pub fn scrub_every(mut self, every: Duration) -> Builder {
+        self.config.options.scrub_every = every;
+        self
+    }
+
+    /// How long a request may wait for an answer. Default 2 s: over one election.
+    #[must_use]
+    pub fn deadline(mut self, deadline: Duration) -> Builder {
+        self.config.options.deadline = deadline;
+        self
+    }
+
+    /// Leaders answer reads by lease: without asking a quorum, for 0.8 s after a quorum last answered (Raft thesis
+    /// 6.4.1). Reads stay linearizable as long as no node's clock runs more than 20 % faster or slower than another's.
+    /// Give it on all nodes: a leader counts only followers that promise to elect no other leader meanwhile. A node that has
+    /// promised keeps its word after a restart too: it waits 1 s before it votes, also at the first start without.
+    /// Default off.
+    #[must_use]
+    pub fn lease_reads(mut self, lease_reads: bool) -> Builder {
+        self.config.options.lease_reads = lease_reads;
+        self
+    }
+
+    /// Called once when the node cannot go on, in place of the default, which says why and aborts the
+    /// process. All shards are silent by then, and handles answer `Dead`.
+    #[must_use]
+    pub fn on_fatal(mut self, hook: impl Fn(&Fatal) + Send + Sync + 'static) -> Builder {
+        self.config.fatal = Arc::new(hook);
+        self
+    }
+
+    /// The groups are machines of this type.
+    fn of_machine<S: StateMachine>(mut self) -> Builder {
+        self.config.machine = MachineId { name: S::name().to_owned(), version: S::version() };
+        self
+    }
+
+    /// Opens the data directory, recovers, listens, and returns once this node has recovered, with or
+    /// without a quorum. `factory` makes each group's machine, on the shard that owns the group.
+    ///
+    /// It blocks the calling thread meanwhile, for seconds where there is much in the log, and says through `tracing` each second
+    /// how far it is: in an asynchronous program call it where blocking is allowed. [`Engine::ready`] waits for the groups.
+    ///
+    /// # Errors
+    /// See [`StartError`]; nothing that existed was changed when settings or the directory are refused. A
+    /// [client address](Builder::client) is refused with a machine that is not `Kv`.
+    pub fn start<S: StateMachine>(
+        self,
+        factory: impl Fn(GroupId) -> S + Send + Sync + 'static,
+    ) -> Result<Engine, StartError> {
+        if let Some(client) = self.config.options.client.as_ref().filter(|_| !is_kv::<S>()) {
+            return Err(StartError::Settings(format!(
+                "client {client}: the Redis protocol is served by the key-value machine alone, and this node has another: leave \
+                 Builder::client out, or start the node with start_kv"
+            )));
+        }
+        Engine::start(self.of_machine::<S>().config, |_groups, _state_bytes_max| {
+            Arc::new(move |group| Box::new(factory(group)).into_app())
+        })
+    }
+
+    /// [`Builder::start`] with the key-value machine in every group: what `ringraft serve` runs.
+    ///
+    /// # Errors
+    /// As [`Builder::start`].
+    #[cfg(feature = "redis")]
+    pub fn start_kv(self) -> Result<Engine, StartError> {
+        use server::kv::{Kv, SlotMap};
+        Engine::start(self.of_machine::<Kv>().config, |groups, state_bytes_max| {
+            let slots = SlotMap::new(u16::try_from(groups).expect("the data directory bounds the groups"));
+            let bytes_max = state_bytes_max / u64::from(groups.max(1));
+            Arc::new(move |group| Box::new(Kv::with_memory(slots.slots(group), bytes_max)))
+        })
+    }
+}
+
+/// Whether `S` is the machine that knows Redis's commands.
+fn is_kv<S: 'static>() -> bool {
+    #[cfg(feature = "redis")]
+    return std::any::TypeId::of::<S>() == std::any::TypeId::of::<server::kv::Kv>();
+    #[cfg(not(feature = "redis"))]
+    false
+}

@@ -1,0 +1,42 @@
+//! The public modules whose items stand in other packages. What is named here is promised; the rest of those packages is not.
+
+#[cfg(feature = "redis")]
+pub mod kv;
+pub mod ordered;
+pub mod state_machine;
+
+/// A node's data directory and identity, and checks of the addresses that it is given.
+pub mod node {
+    pub use ::node::compat::peer_list::{
+        AddressError, Addresses, PortRange, Wishes, parse_address, parse_cluster, parse_member,
+    };
+    pub use ::node::data_dir::{
+        ClusterId, DataDir, DataDirError, FORMAT, GROUPS_MAX, GROUPS_MIN, Identity, Incarnation, NODES_MAX,
+        RECORD_BYTES_MAX, Random, SHARDS_MAX, Wanted,
+    };
+}
+
+/// What a client's command means: everything between a parsed request and the groups it touches, without I/O.
+#[cfg(feature = "redis")]
+pub mod resp {
+    pub use redis::{
+        Asked, Broadcast, Channels, ClientFilter, ClientsAsk, ClusterView, FilesAsk, Gather, Leader, Login,
+        Node, Place, Plan, READ_BYTES_MAX, REDIS_VERSION, Redirect, Request, Session, Statistics,
+        SubscriberCounts, Way, moved, node_id, plan, to_proto,
+    };
+}
+
+/// A whole node without threads, sockets and a clock, for the simulator of `ringraft-tests`.
+#[cfg(feature = "simulation")]
+pub mod simulation {
+    pub use ::node::simulation::*;
+    pub use server::kv::saved::each_saved_key;
+}
+
+/// Doors to private decoders, for `ringraft-fuzz`.
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use ::node::fuzzing::*;
+    pub use server::protocol;
+}

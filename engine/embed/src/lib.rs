@@ -1,0 +1,43 @@
+//! ringraft as a lean library. It has the paths of the crate `ringraft`, and builds no Redis, Lua or command line:
+//!
+//! ```toml
+//! ringraft = { package = "ringraft-embed", version = "0.3", features = ["ring"] }
+//! ```
+//!
+//! The feature `ring` or `aws-lc-rs` chooses the provider of TLS. Without one, a node refuses passwords, secrets and certificates.
+//!
+//! An [`Engine`] is one node of a cluster. It runs its shards on threads of its own and needs no runtime of
+//! the caller's. Each group replicates one machine: a [`Map`], a [`Machine`] or a [`StateMachine`]. A [`Group`] is the handle to one, usable from any
+//! thread and any executor, on every node. The module [`map`] begins with a whole program.
+
+mod engine;
+mod error;
+mod exports;
+mod group;
+pub mod map;
+
+pub use ::node::base::address::{Address, Peer};
+pub use ::node::base::error::{SkipError, StartError};
+pub use ::node::base::fatal::{Fatal, FatalHook};
+pub use ::node::base::level::Level;
+pub use ::node::directory::missing::MissingNode;
+pub use ::node::directory::transfers::{Direction, TransferStatus};
+pub use ::node::members::{Member, MemberState};
+pub use ::node::observe::status::{EngineStatus, GroupStatus};
+pub use ::node::options::{Kind, Mib, Options, SETTINGS, Setting};
+pub use engine::{Builder, Engine, LocalCluster, ReadyError, Waiting};
+pub use error::{
+    AddMemberError, MembersError, ProposeError, QueryError, RemoveMemberError, TransferError, UpgradeError,
+};
+pub use exports::*;
+pub use group::{COMMAND_BYTES_MAX, Group};
+pub use map::{Batch, Map, MapError};
+pub use net::slot::Redirect;
+pub use ordered::{Entry, Handle, Items, Machine, Ordered, Prefix, Tx, View};
+pub use raft::{
+    Config, EntryId, FollowerState, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term,
+};
+pub use state_machine::{
+    Applied, CheckEntry, Decided, Frozen, IsDeleted, KeyCount, NotYet, Progress, RestoreError, SaveSink,
+    Saved, Simple, SimpleMachine, StateMachine,
+};

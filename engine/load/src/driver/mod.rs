@@ -1,0 +1,11 @@
+//! The threads and sockets that run a load.
+
+mod complete;
+#[cfg(test)]
+mod fake;
+mod link;
+pub mod routes;
+pub(crate) mod run;
+#[cfg(test)]
+mod tests;
+mod worker;

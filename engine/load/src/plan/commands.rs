@@ -1,0 +1,278 @@
+//! Any command as load: `HSET h:__key__ f __data__`.
+//!
+//! Placeholders have a fixed width, so a command is encoded once and only its digits change per request.
+
+use super::encode;
+use super::keys::DIGITS;
+use super::requests::{Advance, Driver, weighted};
+use super::source::{Class, Operation};
+use super::workload::Workload;
+use std::fmt;
+use std::ops::Range;
+use std::str::FromStr;
+use tool::connection::client::{Client, ClientError};
+use tool::connection::resp::{self, Reply};
+
+const KEY: &str = "__key__";
+const RANDOM: &str = "__rand_int__";
+const DATA: &str = "__data__";
+
+/// Commands after which a connection no longer answers as the others do.
+const STATEFUL: [&str; 13] = [
+    "AUTH",
+    "CLIENT REPLY",
+    "HELLO",
+    "MONITOR",
+    "MULTI",
+    "PSUBSCRIBE",
+    "PSYNC",
+    "QUIT",
+    "RESET",
+    "SELECT",
+    "SSUBSCRIBE",
+    "SUBSCRIBE",
+    "SYNC",
+];
+
+/// A command with placeholders: `__key__` for the number of the drawn key, `__rand_int__` for a uniform
+/// number of the same range, `__data__` for a value. Quotes keep spaces in a word.
+#[derive(Debug, Clone)]
+pub struct Command {
+    text: String,
+    words: Vec<String>,
+}
+
+impl FromStr for Command {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Command, String> {
+        let words = split(text)?;
+        if words.is_empty() {
+            return Err("the command is empty".into());
+        }
+        let line = words.join(" ").to_ascii_uppercase() + " ";
+        if let Some(name) = STATEFUL.iter().find(|name| line.starts_with(&format!("{name} "))) {
+            return Err(format!("{name} changes the state of its connection, so it cannot be load"));
+        }
+        Ok(Command { text: text.trim().to_owned(), words })
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// The words of a line. A word may begin with a quote; within it a backslash escapes that quote and itself.
+fn split(text: &str) -> Result<Vec<String>, String> {
+    let (mut words, mut letters) = (Vec::new(), text.chars().peekable());
+    while let Some(first) = letters.find(|letter| !letter.is_whitespace()) {
+        let mut word = String::new();
+        if matches!(first, '"' | '\'') {
+            loop {
+                match letters.next().ok_or_else(|| format!("the quote {first} is not closed"))? {
+                    '\\' => word.push(letters.next_if(|next| [first, '\\'].contains(next)).unwrap_or('\\')),
+                    letter if letter == first => break,
+                    letter => word.push(letter),
+                }
+            }
+        } else {
+            word.push(first);
+        }
+        word.extend(letters.by_ref().take_while(|letter| !letter.is_whitespace()));
+        words.push(word);
+    }
+    Ok(words)
+}
+
+impl Command {
+    /// A read if the server calls it read-only, else a write.
+    fn class(&self, server: &mut Client) -> Result<Class, ClientError> {
+        let is_read = first_item(server, &[b"COMMAND", b"INFO", self.words[0].as_bytes()], |info| {
+            let Reply::Array(mut info) = info else { return None };
+            let Reply::Array(mut flags) = info.nth(2)? else { return None };
+            Some(flags.any(|flag| matches!(flag, Reply::Simple(b"readonly") | Reply::Bulk(b"readonly"))))
+        })?;
+        Ok(if is_read == Some(true) { Class::Read } else { Class::Write })
+    }
+
+    /// Which word is its first key: the one that the server names, else the first argument.
+    fn key_word(&self, server: &mut Client) -> Result<usize, ClientError> {
+        let mut question: Vec<&[u8]> = vec![b"COMMAND", b"GETKEYS"];
+        question.extend(self.words.iter().map(String::as_bytes));
+        let position =
+            |key: Reply<'_>| self.words.iter().position(|word| key == Reply::Bulk(word.as_bytes()));
+        Ok(first_item(server, &question, position)?.unwrap_or(1))
+    }
+}
+
+/// Reads the first item of the server's answer; none if it refuses the question.
+fn first_item<T>(
+    server: &mut Client,
+    question: &[&[u8]],
+    read: impl FnOnce(Reply<'_>) -> Option<T>,
+) -> Result<Option<T>, ClientError> {
+    let answer = server.ask(question, |reply| match reply {
+        Reply::Array(mut items) => Ok(items.next().and_then(read)),
+        _ => Ok(None),
+    });
+    match answer {
+        Err(ClientError::Refused(_)) => Ok(None),
+        other => other,
+    }
+}
+
+/// An encoded command.
+#[derive(Debug, Clone)]
+struct Template {
+    class: Class,
+    bytes: Vec<u8>,
+    /// Where digits go, and for which placeholder.
+    numbers: Vec<(usize, &'static str)>,
+    /// Where the first key stands.
+    key: Range<usize>,
+}
+
+impl Template {
+    fn new(command: &Command, class: Class, key_word: usize, value: &[u8]) -> Template {
+        let mut template = Template { class, bytes: Vec::new(), numbers: Vec::new(), key: 0..0 };
+        resp::header(&mut template.bytes, b'*', command.words.len());
+        for (position, word) in command.words.iter().enumerate() {
+            let place = template.push(word, value);
+            if position == key_word {
+                template.key = place;
+            }
+        }
+        template
+    }
+
+    /// Appends a word and answers where it stands.
+    fn push(&mut self, mut word: &str, value: &[u8]) -> Range<usize> {
+        let (mut bytes, mut numbers) = (Vec::new(), Vec::new());
+        let next = |word: &str| {
+            [KEY, RANDOM, DATA].into_iter().filter_map(|name| Some((word.find(name)?, name))).min()
+        };
+        while let Some((at, name)) = next(word) {
+            bytes.extend_from_slice(&word.as_bytes()[..at]);
+            if name == DATA {
+                bytes.extend_from_slice(value);
+            } else {
+                numbers.push((bytes.len(), name));
+                bytes.extend_from_slice(&[b'0'; DIGITS]);
+            }
+            word = &word[at + name.len()..];
+        }
+        bytes.extend_from_slice(word.as_bytes());
+        resp::header(&mut self.bytes, b'$', bytes.len());
+        let start = self.bytes.len();
+        self.numbers.extend(numbers.into_iter().map(|(at, name)| (start + at, name)));
+        self.bytes.extend_from_slice(&bytes);
+        self.bytes.extend_from_slice(b"\r\n");
+        start..start + bytes.len()
+    }
+
+    /// Appends `part` of the command to `out`, with the operation's numbers out of `keys`.
+    fn fill(&self, part: Range<usize>, operation: &Operation, keys: u64, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.extend_from_slice(&self.bytes[part.clone()]);
+        let mut rng = fastrand::Rng::with_seed(operation.stage.choice);
+        for (at, name) in &self.numbers {
+            let number = if *name == KEY { operation.key } else { rng.u64(..keys) };
+            if part.contains(at) {
+                encode::digits(&mut out[start + at - part.start..][..DIGITS], number);
+            }
+        }
+    }
+}
+
+/// The driver of weighted commands.
+#[derive(Debug, Clone)]
+pub(crate) struct Commands {
+    templates: Vec<Template>,
+    weights: Vec<u32>,
+    keys: u64,
+}
+
+pub(crate) fn driver(
+    commands: &[(Command, u32)],
+    workload: &Workload,
+    server: &mut Client,
+) -> Result<Commands, ClientError> {
+    let value = encode::value(workload.value_bytes, workload.seed);
+    let mut driver = Commands { templates: Vec::new(), weights: Vec::new(), keys: workload.keys };
+    for (command, weight) in commands {
+        driver.templates.push(Template::new(
+            command,
+            command.class(server)?,
+            command.key_word(server)?,
+            &value,
+        ));
+        driver.weights.push(*weight);
+    }
+    Ok(driver)
+}
+
+impl Driver for Commands {
+    fn begin(&mut self, operation: &mut Operation, is_preload: bool, rng: &mut fastrand::Rng) {
+        operation.stage.kind = if is_preload { 0 } else { weighted(&self.weights, rng) };
+        operation.stage.choice = rng.u64(..);
+        operation.class = self.templates[operation.stage.kind].class;
+    }
+
+    fn key(&self, operation: &Operation, out: &mut Vec<u8>) {
+        let template = &self.templates[operation.stage.kind];
+        out.clear();
+        template.fill(template.key.clone(), operation, self.keys, out);
+    }
+
+    fn encode(&self, operation: &Operation, _key: &[u8], out: &mut Vec<u8>) {
+        let template = &self.templates[operation.stage.kind];
+        template.fill(0..template.bytes.len(), operation, self.keys, out);
+    }
+
+    fn advance(&mut self, _operation: &mut Operation, reply: Reply<'_>) -> Advance {
+        let found = match &reply {
+            Reply::Null => false,
+            Reply::Array(items) => items.count() > 0,
+            _ => true,
+        };
+        Advance::Done { found }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_keep_words_together() {
+        let words = split(r#" EVAL "return \"a\n\"" '' {"json":1} "#).unwrap();
+        assert_eq!(words, ["EVAL", r#"return "a\n""#, "", r#"{"json":1}"#]);
+    }
+
+    #[test]
+    fn what_cannot_be_load_is_named() {
+        for (text, cause) in [(" ", "empty"), ("GET 'a", "not closed"), ("client  reply off", "CLIENT REPLY")]
+        {
+            assert!(text.parse::<Command>().unwrap_err().contains(cause), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_routed_key_is_the_key_that_is_sent() {
+        let command = "X __rand_int__ h:__key__:__rand_int__ <__data__>".parse().unwrap();
+        let templates = vec![Template::new(&command, Class::Write, 2, b"abc")];
+        let mut driver = Commands { templates, weights: vec![1], keys: 1_000_000 };
+        let mut operation = Operation::new(Class::Read, 42, 0);
+        driver.begin(&mut operation, false, &mut fastrand::Rng::with_seed(1));
+        let (mut key, mut out) = (Vec::new(), Vec::new());
+        driver.key(&operation, &mut key);
+        driver.encode(&operation, &key, &mut out);
+        let Ok(Some((Reply::Array(words), _))) = resp::decode(&out) else { panic!("a command") };
+        let words: Vec<Reply<'_>> = words.collect();
+        assert_eq!(words[2..], [Reply::Bulk(&key), Reply::Bulk(b"<abc>")]);
+        let random = key.strip_prefix(b"h:000000000042:").unwrap();
+        assert_ne!(words[1], Reply::Bulk(random), "each placeholder has a number of its own");
+    }
+}

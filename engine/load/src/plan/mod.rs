@@ -1,0 +1,12 @@
+//! What a load sends and when, and what it expects back.
+
+pub mod commands;
+pub(crate) mod encode;
+pub mod keys;
+pub mod ledger;
+pub(crate) mod requests;
+pub mod schedule;
+pub(crate) mod source;
+pub mod verdict;
+pub mod workload;
+pub mod ycsb;

@@ -1,0 +1,89 @@
+//! A [`Report`] with its details: each kind of operation, and throughput over time.
+
+use super::report::{ClassReport, Measured, Report, whole};
+use super::stats::Class;
+use super::timeline::Interval;
+use serde::Serialize;
+use std::time::Duration;
+
+/// A latency curve has this many points for each nine of its percentile.
+const POINTS_PER_NINE: u32 = 10;
+/// It ends at p99.999.
+const NINES_MAX: u32 = 5;
+
+/// All that a run found. As JSON it has the fields of its report, and its own beside them.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Findings {
+    /// The totals.
+    #[serde(flatten)]
+    pub report: Report,
+    /// The kinds of operations of which one was answered.
+    pub operations: Vec<OperationReport>,
+    /// Throughput over the measured part.
+    pub timeline: Vec<Interval>,
+    /// Keys per second of the preload, if there was one.
+    pub preload_per_second: Option<f64>,
+    /// The text of the server's first error in the measured part.
+    pub first_error: Option<String>,
+}
+
+/// One kind of operation.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct OperationReport {
+    /// A command as it was given, an operation of YCSB, `reads` or `writes`.
+    pub name: String,
+    /// Its counts and latencies.
+    #[serde(flatten)]
+    pub class: ClassReport,
+    /// Microseconds by the nines of their percentile (1 is p90, 2 is p99), as far as there are requests enough.
+    #[serde(skip)]
+    pub curve: Vec<(f64, f64)>,
+}
+
+impl OperationReport {
+    /// The operations of a phase: its `kinds`, or without any its reads and writes.
+    pub(crate) fn all(kinds: &[String], measured: &Measured) -> Vec<OperationReport> {
+        let classes = match kinds {
+            [] => vec![("reads", &measured.stats.reads), ("writes", &measured.stats.writes)],
+            _ => kinds.iter().map(String::as_str).zip(&measured.kinds).collect(),
+        };
+        let answered = classes.into_iter().filter(|(_, class)| class.latency.count() > 0);
+        answered.map(|(name, class)| OperationReport::new(name, class, measured.elapsed)).collect()
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "latencies lie far below 2^53 ns")]
+    fn new(name: &str, class: &Class, elapsed: Duration) -> OperationReport {
+        let point = |step| {
+            let nines = f64::from(step) / f64::from(POINTS_PER_NINE);
+            (nines, class.latency.quantile_ns(1.0 - 0.1_f64.powf(nines)) as f64 / 1e3)
+        };
+        let nines = class.latency.count().ilog10().clamp(1, NINES_MAX);
+        let curve = (0..=nines * POINTS_PER_NINE).map(point).collect();
+        OperationReport { name: name.to_owned(), class: ClassReport::new(class, elapsed), curve }
+    }
+}
+
+impl Findings {
+    /// The findings for people.
+    pub fn text(&self) -> String {
+        super::report::text(self.rows(), &self.sentences())
+    }
+
+    /// The rows of the table of latencies, under [`COLUMNS`](super::report::COLUMNS).
+    pub fn rows(&self) -> Vec<Vec<String>> {
+        self.report.rows(self.operations.iter().map(|operation| (operation.name.as_str(), &operation.class)))
+    }
+
+    /// The lines below that table.
+    pub fn sentences(&self) -> Vec<String> {
+        let mut lines = self.report.sentences();
+        let preload = self.preload_per_second.map(|rate| format!("preload: {} keys per second", whole(rate)));
+        lines.splice(
+            1..1,
+            preload.into_iter().chain(self.first_error.iter().map(|text| format!("first error: {text}"))),
+        );
+        lines
+    }
+}

@@ -1,0 +1,7 @@
+//! What a load has measured, and its report.
+
+pub mod findings;
+pub mod gaps;
+pub mod report;
+pub mod stats;
+pub mod timeline;

@@ -1,0 +1,68 @@
+//! The passwords, secrets and certificates that a node's settings name, read once before its directory is touched.
+
+use super::Access;
+use crate::app::{SharedSetup, Valid};
+use crate::base::level::Level;
+use crate::data_dir::Identity;
+use crate::options::{Doubtful, Options, Secret, Secrets};
+use crate::tls::{Tls, password_of};
+
+/// Directories that were born with this level have never taken a comment for a password or a secret.
+const CHECKS_LINES: Level = Level(3);
+
+/// What a node asks of its clients and peers.
+pub struct Credentials {
+    passwords: Vec<Secret>,
+    pub(crate) tls: Tls,
+}
+
+impl Credentials {
+    /// Reads the files, and logs what is doubtful in them.
+    ///
+    /// # Errors
+    /// A sentence that names the setting and the file.
+    pub fn read(options: &Options) -> Result<Credentials, String> {
+        let Options { password, password_file, secret, secret_file, data, .. } = options;
+        let (of_passwords, of_secrets) = match Identity::read(data) {
+            Ok(None) => (Doubtful::Refuse, Doubtful::Refuse),
+            Ok(Some(identity)) if identity.born >= CHECKS_LINES => (Doubtful::Skip, Doubtful::Skip),
+            // From the second level on a cluster has its own copy of the passwords that were valid.
+            Ok(Some(identity)) if identity.level > Level::FIRST => (Doubtful::Skip, Doubtful::Keep),
+            _ => (Doubtful::Keep, Doubtful::Keep),
+        };
+        let mut passwords =
+            Secrets::read("password", password.as_ref(), password_file.as_deref(), of_passwords)?;
+        let secrets = Secrets::read("secret", secret.as_ref(), secret_file.as_deref(), of_secrets)?;
+        let tls = Tls::new(options, &secrets)?;
+        passwords.warnings.iter().chain(&secrets.warnings).for_each(|warning| tracing::warn!("{warning}"));
+        if of_passwords == Doubtful::Keep {
+            passwords.meant.append(&mut passwords.former);
+        }
+        if password_file.is_some() || secret_file.is_some() {
+            let (passwords, secrets) = (passwords.meant.len(), secrets.meant.len());
+            tracing::info!(passwords, secrets, "read the passwords and secrets of this node");
+        }
+        Ok(Credentials { passwords: passwords.meant, tls })
+    }
+
+    /// The access rules of the client ports. `cluster` has the passwords from when this node ran last.
+    pub(crate) fn access(&self, is_insecure: bool, first: &SharedSetup, cluster: Valid) -> Access {
+        let digest = |mark: &str, clear: &Secret| {
+            password_of([mark, clear.reveal()].concat().as_bytes())
+                .expect("a build without cryptography has refused them")
+        };
+        let adopted = cluster.setup.passwords();
+        let is_marked =
+            |own| adopted.contains(&digest("\u{feff}", own)) && !adopted.contains(&digest("", own));
+        if self.passwords.iter().any(is_marked) {
+            tracing::warn!(
+                "the cluster has adopted this node's password with a byte order mark in front. To remove the mark: \
+                 redis-cli -a \"$(printf '\\357\\273\\277')PASSWORD\" CONFIG SET requirepass PASSWORD"
+            );
+        }
+        let access =
+            Access::new(first, self.passwords.iter().map(|own| digest("", own)).collect(), is_insecure);
+        access.adopt(cluster);
+        access
+    }
+}

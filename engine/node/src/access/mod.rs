@@ -1,0 +1,165 @@
+//! The right to use the client ports of this node: the cluster's users, and what holds without a password.
+//!
+//! Users belong to the cluster, in group 0. What a node was started with (`--password`) holds there at
+//! once, and becomes the cluster's if that has none. From then on group 0 alone says what is valid.
+
+mod credentials;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError, RwLock};
+use std::time::Duration;
+
+use net::link::LogBudget;
+use net::password::Password;
+use raft::Time;
+
+use crate::app::{SharedSetup, Valid};
+use crate::members::PasswordChange;
+
+pub use credentials::Credentials;
+
+/// What shards and pages ask about passwords.
+#[derive(Debug)]
+pub struct Access {
+    /// What this node was started with.
+    own: Vec<Password>,
+    /// Without a password, clients of all hosts are served.
+    is_insecure: bool,
+    valid: RwLock<Valid>,
+    needs_login: AtomicBool,
+    /// The cluster has had a password in this start.
+    is_cluster_s: AtomicBool,
+    /// What is known of the cluster's passwords is no older than this start.
+    is_settled: AtomicBool,
+    refusals: Mutex<LogBudget>,
+}
+
+impl Default for Access {
+    /// All clients are served.
+    fn default() -> Access {
+        Access::new(&SharedSetup::default(), Vec::new(), true)
+    }
+}
+
+impl Access {
+    /// `first` is the setup of a new cluster, and `own` are the node's passwords.
+    pub(crate) fn new(first: &SharedSetup, own: Vec<Password>, is_insecure: bool) -> Access {
+        Access {
+            needs_login: AtomicBool::new(!own.is_empty()),
+            valid: RwLock::new(Valid { version: 0, setup: first.with_passwords(own.clone()) }),
+            own,
+            is_insecure,
+            is_cluster_s: AtomicBool::new(false),
+            is_settled: AtomicBool::new(false),
+            refusals: Mutex::new(LogBudget::new(10, Duration::from_secs(10))),
+        }
+    }
+
+    /// Whether a new client must log in.
+    pub fn needs_login(&self) -> bool {
+        self.needs_login.load(Ordering::Relaxed)
+    }
+
+    /// The users and settings that hold on this node.
+    pub fn valid(&self) -> Valid {
+        self.valid.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// A client at `from` has failed to log in.
+    pub fn note_wrong_password(&self, now: Time, from: SocketAddr) {
+        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(suppressed) = refusals.allow(now) {
+            tracing::warn!(%from, suppressed, "a client gave a wrong password");
+        }
+    }
+
+    /// Whether connections from there are served while there is no password.
+    pub fn welcomes_without_login(&self, from: IpAddr) -> bool {
+        self.is_insecure || from.to_canonical().is_loopback()
+    }
+
+    /// Group 0 has this setup. A start reads older states of it first, which say nothing new.
+    pub(crate) fn adopt(&self, Valid { version, mut setup }: Valid) {
+        let mut valid = self.valid.write().unwrap_or_else(PoisonError::into_inner);
+        if version < valid.version {
+            return;
+        }
+        let was_cluster_s = self.is_cluster_s.fetch_or(setup.needs_login(), Ordering::Relaxed);
+        if !was_cluster_s && !self.own.iter().all(|own| setup.passwords().contains(own)) {
+            if setup.needs_login() {
+                tracing::warn!(
+                    "the cluster has another password than this node was started with: the cluster's holds"
+                );
+            } else {
+                setup = setup.with_passwords(self.own.clone());
+            }
+        }
+        self.needs_login.store(setup.needs_login(), Ordering::Relaxed);
+        *valid = Valid { version, setup };
+    }
+
+    /// What the cluster is to take, as it has no password and this node was started with one.
+    pub(crate) fn offer(&self) -> Option<PasswordChange> {
+        let is_new = !self.own.is_empty() && !self.is_cluster_s.load(Ordering::Relaxed);
+        is_new.then(|| PasswordChange { add: self.own.clone(), ..PasswordChange::default() })
+    }
+
+    /// This node knows what the cluster knew when it started.
+    pub(crate) fn settle(&self) {
+        self.is_settled.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Access::valid`] is no older than this start.
+    pub fn is_settled(&self) -> bool {
+        self.is_settled.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLIENT: ([u8; 4], u16) = ([10, 0, 0, 9], 5000);
+
+    fn password(clear: &str) -> Password {
+        Password::from_bytes([clear.bytes().fold(0, u8::wrapping_add); 32])
+    }
+
+    fn is_password(access: &Access, clear: &str) -> bool {
+        access.valid().setup.passwords().contains(&password(clear))
+    }
+
+    fn adopt(access: &Access, clear: &[&str]) {
+        let setup = SharedSetup::default().with_passwords(clear.iter().copied().map(password).collect());
+        access.adopt(Valid { version: 1, setup });
+    }
+
+    #[test]
+    fn a_node_s_own_password_holds_until_the_cluster_has_one() {
+        let access = Access::new(&SharedSetup::default(), vec![password("own")], false);
+        assert!(access.needs_login() && is_password(&access, "own") && !is_password(&access, "other"));
+        adopt(&access, &[]);
+        assert!(access.needs_login(), "a cluster without one is told of it");
+        assert_eq!(access.offer().unwrap().add, [password("own")]);
+        adopt(&access, &["old", "new"]);
+        assert!(is_password(&access, "old") && is_password(&access, "new") && !is_password(&access, "own"));
+        assert_eq!(access.offer(), None);
+        access.adopt(Valid::default());
+        assert!(is_password(&access, "old"), "an older state says nothing");
+        adopt(&access, &[]);
+        assert!(!access.needs_login(), "an operator has taken it back");
+        assert_eq!(access.offer(), None, "and this start does not bring it again");
+    }
+
+    #[test]
+    fn without_a_password_only_this_machine_is_served() {
+        let access = Access::new(&SharedSetup::default(), Vec::new(), false);
+        let outside = SocketAddr::from(CLIENT).ip();
+        assert!(!access.welcomes_without_login(outside));
+        for here in ["127.0.0.1", "127.3.2.1", "::1", "::ffff:127.0.0.1"] {
+            assert!(access.welcomes_without_login(here.parse().unwrap()), "{here}");
+        }
+        assert!(Access::default().welcomes_without_login(outside));
+    }
+}

@@ -1,0 +1,384 @@
+//! The seam between a replica and its application.
+//!
+//! A replica is a Raft core, a store and an application. The engine decides when the store is opened, flushed and tidied
+//! (`storage.rs`). The application gives the bytes of commands and queries their meaning:
+//!
+//! | when | the replica calls |
+//! |---|---|
+//! | a leader takes a write | [`App::prepare`], [`App::stamp`] |
+//! | a leader takes a script, or time has passed | [`App::decide`] |
+//! | entries are committed, or reads confirmed | [`App::tune`], [`App::look_ahead`], [`App::apply`], [`App::query`] |
+//! | after those | [`App::status`], [`App::take_events`] |
+//! | between turns | [`App::maintain`] |
+//! | a checkpoint is written or opened | [`Stored::save_head`], [`Stored::restore_head`] |
+//!
+//! The engine's own machines implement these twelve methods. A program's machine reaches them through an adapter.
+
+mod setup;
+mod storage;
+
+use std::any::Any;
+use std::sync::Arc;
+
+use raft::{EntryId, GroupId, Time};
+use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
+
+use crate::base::level::Level;
+
+pub use setup::{Admission, Setup, SharedSetup, Valid};
+pub use storage::{HEAD_KEY, Head, Storage, Stored};
+
+/// The most requests that a machine is asked to prefetch for at a time. More would push the data of the first ones out of
+/// the processor's caches again.
+pub const PREFETCHED_MAX: usize = 16;
+
+/// Makes the empty application of each data group, on the shard that owns the group.
+pub type Apps = Arc<dyn Fn(GroupId) -> Box<dyn App> + Send + Sync>;
+
+/// The meaning of one group's commands. Only [`App::apply`] changes replicated state, and alike on every replica.
+pub trait App: Storage + 'static {
+    /// Says what is to be done with a write that is not in the log yet.
+    fn prepare(&self, command: &[u8], intake: Intake) -> Verdict;
+
+    /// Writes the leader's time into a request, and returns whether the request has a place for it.
+    fn stamp(&self, _request: &mut [u8], _unix_ms: u64) -> bool {
+        false
+    }
+
+    /// Works out on a leader which entries follow from `matter`, without a change to the state.
+    fn decide(&self, _unix_ms: u64, _matter: Matter<'_, '_>) -> Vec<Decided> {
+        Vec::new()
+    }
+
+    /// Takes the facts of its node. No replicated state may depend on them.
+    fn tune(&mut self, _conditions: &Conditions<'_>) {}
+
+    /// Reads ahead of requests that are still to come, and drops what it reads.
+    fn look_ahead(&self, _ahead: Ahead<'_, '_>) {}
+
+    /// Applies a committed command and appends its reply. Unless the result is [`Ran::Done`], nothing has changed.
+    fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran;
+
+    /// Answers a query, or returns [`Ran::NeedsTask`] for a long one that is not `in_task`.
+    fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran;
+
+    /// The facts that the replica acts on. With `counts` it also gives the dearer numbers for metrics.
+    fn status(&self, _counts: Option<&mut Counts>) -> Status {
+        Status::NONE
+    }
+
+    /// Hands out what the clients of this node are to learn of the work since the last call.
+    fn take_events(&mut self) -> Option<Events> {
+        None
+    }
+
+    /// Does one slice of the work that [`Status::maintenance`] announces.
+    fn maintain(&mut self) {}
+}
+
+impl dyn App {
+    /// The background work that the application and its store have left.
+    pub fn maintenance_left(&self) -> Maintenance {
+        self.maintenance().max(self.status(None).maintenance)
+    }
+
+    /// Does one slice of the more urgent of the two. The store goes first among equals.
+    pub fn maintain_slice(&mut self, budget_bytes: usize) -> Progress {
+        let (of_store, own) = (self.maintenance(), self.status(None).maintenance);
+        let is_done = if own > of_store {
+            self.maintain();
+            self.maintenance() == Maintenance::Done
+        } else {
+            of_store == Maintenance::Done || self.tidy(budget_bytes) == Progress::Done
+        };
+        if is_done && self.status(None).maintenance == Maintenance::Done {
+            Progress::Done
+        } else {
+            Progress::More
+        }
+    }
+}
+
+/// The situation in which a write is prepared. The default accepts every write.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Intake {
+    /// The bytes come from outside this shard, and may be no command that this version knows.
+    pub is_foreign: bool,
+    /// The disk has room only for writes that take data away.
+    pub is_out_of_room: bool,
+    /// A write that would change nothing now may be answered as a query.
+    pub allows_no_op: bool,
+    /// How the write's cost is bounded.
+    pub cost: Cost,
+}
+
+/// How the cost of a write is bounded before it is appended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Cost {
+    /// It has been bounded already.
+    #[default]
+    Accepted,
+    /// By the write's own length. Any other write gets [`Verdict::NeedsScreening`], before all further checks.
+    ByLength,
+    /// By the state, to which the unapplied entries add at most this many bytes for a key.
+    ByState(u64),
+}
+
+/// One byte of an entry that needs no screening adds at most this many to the size of a key.
+pub const GROWTH_PER_BYTE: u64 = 16;
+
+/// What is to be done with a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It is appended.
+    Append {
+        /// The entry that takes its place, if one does.
+        entry: Option<Vec<u8>>,
+        /// The most that it adds to the size of a key, beyond [`GROWTH_PER_BYTE`].
+        growth: u64,
+    },
+    /// The leader [decides](App::decide) this command in its place.
+    Decide(Vec<u8>),
+    /// Its cost depends on the state: it is prepared again with [`Cost::ByState`].
+    NeedsScreening,
+    /// It changes nothing, and [`App::query`] answers it.
+    NoOp,
+    /// It is refused: this version does not know it.
+    Unknown,
+    /// It is refused: it adds data.
+    NoRoom,
+}
+
+impl Verdict {
+    /// The write is appended as it is.
+    pub const APPEND: Verdict = Verdict::Append { entry: None, growth: 0 };
+
+    /// The verdict of an application that has no costs to bound and no no-ops.
+    pub fn plain(
+        intake: Intake,
+        is_known: impl FnOnce() -> bool,
+        only_removes: impl FnOnce() -> bool,
+    ) -> Verdict {
+        if intake.is_foreign && !is_known() {
+            Verdict::Unknown
+        } else if intake.is_out_of_room && !only_removes() {
+            Verdict::NoRoom
+        } else {
+            Verdict::APPEND
+        }
+    }
+}
+
+/// What a leader has to decide.
+pub enum Matter<'m, 'c> {
+    /// Commands whose effect only a leader can find out, each as if those before it were applied. The whole log is
+    /// applied. The first is always decided, and later ones may be left for the next call.
+    Commands(&'m mut dyn Iterator<Item = &'c [u8]>),
+    /// [`Status::due_ms`] has come. One write may be due before this request, or in a group without requests.
+    Due(Option<&'c [u8]>),
+    /// The clocks have stepped. One write records that the group's time is this many milliseconds ahead of them.
+    Shift(u64),
+}
+
+/// What a leader's machine made of a command that it has decided. Its messages go to the clients of all nodes once the
+/// command has taken effect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Decided {
+    /// The log is to have a command. The caller gets its reply, once it is applied.
+    Write {
+        /// What is applied.
+        command: Vec<u8>,
+        /// The reply for the caller.
+        reply: Vec<u8>,
+        /// Messages, in the encoding of the clients' protocol.
+        published: Vec<Vec<u8>>,
+    },
+    /// Nothing changes. The caller gets the answer to a query.
+    Read {
+        /// The query.
+        query: Vec<u8>,
+        /// Messages, as above.
+        published: Vec<Vec<u8>>,
+    },
+}
+
+impl Decided {
+    /// A write that the leader makes of its own accord.
+    pub fn own(command: Vec<u8>) -> Decided {
+        Decided::Write { command, reply: Vec::new(), published: Vec::new() }
+    }
+
+    /// The command of a write.
+    pub fn into_command(self) -> Option<Vec<u8>> {
+        match self {
+            Decided::Write { command, .. } => Some(command),
+            Decided::Read { .. } => None,
+        }
+    }
+}
+
+/// The facts of a node that its applications go by.
+pub struct Conditions<'c> {
+    /// The node's monotonic clock.
+    pub now: Time,
+    /// The cluster's feature level. It may decide what a leader proposes, never what an entry does.
+    pub level: Level,
+    /// The users and settings that are in force on the shard.
+    pub setup: &'c dyn Setup,
+    /// The memory of the process.
+    pub memory_bytes: u64,
+    /// The shards that share it.
+    pub shards: u16,
+    /// The longest reply.
+    pub reply_bytes: usize,
+    /// The sum of [`Dataset::bytes`] over the node's replicas. It is 0 while no limit is in force.
+    pub dataset_bytes: u64,
+    /// Some replica says [`Dataset::can_spare`].
+    pub some_can_spare: bool,
+    /// Some client wants to know which keys change.
+    pub tells_changes: bool,
+}
+
+/// What to read ahead.
+pub enum Ahead<'a, 'r> {
+    /// Fetch into the processor's caches for the next requests, at most [`PREFETCHED_MAX`]. No file is read.
+    Caches(&'a mut dyn Iterator<Item = &'r [u8]>),
+    /// Read what this entry will read, so that missing blocks are requested.
+    Blocks(EntryId, Level, &'r [u8]),
+}
+
+/// One attempt to apply an entry.
+pub struct Pass<'p> {
+    /// The call runs as a task, which pauses where it counts its work.
+    pub in_task: bool,
+    /// The cluster's feature level. It may decide what is read ahead, never what an entry does.
+    pub level: Level,
+    /// The block cache, and how often the entry has missed blocks. `None`: reads wait for the disk.
+    pub blocks: Option<(&'p Lookups, &'p mut Attempts)>,
+}
+
+impl Pass<'_> {
+    /// Whether the blocks that `look` reads are resident. If not, they are requested. A panic of `look` is dropped.
+    #[inline]
+    pub fn has_blocks(&mut self, look: impl FnOnce()) -> bool {
+        let Some((lookups, attempts)) = &mut self.blocks else { return true };
+        !lookups.may_miss() || lookups.attempt(attempts, 1, || caught(look).ok()).is_ok()
+    }
+}
+
+/// How a call of [`App::apply`] or [`App::query`] ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ran {
+    /// The reply is written.
+    Done,
+    /// The request may take long, and is to be repeated in a task.
+    NeedsTask,
+    /// [`Pass::has_blocks`] said no. The entry is repeated when they are loaded.
+    NeedsBlocks,
+    /// This version does not know the command. The group stops on this node.
+    Unknown,
+}
+
+/// What an application tells the clients of its node. Only the node's front reads it.
+pub type Events = Box<dyn Any>;
+
+/// The facts of an application that its replica acts on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// Before this time, in milliseconds since 1970, no [write is due](Matter::Due).
+    pub due_ms: u64,
+    /// A write is due that frees memory, and should not wait for the next review.
+    pub is_urgent: bool,
+    /// The time of its log, if it keeps that running when the wall clocks are set back.
+    pub time: Option<LoggedTime>,
+    /// What its keys take.
+    pub dataset: Dataset,
+    /// Its own background work. Even due work yields to a flush when the memtables are full.
+    pub maintenance: Maintenance,
+}
+
+impl Status {
+    /// That of an application without time, sums or background work.
+    pub const NONE: Status = Status {
+        due_ms: u64::MAX,
+        is_urgent: false,
+        time: None,
+        dataset: Dataset {
+            bytes: 0,
+            expiring: 0,
+            evicted: 0,
+            hits: 0,
+            misses: 0,
+            can_spare: false,
+            is_weighed: false,
+        },
+        maintenance: Maintenance::Done,
+    };
+}
+
+/// The time that a group's log has reached.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoggedTime {
+    /// In milliseconds since 1970.
+    pub now_ms: u64,
+    /// Its distance from the wall clock.
+    pub ahead_ms: u64,
+}
+
+/// A group's share of the sums that its node keeps up to date.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Dataset {
+    /// What the keys would take in memory.
+    pub bytes: u64,
+    /// The keys that have a deadline.
+    pub expiring: u64,
+    /// The keys that it has evicted.
+    pub evicted: u64,
+    /// Queries that found their key.
+    pub hits: u64,
+    /// Queries that did not.
+    pub misses: u64,
+    /// It is above its share of [the limit](Setup::dataset_bytes_max), and has keys that may go.
+    pub can_spare: bool,
+    /// `bytes` has the size of every key.
+    pub is_weighed: bool,
+}
+
+/// The numbers of an application that only metrics show.
+#[derive(Clone, Debug, Default)]
+pub struct Counts {
+    /// All keys, if it has such and knows their number.
+    pub keys: Option<u64>,
+    /// The keys by database.
+    pub databases: Vec<KeyCount>,
+    /// The keys that have expired since the start.
+    pub expired: u64,
+    /// Libraries of stored functions, and the functions in them.
+    pub functions: (u64, u64),
+}
+
+/// How many keys a database has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyCount {
+    /// The number of the database.
+    pub database: u8,
+    /// All keys.
+    pub keys: u64,
+    /// Those that will expire.
+    pub expiring: u64,
+}
+
+impl KeyCount {
+    /// Adds counts to `sums`, which are in the order of their databases.
+    pub(crate) fn add(sums: &mut Vec<KeyCount>, counts: &[KeyCount]) {
+        for count in counts {
+            match sums.binary_search_by_key(&count.database, |sum| sum.database) {
+                Ok(at) => {
+                    (sums[at].keys, sums[at].expiring) =
+                        (sums[at].keys + count.keys, sums[at].expiring + count.expiring)
+                }
+                Err(at) => sums.insert(at, *count),
+            }
+        }
+    }
+}

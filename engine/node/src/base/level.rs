@@ -1,0 +1,30 @@
+//! What the engine writes from a [feature level](net::level) on.
+
+pub use net::level::Level;
+pub(crate) use net::level::{Feature, TooLow};
+
+/// Requests to a node itself: its clock, broadcasts, and the news of long work.
+pub(crate) const QUESTIONS: Feature = Feature { what: "a question to a node", needs: Level(2) };
+
+/// Group 0's command that removes a setting.
+pub(crate) const UNSET: Feature = Feature { what: "removing a setting of the cluster", needs: Level(2) };
+
+/// Group 0's commands that have all replicas of a group step over an entry.
+pub const SKIP: Feature = Feature { what: "stepping over an entry", needs: Level(2) };
+
+/// Group 0's command that changes the passwords of clients: nodes of older releases would let every client in.
+pub(crate) const PASSWORDS: Feature = Feature { what: "a password for the whole cluster", needs: Level(2) };
+
+/// Estimated numbers of keys in a checkpoint. The first release takes them for exact, so below this level every write
+/// reads its key.
+pub const ESTIMATES: Feature = Feature { what: "estimated numbers of keys", needs: Level(2) };
+
+/// Answers that travel between nodes in several frames.
+pub(crate) const LONG_REPLIES: Feature = Feature { what: "a reply of more than 32 MiB", needs: Level(3) };
+
+/// The count of dead bytes in a checkpoint's manifest. Below this level a restart forgets it.
+pub(crate) const DEAD_BYTES: Feature = Feature { what: "dead bytes in a manifest", needs: Level(3) };
+
+/// The entry, and the field of a checkpoint, that hold how far a group's time is ahead of the wall clock.
+pub(crate) const SHIFTS: Feature =
+    Feature { what: "time that runs on after clocks were set back", needs: Level(3) };

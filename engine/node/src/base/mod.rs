@@ -1,0 +1,12 @@
+//! Small types that all layers use.
+
+pub mod address;
+pub mod clock;
+pub mod completion;
+pub mod error;
+pub mod fatal;
+pub mod health;
+pub mod io;
+pub mod level;
+pub mod placement;
+pub(crate) mod wire;

@@ -1,0 +1,108 @@
+//! `machine`: whose state a data directory holds. A file of its own, as `node.toml` has no room for new fields.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::durable;
+use super::error::DataDirError;
+
+/// The file.
+pub(super) const FILE_NAME: &str = "machine";
+const BYTES_MAX: u64 = 4096;
+const HEAD: &str =
+    "# The state machine whose data is here, and the highest version of it that has run on them.\n";
+
+/// A state machine, as data directories name it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MachineId {
+    /// Empty: it has no name.
+    pub name: String,
+    /// The version of what it writes.
+    pub version: u32,
+}
+
+impl MachineId {
+    /// What a directory says. `None`: nothing yet.
+    fn read(dir: &Path) -> Result<Option<MachineId>, DataDirError> {
+        let Some(bytes) = durable::read(dir, FILE_NAME, BYTES_MAX)? else { return Ok(None) };
+        let damaged = |problem: String| DataDirError::damaged(&dir.join(FILE_NAME), problem);
+        let text = String::from_utf8(bytes).map_err(|_| damaged("it is not text".to_owned()))?;
+        toml::from_str(&text).map(Some).map_err(|error| damaged(error.message().to_owned()))
+    }
+
+    /// Whether this machine may work on the data in `dir`. Changes nothing.
+    ///
+    /// # Errors
+    /// [`DataDirError::Machine`]: they are another machine's, or a newer version's.
+    pub(crate) fn check(&self, dir: &Path) -> Result<(), DataDirError> {
+        let Some(stored) = MachineId::read(dir)? else { return Ok(()) };
+        let is_same = stored.name == self.name || stored.name.is_empty() && self.may_be_unnamed();
+        if is_same && stored.version <= self.version {
+            return Ok(());
+        }
+        let (path, stored, started) = (dir.join(FILE_NAME), stored.to_string(), self.to_string());
+        Err(DataDirError::Machine { path, stored, started })
+    }
+
+    /// Whether this machine may have had no name before. The server's always had one.
+    fn may_be_unnamed(&self) -> bool {
+        !self.name.starts_with("ringraft.")
+    }
+
+    /// Says from now on that the data in `dir` are this machine's, durably.
+    pub(super) fn write(&self, dir: &Path) -> Result<(), DataDirError> {
+        if MachineId::read(dir)?.as_ref() == Some(self) {
+            return Ok(());
+        }
+        let fields = toml::to_string(self).expect("plain fields can be written as TOML");
+        durable::replace(dir, FILE_NAME, format!("{HEAD}{fields}").as_bytes())
+    }
+}
+
+impl std::fmt::Display for MachineId {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &*self.name {
+            "" => write!(out, "a machine without a name, version {}", self.version),
+            name => write!(out, "{name:?}, version {}", self.version),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(name: &str, version: u32) -> MachineId {
+        MachineId { name: name.to_owned(), version }
+    }
+
+    #[test]
+    fn a_directory_is_its_machines_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let [kv, queue, unnamed] = [machine("ringraft.kv", 1), machine("a \"queue\"", 3), machine("", 0)];
+        let takes = |machine: &MachineId| machine.check(dir.path()).is_ok();
+        assert!([&kv, &queue, &unnamed].into_iter().all(takes), "nobody has said whose it is");
+        unnamed.write(dir.path()).unwrap();
+        assert!(takes(&queue) && takes(&unnamed) && !takes(&kv), "ours was never without a name");
+        queue.write(dir.path()).unwrap();
+        assert!(takes(&queue) && !takes(&unnamed) && !takes(&kv));
+        let [older, newer] = [2, 4].map(|version| MachineId { version, ..queue.clone() });
+        assert!(takes(&newer) && !takes(&older));
+        let said = older.check(dir.path()).unwrap_err().to_string();
+        assert!(said.contains(r#""a \"queue\"", version 3"#) && said.contains("version 2"), "{said}");
+        kv.write(dir.path()).unwrap();
+        assert!(takes(&kv) && !takes(&queue) && !takes(&unnamed));
+    }
+
+    #[test]
+    fn what_later_versions_add_is_no_damage_and_rot_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(FILE_NAME);
+        std::fs::write(&path, "name = \"queue\"\nversion = 1\nborn = 1970\n").unwrap();
+        assert!(machine("queue", 1).check(dir.path()).is_ok());
+        std::fs::write(&path, "name = \"que").unwrap();
+        let damaged = machine("queue", 1).check(dir.path());
+        assert!(matches!(damaged, Err(DataDirError::Damaged { .. })), "{damaged:?}");
+    }
+}

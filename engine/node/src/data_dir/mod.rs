@@ -1,0 +1,46 @@
+//! A node's data directory and identity.
+//!
+//! ```text
+//! DIR/node.toml                    the node's identity; written last when the directory is born
+//! DIR/LOCK                         locked while a process works here; holds its pid
+//! DIR/boot                         number of the newest start
+//! DIR/cluster                      the forming record, once formed
+//! DIR/removed                      only if the cluster has removed the node: why no start uses the directory again
+//! DIR/lease                        there while leases may be promised (lease_reads)
+//! DIR/machine                      the state machine whose data are here, and its version
+//! DIR/held                         entries that groups have stopped at, or step over (members::skips)
+//! DIR/peers                        whether other nodes have the data, once that has changed
+//! DIR/shard-000/log                the shard's log
+//! DIR/shard-000/snapshots          the shard's snapshot files
+//! ```
+
+mod durable;
+mod error;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
+mod held;
+mod identity;
+mod lease;
+mod machine;
+mod opening;
+mod peers;
+mod record;
+#[cfg(test)]
+mod tests;
+
+pub use error::DataDirError;
+pub use identity::{ClusterId, FORMAT, Identity, Incarnation};
+pub use machine::MachineId;
+pub use opening::{DataDir, GROUPS_MAX, GROUPS_MIN, NODES_MAX, Random, SHARDS_MAX, Wanted};
+pub use opening::{is_new, shards_of, system_random};
+pub use record::RECORD_BYTES_MAX;
+
+/// Where shard `shard` of the directory `dir` keeps its log.
+pub fn log_dir(dir: &std::path::Path, shard: u32) -> std::path::PathBuf {
+    dir.join(opening::shard_name(shard)).join("log")
+}
+
+/// Where shard `shard` of the directory `dir` keeps its snapshot files.
+pub fn snapshots_dir(dir: &std::path::Path, shard: u32) -> std::path::PathBuf {
+    dir.join(opening::shard_name(shard)).join("snapshots")
+}

@@ -1,0 +1,205 @@
+//! What this node's replicas say of their groups. A group's line is written by the shard that owns it, and read by all
+//! without a lock.
+
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use raft::{Config, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term, Time};
+
+/// What one group's replica on this node says of itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupFacts {
+    pub(crate) role: Role,
+    /// The present leader, if known.
+    pub leader: Option<NodeId>,
+    /// The last leader: a slot range keeps its last master while it has none.
+    pub last_leader: Option<NodeId>,
+    pub(crate) term: Term,
+    pub(crate) last: Index,
+    pub(crate) committed: Index,
+    pub applied: Index,
+    /// The entry of the newest snapshot; 0 without one.
+    pub(crate) snapshot: Index,
+    pub(crate) standing: Standing,
+    pub(crate) quiesced: bool,
+}
+
+/// What is told of a group less often than its cursors move.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GroupMembers {
+    /// The newest configuration this node's replica knows, and whether it is known to be committed.
+    pub(crate) config: Config,
+    pub(crate) committed: bool,
+    /// On the leader: its followers, as of at most a second ago.
+    pub(crate) followers: Vec<FollowerStatus>,
+    /// Why the group has stopped on this node.
+    pub(crate) stopped: Option<String>,
+}
+
+#[derive(Default)]
+struct GroupLine {
+    /// `last_leader << 16 | leader`; 0 is no node.
+    leaders: AtomicU32,
+    role: AtomicU8,
+    term: AtomicU64,
+    last: AtomicU64,
+    committed: AtomicU64,
+    applied: AtomicU64,
+    snapshot: AtomicU64,
+    /// 1: recovering, 2: faulted, 4: quiesced.
+    flags: AtomicU8,
+    /// Tells the configuration in `members` from others: twice its index, and one more when it is committed.
+    config_mark: AtomicU64,
+    members: RwLock<Arc<GroupMembers>>,
+    /// When this node ceased to lead it; 0: never.
+    led_until: AtomicU64,
+}
+
+/// The lines of all groups.
+pub struct GroupTable {
+    node: NodeId,
+    lines: Box<[GroupLine]>,
+    /// The [`GroupMembers`] that was published last without followers.
+    common: RwLock<Arc<GroupMembers>>,
+    /// Counts the changes of leaders.
+    pub(super) epoch: AtomicU64,
+}
+
+impl GroupTable {
+    pub(super) fn new(node: NodeId, groups: u32) -> GroupTable {
+        let lines = (0..=groups).map(|_| GroupLine::default()).collect();
+        GroupTable { node, lines, common: RwLock::default(), epoch: AtomicU64::new(0) }
+    }
+
+    fn line(&self, group: GroupId) -> Option<&GroupLine> {
+        self.lines.get(usize::try_from(group.0).ok()?)
+    }
+
+    /// Publishes what this node's replica of `group` knows. Called by its owner only.
+    pub(crate) fn publish(&self, now: Time, group: GroupId, raft: &raft::Raft) {
+        let Some(line) = self.line(group) else { return };
+        line.role.store(raft.role() as u8, Ordering::Relaxed);
+        line.term.store(raft.term().0, Ordering::Relaxed);
+        line.last.store(raft.last().0, Ordering::Relaxed);
+        line.committed.store(raft.committed().0, Ordering::Relaxed);
+        line.applied.store(raft.applied_index().0, Ordering::Relaxed);
+        line.snapshot.store(raft.compacted().index.0, Ordering::Relaxed);
+        let standing = match raft.standing() {
+            Standing::Normal => 0,
+            Standing::Recovering => RECOVERING,
+            Standing::Faulted => FAULTED,
+            Standing::Joining => RECOVERING | FAULTED,
+        };
+        let quiesced = if raft.is_quiesced() { QUIESCED } else { 0 };
+        line.flags.store(standing | quiesced, Ordering::Relaxed);
+        let mark = 2 * raft.config_index().0 + u64::from(raft.is_config_committed()) + 1;
+        if line.config_mark.load(Ordering::Relaxed) != mark {
+            line.config_mark.store(mark, Ordering::Relaxed);
+            let (config, committed) = (raft.config(), raft.is_config_committed());
+            self.change_members(line, |members| (members.config, members.committed) = (config, committed));
+        }
+        let before = line.leaders.load(Ordering::Relaxed);
+        let leader = raft.leader().map_or(0, |node| u32::from(node.0));
+        let last = if leader == 0 { before >> 16 } else { leader };
+        let leaders = last << 16 | leader;
+        let me = u32::from(self.node.0);
+        if before & 0xffff == me && leader != me {
+            line.led_until.store(now.0, Ordering::Relaxed);
+        }
+        if leaders != before {
+            line.leaders.store(leaders, Ordering::Relaxed);
+            self.epoch.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Whether this node has led `group` lately.
+    pub fn has_led(&self, now: Time, group: GroupId) -> bool {
+        let until = self.line(group).map_or(0, |line| line.led_until.load(Ordering::Relaxed));
+        until > 0 && now.saturating_sub(Time(until)) < LATELY
+    }
+
+    /// What this node knows of `group`.
+    pub fn get(&self, group: GroupId) -> Option<GroupFacts> {
+        let line = self.line(group)?;
+        let leaders = line.leaders.load(Ordering::Relaxed);
+        Some(GroupFacts {
+            role: role_from(line.role.load(Ordering::Relaxed)),
+            leader: node_from(leaders & 0xffff),
+            last_leader: node_from(leaders >> 16),
+            term: Term(line.term.load(Ordering::Relaxed)),
+            last: Index(line.last.load(Ordering::Relaxed)),
+            committed: Index(line.committed.load(Ordering::Relaxed)),
+            applied: Index(line.applied.load(Ordering::Relaxed)),
+            snapshot: Index(line.snapshot.load(Ordering::Relaxed)),
+            standing: match line.flags.load(Ordering::Relaxed) & (RECOVERING | FAULTED) {
+                0 => Standing::Normal,
+                RECOVERING => Standing::Recovering,
+                FAULTED => Standing::Faulted,
+                _ => Standing::Joining,
+            },
+            quiesced: line.flags.load(Ordering::Relaxed) & QUIESCED != 0,
+        })
+    }
+
+    /// The members of `group`, as this node knows it.
+    pub(crate) fn members(&self, group: GroupId) -> Arc<GroupMembers> {
+        self.line(group).map(GroupLine::members).unwrap_or_default()
+    }
+
+    /// Nearly all groups have the same members, and those that are not led here nothing else: they share one value.
+    fn change_members(&self, line: &GroupLine, change: impl FnOnce(&mut GroupMembers)) {
+        let mut members = GroupMembers::clone(&line.members());
+        change(&mut members);
+        let mut common = self.common.write().unwrap_or_else(PoisonError::into_inner);
+        if **common != members && members.followers.is_empty() {
+            *common = Arc::new(members.clone());
+        }
+        let shared = if **common == members { Arc::clone(&common) } else { Arc::new(members) };
+        *line.members.write().unwrap_or_else(PoisonError::into_inner) = shared;
+    }
+
+    /// Publishes that `group` has stopped on this node, and why, or that it goes on.
+    pub(crate) fn publish_stop(&self, group: GroupId, stopped: Option<String>) {
+        let Some(line) = self.line(group) else { return };
+        self.change_members(line, |members| members.stopped = stopped);
+    }
+
+    /// Publishes the followers of a group that this node leads; none if it does not.
+    pub(crate) fn publish_followers(&self, group: GroupId, followers: Vec<FollowerStatus>) {
+        let Some(line) = self.line(group) else { return };
+        self.change_members(line, |members| members.followers = followers);
+    }
+
+    /// Whether the group's newest configuration, as this node knows it, is committed and `is_right`. While no leader of
+    /// the group is known here, what is known may be old.
+    pub(crate) fn has_settled(&self, group: GroupId, is_right: impl Fn(&Config) -> bool) -> bool {
+        let led = self.get(group).is_some_and(|facts| facts.leader.is_some());
+        let members = self.members(group);
+        led && members.committed && is_right(&members.config)
+    }
+}
+
+/// As long as a walk over all keys may take.
+const LATELY: Duration = Duration::from_secs(3600);
+
+const RECOVERING: u8 = 1;
+const FAULTED: u8 = 2;
+const QUIESCED: u8 = 4;
+
+impl GroupLine {
+    fn members(&self) -> Arc<GroupMembers> {
+        Arc::clone(&self.members.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+fn node_from(bits: u32) -> Option<NodeId> {
+    u16::try_from(bits).ok().filter(|id| *id != 0).map(NodeId)
+}
+
+fn role_from(byte: u8) -> Role {
+    [Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader]
+        .into_iter()
+        .find(|role| *role as u8 == byte)
+        .unwrap_or(Role::Follower)
+}

@@ -1,0 +1,158 @@
+//! What the shards of one node know together. Each table has a file; this one has the cluster's level and members.
+
+mod groups;
+pub mod missing;
+mod nodes;
+mod shards;
+mod stops;
+pub mod transfers;
+
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use raft::{Config, GroupId, NodeId};
+
+use crate::access::Access;
+use crate::address_book::AddressBook;
+use crate::base::level::{Feature, Level, TooLow};
+use crate::base::placement::Placement;
+use crate::members::Members;
+use crate::metrics::ShardMetrics;
+use groups::GroupTable;
+pub use nodes::NodeFacts;
+use nodes::NodeTable;
+use shards::{ShardFacts, ShardTable};
+use stops::Stops;
+
+/// The node's shared knowledge.
+pub struct Directory {
+    /// This node.
+    pub node: NodeId,
+    /// The numbers of its shards and groups.
+    pub placement: Placement,
+    /// The leader and the progress of each group.
+    pub groups: GroupTable,
+    /// The nodes of the cluster, and which are reachable.
+    pub nodes: NodeTable,
+    /// The health and the metrics of each shard.
+    pub shards: ShardTable,
+    pub(crate) stops: Stops,
+    /// Where the other nodes are called.
+    pub(crate) address_book: Arc<AddressBook>,
+    /// The users and rules of the client ports.
+    pub access: Access,
+    members: RwLock<Arc<Members>>,
+    /// The cluster's feature level.
+    level: AtomicU16,
+    /// Clients that each shard takes.
+    clients_max: AtomicU64,
+    /// True once a shard cannot go on: every shard falls silent.
+    dead: AtomicBool,
+}
+
+/// Open client connections that a shard takes at most: what Redis allows by default.
+const CLIENTS_MAX: u64 = 10_000;
+
+impl Directory {
+    pub(crate) fn new(
+        node: NodeId,
+        placement: Placement,
+        address_book: Arc<AddressBook>,
+        access: Access,
+    ) -> Directory {
+        Directory {
+            node,
+            placement,
+            groups: GroupTable::new(node, placement.groups),
+            nodes: NodeTable::new(node),
+            shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
+            stops: Stops::default(),
+            members: RwLock::default(),
+            level: AtomicU16::new(Level::FIRST.0),
+            clients_max: AtomicU64::new(CLIENTS_MAX),
+            dead: AtomicBool::new(false),
+            address_book,
+            access,
+        }
+    }
+
+    /// The cluster's feature level, as far as this node knows: it never falls.
+    pub fn level(&self) -> Level {
+        Level(self.level.load(Ordering::Relaxed))
+    }
+
+    /// Group 0 says that the cluster has this level.
+    pub fn raise_level(&self, level: Level) {
+        self.level.fetch_max(level.0, Ordering::Relaxed);
+    }
+
+    /// Whether the cluster's level allows to write something that older releases do not know. See [`crate::base::level`].
+    ///
+    /// # Errors
+    /// [`TooLow`]: what clients are told.
+    pub fn allows(&self, feature: &Feature) -> Result<(), TooLow> {
+        feature.allowed_at(self.level())
+    }
+
+    /// The host has descriptors for no more clients than `count` on each shard.
+    pub(crate) fn limit_clients(&self, count: u64) {
+        self.clients_max.store(count.min(CLIENTS_MAX), Ordering::Relaxed);
+    }
+
+    /// Clients that each shard takes.
+    pub fn clients_max(&self) -> u64 {
+        self.clients_max.load(Ordering::Relaxed)
+    }
+
+    /// How many groups are where the node directory wants them, and how many there are, group 0 included.
+    pub(crate) fn groups_settled(&self) -> (u32, u32) {
+        let members = self.members();
+        let is_right = |config: &Config| crate::members::is_as_wanted(config, &members.nodes);
+        let settled =
+            (0..=self.placement.groups).filter(|id| self.groups.has_settled(GroupId(*id), is_right)).count();
+        (u32::try_from(settled).unwrap_or(u32::MAX), self.placement.groups + 1)
+    }
+
+    /// The newest node directory that this node's replica of group 0 has; empty before there is one.
+    pub(crate) fn members(&self) -> Arc<Members> {
+        Arc::clone(&self.members.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn set_members(&self, members: &Arc<Members>) {
+        self.access.adopt(members.valid());
+        *self.members.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(members);
+    }
+
+    /// Whether [`Directory::members`] is no older than what the leader of group 0 last said: no caller should act on an
+    /// older one.
+    pub(crate) fn knows_members(&self) -> bool {
+        self.groups
+            .get(GroupId(0))
+            .is_some_and(|facts| facts.leader.is_some() && facts.applied >= facts.committed)
+    }
+
+    /// What a shard says of itself.
+    pub fn shard(&self, shard: u16) -> &ShardFacts {
+        &self.shards[usize::from(shard)]
+    }
+
+    /// What a shard counts and measures.
+    pub fn metrics(&self, shard: u16) -> &ShardMetrics {
+        &self.shard(shard).metrics
+    }
+
+    /// Grows with every change of a leader or of the node table: cached views compare it.
+    pub fn epoch(&self) -> u64 {
+        1 + self.groups.epoch.load(Ordering::Acquire) + self.nodes.epoch.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_dead(&self) {
+        self.dead.store(true, Ordering::SeqCst);
+        self.shards.close_calls();
+    }
+
+    /// Whether a shard of this node cannot go on.
+    pub fn is_dead(&self) -> bool {
+        self.dead.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,69 @@
+//! What each shard says of itself, and the sums over all of them.
+
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::transfers::TransferFacts;
+use crate::app::KeyCount;
+use crate::metrics::ShardMetrics;
+use crate::request::calls::CallQueue;
+
+/// What one shard says of itself to all others.
+#[derive(Default)]
+pub struct ShardFacts {
+    /// The shard stops, and no request waits for it.
+    pub(crate) owes_nothing: AtomicBool,
+    pub(crate) health: Arc<crate::base::health::Health>,
+    pub metrics: ShardMetrics,
+    pub(crate) transfers: TransferFacts,
+    /// What its flushes have written since it deleted files last. That much of the shared disk comes back.
+    pub(crate) flushed_bytes: AtomicU64,
+    key_counts: Mutex<Vec<KeyCount>>,
+    /// The calls through the library that wait for it.
+    pub calls: Arc<CallQueue>,
+}
+
+impl ShardFacts {
+    /// Publishes how many keys its groups have.
+    pub(crate) fn set_key_counts(&self, counts: Vec<KeyCount>) {
+        *self.key_counts.lock().unwrap_or_else(PoisonError::into_inner) = counts;
+    }
+}
+
+/// The shards of a node, by number.
+pub struct ShardTable(pub(super) Box<[ShardFacts]>);
+
+impl ShardTable {
+    /// Whether all shards stop, and no request waits for any of them.
+    pub(crate) fn owe_nothing(&self) -> bool {
+        self.iter().all(|shard| shard.owes_nothing.load(Ordering::SeqCst))
+    }
+
+    /// What the keys of all groups take at this node.
+    pub fn dataset_bytes(&self) -> u64 {
+        self.iter().map(|shard| shard.metrics.dataset_bytes.get()).sum()
+    }
+
+    /// How many keys each database has, in all groups.
+    pub fn key_counts(&self) -> Vec<KeyCount> {
+        let mut sums = Vec::new();
+        for shard in self.iter() {
+            KeyCount::add(&mut sums, &shard.key_counts.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+        sums
+    }
+
+    /// Has all calls through the library refused from now on.
+    pub(crate) fn close_calls(&self) {
+        self.iter().for_each(|shard| shard.calls.close());
+    }
+}
+
+impl Deref for ShardTable {
+    type Target = [ShardFacts];
+
+    fn deref(&self) -> &[ShardFacts] {
+        &self.0
+    }
+}

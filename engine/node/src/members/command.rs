@@ -1,0 +1,368 @@
+//! What is asked of group 0, and what it answers.
+//!
+//! A command is its version (a byte, 1), its kind (a byte), and the fields of its kind:
+//!
+//! | kind | command | fields |
+//! |---:|---|---|
+//! | 1 | add | node 2, peer address |
+//! | 2 | remove | node 2 |
+//! | 3 | identify | node 2, incarnation 8, shards 2, client address |
+//! | 4 | joined | node 2, incarnation 8 |
+//! | 5 | left | node 2, incarnation 8 |
+//! | 6 | set | name text, value text |
+//! | 7 | unset | name text |
+//! | 8 | stop | node 2, incarnation 8, group 4, index 8, term 8, boot 8 |
+//! | 9 | skip | group 4, index 8 |
+//! | 10 | passwords | whether the old ones go 1, how many are added 1, each 32, how many are removed 1, each 32 |
+//! | 11 | setup | length 4, a [`SetupChange`]; its answer is its index, 8 bytes, and the reply for its client |
+//!
+//! Those from 7 on need [level](crate::base::level) 2.
+//!
+//! An address is its host as text and its port, 2 bytes; a text is its length, 2 bytes, and its UTF-8. A version, kind
+//! or field that this program does not know stops the group: to skip it would fork the replicas. The answer is one byte,
+//! a [`Verdict`]. The only question is `[version]`, list; it is answered with the saved state up to its setup.
+
+use net::handshake::Address;
+use net::password::Password;
+use raft::{EntryId, GroupId, Index, NodeId, Term};
+
+#[cfg(feature = "simulation")]
+use crate::base::level::{Level, PASSWORDS, SKIP, UNSET};
+
+use super::encoding::{Fields, Malformed, put_address, put_text, put_u16, put_u32, put_u64};
+use super::skips::{GroupEntry, Stop};
+
+const VERSION: u8 = 1;
+
+/// A command of group 0.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants name their fields")]
+pub enum Command {
+    /// A node shall join; its shard 0 listens for peers at this address.
+    Add { node: NodeId, peer: Address },
+    /// A node shall leave.
+    Remove { node: NodeId },
+    /// The disk with which a joining node turned up.
+    Identify { node: NodeId, incarnation: u64, shards: u16, client: Address },
+    /// That disk is a voter of every group.
+    Joined { node: NodeId, incarnation: u64 },
+    /// That disk is in no group any more.
+    Left { node: NodeId, incarnation: u64 },
+    /// A setting of the whole cluster.
+    Set { name: String, value: String },
+    /// A setting is gone. Needs [`crate::base::level::UNSET`].
+    Unset { name: String },
+    /// A group has stopped on that disk, or the disk takes that back. Needs [`crate::base::level::SKIP`], as does the next.
+    Stop { node: NodeId, incarnation: u64, stop: Stop },
+    /// All replicas of a group shall step over an entry.
+    Skip { group: GroupId, index: Index },
+    /// Clients log in with other passwords. Needs [`crate::base::level::PASSWORDS`].
+    Passwords(PasswordChange),
+    /// Users or settings change. Needs feature level 2.
+    Setup(SetupChange),
+}
+
+/// A change of the passwords of the user `default`, which happens at once or not at all.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct PasswordChange {
+    /// The old passwords are removed first.
+    pub(crate) clear: bool,
+    /// The passwords to add.
+    pub(crate) add: Vec<Password>,
+    /// The passwords to remove.
+    pub(crate) remove: Vec<Password>,
+}
+
+/// A change of the users and settings, which only [their type](crate::app::Setup) can read.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SetupChange(pub Vec<u8>);
+
+/// Logs show no digests of passwords.
+impl std::fmt::Debug for SetupChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SetupChange(..)")
+    }
+}
+
+impl Command {
+    /// Its bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = vec![VERSION];
+        match self {
+            Command::Add { node, peer } => {
+                out.push(1);
+                put_u16(&mut out, node.0);
+                put_address(&mut out, Some(peer));
+            }
+            Command::Remove { node } => {
+                out.push(2);
+                put_u16(&mut out, node.0);
+            }
+            Command::Identify { node, incarnation, shards, client } => {
+                out.push(3);
+                put_u16(&mut out, node.0);
+                put_u64(&mut out, *incarnation);
+                put_u16(&mut out, *shards);
+                put_address(&mut out, Some(client));
+            }
+            Command::Joined { node, incarnation } => {
+                out.push(4);
+                put_u16(&mut out, node.0);
+                put_u64(&mut out, *incarnation);
+            }
+            Command::Left { node, incarnation } => {
+                out.push(5);
+                put_u16(&mut out, node.0);
+                put_u64(&mut out, *incarnation);
+            }
+            Command::Set { name, value } => {
+                out.push(6);
+                put_text(&mut out, name);
+                put_text(&mut out, value);
+            }
+            Command::Unset { name } => {
+                out.push(7);
+                put_text(&mut out, name);
+            }
+            Command::Stop {
+                node,
+                incarnation,
+                stop: Stop { at: GroupEntry { group, entry }, taken_back },
+            } => {
+                out.push(8);
+                put_u16(&mut out, node.0);
+                put_u64(&mut out, *incarnation);
+                put_u32(&mut out, group.0);
+                put_u64(&mut out, entry.index.0);
+                put_u64(&mut out, entry.term.0);
+                put_u64(&mut out, *taken_back);
+            }
+            Command::Skip { group, index } => {
+                out.push(9);
+                put_u32(&mut out, group.0);
+                put_u64(&mut out, index.0);
+            }
+            Command::Setup(change) => put_change(&mut out, change),
+            Command::Passwords(PasswordChange { clear, add, remove }) => {
+                out.extend([10, u8::from(*clear)]);
+                for passwords in [add, remove] {
+                    out.push(u8::try_from(passwords.len()).expect("few are changed at a time"));
+                    passwords.iter().for_each(|password| out.extend(password.bytes()));
+                }
+            }
+        }
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Command, Malformed> {
+        let mut fields = Fields(bytes);
+        if fields.byte()? != VERSION {
+            return Err(Malformed);
+        }
+        let command = match fields.byte()? {
+            1 => Command::Add { node: fields.node()?, peer: fields.some_address()? },
+            2 => Command::Remove { node: fields.node()? },
+            3 => Command::Identify {
+                node: fields.node()?,
+                incarnation: fields.u64()?,
+                shards: fields.u16()?,
+                client: fields.some_address()?,
+            },
+            4 => Command::Joined { node: fields.node()?, incarnation: fields.u64()? },
+            5 => Command::Left { node: fields.node()?, incarnation: fields.u64()? },
+            6 => Command::Set { name: fields.text()?.to_owned(), value: fields.text()?.to_owned() },
+            7 => Command::Unset { name: fields.text()?.to_owned() },
+            8 => {
+                let (node, incarnation, group) = (fields.node()?, fields.u64()?, GroupId(fields.u32()?));
+                let (index, term) = (Index(fields.u64()?), Term(fields.u64()?));
+                let at = GroupEntry { group, entry: EntryId::new(term, index) };
+                Command::Stop { node, incarnation, stop: Stop { at, taken_back: fields.u64()? } }
+            }
+            9 => Command::Skip { group: GroupId(fields.u32()?), index: Index(fields.u64()?) },
+            10 => {
+                let clear = fields.byte()? != 0;
+                let [mut add, mut remove] = [Vec::new(), Vec::new()];
+                for passwords in [&mut add, &mut remove] {
+                    for _ in 0..fields.byte()? {
+                        passwords.push(Password::from_bytes(fields.digest()?));
+                    }
+                }
+                Command::Passwords(PasswordChange { clear, add, remove })
+            }
+            11 => Command::Setup(SetupChange(fields.long_bytes()?.to_vec())),
+            _ => return Err(Malformed),
+        };
+        fields.end()?;
+        Ok(command)
+    }
+}
+
+fn put_change(out: &mut Vec<u8>, change: &SetupChange) {
+    out.push(11);
+    put_u32(out, u32::try_from(change.0.len()).expect("a change is bounded"));
+    out.extend(&change.0);
+}
+
+/// The feature level that a command needs to be in a log.
+#[cfg(feature = "simulation")]
+pub(crate) fn level_needed(command: &[u8]) -> Level {
+    match Command::decode(command) {
+        Ok(Command::Unset { .. }) => UNSET.needs,
+        Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
+        Ok(Command::Passwords(_) | Command::Setup(_)) => PASSWORDS.needs,
+        _ => Level::FIRST,
+    }
+}
+
+/// A command's bytes as they are written again; `None`: they are no command.
+#[cfg(feature = "fuzzing")]
+pub fn command_again(bytes: &[u8]) -> Option<Vec<u8>> {
+    Command::decode(bytes).ok().map(|command| command.encode())
+}
+
+/// The question to group 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ask {
+    /// Everything.
+    List,
+}
+
+impl Ask {
+    /// Its bytes.
+    pub fn encode(self) -> Vec<u8> {
+        let Ask::List = self;
+        vec![VERSION]
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Ask, Malformed> {
+        if bytes == [VERSION] { Ok(Ask::List) } else { Err(Malformed) }
+    }
+}
+
+/// What came of a command. As a byte it is below 32, so that no verdict looks like an error of RESP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Verdict {
+    /// It took effect now, or had before.
+    Done = 0,
+    /// The node is a member already, or joins under another address.
+    AlreadyMember = 1,
+    /// There is no such node.
+    NotMember = 2,
+    /// The node is still being removed.
+    StillLeaving = 3,
+    /// There are as many nodes as there may be.
+    TooMany = 4,
+    /// No active node would be left.
+    LastNode = 5,
+    /// Another node has that address.
+    AddressTaken = 6,
+    /// Ids begin at 1.
+    NoNode = 7,
+    /// It is about another disk, or about something that is over.
+    Outdated = 8,
+    /// Some members have not stopped at the entry: they are named behind this byte, 2 bytes each.
+    NotStopped = 9,
+}
+
+impl Verdict {
+    /// Decodes the first byte of an answer.
+    pub fn from_byte(byte: u8) -> Option<Verdict> {
+        [
+            Verdict::Done,
+            Verdict::AlreadyMember,
+            Verdict::NotMember,
+            Verdict::StillLeaving,
+            Verdict::TooMany,
+            Verdict::LastNode,
+            Verdict::AddressTaken,
+            Verdict::NoNode,
+            Verdict::Outdated,
+            Verdict::NotStopped,
+        ]
+        .into_iter()
+        .find(|verdict| *verdict as u8 == byte)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(host: &str, port: u16) -> Address {
+        Address::new(host, port).expect("an address")
+    }
+
+    fn all() -> Vec<Command> {
+        let (node, incarnation) = (NodeId(4), 0x0123_4567_89ab_cdef);
+        vec![
+            Command::Add { node, peer: address("10.0.0.4", 7401) },
+            Command::Remove { node },
+            Command::Identify { node, incarnation, shards: 3, client: address("four.example", 6401) },
+            Command::Joined { node, incarnation },
+            Command::Left { node, incarnation },
+            Command::Set { name: "lease-reads".into(), value: String::new() },
+            Command::Unset { name: "release.7".into() },
+            Command::Stop {
+                node,
+                incarnation,
+                stop: Stop {
+                    at: GroupEntry { group: GroupId(5), entry: EntryId::new(Term(6), Index(7)) },
+                    taken_back: 8,
+                },
+            },
+            Command::Skip { group: GroupId(5), index: Index(7) },
+            Command::Passwords(PasswordChange {
+                clear: true,
+                add: vec![Password::from_bytes([0xab; 32])],
+                remove: Vec::new(),
+            }),
+            Command::Setup(SetupChange(vec![3, 2, 1, b'u'])),
+        ]
+    }
+
+    /// The bytes that logs of version 1 hold.
+    #[test]
+    fn golden_bytes_of_every_command() {
+        let hex =
+            |command: &Command| command.encode().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let expected = [
+            "01010400080031302e302e302e34e91c",
+            "01020400",
+            "01030400efcdab896745230103000c00666f75722e6578616d706c650119",
+            "01040400efcdab8967452301",
+            "01050400efcdab8967452301",
+            "01060b006c656173652d72656164730000",
+            "0107090072656c656173652e37",
+            "01080400efcdab896745230105000000070000000000000006000000000000000800000000000000",
+            "0109050000000700000000000000",
+            "010a0101abababababababababababababababababababababababababababababababab00",
+            "010b0400000003020175",
+        ];
+        for (command, expected) in all().iter().zip(expected) {
+            assert_eq!(hex(command), expected, "{command:?}");
+            assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command));
+        }
+    }
+
+    #[test]
+    fn what_this_version_does_not_know_is_refused() {
+        for command in all() {
+            let bytes = command.encode();
+            for end in 0..bytes.len() {
+                assert_eq!(Command::decode(&bytes[..end]), Err(Malformed), "{command:?} cut at {end}");
+            }
+            assert_eq!(Command::decode(&[bytes.as_slice(), &[0]].concat()), Err(Malformed));
+            assert_eq!(Command::decode(&[&[2], &bytes[1..]].concat()), Err(Malformed), "another version");
+            assert_eq!(Command::decode(&[&[1, 99], &bytes[2..]].concat()), Err(Malformed), "another kind");
+        }
+        assert!(Ask::decode(&Ask::List.encode()).is_ok() && Ask::decode(b"").is_err());
+    }
+
+    #[test]
+    fn verdicts_are_no_errors_of_resp() {
+        let known: Vec<Verdict> = (0..=255).filter_map(Verdict::from_byte).collect();
+        assert_eq!(known.len(), 10);
+        assert!(known.iter().all(|verdict| (*verdict as u8) < 32));
+    }
+}

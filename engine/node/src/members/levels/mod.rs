@@ -1,0 +1,192 @@
+//! The cluster's [feature level](crate::base::level) in group 0, as settings, which every release keeps:
+//!
+//! | name | value |
+//! |---|---|
+//! | `level` | the cluster's level; none: 1 |
+//! | `level.next` | the level it goes to: its members prepare their data directories for that first |
+//! | `release.1` to `release.7` | a member's [`Release`]; whose node is gone is another's to take |
+//!
+//! The way up: every member says what it supports. `level.next` is set, by an operator or because all members were born at that
+//! level. Each member notes it in its `node.toml`, which older releases refuse from then on, and says so. When all have, the leader of
+//! group 0 sets `level`, and what it allows may be written. So nothing new is ever in a directory that an older release opens.
+
+use net::forming::MEMBERS_MAX;
+use raft::NodeId;
+
+use super::command::Command;
+use super::state::{Members, Node};
+use crate::base::level::Level;
+
+const LEVEL: &str = "level";
+const NEXT: &str = "level.next";
+
+/// What a node says of its release. Its value in group 0 is its fields, parted by spaces; later releases may add more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Release {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: u64,
+    /// The start that said so. An older release says nothing, so what another start said means nothing.
+    pub(crate) boot: u64,
+    /// The newest level it supports.
+    pub(crate) supports: Level,
+    /// The level that its data directory is prepared for.
+    pub(crate) prepared: Level,
+    /// The newest level of the release that made its data directory.
+    pub(crate) born: Level,
+}
+
+impl Release {
+    fn value(&self) -> String {
+        let Release { node, incarnation, boot, supports, prepared, born } = self;
+        format!("{node} {incarnation:016x} {boot} {supports} {prepared} {born}")
+    }
+
+    fn read(value: &str) -> Option<Release> {
+        let mut words = value.split(' ');
+        Some(Release {
+            node: NodeId(words.next()?.parse().ok()?),
+            incarnation: u64::from_str_radix(words.next()?, 16).ok()?,
+            boot: words.next()?.parse().ok()?,
+            supports: Level(words.next()?.parse().ok()?),
+            prepared: Level(words.next()?.parse().ok()?),
+            born: Level(words.next()?.parse().ok()?),
+        })
+    }
+
+    /// Whether no other release can have taken its place unnoticed: an older one refuses the data directory.
+    fn is_final(&self) -> bool {
+        self.prepared >= self.supports
+    }
+}
+
+fn place(number: usize) -> String {
+    format!("release.{}", number + 1)
+}
+
+impl Members {
+    /// The cluster's level.
+    pub(crate) fn level(&self) -> Level {
+        self.level_of(LEVEL)
+    }
+
+    /// The level that the cluster goes to; its own if it goes nowhere.
+    pub(crate) fn next_level(&self) -> Level {
+        self.level_of(NEXT).max(self.level())
+    }
+
+    fn level_of(&self, name: &str) -> Level {
+        self.settings.get(name).and_then(|value| value.parse().ok()).map_or(Level::FIRST, Level)
+    }
+
+    /// What `node` said of its release in its start `boot`, or, if that is not known, in its last one. `None`: nothing, as older
+    /// releases do.
+    pub(crate) fn release(&self, node: &Node, boot: Option<u64>) -> Option<Release> {
+        let (_, release) = self.said_by(node.node, node.incarnation)?;
+        Some(release).filter(|release| release.is_final() || boot.is_none_or(|boot| boot == release.boot))
+    }
+
+    /// The start in which a member spoke of its release.
+    pub(crate) fn last_boot(&self, node: NodeId) -> Option<u64> {
+        self.release(self.node(node)?, None).map(|release| release.boot)
+    }
+
+    /// Whether a member has announced that a release of `level`, or a later one, made its data directory.
+    pub(crate) fn is_born_at(&self, node: NodeId, level: Level) -> bool {
+        self.node(node).and_then(|node| self.release(node, None)).is_some_and(|release| release.born >= level)
+    }
+
+    fn said_by(&self, node: NodeId, incarnation: u64) -> Option<(String, Release)> {
+        let is_of = |release: &Release| (release.node, release.incarnation) == (node, incarnation);
+        (0..MEMBERS_MAX).map(place).find_map(|name| {
+            let release = self.settings.get(&name).and_then(|value| Release::read(value));
+            Some((name, release.filter(is_of)?))
+        })
+    }
+
+    /// What a member has to say of its own release, if group 0 does not know it yet.
+    pub(crate) fn announcement(&self, own: Release) -> Option<Command> {
+        let rank = self
+            .nodes
+            .iter()
+            .position(|node| (node.node, node.incarnation) == (own.node, own.incarnation))?;
+        let name = match self.said_by(own.node, own.incarnation) {
+            Some((_, known))
+                if known == own || (own.is_final() && Release { boot: own.boot, ..known } == own) =>
+            {
+                return None;
+            }
+            Some((name, _)) => name,
+            // Members that say so at once do not take each other's places.
+            None => (rank..rank + MEMBERS_MAX)
+                .map(|number| place(number % MEMBERS_MAX))
+                .find(|name| self.is_free(name))?,
+        };
+        Some(Command::Set { name, value: own.value() })
+    }
+
+    fn is_free(&self, name: &str) -> bool {
+        let said = self.settings.get(name).and_then(|value| Release::read(value));
+        let is_member = |release: Release| {
+            self.nodes.iter().any(|node| (node.node, node.incarnation) == (release.node, release.incarnation))
+        };
+        !said.is_some_and(is_member)
+    }
+
+    /// The next step of the level, for the leader of group 0 to propose. `boot` tells the newest start of a node that is connected.
+    pub(crate) fn level_step(&self, boot: impl Fn(NodeId) -> Option<u64>) -> Option<Command> {
+        let members = || self.nodes.iter().filter(|node| node.is_identified());
+        let (level, next) = (self.level(), self.next_level());
+        if next > level {
+            let prepared =
+                |node: &Node| self.release(node, None).is_some_and(|release| release.prepared >= next);
+            let is_ready = members().all(prepared) || runtime::mutant!("level.raised_unprepared");
+            return is_ready.then(|| set(LEVEL, next));
+        }
+        let born = members().map(|node| {
+            let release = boot(node.node).and_then(|boot| self.release(node, Some(boot)));
+            release.map_or(Level::FIRST, |release| release.born.min(release.supports))
+        });
+        born.min().filter(|born| *born > level).map(|born| set(NEXT, born))
+    }
+
+    /// The command that removes what a node said that is gone.
+    pub(crate) fn obsolete(&self) -> Option<Command> {
+        let mut names = (0..MEMBERS_MAX).map(place).filter(|name| self.settings.contains_key(name));
+        names.find(|name| self.is_free(name)).map(|name| Command::Unset { name })
+    }
+
+    /// The command that has the cluster go to level `to`; `None`: it has, or does.
+    ///
+    /// # Errors
+    /// What has to be done before, as a sentence.
+    pub(crate) fn raise_level(
+        &self,
+        to: Level,
+        boot: impl Fn(NodeId) -> Option<u64>,
+    ) -> Result<Option<Command>, String> {
+        if to <= self.next_level() {
+            return Ok(None);
+        }
+        for node in self.nodes.iter().filter(|node| node.is_identified()) {
+            let (id, seen) = (node.node, boot(node.node));
+            let release = self.release(node, seen);
+            let supports = release.map_or(Level::FIRST, |release| release.supports);
+            if seen.is_none() && release.is_none_or(|release| release.prepared < to) {
+                return Err(format!("node {id} is not connected: start it, or remove it, first"));
+            }
+            if supports < to {
+                return Err(format!(
+                    "node {id} runs a release that supports level {supports}: update it first"
+                ));
+            }
+        }
+        Ok(Some(set(NEXT, to)))
+    }
+}
+
+fn set(name: &str, level: Level) -> Command {
+    Command::Set { name: name.to_owned(), value: level.to_string() }
+}
+
+#[cfg(test)]
+pub(super) mod tests;

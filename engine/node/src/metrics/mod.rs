@@ -1,0 +1,310 @@
+//! The registry of metrics: INFO, `/metrics`, `status --json` and docs/METRICS.md are made of it.
+//!
+//! # To add a metric
+//!
+//! One line in `list.rs` declares it, with its kind and what it says; one line counts it where it happens:
+//! `turn.metrics().my_metric.add(1)`. What concerns the node and no single shard is a line in `observe/metrics/mod.rs`. Then
+//! `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-node metrics` writes docs/METRICS.md anew.
+
+mod list;
+pub(crate) mod milestones;
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use raft::Time;
+use raftlog::Spread;
+
+pub use list::ShardMetrics;
+
+/// Something that a shard counts or measures.
+pub(crate) trait Measure: Default {
+    /// What it may be set to.
+    type Taken;
+    /// Sets it.
+    fn take(&self, taken: Self::Taken);
+    /// As it is now.
+    fn value(&self) -> Value;
+}
+
+/// It only grows, from the node's start on.
+#[derive(Default)]
+pub struct Counter(AtomicU64);
+
+/// It goes up and down; a node's is the sum over its shards.
+#[derive(Default)]
+pub struct Gauge(AtomicU64);
+
+/// Of a node the greatest of its shards' is told.
+#[derive(Default)]
+pub struct Greatest(AtomicU64);
+
+/// Bounds of [`Times`], and one more bucket for what is beyond them.
+const BUCKETS: usize = Spread::BOUNDS_US.len() + 1;
+
+/// How long something took, each time. Only its shard adds to it.
+#[derive(Default)]
+pub struct Times {
+    buckets: [AtomicU64; BUCKETS],
+    total_us: AtomicU64,
+}
+
+impl Counter {
+    /// Counts `more`.
+    pub fn add(&self, more: u64) {
+        self.0.fetch_add(more, Relaxed);
+    }
+
+    /// Its value.
+    pub fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    /// Counts from zero again, as CONFIG RESETSTAT wants it.
+    pub(crate) fn reset(&self) {
+        self.0.store(0, Relaxed);
+    }
+}
+
+impl Gauge {
+    /// Its value.
+    pub fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    /// Gives it a new value.
+    pub fn set(&self, value: u64) {
+        self.0.store(value, Relaxed);
+    }
+}
+
+impl Greatest {
+    pub(crate) fn set(&self, value: u64) {
+        self.take(value);
+    }
+}
+
+impl Times {
+    /// It took so long.
+    pub(crate) fn add(&self, took: Duration) {
+        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let grow =
+            |place: &AtomicU64, more: u64| place.store(place.load(Relaxed).wrapping_add(more), Relaxed);
+        grow(&self.buckets[Spread::place(us)], 1);
+        grow(&self.total_us, us);
+    }
+}
+
+impl Measure for Counter {
+    type Taken = u64;
+
+    fn take(&self, taken: u64) {
+        self.0.store(taken, Relaxed);
+    }
+
+    fn value(&self) -> Value {
+        Value::Counter(self.get())
+    }
+}
+
+impl Measure for Gauge {
+    type Taken = u64;
+
+    fn take(&self, taken: u64) {
+        self.set(taken);
+    }
+
+    fn value(&self) -> Value {
+        Value::Gauge(self.get())
+    }
+}
+
+impl Measure for Greatest {
+    type Taken = u64;
+
+    fn take(&self, taken: u64) {
+        self.0.store(taken, Relaxed);
+    }
+
+    fn value(&self) -> Value {
+        Value::Greatest(self.0.load(Relaxed))
+    }
+}
+
+impl Measure for Times {
+    type Taken = (Spread, u64);
+
+    fn take(&self, (spread, total_us): (Spread, u64)) {
+        for (bucket, count) in self.buckets.iter().zip(spread.counts()) {
+            bucket.store(*count, Relaxed);
+        }
+        self.total_us.store(total_us, Relaxed);
+    }
+
+    fn value(&self) -> Value {
+        let buckets = std::array::from_fn(|at| self.buckets[at].load(Relaxed));
+        Value::Times(Distribution { buckets, total_us: self.total_us.load(Relaxed) })
+    }
+}
+
+impl ShardMetrics {
+    /// Starts the counters of INFO anew, for CONFIG RESETSTAT.
+    pub fn reset_statistics(&self) {
+        let of_clients = [&self.connections_total, &self.rejected_total, &self.commands_total];
+        let others =
+            [&self.received_bytes_total, &self.sent_bytes_total, &self.hits_total, &self.misses_total];
+        of_clients.into_iter().chain(others).for_each(Counter::reset);
+        self.evicted_keys.set(0);
+        self.expired_before_reset.set(self.expired_keys.get());
+    }
+
+    /// The keys that have expired since the start or CONFIG RESETSTAT.
+    pub fn expired_since_reset(&self) -> u64 {
+        self.expired_keys.get().saturating_sub(self.expired_before_reset.get())
+    }
+
+    /// A client asked for keys: so many were there, and so many not.
+    pub fn count_lookups(&self, found: u64, missed: u64) {
+        if found > 0 {
+            self.hits_total.add(found);
+        }
+        if missed > 0 {
+            self.misses_total.add(missed);
+        }
+    }
+}
+
+/// What a metric says now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Value {
+    Counter(u64),
+    Gauge(u64),
+    Greatest(u64),
+    Times(Distribution),
+}
+
+/// How many durations were within which bound and beyond the one before it, and all of them together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Distribution {
+    pub(crate) buckets: [u64; BUCKETS],
+    pub(crate) total_us: u64,
+}
+
+impl Distribution {
+    pub(crate) fn count(&self) -> u64 {
+        self.buckets.iter().sum()
+    }
+
+    /// The bound that so many of a hundred were within; 0 if there were none.
+    pub(crate) fn within(&self, percent: u64) -> u64 {
+        let wanted = (self.count() * percent).div_ceil(100);
+        let mut seen = 0;
+        let place = self.buckets.iter().position(|count| {
+            seen += count;
+            seen >= wanted
+        });
+        let bound = place.and_then(|place| Spread::BOUNDS_US.get(place)).or(Spread::BOUNDS_US.last());
+        if wanted == 0 { 0 } else { bound.copied().unwrap_or(0) }
+    }
+}
+
+impl Value {
+    /// Of two shards together.
+    pub(crate) fn join(self, other: Value) -> Value {
+        match (self, other) {
+            (Value::Counter(one), Value::Counter(two)) => Value::Counter(one + two),
+            (Value::Gauge(one), Value::Gauge(two)) => Value::Gauge(one + two),
+            (Value::Greatest(one), Value::Greatest(two)) => Value::Greatest(one.max(two)),
+            (Value::Times(one), Value::Times(two)) => Value::Times(Distribution {
+                buckets: std::array::from_fn(|at| one.buckets[at] + two.buckets[at]),
+                total_us: one.total_us + two.total_us,
+            }),
+            _ => unreachable!("a metric has one kind"),
+        }
+    }
+}
+
+/// What a metric is called where.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Names {
+    pub(crate) plain: &'static str,
+    /// Of [`Times`] in INFO.
+    pub(crate) count: &'static str,
+    pub(crate) total_us: &'static str,
+    pub(crate) half_us: &'static str,
+    pub(crate) most_us: &'static str,
+    /// Of [`Times`] as a histogram.
+    pub(crate) seconds: &'static str,
+}
+
+/// A metric and what it says.
+pub(crate) struct Row {
+    pub(crate) names: &'static Names,
+    pub(crate) help: &'static str,
+    pub(crate) value: Value,
+}
+
+/// Metrics that belong together.
+#[cfg_attr(not(test), expect(dead_code, reason = "docs/METRICS.md, which a test writes, has titles"))]
+pub(crate) struct Section {
+    pub(crate) title: &'static str,
+    pub(crate) about: &'static str,
+    pub(crate) rows: Vec<Row>,
+}
+
+impl Row {
+    /// As fields of INFO.
+    pub(crate) fn fields(&self) -> Vec<(&'static str, u64)> {
+        match self.value {
+            Value::Counter(value) | Value::Gauge(value) | Value::Greatest(value) => {
+                vec![(self.names.plain, value)]
+            }
+            Value::Times(times) => vec![
+                (self.names.count, times.count()),
+                (self.names.total_us, times.total_us),
+                (self.names.half_us, times.within(50)),
+                (self.names.most_us, times.within(99)),
+            ],
+        }
+    }
+}
+
+/// The rates of a shard's clients.
+#[derive(Default)]
+pub struct Rates([PerSecond; 3]);
+
+impl Rates {
+    /// Looks at the counters, and sets the rates.
+    pub fn measure(&mut self, now: Time, metrics: &ShardMetrics) {
+        let pairs = [
+            (&metrics.commands_total, &metrics.commands_per_second),
+            (&metrics.received_bytes_total, &metrics.received_bytes_per_second),
+            (&metrics.sent_bytes_total, &metrics.sent_bytes_per_second),
+        ];
+        for (rate, (total, per_second)) in self.0.iter_mut().zip(pairs) {
+            per_second.set(rate.look(now, total.get()));
+        }
+    }
+}
+
+/// How often something happens in a second, from looks at its counter.
+#[derive(Default)]
+pub(crate) struct PerSecond {
+    seen: VecDeque<(Time, u64)>,
+}
+
+impl PerSecond {
+    const WINDOW: Duration = Duration::from_secs(1);
+
+    /// The counter is at `count` now. Answers by how much it grew in the last second.
+    pub(crate) fn look(&mut self, now: Time, count: u64) -> u64 {
+        self.seen.push_back((now, count));
+        while self.seen.len() > 2 && self.seen[1].0 + PerSecond::WINDOW <= now {
+            self.seen.pop_front();
+        }
+        let (since, before) = self.seen[0];
+        let us = now.0.saturating_sub(since.0);
+        count.saturating_sub(before).saturating_mul(1_000_000).checked_div(us).unwrap_or(0)
+    }
+}

@@ -1,0 +1,224 @@
+//! Pages for operators and their tools: `/`, `/metrics`, `/healthz`, `/readyz` and `/status`.
+//!
+//! They are served by threads of their own, from what the shards publish: no shard waits for a page, and they answer when a shard
+//! does not.
+
+mod request;
+
+use std::io::{self, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD as STANDARD};
+
+use crate::app::Admission;
+use crate::base::clock::now;
+use crate::directory::Directory;
+use crate::directory::missing::Missing;
+use crate::observe::metrics::Format;
+use crate::observe::status;
+use request::{Request, Waiting};
+
+/// Pages that are written at a time; the next readers are told to come back. Probes do not count.
+const REQUESTS_MAX: usize = 16;
+
+/// A request must have come, and its answer be taken, within this.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// The pages of one node. Dropping it ends them.
+pub(crate) struct Pages {
+    listener: Arc<TcpListener>,
+    /// Behind a lock, as a handle alone would keep an engine out of `catch_unwind`.
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+struct Answer {
+    status: &'static str,
+    kind: &'static str,
+    body: String,
+}
+
+impl Pages {
+    /// Serves them at `listener`.
+    pub(crate) fn serve(listener: TcpListener, directory: Arc<Directory>) -> io::Result<Pages> {
+        listener.set_nonblocking(true)?;
+        let listener = Arc::new(listener);
+        let accepts = Arc::clone(&listener);
+        let thread = std::thread::Builder::new().name("ringraft-http".to_owned());
+        let thread = thread.spawn(move || accept(&accepts, &directory))?;
+        Ok(Pages { listener, thread: Mutex::new(Some(thread)) })
+    }
+
+    /// Where they are.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        self.listener.local_addr().ok()
+    }
+}
+
+impl Drop for Pages {
+    fn drop(&mut self) {
+        // Linux ends an accept on a socket that is shut down.
+        let _ended_before = rustix::net::shutdown(&*self.listener, rustix::net::Shutdown::Both);
+        let thread = self.thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let _panicked = thread.map(JoinHandle::join);
+    }
+}
+
+fn accept(listener: &TcpListener, directory: &Arc<Directory>) {
+    let (under_way, mut waiting) = (Arc::new(AtomicUsize::new(0)), Waiting::default());
+    loop {
+        match waiting.turn(listener, |stream, request| dispatch(stream, request, directory, &under_way)) {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return, // it was shut down
+            Err(error) => {
+                // No descriptors, mostly: they come back.
+                tracing::warn!(%error, "cannot take a request for a page");
+                std::thread::park_timeout(Duration::from_millis(100));
+            }
+        }
+    }
+}
+
+/// Answers probes and refusals at once, as they fit into any socket's buffer. Other pages get a thread.
+fn dispatch(
+    stream: TcpStream,
+    request: Option<Request>,
+    directory: &Arc<Directory>,
+    under_way: &Arc<AtomicUsize>,
+) {
+    let only_head = request.as_ref().is_some_and(|request| request.method == "HEAD");
+    let short = match request {
+        None => answer("400 Bad Request", "this is no request of HTTP/1, or a very long one\n".to_owned()),
+        Some(request) if request.method != "GET" && !only_head => {
+            answer(OTHER_METHOD, "pages are read with GET\n".to_owned())
+        }
+        Some(request) if is_open(&request.path) => page(&request, directory),
+        Some(_) if under_way.load(SeqCst) >= REQUESTS_MAX => {
+            answer("503 Service Unavailable", "too many requests at a time\n".to_owned())
+        }
+        Some(request) => {
+            under_way.fetch_add(1, SeqCst);
+            let (directory, guard) = (Arc::clone(directory), Busy(Arc::clone(under_way)));
+            let started = std::thread::Builder::new().name("ringraft-page".to_owned()).spawn(move || {
+                let _busy = guard;
+                if let Err(error) = serve(stream, &request, &directory) {
+                    tracing::debug!(%error, "a page was not delivered");
+                }
+            });
+            if let Err(error) = started {
+                tracing::warn!(%error, "no thread for a page");
+            }
+            return;
+        }
+    };
+    let _gone = send(stream, &short, only_head);
+}
+
+/// A request is under way until this is dropped.
+struct Busy(Arc<AtomicUsize>);
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, SeqCst);
+    }
+}
+
+fn serve(stream: TcpStream, request: &Request, directory: &Directory) -> io::Result<()> {
+    stream.set_nonblocking(false)?;
+    let is_known = is_login(directory, stream.peer_addr()?, request.login.as_deref());
+    let answer = if is_known { page(request, directory) } else { login_first() };
+    send(stream, &answer, request.method == "HEAD")
+}
+
+/// Whoever starts and stops nodes asks without a password, and learns no more than that.
+fn is_open(path: &str) -> bool {
+    matches!(path, "/healthz" | "/readyz")
+}
+
+/// Where clients need a password, pages do, in the form that browsers and Prometheus send.
+fn is_login(directory: &Directory, from: SocketAddr, login: Option<&str>) -> bool {
+    let setup = directory.access.valid().setup;
+    if setup.admit_to_pages(None) == Admission::Granted {
+        return true;
+    }
+    let Some(given) = login.and_then(|login| STANDARD.decode(login).ok()) else { return false };
+    let mut halves = given.splitn(2, |byte| *byte == b':');
+    let admission = setup.admit_to_pages(halves.next().zip(halves.next().and_then(crate::tls::password_of)));
+    if admission == Admission::WrongLogin {
+        directory.access.note_wrong_password(now(), from);
+    }
+    admission == Admission::Granted
+}
+
+fn send(mut stream: TcpStream, answer: &Answer, only_head: bool) -> io::Result<()> {
+    let Answer { status, kind, body } = answer;
+    let demand = match *status {
+        UNKNOWN => "WWW-Authenticate: Basic realm=\"ringraft\"\r\n",
+        OTHER_METHOD => "Allow: GET, HEAD\r\n",
+        _ => "",
+    };
+    stream.set_write_timeout(Some(PATIENCE))?;
+    let head = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n\
+         X-Content-Type-Options: nosniff\r\n{demand}Connection: close\r\n\r\n",
+        body.len()
+    );
+    stream.write_all(head.as_bytes())?;
+    if !only_head {
+        stream.write_all(body.as_bytes())?;
+    }
+    stream.shutdown(Shutdown::Write)
+}
+
+fn answer(status: &'static str, body: String) -> Answer {
+    Answer { status, kind: TEXT, body }
+}
+
+const UNKNOWN: &str = "401 Unauthorized";
+const OTHER_METHOD: &str = "405 Method Not Allowed";
+
+fn login_first() -> Answer {
+    answer(UNKNOWN, "log in as default, with the password of the cluster\n".to_owned())
+}
+
+fn page(request: &Request, directory: &Directory) -> Answer {
+    let of = |kind: &'static str, body: String| Answer { status: "200 OK", kind, body };
+    match request.path.as_str() {
+        "/" => of("text/html; charset=utf-8", include_str!("page.html").to_owned()),
+        "/metrics" => {
+            let format = if request.takes_open_metrics { Format::OpenMetrics } else { Format::Prometheus };
+            of(format.content_type(), format.text(directory))
+        }
+        "/status" => of("application/json", status::node_status(directory)),
+        "/healthz" if directory.is_dead() => {
+            answer("503 Service Unavailable", "the engine has ended\n".to_owned())
+        }
+        "/healthz" | "/readyz" if directory.shards.iter().any(|shard| shard.health.hung().is_some()) => {
+            answer("503 Service Unavailable", "a shard hangs: the log says where\n".to_owned())
+        }
+        "/healthz" => of(TEXT, "ok\n".to_owned()),
+        "/readyz" => match waits_for(directory) {
+            None => of(TEXT, "ready\n".to_owned()),
+            Some(reason) => answer("503 Service Unavailable", format!("{reason}\n")),
+        },
+        _ => answer("404 Not Found", "there are /, /metrics, /healthz, /readyz and /status\n".to_owned()),
+    }
+}
+
+/// Why this node does not serve all keys now, if so.
+fn waits_for(directory: &Directory) -> Option<String> {
+    let missing = Missing::of(directory);
+    let (leaderless, all) = missing.leaderless;
+    if directory.is_dead() {
+        Some("the engine has ended".to_owned())
+    } else if leaderless > 0 || !missing.is_formed {
+        Some(missing.sentence().unwrap_or_else(|| format!("{leaderless} of {all} groups have no leader")))
+    } else {
+        None
+    }
+}

@@ -1,0 +1,73 @@
+//! The metrics of a whole node: those of its shards joined, and its own.
+
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::time::Duration;
+
+use raft::{GroupId, Role, Standing};
+
+use crate::directory::Directory;
+use crate::metrics::{Names, Row, Section, Value};
+pub(crate) use text::Format;
+
+/// What is told of the node as a whole.
+fn of_node(directory: &Directory) -> Section {
+    macro_rules! rows {
+        ($($name:literal: $kind:ident = $value:expr, $help:literal;)*) => {
+            vec![$(Row {
+                names: const { &Names { plain: $name, count: "", total_us: "", half_us: "", most_us: "", seconds: "" } },
+                help: $help,
+                value: Value::$kind($value),
+            },)*]
+        };
+    }
+    let groups = || (0..=directory.placement.groups).filter_map(|id| directory.groups.get(GroupId(id)));
+    let that_are = |standing: Standing| groups().filter(|group| group.standing == standing).count() as u64;
+    let stopped = |id: &u32| directory.groups.members(GroupId(*id)).stopped.is_some();
+    let usage = runtime::Usage::of_process();
+    let rows = rows! {
+        "ringraft_groups_led": Gauge = groups().skip(1).filter(|group| group.role == Role::Leader).count() as u64,
+            "groups that this node leads";
+        "ringraft_groups_recovering": Gauge = that_are(Standing::Recovering),
+            "replicas that lack what they had acknowledged: they neither vote nor lead until they have it again. For long: look whether these groups have leaders";
+        "ringraft_groups_faulted": Gauge = that_are(Standing::Faulted),
+            "replicas whose history contradicts their group's, out of service: remove the node and add it again";
+        "ringraft_groups_stopped": Gauge = (0..=directory.placement.groups).filter(stopped).count() as u64,
+            "replicas whose state machine cannot get past an entry: `ringraft status` names it";
+        "ringraft_applied_total": Counter = groups().skip(1).map(|group| group.applied.0).sum(),
+            "entries applied by the groups of this node";
+        "ringraft_nodes_missing": Gauge = directory.address_book.troubles().len() as u64,
+            "other nodes that this one does not reach: `ringraft status` says why";
+        "ringraft_level": Gauge = u64::from(directory.level().0), "the feature level of the cluster";
+        "ringraft_cpu_user_us_total": Counter = micros(usage.user), "processor time of the process, in steps of 10 ms";
+        "ringraft_cpu_system_us_total": Counter = micros(usage.system), "the same, spent in the kernel for it";
+        "ringraft_memory_bytes": Gauge = usage.memory_bytes, "memory of the process that is resident";
+        "ringraft_memory_bytes_peak": Gauge = usage.memory_bytes_peak, "the most that it was";
+    };
+    Section { title: "The node", about: "", rows }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Of each shard, joined.
+fn of_shards(directory: &Directory) -> Vec<Section> {
+    let mut all = directory.shards.iter().map(|shard| shard.metrics.sections());
+    let mut joined = all.next().unwrap_or_default();
+    for sections in all {
+        let others = sections.iter().flat_map(|section| &section.rows);
+        for (row, other) in joined.iter_mut().flat_map(|section| &mut section.rows).zip(others) {
+            row.value = row.value.join(other.value);
+        }
+    }
+    joined
+}
+
+/// All metrics of a node, as names and numbers.
+pub fn all(directory: &Directory) -> Vec<(&'static str, u64)> {
+    let sections = [of_node(directory)].into_iter().chain(of_shards(directory));
+    sections.flat_map(|section| section.rows).flat_map(|row| row.fields()).collect()
+}

@@ -1,0 +1,106 @@
+use std::sync::Arc;
+
+use raft::NodeId;
+
+use raft::Time;
+
+use crate::access::Access;
+use crate::address_book::{AddressBook, SystemNames};
+use crate::base::placement::Placement;
+use crate::metrics::PerSecond;
+use crate::observe::metrics::*;
+
+fn node(shards: u16) -> Directory {
+    let addresses = AddressBook::new(NodeId(1), Vec::new(), Arc::new(SystemNames));
+    Directory::new(NodeId(1), Placement { shards, groups: 4 }, addresses, Access::default())
+}
+
+fn of(directory: &Directory, name: &str) -> u64 {
+    all(directory).into_iter().find(|(known, _)| *known == name).unwrap().1
+}
+
+#[test]
+fn shards_are_joined_by_kind() {
+    let node = node(2);
+    for (shard, metrics) in (1..).zip(node.shards.iter().map(|shard| &shard.metrics)) {
+        let mut stats = raftlog::Stats::default();
+        (stats.batches, stats.is_full, stats.written.longest_us) = (shard, true, shard * 10);
+        metrics.take_log(&stats);
+        metrics.commands_total.add(shard);
+        metrics.commit.add(Duration::from_micros(shard * 100));
+    }
+    assert_eq!((of(&node, "ringraft_log_batches_total"), of(&node, "ringraft_log_full")), (3, 2));
+    assert_eq!((of(&node, "ringraft_log_write_us_max"), of(&node, "ringraft_commands_total")), (20, 3));
+    assert_eq!((of(&node, "ringraft_commit_total"), of(&node, "ringraft_commit_us_total")), (2, 300));
+    assert_eq!((of(&node, "ringraft_commit_us_p50"), of(&node, "ringraft_commit_us_p99")), (128, 256));
+}
+
+#[test]
+fn a_histogram_counts_upwards_and_each_family_stands_once() {
+    let node = node(2);
+    node.metrics(1).read.add(Duration::from_micros(33));
+    let text = Format::OpenMetrics.text(&node);
+    assert!(text.contains("\nringraft_read_seconds_bucket{shard=\"1\",le=\"0.000032\"} 0\n"), "{text}");
+    assert!(text.contains("\nringraft_read_seconds_bucket{shard=\"1\",le=\"0.000064\"} 1\n"), "{text}");
+    assert!(text.contains("\nringraft_read_seconds_bucket{shard=\"1\",le=\"+Inf\"} 1\n"), "{text}");
+    assert!(text.contains("\nringraft_read_seconds_sum{shard=\"1\"} 0.000033\n"), "{text}");
+    assert!(text.ends_with("\n# EOF\n"));
+    let mut families: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
+    let count = families.len();
+    families.sort_unstable();
+    families.dedup();
+    assert_eq!(families.len(), count);
+}
+
+#[test]
+fn a_rate_is_that_of_the_last_second() {
+    let mut rate = PerSecond::default();
+    let at = |tenths: u64| Time(tenths * 100_000);
+    let seen: Vec<u64> = (0..40).map(|tenth| rate.look(at(tenth), tenth.min(20) * 100)).collect();
+    assert_eq!((seen[0], seen[5], seen[20], seen[25], seen[39]), (0, 1000, 1000, 500, 0));
+}
+
+/// docs/METRICS.md as the registry has it.
+fn page() -> String {
+    let mut page = String::from(INTRODUCTION);
+    let node = node(1);
+    for Section { title, about, rows } in of_shards(&node).into_iter().chain([of_node(&node)]) {
+        page += &format!("\n## {title}\n\n");
+        if !about.is_empty() {
+            page += &format!("{about}\n\n");
+        }
+        page += "| field | what it says, and what to do about it |\n|---|---|\n";
+        for row in rows {
+            let name = match row.value {
+                Value::Times(_) => format!("{}*", row.names.total_us.trim_end_matches("us_total")),
+                _ => row.names.plain.to_owned(),
+            };
+            page += &format!("| `{name}` | {} |\n", row.help);
+        }
+    }
+    page
+}
+
+const INTRODUCTION: &str = "\
+# What a node measures
+
+`INFO ringraft` has these fields for all shards of a node together, and so has `ringraft status --json`. `--http HOST:PORT` serves them as
+`/metrics` for Prometheus and others that read OpenMetrics, each shard apart. All are as of at most a tenth of a second ago. Names that end in `_total` only
+grow, from the node's start on: what happened lately is the difference of two looks. Those that end in `_max` are the greatest of the
+shards', all others the sum over them. `_us` are microseconds, `_bytes` bytes.
+
+A shard measures with the clock of its turns: a write ends in the turn that sees it, so that a turn that takes long makes the writes
+under way look longer, as it does for those who wait for them.
+
+This page is written by `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft metrics`.
+";
+
+#[test]
+fn the_page_says_what_the_registry_says() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/METRICS.md");
+    if std::env::var_os("RINGRAFT_WRITE_DOCS").is_some() {
+        std::fs::write(path, page()).unwrap();
+    }
+    let written = std::fs::read_to_string(path).unwrap();
+    assert!(written == page(), "docs/METRICS.md is outdated: run the command that it names");
+}

@@ -1,0 +1,324 @@
+//! What a node says of itself and its cluster, and the JSON behind `RINGRAFT STATUS`.
+//!
+//! The JSON is written by hand, as an embedder without the `cli` feature has no JSON library; `ringraft status` reads
+//! it with serde (`cli/status`), and a test there holds the two together.
+
+use std::fmt::Write;
+
+use net::slot::SlotMap;
+use raft::{Config, FollowerState, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term};
+
+use crate::base::level::Level;
+use crate::directory::Directory;
+use crate::directory::missing::{Missing, MissingNode};
+use crate::directory::transfers::{Direction, TransferStatus};
+use crate::members::{Member, Members};
+use crate::metrics::{Counter, ShardMetrics};
+
+/// What one node knows of itself, its groups and its cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct EngineStatus {
+    /// The node.
+    pub node: NodeId,
+    /// The cluster's id; `None` while it has not formed or this node does not belong to it yet.
+    pub cluster: Option<[u8; 16]>,
+    /// Every group, by id; group 0 is the node directory.
+    pub groups: Vec<GroupStatus>,
+    /// The nodes of the cluster, as this node's replica of group 0 has them.
+    pub members: Vec<Member>,
+    /// How many of the groups have, as far as this node knows, the configuration that the node directory wants. All of
+    /// them, unless a change of membership is under way.
+    pub groups_settled: u32,
+    /// The feature level of the cluster: what its nodes may use of their releases.
+    pub level: Level,
+    /// The level that the cluster goes to; its own if it goes nowhere.
+    pub next_level: Level,
+    /// The newest level that the release of each member supports, as far as this node knows.
+    pub supports: Vec<(NodeId, Level)>,
+    /// Snapshots on their way to and from this node, as of at most a tenth of a second ago.
+    pub transfers: Vec<TransferStatus>,
+    /// Messages of groups that this node has sent to others since it started: none while all groups rest.
+    pub raft_messages_sent: u64,
+    /// Signs of life of its shards that it has sent.
+    pub beats_sent: u64,
+    /// Connections with peers that it closed because something came that no sound node sends: a network or a machine
+    /// damages what passes, or a stranger has found the port.
+    pub links_damaged: u64,
+    /// The other nodes that this one does not reach, with the reasons.
+    pub missing: Vec<MissingNode>,
+    /// A sentence for operators about them and what stands still for want of them; `None`: no node is missing.
+    pub waiting: Option<String>,
+}
+
+/// One group, as one node's replica knows it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GroupStatus {
+    /// The group.
+    pub group: GroupId,
+    /// What this node is in it.
+    pub role: Role,
+    /// Its leader, if known.
+    pub leader: Option<NodeId>,
+    /// The newest term heard of.
+    pub term: Term,
+    /// The last entry of this node's log.
+    pub last: Index,
+    /// Up to here entries never change.
+    pub committed: Index,
+    /// Up to here they are in this node's state.
+    pub applied: Index,
+    /// The entry of this node's newest snapshot, which its log begins behind; 0 without one.
+    pub snapshot: Index,
+    /// Whether this replica takes part as it should.
+    pub standing: Standing,
+    /// Nothing is to be done, and nothing is sent.
+    pub quiesced: bool,
+    /// The newest configuration that this node knows.
+    pub config: Config,
+    /// Whether that is known to be committed.
+    pub config_committed: bool,
+    /// On the leader: how far each follower is, as of at most a second ago.
+    pub followers: Vec<FollowerStatus>,
+    /// Why the group has stopped on this node, if it has: at which entry, and what its state machine said.
+    pub stopped: Option<String>,
+}
+
+impl EngineStatus {
+    #[doc(hidden)]
+    pub fn of(directory: &Directory) -> EngineStatus {
+        let cluster = directory.nodes.cluster();
+        let missing = Missing::of(directory);
+        let groups = (0..=directory.placement.groups).filter_map(|id| group_status(directory, GroupId(id)));
+        let members = directory.members();
+        let supports = |node: &crate::members::Node| {
+            let release = members.release(node, directory.nodes.boot(node.node));
+            (node.node, release.map_or(Level::FIRST, |release| release.supports))
+        };
+        EngineStatus {
+            node: directory.node,
+            cluster: (cluster != [0; 16]).then_some(cluster),
+            groups: groups.collect(),
+            members: members.list(),
+            level: directory.level(),
+            next_level: members.next_level().max(directory.level()),
+            supports: members.nodes.iter().filter(|node| node.is_identified()).map(supports).collect(),
+            groups_settled: directory.groups_settled().0,
+            transfers: directory.shards.iter().flat_map(|shard| shard.transfers.get()).collect(),
+            raft_messages_sent: sum(directory, |metrics| &metrics.raft_messages_total),
+            beats_sent: sum(directory, |metrics| &metrics.beats_total),
+            links_damaged: sum(directory, |metrics| &metrics.links_damaged_total),
+            waiting: missing.sentence(),
+            missing: missing.nodes,
+        }
+    }
+}
+
+fn sum(directory: &Directory, counter: impl Fn(&ShardMetrics) -> &Counter) -> u64 {
+    directory.shards.iter().map(|shard| counter(&shard.metrics).get()).sum()
+}
+
+fn group_status(directory: &Directory, group: GroupId) -> Option<GroupStatus> {
+    let facts = directory.groups.get(group)?;
+    let members = directory.groups.members(group);
+    Some(GroupStatus {
+        group,
+        role: facts.role,
+        leader: facts.leader,
+        term: facts.term,
+        last: facts.last,
+        committed: facts.committed,
+        applied: facts.applied,
+        snapshot: facts.snapshot,
+        standing: facts.standing,
+        quiesced: facts.quiesced,
+        config: members.config.clone(),
+        config_committed: members.committed,
+        followers: members.followers.clone(),
+        stopped: members.stopped.clone(),
+    })
+}
+
+/// The status of this node as JSON.
+pub fn node_status(directory: &Directory) -> String {
+    let status = EngineStatus::of(directory);
+    let mut out = String::new();
+    write_status(&mut out, directory, &status).expect("writing into a string cannot fail");
+    out
+}
+
+fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) -> std::fmt::Result {
+    write!(out, "{{\"node\":{},\"cluster\":", status.node)?;
+    match status.cluster {
+        None => out.push_str("null"),
+        Some(id) => {
+            out.push('"');
+            id.iter().try_for_each(|byte| write!(out, "{byte:02x}"))?;
+            out.push('"');
+        }
+    }
+    let placement = directory.placement;
+    let version = env!("CARGO_PKG_VERSION");
+    write!(out, ",\"version\":\"{version}\",\"shards\":{},\"groups\":[", placement.shards)?;
+    let slots = u16::try_from(placement.groups).ok().map(SlotMap::new);
+    for (place, group) in status.groups.iter().enumerate() {
+        let range = slots.filter(|_| group.group.0 > 0).map_or(0..0, |slots| slots.slots(group.group));
+        out.push_str(if place > 0 { "," } else { "" });
+        write_group(out, status.node, group, range)?;
+    }
+    out.push_str("],\"nodes\":[");
+    for (place, node) in directory.nodes.all().iter().enumerate() {
+        let comma = if place > 0 { "," } else { "" };
+        let reachable = directory.nodes.is_reachable(node.node);
+        let (id, host, port) = (node.node, &node.peer_host, node.peer_port);
+        write!(out, "{comma}{{\"id\":{id},\"peer\":\"{host}:{port}\",\"client\":")?;
+        match node.client_port {
+            0 => out.push_str("null"),
+            port => write!(out, "\"{}:{port}\"", node.client_host)?,
+        }
+        write!(out, ",\"reachable\":{reachable}}}")?;
+    }
+    out.push_str("],\"members\":");
+    write_members(out, &directory.members())?;
+    write!(out, ",\"level\":{},\"next_level\":{},\"supports\":[", status.level, status.next_level)?;
+    for (place, (node, level)) in status.supports.iter().enumerate() {
+        write!(out, "{}{{\"node\":{node},\"level\":{level}}}", if place > 0 { "," } else { "" })?;
+    }
+    write!(out, "],\"groups_settled\":{},\"transfers\":[", status.groups_settled)?;
+    for (place, transfer) in status.transfers.iter().enumerate() {
+        out.push_str(if place > 0 { "," } else { "" });
+        write_transfer(out, transfer)?;
+    }
+    out.push(']');
+    let EngineStatus { raft_messages_sent, beats_sent, links_damaged, .. } = status;
+    write!(out, ",\"raft_messages_sent\":{raft_messages_sent},\"beats_sent\":{beats_sent}")?;
+    write!(out, ",\"links_damaged\":{links_damaged},\"missing\":[")?;
+    for (place, MissingNode { node, address, reason }) in status.missing.iter().enumerate() {
+        let comma = if place > 0 { "," } else { "" };
+        write!(out, "{comma}{{\"id\":{node},\"peer\":")?;
+        write_text(out, address.as_deref())?;
+        out.push_str(",\"reason\":");
+        write_text(out, Some(reason))?;
+        out.push('}');
+    }
+    out.push_str("],\"waiting\":");
+    write_text(out, status.waiting.as_deref())?;
+    out.push_str(",\"metrics\":{");
+    for (place, (name, value)) in crate::observe::metrics::all(directory).into_iter().enumerate() {
+        write!(out, "{}\"{name}\":{value}", if place > 0 { "," } else { "" })?;
+    }
+    out.push_str("}}");
+    Ok(())
+}
+
+/// A text that others had a say in, or null.
+fn write_text(out: &mut String, text: Option<&str>) -> std::fmt::Result {
+    let Some(text) = text else { return out.write_str("null") };
+    out.push('"');
+    for letter in text.chars() {
+        match letter {
+            '"' | '\\' => write!(out, "\\{letter}")?,
+            letter if letter.is_control() => write!(out, "\\u{:04x}", u32::from(letter))?,
+            letter => out.push(letter),
+        }
+    }
+    out.push('"');
+    Ok(())
+}
+
+fn write_group(
+    out: &mut String,
+    node: NodeId,
+    group: &GroupStatus,
+    slots: std::ops::Range<u16>,
+) -> std::fmt::Result {
+    write!(out, "{{\"id\":{},\"slots\":[", group.group)?;
+    if !slots.is_empty() {
+        write!(out, "[{},{}]", slots.start, slots.end - 1)?;
+    }
+    let leader = group.leader.map_or("null".to_owned(), |node| node.to_string());
+    write!(out, "],\"leader\":{leader},\"role\":\"{}\",\"term\":{}", role(node, group), group.term)?;
+    write!(out, ",\"last\":{},\"committed\":{},\"applied\":{}", group.last, group.committed, group.applied)?;
+    write!(out, ",\"snapshot\":{},\"quiesced\":{},\"config\":{{", group.snapshot, group.quiesced)?;
+    let Config { voters, outgoing, learners, learners_next } = &group.config;
+    write_ids(out, "voters", voters)?;
+    for (name, ids) in [("outgoing", outgoing), ("learners", learners), ("learners_next", learners_next)] {
+        out.push(',');
+        write_ids(out, name, ids)?;
+    }
+    write!(out, ",\"committed\":{}}},\"followers\":[", group.config_committed)?;
+    for (place, follower) in group.followers.iter().enumerate() {
+        let state = match follower.state {
+            FollowerState::Probe => "probe",
+            FollowerState::Replicate => "replicate",
+            FollowerState::Snapshot => "snapshot",
+        };
+        let FollowerStatus { node, matched, next, inflight_bytes, learner, .. } = follower;
+        let comma = if place > 0 { "," } else { "" };
+        write!(
+            out,
+            "{comma}{{\"node\":{node},\"state\":\"{state}\",\"learner\":{learner},\"matched\":{matched}"
+        )?;
+        write!(out, ",\"next\":{next},\"inflight_bytes\":{inflight_bytes}}}")?;
+    }
+    out.push_str("],\"stopped\":");
+    write_text(out, group.stopped.as_deref())?;
+    out.push('}');
+    Ok(())
+}
+
+fn write_transfer(out: &mut String, transfer: &TransferStatus) -> std::fmt::Result {
+    let TransferStatus { group, id, direction, bytes_done, bytes } = transfer;
+    let (to, from) = match *direction {
+        Direction::To(to) => (Some(to), None),
+        Direction::From(from) => (None, from),
+    };
+    let node = |node: Option<NodeId>| node.map_or("null".to_owned(), |node| node.to_string());
+    write!(out, "{{\"group\":{group},\"to\":{},\"from\":{},\"snapshot\":{}", node(to), node(from), id.index)?;
+    write!(out, ",\"bytes_done\":{bytes_done},\"bytes\":{bytes}}}")
+}
+
+fn role(node: NodeId, group: &GroupStatus) -> &'static str {
+    match (group.standing, group.role) {
+        (Standing::Joining, _) => "joining",
+        (Standing::Recovering, _) => "recovering",
+        (Standing::Faulted, _) => "faulted",
+        (_, Role::Leader) => "leader",
+        (_, Role::Follower) if !group.config.is_voter(node) => "learner",
+        (_, Role::Follower) => "follower",
+        (_, Role::Candidate | Role::PreCandidate) => "candidate",
+    }
+}
+
+fn write_ids(out: &mut String, name: &str, ids: &[NodeId]) -> std::fmt::Result {
+    write!(out, "\"{name}\":[")?;
+    for (place, id) in ids.iter().enumerate() {
+        write!(out, "{}{id}", if place > 0 { "," } else { "" })?;
+    }
+    out.push(']');
+    Ok(())
+}
+
+/// The node directory as JSON: the answer of `RINGRAFT MEMBER LIST`.
+pub fn members_json(members: &Members) -> String {
+    let mut out = String::new();
+    write_members(&mut out, members).expect("writing into a string cannot fail");
+    out
+}
+
+fn write_members(out: &mut String, members: &Members) -> std::fmt::Result {
+    out.push('[');
+    for (place, member) in members.list().iter().enumerate() {
+        let comma = if place > 0 { "," } else { "" };
+        let Member { node, incarnation, peer, client, shards, state } = member;
+        write!(out, "{comma}{{\"id\":{node},\"incarnation\":\"{incarnation:016x}\",\"peer\":\"{peer}\"")?;
+        match client {
+            None => out.push_str(",\"client\":null"),
+            Some(client) => write!(out, ",\"client\":\"{client}\"")?,
+        }
+        write!(out, ",\"shards\":{shards},\"state\":\"{}\"}}", state.word())?;
+    }
+    out.push(']');
+    Ok(())
+}

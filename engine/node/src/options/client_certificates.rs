@@ -1,0 +1,25 @@
+//! The setting `tls_client_certs`.
+
+use std::str::FromStr;
+
+/// Whether clients must show a certificate, where some are known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClientCertificates {
+    /// A client without one is let in, too.
+    Optional,
+    /// A client without one is refused.
+    #[default]
+    Required,
+}
+
+impl FromStr for ClientCertificates {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ClientCertificates, String> {
+        match text.to_ascii_lowercase().as_str() {
+            "optional" => Ok(ClientCertificates::Optional),
+            "required" | "yes" => Ok(ClientCertificates::Required),
+            _ => Err("say optional or required".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Every setting of a node, once: here it has its name, type, help, default and limits. The name gives the flag `--a-b`, the variable
+//! `RINGRAFT_A_B`, the key `a_b` in the file of `--config`, and the field `a_b` of [`Options`], which programs that embed the engine change.
+//!
+//! # To add a setting
+//!
+//! One row below, and its use: a shard has all of them as `turn.settings.options`.
+
+mod args;
+pub mod budget;
+mod client_certificates;
+#[cfg(feature = "clap")]
+mod flags;
+mod layers;
+mod log_level;
+mod ports;
+mod redis_names;
+mod secrets;
+mod text;
+mod units;
+mod value;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::base::address::{Address, Peer};
+use crate::data_dir::{GROUPS_MAX, SHARDS_MAX};
+pub use client_certificates::ClientCertificates;
+use net::slot::Redirect;
+
+pub use layers::{Layers, Origin, SettingsError};
+pub use log_level::LogLevel;
+pub(crate) use ports::FLAGS;
+pub(crate) use ports::{BUILDER, Given};
+pub use redis_names::instead_of;
+pub use secrets::{Doubtful, Secrets};
+pub(crate) use text::decode;
+pub use text::read_text;
+pub use units::{parse_bytes, parse_duration};
+pub use value::{Kind, Mib, Secret, Value};
+
+/// The default of a setting.
+#[derive(Clone, Copy)]
+enum Fallback {
+    /// It must be said.
+    Required,
+    /// This, as one would write it.
+    Is(&'static str),
+    /// Something that depends on the machine or on other settings, in words.
+    Found(&'static str),
+}
+
+impl Fallback {
+    const fn default(self) -> Option<&'static str> {
+        if let Fallback::Is(text) = self { Some(text) } else { None }
+    }
+
+    const fn otherwise(self) -> &'static str {
+        if let Fallback::Found(words) = self { words } else { "" }
+    }
+}
+
+/// What is known of a setting beside its value.
+#[derive(Debug, Clone, Copy)]
+pub struct Setting {
+    /// As in the settings file: `a_b`.
+    pub name: &'static str,
+    /// How it may stand there.
+    pub kind: Kind,
+    /// The default's text, if it has one that does not depend on the machine.
+    pub default: Option<&'static str>,
+    /// What it is without a default, in words.
+    pub otherwise: &'static str,
+    /// What a value is called in the help.
+    pub value_name: &'static str,
+    /// What it is for.
+    pub help: &'static str,
+    /// The least and the most that may be written.
+    pub limits: (u64, u64),
+}
+
+/// `field: type, "VALUE", fallback $(, least..=most)?;` below the help.
+macro_rules! options {
+    ($( $(#[doc = $help:literal])+ $name:ident: $type:ty, $value_name:literal, $fallback:expr $(, $least:literal..=$most:expr)?; )*) => {
+        /// The settings of a node.
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        pub struct Options {
+            $( $(#[doc = $help])+ pub $name: $type, )*
+        }
+
+        /// Every setting.
+        pub const SETTINGS: &[Setting] = &[ $( Setting {
+            name: stringify!($name),
+            kind: <$type as Value>::KIND,
+            value_name: $value_name,
+            help: concat!($($help),+),
+            default: $fallback.default(),
+            otherwise: $fallback.otherwise(),
+            limits: { let _limits = (0, u64::MAX); $( let _limits = ($least, $most); )? _limits },
+        }, )* ];
+
+        impl Default for Options {
+            /// Without a node, a directory, a cluster and an address for clients.
+            fn default() -> Options {
+                let mut settings = SETTINGS.iter();
+                Options { $( $name: {
+                    let setting = settings.next().expect("each field is a setting");
+                    debug_assert_eq!(setting.name, stringify!($name));
+                    <$type as Value>::fallback(setting)
+                }, )* }
+            }
+        }
+
+        impl Options {
+            fn from_layers(layers: &Layers) -> Result<Options, SettingsError> {
+                let mut settings = SETTINGS.iter();
+                Ok(Options { $( $name: layers.value(settings.next().expect("each field is a setting"))?, )* })
+            }
+        }
+
+        args::serve_args!($($name)*);
+    };
+}
+
+use Fallback::{Found, Is, Required};
+
+options! {
+    /// This node's id, one of --cluster
+    node: u16, "ID", Required;
+    /// Data directory; created if it does not exist
+    data: PathBuf, "DIR", Required;
+    /// All members as ID=HOST:PORT, separated by commas: the peer address of shard 0; shard k uses PORT + k. Once the cluster has
+    /// formed it only names the nodes to ask first
+    cluster: Vec<Peer>, "ID=HOST:PORT,...", Required;
+    /// Where shard 0 listens for peers, if not at its address in --cluster: behind a translation of addresses, or at all
+    /// addresses of the host; shard k listens on PORT + k
+    peer_listen: Option<Address>, "HOST:PORT", Found("");
+    /// Where clients connect to shard 0; shard k listens on PORT + k
+    client: Option<Address>, "HOST:PORT", Is("127.0.0.1:6101");
+    /// Where clients are told to connect, if not to --client: another host, or another port, too (shard k: PORT + k)
+    advertise: Option<String>, "HOST[:PORT]", Found("");
+    /// Where pages about this node are served: / for people, /metrics, /healthz, /readyz
+    http: Option<Address>, "HOST:PORT", Found("nowhere");
+    /// Shards, fixed at the first start
+    shards: Option<u32>, "N", Found("the cores that the process may use, by its affinity and its quota"), 1..=SHARDS_MAX as u64;
+    /// Groups, fixed when the cluster forms
+    groups: Option<u32>, "N", Found("1; with --redirect moved 16, and at least nodes x shards"), 1..=GROUPS_MAX as u64;
+    /// Keys led elsewhere are passed on (proxy) or answered with -MOVED (moved)
+    redirect: Redirect, "HOW", Is("proxy");
+    /// How long a request may be held, over an election for instance
+    deadline: Duration, "TIME", Is("2s"), 10..=60000;
+    /// A shard saves its groups' states after this amount of log: less for quicker restarts, more for fewer writes
+    snapshot_after_mib: Option<Mib>, "MIB", Found("256, or less where the process may use little memory"), 1..=2048;
+    /// While clients are served, a shard saves no faster than this, or than twice what its log writes: less for steadier
+    /// answers, more for shorter logs
+    save_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;
+    /// While clients are served, a shard sends snapshots to nodes that were away no faster than this, or than four times
+    /// what its log writes: less for steadier answers, more for nodes that are back sooner
+    transfer_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;
+    /// Memory for the keys that are saved; what is more is read from the snapshot files
+    state_memory_mib: Option<Mib>, "MIB", Found("1024, or a quarter of what the process may use"), 1..=1048576;
+    /// Memory for parts of the snapshot files that are read
+    mapped_memory_mib: Option<Mib>, "MIB", Found("half of what the process may use"), 1..=1048576;
+    /// Snapshot files of a shard up to this size in all are read and checked whole before it starts; larger ones are served at
+    /// once, and checked bit by bit
+    check_at_start_mib: Mib, "MIB", Is("128"), 1..=1048576;
+    /// The log's entries are read and verified at this interval, so that rot is found while other nodes can mend it
+    scrub_every: Duration, "TIME", Is("24h"), 1000..=18446744073709551615;
+    /// Leaders answer reads by lease, without a round of messages: for clocks that run within 20 % of each other's speed, and for
+    /// machines that are never paused, as virtual ones may be: one that wakes up may answer with old values for a moment. The same on all nodes
+    lease_reads: bool, "BOOL", Is("false");
+    /// What clients must log in with. It holds for the whole cluster, once that has one: CONFIG SET requirepass changes it everywhere
+    password: Option<Secret>, "PASSWORD", Found("");
+    /// The same from a file, a password in each line and no comments: all of them are valid
+    password_file: Option<PathBuf>, "FILE", Found("");
+    /// A secret that only the nodes of the cluster know: they prove it to each other, and talk under TLS. At least 16 characters
+    secret: Option<Secret>, "SECRET", Found("");
+    /// The same from a file. While it is replaced there may be two lines, the old one and the new one
+    secret_file: Option<PathBuf>, "FILE", Found("");
+    /// Talk to nodes without a secret, too, while those of a cluster are given one, one by one
+    plain_peers: bool, "BOOL", Is("false");
+    /// The certificate, in PEM, with which this node serves clients under TLS, at the same ports; a new one is taken when the file changes
+    tls_cert: Option<PathBuf>, "FILE", Found("");
+    /// The key of that certificate
+    tls_key: Option<PathBuf>, "FILE", Found("");
+    /// Refuse clients that do not speak TLS
+    tls_only: bool, "BOOL", Is("false");
+    /// The authority that signs the certificates that clients have to show
+    tls_client_ca: Option<PathBuf>, "FILE", Found("");
+    /// Whether clients without a certificate are refused (required) or let in, too (optional)
+    tls_client_certs: ClientCertificates, "HOW", Is("required");
+    /// Serve every client that reaches this node, without a password and without proof that a peer belongs to the cluster
+    insecure: bool, "BOOL", Is("false");
+}
+
+impl Setting {
+    /// A setting of another table than [`SETTINGS`].
+    pub const fn new(name: &'static str, kind: Kind, default: Option<&'static str>) -> Setting {
+        Setting { name, kind, default, otherwise: "", value_name: "", help: "", limits: (0, u64::MAX) }
+    }
+
+    /// `RINGRAFT_A_B`.
+    pub fn variable(&self) -> String {
+        format!("RINGRAFT_{}", self.name.to_uppercase())
+    }
+
+    /// `--a-b`.
+    pub fn flag(&self) -> String {
+        format!("--{}", self.name.replace('_', "-"))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,222 @@
+//! What the addresses of a node must hold together: one check for `ringraft serve` and for programs that embed the engine.
+
+use super::Options;
+use crate::base::address::Address;
+use crate::data_dir::NODES_MAX;
+
+/// What messages call the settings.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Names {
+    /// The list of nodes.
+    pub(crate) cluster: &'static str,
+    /// What stands before one line of it.
+    pub(crate) member: &'static str,
+    /// What says where a node listens for peers, if not where they reach it.
+    pub(crate) peer_listen: &'static str,
+    /// What is to be given beside a wildcard address for clients.
+    pub(crate) advertise: &'static str,
+}
+
+/// The methods of `Builder`.
+pub(crate) const BUILDER: Names = Names {
+    cluster: "the cluster's list (Builder::peer)",
+    member: "peer",
+    peer_listen: "Builder::peer_listen",
+    advertise: "Builder::advertise(host)",
+};
+
+/// The flags of `ringraft serve`.
+pub(crate) const FLAGS: Names = Names {
+    cluster: "cluster",
+    member: "cluster",
+    peer_listen: "--peer-listen",
+    advertise: "--advertise HOST",
+};
+
+/// The addresses in a node's options, and how many shards it will have.
+pub(crate) struct Given<'a> {
+    pub(crate) options: &'a Options,
+    pub(crate) names: Names,
+    /// Clients need not be told what a wildcard means, or are.
+    pub(crate) is_advertised: bool,
+    pub(crate) shards: u32,
+}
+
+/// The ports that one address takes: shard k listens on port + k.
+struct Ports<'a> {
+    name: String,
+    address: &'a Address,
+    count: u32,
+    /// This node listens there.
+    is_own: bool,
+}
+
+impl Given<'_> {
+    /// One sentence about the first thing that cannot work; nothing is touched.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        self.check_members()?;
+        let Names { advertise, .. } = self.names;
+        if let Some(client) = self.options.client.as_ref().filter(|client| client.is_wildcard())
+            && !self.is_advertised
+        {
+            return Err(format!(
+                "client {client} is a wildcard address, which clients cannot be told: give {advertise}"
+            ));
+        }
+        self.check_ports()
+    }
+
+    fn check_members(&self) -> Result<(), String> {
+        let Given {
+            options: Options { node, cluster: members, .. },
+            names: Names { cluster, member, .. },
+            ..
+        } = self;
+        if members.is_empty() || members.len() > NODES_MAX {
+            return Err(format!("{cluster} must name 1 to {NODES_MAX} members, not {}", members.len()));
+        }
+        let mut ids: Vec<u16> = members.iter().map(|member| member.node).collect();
+        ids.sort_unstable();
+        if ids[0] == 0 || *node == 0 {
+            return Err("node 0: a node is a number from 1 to 65535".to_owned());
+        }
+        if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
+            return Err(format!("{cluster} names node {} twice", pair[0]));
+        }
+        if !ids.contains(node) {
+            let ids: Vec<String> = ids.iter().map(u16::to_string).collect();
+            return Err(format!("node {node} is not in {cluster}, which names {}", ids.join(", ")));
+        }
+        match members.iter().find(|member| member.address.is_wildcard()) {
+            None => Ok(()),
+            Some(wildcard) => Err(format!(
+                "{member} {wildcard}: nodes cannot connect to a wildcard address; name the host, and say with {} where the \
+                 node listens",
+                self.names.peer_listen
+            )),
+        }
+    }
+
+    /// Addresses on one host need room between them. How many shards other nodes have is not known here: each has at least one.
+    fn check_ports(&self) -> Result<(), String> {
+        let Given { options, names, shards, .. } = self;
+        let Options { node, cluster, peer_listen, client, http, .. } = options;
+        let mut all: Vec<Ports<'_>> = Vec::new();
+        for member in cluster {
+            let (name, is_own) = (format!("{} {member}", names.member), member.node == *node);
+            let count = match peer_listen {
+                Some(_) if is_own => 0, // it listens elsewhere
+                _ if is_own => *shards,
+                _ => 1,
+            };
+            all.push(Ports { name, address: &member.address, count, is_own });
+        }
+        let own = [("peer_listen", peer_listen, *shards), ("client", client, *shards), ("http", http, 1)];
+        for (name, address, count) in own {
+            let Some(address) = address else { continue };
+            all.push(Ports { name: format!("{name} {address}"), address, count, is_own: true });
+        }
+        for Ports { name, address, count, .. } in &all {
+            if address.port == 0 {
+                return Err(format!("{name}: 0 is not a port from 1 to 65535, which others must know"));
+            }
+            if u32::from(address.port) + count.saturating_sub(1) > u32::from(u16::MAX) {
+                return Err(format!("{name}: {count} shards need ports beyond 65535"));
+            }
+        }
+        for (position, left) in all.iter().enumerate() {
+            for right in &all[position + 1..] {
+                if let Some(port) = left.shared_with(right) {
+                    let (left, right) = (&left.name, &right.name);
+                    return Err(format!(
+                        "{left} and {right} overlap at port {port}: with {shards} shards an address of this node takes the \
+                         {shards} ports from its own on"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Ports<'_> {
+    /// The first port that both take on the same host.
+    fn shared_with(&self, other: &Ports<'_>) -> Option<u32> {
+        let first = u32::from(self.address.port.max(other.address.port));
+        let reaches = |ports: &Ports<'_>| u32::from(ports.address.port) + ports.count > first;
+        (self.is_on_host_of(other) && reaches(self) && reaches(other)).then_some(first)
+    }
+
+    fn is_on_host_of(&self, other: &Ports<'_>) -> bool {
+        let (left, right) = (self.address, other.address);
+        let are_loopback = left.is_loopback() && right.is_loopback();
+        let is_here = |ports: &Ports<'_>| ports.is_own || ports.address.is_loopback();
+        left.host.eq_ignore_ascii_case(&right.host)
+            || are_loopback && (left.is_localhost() || right.is_localhost())
+            || (left.is_wildcard() || right.is_wildcard()) && is_here(self) && is_here(other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use super::*;
+    use crate::base::address::Peer;
+
+    fn given(members: &[(u16, &str)]) -> Options {
+        let member = |(node, text): &(u16, &str)| {
+            let address: SocketAddr = text.parse().unwrap();
+            Peer { node: *node, address: address.into() }
+        };
+        let client = Some("127.0.0.1:6101".parse().unwrap());
+        Options { node: 1, cluster: members.iter().map(member).collect(), client, ..Options::default() }
+    }
+
+    fn check(options: &Options, is_advertised: bool) -> Result<(), String> {
+        Given { options, names: BUILDER, is_advertised, shards: 2 }.check()
+    }
+
+    #[track_caller]
+    fn refused(members: &[(u16, &str)], words: &str) {
+        let message = check(&given(members), false).unwrap_err();
+        assert!(message.contains(words), "{message:?} lacks {words:?}");
+    }
+
+    #[test]
+    fn lists_that_no_cluster_can_have_are_refused_by_name() {
+        refused(&[], "must name 1 to 7 members, not 0");
+        refused(&[(0, "127.0.0.1:7101"), (1, "127.0.0.1:7201")], "1 to 65535");
+        refused(&[(1, "127.0.0.1:7101"), (1, "127.0.0.1:7201")], "(Builder::peer) names node 1 twice");
+        refused(&[(3, "127.0.0.1:7101"), (2, "127.0.0.1:7201")], "node 1 is not in the cluster's list");
+        refused(&[(1, "127.0.0.1:0")], "peer 1=127.0.0.1:0: 0 is not a port");
+        refused(&[(1, "0.0.0.0:7101")], "peer 1=0.0.0.0:7101: nodes cannot connect to a wildcard");
+        refused(&[(1, "127.0.0.1:65535")], "2 shards need ports beyond 65535");
+        assert_eq!(check(&given(&[(1, "127.0.0.1:7101"), (2, "[::1]:7101")]), false), Ok(()));
+    }
+
+    #[test]
+    fn ports_overlap_where_they_are_on_one_host() {
+        refused(&[(1, "127.0.0.1:7101"), (2, "127.0.0.1:7101")], "2=127.0.0.1:7101 overlap at port 7101");
+        refused(&[(1, "127.0.0.1:7101"), (2, "127.0.0.1:7102")], "overlap at port 7102: with 2 shards");
+        refused(
+            &[(1, "127.0.0.1:6100")],
+            "peer 1=127.0.0.1:6100 and client 127.0.0.1:6101 overlap at port 6101",
+        );
+        for others in
+            [[(1, "10.0.0.1:7101"), (2, "10.0.0.2:7101")], [(1, "127.0.0.1:7102"), (2, "127.0.0.1:7101")]]
+        {
+            assert_eq!(check(&given(&others), false), Ok(()), "another node has perhaps one shard");
+        }
+    }
+
+    #[test]
+    fn a_wildcard_takes_the_port_on_every_address_of_this_machine() {
+        let mut given = given(&[(1, "10.0.0.1:7101"), (2, "10.0.0.2:6101")]);
+        given.client = Some("0.0.0.0:6101".parse().unwrap());
+        assert!(check(&given, false).unwrap_err().contains("give Builder::advertise(host)"));
+        assert_eq!(check(&given, true), Ok(()), "node 2 is another machine");
+        given.client = Some("0.0.0.0:7102".parse().unwrap());
+        assert!(check(&given, true).unwrap_err().contains("overlap at port 7102"));
+    }
+}

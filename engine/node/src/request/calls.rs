@@ -1,0 +1,163 @@
+//! Calls through the library on their way to a shard. They wait here, in the order in which they were made, until the shard
+//! has room for them: a burst slows its callers down and is not refused.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+use runtime::Doorbell;
+
+use crate::base::completion::Completer;
+use crate::request::{CallAnswer, Kind, Outcome};
+
+/// Calls that wait for one shard at most. Programs start tens of thousands at one moment; a million is a loop that never awaits.
+pub(crate) const CALLS_WAITING_MAX: usize = 1 << 20;
+
+/// Bytes of the calls that wait for one shard at most.
+pub(crate) const CALL_BYTES_WAITING_MAX: usize = 256 << 20;
+
+/// A queue that has grown beyond this gives its memory back when it is empty.
+const CALLS_KEPT_MAX: usize = 16 << 10;
+
+/// A call through the library.
+pub struct Call {
+    /// The group that is asked.
+    pub group: GroupId,
+    /// What is asked of it.
+    pub kind: Kind,
+    /// The command or query.
+    pub bytes: Vec<u8>,
+    /// The shard must take it before this.
+    pub deadline: Time,
+    /// How long it may take from when the shard has taken it.
+    pub patience: Duration,
+    /// Gets the answer.
+    pub completer: Completer<CallAnswer>,
+}
+
+/// The calls that wait for one shard.
+#[derive(Default)]
+pub struct CallQueue {
+    state: Mutex<State>,
+    /// Wakes the shard; there is none before it runs.
+    doorbell: OnceLock<Doorbell>,
+}
+
+#[derive(Default)]
+struct State {
+    waiting: VecDeque<Call>,
+    bytes: usize,
+    /// The shard has ended, and takes no more calls.
+    is_closed: bool,
+}
+
+impl CallQueue {
+    /// The shard runs, and is woken by `doorbell`.
+    pub(crate) fn open(&self, doorbell: Doorbell) {
+        let _opened_before = self.doorbell.set(doorbell);
+    }
+
+    /// Adds a call. Its completer is dropped if the shard has ended, and answered at once if too much waits.
+    pub fn push(&self, call: Call) {
+        let mut state = self.lock();
+        if state.is_closed {
+            return;
+        }
+        if state.waiting.len() >= CALLS_WAITING_MAX
+            || !state.waiting.is_empty() && state.bytes + call.bytes.len() > CALL_BYTES_WAITING_MAX
+        {
+            drop(state);
+            return call.completer.complete((Outcome::Busy, Vec::new()));
+        }
+        state.bytes += call.bytes.len();
+        state.waiting.push_back(call);
+        drop(state);
+        if let Some(doorbell) = self.doorbell.get() {
+            doorbell.ring();
+        }
+    }
+
+    /// Hands up to `count` calls, and no more than one beyond `bytes`, to the shard, whose time is `now`. True if some may be left.
+    pub(crate) fn take(&self, now: Time, count: usize, bytes: usize, mut accept: impl FnMut(Call)) -> bool {
+        let mut state = match self.state.try_lock() {
+            Ok(state) => state,
+            Err(TryLockError::Poisoned(state)) => state.into_inner(),
+            Err(TryLockError::WouldBlock) => return true, // a shard never waits for a caller's thread
+        };
+        let (mut taken, mut taken_bytes) = (0, 0);
+        while taken < count && taken_bytes < bytes {
+            let Some(call) = state.waiting.pop_front() else { break };
+            state.bytes -= call.bytes.len();
+            if call.deadline <= now {
+                call.completer.complete((Outcome::Busy, Vec::new()));
+                continue;
+            }
+            (taken, taken_bytes) = (taken + 1, taken_bytes + call.bytes.len());
+            accept(Call { deadline: now + call.patience, ..call });
+        }
+        if state.waiting.is_empty() && state.waiting.capacity() > CALLS_KEPT_MAX {
+            state.waiting = VecDeque::new();
+        }
+        !state.waiting.is_empty()
+    }
+
+    /// The shard has ended: waiting callers are told that nothing was applied, and later calls find it dead.
+    pub(crate) fn close(&self) {
+        let waiting = {
+            let mut state = self.lock();
+            (state.is_closed, state.bytes) = (true, 0);
+            std::mem::take(&mut state.waiting)
+        };
+        for call in waiting {
+            call.completer.complete((Outcome::Stopping, Vec::new()));
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::completion::{Completion, completion};
+
+    fn push(queue: &CallQueue, bytes: Vec<u8>, deadline: u64) -> Completion<CallAnswer> {
+        let (completer, answer) = completion();
+        let (deadline, patience) = (Time(deadline), Duration::from_micros(5));
+        queue.push(Call { group: GroupId(1), kind: Kind::Write, bytes, deadline, patience, completer });
+        answer
+    }
+
+    #[test]
+    fn calls_wait_for_room_in_their_order() {
+        let queue = CallQueue::default();
+        let answers: Vec<_> = (0..10).map(|number| push(&queue, vec![number; 10], 100)).collect();
+        let mut taken = Vec::new();
+        assert!(queue.take(Time(1), 3, usize::MAX, |call| taken.push(call)));
+        assert!(queue.take(Time(2), usize::MAX, 15, |call| taken.push(call)), "two have 20 bytes");
+        assert!(queue.take(Time(2), 0, usize::MAX, |call| taken.push(call)));
+        assert!(!queue.take(Time(3), usize::MAX, usize::MAX, |call| taken.push(call)));
+        let seen: Vec<_> = taken.iter().map(|call| (call.bytes[0], call.deadline.0)).collect();
+        let deadlines = [6, 6, 6, 7, 7, 8, 8, 8, 8, 8];
+        assert_eq!(seen, (0..).zip(deadlines).collect::<Vec<_>>(), "from when they were taken");
+        drop(taken);
+        assert!(answers.into_iter().all(|answer| answer.wait().is_none()), "their shard is gone");
+    }
+
+    #[test]
+    fn a_call_that_waits_too_long_or_beyond_the_bound_is_told_that_nothing_was_applied() {
+        let queue = CallQueue::default();
+        let late = push(&queue, vec![0; CALL_BYTES_WAITING_MAX], 9);
+        assert_eq!(push(&queue, vec![0], 9).wait(), Some((Outcome::Busy, Vec::new())));
+        let mut taken = Vec::new();
+        assert!(!queue.take(Time(9), 1, 1, |call| taken.push(call)) && taken.is_empty());
+        assert_eq!(late.wait(), Some((Outcome::Busy, Vec::new())));
+        let waiting = push(&queue, vec![0], 20);
+        queue.close();
+        assert_eq!(waiting.wait(), Some((Outcome::Stopping, Vec::new())));
+        assert_eq!(push(&queue, vec![0], 20).wait(), None, "the shard takes no more calls");
+    }
+}

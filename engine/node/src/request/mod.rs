@@ -1,0 +1,283 @@
+//! Requests to groups, their outcomes, and where their answers go.
+
+pub mod calls;
+pub mod control;
+
+use std::time::Duration;
+
+use net::link::PeerShard;
+use raft::{GroupId, NodeId, Time};
+use runtime::SocketId;
+use smallvec::SmallVec;
+
+use crate::base::wire::Call;
+
+/// Where an answer goes. It is a plain value, so that it can cross the mesh.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants name their fields")]
+pub enum ReplyTo {
+    /// A reply, by its number, of a client's connection on this shard. `part` numbers the pieces of a scattered command.
+    Client { socket: SocketId, reply: u64, part: u32 },
+    /// A reply, by its number, of a client's connection on another shard of this node.
+    Mesh { shard: u16, socket: SocketId, reply: u64, part: u32 },
+    /// Request `sequence` of another node's shard, which passed it on to this one.
+    Peer { node: NodeId, shard: u16, sequence: u64 },
+    /// A call through the library, by its number on this shard.
+    Handle { call: u64 },
+    /// This shard's comparison of clocks.
+    Clock { node: NodeId, asked: Time },
+    /// Question `number` of the front of another shard of this node.
+    Shard { shard: u16, number: u64 },
+    /// Question `number` of this shard's front, for an answer from another node.
+    Front { number: u64 },
+    /// The answer is dropped: the connection has closed, or the shard proposed the entry itself.
+    Nobody,
+}
+
+impl ReplyTo {
+    /// The `part` of an answer that is not gathered with others.
+    pub const WHOLE: u32 = u32::MAX;
+    /// Like [`ReplyTo::WHOLE`], for a lookup: a nil answer counts as a missed key.
+    pub const LOOKUP: u32 = u32::MAX - 1;
+    /// Taken from [`ReplyTo::WHOLE`] or [`ReplyTo::LOOKUP`], it gives the `part` of a speculative read.
+    pub const SPECULATIVE: u32 = 2;
+    /// Set in the `sequence` of a speculative read. No release counts that far, and older leaders only echo it.
+    pub(crate) const SPECULATIVE_SEQUENCE: u64 = 1 << 63;
+
+    /// Whether `part` is that of a speculative read.
+    pub fn is_speculative_part(part: u32) -> bool {
+        (ReplyTo::LOOKUP - ReplyTo::SPECULATIVE..ReplyTo::LOOKUP).contains(&part)
+    }
+
+    /// The same target for a request that leaves `shard` over the mesh.
+    pub fn seen_from_other_shards(self, shard: u16) -> ReplyTo {
+        match self {
+            ReplyTo::Client { socket, reply, part } => ReplyTo::Mesh { shard, socket, reply, part },
+            other => other,
+        }
+    }
+
+    /// The client's connection, with its shard if that is another one.
+    pub(crate) fn connection(self) -> Option<(Option<u16>, SocketId)> {
+        match self {
+            ReplyTo::Client { socket, .. } => Some((None, socket)),
+            ReplyTo::Mesh { shard, socket, .. } => Some((Some(shard), socket)),
+            _ => None,
+        }
+    }
+
+    /// If the request is a speculative read, which wants a short answer or [`Outcome::TooLong`]: its connection or link.
+    #[inline]
+    pub fn speculative_source(self) -> Option<ReplyTo> {
+        match self {
+            ReplyTo::Client { socket, part, .. } if ReplyTo::is_speculative_part(part) => {
+                Some(ReplyTo::Client { socket, reply: 0, part: 0 })
+            }
+            ReplyTo::Mesh { shard, socket, part, .. } if ReplyTo::is_speculative_part(part) => {
+                Some(ReplyTo::Mesh { shard, socket, reply: 0, part: 0 })
+            }
+            ReplyTo::Peer { node, shard, sequence } if sequence >= ReplyTo::SPECULATIVE_SEQUENCE => {
+                Some(ReplyTo::Peer { node, shard, sequence: 0 })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The kind of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Kind {
+    /// A command: becomes an entry.
+    Write = 0,
+    /// A query: answered from the state, linearizably.
+    Read,
+    /// A request to the group's leader that takes no entry: see [`crate::request::control`].
+    Control,
+    /// A request to the node itself: its clock, or a broadcast.
+    Node,
+    /// A command whose effect the leader decides.
+    Decide,
+}
+
+impl Kind {
+    /// Whether the request may change the state, so that it must not be repeated if its answer is lost.
+    pub(crate) fn may_write(self) -> bool {
+        matches!(self, Kind::Write | Kind::Decide)
+    }
+
+    /// Decodes a peer's byte.
+    pub(crate) fn from_wire(byte: u8) -> Option<Kind> {
+        [Kind::Write, Kind::Read, Kind::Control, Kind::Node, Kind::Decide]
+            .into_iter()
+            .find(|kind| *kind as u8 == byte)
+    }
+}
+
+/// A request without its bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestHead {
+    /// The group that is asked.
+    pub group: GroupId,
+    /// What is asked of it.
+    pub kind: Kind,
+    /// Where the answer goes.
+    pub reply_to: ReplyTo,
+    /// The request fails at this time if it has no answer yet.
+    pub deadline: Time,
+    /// Another node has passed it on. It is answered or refused here, and never passed on again.
+    pub proxied: bool,
+}
+
+/// A request that was passed on to another node and surely not applied, with its number on that link.
+pub(crate) type Unapplied = (u64, Request);
+
+/// A request that was passed on and will get no answer. It comes back whole if it surely was not applied.
+pub(crate) type Unanswered = (RequestHead, Option<Unapplied>);
+
+impl RequestHead {
+    /// The head of a write that the shard proposes itself.
+    pub(crate) fn own(group: GroupId, deadline: Time) -> RequestHead {
+        RequestHead { group, kind: Kind::Write, reply_to: ReplyTo::Nobody, deadline, proxied: false }
+    }
+
+    /// The head of a request that a shard of another node has passed on.
+    pub(crate) fn proxied(call: Call, from: PeerShard, now: Time) -> RequestHead {
+        let kind = Kind::from_wire(call.kind).expect("checked when the frame was opened");
+        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence: call.sequence };
+        let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
+        RequestHead { group: call.group, kind, reply_to, deadline, proxied: true }
+    }
+
+    /// The outcome of a request that was not taken by its deadline.
+    /// `no_room`: this node leads the group and its log is full. `is_crowded`: the leader is overloaded.
+    pub(crate) fn refusal(&self, no_room: bool, is_crowded: bool) -> Outcome {
+        match self.kind {
+            Kind::Write | Kind::Decide if no_room => Outcome::NoSpace,
+            _ if is_crowded => Outcome::Busy,
+            _ => Outcome::Refused,
+        }
+    }
+}
+
+/// A request that owns its encoded command or query, so that it can outlive the turn.
+#[derive(Debug)]
+pub struct Request {
+    /// Its group, kind, deadline and target.
+    pub head: RequestHead,
+    /// The command or query.
+    pub bytes: Vec<u8>,
+}
+
+/// The answer of a call through the library.
+pub type CallAnswer = (Outcome, Vec<u8>);
+
+/// How a request ended, as it travels between shards and nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Outcome {
+    /// Applied (a write) or answered (a read). The bytes are the machine's answer.
+    Done = 0,
+    /// Surely not applied: this node does not lead the group. It may be sent to another node.
+    NotLeader = 1,
+    /// Surely not applied: no leader took it in time.
+    Refused = 2,
+    /// May or may not be applied.
+    Unknown = 3,
+    /// Surely not applied: the leader's disk or log has no room for the write.
+    NoSpace = 4,
+    /// Surely not applied: the leader's machine does not know the command.
+    NotKnown = 5,
+    /// Surely not applied: the group has stopped on every node that could lead it.
+    Stopped = 6,
+    /// The machine panicked during a read.
+    Failed = 7,
+    /// Surely not applied: the leader is overloaded. Peers are told [`Outcome::Refused`].
+    Busy = 8,
+    /// Surely not applied: this node stops. Peers are told [`Outcome::Refused`].
+    Stopping = 9,
+    /// A speculative read has a long answer, or follows one that has. Its connection repeats it.
+    TooLong = 10,
+}
+
+impl Outcome {
+    /// The byte for a peer, which may be of an older version.
+    pub(crate) fn to_wire(self) -> u8 {
+        match self {
+            Outcome::Busy | Outcome::Stopping => Outcome::Refused as u8,
+            other => other as u8,
+        }
+    }
+
+    /// Decodes a peer's byte. An outcome of a newer release becomes [`Outcome::Unknown`].
+    pub(crate) fn from_wire(byte: u8) -> Outcome {
+        match byte {
+            0 => Outcome::Done,
+            1 => Outcome::NotLeader,
+            2 => Outcome::Refused,
+            4 => Outcome::NoSpace,
+            5 => Outcome::NotKnown,
+            6 => Outcome::Stopped,
+            7 => Outcome::Failed,
+            10 => Outcome::TooLong,
+            _ => Outcome::Unknown,
+        }
+    }
+}
+
+/// A command or query that is encoded once, straight into its destination.
+pub trait Encode {
+    /// The length of the encoding in bytes.
+    fn encoded_bytes(&self) -> usize;
+    /// Fills `out`, which is exactly `encoded_bytes()` long.
+    fn encode(&self, out: &mut [u8]);
+    /// Whether the encoding may have a field for the time.
+    fn may_need_time(&self) -> bool {
+        true
+    }
+    /// Whether a write that is not foreign is known to need no [screening](crate::app::Cost).
+    fn is_light(&self) -> bool {
+        false
+    }
+    /// The bytes, if they are encoded already and must be checked. `None`: this shard encodes them itself.
+    fn foreign(&self) -> Option<&[u8]>;
+}
+
+/// Encodes `body` into a buffer of its own.
+pub(crate) fn encoded(body: &dyn Encode) -> Vec<u8> {
+    let mut bytes = vec![0; body.encoded_bytes()];
+    body.encode(&mut bytes);
+    bytes
+}
+
+/// A request as a group is offered it. It borrows from the turn's inputs.
+pub type Offer<'a> = (&'a RequestHead, &'a dyn Encode);
+
+/// The requests of one turn, or of one frame.
+pub(crate) type Offers<'a> = SmallVec<[Offer<'a>; 32]>;
+
+/// Offers requests that stand beside their heads.
+pub fn offers<B: Encode>(requests: &[(RequestHead, B)]) -> Offers<'_> {
+    requests.iter().map(|(head, body)| (head, body as &dyn Encode)).collect()
+}
+
+impl Request {
+    pub(crate) fn offer(&self) -> Offer<'_> {
+        (&self.head, &self.bytes)
+    }
+}
+
+/// Bytes that are encoded already: by another shard, another node, or the library.
+impl<B: AsRef<[u8]>> Encode for B {
+    fn encoded_bytes(&self) -> usize {
+        self.as_ref().len()
+    }
+
+    fn encode(&self, out: &mut [u8]) {
+        out.copy_from_slice(self.as_ref());
+    }
+
+    fn foreign(&self) -> Option<&[u8]> {
+        Some(self.as_ref())
+    }
+}

@@ -1,0 +1,324 @@
+//! The shard's part in the cluster's membership. The members themselves are the state of group 0
+//! ([`crate::members`]).
+//!
+//! Inputs: forming messages, new versions of the members, time.
+//! Outputs: the links that peers keep, the start of the groups, configuration changes, commands to group 0.
+//!
+//! | file | job |
+//! |---|---|
+//! | `bootstrap.rs` | the bootstrap of a new cluster, driven by shard 0 |
+//! | `links.rs` | which links a version of the members calls for |
+//! | `reconfiguring.rs` | each leader brings its group's configuration in line with the members |
+//! | `levels.rs` | the feature level |
+//! | `level_wait.rs` | how long the clients of a new cluster wait for its level |
+//! | `reports.rs` | what shard 0 tells group 0 of this node |
+//! | `missing.rs` | log lines about nodes that are missing |
+
+mod bootstrap;
+mod level_wait;
+mod levels;
+mod links;
+mod missing;
+mod reconfiguring;
+mod reports;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::forming::{Cluster, Forming};
+use raft::{NodeId, Time};
+use runtime::Disk;
+
+use super::groups::{Groups, Intake};
+use super::log::ShardLog;
+use super::message::ShardMessage;
+use super::peers::Peers;
+use super::turn::Turn;
+use crate::base::level::Level;
+use crate::members::Members;
+use bootstrap::Bootstrap;
+use level_wait::LevelWait;
+use levels::Levels;
+use links::MemberList;
+pub(super) use links::end_membership;
+use missing::MissingLog;
+use reports::Reports;
+
+/// The time between two reviews while a change is under way. Catching up takes far longer.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A shard's view of the members.
+pub(super) struct ClusterDriver {
+    members: Option<Arc<Members>>,
+    /// On shard 0: the version that the other shards were sent.
+    published: Option<u64>,
+    level_wait: LevelWait,
+    review_at: Time,
+    bootstrap: Bootstrap,
+    levels: Levels,
+    reports: Reports,
+    missing: MissingLog,
+}
+
+impl ClusterDriver {
+    pub(super) fn new(turn: &Turn) -> ClusterDriver {
+        ClusterDriver {
+            members: None,
+            published: None,
+            level_wait: LevelWait::new(turn.now),
+            review_at: Time::NEVER,
+            bootstrap: Bootstrap::default(),
+            levels: Levels::new(turn.settings.prepared),
+            reports: Reports::default(),
+            missing: MissingLog::default(),
+        }
+    }
+
+    /// The members, once group 0 has published them.
+    pub(super) fn current(&self) -> Option<&Members> {
+        self.members.as_deref()
+    }
+
+    /// Starts the groups if the cluster has formed in an earlier start. Shard 0 begins the bootstrap in any
+    /// case, because nodes that join ask it.
+    pub(super) fn start<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        groups: &mut Groups,
+    ) {
+        let cluster = turn.settings.data_dir.record().and_then(|bytes| Cluster::decode(&bytes).ok());
+        if turn.shard == 0 {
+            self.bootstrap.begin(turn, peers, cluster.clone());
+            self.form(turn, log, peers, groups);
+        }
+        if let Some(cluster) = cluster {
+            self.join(turn, log, peers, groups, &cluster);
+        }
+    }
+
+    /// Catches up on the cluster's record and the members, once the other shards are reachable.
+    pub(super) fn sync_shards<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        groups: &mut Groups,
+    ) {
+        self.published = None;
+        if let Some(record) = turn.settings.data_dir.record() {
+            self.take_formed(turn, log, peers, groups, &record);
+            if turn.shard == 0 {
+                turn.mesh.send_to_others(0, || ShardMessage::Formed(record.clone()));
+            }
+        }
+    }
+
+    /// Carries out the bootstrap's next steps.
+    pub(super) fn form<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        groups: &mut Groups,
+    ) {
+        while let Some(cluster) = self.bootstrap.advance(turn, peers) {
+            turn.mesh.send_to_others(turn.shard, || ShardMessage::Formed(cluster.encode()));
+            self.join(turn, log, peers, groups, &cluster);
+        }
+    }
+
+    /// Takes the record of the formed cluster from shard 0.
+    pub(super) fn take_formed<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        groups: &mut Groups,
+        record: &[u8],
+    ) {
+        if let Ok(cluster) = Cluster::decode(record) {
+            self.join(turn, log, peers, groups, &cluster);
+        }
+    }
+
+    /// Makes the links to the members and starts the groups, once.
+    fn join<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        groups: &mut Groups,
+        cluster: &Cluster,
+    ) {
+        if groups.have_started() {
+            return;
+        }
+        peers.set_cluster(cluster.record.cluster_id);
+        turn.directory.nodes.set_cluster(cluster.record.cluster_id.0);
+        MemberList::of_cluster(cluster).adopt(turn, peers, groups, &mut self.bootstrap);
+        let me = (turn.node(), turn.settings.incarnation);
+        let founded = cluster.record.members.iter().any(|founder| (founder.node, founder.incarnation) == me);
+        self.level_wait = LevelWait::formed(turn.now, founded);
+        groups.start(turn, cluster, founded);
+        Intake { turn, log, peers, groups }.offer_unstarted();
+    }
+
+    /// Notes that a node which has not formed yet is connected. `incarnation` identifies its disk.
+    pub(super) fn connected(&mut self, now: Time, node: NodeId, incarnation: u64) {
+        self.bootstrap.former.iter_mut().for_each(|former| former.connected(now, node, incarnation));
+    }
+
+    pub(super) fn disconnected(&mut self, node: NodeId) {
+        self.bootstrap.former.iter_mut().for_each(|former| former.disconnected(node));
+    }
+
+    pub(super) fn take_forming(&mut self, now: Time, peers: &Peers, node: NodeId, message: Forming) {
+        if let (Some(former), Some(incarnation)) = (&mut self.bootstrap.former, peers.incarnation_of(node)) {
+            former.heard(now, node, incarnation, message);
+        }
+    }
+
+    pub(super) fn tick<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        groups: &mut Groups,
+    ) {
+        if self.bootstrap.tick(turn) {
+            self.form(turn, log, peers, groups);
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.bootstrap.deadline()
+    }
+
+    /// Whether the cluster is new and about to reach its feature level. Clients wait for that, since their
+    /// commands may need it.
+    pub(super) fn awaits_level(&self, turn: &Turn) -> bool {
+        self.level_wait.holds(turn)
+    }
+
+    /// Prepares the data directory for the data of a peer at `level`. False: that has failed.
+    pub(super) fn prepare_for(&mut self, turn: &Turn, level: Level) -> bool {
+        self.levels.prepare_for(turn, level)
+    }
+
+    /// On shard 0, after applying: a new version of the members. It is sent to the other shards.
+    pub(super) fn publish(&mut self, turn: &mut Turn, groups: &Groups) -> Option<Arc<Members>> {
+        let members = groups.members().filter(|members| self.published != Some(members.version))?;
+        self.published = Some(members.version);
+        let members = Arc::new(members.clone());
+        turn.mesh.send_to_others(turn.shard, || ShardMessage::Members(Arc::clone(&members)));
+        Some(members)
+    }
+
+    /// Puts a version of the members in force. False: it is impossible, or older than the one that this node
+    /// got when it joined.
+    pub(super) fn adopt(
+        &mut self,
+        turn: &mut Turn,
+        peers: &mut Peers,
+        groups: &mut Groups,
+        members: Arc<Members>,
+    ) -> bool {
+        let roster = members.roster();
+        if roster.version < peers.local().directory.version || !roster.is_possible() {
+            return false;
+        }
+        tracing::debug!(version = roster.version, "the node directory has changed");
+        turn.directory.set_members(&members);
+        if turn.shard == 0
+            && let Err(error) = turn.settings.data_dir.store_passwords(&members.valid())
+        {
+            tracing::warn!(%error, "the next start may serve clients before it knows their new passwords");
+        }
+        let has_peers = members.active().iter().any(|node| *node != turn.node());
+        if let Err(error) = turn.settings.data_dir.store_peers(roster.version, has_peers) {
+            tracing::warn!(%error, "the next start may not know whether peers can replace damaged data");
+        }
+        MemberList::of_members(&members, roster).adopt(turn, peers, groups, &mut self.bootstrap);
+        self.levels.adopt(turn, peers, &members);
+        self.level_wait.adopt(turn, &members);
+        groups.adopt_skips(turn, &members);
+        (self.members, self.review_at) = (Some(members), self.review_at.min(turn.now));
+        true
+    }
+
+    /// The nodes that may lead, and the least number of shards among them. Nodes that leave do not.
+    pub(super) fn leader_candidates(&self, peers: &Peers) -> (Vec<NodeId>, u16) {
+        let known = &peers.local().directory.nodes;
+        let nodes =
+            self.current().map_or_else(|| known.iter().map(|known| known.node).collect(), Members::active);
+        let shards = known.iter().filter(|known| nodes.contains(&known.node)).map(|known| known.shard_count);
+        let shards_min = shards.min().unwrap_or(1);
+        (nodes, shards_min)
+    }
+
+    /// With each heartbeat: takes the next step of any change, and reports to group 0 and to the log.
+    pub(super) fn review<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        groups: &mut Groups,
+    ) {
+        if groups.take_new_config() {
+            self.review_at = self.review_at.min(turn.now);
+        }
+        if let Some(members) = self.members.clone().filter(|_| !turn.is_stopping) {
+            if self.review_at <= turn.now {
+                self.review_at = Time::NEVER;
+                if !turn.directory.knows_members() || self.follow(turn, log, peers, groups, &members) {
+                    groups.take_new_config(); // the next review is scheduled anyway
+                    self.review_at = turn.now
+                        + if self.awaits_level(turn) { REVIEW_INTERVAL / 10 } else { REVIEW_INTERVAL };
+                }
+            }
+            for command in self.reports.stops(turn, &members) {
+                Intake { turn, log, peers, groups }.propose_to_members(&command);
+            }
+        }
+        self.bootstrap.resolve_names(turn);
+        self.missing.review(turn, self.bootstrap.former.as_ref());
+    }
+
+    /// Takes the next steps towards `members`. True: more will be needed.
+    fn follow<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &mut Peers,
+        groups: &mut Groups,
+        members: &Members,
+    ) -> bool {
+        let mut is_unsettled = members.is_changing();
+        for number in groups.numbers() {
+            is_unsettled |= reconfiguring::reconfigure(turn, log, peers, groups, number, members);
+        }
+        turn.directory.access.settle();
+        if turn.shard != 0 {
+            return is_unsettled;
+        }
+        if let Some(command) = self.reports.password(turn) {
+            Intake { turn, log, peers, groups }.propose_to_members(&command);
+        }
+        reconfiguring::transfer_if_leaving(turn, peers, groups, members);
+        for command in self.reports.progress(turn, groups, members, self.bootstrap.former.as_ref()) {
+            Intake { turn, log, peers, groups }.propose_to_members(&command);
+        }
+        is_unsettled |= self.levels.follow(turn, log, peers, groups, members);
+        if let Some(command) = reports::address(turn, members) {
+            is_unsettled = true;
+            if self.reports.may_repeat_address(turn.now) {
+                Intake { turn, log, peers, groups }.propose_to_members(&command);
+            }
+        }
+        is_unsettled
+    }
+}

@@ -1,0 +1,200 @@
+//! The seam between a shard and its clients. The shard knows their sockets and requests, and not their protocol.
+//!
+//! A turn calls its [`Front`] in the order of the trait's methods.
+
+use std::any::Any;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use raft::{GroupId, Time};
+use runtime::SocketId;
+
+use super::groups::Groups;
+use super::message::ShardMessage;
+use super::peers::Peers;
+use super::settings::ShardSettings;
+pub use super::stopping::StopAction;
+pub use super::store::{FilesAnswer, FilesRequest};
+use super::turn::Turn;
+use crate::app::{Events, SharedSetup, Valid};
+use crate::base::io::{Action, Input};
+use crate::directory::Directory;
+use crate::request::{Offer, Outcome, ReplyTo};
+
+/// Makes the front of each shard of one node.
+pub(crate) type Fronts = Arc<dyn Fn(&ShardSettings) -> Box<dyn Front> + Send + Sync>;
+
+/// What a protocol for clients adds to a node. The default serves no clients.
+#[derive(Clone)]
+pub struct Protocol {
+    /// The users and settings of a new cluster.
+    pub setup: SharedSetup,
+    /// Makes what the fronts of one node share.
+    pub fronts: fn(&Directory) -> Fronts,
+}
+
+impl Default for Protocol {
+    fn default() -> Protocol {
+        Protocol { setup: SharedSetup::default(), fronts: |_| Arc::new(|_| Box::new(NoClients)) }
+    }
+}
+
+/// The clients of one shard: bytes in, requests out; answers in, replies out. It touches no socket itself.
+pub trait Front {
+    /// A turn begins.
+    fn begin_turn(&mut self, _now: Time) {}
+
+    /// Whether `socket` belongs to a client.
+    fn has_socket(&self, _socket: SocketId) -> bool {
+        false
+    }
+
+    /// Handles an event at a client's socket.
+    fn handle_input(&mut self, _input: Input, _actions: &mut Vec<Action>) {}
+
+    /// Gathers the input that this turn parses, if the turn admits clients. Returns whether there is any.
+    fn gather_input(&mut self) -> bool {
+        false
+    }
+
+    /// Handles a message from the front of another shard.
+    fn handle_message(&mut self, _host: &mut Host<'_>, _message: Box<dyn Any + Send>) {}
+
+    /// Handles a question from the front of another node. False: it is unknown.
+    fn handle_question(&mut self, _host: &mut Host<'_>, _question: &[u8], _reply_to: ReplyTo) -> bool {
+        false
+    }
+
+    /// Handles one answer to its own question `number`. Empty bytes stand for a missing answer.
+    fn handle_part(&mut self, _host: &mut Host<'_>, _number: u64, _answer: &[u8]) {}
+
+    /// Turns the gathered input into requests, and calls `dispatch` with them once.
+    fn offer_requests(&mut self, dispatch: &mut dyn FnMut(&[Offer<'_>])) {
+        dispatch(&[]);
+    }
+
+    /// Hands out the next request to the shard's store.
+    fn take_store_request(&mut self) -> Option<StoreRequest> {
+        None
+    }
+
+    /// Sends its messages and questions to the other fronts.
+    fn send_messages(&mut self, _host: &mut Host<'_>) {}
+
+    /// Does the work that time makes due, ten times a second.
+    fn tick(&mut self, _actions: &mut Vec<Action>) {}
+
+    /// Updates its metrics and ends overdue questions, after each tick.
+    fn review(&mut self, _host: &mut Host<'_>) {}
+
+    /// Handles the events of a group's application.
+    fn handle_events(&mut self, _host: &mut Host<'_>, _group: GroupId, _events: Events) {}
+
+    /// Handles a message that a decided command has published.
+    fn handle_published(&mut self, _host: &mut Host<'_>, _message: &[u8]) {}
+
+    /// Puts [`Host::setup`] in force.
+    fn adopt_setup(&mut self, _host: &mut Host<'_>) {}
+
+    /// Handles the answer to a request with [`ReplyTo::Client`].
+    fn handle_answer(
+        &mut self,
+        _socket: SocketId,
+        _reply: u64,
+        _part: u32,
+        _outcome: Outcome,
+        _bytes: Cow<'_, [u8]>,
+    ) {
+    }
+
+    /// Ends the turn: sends the replies, and pauses or closes connections.
+    fn flush(&mut self, _host: &mut Host<'_>) {}
+
+    /// Whether the next turn has work for it already.
+    fn has_more(&self) -> bool {
+        false
+    }
+
+    /// Does its part of a planned stop. Returns whether connections are left.
+    fn stop(&mut self, _action: StopAction, _actions: &mut Vec<Action>) -> bool {
+        false
+    }
+
+    /// Whether a client has a reply that is not sent yet, or a command that can be parsed.
+    fn owes_answers(&self) -> bool {
+        false
+    }
+
+    /// Its bounded queues, each with name, size and limit, for the simulator's checks.
+    fn bounds(&self) -> Vec<(&'static str, usize, usize)> {
+        Vec::new()
+    }
+
+    /// Its counts that must be zero once no client waits, for the simulator's checks.
+    fn leftovers(&self) -> Vec<(&'static str, usize)> {
+        Vec::new()
+    }
+}
+
+struct NoClients;
+
+impl Front for NoClients {}
+
+/// What a front asks of the store.
+pub enum StoreRequest {
+    /// A checkpoint of every group of this node.
+    CheckpointAll,
+    /// The files of a group of any shard, for a backup. The client is one of this shard's.
+    Files(FilesRequest),
+}
+
+/// What a front may do in a turn, beside making requests.
+pub struct Host<'t> {
+    pub(super) turn: &'t mut Turn,
+    pub(super) peers: &'t mut Peers,
+    pub(super) groups: &'t mut Groups,
+}
+
+impl Host<'_> {
+    /// The present time, which is later than the turn's by the work done since.
+    pub fn read_clock(&self) -> Time {
+        self.turn.read_clock()
+    }
+
+    /// The users and settings that are in force on this shard.
+    pub fn setup(&self) -> &Valid {
+        &self.turn.setup
+    }
+
+    /// The work at the sockets, which the driver does after the turn.
+    #[inline]
+    pub fn actions(&mut self) -> &mut Vec<Action> {
+        &mut self.turn.actions
+    }
+
+    /// Answers a request or a question at the end of the turn.
+    pub fn answer(&mut self, to: ReplyTo, bytes: &[u8]) {
+        self.turn.answers.push(to, Outcome::Done, |out| out.extend_from_slice(bytes));
+    }
+
+    /// The other shards of this node, once they run.
+    pub fn other_shards(&self) -> impl Iterator<Item = u16> + use<> {
+        self.turn.mesh.others(self.turn.shard)
+    }
+
+    /// Sends a message to the front of another shard.
+    pub fn send(&mut self, shard: u16, message: impl Any + Send) {
+        self.turn.mesh.send(shard, ShardMessage::Front(Box::new(message)));
+    }
+
+    /// Asks the front of each connected node, and returns how many parts will come for question `number`. Only shard 0
+    /// surely has a link to every node.
+    pub fn ask_nodes(&mut self, number: u64, question: &[u8], deadline: Time) -> usize {
+        self.peers.ask_fronts(number, question, deadline)
+    }
+
+    /// Ends the scripts that run on this shard, and counts them.
+    pub fn kill_scripts(&mut self) -> u64 {
+        self.groups.kill_scripts()
+    }
+}

@@ -1,0 +1,124 @@
+//! The node's sums over the keys of all groups, and the limit that the setup may put on them.
+
+use runtime::Disk;
+
+use super::Applier;
+use crate::app::{Conditions, Counts, Dataset, KeyCount, Setup, Status};
+use crate::metrics::ShardMetrics;
+use crate::shard::turn::Turn;
+
+/// The facts of this node that its applications go by. `setup` is the one in force on the shard.
+pub(super) fn conditions<'s>(turn: &Turn, setup: &'s dyn Setup) -> Conditions<'s> {
+    let directory = &turn.directory;
+    let any_shard = |has: fn(&ShardMetrics) -> bool| directory.shards.iter().any(|shard| has(&shard.metrics));
+    // After a start the limit may be out of date.
+    let has_limit = turn.has_dataset_limit && directory.access.is_settled();
+    // Another shard may raise the level at any time, and the limits must be those of the level.
+    let (level, memory_bytes) = (directory.level(), turn.settings.memory_bytes);
+    Conditions {
+        now: turn.now,
+        level,
+        setup,
+        memory_bytes,
+        shards: directory.placement.shards,
+        reply_bytes: crate::options::budget::reply_bytes_max(memory_bytes, level),
+        dataset_bytes: if has_limit { directory.shards.dataset_bytes() } else { 0 },
+        some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),
+        tells_changes: any_shard(|metrics| metrics.tracking_clients.get() > 0),
+    }
+}
+
+impl<D: Disk> Applier<'_, D> {
+    /// Brings the node's sums up to date with a replica's share.
+    pub(super) fn follow_dataset(&mut self, number: usize, now: Dataset) {
+        let replica = &mut self.groups[number];
+        replica.hidden_bytes = replica.machine.hidden_bytes();
+        let before = std::mem::replace(&mut replica.dataset, now);
+        let metrics = self.turn.metrics();
+        for (sum, before, now) in [
+            (&metrics.dataset_bytes, before.bytes, now.bytes),
+            (&metrics.expiring_keys, before.expiring, now.expiring),
+            (&metrics.groups_over_share, before.can_spare.into(), now.can_spare.into()),
+        ] {
+            sum.set(sum.get().wrapping_sub(before).wrapping_add(now));
+        }
+        metrics.evicted_keys.set(metrics.evicted_keys.get() + now.evicted.saturating_sub(before.evicted));
+        metrics.count_lookups(now.hits.saturating_sub(before.hits), now.misses.saturating_sub(before.misses));
+    }
+
+    /// Brings the sums up to date with all replicas that are not busy.
+    fn follow_datasets(&mut self) {
+        for number in self.groups.numbers() {
+            if !self.groups[number].is_busy() {
+                self.follow_dataset(number, self.groups[number].machine.status().dataset);
+            }
+        }
+    }
+
+    /// Under a limit, tells replicas the node's sums. A leader that must evict proposes that in the next turn.
+    #[inline]
+    pub(super) fn offer_eviction(&mut self, numbers: impl Iterator<Item = usize>) {
+        if !self.turn.has_dataset_limit {
+            return;
+        }
+        let conditions = conditions(self.turn, &*self.turn.setup.setup);
+        for number in numbers {
+            let replica = &mut self.groups.replicas[number];
+            if replica.is_busy() {
+                continue;
+            }
+            replica.machine.change(|machine| machine.tune(&conditions));
+            let Status { due_ms, is_urgent, .. } = replica.machine.status();
+            replica.due_ms = due_ms;
+            if is_urgent && replica.raft.is_leader() && replica.time.index.0 == 0 && !self.log.is_disk_full()
+            {
+                self.groups.overdue.push(number);
+                self.turn.has_more = true;
+            }
+        }
+    }
+
+    /// Tells all replicas of a new limit. None evicts until the sums say which groups can spare keys.
+    pub(crate) fn retune(&mut self) {
+        let conditions = Conditions { dataset_bytes: 0, ..conditions(self.turn, &*self.turn.setup.setup) };
+        for replica in &mut self.groups.replicas {
+            replica.machine.change(|machine| machine.tune(&conditions));
+        }
+        self.follow_datasets();
+    }
+
+    /// Updates the sums and offers eviction to all replicas, also to those that apply nothing.
+    pub(crate) fn evict_if_due(&mut self) {
+        self.follow_datasets();
+        self.offer_eviction(self.groups.numbers());
+    }
+
+    /// Sets the gauges of keys and state. A busy replica counts with its last numbers.
+    pub(crate) fn measure(&mut self) {
+        let (mut states_bytes, mut keys, mut keys_led, mut expired, mut functions) = (0, 0, 0, 0, (0, 0));
+        let mut databases = Vec::new();
+        for replica in &mut self.groups.replicas {
+            if !replica.is_busy() {
+                let mut counts = Counts::default();
+                let bytes = replica
+                    .machine
+                    .inspect(|machine| (machine.status(Some(&mut counts)), machine.memory_bytes()).1);
+                replica.measured = (counts, bytes.unwrap_or(0));
+            }
+            let (counts, bytes) = &replica.measured;
+            let own_keys = counts.keys.unwrap_or(0);
+            (states_bytes, keys, expired) = (states_bytes + bytes, keys + own_keys, expired + counts.expired);
+            keys_led += if replica.raft.is_leader() { own_keys } else { 0 };
+            functions = functions.max(counts.functions); // every group has all libraries
+            KeyCount::add(&mut databases, &counts.databases);
+        }
+        let metrics = self.turn.metrics();
+        metrics.states_bytes.set(states_bytes);
+        metrics.keys.set(keys);
+        metrics.keys_led.set(keys_led);
+        metrics.expired_keys.set(expired);
+        metrics.libraries.set(functions.0);
+        metrics.functions.set(functions.1);
+        self.turn.directory.shard(self.turn.shard).set_key_counts(databases);
+    }
+}

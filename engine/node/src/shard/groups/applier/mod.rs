@@ -1,0 +1,214 @@
+//! Has the dirty replicas apply their committed entries, and passes on what follows from that.
+//!
+//! A replica whose next entry or read needs a block that is not resident waits for it, and so does one that is
+//! [busy]. The others go on.
+
+mod busy;
+mod dataset;
+mod stopped;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use raft::{Index, Time};
+use runtime::Disk;
+use snapshot::Maintenance;
+
+use super::replica::applying::Applying;
+use super::{Groups, Output, Replica};
+use crate::app::Status;
+use crate::base::health::Doing;
+use crate::shard::log::ShardLog;
+use crate::shard::peers::Peers;
+use crate::shard::turn::Turn;
+use dataset::conditions;
+
+/// A leader publishes the progress of its followers at this interval.
+const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs the applications of a shard's replicas. It borrows all that applying may reach.
+pub(crate) struct Applier<'t, D: Disk> {
+    pub(crate) turn: &'t mut Turn,
+    pub(crate) log: &'t mut ShardLog<D>,
+    pub(crate) peers: &'t mut Peers,
+    pub(crate) groups: &'t mut Groups,
+}
+
+impl<D: Disk> Applier<'_, D> {
+    /// Applies what the dirty replicas have committed. Returns the bytes of the entries.
+    ///
+    /// `held_replica` waits for its flush to begin. With `are_memtables_full` only reads are answered.
+    pub(crate) fn apply(&mut self, held_replica: Option<usize>, are_memtables_full: bool) -> u64 {
+        let dirty = std::mem::take(&mut self.groups.dirty);
+        let mut bytes = 0;
+        if !dirty.is_empty() {
+            let (began, setup) = (self.turn.read_clock(), Rc::clone(&self.turn.setup));
+            let conditions = conditions(self.turn, &*setup.setup);
+            for number in dirty.iter().copied() {
+                let replica = &mut self.groups.replicas[number];
+                (replica.is_dirty, replica.has_resumed, replica.decisions.ready) = (false, false, None);
+                if !replica.has_stopped()
+                    && !replica.is_busy()
+                    && !replica.is_loading
+                    && !replica.needs_blocks
+                    && held_replica != Some(number)
+                {
+                    replica.machine.change(|machine| machine.tune(&conditions));
+                    bytes += self.apply_one(number, are_memtables_full);
+                }
+                self.follow_applying(number, are_memtables_full);
+            }
+            self.turn.health().does(Doing::Turn);
+            self.offer_eviction(dirty.iter().copied());
+            self.measure_times(began, &dirty);
+        }
+        // A replica that a request waits for reads first. So a restarted node answers after one group is
+        // applied.
+        if self.log.has_queued_loads() {
+            let is_urgent = |number: usize| self.groups.replicas[number].is_urgent();
+            self.log.start_loads(self.groups.waiting.iter().copied().any(is_urgent), is_urgent);
+        }
+        bytes
+    }
+
+    fn apply_one(&mut self, number: usize, only_reads: bool) -> u64 {
+        let replica = &mut self.groups.replicas[number];
+        let (before, next) = (replica.unflushed.bytes(), replica.raft.applied_index().next());
+        let began = (next <= replica.raft.committed()).then(|| self.turn.read_clock());
+        self.turn
+            .health()
+            .does(began.map_or(Doing::Reading(replica.group), |_| Doing::Applying(replica.group, next)));
+        match replica.apply(
+            self.log,
+            self.turn.directory.level(),
+            only_reads,
+            &mut self.turn.answers,
+            &mut self.groups.slices,
+        ) {
+            Applying::Done => {}
+            Applying::More => self.turn.has_more = true,
+            Applying::NeedsBlocks => self.groups.outputs.push_back(Output::NeedsBlocks(number)),
+            Applying::NotCached(first) => {
+                replica.is_loading = true;
+                self.log.load_to_apply(number, replica.group, first, replica.raft.committed());
+            }
+        }
+        let bytes = began.map_or(0, |began| {
+            replica.unflushed.add_work(self.turn.read_clock().saturating_sub(began));
+            replica.measure_memtable() - before
+        });
+        self.groups.note_busy(number);
+        bytes
+    }
+
+    /// Publishes the changes of a dirty replica, and notes the peers that it owes messages.
+    fn follow_applying(&mut self, number: usize, are_memtables_full: bool) {
+        let status = self.groups[number].machine.status();
+        if !self.groups[number].is_busy() {
+            self.follow_time(number, &status);
+            self.follow_dataset(number, status.dataset);
+        }
+        self.follow_decisions(number);
+        let replica = &mut self.groups.replicas[number];
+        if let Some(events) = replica.machine.change(|machine| machine.take_events()).flatten() {
+            self.groups.outputs.push_back(Output::Events(replica.group, events));
+        }
+        replica.answer_replicas_waiters(self.turn.now, &mut self.turn.answers);
+        self.follow_stop(number);
+        let replica = &self.groups.replicas[number];
+        replica.request_held_entry(self.turn);
+        #[cfg(feature = "simulation")]
+        if runtime::probe::is_on() {
+            self.groups.touched.push(replica.group);
+        }
+        if replica.reads.has_tentative() {
+            self.groups.leased.push(number);
+        }
+        if replica.machine.inspect(|machine| machine.maintenance().max(status.maintenance))
+            > Some(Maintenance::Done)
+            && (!replica.is_replaying() || are_memtables_full)
+        {
+            self.groups.outputs.push_back(Output::NeedsMaintenance(number));
+        }
+        self.log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
+        self.turn.directory.groups.publish(self.turn.now, replica.group, &replica.raft);
+        self.peers.queue_messages(number, replica.group, &replica.raft);
+        self.publish_followers(number);
+        if self.turn.has_more {
+            self.groups.mark_dirty(number);
+        }
+    }
+
+    /// Records the latencies of the requests that `replicas` answered, and the time since `began`. A
+    /// request's deadline gives its arrival.
+    fn measure_times(&mut self, began: Time, replicas: &[usize]) {
+        let now = self.turn.read_clock();
+        let metrics = self.turn.metrics();
+        let timeout_us = self.turn.settings.deadline_us;
+        let took = |deadline: Time| Duration::from_micros((now.0 + timeout_us).saturating_sub(deadline.0));
+        for number in replicas {
+            let Replica { waiters, reads, .. } = &mut self.groups.replicas[*number];
+            waiters.take_answered().for_each(|deadline| metrics.commit.add(took(deadline)));
+            reads.take_answered().for_each(|deadline| metrics.read.add(took(deadline)));
+        }
+        metrics.apply.add(Duration::from_micros(now.0.saturating_sub(began.0)));
+    }
+
+    /// Notes the time of a replica's log, and when its next time entry is due.
+    fn follow_time(&mut self, number: usize, status: &Status) {
+        let replica = &mut self.groups.replicas[number];
+        (replica.due_ms, replica.logged_time) = (status.due_ms, status.time);
+        let is_applied =
+            replica.time.index > Index::ZERO && replica.raft.applied_index() >= replica.time.index;
+        if is_applied && replica.raft.is_leader() {
+            replica.time.index = Index::ZERO;
+            if replica.unix_ms(self.peers, self.turn.now).is_some_and(|now| replica.due_ms <= now) {
+                self.groups.overdue.push(number);
+                self.turn.has_more = true;
+            }
+        }
+    }
+
+    /// Publishes the messages of decided commands, and lets waiting ones go on.
+    fn follow_decisions(&mut self, number: usize) {
+        let replica = &mut self.groups.replicas[number];
+        self.groups.outputs.extend(replica.decisions.published.drain(..).map(Output::Published));
+        if replica.decisions.is_awaited && (!replica.raft.is_leader() || replica.has_applied_all()) {
+            replica.decisions.is_awaited = false;
+            self.turn.has_more = true;
+            self.groups.mark_dirty(number);
+        }
+    }
+
+    /// Publishes the progress of a leader's followers once a second, for `status`.
+    fn publish_followers(&mut self, number: usize) {
+        let replica = &mut self.groups.replicas[number];
+        let before = replica.publish_followers_at;
+        match replica.raft.is_leader() {
+            true if self.turn.now >= before => {
+                replica.publish_followers_at = self.turn.now + FOLLOWERS_INTERVAL;
+                self.turn.directory.groups.publish_followers(replica.group, replica.raft.status().followers);
+            }
+            false if before != Time(0) => {
+                replica.publish_followers_at = Time(0);
+                self.turn.directory.groups.publish_followers(replica.group, Vec::new());
+            }
+            _ => {}
+        }
+    }
+
+    /// Reads the clock again, and takes back the answers whose lease has ended. The thread may have been
+    /// suspended for longer than a lease since the turn began.
+    pub(crate) fn check_leases(&mut self) {
+        if self.groups.leased.is_empty() {
+            return;
+        }
+        let now = self.turn.read_clock();
+        for number in std::mem::take(&mut self.groups.leased) {
+            if !self.groups.replicas[number].check_lease(now, &mut self.turn.answers) {
+                self.groups.mark_dirty(number);
+                self.turn.has_more = true;
+            }
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Commands whose effect the leader [decides](crate::app::App::decide): scripts and
+//! transactions with watched keys.
+//!
+//! They wait until the whole log is applied, and so do later requests. Then the state machine runs several of
+//! them without changing its state, in a task. Their writes are proposed in one piece. If the task
+//! pauses, its requests stay held, and meet the decision when they are offered again.
+
+use std::iter;
+
+use raft::{EntryId, Index};
+use runtime::{Disk, pulse};
+
+use super::Intake;
+use crate::app::{Decided, Matter};
+use crate::base::health::Doing;
+use crate::request::{Kind, Offer, Outcome, RequestHead, encoded, offers};
+use crate::shard::answers::WALK_BLOCKS;
+use crate::shard::groups::replica::decisions::Answer;
+use crate::shard::groups::replica::leading::{Led, Writes};
+use crate::shard::groups::replica::task::{Decision, Ended};
+use crate::shard::groups::{Output, Replica};
+use crate::shard::turn::Turn;
+
+/// A task takes no further command after this much work: about 10 ms. Answers then leave as the commands end.
+const UNITS_PER_TASK_MAX: u64 = 200_000;
+
+impl<D: Disk> Intake<'_, D> {
+    /// Decides on the requests at the front, and returns how many were taken.
+    pub(crate) fn decide(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let replica = &mut self.groups.replicas[number];
+        if !replica.has_applied_all() && !runtime::mutant!("decide.before_all_is_applied") {
+            replica.decisions.is_awaited = true;
+            return 0;
+        }
+        let is_disk_full = replica.is_out_of_room(self.log);
+        let has_room = is_disk_full || self.log.takes_entries();
+        let Some(unix_ms) =
+            replica.unix_ms(self.peers, self.turn.now).filter(|_| has_room && !replica.needs_blocks)
+        else {
+            (self.groups.lacked_room, replica.route.is_crowded) = (true, !has_room);
+            return 0;
+        };
+        let (head, first) = &requests[0];
+        if !replica.knows(*first) {
+            self.turn.answers.fail(head.reply_to, Outcome::NotKnown);
+            return 1;
+        }
+        // A full disk refuses most writes, so commands are decided singly: none may see a refused write.
+        let some = &requests[..if is_disk_full { 1 } else { requests.len() }];
+        let commands = some.iter().map(|(_, body)| encoded(*body)).collect();
+        let Some(Decision { unix_ms, decided, .. }) = replica.decision(self.turn, unix_ms, commands) else {
+            self.groups.note_busy(number);
+            return 0;
+        };
+        let Ok(decided) = decided else {
+            replica.needs_blocks = true;
+            self.groups.outputs.push_back(Output::NeedsBlocks(number));
+            self.groups.lacked_room = true;
+            return 0;
+        };
+        let decided = decided.filter(|decided| !decided.is_empty() && decided.len() <= some.len());
+        let Some(decided) = decided else {
+            self.turn.answers.fail(head.reply_to, Outcome::Failed);
+            return 1;
+        };
+        if is_disk_full
+            && matches!(&decided[0], Decided::Write { command, .. } if !replica.takes_removal(self.log, command, &mut 0))
+        {
+            self.turn.answers.fail(head.reply_to, Outcome::NoSpace);
+            return 1;
+        }
+        let count = self.propose_decided(number, unix_ms, some, decided);
+        // A group that only runs scripts is never idle, and must free keys all the same.
+        let replica = &self.groups.replicas[number];
+        let has_written = count > 0 && !replica.decisions.answers.is_empty();
+        if has_written && let Some(time) = replica.time_command(unix_ms, iter::once(None)) {
+            self.lead_plain(number, &[(&replica.time_head(self.turn.now), &time)], true);
+        }
+        count
+    }
+
+    /// Proposes the decided commands: all of them or, for lack of room, none.
+    fn propose_decided(
+        &mut self,
+        number: usize,
+        unix_ms: u64,
+        requests: &[Offer<'_>],
+        decided: Vec<Decided>,
+    ) -> usize {
+        let replica = &mut self.groups.replicas[number];
+        let (count, term) = (decided.len(), replica.raft.term());
+        let (mut commands, mut answers, mut published) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut index, mut only_read) = (replica.raft.last(), Vec::new());
+        for ((head, body), decided) in requests.iter().zip(decided) {
+            let (kind, command) = match decided {
+                Decided::Write { command, reply, published } => {
+                    index = Index(index.0 + 1);
+                    answers.push(Answer { entry: EntryId { term, index }, reply, published });
+                    (Kind::Write, command)
+                }
+                Decided::Read { query, published: more } => {
+                    published.extend(more);
+                    only_read.push(encoded(*body));
+                    (Kind::Read, query)
+                }
+            };
+            commands.push((RequestHead { kind, ..**head }, command));
+        }
+        if replica.lead(self.turn.now, Some(unix_ms), self.log, Writes::Logged, &offers(&commands))
+            != Led::All
+        {
+            return self.no_room(number).into();
+        }
+        replica.reads.note_commands(only_read);
+        // The machine may have left some for later.
+        replica.decisions.is_awaited = count < requests.len();
+        replica.decisions.answers.extend(answers);
+        replica.decisions.published.extend(published);
+        count
+    }
+}
+
+impl Replica {
+    /// The decision on the first of `commands`: the one that is ready, or a new one. `None`: they must wait.
+    fn decision(&mut self, turn: &Turn, unix_ms: u64, commands: Vec<Vec<u8>>) -> Option<Decision> {
+        let (term, last) = (self.raft.term(), self.raft.last());
+        if let Some(mut ready) = self.decisions.ready.take()
+            && (ready.term, ready.last) == (term, last)
+        {
+            let same = ready.commands.iter().zip(&commands).take_while(|(old, new)| old == new).count();
+            if let Ok(Some(decided)) = &mut ready.decided {
+                decided.truncate(same);
+            }
+            if same > 0 {
+                runtime::mark!("task.decided");
+                return Some(*ready);
+            }
+        }
+        if self.has_resumed {
+            self.decisions.is_awaited = true;
+            return None;
+        }
+        let doing = Doing::Deciding(self.group);
+        turn.health().does(doing);
+        let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
+            let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
+            let mut some = commands.iter().map(Vec::as_slice).take_while(|_| pulse::counted() < until);
+            let decide =
+                || worker.machine.inspect(|machine| machine.decide(unix_ms, Matter::Commands(&mut some)));
+            let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide);
+            Ended::Decided(Decision { term, last, unix_ms, commands, decided })
+        });
+        turn.health().does(Doing::Turn);
+        match ended? {
+            Ended::Decided(decision) => Some(decision),
+            _ => unreachable!("the task above decides"),
+        }
+    }
+}

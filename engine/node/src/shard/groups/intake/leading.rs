@@ -1,0 +1,132 @@
+//! The requests of a replica that leads: which are refused, which wait, and which entry goes in front of them.
+
+use raft::{FollowerState, FollowerStatus};
+use runtime::Disk;
+
+use super::Intake;
+use crate::request::{Kind, Offer, Offers, Outcome, encoded};
+use crate::shard::groups::replica::TimeEntry;
+use crate::shard::groups::replica::leading::{Led, Writes};
+
+impl<D: Disk> Intake<'_, D> {
+    /// Leads requests as far as there is room, and returns how many.
+    pub(super) fn lead(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        if self.groups[number].has_stopped() {
+            return self.lead_stopped(number, requests);
+        }
+        if self.groups[number].is_busy() {
+            return 0;
+        }
+        if !self.keep_time(number) && requests.iter().any(|(head, _)| head.kind != Kind::Control) {
+            self.groups[number].decisions.is_awaited = true;
+            return 0;
+        }
+        let replica = &self.groups[number];
+        match requests.iter().all(|request| replica.is_plain(*request)) {
+            true => self.lead_plain(number, requests, true),
+            false => self.lead_screened(number, requests),
+        }
+    }
+
+    /// Leads requests that need no decision: all of them or, for lack of room, none. Unless they `are_known`, the
+    /// machine checks the foreign commands among them.
+    pub(super) fn lead_plain(&mut self, number: usize, requests: &[Offer<'_>], are_known: bool) -> usize {
+        let (replica, log) = (&self.groups[number], &*self.log);
+        // On a full disk waiting may not help: writes are refused at once, unless they take data away.
+        let (is_disk_full, mut removal_bytes) = (replica.is_out_of_room(log), 0);
+        let (mut refused, mut has_control) = (Vec::new(), false);
+        for (at, &(head, body)) in requests.iter().enumerate() {
+            match head.kind {
+                Kind::Write if !are_known && !replica.knows(body) => refused.push((at, Outcome::NotKnown)),
+                Kind::Write if is_disk_full && !replica.takes_removal(log, body, &mut removal_bytes) => {
+                    refused.push((at, Outcome::NoSpace))
+                }
+                kind => has_control |= kind == Kind::Control,
+            }
+        }
+        let refusal =
+            |at| refused.binary_search_by_key(&at, |(place, _)| *place).ok().map(|found| refused[found].1);
+        let others: Vec<Offer<'_>>;
+        let led = if refused.is_empty() {
+            requests
+        } else {
+            others = (0..requests.len()).filter(|at| refusal(*at).is_none()).map(|at| requests[at]).collect();
+            &others
+        };
+        if !self.append(number, led, is_disk_full.then_some(removal_bytes)) {
+            return 0;
+        }
+        if !refused.is_empty() || has_control {
+            for (at, &(head, body)) in requests.iter().enumerate() {
+                if let Some(outcome) = refusal(at) {
+                    self.turn.answers.fail(head.reply_to, outcome);
+                } else if head.kind == Kind::Control {
+                    self.control(number, (head, body));
+                }
+            }
+        }
+        requests.len()
+    }
+
+    /// Appends writes and queues reads, behind the time entry that is due before them. On a full disk
+    /// `removal_bytes` is the size of the writes. False: all must wait.
+    fn append(&mut self, number: usize, led: &[Offer<'_>], mut removal_bytes: Option<usize>) -> bool {
+        let (replica, log, now) = (&mut self.groups[number], &mut *self.log, self.turn.now);
+        let has_writes = || led.iter().any(|(head, _)| head.kind == Kind::Write);
+        let has_room = match removal_bytes {
+            Some(_) => log.has_room() || !has_writes(),
+            None => log.has_room() && (log.has_room_for_entries() || !has_writes()),
+        };
+        let unix_ms = replica.unix_ms(self.peers, now);
+        // Right after a start the time may be unknown.
+        let is_early = unix_ms.is_none() && led.iter().any(|(head, body)| replica.needs_time(head, *body));
+        if !has_room || is_early {
+            return self.no_room(number);
+        }
+        let commands = led.iter().map(|(_, body)| Some(encoded(*body)));
+        let time = unix_ms.and_then(|unix_ms| replica.time_command(unix_ms, commands));
+        let time = time.filter(|time| {
+            removal_bytes.as_mut().is_none_or(|bytes| replica.takes_removal(log, time, bytes))
+        });
+        let done = if let Some(time) = time {
+            let (entry, head) =
+                (TimeEntry { index: replica.raft.last().next(), proposed_at: now }, replica.time_head(now));
+            let mut all = Offers::from_slice(led);
+            all.insert(0, (&head, &time));
+            let done = replica.lead(now, unix_ms, log, Writes::Logged, &all);
+            if done == Led::All {
+                replica.time = entry;
+            }
+            done
+        } else {
+            let Some(writes) = replica.judge_writes(led) else { return false };
+            replica.lead(now, unix_ms, log, writes, led)
+        };
+        done == Led::All || self.no_room(number)
+    }
+
+    /// Notes that a leader has no room now. Returns whether the requests were taken: false.
+    pub(super) fn no_room(&mut self, number: usize) -> bool {
+        (self.groups.lacked_room, self.groups[number].route.is_crowded) = (true, true);
+        false
+    }
+
+    /// Takes requests at a stopped leader, and returns how many. They wait if another node may serve them.
+    fn lead_stopped(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let replica = &self.groups[number];
+        let may_serve = |of: &FollowerStatus| {
+            // A follower that has not answered in this term may still be able to serve.
+            let may = of.stands || of.state == FollowerState::Probe;
+            !of.learner && may && self.peers.reaches(of.node, replica.group)
+        };
+        let another_may = replica.raft.status().followers.iter().any(may_serve);
+        for (count, &(head, body)) in requests.iter().enumerate() {
+            match head.kind {
+                Kind::Control => self.control(number, (head, body)),
+                _ if another_may => return count,
+                _ => self.turn.answers.fail(head.reply_to, Outcome::Stopped),
+            }
+        }
+        requests.len()
+    }
+}

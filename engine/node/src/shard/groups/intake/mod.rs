@@ -1,0 +1,226 @@
+//! The way of a request to its group's leader.
+//!
+//! | the leader is | the request |
+//! |---|---|
+//! | this replica | is screened or decided if it must be, and led (`leading.rs`) |
+//! | on another node | is passed on, and waits in that link's outbox |
+//! | unknown, busy, or has no room | is held in the group's route |
+//!
+//! A request for a group of another shard crosses the mesh first.
+
+mod control;
+mod deciding;
+mod leading;
+mod screening;
+mod time;
+
+use net::slot::Redirect;
+use raft::NodeId;
+use runtime::Disk;
+
+use super::Groups;
+use crate::request::{Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, encoded};
+use crate::shard::log::ShardLog;
+use crate::shard::peers::{Answered, Peers};
+use crate::shard::turn::Turn;
+
+/// Groups whose log state is prefetched at once: about the reads that a processor has in flight.
+const PREFETCHED_GROUPS: usize = 16;
+
+/// Takes requests for the groups of a shard. It borrows all that a request may reach before it is in the log.
+pub(crate) struct Intake<'t, D: Disk> {
+    pub(crate) turn: &'t mut Turn,
+    pub(crate) log: &'t mut ShardLog<D>,
+    pub(crate) peers: &'t mut Peers,
+    pub(crate) groups: &'t mut Groups,
+}
+
+impl<D: Disk> Intake<'_, D> {
+    /// Sends each request on its way. Those of one group keep their order.
+    pub(crate) fn dispatch(&mut self, requests: &[Offer<'_>]) {
+        let Some((first, _)) = requests.first() else { return };
+        if let Some(number) = self.groups.number_of(first.group)
+            && requests.iter().all(|(head, _)| head.group == first.group)
+        {
+            return self.offer(number, requests);
+        }
+        let mut buckets = std::mem::take(&mut self.groups.buckets);
+        for (place, &(head, body)) in requests.iter().enumerate() {
+            match self.groups.number_of(head.group) {
+                Some(number) => buckets.add(number, place),
+                None if !self.groups.hosts(head.group) => send_to_owner(self.turn, (head, body)),
+                None if head.proxied => self.turn.answers.fail(head.reply_to, Outcome::Refused),
+                None => self.groups.unstarted.hold(Request { head: *head, bytes: encoded(body) }),
+            }
+        }
+        let mut of_group = Offers::new();
+        for some in buckets.touched.chunks(PREFETCHED_GROUPS) {
+            self.log.prefetch(some.iter().map(|number| self.groups[*number].group));
+            for number in some {
+                of_group.clear();
+                of_group.extend(buckets.by_replica[*number].drain(..).map(|place| requests[place as usize]));
+                self.offer(*number, &of_group);
+            }
+        }
+        buckets.touched.clear();
+        self.groups.buckets = buckets;
+    }
+
+    /// Offers one request to a replica of this shard.
+    fn offer_one(&mut self, request: Offer<'_>) {
+        if let Some(number) = self.groups.number_of(request.0.group) {
+            self.offer(number, &[request]);
+        }
+    }
+
+    /// Offers the requests that waited for the replicas to start.
+    pub(crate) fn offer_unstarted(&mut self) {
+        self.groups.unstarted.take_held().iter().for_each(|request| self.offer_one(request.offer()));
+    }
+
+    /// Has a replica lead requests or pass them on, and holds the rest.
+    fn offer(&mut self, number: usize, requests: &[Offer<'_>]) {
+        let sent = self.send_to_leader(number, requests);
+        let replica = &mut self.groups[number];
+        for &(head, body) in &requests[sent..] {
+            let bytes = encoded(body);
+            // Only a request's first node knows where to send it next.
+            if head.proxied && (!replica.raft.is_leader() || replica.route.is_full()) {
+                self.turn
+                    .answers
+                    .push(head.reply_to, Outcome::NotLeader, |out| out.extend_from_slice(&bytes));
+            } else {
+                replica.route.hold(Request { head: *head, bytes });
+            }
+        }
+    }
+
+    /// Sends requests to the leader as far as it has room, and returns how many. None overtakes a held one.
+    fn send_to_leader(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        self.groups.mark_dirty(number);
+        self.groups.follow_core(self.log, number);
+        let (me, replica) = (self.turn.node(), &mut self.groups[number]);
+        let leader = replica
+            .leader(me)
+            .filter(|leader| !replica.route.has_held() && replica.route.is_open_to(*leader));
+        replica.route.is_crowded &= leader.is_none();
+        match leader {
+            Some(leader) if leader == me => {
+                let led = self.lead(number, requests);
+                // Clients that follow redirections come to the leader, so they attract no group.
+                if self.turn.settings.options.redirect != Redirect::Moved {
+                    self.count_demand(number, &requests[..led]);
+                }
+                led
+            }
+            Some(leader) => self.pass_on(number, leader, requests),
+            None => 0,
+        }
+    }
+
+    /// Counts at which nodes the requests of a leader arrived.
+    fn count_demand(&mut self, number: usize, requests: &[Offer<'_>]) {
+        let me = self.turn.node();
+        let node_of =
+            |(head, _): &Offer<'_>| if let ReplyTo::Peer { node, .. } = head.reply_to { node } else { me };
+        for alike in requests.chunk_by(|one, next| node_of(one) == node_of(next)) {
+            self.groups.demand.arrived(number, node_of(&alike[0]), alike.len() as u64);
+        }
+    }
+
+    /// Passes requests on to the leader's node, up to the first that was passed on to this one.
+    fn pass_on(&mut self, number: usize, leader: NodeId, requests: &[Offer<'_>]) -> usize {
+        let replica = &mut self.groups.replicas[number];
+        let Some(link) = self.peers.for_group(leader, replica.group) else { return 0 };
+        let mut count = 0;
+        for &(head, body) in requests.iter().take_while(|(head, _)| !head.proxied) {
+            if !self.peers.pass_on(link, *head, body) {
+                (self.groups.lacked_room, replica.route.is_crowded) = (true, self.peers.is_up(link));
+                break;
+            }
+            replica.route.passed_on(leader);
+            count += 1;
+        }
+        count
+    }
+
+    /// Handles the answer of the node `from` to a request that was passed on.
+    pub(crate) fn handle_reply(
+        &mut self,
+        from: NodeId,
+        Answered { sequence, head, outcome, bytes }: Answered<'_>,
+    ) {
+        let Some(number) = self.groups.number_of(head.group) else { return };
+        let route = &mut self.groups[number].route;
+        if outcome == Outcome::NotLeader {
+            route.sent_back_by(from, self.turn.now);
+            route.returned(Some((sequence, Request { head, bytes: bytes.into_owned() })));
+        } else {
+            self.turn.answers.push_bytes(head.reply_to, outcome, bytes);
+            route.returned(None);
+        }
+        self.groups.mark_dirty(number);
+    }
+
+    /// Handles a passed-on request that got no answer. It is sent again only if it surely was not applied.
+    pub(crate) fn handle_unanswered(&mut self, (head, unapplied): Unanswered) {
+        let Some(number) = self.groups.number_of(head.group) else { return };
+        if unapplied.is_none() {
+            self.turn.answers.fail(head.reply_to, Outcome::Unknown);
+        }
+        self.groups[number].route.returned(unapplied);
+        self.groups.mark_dirty(number);
+    }
+
+    /// Offers a replica's held requests again, while its leader takes them.
+    pub(crate) fn retry_held(&mut self, number: usize) {
+        while self.groups[number].route.has_held() {
+            let (replica, now) = (&mut self.groups[number], self.turn.now);
+            let (leads, leader, route) =
+                (replica.raft.is_leader(), replica.leader(self.turn.node()), &mut replica.route);
+            if !leader.is_some_and(|leader| route.is_open_to(leader) && !route.is_backing_off(leader, now)) {
+                return;
+            }
+            let (mut some, rest) = route.take_portion();
+            if some.is_empty() {
+                return;
+            }
+            let sent = self.send_to_leader(number, &some.iter().map(Request::offer).collect::<Offers<'_>>());
+            some.drain(..sent);
+            let goes_back = some.first().is_some_and(|request| request.head.proxied) && !leads;
+            if goes_back {
+                let Request { head, bytes } = some.remove(0);
+                self.turn
+                    .answers
+                    .push(head.reply_to, Outcome::NotLeader, |out| out.extend_from_slice(&bytes));
+            }
+            let has_room = some.is_empty() || goes_back;
+            self.groups[number].route.put_back(some, rest);
+            if !has_room {
+                return;
+            }
+        }
+    }
+
+    /// Has held requests offered again if one found no room. A batch may be durable by now, or a frame sent.
+    pub(crate) fn wake_held(&mut self) {
+        if std::mem::take(&mut self.groups.lacked_room) {
+            for place in 0..self.groups.waiting.len() {
+                let number = self.groups.waiting[place];
+                if self.groups[number].route.has_held() {
+                    self.groups.mark_dirty(number);
+                }
+            }
+        }
+    }
+}
+
+/// Sends a client's request to the shard that has its group. Peers and library calls ask that shard themselves.
+fn send_to_owner(turn: &mut Turn, (head, body): Offer<'_>) {
+    let owner = turn.directory.placement.shard_of(head.group);
+    let may_cross = matches!(head.reply_to, ReplyTo::Client { .. }) && owner != turn.shard;
+    let reply_to = head.reply_to.seen_from_other_shards(turn.shard);
+    if !may_cross || !turn.mesh.ask(owner, RequestHead { reply_to, ..*head }, encoded(body)) {
+        turn.answers.fail(head.reply_to, Outcome::Refused);
+    }
+}

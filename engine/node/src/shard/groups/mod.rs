@@ -1,0 +1,472 @@
+//! The groups of a shard. [`Groups`] is the table of its replicas, and steps their Raft cores. Three workers borrow it:
+//!
+//! | worker | does |
+//! |---|---|
+//! | [`Intake`] | takes requests to their leader, and there into the log |
+//! | [`Applier`] | applies committed entries, and answers writes and reads |
+//! | [`Placer`] | moves leaderships to the nodes that should have them |
+//!
+//! A replica is named by its number on this shard. A turn visits only the *dirty* replicas, those with input,
+//! so groups at rest cost nothing. What other parts must do for a replica is an [`Output`].
+
+mod applier;
+mod backlog;
+mod healing;
+#[cfg(feature = "simulation")]
+mod inspection;
+mod intake;
+mod placer;
+mod replica;
+pub(crate) mod starting;
+#[cfg(test)]
+mod tests;
+mod timers;
+mod transferring;
+
+use std::collections::VecDeque;
+use std::ops::{Index, IndexMut, Range};
+use std::rc::Rc;
+
+use raft::{Event, GroupId, Message, NodeId, Time};
+use raftlog::{BatchSeq, Log, RecoveredGroup};
+use runtime::{Buffer, Disk};
+
+use super::log::ShardLog;
+use super::peers::{Configs, Peers};
+use super::settings::ShardSettings;
+use super::turn::Turn;
+use crate::app::Events;
+use crate::base::placement::Placement;
+use crate::members::Members;
+use crate::request::Outcome;
+pub(crate) use applier::Applier;
+use backlog::Backlog;
+pub(crate) use intake::Intake;
+pub(crate) use placer::Placer;
+use placer::demand::Demand;
+use placer::preferences::Preferences;
+pub(crate) use replica::Replica;
+pub(crate) use replica::machine::{FlushEnd, Machine, Machines};
+use replica::routing::{Buckets, Route};
+use timers::Timers;
+
+/// A replica's request to the store, or its output for the front.
+pub(super) enum Output {
+    /// The log does not reach back to a follower.
+    NeedsSnapshot { replica: usize, to: NodeId },
+    /// The replica waits for blocks that are not resident.
+    NeedsBlocks(usize),
+    /// Its state machine has maintenance to do.
+    NeedsMaintenance(usize),
+    /// Entries that it has applied are damaged on disk. A checkpoint replaces them.
+    NeedsCheckpoint(usize),
+    /// A script or transaction has published a message.
+    Published(Vec<u8>),
+    /// What a group's application tells the clients.
+    Events(GroupId, Events),
+}
+
+/// A Raft message, with the entries of its append and the configurations among them.
+pub(super) struct Incoming<'a> {
+    pub(super) from: NodeId,
+    pub(super) message: Message,
+    pub(super) entries: &'a [u8],
+    pub(super) configs: Configs,
+    /// Its sender sends no healthy heartbeats.
+    pub(super) is_sender_lost: bool,
+}
+
+/// All replicas of one shard. Indexing gives a replica by its number.
+pub(crate) struct Groups {
+    placement: Placement,
+    shard: u16,
+    machines: Machines,
+    raft_settings: Rc<raft::Settings>,
+    /// The recovered groups, until the cluster has formed and the replicas start.
+    recovered: Option<Vec<(RecoveredGroup, Machine)>>,
+    /// Requests that came before that.
+    unstarted: Route,
+    replicas: Vec<Replica>,
+
+    /// Replicas with work in this turn.
+    dirty: Vec<usize>,
+    /// Replicas with records in a batch that is not durable, in the order of the batches.
+    writing: VecDeque<(BatchSeq, usize)>,
+    /// Replicas with open requests.
+    waiting: Vec<usize>,
+    /// Replicas with more expired or evicted keys than one entry removes.
+    overdue: Vec<usize>,
+    /// Replicas that answered reads by lease in this turn.
+    leased: Vec<usize>,
+    /// Replicas whose task has paused.
+    busy: VecDeque<usize>,
+    /// Replicas that were busy since the last heartbeat.
+    worked: Vec<usize>,
+    timers: Timers,
+
+    preferences: Preferences,
+    demand: Demand,
+    backlog: Backlog,
+    /// Replicas that met a contradictory history in this start.
+    faults: u64,
+    /// A request is held because the log or a link had no room.
+    lacked_room: bool,
+    /// A replica became leader or committed a configuration.
+    has_new_config: bool,
+    outputs: VecDeque<Output>,
+
+    /// Memory that is reused from turn to turn.
+    buckets: Buckets,
+    slices: Vec<Buffer>,
+    /// The groups that this turn visited, for the simulator.
+    #[cfg(feature = "simulation")]
+    pub(crate) touched: Vec<GroupId>,
+}
+
+impl Groups {
+    pub(super) fn new(
+        settings: &ShardSettings,
+        machines: Machines,
+        recovered: Vec<(RecoveredGroup, Machine)>,
+    ) -> Groups {
+        Groups {
+            placement: settings.directory.placement,
+            shard: settings.shard,
+            machines,
+            raft_settings: Rc::new(settings.raft()),
+            recovered: Some(recovered),
+            unstarted: Route::default(),
+            replicas: Vec::new(),
+            dirty: Vec::new(),
+            writing: VecDeque::new(),
+            waiting: Vec::new(),
+            overdue: Vec::new(),
+            leased: Vec::new(),
+            busy: VecDeque::new(),
+            worked: Vec::new(),
+            timers: Timers::default(),
+            preferences: Preferences::default(),
+            demand: Demand::default(),
+            backlog: Backlog::default(),
+            faults: 0,
+            lacked_room: false,
+            has_new_config: false,
+            outputs: VecDeque::new(),
+            buckets: Buckets::default(),
+            slices: Vec::new(),
+            #[cfg(feature = "simulation")]
+            touched: Vec::new(),
+        }
+    }
+
+    /// The number of a group's replica. `None`: it is on another shard, or has not started.
+    pub(crate) fn number_of(&self, group: GroupId) -> Option<usize> {
+        if !self.hosts(group) {
+            return None;
+        }
+        if group == GroupId(0) {
+            return self.replicas.len().checked_sub(1); // see Placement::hosted_by
+        }
+        let number = usize::try_from((group.0 - 1) / u32::from(self.placement.shards)).ok()?;
+        (number < self.replicas.len()).then_some(number)
+    }
+
+    fn hosts(&self, group: GroupId) -> bool {
+        self.placement.has(group) && self.placement.shard_of(group) == self.shard
+    }
+
+    pub(super) fn numbers(&self) -> Range<usize> {
+        0..self.replicas.len()
+    }
+
+    pub(crate) fn iter(&self) -> std::slice::Iter<'_, Replica> {
+        self.replicas.iter()
+    }
+
+    pub(super) fn leads(&self, group: GroupId) -> bool {
+        self.number_of(group).is_some_and(|number| self.replicas[number].raft.is_leader())
+    }
+
+    /// The state of group 0, on shard 0.
+    pub(super) fn members(&self) -> Option<&Members> {
+        self.replicas.last()?.machine.members()
+    }
+
+    /// An empty state machine for `group`.
+    pub(super) fn new_machine(&self, group: GroupId) -> Machine {
+        self.machines.make(group)
+    }
+
+    /// Has this turn, or else the next, visit a replica.
+    pub(super) fn mark_dirty(&mut self, number: usize) {
+        if !std::mem::replace(&mut self.replicas[number].is_dirty, true) {
+            self.dirty.push(number);
+        }
+    }
+
+    /// The dirty replica at a place of the list, which may grow during a walk.
+    pub(super) fn dirty(&self, place: usize) -> Option<usize> {
+        self.dirty.get(place).copied()
+    }
+
+    pub(super) fn take_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// Whether a replica became leader or committed a configuration since the last call.
+    pub(super) fn take_new_config(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_config)
+    }
+
+    /// Steps a Raft message. `is_log_crowded` tells whether the log is over half of its cap.
+    pub(super) fn step<D: Disk>(
+        &mut self,
+        now: Time,
+        log: &mut ShardLog<D>,
+        incoming: Incoming<'_>,
+        is_log_crowded: impl FnOnce(&Log<D>) -> bool,
+    ) {
+        let Incoming { from, message, entries, configs, is_sender_lost } = incoming;
+        let Some(number) = self.number_of(message.group) else { return };
+        self.mark_dirty(number);
+        let replica = &mut self.replicas[number];
+        // A stopped replica never frees its entries, so it leaves half of the log to the others.
+        let has_room = !(replica.has_stopped() && is_log_crowded(log)) && replica.has_room_for(log, entries);
+        if entries.is_empty() || has_room {
+            replica.step(now, log, from, message, entries, &configs);
+        } else {
+            // The leader sends again. The link is still read, because votes may follow the entries.
+            replica.raft.refuse(now, from, message);
+        }
+        if is_sender_lost && replica.raft.is_quiesced() {
+            replica.raft.peer_lost(now, from);
+        }
+        self.follow_core(log, number);
+    }
+
+    /// Acts on a core's events. It comes before any other append, so that a new leader's empty entry stands first.
+    pub(super) fn follow_core<D: Disk>(&mut self, log: &mut Log<D>, number: usize) {
+        while let Some(event) = self.replicas[number].raft.take_event() {
+            self.follow_event(log, number, event);
+        }
+    }
+
+    fn follow_event<D: Disk>(&mut self, log: &mut Log<D>, number: usize, event: Event) {
+        let replica = &mut self.replicas[number];
+        match event {
+            Event::BecameLeader { term, noop } => {
+                tracing::info!(group = %replica.group, %term, "leads");
+                replica.append_noop(log, noop);
+                self.preferences.add(number);
+                self.has_new_config = true;
+            }
+            Event::SteppedDown { term } => {
+                tracing::info!(group = %replica.group, %term, "stepped down");
+                replica.stepped_down();
+            }
+            Event::LeaderChanged { .. } => {}
+            Event::ConfigAppended { id, config } => {
+                tracing::info!(group = %replica.group, %id, ?config, "changes its configuration");
+                replica.append_config(log, id, &config);
+            }
+            Event::ConfigCommitted { index, config } => {
+                tracing::debug!(group = %replica.group, %index, ?config, "has a new configuration");
+                self.has_new_config = true;
+            }
+            Event::Recovered => tracing::info!(group = %replica.group, "has healed from its peers"),
+            Event::NeedsSnapshot { to } => {
+                self.outputs.push_back(Output::NeedsSnapshot { replica: number, to })
+            }
+            Event::SnapshotOffered { from, id } => {
+                tracing::debug!(group = %replica.group, %from, %id, "too far behind for the log: a snapshot is on its way");
+            }
+            Event::Protocol { from, problem } => {
+                tracing::warn!(group = %replica.group, %from, ?problem, "dropped a message that makes no sense");
+            }
+            Event::Faulted { fault } => {
+                tracing::error!(group = %replica.group, ?fault, "contradictory history: this replica stops taking part");
+                // It may have led a group at rest, whose followers rely on this shard's heartbeats.
+                self.faults += 1;
+            }
+            other => tracing::warn!(group = %replica.group, ?other, "an event of a newer core"),
+        }
+    }
+
+    /// Tells the cores which of their writes are durable. Only now do they send acks and votes.
+    pub(super) fn take_durable<D: Disk>(&mut self, log: &mut ShardLog<D>) {
+        while let Some((batch, number)) = self.writing.front().copied()
+            && batch <= log.durable()
+        {
+            self.writing.pop_front();
+            if self.replicas[number].persisted(log.durable()) {
+                self.follow_core(log, number);
+                self.mark_dirty(number);
+            }
+        }
+    }
+
+    /// Moves a dirty replica's hard state into the batch, and notes what the replica waits for.
+    pub(super) fn persist<D: Disk>(&mut self, log: &mut Log<D>, number: usize) {
+        let replica = &mut self.replicas[number];
+        if replica.collect_write(log) {
+            self.writing.push_back((log.building(), number));
+        }
+        self.timers.schedule(number, replica.raft.deadline());
+        if !replica.is_listed_waiting && replica.has_waiting() {
+            replica.is_listed_waiting = true;
+            self.waiting.push(number);
+        }
+    }
+
+    /// Whether the open batch should wait: it has entries of one leader only, and fewer than are on their way
+    /// to a commit. So a lone client never waits. With several groups, waiting costs more than it saves.
+    pub(super) fn expects_more<D: Disk>(&self, log: &Log<D>) -> bool {
+        let mut writers = self.writing.iter().rev().take_while(|(batch, _)| *batch == log.building());
+        let Some((_, number)) = writers.next() else { return false };
+        let replica = &self.replicas[*number];
+        if !replica.raft.is_leader() || writers.any(|(_, other)| other != number) {
+            return false;
+        }
+        let issued = log.visible(replica.group).0;
+        let gathered = replica.raft.last().0.saturating_sub(issued);
+        0 < gathered && gathered < issued.saturating_sub(replica.raft.committed().0)
+    }
+
+    /// Ticks the cores whose deadlines have come.
+    pub(super) fn tick<D: Disk>(&mut self, now: Time, log: &mut Log<D>) {
+        while let Some(number) = self.timers.take_due(now) {
+            let raft = &mut self.replicas[number].raft;
+            if raft.deadline() <= now {
+                raft.tick(now);
+                self.follow_core(log, number);
+                self.mark_dirty(number);
+            } else {
+                self.timers.schedule(number, raft.deadline());
+            }
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.timers.next()
+    }
+
+    /// Fails the requests whose deadlines have passed, and has held ones offered again.
+    pub(super) fn expire(&mut self, turn: &mut Turn, is_log_full: bool) {
+        for number in std::mem::take(&mut self.waiting) {
+            let replica = &mut self.replicas[number];
+            replica.expire(turn.now, is_log_full, &mut turn.answers);
+            replica.is_listed_waiting = replica.has_waiting();
+            if replica.is_listed_waiting {
+                self.waiting.push(number);
+            }
+            self.mark_dirty(number);
+        }
+    }
+
+    /// The same for requests that wait for the cluster to form.
+    pub(super) fn expire_unstarted(&mut self, turn: &mut Turn) {
+        self.unstarted.expire(turn.now, |head| turn.answers.fail(head.reply_to, Outcome::Refused));
+    }
+
+    /// Fails all open requests, at the end of a planned stop.
+    pub(super) fn fail_all(&mut self, turn: &mut Turn) {
+        for replica in &mut self.replicas {
+            replica.route.expire(Time::NEVER, |head| turn.answers.fail(head.reply_to, Outcome::Stopping));
+            replica.expire(Time::NEVER, false, &mut turn.answers);
+        }
+        self.unstarted.expire(Time::NEVER, |head| turn.answers.fail(head.reply_to, Outcome::Stopping));
+    }
+
+    pub(super) fn owes_answers(&self) -> bool {
+        let owes = |replica: &Replica| replica.has_waiting() || replica.route.has_outstanding();
+        self.unstarted.has_held() || self.iter().any(owes)
+    }
+
+    /// Lists a replica whose task has just paused.
+    #[inline]
+    pub(super) fn note_busy(&mut self, number: usize) {
+        if self.replicas[number].is_busy() && !self.busy.contains(&number) {
+            runtime::mark!("task.paused");
+            self.busy.push_back(number);
+        }
+    }
+
+    pub(super) fn is_any_busy(&self) -> bool {
+        !self.busy.is_empty()
+    }
+
+    /// Ends the scripts that run on this shard, and counts them.
+    pub(super) fn kill_scripts(&mut self) -> u64 {
+        let Groups { busy, replicas, .. } = self;
+        let kill = |number: &usize| replicas[*number].task.as_mut().is_some_and(|task| task.kill_script());
+        busy.iter().map(kill).map(u64::from).sum()
+    }
+
+    /// The members have changed, and with them the preferred leaders.
+    pub(super) fn review_leaders(&mut self) {
+        self.preferences.are_outdated = true;
+    }
+
+    /// Whether the shard has so much of its log to apply since its start that others should lead.
+    pub(super) fn has_large_backlog(&self) -> bool {
+        self.backlog.is_large()
+    }
+
+    /// Finds the groups that full disks hold up.
+    pub(super) fn review_room(&mut self, turn: &Turn, peers: &Peers, is_disk_full: bool) {
+        let is_any_full = is_disk_full || peers.is_any_disk_full();
+        for replica in &mut self.replicas {
+            let room = is_any_full.then(|| replica::room::room_of(replica, turn.node(), peers, is_disk_full));
+            replica.room = room.unwrap_or_default();
+        }
+    }
+
+    /// Tells the replicas which entries a new version of the members skips.
+    pub(super) fn adopt_skips(&mut self, turn: &Turn, members: &Members) {
+        let all = members.skipped();
+        for number in self.numbers() {
+            if self.replicas[number].adopt_skips(turn, members, &all) {
+                self.mark_dirty(number);
+            }
+        }
+    }
+
+    /// Tells the core of each group that `link` carries, and marks its replica dirty.
+    pub(super) fn for_link(&mut self, peers: &Peers, link: usize, tell: impl Fn(&mut raft::Raft)) {
+        for number in self.numbers() {
+            if peers.carries(link, self.replicas[number].group) {
+                tell(&mut self.replicas[number].raft);
+                self.mark_dirty(number);
+            }
+        }
+    }
+
+    /// The replicas, for the frames that they owe.
+    pub(super) fn senders(&mut self) -> &mut [Replica] {
+        &mut self.replicas
+    }
+
+    /// Whether no list names a replica.
+    #[cfg(test)]
+    pub(super) fn are_at_rest(&self) -> bool {
+        self.dirty.is_empty() && self.waiting.is_empty() && self.writing.is_empty()
+    }
+
+    pub(super) fn faults(&self) -> u64 {
+        self.faults
+    }
+}
+
+impl Index<usize> for Groups {
+    type Output = Replica;
+
+    fn index(&self, number: usize) -> &Replica {
+        &self.replicas[number]
+    }
+}
+
+impl IndexMut<usize> for Groups {
+    fn index_mut(&mut self, number: usize) -> &mut Replica {
+        &mut self.replicas[number]
+    }
+}

@@ -1,0 +1,128 @@
+//! The placement of leaders: at the node where their requests arrive, else at the preferred one, and never at
+//! an unfit one.
+
+pub(super) mod demand;
+pub(super) mod preferences;
+
+use std::time::Duration;
+
+use raft::{FollowerState, FollowerStatus, NodeId};
+
+use super::{Groups, Replica};
+use crate::base::placement::preferred_leader;
+use crate::shard::peers::Peers;
+use crate::shard::turn::Turn;
+use preferences::Misplaced;
+
+/// A preferred leader takes over once it has been caught up for this long.
+const CAUGHT_UP_FOR: Duration = Duration::from_secs(5);
+/// A follower counts as caught up within this many entries. Under load it always lags a little.
+const LAG_MAX: u64 = 4096;
+
+/// Moves the leaderships of a shard's replicas to other nodes.
+pub(crate) struct Placer<'t> {
+    pub(crate) turn: &'t Turn,
+    pub(crate) peers: &'t Peers,
+    pub(crate) groups: &'t mut Groups,
+}
+
+impl Placer<'_> {
+    /// Checks whether that backlog is still large.
+    pub(crate) fn review_backlog(&mut self) {
+        if !self.groups.backlog.is_large() {
+            return;
+        }
+        self.groups.backlog.review(|number| {
+            let replica = &self.groups.replicas[number];
+            let last = replica.raft.last();
+            (if replica.has_stopped() { last } else { replica.raft.applied_index() }, last)
+        });
+        if !self.groups.backlog.is_large() {
+            tracing::info!(
+                "what was in the log at the start is applied: this node leads again where it should"
+            );
+        }
+    }
+
+    /// Transfers leaderships to the nodes that should have them. `candidates` gives the nodes that may lead,
+    /// and the least number of shards among them.
+    pub(crate) fn place_leaders(
+        &mut self,
+        is_disk_full: bool,
+        candidates: impl FnOnce() -> (Vec<NodeId>, u16),
+    ) {
+        if self.turn.is_stopping || !self.groups.preferences.begin_review(self.turn.now) {
+            return;
+        }
+        if is_disk_full && self.transfer_all("the disk is full here", false) {
+            tracing::warn!("the disk is full: what this shard leads goes to others");
+        }
+        self.groups
+            .demand
+            .review(self.turn.now)
+            .into_iter()
+            .for_each(|number| self.groups.preferences.add(number));
+        if std::mem::take(&mut self.groups.preferences.are_outdated) {
+            let leaders =
+                self.groups.numbers().filter(|number| self.groups.replicas[*number].raft.is_leader());
+            leaders.for_each(|number| self.groups.preferences.add(number));
+        }
+        let (nodes, shards_min) = candidates();
+        for Misplaced { replica: number, target } in self.groups.preferences.take() {
+            let replica = &self.groups.replicas[number];
+            if !replica.raft.is_leader() {
+                continue;
+            }
+            let preferred = || Some((preferred_leader(replica.group, shards_min, &nodes)?, CAUGHT_UP_FOR));
+            let attracted = self
+                .groups
+                .demand
+                .leader_of(number, self.turn.node())
+                .filter(|(node, _)| nodes.contains(node));
+            let Some((node, delay)) = attracted.or_else(preferred) else { continue };
+            let is_undecided = self.groups.demand.is_undecided(number);
+            if node == self.turn.node() || is_undecided {
+                // The demand may change.
+                if attracted.is_some() || is_undecided {
+                    self.groups.preferences.add(number);
+                }
+                continue;
+            }
+            let since =
+                target.filter(|(before, _)| *before == node).map_or(self.turn.now, |(_, since)| since);
+            let mut target = could_lead(replica, self.peers, node).then_some((node, since));
+            // A transfer would waste the script that runs.
+            let is_working = self.turn.now < replica.patient_until;
+            if target.is_some() && !is_working && self.turn.now.saturating_sub(since) >= delay {
+                target = None;
+                if attracted.is_some() {
+                    self.groups.demand.moved(number, self.turn.now);
+                }
+                let why = if attracted.is_some() { "its requests arrive there" } else { "it is preferred" };
+                self.groups.transfer(self.turn.now, number, node, why);
+            }
+            self.groups.preferences.keep(Misplaced { replica: number, target });
+        }
+    }
+
+    /// Transfers all leaderships to fit followers, or to any if `also_to_unfit`. Returns whether fit ones
+    /// exist.
+    pub(crate) fn transfer_all(&mut self, why: &str, also_to_unfit: bool) -> bool {
+        let mut has_fit = false;
+        for number in self.groups.numbers() {
+            has_fit |= self.groups.transfer_away(self.turn.now, self.peers, number, why, also_to_unfit);
+        }
+        has_fit
+    }
+}
+
+/// Whether `node` has nearly all committed entries of a replica's group, and is fit to lead.
+fn could_lead(replica: &Replica, peers: &Peers, node: NodeId) -> bool {
+    let status = replica.raft.status();
+    let keeps_up = |of: &FollowerStatus| {
+        let is_replicating = of.node == node && of.state == FollowerState::Replicate;
+        is_replicating && !of.learner && of.stands && of.matched.0 + LAG_MAX >= status.committed.0
+    };
+    let link = peers.for_group(node, replica.group);
+    status.followers.iter().any(keeps_up) && link.is_some_and(|link| !peers.is_unfit(link))
+}

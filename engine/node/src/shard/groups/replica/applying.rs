@@ -1,0 +1,311 @@
+//! Applies the committed entries of one replica, and answers the writes and reads that waited for them.
+
+use std::iter;
+use std::rc::Rc;
+
+use raft::{Check, Config, Entry, EntryId, EntryKind, Index};
+use raftlog::{Cached, Log};
+use runtime::{Buffer, Disk, pulse};
+use snapshot::{Lookups, Progress};
+
+use super::Replica;
+use super::reading::{PROBED_MAX, hand_over};
+use super::skips::EntryFate;
+use super::task::{Ended, Proof};
+use crate::app::{Ahead, PREFETCHED_MAX, Pass, Ran};
+use crate::base::health::Doing;
+use crate::base::level::Level;
+use crate::request::{Outcome, ReplyTo};
+use crate::shard::answers::Answers;
+
+/// The most that a replica applies in one turn: about a millisecond of small commands.
+const APPLY_BYTES_PER_TURN_MAX: usize = 1 << 20;
+/// It also stops once its memtable has grown by this much, so that a flush can begin.
+const GROWTH_BYTES_PER_TURN_MAX: u64 = 8 << 20;
+/// The memtable is measured after this much [work](pulse::work), which writes at most 1 MiB.
+const UNITS_PER_MEASURE: u64 = 16 << 10;
+/// The most that one call takes from the log's cache.
+const APPLY_SLICE_BYTES: usize = 256 << 10;
+
+/// Where applying stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Applying {
+    /// Everything committed and visible is applied.
+    Done,
+    /// The turn's share is used up; more is ready.
+    More,
+    /// The next entries are not in memory: read from this index on.
+    NotCached(Index),
+    /// The next entry or read needs a block that is not resident.
+    NeedsBlocks,
+}
+
+impl Replica {
+    /// Applies the entries that are committed and visible, and answers their writes and the reads between
+    /// them. With `only_reads` it applies nothing.
+    pub(crate) fn apply<D: Disk>(
+        &mut self,
+        log: &Log<D>,
+        level: Level,
+        only_reads: bool,
+        answers: &mut Answers,
+        slices: &mut Vec<Buffer>,
+    ) -> Applying {
+        if let Some((id, _)) = self.raft.take_reads() {
+            self.reads.confirm(id);
+        }
+        let mut applied_bytes = 0;
+        let stop = loop {
+            if only_reads || self.skips.is_waiting() {
+                break Applying::Done;
+            }
+            if applied_bytes >= APPLY_BYTES_PER_TURN_MAX {
+                break Applying::More;
+            }
+            if let Some(slice) = self.loaded.pop_front() {
+                applied_bytes += slice.len();
+                if self.apply_entries(&slice, level, answers) {
+                    continue;
+                }
+                self.loaded.push_front(slice);
+                break Applying::More;
+            }
+            let applied = self.raft.applied_index();
+            let to = self.raft.committed().min(log.visible(self.group));
+            if applied >= to {
+                break Applying::Done;
+            }
+            let next = Index(applied.0 + 1);
+            match log.cached(self.group, next, to, APPLY_SLICE_BYTES, slices) {
+                Cached::Hit { bytes, .. } => {
+                    applied_bytes += bytes;
+                    if !slices.drain(..).all(|slice| self.apply_entries(&slice, level, answers)) {
+                        break Applying::More;
+                    }
+                }
+                Cached::NotCached | Cached::Compacted => break Applying::NotCached(next),
+            }
+        };
+        let is_set_aside = self.needs_blocks || self.has_stopped() || self.is_busy();
+        let all = is_set_aside || self.serve_reads(Proof::Confirmed, answers);
+        match stop {
+            _ if self.has_stopped() || self.skips.is_waiting() => Applying::Done,
+            _ if self.needs_blocks => Applying::NeedsBlocks,
+            _ if self.is_busy() => Applying::Done,
+            stop if all => stop,
+            _ => Applying::More,
+        }
+    }
+
+    /// Applies the committed entries in `bytes` that follow the applied index. False: it stopped early,
+    /// because the turn's answers are full, a block is missing, a skip is undecided, or the replica is
+    /// busy or has stopped.
+    fn apply_entries(&mut self, bytes: &Buffer, level: Level, answers: &mut Answers) -> bool {
+        let committed = self.raft.committed();
+        let mut applied = self.raft.applied_index();
+        let mut entries = raft::entries(bytes, Check::Shape);
+        let mut prefetched = 0;
+        let (mut measure_at, grown_max) =
+            (pulse::counted() + UNITS_PER_MEASURE, self.unflushed.bytes() + GROWTH_BYTES_PER_TURN_MAX);
+        while let Some(entry) = entries.next() {
+            let entry = entry.expect("entries were checked when they came in and when they were read");
+            if entry.id.index <= applied {
+                continue;
+            }
+            if entry.id.index > committed {
+                break;
+            }
+            assert_eq!(entry.id.index.0, applied.0 + 1, "{}: entries apply in order", self.group);
+            let is_own_term = entry.id.term == self.raft.term();
+            if !self.serve_reads(Proof::Before(entry.id), answers)
+                || is_own_term && !self.serve_reads(Proof::NextCommits, answers)
+            {
+                return false;
+            }
+            let fate = if self.skips.needs_checks() { self.skips.fate(entry.id) } else { EntryFate::Apply };
+            if fate == EntryFate::Wait {
+                return false;
+            }
+            if prefetched == 0 {
+                let later = entries.clone().map_while(Result::ok);
+                prefetched = self.prefetch_entries(iter::once(entry).chain(later));
+            }
+            prefetched -= 1;
+            if fate == EntryFate::Apply && entry.kind == EntryKind::Command {
+                if !self.apply_command(&entry, bytes, level, answers) {
+                    if self.needs_blocks {
+                        self.probe_entries(bytes, level, answers.lookups());
+                    }
+                    return false;
+                }
+            } else {
+                let to = self.take_waiter(entry.id, answers);
+                if fate == EntryFate::Skip {
+                    runtime::mark!("skip.over");
+                    tracing::warn!(group = %self.group, entry = %entry.id, "steps over an entry, as all replicas do");
+                    answers.fail(to, Outcome::Refused);
+                } else if entry.kind == EntryKind::Membership {
+                    let config = Config::decode(entry.command);
+                    self.config = Rc::new(config.expect("the core took it, so it could be read"));
+                }
+                self.note_applied(entry.id, entry.command.len());
+            }
+            applied = entry.id.index;
+            if pulse::counted() >= measure_at {
+                measure_at = pulse::counted() + UNITS_PER_MEASURE;
+                if self.measure_memtable() > grown_max {
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    /// Applies a command that stands in `bytes`, and answers its writer. False: it is not applied yet, or the
+    /// replica has stopped at it.
+    #[inline]
+    fn apply_command(
+        &mut self,
+        entry: &Entry<'_>,
+        bytes: &Buffer,
+        level: Level,
+        answers: &mut Answers,
+    ) -> bool {
+        let (id, command) = (entry.id, entry.command);
+        let (out, lookups) = answers.arena();
+        let (start, pass) =
+            (out.len(), Pass { in_task: false, level, blocks: Some((lookups, &mut self.attempts)) });
+        match self.machine.apply(id, command, pass, out) {
+            Ran::NeedsTask => {
+                let start = command.as_ptr().addr() - bytes.as_ptr().addr();
+                self.apply_in_task(id, bytes.slice(start..start + command.len()), level, answers);
+            }
+            Ran::NeedsBlocks => self.needs_blocks = true,
+            ran => self.answer_writer(id, command.len(), (ran, start), answers),
+        }
+        self.raft.applied_index() == id.index
+    }
+
+    fn apply_in_task(&mut self, entry: EntryId, command: Buffer, level: Level, answers: &mut Answers) {
+        let doing = Doing::Applying(self.group, entry.index);
+        let ended = self.start_task(answers.lookups(), doing, move |worker, lookups| {
+            let pass = Pass { in_task: true, level, blocks: Some((lookups, &mut worker.attempts)) };
+            match worker.machine.apply(entry, &command, pass, &mut worker.reply) {
+                Ran::NeedsBlocks => Ended::NeedsBlocks,
+                ran => Ended::Applied { entry, command_bytes: command.len(), ran },
+            }
+        });
+        ended.into_iter().for_each(|ended| self.end_task(ended, answers));
+    }
+
+    /// Acts on the result of a task.
+    pub(crate) fn end_task(&mut self, ended: Ended, answers: &mut Answers) {
+        match ended {
+            Ended::Applied { entry, command_bytes, ran } => {
+                let (out, _) = answers.arena();
+                let start = out.len();
+                hand_over(&mut self.reply, out);
+                self.answer_writer(entry, command_bytes, (ran, start), answers);
+            }
+            Ended::NeedsBlocks => self.needs_blocks = true,
+            Ended::Answered { query, proof, answer } => self.end_query(query, proof, answer, answers),
+            Ended::Decided(decision) => self.decisions.ready = Some(Box::new(decision)),
+            Ended::Probed => {}
+        }
+    }
+
+    /// Gives the writer of an entry the reply that stands in the arena from `start` on, or the decided one. If the
+    /// group has stopped here the outcome is unknown, because other replicas may have applied the entry.
+    #[inline]
+    fn answer_writer(
+        &mut self,
+        id: EntryId,
+        command_bytes: usize,
+        (ran, start): (Ran, usize),
+        answers: &mut Answers,
+    ) {
+        let (to, decided) = (self.take_waiter(id, answers), self.decisions.take(id));
+        if ran != Ran::Done {
+            answers.drop_written(start);
+            return answers.fail(to, Outcome::Unknown);
+        }
+        match decided {
+            None => answers.push_written(to, Outcome::Done, start),
+            Some(reply) => {
+                answers.drop_written(start);
+                answers.push_bytes(to, Outcome::Done, reply.into());
+            }
+        }
+        self.note_applied(id, command_bytes);
+    }
+
+    /// The writer of a committed entry. Those whose entries it has replaced are refused.
+    #[inline]
+    fn take_waiter(&mut self, id: EntryId, answers: &mut Answers) -> ReplyTo {
+        self.waiters.take(id, |lost| answers.fail(lost, Outcome::Refused))
+    }
+
+    #[inline]
+    fn note_applied(&mut self, id: EntryId, command_bytes: usize) {
+        self.raft.applied(id.index);
+        self.unflushed.applied += raft::entry_bytes(command_bytes) as u64;
+    }
+
+    /// Counts the memtable among the unflushed bytes, and returns those. A short entry can make a large value.
+    pub(crate) fn measure_memtable(&mut self) -> u64 {
+        // A machine may have a memtable without any change, as after a restore.
+        if self.unflushed.applied > 0 {
+            self.unflushed.applied = self.unflushed.applied.max(self.memtable_bytes());
+        }
+        self.unflushed.bytes()
+    }
+
+    /// Runs one slice of maintenance. Returns its progress, unless the group has stopped, and the bytes that it has
+    /// added to the memtable: freeing a large value writes a tombstone for each part.
+    pub(crate) fn maintain(&mut self) -> (Option<Progress>, u64) {
+        let before = self.memtable_bytes();
+        let progress = self.machine.maintain();
+        let bytes = self.memtable_bytes().saturating_sub(before);
+        let bytes = if runtime::mutant!("maintenance.fills_memtable") { 0 } else { bytes };
+        self.unflushed.applied += bytes;
+        (progress, bytes)
+    }
+
+    fn memtable_bytes(&self) -> u64 {
+        self.machine.inspect(|machine| machine.memtable_bytes()).unwrap_or(0)
+    }
+
+    /// Has the machine prefetch for the next entries, if there are several. Returns how many that covers.
+    fn prefetch_entries<'a>(&self, next: impl Iterator<Item = Entry<'a>>) -> usize {
+        let mut next = next.take(PREFETCHED_MAX);
+        let (Some(first), Some(second)) = (next.next(), next.next()) else { return 1 };
+        let mut count = 2;
+        let next = [first, second].into_iter().chain(next.inspect(|_| count += 1));
+        let commands = next.filter(|entry| entry.kind == EntryKind::Command);
+        self.machine
+            .inspect(|machine| machine.look_ahead(Ahead::Caches(&mut commands.map(|entry| entry.command))));
+        count
+    }
+
+    /// Whether requests wait for the replay of its log, and that replay is reading entries from disk.
+    pub(crate) fn is_urgent(&self) -> bool {
+        let is_reading = !self.needs_blocks && (self.is_loading || !self.loaded.is_empty());
+        is_reading && self.is_replaying() && self.has_waiting()
+    }
+
+    /// Runs the entries after the next one, as far as `bytes` has them, only to request the blocks that they miss.
+    fn probe_entries(&mut self, bytes: &Buffer, level: Level, lookups: &Lookups) {
+        runtime::mark!("apply.cold");
+        let (bytes, next) = (bytes.clone(), self.raft.applied_index().next());
+        self.start_task(lookups, Doing::Applying(self.group, next), move |worker, lookups| {
+            let later = raft::entries(&bytes, Check::Shape).filter_map(Result::ok);
+            let later = later.filter(|entry| entry.id.index > next && entry.kind == EntryKind::Command);
+            for Entry { id, command, .. } in later.take(PROBED_MAX) {
+                lookups.look_ahead(1, || {
+                    worker.machine.inspect(|machine| machine.look_ahead(Ahead::Blocks(id, level, command)))
+                });
+            }
+            Ended::Probed
+        });
+    }
+}

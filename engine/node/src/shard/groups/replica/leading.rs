@@ -1,0 +1,209 @@
+//! A leader's replica takes requests: writes go into the log's batch, and reads into their queue.
+
+use std::time::Duration;
+
+use raft::{EntryId, EntryKind, EntrySpec, Index, ProposeError, Time};
+use raftlog::Log;
+use runtime::Disk;
+
+use super::waiters::Waiter;
+use super::{Replica, record_bytes_max};
+use crate::app::{Cost, Intake, Matter, Verdict};
+use crate::request::{Encode, Kind, Offer, ReplyTo, RequestHead, encoded};
+
+/// Longer commands are never taken for no-ops.
+const NO_OP_BYTES_MAX: usize = 256;
+
+/// After this many batches of no-ops in a row the next one waits until all is applied. A steady load would
+/// never let that happen.
+const NO_OP_STREAK_MAX: u8 = 16;
+
+/// How long a time entry may wait for room.
+const TIME_ENTRY_DEADLINE: Duration = Duration::from_secs(5);
+
+/// The outcome of offering requests to a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Led {
+    /// All are in the log's batch or wait as reads.
+    All,
+    /// This replica does not lead; none was taken.
+    NotLeader,
+    /// A bound was reached; none was taken.
+    Full,
+}
+
+/// Whether the writes among some requests take entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Writes {
+    Logged,
+    NoOps,
+}
+
+impl Replica {
+    /// Whether a request can be led as it is: it needs no decision and no screening, and its command is known.
+    #[inline]
+    pub(crate) fn is_plain(&self, (head, body): Offer<'_>) -> bool {
+        let intake = Intake { is_foreign: true, cost: Cost::ByLength, ..Intake::default() };
+        let passes = |bytes| self.machine.prepare(bytes, intake) == Verdict::APPEND;
+        match head.kind {
+            Kind::Write => body.is_light() || body.foreign().is_some_and(passes),
+            kind => kind != Kind::Decide,
+        }
+    }
+
+    /// The write that the machine makes of its own accord, if any.
+    pub(crate) fn own_command(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Option<Vec<u8>> {
+        self.machine.inspect(|machine| machine.decide(unix_ms, matter))?.pop()?.into_command()
+    }
+
+    /// Whether the machine knows a command. A leader checks that, so that no replica meets an unknown one.
+    pub(crate) fn knows(&self, command: &dyn Encode) -> bool {
+        let intake = Intake { is_foreign: true, ..Intake::default() };
+        command.foreign().is_none_or(|bytes| self.machine.prepare(bytes, intake) != Verdict::Unknown)
+    }
+
+    /// The time entry that the machine wants before these requests, if one is due. An item `None` asks
+    /// without a request.
+    pub(crate) fn time_command(
+        &self,
+        unix_ms: u64,
+        mut requests: impl Iterator<Item = Option<Vec<u8>>>,
+    ) -> Option<Vec<u8>> {
+        if self.due_ms > unix_ms || self.time.index > Index::ZERO {
+            return None;
+        }
+        requests.find_map(|request| self.own_command(unix_ms, Matter::Due(request.as_deref())))
+    }
+
+    /// Whether a write must be stamped with the time.
+    pub(crate) fn needs_time(&self, head: &RequestHead, body: &dyn Encode) -> bool {
+        head.kind == Kind::Write && body.may_need_time() && {
+            let mut bytes = encoded(body);
+            self.machine.inspect(|machine| machine.stamp(&mut bytes, 0)) == Some(true)
+        }
+    }
+
+    pub(crate) fn time_head(&self, now: Time) -> RequestHead {
+        RequestHead::own(self.group, now + TIME_ENTRY_DEADLINE)
+    }
+
+    /// Tells whether the writes among `requests` change nothing. `None`: offer them again once all is
+    /// applied.
+    ///
+    /// No-ops take no entry and wait among the reads. A read is answered before the next entry is applied, so
+    /// it meets the same state. If the leader steps down first, the next one gets the request as a write.
+    pub(crate) fn judge_writes(&mut self, requests: &[Offer<'_>]) -> Option<Writes> {
+        let mut writes = requests.iter().filter(|(head, _)| head.kind == Kind::Write).peekable();
+        if writes.peek().is_none() {
+            return Some(Writes::Logged);
+        }
+        let mut buffer = [0; NO_OP_BYTES_MAX];
+        let are_no_ops = writes.all(|(_, body)| {
+            buffer.get_mut(..body.encoded_bytes()).is_some_and(|command| {
+                body.encode(command);
+                self.machine.prepare(command, Intake { allows_no_op: true, ..Intake::default() })
+                    == Verdict::NoOp
+            })
+        });
+        if are_no_ops && (self.has_applied_all() || runtime::mutant!("no_op.before_all_is_applied")) {
+            runtime::mark!("no_op.read");
+            self.no_op_streak = 0;
+            return Some(Writes::NoOps);
+        }
+        self.no_op_streak = if are_no_ops { self.no_op_streak.saturating_add(1) } else { 0 };
+        self.decisions.is_awaited |= self.no_op_streak > NO_OP_STREAK_MAX;
+        (self.no_op_streak <= NO_OP_STREAK_MAX).then_some(Writes::Logged)
+    }
+
+    /// Appends commands and registers reads in the order given, as the leader: all of them, or none.
+    pub(crate) fn lead<D: Disk>(
+        &mut self,
+        now: Time,
+        unix_ms: Option<u64>,
+        log: &mut Log<D>,
+        writes: Writes,
+        requests: &[Offer<'_>],
+    ) -> Led {
+        let commands =
+            requests.iter().filter(|(head, _)| head.kind == Kind::Write && writes == Writes::Logged);
+        let (mut count, mut bytes) = (0_u64, 0_usize);
+        for (_, body) in commands {
+            count += 1;
+            bytes += raft::entry_bytes(body.encoded_bytes());
+        }
+        let leased = self.raft.lease_holds(now);
+        let mut next = Index(self.raft.last().0 + 1);
+        let mut space: &mut [u8] = &mut [];
+        let term = self.raft.term();
+        if count > 0 {
+            let first = match self.raft.propose(count, bytes as u64) {
+                Ok(first) => first,
+                Err(ProposeError::NotLeader { .. }) => return Led::NotLeader,
+                Err(ProposeError::Full | ProposeError::Transferring) => return Led::Full,
+            };
+            next = first.index;
+            self.growth.append(self.raft.applied_index(), next.previous(), bytes as u64);
+        }
+        for (at, &(head, body)) in requests.iter().enumerate() {
+            let machine = &self.machine;
+            match head.kind {
+                Kind::Write if writes == Writes::Logged => {
+                    let id = EntryId { term, index: next };
+                    let command_bytes = body.encoded_bytes();
+                    if space.is_empty() {
+                        let (count, bytes) = next_record_size(&requests[at..], record_bytes_max(log));
+                        space = log.entries_space(self.group, self.incarnation, id, count, bytes);
+                    }
+                    let (place, rest) =
+                        std::mem::take(&mut space).split_at_mut(raft::entry_bytes(command_bytes));
+                    space = rest;
+                    let spec = EntrySpec {
+                        group: self.group,
+                        incarnation: self.incarnation,
+                        id,
+                        kind: EntryKind::Command,
+                    };
+                    raft::encode_unsummed(place, spec, command_bytes, |out| {
+                        body.encode(out);
+                        if let Some(unix_ms) = unix_ms.filter(|_| body.may_need_time()) {
+                            machine.inspect(|machine| machine.stamp(out, unix_ms));
+                        }
+                    });
+                    if head.reply_to != ReplyTo::Nobody {
+                        self.waiters.add(Waiter { id, to: head.reply_to, deadline: head.deadline });
+                    }
+                    next = Index(next.0 + 1);
+                }
+                Kind::Control | Kind::Node | Kind::Decide => {}
+                Kind::Read | Kind::Write => {
+                    let Ok(id) = self.raft.read(now) else { return Led::NotLeader };
+                    self.reads.push(*head, (id, leased), EntryId::new(term, next.previous()), |out| {
+                        let start = out.len();
+                        out.resize(start + body.encoded_bytes(), 0);
+                        body.encode(&mut out[start..]);
+                        if let Some(unix_ms) =
+                            unix_ms.filter(|_| head.kind == Kind::Read && body.may_need_time())
+                        {
+                            machine.inspect(|machine| machine.stamp(&mut out[start..], unix_ms));
+                        }
+                    });
+                }
+            }
+        }
+        Led::All
+    }
+}
+
+/// The count and bytes of the writes at the front of `requests` that go into one record. A turn's writes may
+/// exceed a segment.
+fn next_record_size(requests: &[Offer<'_>], bytes_max: usize) -> (u32, usize) {
+    let (mut count, mut bytes) = (0, 0);
+    for (_, body) in requests.iter().filter(|(head, _)| head.kind == Kind::Write) {
+        let entry_bytes = raft::entry_bytes(body.encoded_bytes());
+        if count > 0 && bytes + entry_bytes > bytes_max {
+            break;
+        }
+        (count, bytes) = (count + 1, bytes + entry_bytes);
+    }
+    (count, bytes)
+}

@@ -1,0 +1,313 @@
+//! The application of a replica, with its store: a data group's, or the members in group 0.
+//!
+//! Panics are caught. If one leaves the state unknown, that group stops on this node, and all others go on.
+
+use raft::{EntryId, GroupId};
+use runtime::Disk;
+use snapshot::{
+    Flush, Loader, Maintenance, Manifest, OpenMode, Progress, RestoreError, SLICE_BYTES, Saved, Slot,
+    SnapshotError, caught,
+};
+
+use crate::app::{App, Apps, Intake, Pass, Ran, SharedSetup, Status, Verdict};
+use crate::members::Members;
+
+/// Makes the empty machines of a node.
+#[derive(Clone)]
+pub(crate) struct Machines {
+    /// Those of the data groups.
+    pub(crate) apps: Apps,
+    /// The setup of a new cluster, for group 0.
+    pub(crate) setup: SharedSetup,
+}
+
+impl Machines {
+    /// An empty machine for `group`. That of group 0 is filled once the founders are known.
+    pub(crate) fn make(&self, group: GroupId) -> Machine {
+        match group {
+            GroupId(0) => {
+                Machine::Members(Box::new(Members { setup: self.setup.clone(), ..Members::default() }))
+            }
+            _ => Machine::User((self.apps)(group)),
+        }
+    }
+}
+
+/// The longest reason of a stop. A longer one is cut.
+const REASON_CHARS_MAX: usize = 400;
+
+/// The state machine of one replica. Its type is erased, so that the shard is compiled once with this crate
+/// and not again for each user's machine.
+pub(crate) enum Machine {
+    /// A group that holds the user's state.
+    User(Box<dyn App>),
+    /// Group 0.
+    Members(Box<Members>),
+    /// The group has stopped on this node. Its state is dropped, and never read, flushed or sent.
+    Stopped(Stop),
+    /// A [task](super::task) has the machine, and no other call reaches it. The end of a flush waits here.
+    Lent(Option<Box<FlushEnd>>),
+}
+
+/// Why a group has stopped on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Stop {
+    /// The entry that could not be applied, if an entry was the cause.
+    pub(crate) entry: Option<EntryId>,
+    /// One line for the operator.
+    pub(crate) reason: String,
+}
+
+impl Machine {
+    /// The user's machine, in all groups but 0.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn user(&mut self) -> Option<&mut dyn App> {
+        match self {
+            Machine::User(machine) => Some(&mut **machine),
+            Machine::Members(_) | Machine::Stopped(_) | Machine::Lent(_) => None,
+        }
+    }
+
+    /// The members, in group 0.
+    pub(crate) fn members(&self) -> Option<&Members> {
+        match self {
+            Machine::Members(members) => Some(members),
+            Machine::User(_) | Machine::Stopped(_) | Machine::Lent(_) => None,
+        }
+    }
+
+    /// Why the group has stopped here, if it has.
+    pub(crate) fn stop(&self) -> Option<&Stop> {
+        match self {
+            Machine::Stopped(stop) => Some(stop),
+            Machine::User(_) | Machine::Members(_) | Machine::Lent(_) => None,
+        }
+    }
+
+    /// Runs a call that may change the state. A panic stops the group, because the change may be half done.
+    /// `None`: the group has stopped, or the machine is lent.
+    pub(crate) fn change<R>(&mut self, change: impl FnOnce(&mut dyn App) -> R) -> Option<R> {
+        let machine: &mut dyn App = match self {
+            Machine::User(machine) => &mut **machine,
+            Machine::Members(members) => &mut **members,
+            Machine::Stopped(_) | Machine::Lent(_) => return None,
+        };
+        match caught(|| change(machine)) {
+            Ok(result) => Some(result),
+            Err(panic) => {
+                self.set_stopped(None, &format!("the state machine panicked: {panic}"));
+                None
+            }
+        }
+    }
+
+    /// Runs a call that changes nothing. `None`: it panicked, the group has stopped, or the machine is lent.
+    #[inline]
+    pub(crate) fn inspect<R>(&self, inspect: impl FnOnce(&dyn App) -> R) -> Option<R> {
+        let machine: &dyn App = match self {
+            Machine::User(machine) => &**machine,
+            Machine::Members(members) => &**members,
+            Machine::Stopped(_) | Machine::Lent(_) => return None,
+        };
+        caught(|| inspect(machine)).ok()
+    }
+
+    /// Gives the machine to a task.
+    pub(crate) fn lend(&mut self) -> Machine {
+        std::mem::replace(self, Machine::Lent(None))
+    }
+
+    /// Takes the machine back from a task. False: a snapshot or a stop has replaced it meanwhile.
+    #[inline]
+    pub(crate) fn take_back(&mut self, machine: Machine) -> bool {
+        let Machine::Lent(flush_end) = self else { return false };
+        let flush_end = flush_end.take();
+        *self = machine;
+        if let Some(end) = flush_end {
+            runtime::mark!("task.flush_ended");
+            self.end_flush(*end);
+        }
+        true
+    }
+
+    /// The facts of the application. A machine that has stopped or is lent has none.
+    #[inline]
+    pub(crate) fn status(&self) -> Status {
+        self.inspect(|machine| machine.status(None)).unwrap_or(Status::NONE)
+    }
+
+    /// The bytes of its checkpoint that were deleted or replaced since the last flush began.
+    pub(crate) fn hidden_bytes(&self) -> u64 {
+        self.inspect(|machine| machine.hidden_bytes()).unwrap_or(0)
+    }
+
+    /// The machine's verdict on a write. A machine that panics does not know the write.
+    #[inline]
+    pub(crate) fn prepare(&self, command: &[u8], intake: Intake) -> Verdict {
+        self.inspect(|machine| machine.prepare(command, intake)).unwrap_or(Verdict::Unknown)
+    }
+
+    /// Answers a query. `None`: the machine panicked, or the group has stopped.
+    #[inline]
+    pub(crate) fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Option<Ran> {
+        self.inspect(|machine| machine.query(query, in_task, reply))
+    }
+
+    /// Applies a command. After [`Ran::Unknown`] the group has stopped at it.
+    #[inline]
+    pub(crate) fn apply(
+        &mut self,
+        entry: EntryId,
+        command: &[u8],
+        mut pass: Pass<'_>,
+        reply: &mut Vec<u8>,
+    ) -> Ran {
+        match self.change(|machine| machine.apply(entry, command, &mut pass, reply)) {
+            Some(Ran::Unknown) if runtime::mutant!("apply.unknown_is_skipped") => return Ran::Done,
+            Some(Ran::Unknown) => self.set_stopped(None, "the state machine does not know the command"),
+            Some(ran) => return ran,
+            None => {}
+        }
+        if let Machine::Stopped(stop) = self {
+            stop.entry = Some(entry);
+        }
+        Ran::Unknown
+    }
+
+    /// Stops the group on this node, and drops its state.
+    pub(crate) fn set_stopped(&mut self, entry: Option<EntryId>, reason: &str) {
+        let plain = |char: char| if char.is_control() { ' ' } else { char };
+        let reason = reason.chars().take(REASON_CHARS_MAX).map(plain).collect();
+        let before = std::mem::replace(self, Machine::Stopped(Stop { entry, reason }));
+        let _panicked = caught(|| drop(before));
+    }
+}
+
+/// The outcome of a flush.
+pub(crate) enum FlushEnd {
+    /// It is the group's checkpoint. The files are for a machine that reads from them.
+    Kept(Option<Saved>),
+    /// The next flush must have its changes.
+    Failed,
+    /// An older file is lost, so the next flush must have the whole state.
+    FilesLost,
+}
+
+/// The only caller of the storage methods of an application. It keeps their order.
+impl Machine {
+    /// Gives a fresh machine the state of a checkpoint: its files, or else every entry.
+    pub(crate) async fn open<D: Disk>(
+        &mut self,
+        loader: &Loader<D>,
+        manifest: &Manifest,
+        mode: OpenMode,
+    ) -> Result<(), SnapshotError> {
+        if let Some(check) = self.inspect(|machine| machine.entry_check()).flatten() {
+            let files = loader.open(manifest, check, mode).await?;
+            if self.change(|machine| machine.use_files(files)) == Some(true) {
+                runtime::mark!("restore.served");
+                return Ok(());
+            }
+        }
+        let entries = loader.read_entries(manifest, |item| {
+            let restored = self.change(|machine| machine.load_entry(item.key, item.value));
+            self.refusal(restored)
+        });
+        entries.await?;
+        let restored = self.change(|machine| machine.end_load());
+        self.refusal(restored)
+            .map_err(|reason| SnapshotError::Item { path: loader.folder.path(manifest.runs[0].name), reason })
+    }
+
+    /// Turns the machine's refusal of a state, or its panic, into an error text.
+    fn refusal(&self, restored: Option<Result<(), RestoreError>>) -> Result<(), String> {
+        let panicked = || self.stop().map(|stop| stop.reason.clone()).unwrap_or_default();
+        restored.ok_or_else(panicked)?.map_err(|error| error.to_string())
+    }
+
+    /// Makes the memtable immutable, for a flush into `slot`. `None`: the group has stopped.
+    pub(crate) fn begin_flush<D: Disk>(&mut self, loader: &Loader<D>, slot: Slot<D>) -> Option<Flush<D>> {
+        self.change(|machine| Flush::new(loader, slot, machine.begin_flush(), machine.entry_check()))
+    }
+
+    pub(crate) fn end_flush(&mut self, end: FlushEnd) {
+        if let Machine::Lent(flush_end) = self {
+            return *flush_end = Some(Box::new(end));
+        }
+        self.change(|machine| {
+            machine.end_flush(matches!(end, FlushEnd::Kept(_)));
+            match end {
+                FlushEnd::Kept(Some(files)) => _ = machine.use_files(files),
+                FlushEnd::FilesLost => machine.forget_checkpoint(),
+                FlushEnd::Kept(None) | FlushEnd::Failed => {}
+            }
+        });
+    }
+
+    /// The maintenance that is left. That of a lent machine counts as due, so that no flush begins.
+    pub(crate) fn maintenance(&self) -> Maintenance {
+        if matches!(self, Machine::Lent(_)) {
+            return Maintenance::Due;
+        }
+        self.inspect(|machine| machine.maintenance_left()).unwrap_or(Maintenance::Done)
+    }
+
+    /// The same, but with full memtables only what a flush waits for is due: other maintenance may fill them further.
+    pub(crate) fn maintenance_beside(&self, are_memtables_full: bool) -> Maintenance {
+        let can_pause = || self.inspect(|machine| machine.maintenance() != Maintenance::Due) == Some(true);
+        match self.maintenance() {
+            Maintenance::Due if are_memtables_full && can_pause() => Maintenance::CanWait,
+            other => other,
+        }
+    }
+
+    /// One slice of background work. `None`: the group has stopped.
+    pub(crate) fn maintain(&mut self) -> Option<Progress> {
+        self.change(|machine| machine.maintain_slice(SLICE_BYTES))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{Index, Term};
+
+    use super::*;
+    use crate::compat::{RestoreError, Simple, SimpleMachine};
+
+    /// Answers queries with its last command. It panics on "boom".
+    #[derive(Default)]
+    struct Panicky(Vec<u8>);
+
+    impl SimpleMachine for Panicky {
+        fn apply(&mut self, command: &[u8], reply: &mut Vec<u8>) {
+            reply.extend(b"half");
+            assert!(command != b"boom", "\"boom\"\nis too much");
+            self.0 = command.to_vec();
+        }
+        fn query(&self, query: &[u8], reply: &mut Vec<u8>) {
+            assert!(query != b"boom", "that is no question");
+            reply.extend(&self.0);
+        }
+        fn save(&self, _out: &mut Vec<u8>) {}
+        fn restore(&mut self, _bytes: &[u8]) -> Result<(), RestoreError> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_panic_stops_the_machine_if_it_may_have_changed() {
+        let mut machine =
+            Machine::User(crate::compat::StateMachine::into_app(Box::new(Simple::from(Panicky::default()))));
+        let pass = || Pass { in_task: false, level: crate::base::level::Level::FIRST, blocks: None };
+        let id = |index| EntryId::new(Term(1), Index(index));
+        let mut reply = Vec::new();
+        assert_eq!(machine.apply(id(1), b"calm", pass(), &mut reply), Ran::Done);
+        assert_eq!(machine.query(b"boom", false, &mut reply), None);
+        assert!(machine.query(b"", false, &mut reply).is_some(), "only that query fails");
+        assert!(reply.ends_with(b"calm"));
+        assert_eq!(machine.apply(id(2), b"boom", pass(), &mut reply), Ran::Unknown);
+        let reason = "the state machine panicked: \"boom\" is too much".to_owned();
+        assert_eq!(machine.stop(), Some(&Stop { entry: Some(id(2)), reason }));
+        assert!(machine.inspect(|_| ()).is_none() && machine.change(|_| ()).is_none());
+    }
+}

@@ -1,0 +1,506 @@
+//! One replica: a Raft core, an application with its store, and the requests that wait for them. This file has its state and
+//! its steps in Raft. `leading.rs` appends a leader's requests, and `applying.rs` takes committed entries from the log.
+
+pub(crate) mod applying;
+pub(crate) mod decisions;
+mod deferred_reads;
+mod group_clock;
+mod growth;
+pub(crate) mod leading;
+mod leases;
+pub(crate) mod machine;
+mod reading;
+mod reads;
+pub(crate) mod room;
+pub(crate) mod routing;
+mod skipping;
+pub(crate) mod skips;
+pub(crate) mod task;
+mod waiters;
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use raft::{
+    Accepted, Check, Config, EntryId, EntryKind, EntrySpec, FollowerStatus, GroupId, Index, Message, NodeId,
+    Raft, Time, Write,
+};
+use raftlog::{BatchSeq, Log};
+use runtime::pulse::Pulse;
+use runtime::{Buffer, Disk};
+use snapshot::{Attempts, Lookups};
+
+use crate::app::{Counts, Dataset, LoggedTime};
+use crate::base::health::Doing;
+use crate::request::control::ControlAnswer;
+use crate::request::{Outcome, ReplyTo};
+use crate::shard::answers::Answers;
+use crate::shard::peers::Sender;
+use crate::shard::turn::Turn;
+use decisions::Decisions;
+use deferred_reads::{DeferredReads, precedes_write};
+use group_clock::GroupClock;
+use growth::Growth;
+use machine::Machine;
+use reads::ReadQueue;
+use routing::Route;
+use skips::Skips;
+use task::{Ended, Paused, Worker};
+use waiters::Waiters;
+
+/// One group's member on this shard.
+pub(crate) struct Replica {
+    pub(crate) group: GroupId,
+    incarnation: u32,
+    pub(crate) raft: Raft,
+    pub(crate) machine: Machine,
+    pulse: Pulse,
+    /// The paused task that has its machine.
+    pub(crate) task: Option<Box<Paused>>,
+    /// A paused task has ended in this turn. No script begins before the turn has applied what is ready.
+    pub(crate) has_resumed: bool,
+    /// The answer of the last task. Its memory is reused.
+    pub(crate) reply: Vec<u8>,
+    /// Its requests do not fail before this time, because its group has done long work.
+    pub(crate) patient_until: Time,
+    /// The numbers for metrics, and the memory of its state, as of the last review.
+    pub(crate) measured: (Counts, u64),
+    pub(crate) skips: Skips,
+    /// Its stop has been logged and published.
+    pub(crate) is_stop_reported: bool,
+    /// The configuration at the last applied entry. A checkpoint records it.
+    pub(crate) config: Rc<Config>,
+    /// When its followers' progress is published next. Zero while it does not lead.
+    pub(crate) publish_followers_at: Time,
+    /// The incarnation of each follower's disk when this leader first met it.
+    pub(crate) disks: Vec<(NodeId, u64)>,
+    pub(crate) route: Route,
+    /// The writes that wait for their entries to be applied.
+    pub(crate) waiters: Waiters,
+    pub(crate) decisions: Decisions,
+    pub(crate) growth: Growth,
+    pub(crate) reads: ReadQueue,
+    /// Reads from an earlier leadership that precede waiting writes.
+    pub(crate) deferred_reads: DeferredReads,
+    /// Its last index at the start. Entries up to it may have been applied and answered before the restart.
+    last_at_start: Index,
+    /// The core's writes that are in a batch and not yet durable.
+    writes: VecDeque<(BatchSeq, Write)>,
+    /// It is in the list of dirty replicas.
+    pub(crate) is_dirty: bool,
+    /// It is in the list of replicas with open requests.
+    pub(crate) is_listed_waiting: bool,
+    /// The next entries to apply are being read from disk.
+    pub(crate) is_loading: bool,
+    /// Entries that were read from disk and are applied next.
+    pub(crate) loaded: VecDeque<Buffer>,
+    /// It applies and reads nothing until the blocks that it missed are loaded.
+    pub(crate) needs_blocks: bool,
+    /// How often the next entry or read has missed blocks.
+    pub(crate) attempts: Attempts,
+    /// The open WAIT requests.
+    pub(crate) replicas_waiters: Vec<ReplicasWaiter>,
+    /// The earliest time at which its state changes by itself, in milliseconds since 1970.
+    pub(crate) due_ms: u64,
+    /// Batches in a row that looked like no-ops while entries were not applied.
+    no_op_streak: u8,
+    /// Its share of the node's sums.
+    pub(crate) dataset: Dataset,
+    /// [`Machine::hidden_bytes`] at the time of that share.
+    pub(crate) hidden_bytes: u64,
+    /// The time of its log, as of the last applied entry.
+    pub(crate) logged_time: Option<LoggedTime>,
+    pub(crate) time: TimeEntry,
+    pub(crate) clock: GroupClock,
+    pub(crate) unflushed: Unflushed,
+    /// The highest applied entry that is damaged on this disk. A checkpoint must cover it.
+    pub(crate) damaged_to: Index,
+    pub(crate) room: Room,
+}
+
+/// The entries that a replica has applied since its newest checkpoint: their bytes, and the time that they took.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Unflushed {
+    /// At least the memory of their changes, as it was measured last.
+    pub(crate) applied: u64,
+    /// The part that a checkpoint under way covers.
+    flushing: u64,
+    work: Duration,
+    flushing_work: Duration,
+}
+
+impl Unflushed {
+    pub(crate) fn bytes(self) -> u64 {
+        self.applied + self.flushing
+    }
+
+    /// About how long a start would take to apply them again.
+    pub(crate) fn work(self) -> Duration {
+        self.work + self.flushing_work
+    }
+
+    pub(crate) fn add_work(&mut self, work: Duration) {
+        self.work += work;
+    }
+
+    pub(crate) fn begin_flush(&mut self) {
+        self.flushing_work += std::mem::take(&mut self.work);
+        self.flushing += std::mem::take(&mut self.applied);
+    }
+
+    pub(crate) fn flushed(&mut self) {
+        (self.flushing, self.flushing_work) = (0, Duration::ZERO);
+    }
+
+    pub(crate) fn flush_failed(&mut self) {
+        self.applied += std::mem::take(&mut self.flushing);
+        self.work += std::mem::take(&mut self.flushing_work);
+    }
+}
+
+impl Replica {
+    /// A replica whose machine is at the core's applied entry, where `config` is in force.
+    pub(crate) fn new(
+        group: GroupId,
+        raft: Raft,
+        machine: Machine,
+        config: Rc<Config>,
+        pulse: Pulse,
+    ) -> Replica {
+        Replica {
+            group,
+            incarnation: 0,
+            last_at_start: raft.last(),
+            logged_time: machine.status().time,
+            raft,
+            machine,
+            pulse,
+            task: None,
+            has_resumed: false,
+            reply: Vec::new(),
+            patient_until: Time(0),
+            measured: Default::default(),
+            skips: Skips::default(),
+            is_stop_reported: false,
+            config,
+            publish_followers_at: Time(0),
+            disks: Vec::new(),
+            route: Route::default(),
+            waiters: Waiters::default(),
+            decisions: Decisions::default(),
+            growth: Growth::default(),
+            reads: ReadQueue::default(),
+            deferred_reads: DeferredReads::default(),
+            writes: VecDeque::new(),
+            is_dirty: false,
+            is_listed_waiting: false,
+            is_loading: false,
+            loaded: VecDeque::new(),
+            needs_blocks: false,
+            attempts: Attempts::default(),
+            replicas_waiters: Vec::new(),
+            due_ms: 0,
+            no_op_streak: 0,
+            dataset: Dataset::default(),
+            hidden_bytes: 0,
+            time: TimeEntry::default(),
+            clock: GroupClock::default(),
+            unflushed: Unflushed::default(),
+            damaged_to: Index::ZERO,
+            room: Room::default(),
+        }
+    }
+
+    /// The node that leads, as far as this replica on node `me` knows.
+    pub(crate) fn leader(&self, me: NodeId) -> Option<NodeId> {
+        if self.raft.is_leader() { Some(me) } else { self.raft.leader() }
+    }
+
+    /// Whether the group has stopped on this node.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.machine.stop().is_some()
+    }
+
+    /// Whether a paused task has its machine.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.task.is_some()
+    }
+
+    /// Runs a call of the machine as a task. `None`: it has paused, and the replica is busy.
+    #[inline]
+    pub(crate) fn start_task(
+        &mut self,
+        lookups: &Lookups,
+        doing: Doing,
+        call: impl FnOnce(&mut Worker, &Lookups) -> Ended + 'static,
+    ) -> Option<Ended> {
+        let reply = std::mem::take(&mut self.reply);
+        let worker = Worker { machine: self.machine.lend(), attempts: self.attempts, reply };
+        match task::start(&self.pulse, lookups, doing, worker, call) {
+            Ok((worker, ended)) => self.take_back(worker).then_some(ended),
+            Err(paused) => {
+                self.task = Some(paused);
+                None
+            }
+        }
+    }
+
+    /// Takes back what a task had. False: the state was replaced meanwhile, and the task's result is void.
+    #[inline]
+    pub(crate) fn take_back(&mut self, Worker { machine, attempts, reply }: Worker) -> bool {
+        self.task = None;
+        let is_current = self.machine.take_back(machine);
+        runtime::mark!("task.replaced", !is_current);
+        if is_current {
+            (self.attempts, self.reply) = (attempts, reply);
+        }
+        is_current
+    }
+
+    /// Gives its requests a whole deadline from `now` on.
+    pub(crate) fn be_patient(&mut self, now: Time, turn: &Turn) {
+        if !runtime::mutant!("task.counts_against_deadline") {
+            self.patient_until = Time(now.0.saturating_add(turn.settings.deadline_us));
+        }
+    }
+
+    /// Whether the whole log is applied and ends in the current term, so that no other leader's write is
+    /// missing.
+    pub(crate) fn has_applied_all(&self) -> bool {
+        let applied = self.raft.applied_index();
+        applied == self.raft.last() && self.raft.term_at(applied) == Some(self.raft.term())
+    }
+
+    /// Whether it is still applying committed entries that its log had at the start.
+    pub(crate) fn is_replaying(&self) -> bool {
+        !self.has_stopped() && self.raft.applied_index() < self.raft.committed().min(self.last_at_start)
+    }
+
+    /// Appends the empty entry of a new leader's term, which the core has already counted.
+    pub(crate) fn append_noop<D: Disk>(&mut self, log: &mut Log<D>, id: EntryId) {
+        let space = log.entries_space(self.group, self.incarnation, id, 1, raft::entry_bytes(0));
+        let spec = EntrySpec { group: self.group, incarnation: self.incarnation, id, kind: EntryKind::Noop };
+        raft::encode_entry(space, spec, 0, |_| {});
+    }
+
+    /// Appends a configuration that the core has already counted and put in force.
+    pub(crate) fn append_config<D: Disk>(&mut self, log: &mut Log<D>, id: EntryId, config: &Config) {
+        let command = config.encode();
+        let bytes = raft::entry_bytes(command.len());
+        let space = log.entries_space(self.group, self.incarnation, id, 1, bytes);
+        let (group, incarnation, kind) = (self.group, self.incarnation, EntryKind::Membership);
+        let spec = EntrySpec { group, incarnation, id, kind };
+        raft::encode_entry(space, spec, command.len(), |out| out.copy_from_slice(&command));
+    }
+
+    /// Steps a peer's message, and copies the accepted entries into the log's batch: a follower's only copy.
+    /// `entries` are those of its append, with their shape checked. `configs` are the configurations among
+    /// them.
+    pub(crate) fn step<D: Disk>(
+        &mut self,
+        now: Time,
+        log: &mut Log<D>,
+        from: NodeId,
+        message: Message,
+        entries: &[u8],
+        configs: &[(Index, Config)],
+    ) {
+        if let Some(accepted) = self.raft.step(now, from, message, configs) {
+            log.enter_term(self.group, self.raft.term(), self.raft.standing());
+            write_accepted(log, self.group, self.incarnation, accepted, entries);
+        }
+    }
+
+    /// Moves the core's pending write into the log's batch. False: it has none.
+    pub(crate) fn collect_write<D: Disk>(&mut self, log: &mut Log<D>) -> bool {
+        let Some(write) = self.raft.take_write() else { return false };
+        if let Some(hard_state) = write.hard_state()
+            && !runtime::mutant!("write.hard_state_forgotten")
+        {
+            let vote = hard_state.vote.filter(|_| !runtime::mutant!("write.vote_forgotten"));
+            log.hard_state(self.group, raft::HardState { vote, ..hard_state });
+        }
+        self.writes.push_back((log.building(), write));
+        true
+    }
+
+    /// Tells the core of its writes in the batches up to `durable`. False: there are none.
+    pub(crate) fn persisted(&mut self, durable: BatchSeq) -> bool {
+        let mut any = false;
+        while self.writes.front().is_some_and(|(seq, _)| *seq <= durable) {
+            let (_, write) = self.writes.pop_front().expect("just seen");
+            self.raft.persisted(write);
+            any = true;
+        }
+        any
+    }
+
+    /// Whether a write of the core is not yet durable.
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.writes.is_empty()
+    }
+
+    /// Handles the loss of leadership. Writes keep waiting, because their entries may still commit. Reads
+    /// that precede them wait too. The other reads are retried at the new leader.
+    pub(crate) fn stepped_down(&mut self) {
+        self.disks.clear();
+        self.time.index = Index::ZERO; // that entry may never be applied
+        let newest = self.waiters.newest();
+        self.reads.restore_commands(|at| precedes_write(at, newest));
+        let reads = self.deferred_reads.keep(self.reads.take_all(), newest);
+        self.route.hold_in_front(reads);
+    }
+
+    /// Answers each WAIT that has enough replicas or has timed out.
+    pub(crate) fn answer_replicas_waiters(&mut self, now: Time, answers: &mut Answers) {
+        if self.replicas_waiters.is_empty() {
+            return;
+        }
+        let (leads, followers) = (self.raft.is_leader(), self.raft.status().followers);
+        self.replicas_waiters.retain(|waiter| {
+            let has_entry = |of: &&FollowerStatus| !of.learner && of.matched >= waiter.index;
+            let count = u16::try_from(followers.iter().filter(has_entry).count()).unwrap_or(u16::MAX);
+            let waits = leads && count < waiter.wanted && now < waiter.until;
+            if !leads {
+                answers.fail(waiter.to, Outcome::Unknown);
+            } else if !waits {
+                let [low, high] = count.to_le_bytes();
+                answers.push(waiter.to, Outcome::Done, |out| {
+                    out.extend([ControlAnswer::Begun as u8, low, high])
+                });
+            }
+            waits
+        });
+    }
+
+    /// Replaces the state by a snapshot at `to`. Requests that waited for an entry up to there fail, because
+    /// their results are unknown.
+    pub(crate) fn install_snapshot(
+        &mut self,
+        to: Index,
+        mut machine: Machine,
+        config: Config,
+        answers: &mut Answers,
+    ) {
+        runtime::mutant!("install.keeps_old_state" => std::mem::swap(&mut self.machine, &mut machine));
+        (self.logged_time, self.machine) = (machine.status().time, machine);
+        self.config = Rc::new(config);
+        self.loaded.clear();
+        self.unflushed = Unflushed::default();
+        self.waiters.drop_to(to, |waiter| answers.fail(waiter, Outcome::Unknown));
+        self.deferred_reads.drop_before(to, |to| answers.fail(to, Outcome::Refused));
+    }
+
+    /// Fails the requests whose deadline has passed: appended writes as unknown, the others as not applied.
+    /// `is_full`: the log has no room for entries, which explains the writes that a leader holds.
+    pub(crate) fn expire(&mut self, now: Time, is_full: bool, answers: &mut Answers) {
+        if now < self.patient_until {
+            return;
+        }
+        let leads = self.raft.is_leader();
+        self.waiters.expire(now, |to| answers.fail(to, Outcome::Unknown));
+        self.deferred_reads.expire(now, |to| answers.fail(to, Outcome::Refused));
+        self.reads.expire(now, |to| answers.fail(to, Outcome::Refused));
+        let is_crowded = self.route.is_crowded;
+        self.route.expire(now, |head| {
+            answers.fail(head.reply_to, head.refusal(leads && is_full, is_crowded));
+        });
+    }
+
+    /// Whether the log has damaged entries that no checkpoint covers yet.
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        self.damaged_to > self.raft.compacted().index
+    }
+
+    /// Whether it has open requests whose deadlines must be checked.
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.waiters.is_empty()
+            || !self.reads.is_empty()
+            || !self.deferred_reads.is_empty()
+            || !self.replicas_waiters.is_empty()
+            || self.route.has_held()
+    }
+}
+
+/// The most that goes into one record of the log, unless a single entry is larger. A record must fit into a
+/// segment.
+fn record_bytes_max<D: Disk>(log: &Log<D>) -> usize {
+    usize::try_from((log.options().segment_bytes / 2).min(256 << 10)).expect("at most 256 KiB")
+}
+
+impl Sender for Replica {
+    fn group(&self) -> GroupId {
+        self.group
+    }
+
+    fn raft(&mut self) -> &mut Raft {
+        &mut self.raft
+    }
+
+    fn damaged_to(&self) -> Index {
+        self.damaged_to
+    }
+}
+
+/// Copies the accepted part of an append's entries into the batch. A record has entries of one term.
+fn write_accepted<D: Disk>(
+    log: &mut Log<D>,
+    group: GroupId,
+    incarnation: u32,
+    accepted: Accepted,
+    entries: &[u8],
+) {
+    let mut run: Option<(EntryId, u32, usize, usize)> = None; // first id, count, start, end
+    let mut offset = 0;
+    let bytes_max = record_bytes_max(log);
+    let mut flush = |run: Option<(EntryId, u32, usize, usize)>| {
+        if let Some((first, count, start, end)) = run {
+            log.entries_space(group, incarnation, first, count, end - start)
+                .copy_from_slice(&entries[start..end]);
+        }
+    };
+    for entry in raft::entries(entries, Check::Shape) {
+        let entry = entry.expect("the frame's entries were checked before the step");
+        let (start, end) = (offset, offset + entry.bytes.len());
+        offset = end;
+        if entry.id.index < accepted.first || entry.id.index > accepted.last {
+            continue;
+        }
+        run = match run {
+            Some((first, count, from, _)) if first.term == entry.id.term && end - from <= bytes_max => {
+                Some((first, count + 1, from, end))
+            }
+            other => {
+                flush(other);
+                Some((entry.id, 1, start, end))
+            }
+        };
+    }
+    flush(run);
+}
+
+/// What a replica knows of the disks of its group.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Room {
+    /// No entry commits without a replica whose disk is full.
+    pub(crate) needs_full_disk: bool,
+    /// It leads, and a follower with a full disk is behind.
+    pub(crate) has_full_follower: bool,
+}
+
+/// A leader's newest time entry.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TimeEntry {
+    /// Its index until it is applied, then zero.
+    pub(crate) index: Index,
+    pub(crate) proposed_at: Time,
+}
+
+/// A WAIT: it ends when `wanted` other nodes have the log up to `index`.
+pub(crate) struct ReplicasWaiter {
+    pub(crate) to: ReplyTo,
+    pub(crate) index: Index,
+    pub(crate) wanted: u16,
+    pub(crate) until: Time,
+}

@@ -1,0 +1,178 @@
+//! Answers the reads that the state of a replica covers, between its entries.
+
+use raft::EntryId;
+use smallvec::SmallVec;
+use snapshot::{Lookups, NotYet};
+
+use super::Replica;
+use super::task::{Ended, Proof};
+use crate::app::{Ahead, Ran};
+use crate::base::health::Doing;
+use crate::request::{Outcome, ReplyTo};
+use crate::shard::answers::{Answers, WALK_BLOCKS};
+
+/// How many requests after a block miss are probed, so that the same job loads their blocks.
+pub(crate) const PROBED_MAX: usize = 64;
+
+/// A longer answer of a task is moved instead of copied, and its memory is not kept.
+const REPLY_BYTES_KEPT_MAX: usize = 16 << 10;
+
+type Query = SmallVec<[u8; 64]>;
+
+/// The result of a task, for the first read that has its query.
+type Ready = Option<(Query, Option<Ran>)>;
+
+impl Replica {
+    /// Answers the reads for which `proof` holds. False: some must wait, and so must the next entry, because the
+    /// turn's answers are full, a block is missing, or the replica is busy.
+    #[inline]
+    pub(crate) fn serve_reads(&mut self, proof: Proof, answers: &mut Answers) -> bool {
+        let has_none = match proof {
+            Proof::Before(_) => self.deferred_reads.is_empty(),
+            Proof::Confirmed | Proof::NextCommits => self.reads.is_empty(),
+        };
+        has_none || self.serve_from(None, proof, answers)
+    }
+
+    fn serve_from(&mut self, mut ready: Ready, proof: Proof, answers: &mut Answers) -> bool {
+        loop {
+            let mut long = None;
+            if self.serve_short(ready, &mut long, proof, answers) {
+                return true;
+            }
+            let Some(query) = long else { break };
+            match self.start_query(query, proof, answers.lookups()) {
+                Some(Ended::Answered { query, answer: Ok(answer), .. }) => ready = Some((query, answer)),
+                Some(_) => {
+                    self.needs_blocks = true;
+                    break;
+                }
+                None => return false,
+            }
+        }
+        if self.needs_blocks {
+            self.probe_reads(answers.lookups());
+        }
+        false
+    }
+
+    /// Answers the read whose task was paused, if it still waits.
+    pub(crate) fn end_query(
+        &mut self,
+        query: Query,
+        proof: Proof,
+        answer: Result<Option<Ran>, NotYet>,
+        answers: &mut Answers,
+    ) {
+        runtime::mark!("task.answered");
+        match answer {
+            Ok(answer) => _ = self.serve_short(Some((query, answer)), &mut None, proof, answers),
+            Err(NotYet) => self.needs_blocks = true,
+        }
+    }
+
+    /// Answers reads up to the first that needs a task, whose query goes into `long`. True: none is left.
+    fn serve_short(
+        &mut self,
+        mut ready: Ready,
+        long: &mut Option<Query>,
+        proof: Proof,
+        answers: &mut Answers,
+    ) -> bool {
+        let Replica { machine, attempts, needs_blocks, reply, reads, deferred_reads, raft, .. } = self;
+        let mut answer = |answers: &mut Answers, to: ReplyTo, query: &[u8]| {
+            let place = answers.next();
+            match ready.take().filter(|(asked, _)| asked[..] == *query) {
+                Some((_, Some(_))) => answers.push_read(to, reply),
+                Some((_, None)) => answers.fail(to, Outcome::Failed),
+                None if answers.refuses_unasked(to) => {}
+                None if answers.are_full() => return None,
+                None => match answers.ask(to, attempts, |out| machine.query(query, false, out)) {
+                    Ran::NeedsTask => {
+                        *long = Some(query.into());
+                        return None;
+                    }
+                    Ran::NeedsBlocks => {
+                        *needs_blocks = true;
+                        return None;
+                    }
+                    Ran::Done | Ran::Unknown => {}
+                },
+            }
+            Some(place)
+        };
+        let all = match proof {
+            Proof::Before(next) => serve_deferred(deferred_reads, next, answers, answer),
+            Proof::Confirmed | Proof::NextCommits => {
+                let prefetch = |queries: &mut dyn Iterator<Item = &[u8]>| {
+                    machine.inspect(|machine| machine.look_ahead(Ahead::Caches(queries)));
+                };
+                let next_commits = matches!(proof, Proof::NextCommits);
+                reads.serve(raft.applied_index(), next_commits, prefetch, |to, query| {
+                    answer(answers, to, query)
+                })
+            }
+        };
+        forget(reply);
+        all
+    }
+
+    fn start_query(&mut self, query: Query, proof: Proof, lookups: &Lookups) -> Option<Ended> {
+        self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
+            worker.reply.clear();
+            let ask = || worker.machine.query(&query, true, &mut worker.reply);
+            let answer = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, ask);
+            Ended::Answered { query, proof, answer }
+        })
+    }
+
+    /// Runs the reads after the one that missed a block, only to request their blocks.
+    fn probe_reads(&mut self, lookups: &Lookups) {
+        runtime::mark!("read.cold");
+        forget(&mut self.reply);
+        let queries: Vec<Query> = self.reads.waiting().skip(1).take(PROBED_MAX).map(Query::from).collect();
+        self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
+            for query in queries {
+                lookups.look_ahead(WALK_BLOCKS, || worker.machine.query(&query, true, &mut worker.reply));
+                forget(&mut worker.reply);
+            }
+            Ended::Probed
+        });
+    }
+}
+
+/// Answers or refuses the deferred reads that precede the entry `next`. False: some must wait.
+fn serve_deferred(
+    reads: &mut super::deferred_reads::DeferredReads,
+    next: EntryId,
+    answers: &mut Answers,
+    mut answer: impl FnMut(&mut Answers, ReplyTo, &[u8]) -> Option<usize>,
+) -> bool {
+    reads.settle(next, |request, is_same_term| {
+        if !is_same_term {
+            answers.fail(request.head.reply_to, Outcome::Refused);
+        }
+        !is_same_term || answer(answers, request.head.reply_to, &request.bytes).is_some()
+    })
+}
+
+/// Appends the answer of a task to `out`.
+#[inline]
+pub(crate) fn hand_over(reply: &mut Vec<u8>, out: &mut Vec<u8>) {
+    if reply.len() > REPLY_BYTES_KEPT_MAX.max(out.len()) {
+        reply.splice(..0, out.drain(..));
+        std::mem::swap(reply, out);
+    } else {
+        out.extend_from_slice(reply);
+    }
+    forget(reply);
+}
+
+/// Empties the answer of a task.
+#[inline]
+pub(crate) fn forget(reply: &mut Vec<u8>) {
+    reply.clear();
+    if reply.capacity() > REPLY_BYTES_KEPT_MAX {
+        *reply = Vec::new();
+    }
+}

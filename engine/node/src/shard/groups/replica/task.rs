@@ -1,0 +1,109 @@
+//! A call of a state machine that may take long. It runs as a task of the shard's [pulse](runtime::pulse), and owns the
+//! machine until it ends.
+
+use raft::{EntryId, Index, Term, Time};
+use runtime::pulse::{Pulse, Task};
+use smallvec::SmallVec;
+use snapshot::{Attempts, Lookups, NotYet, PausedLook};
+
+use super::machine::Machine;
+use crate::app::{Decided, Ran};
+use crate::base::health::Doing;
+
+/// What a task takes along from its replica, and brings back.
+pub(crate) struct Worker {
+    pub(crate) machine: Machine,
+    pub(crate) attempts: Attempts,
+    /// The machine's answer.
+    pub(crate) reply: Vec<u8>,
+}
+
+/// The result of a task.
+pub(crate) enum Ended {
+    /// An entry is applied, unless the group has stopped at it.
+    Applied {
+        entry: EntryId,
+        command_bytes: usize,
+        ran: Ran,
+    },
+    /// The next entry needs blocks that are not resident.
+    NeedsBlocks,
+    /// A query has run. `Ok(None)`: it panicked.
+    Answered {
+        query: SmallVec<[u8; 64]>,
+        proof: Proof,
+        answer: Result<Option<Ran>, NotYet>,
+    },
+    Decided(Decision),
+    /// Later requests have run ahead, to request their blocks.
+    Probed,
+}
+
+/// Why a read may be answered from the present state.
+#[derive(Clone, Copy)]
+pub(crate) enum Proof {
+    /// A round or a lease has confirmed the leader.
+    Confirmed,
+    /// The next entry is committed, and of this leader's term.
+    NextCommits,
+    /// The read is deferred until just before this entry.
+    Before(EntryId),
+}
+
+/// What a leader has decided. It holds only while the log still ends at `last` in `term`.
+pub(crate) struct Decision {
+    pub(crate) term: Term,
+    pub(crate) last: Index,
+    pub(crate) unix_ms: u64,
+    pub(crate) commands: Vec<Vec<u8>>,
+    /// `Ok(None)`: the machine panicked.
+    pub(crate) decided: Result<Option<Vec<Decided>>, NotYet>,
+}
+
+/// A task that has paused.
+pub(crate) struct Paused {
+    task: Task<(Worker, Ended)>,
+    look: PausedLook,
+    pub(crate) doing: Doing,
+    /// When it was first resumed.
+    pub(crate) since: Option<Time>,
+}
+
+/// Runs `call` until it ends or pauses.
+#[inline]
+pub(crate) fn start(
+    pulse: &Pulse,
+    lookups: &Lookups,
+    doing: Doing,
+    mut worker: Worker,
+    call: impl FnOnce(&mut Worker, &Lookups) -> Ended + 'static,
+) -> Result<(Worker, Ended), Box<Paused>> {
+    let own_lookups = lookups.clone();
+    let mut task = pulse.task(move || {
+        let ended = call(&mut worker, &own_lookups);
+        (worker, ended)
+    });
+    match task.resume() {
+        Some(ended) => Ok(ended),
+        None => Err(Box::new(Paused { task, look: lookups.pause(), doing, since: None })),
+    }
+}
+
+impl Paused {
+    /// Runs the task until it ends or pauses again.
+    pub(crate) fn resume(&mut self, lookups: &Lookups) -> Option<(Worker, Ended)> {
+        lookups.resume(self.look);
+        let ended = self.task.resume();
+        self.look = lookups.pause();
+        ended
+    }
+
+    /// Ends the script that the task runs. False: it runs none.
+    pub(crate) fn kill_script(&mut self) -> bool {
+        let is_deciding = matches!(self.doing, Doing::Deciding(_));
+        if is_deciding {
+            self.task.kill();
+        }
+        is_deciding
+    }
+}

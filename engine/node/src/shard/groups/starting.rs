@@ -1,0 +1,172 @@
+//! Starts the replicas from the recovered groups, once the cluster has formed.
+
+use std::rc::Rc;
+
+use net::forming::Cluster;
+use raft::{Config, EntryId, NodeId, Raft, Restored, Standing, Term};
+use raftlog::RecoveredGroup;
+use snapshot::Manifest;
+
+use super::Groups;
+use super::backlog::Backlog;
+use super::replica::Replica;
+use super::replica::machine::Machine;
+use super::replica::skips::Skips;
+use crate::base::fatal::Fatal;
+use crate::base::placement::preferred_leader;
+use crate::members::Members;
+use crate::shard::turn::Turn;
+
+impl Groups {
+    pub(in crate::shard) fn have_started(&self) -> bool {
+        self.recovered.is_none()
+    }
+
+    /// Starts a replica of each group. `founded`: this disk is one of the cluster's founders.
+    ///
+    /// Every group starts with the founders as its voters. Its log or checkpoint has the later
+    /// configurations.
+    pub(in crate::shard) fn start(&mut self, turn: &mut Turn, cluster: &Cluster, founded: bool) {
+        let Some(mut recovered) = self.recovered.take() else { return };
+        let founders: Vec<NodeId> = cluster.record.members.iter().map(|member| member.node).collect();
+        let shards_min = cluster.roster.members.iter().map(|member| member.shard_count).min().unwrap_or(1);
+        let nodes: Vec<NodeId> = cluster.roster.members.iter().map(|member| member.node).collect();
+        self.backlog = Backlog::of(recovered.iter().map(|(known, _)| known));
+        for group in self.placement.hosted_by(self.shard) {
+            let found = recovered.iter().position(|(known, _)| known.group == group);
+            let (known, mut machine) = match found {
+                Some(at) => recovered.swap_remove(at),
+                None => (RecoveredGroup::default(), self.new_machine(group)),
+            };
+            if let Machine::Members(members) = &mut machine
+                && members.is_unfounded()
+            {
+                members.nodes = Members::founded(&cluster.record).nodes;
+            }
+            let restored = restored(known, &founders, founded);
+            let config = match self.replicas.last().map(|replica| &replica.config) {
+                Some(shared) if **shared == restored.config => Rc::clone(shared),
+                _ => Rc::new(restored.config.clone()),
+            };
+            let preferred = preferred_leader(group, shards_min, &nodes) == Some(turn.node());
+            let mut raft = Raft::new(&self.raft_settings, group, preferred, restored, turn.now);
+            // A replica that has lost its checkpoint knows only the founders, and more nodes may have joined.
+            if raft.standing() == Standing::Recovering
+                && raft.is_alone()
+                && !turn.settings.data_dir.has_peers()
+            {
+                let reason =
+                    format!("group {group} lost what nobody else has: the start that found it said where");
+                turn.fatal = Some(Fatal::Corruption { shard: self.shard, reason });
+            }
+            if self.backlog.is_large() {
+                raft.let_others_lead();
+            }
+            self.backlog.add(self.replicas.len(), &raft);
+            let mut replica = Replica::new(group, raft, machine, config, turn.pulse.clone());
+            replica.skips = Skips::at_start(&turn.settings, group, founded);
+            self.replicas.push(replica);
+            self.mark_dirty(self.replicas.len() - 1);
+        }
+    }
+}
+
+/// The state that a core starts from. The configurations were checked when the log was opened.
+///
+/// A replica on a disk that did not found the group starts as joining: it campaigns only after it has caught
+/// up. Older configurations may name its id for another disk, perhaps as the only voter.
+pub(crate) fn restored(known: RecoveredGroup, founders: &[NodeId], founded: bool) -> Restored {
+    const READABLE: &str = "checked when the log was opened";
+    let decode = |bytes: &[u8]| Config::decode(bytes).expect(READABLE);
+    let config = match &known.snapshot {
+        Some(body) => decode(&Manifest::decode(body).expect(READABLE).membership),
+        None if known.compacted == EntryId::ZERO => Config::of_voters(founders),
+        None => unreachable!("a log is compacted behind a snapshot only: checked when it was opened"),
+    };
+    runtime::mark!("start.joining", known.hard_state.standing == Standing::Joining);
+    runtime::mark!("start.recovering", known.hard_state.standing == Standing::Recovering);
+    runtime::mark!("start.faulted", known.hard_state.standing == Standing::Faulted);
+    let mut hard_state = known.hard_state;
+    if !founded && hard_state.term == Term(0) && hard_state.standing == Standing::Normal {
+        runtime::mark!("start.newcomer");
+        hard_state.standing = Standing::Joining;
+    }
+    // A long turn took two batches and the second is missing, so the entries are of a newer term than the
+    // hard state. No vote of that term has left this node.
+    let last_term = known.runs.last().map_or(known.compacted.term, |run| run.term);
+    if last_term > hard_state.term {
+        runtime::mark!("start.term_of_entries");
+        (hard_state.term, hard_state.vote) = (last_term, None);
+    }
+    Restored {
+        hard_state,
+        compacted: known.compacted,
+        config,
+        runs: known.runs,
+        last: known.last,
+        configs: known.memberships.iter().map(|(index, bytes)| (*index, decode(bytes))).collect(),
+        applied: known.snapshot_id.index, // the checkpoint that the machine was loaded from
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use raft::{GroupId, Index};
+
+    use super::*;
+    use crate::shard::fixtures::{START, raft_settings};
+
+    fn start(restored: Restored) -> Raft {
+        Raft::new(&raft_settings(None), GroupId(1), true, restored, START)
+    }
+
+    /// The only node of a cluster was replaced by another disk under the same id. That disk must not lead
+    /// with its empty log, although the founders' configuration names it as the only voter.
+    #[test]
+    fn a_disk_that_did_not_found_the_group_does_not_lead_it_alone() {
+        let lead_alone = |founded| {
+            let mut raft = start(restored(RecoveredGroup::default(), &[NodeId(1)], founded));
+            for second in 0..10 {
+                raft.tick(START + Duration::from_secs(second));
+                while let Some(write) = raft.take_write() {
+                    raft.persisted(write);
+                }
+            }
+            raft.is_leader()
+        };
+        assert!(lead_alone(true), "the founder does");
+        assert!(!lead_alone(false));
+    }
+
+    /// The log was cut off between the entries of a new leader and the hard state with its term.
+    #[test]
+    fn a_replica_is_in_the_term_of_its_newest_entry() {
+        let hard_state =
+            raft::HardState { term: Term(3), vote: Some(NodeId(2)), ..raft::HardState::default() };
+        let runs = vec![raft::TermRun { first: Index(1), term: Term(4) }];
+        let known = RecoveredGroup { hard_state, last: Index(1), runs, ..RecoveredGroup::default() };
+        let restored = restored(known, &[NodeId(1)], true);
+        assert_eq!((restored.hard_state.term, restored.hard_state.vote), (Term(4), None));
+        let as_written = Restored { hard_state, ..restored.clone() };
+        assert_eq!(start(as_written).standing(), Standing::Faulted, "the core refuses what the log holds");
+        assert_eq!(start(restored).standing(), Standing::Normal);
+    }
+
+    /// A replica's standing survives a restart.
+    #[test]
+    fn a_replica_with_a_term_starts_as_it_was() {
+        let known = |standing| RecoveredGroup {
+            hard_state: raft::HardState { term: Term(3), standing, ..raft::HardState::default() },
+            ..RecoveredGroup::default()
+        };
+        for standing in [Standing::Normal, Standing::Joining, Standing::Recovering, Standing::Faulted] {
+            assert_eq!(restored(known(standing), &[NodeId(1)], false).hard_state.standing, standing);
+        }
+        assert_eq!(
+            restored(RecoveredGroup::default(), &[NodeId(1)], false).hard_state.standing,
+            Standing::Joining
+        );
+    }
+}

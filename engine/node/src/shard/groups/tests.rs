@@ -1,0 +1,48 @@
+//! The groups without a shard: requests in, answers out.
+
+use std::time::Duration;
+
+use crate::request::Kind::{Read, Write};
+use crate::request::Outcome::{Done, Refused, Unknown};
+use crate::shard::fixtures::Parts;
+
+const MOMENT: Duration = Duration::from_millis(50);
+
+#[test]
+fn a_write_is_answered_once_it_is_durable_and_reads_keep_their_places() {
+    let mut parts = Parts::leading();
+    parts.disk.hold(true);
+    [Write, Read, Write].into_iter().zip(1..).for_each(|(kind, call)| parts.request(kind, call));
+    parts.pass(MOMENT);
+    assert_eq!(parts.answers(), []);
+    assert!(parts.groups.owes_answers());
+    parts.disk.hold(false);
+    parts.disk.release_all();
+    parts.pass(MOMENT);
+    assert_eq!(parts.answers(), [(1, Done, Some(1)), (2, Done, Some(1)), (3, Done, Some(2))]);
+    assert!(!parts.groups.owes_answers());
+}
+
+#[test]
+fn a_request_waits_for_the_start_and_for_a_leader() {
+    let mut parts = Parts::new(1, 1);
+    parts.request(Write, 1);
+    parts.pass(MOMENT);
+    assert_eq!(parts.answers(), []);
+    parts.start_groups();
+    parts.pass(Duration::from_secs(2));
+    assert_eq!(parts.answers(), [(1, Done, Some(1))]);
+}
+
+#[test]
+fn at_its_deadline_an_appended_write_is_unknown_and_a_held_one_is_refused() {
+    let (mut appended, mut held) = (Parts::leading(), Parts::new(1, 1));
+    appended.disk.hold(true);
+    for parts in [&mut appended, &mut held] {
+        parts.request(Write, 1);
+        parts.pass(Duration::from_secs(2));
+        parts.groups.expire(&mut parts.turn, false);
+        parts.groups.expire_unstarted(&mut parts.turn);
+    }
+    assert_eq!((appended.answers(), held.answers()), (vec![(1, Unknown, None)], vec![(1, Refused, None)]));
+}

@@ -1,0 +1,180 @@
+//! The shard's log: one `raftlog::Log` for all groups, and what drives it.
+//!
+//! Inputs: records, through the calls of the log itself; the results of its jobs.
+//! Outputs: the newest durable batch, entries read back from disk, damage.
+
+mod batches;
+mod loads;
+#[cfg(test)]
+mod tests;
+
+use std::ops::{Deref, DerefMut};
+
+use raft::{GroupId, Index, Time};
+use raftlog::{BatchSeq, Log, PreparedSegment, ReadError, Relocation, Scrubbed};
+use runtime::Disk;
+
+use super::background::Spawner;
+use super::pacer::Chore;
+use super::settings::ELECTION_TIMEOUT_MIN;
+use super::turn::Turn;
+use crate::base::fatal::Fatal;
+use batches::{BatchClock, Gathering};
+use loads::Loads;
+pub(super) use loads::{Load, Loaded, Purpose};
+
+/// A scrub job reads this much.
+const SCRUB_JOB_BYTES: u64 = 1 << 20;
+
+/// The log of a shard. It dereferences to the `raftlog::Log`, for appending and reading.
+pub(crate) struct ShardLog<D: Disk> {
+    log: Log<D>,
+    disk: D,
+    jobs: Spawner<LogJob<D>>,
+    durable: BatchSeq,
+    batches: BatchClock,
+    gathering: Gathering,
+    loads: Loads,
+}
+
+/// The result of a job of the log.
+pub(super) enum LogJob<D: Disk> {
+    /// A new segment is ready, or could not be made.
+    Segment(PreparedSegment<D::File>),
+    /// Live entries of an old segment were read, to be written again.
+    Relocated(Relocation),
+    Scrubbed(Scrubbed),
+}
+
+/// An entry whose bytes on disk are not those that were written.
+pub(super) struct Damage {
+    pub(super) group: GroupId,
+    pub(super) index: Index,
+    pub(super) error: ReadError,
+}
+
+impl<D: Disk> ShardLog<D> {
+    pub(super) fn new(now: Time, mut log: Log<D>, disk: D, jobs: Spawner<LogJob<D>>) -> ShardLog<D> {
+        log.note_time(now);
+        let durable = log.building();
+        let (batches, gathering, loads) = (BatchClock::new(durable), Gathering::default(), Loads::default());
+        ShardLog { log, disk, jobs, durable, batches, gathering, loads }
+    }
+
+    /// The newest batch that is on the disk.
+    pub(super) fn durable(&self) -> BatchSeq {
+        self.durable
+    }
+
+    /// Takes in finished writes. True: more is durable.
+    pub(super) fn poll_durable(&mut self, shard: u16) -> Result<bool, Fatal> {
+        let durable = self.log.poll().map_err(|error| Fatal::Log { shard, reason: error.to_string() })?;
+        self.batches.durable(durable);
+        Ok(std::mem::replace(&mut self.durable, durable) != durable)
+    }
+
+    /// Whether the batch and the segments have room for more entries.
+    pub(super) fn takes_entries(&self) -> bool {
+        self.log.has_room() && self.log.has_room_for_entries()
+    }
+
+    /// Whether the disk answers: no batch has been under way for half an election timeout.
+    pub(super) fn is_healthy(&self, now: Time) -> bool {
+        self.batches.is_healthy(now, ELECTION_TIMEOUT_MIN / 2)
+    }
+
+    /// Writes the turn's batch. A small one waits for more entries while `expects_more` says so.
+    pub(super) fn end_turn(&mut self, now: Time, expects_more: impl FnOnce(&Log<D>) -> bool) {
+        if !self.gathering.waits(now, self.log.building_bytes(), || expects_more(&self.log)) {
+            self.log.submit();
+            self.batches.submitted(now, self.log.building());
+        }
+    }
+
+    /// Starts the jobs that are due: new segments, the relocation of an old one's live entries, the scrub.
+    pub(super) fn spawn_jobs(&mut self, turn: &Turn) {
+        while let Some(job) = self.log.wanted() {
+            let disk = self.disk.clone();
+            self.jobs.spawn(async move { LogJob::Segment(job.run(&disk).await) });
+        }
+        if let Some(job) = self.log.relocation() {
+            self.jobs.spawn(async move { LogJob::Relocated(job.run().await) });
+        }
+        if turn.now >= turn.pacer.ready_at(Chore::ScrubLog)
+            && let Some(job) = self.log.scrub(turn.now)
+        {
+            self.jobs.spawn(async move { LogJob::Scrubbed(job.run().await) });
+        }
+    }
+
+    /// Takes the result of a job, and returns the damage that it met.
+    pub(super) fn finish_job(&mut self, turn: &mut Turn, job: LogJob<D>) -> Option<Damage> {
+        let (group, error) = match job {
+            LogJob::Segment(prepared) => {
+                self.log.prepared(prepared);
+                return None;
+            }
+            LogJob::Relocated(relocation) => self.log.relocated(relocation)?,
+            LogJob::Scrubbed(scrubbed) => {
+                turn.pacer.scrubbed(turn.now, Chore::ScrubLog, SCRUB_JOB_BYTES);
+                self.log.scrubbed(scrubbed)?
+            }
+        };
+        let ReadError::Damaged { index, .. } = error else { return None };
+        Some(Damage { group, index, error })
+    }
+
+    /// Queues a read of entries to apply. [`ShardLog::start_loads`] starts it.
+    pub(super) fn load_to_apply(&mut self, replica: usize, group: GroupId, first: Index, last: Index) {
+        let place = self.log.place(group, first).unwrap_or(0);
+        self.loads.queue(Load { replica, purpose: Purpose::Apply { place }, group, first, last });
+    }
+
+    /// Starts a read, unless its replica has one for the same purpose.
+    pub(super) fn load(&mut self, load: Load) {
+        self.loads.start_once(&self.log, load);
+    }
+
+    pub(super) fn has_queued_loads(&self) -> bool {
+        self.loads.has_queued()
+    }
+
+    /// Starts the queued reads that stand first in the log. If `some_are_urgent`, only urgent ones start.
+    pub(super) fn start_loads(&mut self, some_are_urgent: bool, is_urgent: impl Fn(usize) -> bool) {
+        self.loads.start_queued(&self.log, some_are_urgent, is_urgent);
+    }
+
+    /// The reads that have ended.
+    pub(super) fn take_loaded(&mut self) -> Vec<Loaded> {
+        self.loads.take_finished()
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.log.deadline().min(self.gathering.deadline())
+    }
+
+    /// Lists the log's contents on the disk, for a quick next start.
+    pub(super) async fn close(&mut self, shard: u16) -> Result<(), Fatal> {
+        match self.log.close().await {
+            // On a full disk the next start only reads more.
+            Err(error) if error.kind != std::io::ErrorKind::StorageFull => {
+                Err(Fatal::Log { shard, reason: error.to_string() })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl<D: Disk> Deref for ShardLog<D> {
+    type Target = Log<D>;
+
+    fn deref(&self) -> &Log<D> {
+        &self.log
+    }
+}
+
+impl<D: Disk> DerefMut for ShardLog<D> {
+    fn deref_mut(&mut self) -> &mut Log<D> {
+        &mut self.log
+    }
+}

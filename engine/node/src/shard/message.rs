@@ -1,0 +1,45 @@
+//! Messages to a shard from other threads: the node's other shards, and users of the library.
+
+use std::any::Any;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use raft::{GroupId, Time};
+use runtime::{MailboxSender, SocketId};
+
+use super::store::FilesRequest;
+use crate::base::completion::Completer;
+use crate::members::Members;
+use crate::request::{CallAnswer, Kind, Outcome, RequestHead};
+
+/// The capacity of a shard's mailbox: a few turns' worth, so that a burst fits and a stuck shard soon causes
+/// back-pressure.
+pub(crate) const MAILBOX_MESSAGES_MAX: usize = 8192;
+
+/// A message from another thread of this process.
+pub(crate) enum ShardMessage {
+    /// The mailboxes of all shards in shard order, this one's included. It is each shard's first message.
+    Mesh(Vec<MailboxSender<ShardMessage>>),
+    /// A client's connection from the port that all shards share. The driver takes it.
+    Connection(OwnedFd),
+    /// A request from another shard for a group of this one.
+    Request { head: RequestHead, bytes: Vec<u8> },
+    /// The answer to a request of this shard's client, from the shard that owns the group.
+    Reply { socket: SocketId, reply: u64, part: u32, outcome: Outcome, bytes: Vec<u8> },
+    /// A request of another shard's client about this shard's snapshot files.
+    Files(FilesRequest),
+    /// A message from the front of another shard to this one's.
+    Front(Box<dyn Any + Send>),
+    /// Another shard's answer to question `number` of this shard's front.
+    Part { number: u64, bytes: Vec<u8> },
+    /// A call through the library.
+    Call { group: GroupId, kind: Kind, deadline: Time, bytes: Vec<u8>, completer: Completer<CallAnswer> },
+    /// The cluster has formed, or has added this node. The bytes are the forming record, which is durable.
+    Formed(Vec<u8>),
+    /// A new version of group 0's state, from shard 0.
+    Members(Arc<Members>),
+    /// Checkpoint every group and compact the log behind it (`ringraft snapshot take`).
+    TakeSnapshots,
+    /// Transfer all leaderships, then stop.
+    Shutdown,
+}

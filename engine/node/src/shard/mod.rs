@@ -1,0 +1,888 @@
+//! A shard: one core's parts, stepped one turn at a time.
+//!
+//! | part | owns | may call |
+//! |---|---|---|
+//! | [`front`] | the clients' connections, from bytes to requests and from answers to replies | |
+//! | [`log`] | the log of all groups | |
+//! | [`peers`] | links to other nodes, heartbeats, the agreed time | log |
+//! | [`groups`] | replicas and the requests that wait for them | log, peers |
+//! | [`store`] | checkpoints, the block cache, snapshot transfers | log, peers, groups |
+//! | [`cluster`] | bootstrap, changes of membership, the feature level | log, peers, groups |
+//!
+//! A part is handed the parts that it may call. What goes the other way is an output, which this file routes.
+//! A turn never awaits: time, network and the results of the disk come in as values.
+
+mod admission;
+pub mod answers;
+mod background;
+mod calls;
+mod cluster;
+pub(crate) mod driver;
+#[cfg(test)]
+mod fixtures;
+pub mod front;
+pub(crate) mod groups;
+#[cfg(feature = "simulation")]
+pub(crate) mod inspection;
+mod log;
+mod mesh;
+pub(crate) mod message;
+pub(crate) mod opening;
+mod pacer;
+pub(crate) mod peers;
+pub mod settings;
+mod stopping;
+pub(crate) mod store;
+#[cfg(test)]
+mod tests;
+mod turn;
+
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use net::link::{PeerShard, Received};
+use net::slot::Redirect;
+use raft::Time;
+use runtime::{Disk, SocketId};
+use snapshot::Pause;
+
+use crate::base::fatal::Fatal;
+use crate::base::health::Doing;
+use crate::base::io::{Action, Dialer, Input};
+use crate::base::level::Level;
+use crate::base::wire::Beat;
+use crate::members::Members;
+use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, offers};
+use admission::Deferred;
+use background::{Background, Job};
+use calls::Calls;
+use cluster::ClusterDriver;
+use front::{Front, Host, StoreRequest};
+use groups::{Applier, Groups, Incoming, Intake, Machines, Output, Placer, Replica};
+use log::{LogJob, ShardLog};
+use message::ShardMessage;
+use opening::Opened;
+use pacer::Pacer;
+use peers::{LinkEvent, Peers, WallClock};
+use settings::ShardSettings;
+use stopping::{PlannedStop, StopAction};
+use store::{FilesRequest, Store, StoreJob};
+use turn::{Clock, Turn};
+
+/// The time between two heartbeats. They fall on its multiples, so that an idle shard wakes once for everything.
+const HEARTBEAT_INTERVAL_US: u64 = 100_000;
+
+/// One shard of one node.
+pub(crate) struct Shard<D: Disk> {
+    front: Box<dyn Front>,
+    peers: Peers,
+    pub(crate) groups: Groups,
+    pub(crate) log: ShardLog<D>,
+    store: Store<D>,
+    members: ClusterDriver,
+
+    turn: Turn,
+    calls: Calls,
+    deferred: Deferred,
+    background: Background<Finished<D>>,
+    next_heartbeat: Time,
+    stop: Option<PlannedStop>,
+    is_stopped: bool,
+}
+
+/// The result of a background job.
+enum Finished<D: Disk> {
+    Log(LogJob<D>),
+    Store(StoreJob<D>),
+}
+
+impl<D: Disk> Shard<D> {
+    /// A shard over its recovered log and checkpoints. Its groups start when the cluster has formed.
+    pub(crate) fn new(
+        now: Time,
+        settings: ShardSettings,
+        machines: Machines,
+        opened: Opened<D>,
+        wake: Rc<dyn Fn()>,
+        pause: Pause,
+        (clock, wall_ms): (Clock, WallClock),
+    ) -> Shard<D> {
+        let Opened { log, disk, mut loader, groups, .. } = opened;
+        loader.pause = pause;
+        let pacer = Pacer::new(now, &settings.options, Rc::clone(&loader.hurries));
+        let turn = Turn::new(now, settings, clock, pacer, loader.cache.lookups().clone());
+        let background = Background::new(wake);
+        let log = ShardLog::new(now, log, disk.clone(), background.spawner().map(Finished::Log));
+        let mut shard = Shard {
+            front: (turn.settings.fronts)(&turn.settings),
+            peers: Peers::new(&turn.settings, wall_ms),
+            groups: Groups::new(&turn.settings, machines, groups),
+            store: Store::new(&turn, &log, (disk, loader), &background.spawner().map(Finished::Store)),
+            log,
+            members: ClusterDriver::new(&turn),
+            turn,
+            calls: Calls::default(),
+            deferred: Deferred::default(),
+            background,
+            next_heartbeat: now,
+            stop: None,
+            is_stopped: false,
+        };
+        shard.members.start(&mut shard.turn, &mut shard.log, &mut shard.peers, &mut shard.groups);
+        shard
+    }
+
+    /// One turn: everything that has arrived, then everything that follows from it.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the node must end. Nothing after the last durable batch was acknowledged.
+    pub(crate) fn turn(
+        &mut self,
+        now: Time,
+        inputs: &mut Vec<Input>,
+        messages: &mut Vec<ShardMessage>,
+    ) -> Result<(), Fatal> {
+        self.turn.begin(now);
+        self.front.begin_turn(now);
+        self.log.note_time(now);
+        // The disk's results come first: durable batches commit entries and make room for new ones.
+        self.complete()?;
+        // Paused work goes on before requests arrive, so that they meet a free replica when it ends.
+        if self.groups.is_any_busy() {
+            self.resume();
+        }
+        // Peers come before clients: their messages say who leads, and so where a request goes.
+        let admits_clients = self.receive(inputs);
+        let has_requests = self.dispatch(messages, admits_clients);
+        // Timers come after all input: a message that has arrived must not count as silence.
+        self.tick();
+        // Background work is paced by this turn's load. Its records still join this turn's batch.
+        self.schedule(has_requests);
+        // All records of all groups are known now. They share one write and one sync.
+        self.persist()?;
+        // Applying runs while the disk writes.
+        self.apply()?;
+        // Sending is last: one frame for each peer and one send for each client carry the whole turn.
+        self.send();
+        Ok(())
+    }
+
+    fn intake(&mut self) -> Intake<'_, D> {
+        let Shard { turn, log, peers, groups, .. } = self;
+        Intake { turn, log, peers, groups }
+    }
+
+    fn applier(&mut self) -> Applier<'_, D> {
+        let Shard { turn, log, peers, groups, .. } = self;
+        Applier { turn, log, peers, groups }
+    }
+
+    fn placer(&mut self) -> Placer<'_> {
+        Placer { turn: &self.turn, peers: &self.peers, groups: &mut self.groups }
+    }
+
+    fn with_front<R>(&mut self, call: impl FnOnce(&mut dyn Front, &mut Host<'_>) -> R) -> R {
+        let Shard { front, turn, peers, groups, .. } = self;
+        call(&mut **front, &mut Host { turn, peers, groups })
+    }
+
+    // ---- Phase 1: complete
+
+    /// Takes in durable batches, entries that were read back, and the results of background jobs.
+    fn complete(&mut self) -> Result<(), Fatal> {
+        if self.log.poll_durable(self.turn.shard)? {
+            self.groups.take_durable(&mut self.log);
+            self.route_outputs();
+            self.store.take_durable(&self.turn, &self.log, &mut self.groups);
+        }
+        for loaded in self.log.take_loaded() {
+            self.groups.take_loaded(&mut self.turn, &mut self.log, &mut self.peers, loaded);
+            self.route_outputs();
+        }
+        for result in self.background.take_results() {
+            let Shard { turn, log, peers, groups, store, .. } = self;
+            match result {
+                Finished::Log(job) => {
+                    log.finish_job(turn, job).into_iter().for_each(|damage| groups.heal(turn, log, damage))
+                }
+                Finished::Store(job) => store.finish_job(turn, log, peers, groups, job),
+            }
+            self.route_outputs();
+        }
+        Ok(())
+    }
+
+    /// Runs a slice of the paused long work. A replica whose work ends may flush before it begins more.
+    fn resume(&mut self) {
+        if let Some(applied_bytes) = self.applier().resume_tasks() {
+            self.store.count_applied(applied_bytes);
+            self.route_outputs();
+            self.schedule(true);
+        }
+        self.turn.pulse.begin_turn();
+        self.turn.health().does(Doing::Turn);
+    }
+
+    // ---- Phase 2: receive
+
+    /// Gives each socket event to its part. Peers' frames take effect at once; clients' bytes wait for
+    /// [`Shard::dispatch`]. Returns whether this turn admits clients.
+    fn receive(&mut self, inputs: &mut Vec<Input>) -> bool {
+        let now = self.turn.now;
+        let is_admitting = self.turn.pacer.admits_clients(now);
+        let admits_clients = is_admitting && !self.members.awaits_level(&self.turn);
+        if is_admitting {
+            self.dispatch_deferred();
+        }
+        let deferred = if admits_clients { std::mem::take(&mut self.deferred.inputs) } else { Vec::new() };
+        for input in deferred.into_iter().chain(inputs.drain(..)) {
+            let Shard { turn, front, peers, store, .. } = self;
+            if !admits_clients
+                && let Input::ClientData { socket, .. } | Input::Ended { socket, .. } = &input
+                && front.has_socket(*socket)
+            {
+                self.deferred.inputs.push(input);
+                continue;
+            }
+            let Some(input) = store.take_input(now, input, peers.local()) else { continue };
+            match input {
+                Input::ClientAccepted { .. } | Input::ClientData { .. } | Input::Taken { .. } => {
+                    front.handle_input(input, &mut turn.actions)
+                }
+                Input::Sent { socket, .. } | Input::Ended { socket, .. } if front.has_socket(socket) => {
+                    front.handle_input(input, &mut turn.actions)
+                }
+                Input::PeerAccepted { socket } => peers.accept(now, socket, &mut turn.actions),
+                Input::Connected { socket } => peers.connected(now, socket),
+                Input::NotConnected { socket, reason } => peers.not_connected(now, socket, reason),
+                Input::Sent { socket, .. } => peers.sent(now, socket),
+                Input::Ended { socket, .. } => peers.ended(now, socket),
+                Input::PeerData { socket, buffer, filled } => peers
+                    .take_data(now, socket, buffer, filled)
+                    .into_iter()
+                    .for_each(|link| self.read_link(link)),
+            }
+        }
+        self.follow_links();
+        admits_clients
+    }
+
+    /// Gives the groups the requests that have waited for admission.
+    fn dispatch_deferred(&mut self) {
+        let deferred = std::mem::take(&mut self.deferred.requests);
+        if !deferred.is_empty() {
+            self.intake().dispatch(&deferred.iter().map(Request::offer).collect::<Offers<'_>>());
+            self.route_outputs();
+        }
+    }
+
+    /// Takes all whole frames of a link. A link that sends nonsense is closed.
+    fn read_link(&mut self, number: usize) {
+        let now = self.turn.now;
+        let (peer, mut link) = self.peers.take_out(number);
+        let mut is_sound = link
+            .identity()
+            .is_none_or(|peer| self.members.prepare_for(&self.turn, Level(peer.format_version)));
+        while is_sound && let Some(received) = link.next(now) {
+            self.peers.confirm_link(number);
+            match received {
+                Received::Frame(frame) => is_sound = self.take_frame(number, peer, frame.body, frame.tail),
+                Received::Forming(message) => self.members.take_forming(now, &self.peers, peer.node, message),
+            }
+        }
+        if !is_sound {
+            tracing::warn!(node = %peer.node, "closing the link");
+            if let Some(socket) = link.socket() {
+                self.turn.actions.push(Action::Close { socket });
+                link.closed(now, socket);
+            }
+        }
+        self.peers.put_back(number, link);
+    }
+
+    /// Takes a frame's heartbeat, Raft messages, answers and requests, in this order. False: it is malformed.
+    fn take_frame(&mut self, link: usize, peer: PeerShard, body: &[u8], tail: &[u8]) -> bool {
+        let Some(frame) = peers::open_frame(body, tail) else {
+            tracing::warn!(node = %peer.node, "a frame contradicts itself");
+            return false;
+        };
+        let (now, was_lost) = (self.turn.now, self.peers.is_lost(link));
+        if frame.beat.is_some_and(|beat| self.peers.take_heartbeat(link, now, beat)) {
+            self.peer_is_lost(link);
+        }
+        let is_sender_lost = self.peers.is_lost(link);
+        if was_lost && !is_sender_lost {
+            self.link_is_up(link);
+        }
+        for (message, range, configs) in frame.messages {
+            let incoming =
+                Incoming { from: peer.node, message, entries: &tail[range], configs, is_sender_lost };
+            self.groups.step(now, &mut self.log, incoming, |log| self.store.lag(log).is_crowded);
+            self.route_outputs();
+        }
+        self.peers.note_answers(now, link, frame.replies.iter().map(|(_, _, range)| range.len()).sum());
+        for (sequence, outcome, range) in frame.replies {
+            if let Some(answered) = self.peers.handle_reply(link, sequence, outcome, &tail[range])
+                && !self.end_question(&answered.head, answered.outcome, &answered.bytes)
+            {
+                self.intake().handle_reply(peer.node, answered);
+            }
+        }
+        let mut requests = Vec::new();
+        for (call, range) in frame.calls {
+            let (head, bytes) = (RequestHead::proxied(call, peer, now), &tail[range]);
+            if admission::must_wait(&self.turn, &head) {
+                self.deferred.requests.push(Request { head, bytes: bytes.to_vec() });
+            } else if head.kind != Kind::Node {
+                requests.push((head, bytes));
+            } else if let Some(group) = self.peers.take_busy(&mut self.turn, head.reply_to, bytes) {
+                self.applier().handle_busy_leader(group);
+            } else if let Some(question) = self.peers.answer_question(&mut self.turn, head.reply_to, bytes)
+                && !self.with_front(|front, host| front.handle_question(host, question, head.reply_to))
+            {
+                self.turn.answers.fail(head.reply_to, Outcome::NotKnown);
+            }
+        }
+        if !requests.is_empty() {
+            self.intake().dispatch(&offers(&requests));
+        }
+        self.route_outputs();
+        true
+    }
+
+    /// Turns the links' outputs into socket actions, and routes their events.
+    fn follow_links(&mut self) {
+        loop {
+            self.members.form(&mut self.turn, &mut self.log, &mut self.peers, &mut self.groups);
+            let events = self.peers.carry_out(self.turn.now, &mut self.turn.actions);
+            if events.is_empty() {
+                return;
+            }
+            events.into_iter().for_each(|event| self.route_link_event(event));
+        }
+    }
+
+    fn route_link_event(&mut self, event: LinkEvent) {
+        let Shard { turn, peers, store, members, .. } = self;
+        match event {
+            LinkEvent::Up { link, has_restarted } => {
+                self.link_is_up(link);
+                if has_restarted {
+                    self.peer_is_lost(link);
+                }
+            }
+            LinkEvent::Down { link } => {
+                let (peer, unanswered) = (peers.peer(link), peers.clear_link(link));
+                self.take_unanswered(unanswered);
+                self.groups.for_link(&self.peers, link, |raft| raft.unreachable(peer.node));
+                if peer.shard == 0 {
+                    self.members.disconnected(peer.node);
+                }
+            }
+            LinkEvent::Read { link } => self.read_link(link),
+            LinkEvent::Snapshot(greeted)
+                if members.prepare_for(turn, Level(greeted.hello.caller.format_version)) =>
+            {
+                store.accept_sender(turn, *greeted, peers.local())
+            }
+            LinkEvent::Snapshot(greeted) => turn.actions.push(Action::Close { socket: greeted.socket }),
+            LinkEvent::NoMember { reason } => cluster::end_membership(turn, reason),
+            LinkEvent::Forming { node, incarnation } => members.connected(turn.now, node, incarnation),
+        }
+    }
+
+    /// Has the groups of a link send what they held back.
+    fn link_is_up(&mut self, link: usize) {
+        self.peers.ask_clock_soon(link);
+        self.groups.for_link(&self.peers, link, |_| {});
+    }
+
+    /// A link's peer is silent, unhealthy or has restarted. Groups that rest on it wake, and its requests are given
+    /// up, so that their routes can turn to new leaders.
+    fn peer_is_lost(&mut self, link: usize) {
+        let (node, now) = (self.peers.peer(link).node, self.turn.now);
+        tracing::info!(%node, link, "a peer's shard is lost");
+        let unanswered = self.peers.give_up(link);
+        self.take_unanswered(unanswered);
+        self.groups.for_link(&self.peers, link, |raft| raft.peer_lost(now, node));
+    }
+
+    fn take_unanswered(&mut self, requests: Vec<Unanswered>) {
+        for request in requests {
+            if !self.end_question(&request.0, Outcome::Unknown, &[]) {
+                self.intake().handle_unanswered(request);
+            }
+        }
+    }
+
+    /// Ends a request to another node itself. False: the request is for a group, and was left as it is.
+    fn end_question(&mut self, head: &RequestHead, outcome: Outcome, bytes: &[u8]) -> bool {
+        match (head.reply_to, head.kind) {
+            (ReplyTo::Front { number }, _) => {
+                let part = if outcome == Outcome::Done { bytes } else { &[] };
+                self.with_front(|front, host| front.handle_part(host, number, part));
+            }
+            (to, Kind::Node) => self.turn.answers.push(to, outcome, |out| out.extend_from_slice(bytes)),
+            _ => return false,
+        }
+        true
+    }
+
+    // ---- Phase 3: dispatch
+
+    /// Makes requests of other threads' messages and of the clients' bytes, and gives them to the groups. Returns
+    /// whether there were any.
+    fn dispatch(&mut self, messages: &mut Vec<ShardMessage>, admits_clients: bool) -> bool {
+        self.intake().wake_held();
+        let has_input = admits_clients && self.front.gather_input();
+        let mut from_threads: Vec<Request> =
+            messages.drain(..).filter_map(|message| self.take_message(message)).collect();
+        let waiting = from_threads.extract_if(.., |request| admission::must_wait(&self.turn, &request.head));
+        self.deferred.requests.extend(waiting);
+        let has_requests = has_input || !from_threads.is_empty();
+
+        let Shard { turn, front, log, peers, groups, calls, .. } = self;
+        let mut intake = Intake { turn, log, peers, groups };
+        // Requests borrow the bytes that they came in, until they are copied into the log's batch.
+        front.offer_requests(&mut |of_clients| match from_threads.is_empty() {
+            true => intake.dispatch(of_clients),
+            false => {
+                let all = from_threads.iter().map(Request::offer).chain(of_clients.iter().copied());
+                intake.dispatch(&all.collect::<Offers<'_>>());
+            }
+        });
+        from_threads.into_iter().for_each(|request| calls.reuse_buffer(request));
+        intake.propose_overdue_times();
+        self.route_outputs();
+        while let Some(request) = self.front.take_store_request() {
+            self.route_store_request(request);
+        }
+        self.with_front(|front, host| front.send_messages(host));
+        has_requests
+    }
+
+    /// Routes a message of another thread. A request for a group is returned.
+    fn take_message(&mut self, message: ShardMessage) -> Option<Request> {
+        let Shard { turn, log, peers, groups, store, members, .. } = self;
+        match message {
+            ShardMessage::Request { head, bytes } => return Some(Request { head, bytes }),
+            ShardMessage::Call { group, kind, deadline, bytes, completer } => {
+                let reply_to = ReplyTo::Handle { call: self.calls.open(completer, bytes.len()) };
+                return Some(Request {
+                    head: RequestHead { group, kind, reply_to, deadline, proxied: false },
+                    bytes,
+                });
+            }
+            ShardMessage::Reply { socket, reply, part, outcome, bytes } => {
+                turn.answers.push_bytes(ReplyTo::Client { socket, reply, part }, outcome, bytes.into());
+            }
+            ShardMessage::Front(message) => {
+                self.with_front(|front, host| front.handle_message(host, message))
+            }
+            ShardMessage::Part { number, bytes } => {
+                self.with_front(|front, host| front.handle_part(host, number, &bytes))
+            }
+            ShardMessage::Files(request) => store.answer_backup(turn, groups, request),
+            ShardMessage::TakeSnapshots => store.checkpoint_all(turn, log, groups),
+            ShardMessage::Mesh(shards) => {
+                turn.mesh.connect(shards);
+                members.sync_shards(turn, log, peers, groups);
+            }
+            ShardMessage::Formed(record) => members.take_formed(turn, log, peers, groups, &record),
+            ShardMessage::Members(new) => self.adopt_members(new),
+            ShardMessage::Shutdown => self.begin_stop(),
+            ShardMessage::Connection(connection) => drop(connection), // the driver takes these
+        }
+        None
+    }
+
+    /// Routes a client's request to the store of the shard that it concerns.
+    fn route_store_request(&mut self, request: StoreRequest) {
+        let Shard { turn, log, groups, store, .. } = self;
+        match request {
+            StoreRequest::CheckpointAll => {
+                store.checkpoint_all(turn, log, groups);
+                turn.mesh.others(turn.shard).for_each(|shard| turn.mesh.ask_for_snapshots(shard));
+            }
+            StoreRequest::Files(request) => match turn.directory.placement.shard_of(request.ask.group()) {
+                owner if owner == turn.shard => store.answer_backup(turn, groups, request),
+                owner => {
+                    let reply_to = request.reply_to.seen_from_other_shards(turn.shard);
+                    turn.mesh.send(owner, ShardMessage::Files(FilesRequest { reply_to, ..request }));
+                }
+            },
+        }
+    }
+
+    // ---- Phase 4: tick
+
+    /// Lets time pass for every part whose deadline has come.
+    fn tick(&mut self) {
+        let Shard { turn, log, peers, groups, members, .. } = self;
+        let now = turn.now;
+        groups.tick(now, log);
+        peers.tick(now);
+        members.tick(turn, log, peers, groups);
+        self.route_outputs();
+        if self.next_heartbeat <= now {
+            self.next_heartbeat = Time((now.0 / HEARTBEAT_INTERVAL_US + 1) * HEARTBEAT_INTERVAL_US);
+            self.heartbeat();
+            self.expire();
+            self.review();
+            self.advance_stop();
+            self.route_outputs();
+        }
+        self.peers.compare_clocks(&self.turn, self.members.current());
+        self.log.tick(now);
+    }
+
+    /// Sends this shard's heartbeat on all links, and gives up the peers that send none.
+    fn heartbeat(&mut self) {
+        let Shard { turn, log, peers, groups, store, .. } = self;
+        // A replica's fault looks like a restart to the peers. Starts are far fewer than 2^48.
+        let boot = turn.settings.boot ^ (groups.faults() << 48);
+        let is_unfit = groups.has_large_backlog() || log.is_disk_full() || turn.is_stopping;
+        peers.queue_heartbeat(Beat {
+            boot,
+            is_healthy: log.is_healthy(turn.now),
+            is_unfit,
+            is_disk_full: log.is_disk_full(),
+        });
+        if store.is_making_room(turn.now) && !log.is_disk_full() {
+            self.applier().wait_for_flush();
+        }
+        self.applier().tell_of_work();
+        while let Some(link) = self.peers.take_silent(self.turn.now) {
+            self.peer_is_lost(link);
+        }
+    }
+
+    /// Ends the requests and connections whose time is up.
+    fn expire(&mut self) {
+        self.groups.expire(&mut self.turn, self.log.is_full());
+        let overdue = self.peers.take_overdue(self.turn.now);
+        self.take_unanswered(overdue);
+        self.groups.expire_unstarted(&mut self.turn);
+        self.front.tick(&mut self.turn.actions);
+    }
+
+    /// The decisions that are made ten times a second: checkpoints, leaders, members, eviction, expiry.
+    fn review(&mut self) {
+        let Shard { turn, log, peers, groups, store, members, .. } = self;
+        groups.review_room(turn, peers, log.is_disk_full());
+        store.review(turn, log, groups);
+        let mut placer = Placer { turn, peers, groups };
+        placer.review_backlog();
+        placer.place_leaders(log.is_disk_full(), || members.leader_candidates(peers));
+        members.review(turn, log, peers, groups);
+        turn.metrics().take_log(&log.stats());
+        self.applier().measure();
+        self.with_front(|front, host| front.review(host));
+        self.applier().evict_if_due();
+        self.intake().propose_times();
+    }
+
+    // ---- Phase 5: schedule
+
+    /// Starts the store's background work, as far as the pacer allows.
+    fn schedule(&mut self, has_requests: bool) {
+        let Shard { turn, front, log, peers, groups, store, .. } = self;
+        store.advance(turn, log, peers, groups, has_requests, |socket| front.has_socket(socket));
+    }
+
+    // ---- Phase 6: persist
+
+    /// Completes the batch with what each dirty replica still has, and hands it to the disk.
+    fn persist(&mut self) -> Result<(), Fatal> {
+        let mut place = 0;
+        while let Some(replica) = self.groups.dirty(place) {
+            place += 1;
+            self.groups.follow_core(&mut self.log, replica);
+            self.route_outputs();
+            self.intake().retry_held(replica);
+            self.groups.persist(&mut self.log, replica);
+        }
+        self.route_outputs();
+        self.turn.fatal.take().map_or(Ok(()), Err)?;
+        self.log.note_time(self.turn.read_clock());
+        self.log.end_turn(self.turn.now, |log| self.groups.expects_more(log));
+        self.log.spawn_jobs(&self.turn);
+        Ok(())
+    }
+
+    // ---- Phase 7: apply
+
+    /// Applies committed entries and answers reads. An ended lease takes answers back, and a damaged
+    /// block ends the node.
+    fn apply(&mut self) -> Result<(), Fatal> {
+        let (held_replica, are_memtables_full) = (self.store.held_replica(), self.store.are_memtables_full());
+        let applied_bytes = self.applier().apply(held_replica, are_memtables_full);
+        self.store.count_applied(applied_bytes);
+        self.route_outputs();
+        if let Some(members) = self.members.publish(&mut self.turn, &self.groups) {
+            self.adopt_members(members);
+        }
+        self.applier().check_leases();
+        self.store.load_blocks(&mut self.turn, &mut self.groups)
+    }
+
+    /// Puts a new version of group 0 in force: its members, users and settings.
+    fn adopt_members(&mut self, new: Arc<Members>) {
+        if self.members.adopt(&mut self.turn, &mut self.peers, &mut self.groups, new) {
+            let had_limit = self.turn.has_dataset_limit;
+            self.turn.adopt_setup();
+            self.with_front(|front, host| front.adopt_setup(host));
+            if had_limit || self.turn.has_dataset_limit {
+                self.applier().retune();
+            }
+        }
+    }
+
+    /// Gives the groups' outputs to the store and the front. It follows each call that may have made some.
+    #[inline]
+    fn route_outputs(&mut self) {
+        while let Some(output) = self.groups.take_output() {
+            self.route_output(output);
+        }
+    }
+
+    fn route_output(&mut self, output: Output) {
+        let Shard { turn, log, peers, groups, store, .. } = self;
+        match output {
+            Output::NeedsSnapshot { replica, to } => {
+                store.send_snapshot(turn, log, peers, groups, replica, to)
+            }
+            Output::NeedsBlocks(replica) => store.request_blocks(replica),
+            Output::NeedsMaintenance(replica) => store.request_maintenance(replica),
+            Output::NeedsCheckpoint(replica) => store.heal(turn, groups, replica),
+            Output::Events(group, events) => {
+                self.with_front(|front, host| front.handle_events(host, group, events))
+            }
+            Output::Published(message) => {
+                self.with_front(|front, host| front.handle_published(host, &message))
+            }
+        }
+    }
+
+    // ---- Phase 8: send
+
+    /// Delivers the turn's answers, and sends what peers and clients are owed.
+    fn send(&mut self) {
+        let Shard { turn, front, log, peers, groups, members, calls, .. } = self;
+        let Turn { answers, mesh, now, .. } = turn;
+        answers.drain(|to, outcome, bytes| match to {
+            ReplyTo::Client { socket, reply, part } => {
+                front.handle_answer(socket, reply, part, outcome, bytes)
+            }
+            ReplyTo::Peer { node, shard, sequence } => peers.reply(node, shard, sequence, outcome, bytes),
+            ReplyTo::Handle { call } => calls.complete(call, outcome, bytes),
+            ReplyTo::Mesh { shard, socket, reply, part } => mesh
+                .send(shard, ShardMessage::Reply { socket, reply, part, outcome, bytes: bytes.into_owned() }),
+            ReplyTo::Shard { shard, number } => {
+                mesh.send(shard, ShardMessage::Part { number, bytes: bytes.to_vec() })
+            }
+            ReplyTo::Clock { node, asked } => {
+                if let (Outcome::Done, Ok(unix_ms)) = (outcome, bytes[..].try_into()) {
+                    peers.take_clock(*now, members.current(), (node, u64::from_le_bytes(unix_ms), asked));
+                }
+            }
+            ReplyTo::Front { .. } | ReplyTo::Nobody => {}
+        });
+        turn.has_more |= turn.mesh.flush();
+        peers.flush(turn.now, log, groups.senders());
+        self.follow_links();
+        self.with_front(|front, host| front.flush(host));
+    }
+
+    // ---- The planned stop
+
+    fn begin_stop(&mut self) {
+        if self.stop.is_none() {
+            (self.stop, self.turn.is_stopping) = (Some(PlannedStop::new(self.turn.now)), true);
+            self.front.stop(StopAction::Begin, &mut self.turn.actions);
+            self.placer().transfer_all("this node stops", true);
+        }
+    }
+
+    fn advance_stop(&mut self) {
+        let Some(mut stop) = self.stop else { return };
+        let is_drained = stop.is_draining() && self.is_drained(stop);
+        let action = stop.next(self.turn.now, is_drained, self.front.owes_answers());
+        let has_connections = self.front.stop(action, &mut self.turn.actions);
+        match action {
+            StopAction::Begin | StopAction::Wait | StopAction::FailReplies => {}
+            StopAction::FailRequests => {
+                for link in 0..self.peers.len() {
+                    let unanswered = self.peers.give_up(link);
+                    self.take_unanswered(unanswered);
+                }
+                self.groups.fail_all(&mut self.turn);
+            }
+            StopAction::FinishClients => self.is_stopped = !has_connections && !self.peers.is_any_up(),
+            StopAction::Close => self.is_stopped = true,
+        }
+        self.stop = Some(stop);
+    }
+
+    /// Whether all leaderships have gone that can go, all writes are durable, and no shard owes an answer.
+    fn is_drained(&mut self, stop: PlannedStop) -> bool {
+        // Other nodes that stop may have transferred leaderships to this one meanwhile.
+        let has_targets = self.placer().transfer_all("this node stops", false);
+        let Shard { turn, front, peers, groups, calls, .. } = self;
+        let leads = groups.iter().any(|replica| replica.raft.is_leader());
+        let owes = front.owes_answers()
+            || !calls.is_empty()
+            || groups.owes_answers()
+            || peers.owes_answers(turn.now);
+        let owes =
+            (owes || !self.deferred.requests.is_empty()) && !runtime::mutant!("stop.leaves_unanswered");
+        turn.directory.shard(turn.shard).owes_nothing.store(!owes, std::sync::atomic::Ordering::SeqCst);
+        let is_transferring = leads && (has_targets || stop.waits_for_unfit(turn.now));
+        !is_transferring && !groups.iter().any(Replica::has_writes) && turn.directory.shards.owe_nothing()
+    }
+}
+
+/// What the driver asks between turns.
+impl<D: Disk> Shard<D> {
+    /// The work at the sockets that the last turn decided.
+    pub(crate) fn take_actions(&mut self) -> Vec<Action> {
+        std::mem::take(&mut self.turn.actions)
+    }
+
+    /// The jobs to run beside the turns.
+    pub(crate) fn take_background(&mut self) -> Vec<Job> {
+        self.background.take_jobs()
+    }
+
+    /// The driver has carried out [`Action::Dial`].
+    pub(crate) fn dialing(&mut self, dialer: Dialer, socket: SocketId) {
+        match dialer {
+            Dialer::Link(link) => self.peers.dialed(link, socket),
+            Dialer::Transfer(number) => self.store.dialed(&mut self.turn, number, socket),
+        }
+    }
+
+    /// Whether the next turn has work already.
+    pub(crate) fn has_more(&self) -> bool {
+        self.turn.has_more || self.front.has_more() || self.groups.is_any_busy()
+    }
+
+    /// When the next turn is due even if nothing arrives.
+    pub(crate) fn deadline(&self) -> Time {
+        let Shard { turn, log, peers, groups, store, members, .. } = self;
+        let parts =
+            [log.deadline(), peers.deadline(), groups.deadline(), store.deadline(turn), members.deadline()];
+        parts
+            .into_iter()
+            .fold(self.next_heartbeat.min(turn.wake_at).min(turn.pacer.deadline(turn.now)), Time::min)
+    }
+
+    /// How many calls through the library, and bytes of them, the next turn takes.
+    pub(crate) fn room_for_calls(&self) -> (usize, usize) {
+        self.calls.room()
+    }
+
+    /// Whether this shard shares out the connections of its port. Clients that follow redirections choose their shard.
+    pub(crate) fn shares_connections(&self) -> bool {
+        self.turn.shard == 0
+            && self.turn.settings.options.redirect == Redirect::Proxy
+            && self.shards_with_groups() > 1
+    }
+
+    /// Gives a connection to the next shard in turn. One that this shard is to serve comes back.
+    pub(crate) fn share_connection(&mut self, connection: OwnedFd) -> Option<OwnedFd> {
+        self.turn.mesh.share(connection, self.shards_with_groups())
+    }
+
+    /// A shard without groups serves no clients of the shared port: it would pass every request on.
+    fn shards_with_groups(&self) -> usize {
+        let placement = self.turn.directory.placement;
+        usize::from(placement.shards).min(usize::try_from(placement.groups).unwrap_or(usize::MAX))
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.turn.is_stopping
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped
+    }
+
+    /// Whether another shard of this node is dead. This one must send nothing more.
+    pub(crate) fn is_silenced(&self) -> bool {
+        self.turn.directory.is_dead()
+    }
+
+    /// Fails the open calls of a shard that has ended.
+    pub(crate) fn end_calls(&mut self) {
+        self.calls = Calls::default();
+    }
+
+    /// The last step of a planned stop.
+    ///
+    /// # Errors
+    /// [`Fatal::Log`].
+    pub(crate) async fn close_log(&mut self) -> Result<(), Fatal> {
+        // A disk that has not answered during the stop would not answer now.
+        if self.groups.iter().any(Replica::has_writes) {
+            runtime::mark!("stop.log_left");
+            return Ok(());
+        }
+        self.log.close(self.turn.shard).await
+    }
+
+    /// The last step after a fatal error: see [`Store::set_damaged_aside`].
+    pub(crate) async fn set_damaged_aside(&mut self) {
+        self.store.set_damaged_aside(&self.turn).await;
+    }
+}
+
+/// What the simulator's checks ask.
+#[cfg(feature = "simulation")]
+impl<D: Disk> Shard<D> {
+    /// The Raft messages since the last call, without appends.
+    pub(crate) fn take_said(&mut self) -> Vec<inspection::Said> {
+        self.peers.take_said()
+    }
+
+    pub(crate) fn has_pending_records(&self) -> bool {
+        self.store.has_pending_records()
+    }
+
+    pub(crate) fn snapshots(&self) -> Vec<inspection::SnapshotLook> {
+        self.groups.iter().map(|replica| self.store.checkpoint_files(replica.group)).collect()
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.store.is_damaged()
+    }
+
+    pub(crate) fn has_seen_files(&self) -> bool {
+        self.store.is_scrubbed()
+    }
+
+    pub(crate) fn silence(&self) {
+        self.turn.directory.set_dead();
+    }
+
+    pub(crate) fn bounds(&self) -> Vec<inspection::Bound> {
+        let mut bounds = Vec::new();
+        self.store.bounds(&mut bounds);
+        bounds.extend(
+            self.front.bounds().into_iter().map(|(what, is, max)| inspection::Bound::new(what, is, max)),
+        );
+        self.peers.bounds(&mut bounds);
+        self.groups.bounds(&mut bounds);
+        bounds
+    }
+
+    pub(crate) fn leftovers(&self) -> inspection::Leftovers {
+        let mut left = Vec::new();
+        self.groups.leftovers(&mut left);
+        self.store.leftovers(&mut left);
+        left.extend(self.front.leftovers());
+        self.peers.leftovers(&mut left);
+        left
+    }
+}

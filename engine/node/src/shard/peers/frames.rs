@@ -1,0 +1,247 @@
+//! Frames to and from one shard of a peer. A frame is built from the replicas' messages and the outbox when
+//! the link can take one. A received frame is split into messages, requests and answers.
+
+use std::ops::Range;
+
+use raft::{Check, Config, EntryKind, GroupId, Index, Message, NodeId, Raft, Time};
+use raftlog::{Cached, Log};
+use runtime::{Buffer, Disk, Part};
+
+use super::long_answers::PIECE;
+use super::outbox::Outbox;
+use crate::base::wire::{Beat, Body, Call};
+use crate::request::{Kind, Outcome};
+
+/// The most bytes of entries in a frame.
+/// With its body the frame stays below net's limit of 1 MiB, unless a single entry is larger.
+pub(crate) const FRAME_ENTRY_BYTES_MAX: usize = 768 << 10;
+
+/// The most bytes of entries in an append, so that several groups share a frame.
+const APPEND_BYTES_MAX: usize = 256 << 10;
+
+/// The part of a replica that building frames needs.
+pub(crate) trait Sender {
+    fn group(&self) -> GroupId;
+    fn raft(&mut self) -> &mut Raft;
+    /// Entries up to this one may be damaged on this disk, and are not read for followers.
+    fn damaged_to(&self) -> Index;
+}
+
+/// The frame being built. It is reused from frame to frame.
+#[derive(Default)]
+pub(crate) struct FrameBuilder {
+    pub(crate) body: Body,
+    tail: Vec<Part>,
+    tail_bytes: usize,
+    slices: Vec<Buffer>,
+    /// The Raft messages sent, for the simulator's checks.
+    #[cfg(feature = "simulation")]
+    pub(crate) said: Vec<crate::shard::inspection::Said>,
+}
+
+/// Why a replica's appends stopped filling a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Filled {
+    /// Nothing is left for this peer.
+    All,
+    /// The frame is full; the replica has more.
+    FrameFull,
+    /// The entries from this index on are no longer in memory, and must be read from disk.
+    NotCached(Index),
+}
+
+impl FrameBuilder {
+    /// Adds a replica's messages without entries: votes, acknowledgements, heartbeats. They are small.
+    pub(crate) fn add_messages(&mut self, replica: &mut impl Sender, now: Time, to: NodeId) {
+        while let Some(message) = replica.raft().take_message(now, to) {
+            #[cfg(feature = "simulation")]
+            if runtime::probe::is_on() {
+                self.said.push(crate::shard::inspection::Said::new(to, &message));
+            }
+            self.body.messages.push(message);
+        }
+    }
+
+    /// Adds a replica's appends. The entries are slices of the log's batches, not copies.
+    pub(crate) fn add_appends<D: Disk>(
+        &mut self,
+        replica: &mut impl Sender,
+        log: &Log<D>,
+        now: Time,
+        to: NodeId,
+    ) -> Filled {
+        while let Some(plan) = replica.raft().next_append(to) {
+            let last = plan.last.min(log.visible(replica.group()));
+            if last < plan.first {
+                return Filled::All; // still in the open batch: sent once that is submitted
+            }
+            let room = FRAME_ENTRY_BYTES_MAX.saturating_sub(self.tail_bytes).min(APPEND_BYTES_MAX);
+            if room == 0 {
+                return Filled::FrameFull;
+            }
+            match log.cached(replica.group(), plan.first, last, room, &mut self.slices) {
+                Cached::Hit { bytes, .. }
+                    if self.tail_bytes > 0 && self.tail_bytes + bytes > FRAME_ENTRY_BYTES_MAX =>
+                {
+                    self.slices.clear(); // one large entry: it gets a frame of its own
+                    return Filled::FrameFull;
+                }
+                Cached::Hit { last, bytes } => {
+                    let entries_bytes = u32::try_from(bytes).expect("an entry is at most 32 MiB");
+                    self.body.messages.push(replica.raft().append(now, to, last, entries_bytes));
+                    self.tail.extend(self.slices.drain(..).map(Part::Buffer));
+                    self.tail_bytes += bytes;
+                }
+                Cached::NotCached => return Filled::NotCached(plan.first),
+                Cached::Compacted => return Filled::All, // Raft notices, and offers a snapshot
+            }
+        }
+        Filled::All
+    }
+
+    /// Adds entries that were read back from disk, if the peer still needs them next.
+    pub(crate) fn add_loaded(
+        &mut self,
+        replica: &mut impl Sender,
+        now: Time,
+        to: NodeId,
+        first: Index,
+        entries: &Buffer,
+    ) {
+        let Some(plan) = replica.raft().next_append(to).filter(|plan| plan.first == first) else { return };
+        let mut last = Index(first.0 - 1);
+        let mut bytes = 0;
+        for entry in raft::entries(entries, Check::Shape) {
+            let Ok(entry) = entry else { break };
+            if entry.id.index > plan.last || replica.raft().term_at(entry.id.index) != Some(entry.id.term) {
+                break; // truncated since it was read
+            }
+            last = entry.id.index;
+            bytes += entry.bytes.len();
+        }
+        if bytes > 0 {
+            let entries_bytes = u32::try_from(bytes).expect("bounded by what was read");
+            self.body.messages.push(replica.raft().append(now, to, last, entries_bytes));
+            self.tail.push(Part::Buffer(entries.slice(0..bytes)));
+            self.tail_bytes += bytes;
+        }
+    }
+
+    /// Adds requests and answers behind the entries.
+    pub(crate) fn add_outbox(&mut self, outbox: &mut Outbox, now: Time) {
+        let mut tail = Vec::new();
+        outbox.fill(&mut self.body, &mut tail, self.tail_bytes, now);
+        if !tail.is_empty() {
+            self.tail_bytes += tail.len();
+            self.tail.push(Part::Bytes(tail));
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.body.is_empty()
+    }
+
+    /// Whether further groups must wait for the next frame.
+    pub(crate) fn is_full(&self) -> bool {
+        self.tail_bytes >= FRAME_ENTRY_BYTES_MAX
+    }
+
+    /// Whether `bytes` more of entries fit. An empty frame takes any size.
+    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+        self.tail_bytes == 0 || self.tail_bytes + bytes <= FRAME_ENTRY_BYTES_MAX
+    }
+
+    /// Returns the frame's body and tail, and empties the builder.
+    pub(crate) fn finish(&mut self) -> (Vec<u8>, Vec<Part>) {
+        let body = self.body.encode();
+        self.body.clear();
+        self.tail_bytes = 0;
+        (body, std::mem::take(&mut self.tail))
+    }
+}
+
+/// Configurations with the indexes of their entries.
+pub(crate) type Configs = Vec<(Index, Config)>;
+
+/// The parts of a received frame. All ranges are checked to lie inside its tail.
+pub(crate) struct ParsedFrame {
+    /// Each message with the range of its entries, and the configurations among them.
+    pub(crate) messages: Vec<(Message, Range<usize>, Configs)>,
+    pub(crate) calls: Vec<(Call, Range<usize>)>,
+    /// An answer without an outcome is a piece of a long one.
+    pub(crate) replies: Vec<(u64, Option<Outcome>, Range<usize>)>,
+    pub(crate) beat: Option<Beat>,
+}
+
+/// Splits a frame into its parts. `None`: it is malformed, and the link must be closed.
+pub(crate) fn open_frame(body: &[u8], tail: &[u8]) -> Option<ParsedFrame> {
+    let body = Body::decode(body)?;
+    let mut at = 0_usize;
+    let mut take = |bytes: usize, align: usize| {
+        let range = at..at.checked_add(bytes)?;
+        at = range.end.checked_next_multiple_of(align)?;
+        (range.end <= tail.len()).then_some(range)
+    };
+    let mut frame =
+        ParsedFrame { messages: Vec::new(), calls: Vec::new(), replies: Vec::new(), beat: body.beat };
+    for message in body.messages {
+        let bytes = match &message.body {
+            raft::Body::Append { entries_bytes, .. } => *entries_bytes as usize,
+            _ => 0,
+        };
+        let range = take(bytes, 1)?;
+        let configs = check_entries(&message, &tail[range.clone()])?;
+        frame.messages.push((message, range, configs));
+    }
+    for call in body.calls {
+        Kind::from_wire(call.kind)?;
+        frame.calls.push((call, take(call.bytes as usize, raft::ENTRY_ALIGN)?));
+    }
+    for reply in body.replies {
+        frame.replies.push((
+            reply.sequence,
+            (reply.outcome != PIECE).then(|| Outcome::from_wire(reply.outcome)),
+            take(reply.bytes as usize, 1)?,
+        ));
+    }
+    Some(frame)
+}
+
+/// Checks that `bytes` are exactly the entries that an append announces: group, indexes and terms.
+/// Returns the configurations among them. `None`: they differ, or a configuration is of a newer version.
+fn check_entries(message: &Message, bytes: &[u8]) -> Option<Configs> {
+    let mut configs = Vec::new(); // nearly always stays empty, and allocates nothing
+    let raft::Body::Append { prev, last, runs, .. } = &message.body else {
+        return bytes.is_empty().then_some(configs);
+    };
+    let mut next = prev.index.next();
+    let mut run = 0;
+    for entry in raft::entries(bytes, Check::Shape) {
+        let entry = entry.ok()?;
+        while runs.get(run + 1).is_some_and(|following| following.first <= next) {
+            run += 1;
+        }
+        let term = runs.get(run).map(|run| run.term);
+        if entry.group != message.group || entry.id.index != next || Some(entry.id.term) != term {
+            return None;
+        }
+        if entry.kind == EntryKind::Membership {
+            configs.push((entry.id.index, Config::decode(entry.command)?));
+        }
+        next = next.next();
+    }
+    (next == last.next()).then_some(configs)
+}
+
+/// Whether the link between these two shards carries `group`: each of them must own it on its node.
+pub(crate) fn shards_own(
+    group: GroupId,
+    local_shard: u16,
+    local_shards: u16,
+    peer_shard: u16,
+    peer_shards: u16,
+) -> bool {
+    let place = group.0.saturating_sub(1);
+    place % u32::from(local_shards) == u32::from(local_shard)
+        && place % u32::from(peer_shards) == u32::from(peer_shard)
+}

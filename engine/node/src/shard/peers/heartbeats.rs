@@ -1,0 +1,179 @@
+//! Failure detection for the shards of other nodes, for all groups at once.
+//!
+//! A quiescent group sends no Raft heartbeats, and so costs nothing. Each shard sends one heartbeat on each
+//! link every 100 ms instead. It reports itself healthy only while its disk answers, because a leader that
+//! cannot write must be replaced. Quiescent groups are woken when a peer's shard is silent or unhealthy, or
+//! has restarted and may have forgotten that it led.
+
+use std::time::Duration;
+
+use raft::Time;
+
+use crate::base::wire::Beat;
+
+/// The health of the peers' shards, by link number.
+pub(super) struct Heartbeats {
+    silence_max: Duration,
+    peers: Vec<Peer>,
+}
+
+/// One peer's shard.
+#[derive(Clone, Copy)]
+struct Peer {
+    /// The last known boot number of its node, or 0.
+    boot: u64,
+    /// The time of its last healthy heartbeat.
+    healthy_at: Time,
+    /// It was given up, or has never been connected. No group may stay quiescent on its account.
+    lost: bool,
+    /// It has asked not to be made a leader.
+    is_unfit: bool,
+    is_disk_full: bool,
+}
+
+const UNKNOWN: Peer = Peer { boot: 0, healthy_at: Time(0), lost: true, is_unfit: false, is_disk_full: false };
+
+impl Heartbeats {
+    /// A peer is lost after `silence_max` without a healthy heartbeat.
+    pub(super) fn new(silence_max: Duration) -> Heartbeats {
+        Heartbeats { silence_max, peers: Vec::new() }
+    }
+
+    fn peer(&mut self, link: usize) -> &mut Peer {
+        if self.peers.len() <= link {
+            self.peers.resize(link + 1, UNKNOWN);
+        }
+        &mut self.peers[link]
+    }
+
+    /// Takes the boot number of a greeting. True: the peer's node has restarted.
+    /// Only the first connection counts as a healthy heartbeat.
+    pub(super) fn connected(&mut self, link: usize, now: Time, boot: u64) -> bool {
+        let peer = self.peer(link);
+        if peer.boot == 0 {
+            *peer = Peer { boot, healthy_at: now, lost: false, ..UNKNOWN };
+            return false;
+        }
+        std::mem::replace(&mut peer.boot, boot) != boot
+    }
+
+    /// Takes a heartbeat. True: the peer's node has restarted.
+    pub(super) fn take(&mut self, link: usize, now: Time, beat: Beat) -> bool {
+        let peer = self.peer(link);
+        if beat.is_healthy {
+            (peer.healthy_at, peer.lost) = (now, false);
+        }
+        (peer.is_unfit, peer.is_disk_full) = (beat.is_unfit, beat.is_disk_full);
+        let before = std::mem::replace(&mut peer.boot, beat.boot);
+        before != 0 && before != beat.boot
+    }
+
+    /// Marks one silent peer as lost, and returns its link. It stays lost until its next healthy heartbeat.
+    pub(super) fn take_silent(&mut self, now: Time) -> Option<usize> {
+        let silent = |peer: &Peer| !peer.lost && now.saturating_sub(peer.healthy_at) >= self.silence_max;
+        let link = self.peers.iter().position(silent)?;
+        self.peers[link].lost = true;
+        Some(link)
+    }
+
+    /// Whether the peer of `link` was given up, or has never been connected.
+    pub(super) fn is_lost(&self, link: usize) -> bool {
+        self.peers.get(link).is_none_or(|peer| peer.lost)
+    }
+
+    /// Whether the peer's last heartbeat asked not to make it a leader.
+    pub(super) fn is_unfit(&self, link: usize) -> bool {
+        self.peers.get(link).is_some_and(|peer| peer.is_unfit)
+    }
+
+    /// Whether the peer is there, and its last heartbeat told of a full disk.
+    pub(super) fn is_disk_full(&self, link: usize) -> bool {
+        self.peers.get(link).is_some_and(|peer| peer.is_disk_full && !peer.lost)
+    }
+
+    /// Whether that holds for any peer.
+    pub(super) fn is_any_disk_full(&self) -> bool {
+        (0..self.peers.len()).any(|link| self.is_disk_full(link))
+    }
+
+    /// Forgets the peer of `link`, so that the number can be reused.
+    pub(super) fn forget(&mut self, link: usize) {
+        *self.peer(link) = UNKNOWN;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NONE: [usize; 0] = [];
+
+    const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+    fn at(millis: u64) -> Time {
+        Time(5_000_000 + millis * 1000)
+    }
+
+    fn beat(boot: u64, is_healthy: bool) -> Beat {
+        Beat { boot, is_healthy, is_unfit: false, is_disk_full: false }
+    }
+
+    fn silent(heartbeats: &mut Heartbeats, millis: u64) -> Vec<usize> {
+        std::iter::from_fn(|| heartbeats.take_silent(at(millis))).collect()
+    }
+
+    #[test]
+    fn silence_is_noticed_once_per_peer() {
+        let mut heartbeats = Heartbeats::new(SILENCE_MAX);
+        for link in [0, 2] {
+            assert!(!heartbeats.connected(link, at(0), 7), "the first connection is no restart");
+            assert!(!heartbeats.take(link, at(100), beat(7, true)));
+        }
+        assert!(heartbeats.is_lost(1) && heartbeats.is_lost(9), "never connected");
+        assert_eq!(silent(&mut heartbeats, 1099), NONE);
+        assert!(!heartbeats.take(2, at(1099), beat(7, true)));
+        assert_eq!(silent(&mut heartbeats, 1100), [0]);
+        assert!(heartbeats.is_lost(0) && !heartbeats.is_lost(2));
+        assert_eq!(silent(&mut heartbeats, 2098), NONE, "link 0 was given up already");
+        assert_eq!(silent(&mut heartbeats, 9000), [2]);
+        // Back, and lost again.
+        assert!(!heartbeats.take(0, at(9000), beat(7, true)));
+        assert!(!heartbeats.is_lost(0));
+        assert_eq!(silent(&mut heartbeats, 10_000), [0]);
+    }
+
+    #[test]
+    fn unhealthy_heartbeats_count_as_silence() {
+        let mut heartbeats = Heartbeats::new(SILENCE_MAX);
+        heartbeats.connected(0, at(0), 1);
+        for tick in 1..10 {
+            heartbeats.take(0, at(tick * 100), beat(1, false));
+            assert_eq!(silent(&mut heartbeats, tick * 100), NONE);
+        }
+        assert_eq!(silent(&mut heartbeats, 1000), [0]);
+        heartbeats.take(0, at(1100), beat(1, false));
+        assert!(heartbeats.is_lost(0));
+        heartbeats.take(0, at(1200), beat(1, true));
+        assert!(!heartbeats.is_lost(0));
+    }
+
+    #[test]
+    fn a_greeting_or_heartbeat_shows_a_restart_and_reconnecting_is_no_sign_of_health() {
+        let mut heartbeats = Heartbeats::new(SILENCE_MAX);
+        heartbeats.connected(0, at(0), 1);
+        heartbeats.take(0, at(0), beat(1, true));
+        assert!(!heartbeats.connected(0, at(500), 1), "only the connection broke");
+        assert!(heartbeats.connected(0, at(600), 2));
+        assert!(!heartbeats.connected(0, at(700), 2));
+        assert_eq!(silent(&mut heartbeats, 1000), [0], "however often it connects");
+        heartbeats.take(0, at(1100), beat(2, true));
+        assert!(heartbeats.take(0, at(1200), beat(3, true)));
+        assert!(!heartbeats.take(0, at(1300), beat(3, true)));
+        assert!(!heartbeats.is_unfit(0) && !heartbeats.is_unfit(7));
+        heartbeats.take(0, at(1350), Beat { is_unfit: true, ..beat(3, true) });
+        assert!(heartbeats.is_unfit(0));
+        heartbeats.forget(0);
+        assert!(heartbeats.is_lost(0) && !heartbeats.is_unfit(0));
+        assert!(!heartbeats.connected(0, at(1400), 9), "another peer");
+    }
+}

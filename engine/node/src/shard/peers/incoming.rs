@@ -1,0 +1,115 @@
+//! Connections accepted on the peer port, until their greeting is checked.
+
+use net::handshake::{Identity, Kind, Refusal};
+use net::link::{Incoming, IncomingOutput, PeerShard, Rejection};
+use raft::Time;
+use runtime::{BufferMut, SocketId};
+
+use super::{LinkEvent, Peers};
+use crate::base::io::Action;
+
+/// The most accepted connections that have not greeted yet: more than all shards of all peers need.
+/// Further ones are closed, and peers dial again.
+const INCOMING_MAX: usize = 256;
+
+impl Peers {
+    /// Takes a connection accepted on the peer port.
+    pub(in crate::shard) fn accept(&mut self, now: Time, socket: SocketId, actions: &mut Vec<Action>) {
+        if self.incoming.len() >= INCOMING_MAX {
+            actions.push(Action::Close { socket });
+            return;
+        }
+        self.incoming.push(Incoming::new(now, socket, &net::link::Settings::default()));
+    }
+
+    /// Takes bytes of a connection whose greeting is not checked yet.
+    /// The buffer comes back if `socket` is not one.
+    pub(super) fn take_incoming(
+        &mut self,
+        socket: SocketId,
+        buffer: BufferMut,
+        filled: usize,
+    ) -> Result<(), BufferMut> {
+        let Some(incoming) = self.incoming.iter_mut().find(|incoming| incoming.socket() == socket) else {
+            return Err(buffer);
+        };
+        incoming.received(buffer, filled, &self.local);
+        Ok(())
+    }
+
+    /// Gives connections with a valid greeting to their links, and closes the others.
+    pub(super) fn check_greetings(
+        &mut self,
+        now: Time,
+        actions: &mut Vec<Action>,
+        events: &mut Vec<LinkEvent>,
+    ) {
+        let mut at = 0;
+        while at < self.incoming.len() {
+            let socket = self.incoming[at].socket();
+            let mut done = false;
+            while let Some(output) = self.incoming[at].take_output() {
+                match output {
+                    IncomingOutput::Receive { buffer, from } => {
+                        actions.push(Action::ReceiveInto { socket, buffer, from })
+                    }
+                    IncomingOutput::SendThenClose { parts } => actions.push(Action::Send { socket, parts }),
+                    IncomingOutput::Close => {
+                        actions.push(Action::Close { socket });
+                        done = true;
+                    }
+                    IncomingOutput::Rejected(rejection) => self.report_rejection(now, &rejection),
+                    IncomingOutput::Greeted(greeted) if greeted.hello.kind == Kind::Snapshot => {
+                        done = true;
+                        events.push(LinkEvent::Snapshot(Box::new(greeted)));
+                    }
+                    IncomingOutput::Greeted(greeted) => {
+                        done = true;
+                        match self.link_for(now, &greeted.hello.caller) {
+                            Some(link) => {
+                                let state = &mut self.links[link];
+                                state.link.as_mut().expect("not taken out").adopt(now, greeted, &self.local);
+                                events.push(LinkEvent::Read { link });
+                            }
+                            // There is no link for it yet. The peer dials again.
+                            None => actions.push(Action::Close { socket }),
+                        }
+                    }
+                }
+            }
+            if done {
+                self.incoming.swap_remove(at);
+            } else {
+                at += 1;
+            }
+        }
+    }
+
+    /// Logs and counts a rejected connection.
+    fn report_rejection(&mut self, now: Time, rejection: &Rejection) {
+        match rejection {
+            Rejection::Refused { refusal, .. } if !Refusal::is_news(refusal.code()) => {
+                return tracing::debug!("turned a caller on the peer port away: {refusal}");
+            }
+            Rejection::NotAHello(_) | Rejection::NoHello => {
+                self.directory.metrics(self.shard).links_damaged_total.add(1);
+            }
+            _ => {}
+        }
+        if let Some(suppressed) = self.log_budget.allow(now) {
+            tracing::warn!(suppressed, "turned a caller on the peer port away: {rejection}");
+        }
+    }
+
+    /// The link for an accepted greeting.
+    /// An unknown node gets a new one: it waits to be added, or was added while this node was down.
+    fn link_for(&mut self, now: Time, identity: &Identity) -> Option<usize> {
+        let peer = PeerShard { node: identity.node, shard: identity.shard };
+        let known = self.links.iter().position(|state| state.peer == peer && !state.is_retired());
+        let is_member = self.local.directory.node(identity.node).is_some();
+        if known.is_some() || (is_member && identity.cluster_id.is_formed()) {
+            return known;
+        }
+        self.link_for_unknown(now, identity)
+    }
+}

@@ -1,0 +1,551 @@
+//! The outbox of a link: requests passed on to the peer, and answers to the peer's requests.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use net::frame::TAIL_BYTES_MAX;
+use raft::Time;
+use smallvec::SmallVec;
+
+use super::long_answers::{Arriving, Leaving, PIECE_BYTES};
+use crate::base::wire::{Body, Call, Reply};
+use crate::request::{Encode, Outcome, ReplyTo, Request, RequestHead, Unapplied};
+use crate::shard::answers::LONG_ANSWER_BYTES;
+
+/// The most unanswered requests on a link: enough for 64 connections with 128 pipelined requests each.
+/// It bounds the number of unknown outcomes when the link is lost.
+const CALLS_MAX: usize = 16_384;
+
+/// The most bytes of requests that wait for a frame. Further requests wait with their group.
+const CALL_BYTES_MAX: usize = 4 << 20;
+
+/// An answer may come this long after its deadline, to allow for the network and a late turn.
+const ANSWER_GRACE: Duration = Duration::from_secs(1);
+
+/// The most bytes of requests in one frame, and of answers. A single one may be larger.
+const FRAME_CALL_BYTES_MAX: usize = 512 << 10;
+
+/// An answer up to this size is kept even beyond the limit on waiting answers.
+const SMALL_REPLY_BYTES: usize = 4 << 10;
+
+/// A frame with this many bytes of answers shows that more may be queued behind it.
+const CROWDED_FRAME_BYTES: usize = FRAME_CALL_BYTES_MAX / 2;
+
+/// Such a frame counts as on its way for this long. The sockets hold megabytes, and a close would discard them.
+const DELIVERY_TIME: Duration = Duration::from_millis(500);
+
+/// Commands in a frame's tail are aligned like entries.
+const ALIGN: usize = raft::ENTRY_ALIGN;
+
+/// A request sent to another node, until its answer comes.
+struct Sent {
+    head: RequestHead,
+    /// The request's bytes, to send it again if the link breaks.
+    /// `None` for a write, which may have been applied.
+    query: Option<SmallVec<[u8; 64]>>,
+}
+
+/// A passed-on request with its answer.
+pub(crate) struct Answered<'a> {
+    /// Its number on the link.
+    pub(crate) sequence: u64,
+    pub(crate) head: RequestHead,
+    pub(crate) outcome: Outcome,
+    pub(crate) bytes: Cow<'a, [u8]>,
+}
+
+/// The requests and answers that go out on one link.
+pub(crate) struct Outbox {
+    /// Requests not yet in a frame, oldest first, with their deadlines. Their bytes are in `call_bytes`.
+    calls: VecDeque<(Call, Time)>,
+    call_bytes: Vec<u8>,
+    /// The length of the prefix of `call_bytes` that is in frames already.
+    framed_bytes: usize,
+    /// Answers not yet in a frame, oldest first. Their bytes are in `reply_bytes`.
+    replies: VecDeque<Reply>,
+    reply_bytes: Vec<u8>,
+    /// The length of the prefix of `reply_bytes` that is in frames already.
+    framed_reply_bytes: usize,
+    leaving: Leaving,
+    arriving: Arriving,
+    /// The most bytes of answers that wait for frames, and of one that arrives.
+    reply_bytes_max: usize,
+    /// No answer is overdue before this time, because it may be queued behind others.
+    crowded_until: Time,
+    /// Many bytes of answers may be on their way to the peer until then.
+    delivered_at: Time,
+    /// Unanswered requests by sequence number, from `sent_first` on. Those in `calls` are the last ones.
+    sent: VecDeque<Option<Sent>>,
+    sent_first: u64,
+    /// Writes that were answered before an earlier request, with their sequence numbers.
+    early_writes: VecDeque<(u64, RequestHead)>,
+}
+
+impl Outbox {
+    /// An outbox that numbers its requests from `sent_first`. Outboxes for the same pair of shards must never
+    /// share numbers: an answer may arrive on a later connection, even after a restart.
+    pub(crate) fn new(sent_first: u64, reply_bytes_max: usize) -> Outbox {
+        Outbox {
+            calls: VecDeque::new(),
+            call_bytes: Vec::new(),
+            framed_bytes: 0,
+            replies: VecDeque::new(),
+            reply_bytes: Vec::new(),
+            framed_reply_bytes: 0,
+            leaving: Leaving::default(),
+            arriving: Arriving::default(),
+            reply_bytes_max,
+            crowded_until: Time(0),
+            delivered_at: Time(0),
+            sent: VecDeque::new(),
+            sent_first,
+            early_writes: VecDeque::new(),
+        }
+    }
+
+    /// Queues a request. False: the outbox is full.
+    pub(crate) fn pass_on(&mut self, head: RequestHead, body: &dyn Encode) -> bool {
+        let bytes = body.encoded_bytes();
+        let waiting = self.call_bytes.len() - self.framed_bytes;
+        let full = self.sent.len() >= CALLS_MAX || waiting + bytes > CALL_BYTES_MAX;
+        if full && !self.sent.is_empty() {
+            return false;
+        }
+        let Ok(call_bytes) = u32::try_from(bytes) else { return false };
+        let flag =
+            if head.reply_to.speculative_source().is_some() { ReplyTo::SPECULATIVE_SEQUENCE } else { 0 };
+        let sequence = (self.sent_first + self.sent.len() as u64) | flag;
+        let is_write = head.kind.may_write() && !runtime::mutant!("request.write_repeated");
+        let kind = head.kind as u8;
+        let call = Call { group: head.group, sequence, kind, time_left_us: 0, bytes: call_bytes };
+        let start = self.call_bytes.len();
+        self.call_bytes.resize(start + bytes, 0);
+        let place = &mut self.call_bytes[start..];
+        body.encode(place);
+        let query = (!is_write).then(|| SmallVec::from_slice(place));
+        self.calls.push_back((call, head.deadline));
+        self.sent.push_back(Some(Sent { head, query }));
+        true
+    }
+
+    /// Queues the answer to a request of the peer. `takes_pieces`: the peer knows long answers.
+    ///
+    /// The peer's connections ask for no more than a node can hold. An answer beyond that becomes
+    /// [`Outcome::Unknown`], so that a peer that takes nothing cannot use up the memory.
+    pub(crate) fn reply(
+        &mut self,
+        sequence: u64,
+        outcome: Outcome,
+        bytes: Cow<'_, [u8]>,
+        takes_pieces: bool,
+    ) {
+        let has_room = self.waiting_reply_bytes() + bytes.len() <= self.reply_bytes_max;
+        if bytes.len() >= LONG_ANSWER_BYTES && has_room && takes_pieces {
+            return self.leaving.push(sequence, outcome, bytes.into_owned());
+        }
+        let fits = bytes.len() <= SMALL_REPLY_BYTES || has_room && bytes.len() <= TAIL_BYTES_MAX;
+        let (outcome, bytes) = if fits { (outcome, &*bytes) } else { (Outcome::Unknown, &[][..]) };
+        let len = u32::try_from(bytes.len()).expect("checked above");
+        self.replies.push_back(Reply { sequence, outcome: outcome.to_wire(), bytes: len });
+        self.reply_bytes.extend_from_slice(bytes);
+    }
+
+    fn waiting_reply_bytes(&self) -> usize {
+        self.reply_bytes.len() - self.framed_reply_bytes + self.leaving.bytes()
+    }
+
+    /// Whether the next request or answer is too large to share a frame with `other_bytes`.
+    pub(crate) fn wants_frame_without(&self, other_bytes: usize) -> bool {
+        let call = self.calls.front().map_or(0, |(call, _)| call.bytes);
+        let reply = self.replies.front().map_or(0, |reply| reply.bytes);
+        other_bytes + call.max(reply) as usize + ALIGN > TAIL_BYTES_MAX
+    }
+
+    /// Moves requests and answers into a frame that holds `other_bytes` already, as many as fit.
+    /// Their heads go into `body`, their bytes into `tail`.
+    pub(crate) fn fill(&mut self, body: &mut Body, tail: &mut Vec<u8>, other_bytes: usize, now: Time) {
+        self.fill_calls(body, tail, other_bytes, now);
+        let start = tail.len();
+        self.fill_replies(body, tail, other_bytes);
+        if other_bytes + tail.len() + PIECE_BYTES + ALIGN <= TAIL_BYTES_MAX {
+            body.replies.extend(self.leaving.next_piece(tail));
+        }
+        if tail.len() - start >= CROWDED_FRAME_BYTES {
+            self.delivered_at = now + DELIVERY_TIME;
+        }
+    }
+
+    fn fill_calls(&mut self, body: &mut Body, tail: &mut Vec<u8>, other_bytes: usize, now: Time) {
+        let mut bytes = 0;
+        while let Some((call, deadline)) = self.calls.front() {
+            let call_bytes = call.bytes as usize;
+            let full = bytes > 0 && bytes + call_bytes > FRAME_CALL_BYTES_MAX;
+            if full || other_bytes + tail.len() + call_bytes + ALIGN > TAIL_BYTES_MAX {
+                break;
+            }
+            bytes += call_bytes;
+            let left = deadline.saturating_sub(now).as_micros();
+            let call = Call { time_left_us: u32::try_from(left).unwrap_or(u32::MAX), ..*call };
+            body.calls.push(call);
+            tail.extend_from_slice(&self.call_bytes[self.framed_bytes..self.framed_bytes + call_bytes]);
+            self.framed_bytes += call_bytes;
+            tail.resize(tail.len().next_multiple_of(ALIGN), 0);
+            self.calls.pop_front();
+        }
+        if self.calls.is_empty() {
+            self.call_bytes.clear();
+            self.framed_bytes = 0;
+        } else if self.framed_bytes > CALL_BYTES_MAX {
+            // Under constant load the queue never empties. Framed bytes are dropped once for many frames.
+            self.call_bytes.drain(..self.framed_bytes);
+            self.framed_bytes = 0;
+        }
+    }
+
+    fn fill_replies(&mut self, body: &mut Body, tail: &mut Vec<u8>, other_bytes: usize) {
+        let mut bytes = 0;
+        while let Some(reply) = self.replies.front() {
+            let reply_bytes = reply.bytes as usize;
+            let full = bytes > 0 && bytes + reply_bytes > FRAME_CALL_BYTES_MAX;
+            if full || other_bytes + tail.len() + reply_bytes > TAIL_BYTES_MAX {
+                break;
+            }
+            bytes += reply_bytes;
+            let start = self.framed_reply_bytes;
+            self.framed_reply_bytes += reply_bytes;
+            tail.extend_from_slice(&self.reply_bytes[start..self.framed_reply_bytes]);
+            body.replies.extend(self.replies.pop_front());
+        }
+        if self.replies.is_empty() {
+            self.reply_bytes.clear();
+            self.reply_bytes.shrink_to(CALL_BYTES_MAX); // a burst must not pin its memory
+            self.framed_reply_bytes = 0;
+        } else if self.framed_reply_bytes > CALL_BYTES_MAX.max(self.reply_bytes.len() / 2) {
+            self.reply_bytes.drain(..self.framed_reply_bytes);
+            self.framed_reply_bytes = 0;
+        }
+    }
+
+    /// The queues' sizes and limits.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn bounds(&self) -> [crate::shard::inspection::Bound; 3] {
+        use crate::shard::inspection::Bound;
+        let calls = self.call_bytes.len() - self.framed_bytes;
+        let replies = self.waiting_reply_bytes();
+        // A single request may exceed the limit, and small answers are always kept.
+        let call_max = CALL_BYTES_MAX.max(raft::COMMAND_BYTES_MAX);
+        let reply_max = self.reply_bytes_max + CALLS_MAX * SMALL_REPLY_BYTES;
+        [
+            Bound::new("requests passed on, of a link", self.sent.len(), CALLS_MAX),
+            Bound::new("bytes of requests for a link", calls, call_max),
+            Bound::new("bytes of answers for a link", replies, reply_max),
+        ]
+    }
+
+    /// The number of unanswered requests.
+    /// Requests to the node itself are left out: idle nodes compare clocks too.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn unanswered(&self) -> usize {
+        let not_forgotten = self.sent.iter().take_while(|sent| sent.is_none()).count();
+        not_forgotten
+            + self.sent.iter().flatten().filter(|sent| sent.head.kind != crate::request::Kind::Node).count()
+    }
+
+    /// Whether an answer waits for a frame, or may not have reached the peer yet.
+    pub(crate) fn owes_answers(&self, now: Time) -> bool {
+        self.has_replies() || now < self.delivered_at
+    }
+
+    /// Whether an answer waits for a frame.
+    fn has_replies(&self) -> bool {
+        !self.replies.is_empty() || self.leaving.bytes() > 0
+    }
+
+    /// Whether a request or an answer waits for a frame.
+    pub(crate) fn is_pending(&self) -> bool {
+        !self.calls.is_empty() || self.has_replies()
+    }
+
+    /// Notes that a frame with `bytes` of answers has come. A full one keeps the other answers from being overdue.
+    pub(crate) fn note_answers(&mut self, now: Time, bytes: usize) {
+        if bytes >= CROWDED_FRAME_BYTES {
+            self.crowded_until = now + ANSWER_GRACE;
+        }
+    }
+
+    /// Takes an answer, or without `outcome` a piece of one. A whole answer takes out its request.
+    pub(crate) fn take_answer<'a>(
+        &mut self,
+        sequence: u64,
+        outcome: Option<Outcome>,
+        bytes: &'a [u8],
+    ) -> Option<Answered<'a>> {
+        let Some(outcome) = outcome else {
+            self.arriving.add(
+                sequence,
+                bytes,
+                self.reply_bytes_max.min(crate::options::budget::REPLY_BYTES_MAX * 2),
+            );
+            return None;
+        };
+        let whole = self.arriving.finish(sequence, bytes);
+        let (outcome, bytes) = whole.map_or((Outcome::Unknown, Cow::default()), |bytes| (outcome, bytes));
+        let sequence = sequence & !ReplyTo::SPECULATIVE_SEQUENCE;
+        Some(Answered { sequence, head: self.answered(sequence)?, outcome, bytes })
+    }
+
+    /// Takes out the request that an answer belongs to. `None`: it was not sent, or has ended already.
+    fn answered(&mut self, sequence: u64) -> Option<RequestHead> {
+        let place = usize::try_from(sequence.checked_sub(self.sent_first)?).ok()?;
+        let framed = self.sent.len() - self.calls.len();
+        let sent = self.sent.get_mut(place).filter(|_| place < framed)?.take()?;
+        if place > 0 && sent.query.is_none() {
+            while self.early_writes.front().is_some_and(|(earlier, _)| *earlier < self.sent_first) {
+                self.early_writes.pop_front();
+            }
+            self.early_writes.push_back((sequence, sent.head));
+        }
+        self.forget_answered();
+        Some(sent.head)
+    }
+
+    fn forget_answered(&mut self) {
+        while self.sent.front().is_some_and(Option::is_none) && !runtime::mutant!("request.keeps_its_place") {
+            self.sent.pop_front();
+            self.sent_first += 1;
+        }
+    }
+
+    /// Takes out the oldest requests whose answers are overdue.
+    /// A leader answers by the deadline, so one that is silent well past it has lost the request.
+    pub(crate) fn overdue(&mut self, now: Time) -> Vec<RequestHead> {
+        let framed = self.sent.len() - self.calls.len();
+        let mut overdue = Vec::new();
+        for place in 0..framed {
+            match &self.sent[place] {
+                Some(sent) if (sent.head.deadline + ANSWER_GRACE).max(self.crowded_until) <= now => {
+                    overdue.extend(self.sent[place].take().map(|sent| sent.head))
+                }
+                Some(_) => break,
+                None => {}
+            }
+        }
+        self.forget_answered();
+        overdue
+    }
+
+    /// Drops the queued answers of a link that is down, and [gives up](Outbox::give_up) its requests.
+    pub(crate) fn lost(&mut self) -> Vec<(RequestHead, Option<Unapplied>)> {
+        self.replies.clear();
+        (self.reply_bytes, self.framed_reply_bytes) = (Vec::new(), 0);
+        (self.leaving, self.arriving) = Default::default();
+        self.give_up()
+    }
+
+    /// Takes out all unanswered requests, oldest first. Later answers to them are ignored.
+    /// A request comes with its bytes if it can be repeated: one that was never sent, or a read that no write of its
+    /// connection followed to its group. The repetition of such a read could see that write.
+    pub(crate) fn give_up(&mut self) -> Vec<(RequestHead, Option<Unapplied>)> {
+        let unsent_from = self.sent.len() - self.calls.len();
+        let stream_of = |head: &RequestHead| Some((head.reply_to.connection()?, head.group));
+        let open = (self.sent_first..).zip(self.sent.range(..unsent_from));
+        let open_writes = open.filter_map(|(sequence, sent)| {
+            Some((sequence, sent.as_ref().filter(|it| it.query.is_none())?.head))
+        });
+        let mut last_writes = HashMap::new();
+        for (sequence, head) in open_writes.chain(self.early_writes.drain(..)) {
+            if let Some(stream) = stream_of(&head) {
+                let last = last_writes.entry(stream).or_insert(sequence);
+                *last = sequence.max(*last);
+            }
+        }
+        let mut lost = Vec::new();
+        for (place, sent) in std::mem::take(&mut self.sent).into_iter().enumerate() {
+            let sequence = self.sent_first;
+            self.sent_first += 1;
+            let unsent = (place >= unsent_from).then(|| {
+                let (call, _) = self.calls.pop_front().expect("as many as counted");
+                let start = self.framed_bytes;
+                self.framed_bytes += call.bytes as usize;
+                self.call_bytes[start..self.framed_bytes].to_vec()
+            });
+            let Some(sent) = sent else { continue };
+            let last_write = stream_of(&sent.head).and_then(|stream| last_writes.get(&stream));
+            let is_last = last_write.is_none_or(|write| *write < sequence);
+            let bytes = unsent.or_else(|| sent.query.filter(|_| is_last).map(SmallVec::into_vec));
+            lost.push((sent.head, bytes.map(|bytes| (sequence, Request { head: sent.head, bytes }))));
+        }
+        self.call_bytes.clear();
+        self.framed_bytes = 0;
+        lost
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::GroupId;
+
+    use super::*;
+    use crate::request::Kind;
+
+    fn head(call: u64, kind: Kind) -> RequestHead {
+        let reply_to = ReplyTo::Handle { call };
+        RequestHead { group: GroupId(1), kind, reply_to, deadline: Time(2_000_000), proxied: false }
+    }
+
+    #[test]
+    fn a_read_is_not_repeated_after_a_later_write_of_its_connection_was_sent() {
+        let (read, write) = (Kind::Read, Kind::Write);
+        let mut outbox = Outbox::new(0, 64 << 20);
+        let pass_on = |outbox: &mut Outbox, (shard, kind)| {
+            let reply_to =
+                ReplyTo::Mesh { shard, socket: runtime::SocketId::simulated(1, 1), reply: 0, part: 0 };
+            assert!(outbox.pass_on(RequestHead { reply_to, ..head(0, kind) }, &b"c".to_vec()));
+        };
+        for request in [(1, read), (2, read), (3, read), (1, write), (2, write), (1, read)] {
+            pass_on(&mut outbox, request);
+        }
+        frames(&mut outbox, 0);
+        pass_on(&mut outbox, (3, write));
+        assert!(outbox.answered(4).is_some());
+        let repeated = outbox.give_up().into_iter().map(|(_, request)| request.is_some());
+        assert_eq!(repeated.collect::<Vec<_>>(), [false, false, true, false, true, true]);
+    }
+
+    #[test]
+    fn an_answer_to_a_request_that_was_not_sent_is_ignored() {
+        let mut outbox = Outbox::new(0, 64 << 20);
+        assert!(outbox.pass_on(head(1, Kind::Write), &b"w1".to_vec()));
+        assert!(outbox.answered(0).is_none());
+        assert!(outbox.overdue(Time(9_000_000)).is_empty());
+        assert!(matches!(outbox.give_up()[..], [(_, Some(_))]), "it was surely not applied");
+    }
+
+    #[test]
+    fn a_lost_link_returns_reads_and_unsent_writes_but_not_sent_writes() {
+        let mut outbox = Outbox::new(0, 64 << 20);
+        assert!(outbox.pass_on(head(1, Kind::Write), &b"w1".to_vec()));
+        assert!(outbox.pass_on(head(2, Kind::Read), &b"r2".to_vec()));
+        assert!(outbox.pass_on(head(3, Kind::Write), &b"w3".to_vec()));
+        let (mut body, mut tail) = (Body::default(), Vec::new());
+        outbox.fill(&mut body, &mut tail, 0, Time(500_000));
+        assert_eq!(body.calls.len(), 3);
+        assert_eq!(body.calls[0].time_left_us, 1_500_000);
+        assert_eq!(tail.len(), 48, "each command starts on 16 bytes");
+        assert!(outbox.pass_on(head(4, Kind::Write), &b"w4".to_vec()));
+        assert_eq!(outbox.answered(0).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 1 }));
+        assert!(outbox.answered(0).is_none(), "an answer comes once");
+        let lost = outbox.lost();
+        let seen: Vec<_> = lost
+            .iter()
+            .map(|(head, back)| (head.reply_to, back.as_ref().map(|(_, back)| back.bytes.clone())))
+            .collect();
+        assert_eq!(
+            seen,
+            [
+                (ReplyTo::Handle { call: 2 }, Some(b"r2".to_vec())),
+                (ReplyTo::Handle { call: 3 }, None),
+                (ReplyTo::Handle { call: 4 }, Some(b"w4".to_vec())),
+            ]
+        );
+        assert!(outbox.overdue(Time(9_000_000)).is_empty(), "nothing is waited for");
+        assert!(outbox.pass_on(head(5, Kind::Write), &b"w5".to_vec()));
+        assert!(outbox.overdue(Time(9_000_000)).is_empty(), "not even sent");
+        assert!(outbox.answered(3).is_none(), "sequences never repeat");
+        outbox.fill(&mut body, &mut tail, 0, Time(600_000));
+        assert!(outbox.overdue(Time(2_500_000)).is_empty(), "its deadline has passed, the grace has not");
+        assert_eq!(outbox.answered(4).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 5 }));
+        assert!(outbox.pass_on(head(6, Kind::Write), &b"w6".to_vec()));
+        outbox.fill(&mut body, &mut tail, 0, Time(600_000));
+        assert_eq!(outbox.overdue(Time(3_000_000)).len(), 1);
+        assert!(outbox.answered(5).is_none(), "too late");
+    }
+
+    #[test]
+    fn giving_up_drops_requests_and_keeps_answers() {
+        let mut outbox = Outbox::new(0, 64 << 20);
+        assert!(outbox.pass_on(head(1, Kind::Write), &b"w1".to_vec()));
+        let (mut body, mut tail) = (Body::default(), Vec::new());
+        outbox.fill(&mut body, &mut tail, 0, Time(0));
+        outbox.reply(7, Outcome::Done, Cow::Borrowed(b"+OK"), false);
+        assert_eq!(outbox.give_up().len(), 1);
+        assert!(outbox.answered(0).is_none(), "too late");
+        assert_eq!(frames(&mut outbox, 0), [3]);
+    }
+
+    /// Fills frames until the outbox is empty. Returns their sizes.
+    fn frames(outbox: &mut Outbox, other_bytes: usize) -> Vec<usize> {
+        let mut sizes = Vec::new();
+        while outbox.is_pending() {
+            let (mut body, mut tail) = (Body::default(), Vec::new());
+            outbox.fill(&mut body, &mut tail, other_bytes, Time(0));
+            assert!(!tail.is_empty() && other_bytes + tail.len() <= TAIL_BYTES_MAX, "{} bytes", tail.len());
+            sizes.push(tail.len());
+        }
+        sizes
+    }
+
+    #[test]
+    fn answers_fill_as_many_frames_as_they_need() {
+        let mut outbox = Outbox::new(0, 64 << 20);
+        (0..8).for_each(|sequence| outbox.reply(sequence, Outcome::Done, vec![0; 200 << 10].into(), false));
+        outbox.reply(8, Outcome::Done, vec![0; 16 << 20].into(), false);
+        assert_eq!(frames(&mut outbox, 0), [400 << 10, 400 << 10, 400 << 10, 400 << 10, 16 << 20]);
+        assert_eq!((outbox.reply_bytes.len(), outbox.framed_reply_bytes), (0, 0));
+    }
+
+    #[test]
+    fn large_requests_and_answers_get_their_own_frames() {
+        let mut outbox = Outbox::new(0, 64 << 20);
+        assert!(outbox.pass_on(head(1, Kind::Write), &vec![0; 20 << 20]));
+        outbox.reply(1, Outcome::Done, vec![0; 20 << 20].into(), false);
+        assert!(!outbox.wants_frame_without(1 << 20));
+        assert!(outbox.wants_frame_without(20 << 20));
+        assert_eq!(frames(&mut outbox, 1 << 20), [20 << 20, 20 << 20]);
+    }
+
+    #[test]
+    fn short_answers_pass_a_long_one_which_is_not_overdue_while_it_comes() {
+        let (mut leader, mut follower) = (Outbox::new(0, 64 << 20), Outbox::new(0, 64 << 20));
+        assert!((0..2).all(|call| follower.pass_on(head(call, Kind::Write), &b"w".to_vec())));
+        frames(&mut follower, 0);
+        let long: Vec<u8> = (0..=250).cycle().take(80 * PIECE_BYTES).collect();
+        leader.reply(0, Outcome::Done, Cow::Borrowed(&long), true);
+        leader.reply(1, Outcome::Done, Cow::Borrowed(b"+OK"), true);
+        let (mut now, mut answers) = (Time(0), Vec::new());
+        while leader.is_pending() {
+            now = now + ANSWER_GRACE / 2;
+            assert!(follower.overdue(now).is_empty());
+            let (mut body, mut tail) = (Body::default(), Vec::new());
+            leader.fill(&mut body, &mut tail, 0, now);
+            assert!(tail.len() < 1 << 20);
+            follower.note_answers(now, tail.len());
+            for (sequence, outcome, range) in
+                super::super::open_frame(&aligned(&body), &tail).unwrap().replies
+            {
+                let answered = follower.take_answer(sequence, outcome, &tail[range]);
+                answers.extend(answered.map(|answered| (answered.sequence, answered.bytes.into_owned())));
+            }
+        }
+        assert!(answers == [(1, b"+OK".to_vec()), (0, long)]);
+        assert!(leader.owes_answers(now) && !leader.owes_answers(now + DELIVERY_TIME), "a stop waits for it");
+    }
+
+    fn aligned(body: &Body) -> rkyv::util::AlignedVec {
+        rkyv::to_bytes::<rkyv::rancor::Error>(body).unwrap()
+    }
+
+    #[test]
+    fn large_answers_beyond_the_limit_become_unknown() {
+        let mut outbox = Outbox::new(0, 64 << 20);
+        let large = vec![0; 1 << 20];
+        (0..100).for_each(|sequence| outbox.reply(sequence, Outcome::Done, Cow::Borrowed(&large), false));
+        outbox.reply(100, Outcome::Done, Cow::Borrowed(b"+OK"), false);
+        outbox.reply(101, Outcome::Done, vec![0; TAIL_BYTES_MAX + 1].into(), false);
+        let outcomes: Vec<u8> = outbox.replies.iter().map(|reply| reply.outcome).collect();
+        let expected = |place| if place < 64 || place == 100 { Outcome::Done } else { Outcome::Unknown };
+        assert_eq!(outcomes, (0..102).map(|place| expected(place) as u8).collect::<Vec<_>>());
+        assert_eq!(outbox.reply_bytes.len(), (64 << 20) + 3);
+    }
+}

@@ -1,0 +1,185 @@
+//! Requests to other nodes, and their answers. Requests to a node itself end here: its clock, its front, and the news of long work.
+//!
+//! | question to a node | bytes | answer |
+//! |---|---|---|
+//! | its wall clock | `[version 1][1]` | milliseconds since 1970, 8 bytes |
+//! | one for its front | `[version 1][2]`, the question | that of the front |
+//! | patience, as a leader does long work | `[version 1][3]`, the group in 4 bytes | nothing |
+
+use std::time::Duration;
+
+use raft::{GroupId, NodeId, Time};
+
+use super::{Answered, Peers, clocks};
+use crate::base::level::{Level, QUESTIONS};
+use crate::members::Members;
+use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Unanswered};
+use crate::shard::turn::Turn;
+
+const READ_CLOCK: [u8; 2] = [1, 1];
+const FOR_FRONT: [u8; 2] = [1, 2];
+const BUSY: [u8; 2] = [1, 3];
+/// The time in which the news of long work must reach a node.
+const BUSY_TIME: Duration = Duration::from_secs(1);
+
+impl Peers {
+    /// Handles an answer from `link`, or without `outcome` a piece of one. Returns the answer once it is whole.
+    pub(in crate::shard) fn handle_reply<'a>(
+        &mut self,
+        link: usize,
+        sequence: u64,
+        outcome: Option<Outcome>,
+        bytes: &'a [u8],
+    ) -> Option<Answered<'a>> {
+        self.links[link].outbox.take_answer(sequence, outcome, bytes)
+    }
+
+    /// Notes that a frame of `link` has brought `bytes` of answers.
+    pub(in crate::shard) fn note_answers(&mut self, now: Time, link: usize, bytes: usize) {
+        self.links[link].outbox.note_answers(now, bytes);
+    }
+
+    /// Takes out the requests whose answers are overdue.
+    pub(in crate::shard) fn take_overdue(&mut self, now: Time) -> Vec<Unanswered> {
+        if now < self.patient_until {
+            return Vec::new();
+        }
+        self.links.iter_mut().flat_map(|state| state.outbox.overdue(now)).map(|head| (head, None)).collect()
+    }
+
+    /// Tells `nodes` that the leader of `group` does long work, so that their requests wait.
+    pub(in crate::shard) fn tell_busy(&mut self, now: Time, group: GroupId, nodes: &[NodeId]) {
+        let (reply_to, deadline) = (ReplyTo::Nobody, now + BUSY_TIME);
+        let head = RequestHead { group: GroupId(0), kind: Kind::Node, reply_to, deadline, proxied: false };
+        let question = [&BUSY[..], &group.0.to_le_bytes()].concat();
+        for node in nodes {
+            if let Some(link) =
+                self.for_group(*node, group).filter(|_| self.directory.allows(&QUESTIONS).is_ok())
+            {
+                self.pass_on(link, head, &question);
+            }
+        }
+    }
+
+    /// Takes such a message, and returns its group. `None`: the question is another one.
+    pub(in crate::shard) fn take_busy(
+        &mut self,
+        turn: &mut Turn,
+        to: ReplyTo,
+        question: &[u8],
+    ) -> Option<GroupId> {
+        let group = GroupId(u32::from_le_bytes(question.strip_prefix(&BUSY)?.try_into().ok()?));
+        let deadline = Time(turn.now.0.saturating_add(turn.settings.deadline_us));
+        self.patient_until = deadline + BUSY_TIME;
+        turn.answers.fail(to, Outcome::Done);
+        Some(group)
+    }
+
+    /// Takes out the open requests of a link whose peer is silent.
+    pub(in crate::shard) fn give_up(&mut self, link: usize) -> Vec<Unanswered> {
+        self.links[link].outbox.give_up()
+    }
+
+    /// Takes out the open requests of a link that is down, and drops its answers and pending replicas.
+    pub(in crate::shard) fn clear_link(&mut self, link: usize) -> Vec<Unanswered> {
+        let state = &mut self.links[link];
+        for replica in state.pending.drain(..) {
+            state.is_pending[replica] = false;
+        }
+        state.outbox.lost()
+    }
+
+    /// Answers another node's question. One for the front is returned instead.
+    pub(in crate::shard) fn answer_question<'q>(
+        &self,
+        turn: &mut Turn,
+        to: ReplyTo,
+        question: &'q [u8],
+    ) -> Option<&'q [u8]> {
+        let for_front = question.strip_prefix(&FOR_FRONT);
+        if question == READ_CLOCK {
+            let now = self.clocks.own_ms().to_le_bytes();
+            turn.answers.push(to, Outcome::Done, |out| out.extend_from_slice(&now));
+        } else if for_front.is_none() {
+            turn.answers.fail(to, Outcome::NotKnown);
+        }
+        for_front
+    }
+
+    /// Asks the front of every connected node, if the cluster's level allows it. Returns how many were asked.
+    pub(in crate::shard) fn ask_fronts(&mut self, number: u64, question: &[u8], deadline: Time) -> usize {
+        if self.directory.allows(&QUESTIONS).is_err() {
+            return 0;
+        }
+        self.ask_nodes([&FOR_FRONT[..], question].concat(), deadline, |_| ReplyTo::Front { number })
+    }
+
+    /// Asks every connected node once. Returns how many were asked.
+    fn ask_nodes(
+        &mut self,
+        question: Vec<u8>,
+        deadline: Time,
+        reply_to: impl Fn(NodeId) -> ReplyTo,
+    ) -> usize {
+        let mut asked = 0;
+        for link in 0..self.len() {
+            let node = self.peer(link).node;
+            let head = RequestHead {
+                group: GroupId(0),
+                kind: Kind::Node,
+                reply_to: reply_to(node),
+                deadline,
+                proxied: false,
+            };
+            let is_first = (0..link).all(|other| self.peer(other).node != node);
+            asked += usize::from(is_first && self.pass_on(link, head, &question));
+        }
+        asked
+    }
+
+    /// The agreed wall time. `None`: no quorum has answered yet.
+    pub(in crate::shard) fn wall_time(&self, now: Time) -> Option<clocks::WallTime> {
+        self.clocks.wall_time(now)
+    }
+
+    /// Has the clocks compared soon, if this machine's clock has stepped.
+    pub(in crate::shard) fn notice_clock_step(&mut self, turn: &Turn) {
+        self.clocks.notice_step(turn.node(), turn.now);
+    }
+
+    /// Has the clocks compared soon, if the clock of the peer of `link` is unknown.
+    pub(in crate::shard) fn ask_clock_soon(&mut self, link: usize) {
+        self.clocks.ask_soon(self.peer(link).node);
+    }
+
+    /// Compares the clocks, if that is due.
+    pub(in crate::shard) fn compare_clocks(&mut self, turn: &Turn, members: Option<&Members>) {
+        let now = turn.now;
+        if !self.clocks.is_due(now) || turn.settings.supports == Level::FIRST {
+            return;
+        }
+        self.clocks.schedule(now, members.map(|members| members.active().len()));
+        self.take_clock(now, members, (turn.node(), self.clocks.own_ms(), now));
+        if self.directory.allows(&QUESTIONS).is_ok() {
+            self.clocks.asked(now);
+            self.ask_nodes(READ_CLOCK.to_vec(), now + clocks::ANSWER_TIME, |node| ReplyTo::Clock {
+                node,
+                asked: now,
+            });
+        }
+    }
+
+    /// Takes a node's clock, which showed `unix_ms` between `asked` and `now`.
+    pub(in crate::shard) fn take_clock(
+        &mut self,
+        now: Time,
+        members: Option<&Members>,
+        (node, unix_ms, asked): (NodeId, u64, Time),
+    ) {
+        self.clocks.add_sample(node, unix_ms, asked, now);
+        // A node that does not know the members must not take itself for a quorum.
+        if let Some(members) = members {
+            self.clocks.agree(now, &members.active());
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The peers of two nodes without their shards: the tests play the wire between them.
+
+use std::time::Duration;
+
+use net::link::{PeerShard, Received};
+use raft::{GroupId, NodeId};
+use runtime::{BufferMut, SocketId};
+
+use super::frames::{ParsedFrame, open_frame};
+use crate::base::io::Action;
+use crate::base::wire::Beat;
+use crate::request::{Kind, Outcome, ReplyTo, RequestHead};
+use crate::shard::fixtures::{Parts, START, cluster};
+
+/// Each node has one link, and one socket.
+const LINK: usize = 0;
+
+fn socket() -> SocketId {
+    SocketId::simulated(1, 1)
+}
+
+/// One end of the wire.
+struct End {
+    parts: Parts,
+    unread: Vec<u8>,
+    receive: Option<(BufferMut, usize)>,
+    frames: Vec<ParsedFrame>,
+}
+
+/// Two members with a link that is up.
+fn connected() -> [End; 2] {
+    let mut ends = [1, 2].map(|node| End {
+        parts: Parts::new(node, 2),
+        unread: Vec::new(),
+        receive: None,
+        frames: Vec::new(),
+    });
+    let cluster = cluster(&[&ends[0].parts.turn.settings, &ends[1].parts.turn.settings]);
+    for (end, other) in ends.iter_mut().zip([2, 1]) {
+        let peers = &mut end.parts.peers;
+        peers.set_cluster(cluster.record.cluster_id);
+        peers.set_members(&cluster.roster);
+        peers.connect(START, PeerShard { node: NodeId(other), shard: 0 }, 1);
+        assert!(!peers.pass_on(LINK, head(Kind::Read, 0), &Vec::new()), "the link is not up yet");
+    }
+    exchange(&mut ends);
+    assert!(ends.iter().all(|end| end.parts.peers.is_up(LINK)));
+    ends
+}
+
+/// Carries out the actions of both ends for a while.
+fn exchange(ends: &mut [End; 2]) {
+    let mut accepted = Vec::new();
+    for _ in 0..16 {
+        ends.swap(0, 1);
+        let [End { parts: Parts { peers, log, groups, .. }, unread, receive, frames }, other] = ends;
+        let mut actions = std::mem::take(&mut accepted);
+        peers.tick(START);
+        peers.flush(START, log, groups.senders());
+        peers.carry_out(START, &mut actions);
+        for action in actions {
+            match action {
+                Action::Dial { .. } => {
+                    peers.dialed(LINK, socket());
+                    peers.connected(START, socket());
+                    other.parts.peers.accept(START, socket(), &mut accepted);
+                }
+                Action::Send { parts, .. } => {
+                    parts.iter().for_each(|part| other.unread.extend(part.bytes()));
+                    peers.sent(START, socket());
+                }
+                Action::ReceiveInto { buffer, from, .. } => *receive = Some((buffer, from)),
+                _ => panic!("an action that a sound link does not need"),
+            }
+        }
+        if let Some((mut buffer, from)) = receive.take_if(|_| !unread.is_empty()) {
+            let filled = buffer.len().min(from + unread.len());
+            buffer[from..filled].copy_from_slice(unread.drain(..filled - from).as_slice());
+            peers.take_data(START, socket(), buffer, filled);
+        }
+        let (_, mut link) = peers.take_out(LINK);
+        while let Some(Received::Frame(frame)) = link.next(START) {
+            frames.push(open_frame(frame.body, frame.tail).expect("a sound frame"));
+        }
+        peers.put_back(LINK, link);
+    }
+}
+
+fn head(kind: Kind, call: u64) -> RequestHead {
+    RequestHead {
+        group: GroupId(1),
+        kind,
+        reply_to: ReplyTo::Handle { call },
+        deadline: START + Duration::from_secs(2),
+        proxied: false,
+    }
+}
+
+#[test]
+fn a_request_crosses_the_link_and_its_answer_finds_it() {
+    let mut ends = connected();
+    assert!(ends[0].parts.peers.pass_on(LINK, head(Kind::Write, 7), &b"command".to_vec()));
+    exchange(&mut ends);
+    let (call, range) = ends[1].frames.pop().expect("a frame").calls.remove(0);
+    assert_eq!((range.len(), call.time_left_us), (7, 2_000_000));
+    ends[1].parts.peers.reply(NodeId(1), 0, call.sequence, Outcome::Done, b"+OK"[..].into());
+    exchange(&mut ends);
+    let (sequence, outcome, _) = ends[0].frames.pop().expect("a frame").replies.remove(0);
+    let peers = &mut ends[0].parts.peers;
+    let mut answered =
+        || peers.handle_reply(LINK, sequence, outcome, b"+OK").map(|answered| answered.head.reply_to);
+    assert_eq!([answered(), answered()], [Some(ReplyTo::Handle { call: 7 }), None]);
+}
+
+#[test]
+fn a_silent_peer_is_given_up_and_only_its_reads_may_be_sent_again() {
+    let mut ends = connected();
+    for (kind, call) in [(Kind::Write, 1), (Kind::Read, 2)] {
+        assert!(ends[0].parts.peers.pass_on(LINK, head(kind, call), &Vec::new()));
+    }
+    exchange(&mut ends);
+    let (peers, later) = (&mut ends[0].parts.peers, START + Duration::from_secs(1));
+    assert_eq!([peers.take_silent(START), peers.take_silent(later)], [None, Some(LINK)]);
+    let may_repeat: Vec<bool> =
+        peers.give_up(LINK).iter().map(|(_, unapplied)| unapplied.is_some()).collect();
+    assert_eq!((may_repeat, peers.is_up(LINK)), (vec![false, true], false));
+    peers.take_heartbeat(
+        LINK,
+        later,
+        Beat { boot: 1, is_healthy: true, is_unfit: false, is_disk_full: false },
+    );
+    assert!(peers.is_up(LINK));
+}

@@ -1,0 +1,169 @@
+//! The settings of a shard, and the data directory that all shards share.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use raft::{EntryId, GroupId, NodeId};
+
+use super::front::Fronts;
+use crate::app::Valid;
+use crate::base::level::Level;
+use crate::data_dir::{ClusterId, DataDir, DataDirError, MachineId};
+use crate::directory::Directory;
+use crate::options::Options;
+use crate::tls::Tls;
+
+/// A follower may campaign after this long without a message from its leader.
+/// So a peer's shard is given up for all groups after this long without a healthy heartbeat.
+pub(crate) const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(1000);
+
+/// With lease reads, a leader answers reads alone for this long after a quorum has answered it. Those nodes
+/// elect no other leader for the shortest election timeout, even across restarts. The lease is four fifths of
+/// that, so clocks may drift by a fifth.
+pub(crate) const LEASE: Duration = Duration::from_millis(800);
+const _: () = assert!(LEASE.as_millis() * 5 == ELECTION_TIMEOUT_MIN.as_millis() * 4);
+
+/// A group becomes quiescent after this long without a request.
+const QUIESCE_AFTER: Duration = Duration::from_secs(2);
+
+/// The settings of one shard.
+#[derive(Clone)]
+pub struct ShardSettings {
+    /// The shard's number.
+    pub shard: u16,
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: u64,
+    /// The number of this start of the node.
+    pub(crate) boot: u64,
+    /// The options of the operator or the embedding program.
+    pub options: Arc<Options>,
+    /// How long a request may wait.
+    pub deadline_us: u64,
+    /// The units of long work between two looks at the clock. A simulator with slow processors has fewer.
+    pub(crate) units_per_look: u64,
+    /// The memory budget of the process, for all shards together.
+    pub memory_bytes: u64,
+    /// A checkpoint is due after this many bytes of log.
+    pub(crate) snapshot_after_bytes: u64,
+    /// The most bytes of log that are applied without a checkpoint.
+    pub(crate) unsaved_bytes_max: u64,
+    pub(crate) log_bytes_max: u64,
+    /// The data directory's random id, for the files made in it.
+    pub(crate) store: [u8; 16],
+    pub(crate) snapshots_dir: PathBuf,
+    /// What the node's shards know together.
+    pub directory: Arc<Directory>,
+    pub(crate) fronts: Fronts,
+    pub(crate) tls: Tls,
+    pub(crate) data_dir: Arc<SharedDataDir>,
+    /// The seed for elections and back-offs. It differs at every start.
+    pub seed: u64,
+    /// The cluster's id if this node founds it.
+    pub(crate) cluster_candidate: [u8; 16],
+    /// The number of groups is only a default. That of a formed cluster replaces it.
+    pub(crate) guesses_groups: bool,
+    /// The newest feature level that this program supports.
+    pub supports: Level,
+    /// The newest feature level of the program that made the data directory.
+    pub(crate) born: Level,
+    /// The feature level that the data directory was prepared for when this start began.
+    pub(crate) prepared: Level,
+}
+
+impl ShardSettings {
+    /// The Raft settings of all groups.
+    pub(crate) fn raft(&self) -> raft::Settings {
+        raft::Settings {
+            node: self.node,
+            election_timeout_min: ELECTION_TIMEOUT_MIN,
+            election_timeout_max: Duration::from_millis(1500),
+            beat_interval: Duration::from_millis(100),
+            // One frame a turn, and a few frames in flight. More would only hide a slow follower.
+            inflight_appends_max: 64,
+            inflight_bytes_max: 8 << 20,
+            // More than all connections' limits together, plus the largest command.
+            uncommitted_bytes_max: 64 << 20,
+            seed: self.seed,
+            quiesce_after: Some(QUIESCE_AFTER),
+            lease: self.options.lease_reads.then_some(LEASE),
+        }
+    }
+}
+
+/// The data directory, shared by all shards. Each `store_` method writes durably.
+pub(crate) struct SharedDataDir(Mutex<DataDir>);
+
+impl SharedDataDir {
+    pub(crate) fn new(data_dir: DataDir) -> SharedDataDir {
+        SharedDataDir(Mutex::new(data_dir))
+    }
+
+    fn with<T>(&self, use_it: impl FnOnce(&mut DataDir) -> T) -> T {
+        use_it(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The forming record. `None`: the cluster has not formed.
+    pub(crate) fn record(&self) -> Option<Vec<u8>> {
+        self.with(|dir| dir.record().map(<[u8]>::to_vec))
+    }
+
+    /// Stores the forming record.
+    pub(crate) fn store_record(&self, cluster: [u8; 16], record: &[u8]) -> Result<(), DataDirError> {
+        self.with(|dir| dir.store_record(ClusterId(cluster), record))
+    }
+
+    /// Stores the number of groups of the cluster to join, for the next start.
+    pub(crate) fn store_groups(&self, count: u32) -> Result<(), DataDirError> {
+        self.with(|dir| dir.store_groups(count))
+    }
+
+    /// Stores the cluster's level. From now on the directory refuses releases that do not support `prepared`.
+    pub(crate) fn store_level(&self, prepared: Level, level: Level) -> Result<(), DataDirError> {
+        self.with(|dir| dir.store_level(prepared, level))
+    }
+
+    /// Stores the passwords, so that the next start demands them from its first connection on.
+    pub(crate) fn store_passwords(&self, valid: &Valid) -> Result<(), DataDirError> {
+        self.with(|dir| dir.store_passwords(valid))
+    }
+
+    /// Whether damaged data can come from other nodes.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.with(|dir| dir.has_peers())
+    }
+
+    /// Stores that for the next start, as `version` of the members has it.
+    pub(crate) fn store_peers(&self, version: u64, has_peers: bool) -> Result<(), DataDirError> {
+        self.with(|dir| dir.store_peers(version, has_peers))
+    }
+
+    /// Notes that the cluster has removed this node. No later start may use the directory.
+    pub(crate) fn mark_removed(&self, reason: &str) -> Result<(), DataDirError> {
+        self.with(|dir| dir.mark_removed(reason))
+    }
+
+    /// Records that the data belongs to `machine`, once that has read all of it.
+    pub(crate) fn belongs_to(&self, machine: &MachineId) -> Result<(), DataDirError> {
+        self.with(|dir| dir.belongs_to(machine))
+    }
+
+    /// The held entries of `group`: this node applies or skips them only as group 0 decides.
+    pub(crate) fn held_of(&self, group: GroupId) -> Vec<EntryId> {
+        self.with(|dir| dir.held_of(group))
+    }
+
+    /// Replaces the held entries of `group`, durably.
+    pub(crate) fn hold(&self, group: GroupId, entries: &[EntryId]) -> Result<(), DataDirError> {
+        self.with(|dir| dir.hold(group, entries))
+    }
+
+    /// The number of this start of the node.
+    pub(crate) fn boot(&self) -> u64 {
+        self.with(|dir| dir.boot())
+    }
+
+    pub(crate) fn shard_dir(&self, shard: u32) -> PathBuf {
+        self.with(|dir| dir.shard_dir(shard))
+    }
+}

@@ -1,0 +1,95 @@
+//! The steps of a planned stop: hand leaderships over, answer what was taken, send the replies, close.
+//! Each step has a time limit, because the process may be ended soon.
+
+use std::time::Duration;
+
+use raft::Time;
+
+/// How long a stop waits for leadership transfers and for answers.
+const ANSWERS_WITHIN: Duration = Duration::from_millis(1500);
+/// How long it waits for a transfer to an unfit node. All nodes of a cluster may be stopping together.
+const TRANSFER_TO_UNFIT_WITHIN: Duration = Duration::from_millis(300);
+/// How long after its beginning it waits for clients to take their replies.
+const REPLIES_WITHIN: Duration = Duration::from_millis(3000);
+/// How long clients have to hang up, and the last answers have to reach other nodes. TCP sends a lost packet again
+/// after 200 ms.
+const CLOSE_WITHIN: Duration = Duration::from_millis(300);
+
+/// A planned stop under way.
+#[derive(Clone, Copy)]
+pub(super) struct PlannedStop {
+    since: Time,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Leaderships are transferred and open requests answered.
+    Draining,
+    /// The replies are on their way.
+    Replying,
+    /// Clients were told at this time that nothing more comes.
+    Closing(Time),
+}
+
+/// What a shard that stops does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopAction {
+    /// Refuse new connections and commands.
+    Begin,
+    /// Nothing.
+    Wait,
+    /// Fail the requests that groups and peers still have.
+    FailRequests,
+    /// Fail the replies that other shards still owe.
+    FailReplies,
+    /// Tell clients that nothing more comes.
+    FinishClients,
+    /// Close all connections.
+    Close,
+}
+
+impl PlannedStop {
+    pub(super) fn new(now: Time) -> PlannedStop {
+        PlannedStop { since: now, stage: Stage::Draining }
+    }
+
+    pub(super) fn is_draining(self) -> bool {
+        self.stage == Stage::Draining
+    }
+
+    /// Whether a group that only an unfit node could lead is still waited for.
+    pub(super) fn waits_for_unfit(self, now: Time) -> bool {
+        now.saturating_sub(self.since) < TRANSFER_TO_UNFIT_WITHIN
+    }
+
+    pub(super) fn next(&mut self, now: Time, is_drained: bool, owes_replies: bool) -> StopAction {
+        let waited = now.saturating_sub(self.since);
+        let (stage, step) = match self.stage {
+            Stage::Draining if is_drained => (Stage::Closing(now), StopAction::FinishClients),
+            Stage::Draining if waited >= ANSWERS_WITHIN => (Stage::Replying, StopAction::FailRequests),
+            Stage::Replying if owes_replies && waited < REPLIES_WITHIN => {
+                (self.stage, StopAction::FailReplies)
+            }
+            Stage::Replying => (Stage::Closing(now), StopAction::FinishClients),
+            Stage::Closing(at) if now.saturating_sub(at) >= CLOSE_WITHIN => (self.stage, StopAction::Close),
+            Stage::Draining | Stage::Closing(_) => (self.stage, StopAction::Wait),
+        };
+        self.stage = stage;
+        step
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StopAction::*;
+    use super::*;
+
+    #[test]
+    fn a_stop_that_never_drains_ends_in_bounded_time() {
+        let mut stop = PlannedStop::new(Time(0));
+        let steps = [1499, 1500, 2999, 3000, 3299, 3300].map(|ms| stop.next(Time(ms * 1000), false, true));
+        assert_eq!(steps, [Wait, FailRequests, FailReplies, FinishClients, Wait, Close]);
+        assert_eq!(PlannedStop::new(Time(0)).next(Time(1), true, false), FinishClients);
+    }
+}

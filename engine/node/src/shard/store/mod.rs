@@ -1,0 +1,329 @@
+//! The store of a shard: it schedules the work on the groups' sorted files. The crate `snapshot` does that
+//! work.
+//!
+//! Inputs: the log's growth, durable batches, the replicas' needs, snapshot connections, the results of its
+//! jobs.
+//! Outputs: checkpoint records for the log, jobs, socket actions, and replicas that can go on.
+//!
+//! | file | job |
+//! |---|---|
+//! | `plan.rs`, `checkpoints.rs` | which group is flushed next; the steps from a flush to a shorter log |
+//! | `compactions.rs`, `space.rs` | when dead bytes are worth a compaction; when the disk counts as full |
+//! | `files.rs` | the folder of sorted files; deletes the unused ones |
+//! | `blocks.rs`, `maintenance.rs` | loads blocks into the cache; runs the state machines' maintenance |
+//! | `transfers/` | snapshots to and from peers, and reads for backups |
+//! | `restore.rs` | opens the checkpoints at a start |
+
+mod blocks;
+mod checkpoints;
+mod compactions;
+mod files;
+mod maintenance;
+mod mutants;
+mod plan;
+mod restore;
+mod space;
+#[cfg(test)]
+mod tests;
+mod transfers;
+
+use net::link::{Greeted, Local};
+use raft::{NodeId, Time};
+use raftlog::Log;
+use runtime::{Disk, SocketId};
+use snapshot::Loader;
+
+use super::background::Spawner;
+use super::groups::Groups;
+#[cfg(feature = "simulation")]
+use super::inspection::{Bound, Leftovers, SnapshotLook};
+use super::log::ShardLog;
+use super::pacer::{Activity, Lag};
+use super::peers::Peers;
+use super::turn::Turn;
+use crate::base::fatal::Fatal;
+use crate::base::io::Input;
+use blocks::{Blocks, BlocksLoaded};
+use checkpoints::{Checkpoints, FlushDone};
+use files::Files;
+pub(crate) use restore::{ServingLimits, open_snapshots};
+use transfers::{Context, TransferJob, Transfers};
+pub use transfers::{FilesAnswer, FilesRequest};
+
+/// The store of one shard.
+pub(super) struct Store<D: Disk> {
+    checkpoints: Checkpoints<D>,
+    blocks: Blocks,
+    transfers: Transfers<D>,
+    measurements: Spawner<Option<u64>>,
+}
+
+/// The result of a job of the store.
+pub(super) enum StoreJob<D: Disk> {
+    Flushed(FlushDone),
+    Loaded(BlocksLoaded),
+    Transfer(Box<TransferJob<D>>),
+    /// This many unused files were deleted.
+    Deleted(usize),
+    /// The free bytes of the disk, if it tells them.
+    Measured(Option<u64>),
+}
+
+impl<D: Disk> Store<D> {
+    pub(super) fn new(
+        turn: &Turn,
+        log: &Log<D>,
+        (disk, loader): (D, Loader<D>),
+        jobs: &Spawner<StoreJob<D>>,
+    ) -> Store<D> {
+        let files = Files::new(disk, loader, jobs.map(StoreJob::Deleted));
+        Store {
+            checkpoints: Checkpoints::new(&turn.settings, log, files, jobs.map(StoreJob::Flushed)),
+            blocks: Blocks::new(turn.now, jobs.map(StoreJob::Loaded)),
+            transfers: Transfers::new(turn.settings.boot, &jobs.map(|job| StoreJob::Transfer(Box::new(job)))),
+            measurements: jobs.map(StoreJob::Measured),
+        }
+    }
+
+    fn transfers<'a>(
+        &'a mut self,
+        turn: &'a mut Turn,
+        log: &'a mut ShardLog<D>,
+        peers: &'a Peers,
+        groups: &'a mut Groups,
+    ) -> (&'a mut Transfers<D>, Context<'a, D>) {
+        (&mut self.transfers, Context { turn, log, peers, groups, checkpoints: &mut self.checkpoints })
+    }
+
+    /// Takes the result of a job.
+    pub(super) fn finish_job(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &Peers,
+        groups: &mut Groups,
+        job: StoreJob<D>,
+    ) {
+        match job {
+            StoreJob::Flushed(done) => self.checkpoints.finish_flush(turn, log, groups, done),
+            StoreJob::Loaded(loaded) => {
+                let ready = self.blocks.finish_load(turn, groups, self.checkpoints.files(), loaded);
+                self.resume(groups, ready);
+            }
+            StoreJob::Transfer(job) => {
+                let (transfers, mut context) = self.transfers(turn, log, peers, groups);
+                transfers.finish_job(&mut context, *job);
+            }
+            StoreJob::Deleted(count) => {
+                self.checkpoints.note_deleted(turn);
+                files::count_deleted(turn, count);
+            }
+            StoreJob::Measured(free_bytes) => self.checkpoints.judge_space(turn, log, groups, free_bytes),
+        }
+    }
+
+    /// Publishes the checkpoints whose records have become durable.
+    pub(super) fn take_durable(&mut self, turn: &Turn, log: &ShardLog<D>, groups: &mut Groups) {
+        for (replica, id) in self.checkpoints.publish_durable(turn, log.durable(), groups) {
+            self.transfers.confirm_installed(turn.now, replica, id);
+        }
+    }
+
+    /// Paces and starts this turn's background work. `is_connected` tells whether a client of this shard is
+    /// there.
+    pub(super) fn advance(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &Peers,
+        groups: &mut Groups,
+        has_requests: bool,
+        is_connected: impl Fn(SocketId) -> bool,
+    ) {
+        let has_transfers = self.transfers.are_active();
+        let activity = Activity { has_requests, log_bytes: log.entries_bytes(), has_transfers };
+        turn.pacer.observe(turn.now, activity, || self.lag(log).slices_per_turn());
+        if self.checkpoints.is_review_due(&turn.settings, log) {
+            self.review(turn, log, groups);
+        }
+        if self.checkpoints.space.begin_measuring(turn.now, log.written_bytes()) {
+            let files = self.checkpoints.files();
+            let (disk, folder) = (files.disk.clone(), files.folder().clone());
+            self.measurements.spawn(async move { disk.free_bytes(folder.dir()).await });
+        }
+        self.checkpoints.maintain(turn, groups, &mut self.blocks, self.transfers.is_receiving());
+        self.checkpoints.begin_flush(turn, groups);
+        if has_transfers {
+            let (transfers, mut context) = self.transfers(turn, log, peers, groups);
+            transfers.advance(&mut context, is_connected);
+        }
+    }
+
+    /// Plans the checkpoints that are due.
+    pub(super) fn review(&mut self, turn: &mut Turn, log: &mut Log<D>, groups: &mut Groups) {
+        self.checkpoints.review(turn, log, groups);
+    }
+
+    pub(super) fn lag(&self, log: &Log<D>) -> Lag {
+        self.checkpoints.lag(log)
+    }
+
+    /// Plans a checkpoint of every group that has unflushed entries.
+    pub(super) fn checkpoint_all(&mut self, turn: &Turn, log: &Log<D>, groups: &Groups) {
+        self.checkpoints.request_all(turn, log, groups);
+    }
+
+    /// Has a replica take checkpoints until one replaces its damaged entries.
+    pub(super) fn heal(&mut self, turn: &Turn, groups: &Groups, replica: usize) {
+        self.checkpoints.heal(turn, groups, replica);
+    }
+
+    /// The replica that must not apply now, because its flush is about to begin.
+    pub(super) fn held_replica(&self) -> Option<usize> {
+        self.checkpoints.held_replica()
+    }
+
+    /// Whether nothing may be applied until a flush has made room.
+    pub(super) fn are_memtables_full(&self) -> bool {
+        self.checkpoints.are_memtables_full()
+    }
+
+    /// Whether the memtables are full, and a flush that will make room is under way.
+    pub(super) fn is_making_room(&self, now: Time) -> bool {
+        self.checkpoints.is_making_room(now)
+    }
+
+    pub(super) fn count_applied(&mut self, bytes: u64) {
+        self.checkpoints.count_applied(bytes);
+    }
+
+    pub(super) fn request_maintenance(&mut self, replica: usize) {
+        self.checkpoints.request_maintenance(replica);
+    }
+
+    /// Has a replica go on once the blocks that it missed are loaded.
+    pub(super) fn request_blocks(&mut self, replica: usize) {
+        self.blocks.wait(replica);
+    }
+
+    /// Starts loading the blocks that were missed in this turn.
+    ///
+    /// # Errors
+    /// [`Fatal::Corruption`]: a damaged block was met. This turn's answers must not leave.
+    pub(super) fn load_blocks(&mut self, turn: &mut Turn, groups: &mut Groups) -> Result<(), Fatal> {
+        let ready = self.blocks.begin_load(turn, self.checkpoints.files());
+        self.resume(groups, ready);
+        self.blocks.check(turn.shard, self.checkpoints.files())
+    }
+
+    fn resume(&mut self, groups: &mut Groups, replicas: Vec<usize>) {
+        for replica in replicas {
+            groups[replica].needs_blocks = false;
+            groups.mark_dirty(replica);
+            self.checkpoints.resume_maintenance(groups, replica);
+        }
+    }
+
+    /// Moves aside the damaged file for which the shard ends, if the next start can take its keys from peers.
+    pub(super) async fn set_damaged_aside(&mut self, turn: &Turn) {
+        if turn.settings.data_dir.has_peers() {
+            self.blocks.set_damaged_aside(self.checkpoints.files()).await;
+        }
+    }
+
+    /// Begins to send the newest checkpoint of a replica to a follower.
+    pub(super) fn send_snapshot(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &Peers,
+        groups: &mut Groups,
+        replica: usize,
+        to: NodeId,
+    ) {
+        let (transfers, mut context) = self.transfers(turn, log, peers, groups);
+        transfers.send(&mut context, replica, to);
+    }
+
+    /// Takes a connection on which a peer wants to send a snapshot.
+    pub(super) fn accept_sender(&mut self, turn: &mut Turn, greeted: Greeted<SocketId>, local: &Local) {
+        self.transfers.accept(turn, greeted, local);
+    }
+
+    /// Takes an input of a snapshot's connection. Any other input comes back.
+    pub(super) fn take_input(&mut self, now: Time, input: Input, local: &Local) -> Option<Input> {
+        self.transfers.take_input(now, input, local)
+    }
+
+    /// The driver has dialed for a transfer.
+    pub(super) fn dialed(&mut self, turn: &mut Turn, number: u64, socket: SocketId) {
+        self.transfers.dialed(turn, number, socket);
+    }
+
+    /// Answers a request of a backup's client.
+    pub(super) fn answer_backup(&mut self, turn: &mut Turn, groups: &Groups, request: FilesRequest) {
+        self.transfers.answer_backup(turn, groups, &mut self.checkpoints, request);
+    }
+
+    pub(super) fn deadline(&self, turn: &Turn) -> Time {
+        self.blocks
+            .deadline(&turn.pacer, self.checkpoints.files())
+            .min(self.checkpoints.deadline(&turn.pacer))
+    }
+}
+
+/// For the simulator's checks.
+#[cfg(feature = "simulation")]
+impl<D: Disk> Store<D> {
+    pub(super) fn is_damaged(&self) -> bool {
+        self.blocks.is_damaged()
+    }
+
+    pub(super) fn is_scrubbed(&self) -> bool {
+        self.checkpoints.files().loader.cache.is_scrubbed()
+    }
+
+    pub(super) fn has_pending_records(&self) -> bool {
+        self.checkpoints.pending().next().is_some()
+    }
+
+    /// The files that the records of a group name.
+    pub(super) fn checkpoint_files(&self, group: raft::GroupId) -> SnapshotLook {
+        let files = |manifest: &snapshot::Manifest| {
+            manifest.runs.iter().map(|run| run.name.file_name()).collect::<Vec<_>>()
+        };
+        SnapshotLook {
+            group,
+            published: self
+                .checkpoints
+                .files()
+                .folder()
+                .manifest(group)
+                .map_or_else(Vec::new, |manifest| files(&manifest)),
+            pending: self
+                .checkpoints
+                .pending()
+                .filter(|manifest| manifest.group == group)
+                .flat_map(files)
+                .collect(),
+        }
+    }
+
+    pub(super) fn bounds(&self, bounds: &mut Vec<Bound>) {
+        self.transfers.bounds(bounds);
+    }
+
+    pub(super) fn leftovers(&self, left: &mut Leftovers) {
+        use snapshot::Use;
+        // A checkpoint may be under way at any time, and live files may be served.
+        let is_left = |usage: &Use, is_live: bool| match usage {
+            Use::Building | Use::Merging => false,
+            Use::Serving => !is_live && !self.checkpoints.is_any_under_way(),
+            _ => true,
+        };
+        let files = self.checkpoints.files().folder().status();
+        let in_use = files.iter().flat_map(|file| file.uses.iter().filter(|usage| is_left(usage, file.live)));
+        self.transfers.leftovers(left);
+        left.push(("snapshot files in use", in_use.count()));
+    }
+}

@@ -1,0 +1,279 @@
+//! Reads of sorted files for backups. The files that were listed for a client are kept until it is done.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+use runtime::{Buffer, Disk, File, SocketId};
+use snapshot::transfer::FilesAsk;
+use snapshot::{FileReference, Guard, Manifest, Refused, SnapshotName, Use};
+
+use crate::request::{Outcome, ReplyTo};
+use crate::shard::background::Spawner;
+use crate::shard::groups::Groups;
+use crate::shard::pacer::Transfer;
+use crate::shard::store::checkpoints::Checkpoints;
+use crate::shard::store::files::Files;
+use crate::shard::store::mutants;
+use crate::shard::turn::Turn;
+
+/// The most groups whose files are kept at a time. Each may keep a superseded checkpoint on the disk. A
+/// backup takes one group at a time, so this is also the number of concurrent backups.
+const GROUPS_HELD_MAX: usize = 4;
+
+/// The files of a client are released after this idle time, so that a hung client cannot keep the disk full.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// Reads that run at a time: one on the disk while another is on its way to a client.
+const READS_RUNNING_MAX: usize = 2;
+
+/// The most queued reads: four for each client whose files are kept. Further ones are refused.
+const READS_WAITING_MAX: usize = 16;
+
+/// A client: the shard that serves it, and its connection there.
+pub(crate) type ClientId = (u16, SocketId);
+
+/// The files of a group that are kept for a client.
+struct Held<D: Disk> {
+    client: ClientId,
+    files: Vec<HeldFile<D>>,
+    used: Time,
+}
+
+struct HeldFile<D: Disk> {
+    reference: FileReference,
+    _guard: Guard,
+    /// It is opened by the first read.
+    file: Option<D::File>,
+}
+
+/// A client's request about the files of a group.
+#[derive(Clone, Copy)]
+pub struct FilesRequest {
+    /// What it asks.
+    pub ask: FilesAsk,
+    /// The client, for which files are kept.
+    pub client: ClientId,
+    /// Where the answer goes.
+    pub reply_to: ReplyTo,
+    /// Writes the answer in the client's protocol.
+    pub encode: fn(FilesAnswer<'_>, &mut Vec<u8>),
+}
+
+impl FilesRequest {
+    fn answer(&self, turn: &mut Turn, answer: FilesAnswer<'_>) {
+        turn.answers.push(self.reply_to, Outcome::Done, |out| (self.encode)(answer, out));
+    }
+}
+
+/// The answer to a [`FilesRequest`].
+pub enum FilesAnswer<'a> {
+    /// A checkpoint will be taken.
+    Requested,
+    /// The files of the group's checkpoint, which are kept now.
+    Listed(&'a Manifest),
+    /// Bytes of a file.
+    Read(&'a [u8]),
+    /// The group has no checkpoint yet.
+    NoCheckpoint(GroupId),
+    /// The file was not listed for this client.
+    NotKept(SnapshotName),
+    /// The file was released while the read waited.
+    Released(SnapshotName),
+    /// A refusal that passes, with its reason.
+    Later(String),
+    /// Any other failure, with its reason.
+    Failed(String),
+}
+
+/// A request for a part of a file.
+struct Read {
+    request: FilesRequest,
+    name: SnapshotName,
+    offset: u64,
+    bytes: u32,
+}
+
+/// The result of a read job.
+pub(crate) struct ReadEnd<D: Disk> {
+    read: Read,
+    result: io::Result<(D::File, Buffer)>,
+}
+
+/// The backups in progress on one shard.
+pub(super) struct Backups<D: Disk> {
+    held: Vec<Held<D>>,
+    waiting: VecDeque<Read>,
+    running: usize,
+    jobs: Spawner<ReadEnd<D>>,
+}
+
+impl<D: Disk> Backups<D> {
+    pub(super) fn new(jobs: Spawner<ReadEnd<D>>) -> Backups<D> {
+        Backups { held: Vec::new(), waiting: VecDeque::new(), running: 0, jobs }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty() && self.waiting.is_empty()
+    }
+
+    #[cfg(feature = "simulation")]
+    pub(super) fn bounds(&self) -> [crate::shard::inspection::Bound; 2] {
+        use crate::shard::inspection::Bound;
+        [
+            Bound::new("groups held for backups", self.held.len(), GROUPS_HELD_MAX),
+            Bound::new("reads for backups", self.waiting.len(), READS_WAITING_MAX),
+        ]
+    }
+
+    fn file(&mut self, client: ClientId, name: SnapshotName) -> Option<&mut HeldFile<D>> {
+        let held = self.held.iter_mut().find(|held| held.client == client)?;
+        held.files.iter_mut().find(|file| file.reference.name == name)
+    }
+
+    /// Answers a client of any shard of this node.
+    pub(super) fn answer(
+        &mut self,
+        turn: &mut Turn,
+        groups: &Groups,
+        checkpoints: &mut Checkpoints<D>,
+        request: FilesRequest,
+    ) {
+        let replica = |group| {
+            groups
+                .number_of(group)
+                .ok_or_else(|| FilesAnswer::Later(format!("group {group} has not started here")))
+        };
+        let answered = match request.ask {
+            FilesAsk::Save(group) => replica(group).map(|replica| {
+                checkpoints.request(turn, groups, replica);
+                request.answer(turn, FilesAnswer::Requested);
+            }),
+            FilesAsk::List(group) => {
+                replica(group).and_then(|_| self.list_files(turn, checkpoints.files(), request))
+            }
+            FilesAsk::Read { name, offset, bytes } => self.queue_read(Read { request, name, offset, bytes }),
+        };
+        answered.unwrap_or_else(|refusal| request.answer(turn, refusal));
+    }
+
+    /// Lists the files of a group, and keeps them for the client in place of its earlier ones.
+    fn list_files(
+        &mut self,
+        turn: &mut Turn,
+        all: &Files<D>,
+        request: FilesRequest,
+    ) -> Result<(), FilesAnswer<'static>> {
+        let (group, client) = (request.ask.group(), request.client);
+        self.release(all, |held| held.client == client);
+        if self.held.len() >= GROUPS_HELD_MAX {
+            return Err(FilesAnswer::Later(format!(
+                "files of {GROUPS_HELD_MAX} groups are kept for backups already"
+            )));
+        }
+        let manifest = all.folder().manifest(group).ok_or(FilesAnswer::NoCheckpoint(group))?;
+        let hold = |run: &FileReference| {
+            let guard = all.folder().hold(run.name, Use::BackingUp)?;
+            Ok(HeldFile { reference: *run, _guard: guard, file: None })
+        };
+        let files = manifest.runs.iter().map(hold).collect::<Result<_, Refused>>();
+        let files = files.map_err(|refused| FilesAnswer::Later(format!("{refused}")))?;
+        self.held.push(Held { client, files, used: turn.now });
+        request.answer(turn, FilesAnswer::Listed(&manifest));
+        Ok(())
+    }
+
+    fn queue_read(&mut self, read: Read) -> Result<(), FilesAnswer<'static>> {
+        let Some(held) = self.file(read.request.client, read.name) else {
+            return Err(FilesAnswer::NotKept(read.name));
+        };
+        let file_bytes = held.reference.bytes;
+        if read.offset > file_bytes {
+            return Err(FilesAnswer::Failed(format!("{} has {file_bytes} bytes", read.name.file_name())));
+        }
+        if self.waiting.len() >= READS_WAITING_MAX {
+            return Err(FilesAnswer::Later(format!("{READS_WAITING_MAX} reads wait already")));
+        }
+        self.waiting.push_back(read);
+        Ok(())
+    }
+
+    /// Starts the reads that the pacer allows, and releases the files of clients that are gone or silent.
+    pub(super) fn advance(
+        &mut self,
+        turn: &mut Turn,
+        files: &Files<D>,
+        is_connected: impl Fn(SocketId) -> bool,
+    ) {
+        while self.running < READS_RUNNING_MAX
+            && let Some(next) = self.waiting.front()
+        {
+            if let Err(time) = turn.pacer.take(turn.now, Transfer::Backup, u64::from(next.bytes)) {
+                turn.wake_by(time);
+                break;
+            }
+            self.waiting.pop_front().into_iter().for_each(|read| self.start_read(turn, files, read));
+        }
+        let is_gone = |(shard, socket)| shard == turn.shard && !is_connected(socket);
+        let is_expired =
+            |held: &Held<D>| turn.now.saturating_sub(held.used) >= IDLE_MAX || is_gone(held.client);
+        runtime::mark!("backup.let_go", self.held.iter().any(is_expired));
+        self.release(files, is_expired);
+        self.held.iter().for_each(|held| turn.wake_by(held.used + IDLE_MAX));
+    }
+
+    fn start_read(&mut self, turn: &mut Turn, files: &Files<D>, read: Read) {
+        let Some(held) = self.file(read.request.client, read.name) else {
+            return read.request.answer(turn, FilesAnswer::Released(read.name));
+        };
+        let (mut file, mut name) = (held.file.clone(), read.name);
+        runtime::mark!("backup.reads_superseded", mutants::newer_file(files, name).is_some());
+        runtime::mutant!("backup.reads_newest_file" => mutants::read_newest(files, &mut file, &mut name));
+        let (disk, path) = (files.disk.clone(), files.folder().path(name));
+        self.running += 1;
+        self.jobs.spawn(async move {
+            let opened = match file {
+                Some(file) => Ok(file),
+                None => disk.open(&path).await,
+            };
+            let result = match opened {
+                Ok(file) => file.read_at(read.offset, read.bytes as usize).await.map(|data| (file, data)),
+                Err(error) => Err(error),
+            };
+            ReadEnd { read, result }
+        });
+    }
+
+    /// Sends the result of a read job to its client.
+    pub(super) fn finish_read(&mut self, turn: &mut Turn, end: ReadEnd<D>) {
+        let ReadEnd { read, result } = end;
+        let now = turn.now;
+        self.running -= 1;
+        if let Some(held) = self.held.iter_mut().find(|held| held.client == read.request.client) {
+            held.used = now;
+        }
+        match result {
+            Ok((file, data)) => {
+                if let Some(held) = self.file(read.request.client, read.name) {
+                    held.file = Some(file);
+                }
+                read.request.answer(turn, FilesAnswer::Read(&data));
+            }
+            Err(error) => {
+                runtime::mark!("backup.cannot_read");
+                let file = read.name.file_name();
+                tracing::warn!(file, %error, "cannot read a snapshot for a backup");
+                read.request.answer(turn, FilesAnswer::Failed(format!("{file} cannot be read: {error}")));
+            }
+        }
+    }
+
+    fn release(&mut self, files: &Files<D>, is_expired: impl Fn(&Held<D>) -> bool) {
+        let before = self.held.len();
+        self.held.retain(|held| !is_expired(held));
+        if self.held.len() < before {
+            files.delete_unused();
+        }
+    }
+}

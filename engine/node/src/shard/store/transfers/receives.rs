@@ -1,0 +1,549 @@
+//! Snapshots that peers send. Jobs write and verify their files and open them in a new state machine. One
+//! turn installs it, and the sender gets its answer once the log's record is durable.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raft::{Config, EntryId, GroupId, NodeId, Time};
+use runtime::Disk;
+use snapshot::transfer::{
+    Begin, CHUNKS_UNDER_WAY_MAX, ChunkHeader, Message, Progress, ReceiveError, Receiver,
+};
+use snapshot::{FileReference, Folder, Guard, Limits, Manifest, OpenMode, SnapshotError, Use};
+
+use super::context::{Context, Numbers};
+use super::senders::Senders;
+use crate::directory::transfers::{Direction, TransferStatus};
+use crate::metrics::milestones::Milestone;
+use crate::shard::background::Spawner;
+use crate::shard::groups::Machine;
+use crate::shard::pacer::Transfer;
+use crate::shard::store::files::count_milestone;
+use crate::shard::store::restore::{LoadError, check_files};
+
+/// A partial snapshot is kept this long without a sender, so that the transfer can resume.
+const KEEP_FOR: Duration = Duration::from_secs(60);
+
+/// The most chunks that wait for the disk. A correct sender has no more in flight.
+const INBOX_MAX: usize = CHUNKS_UNDER_WAY_MAX;
+
+/// A transfer is given up after more damaged chunks than this.
+const BAD_CHUNKS_MAX: u32 = 16;
+
+/// The snapshots that this shard receives.
+pub(super) struct Receives<D: Disk> {
+    pub(super) senders: Senders,
+    receives: Vec<Receive<D>>,
+    numbers: Numbers,
+    jobs: Spawner<ReceiveEnd<D>>,
+}
+
+/// One snapshot that is being received.
+struct Receive<D: Disk> {
+    group: GroupId,
+    replica: usize,
+    id: EntryId,
+    /// Distinguishes this attempt from earlier ones, whose jobs may still finish.
+    attempt: u64,
+    /// The number of its current connection.
+    sender: Option<u64>,
+    /// When it last had a connection.
+    connected: Time,
+    manifest: Manifest,
+    /// Its complete files.
+    files: Vec<File>,
+    /// The current or last file.
+    begin: Begin,
+    stage: Stage<D>,
+    inbox: VecDeque<(ChunkHeader, Vec<u8>)>,
+    bad_chunks: u32,
+    /// The received bytes of the current file.
+    file_bytes_done: u64,
+}
+
+/// A complete and durable file, with the guard that keeps it.
+struct File {
+    /// It has the file's local name.
+    reference: FileReference,
+    guard: Guard,
+}
+
+/// The progress of a receive.
+enum Stage<D: Disk> {
+    /// A file is arriving. `None`: a job has the receiver.
+    Receiving(Option<Box<Receiver<D>>>),
+    /// A file is complete, and the sender has not begun the next.
+    Between,
+    /// A file is being verified. After the last one, all are opened in a new machine.
+    Loading,
+    /// The snapshot is installed, and its record is not yet durable.
+    Recording,
+}
+
+/// The result of a receive job.
+pub(crate) struct ReceiveEnd<D: Disk> {
+    group: GroupId,
+    attempt: u64,
+    result: Result<Step<D>, String>,
+}
+
+enum Step<D: Disk> {
+    Ready(Receiver<D>),
+    Wrote(Receiver<D>, Progress),
+    Refused(Receiver<D>),
+    Complete(File),
+    Loaded(Machine, Manifest, Vec<Guard>),
+}
+
+impl<D: Disk> Receive<D> {
+    fn status(&self, from: Option<NodeId>) -> TransferStatus {
+        let of = |runs: &mut dyn Iterator<Item = &FileReference>| runs.map(|run| run.bytes).sum::<u64>();
+        let bytes = of(&mut self.manifest.runs.iter());
+        let complete_bytes = of(&mut self.files.iter().map(|file| &file.reference));
+        let bytes_done = match self.stage {
+            Stage::Receiving(_) | Stage::Between => (complete_bytes + self.file_bytes_done).min(bytes),
+            Stage::Loading | Stage::Recording => bytes,
+        };
+        TransferStatus { group: self.group, id: self.id, direction: Direction::From(from), bytes_done, bytes }
+    }
+}
+
+impl<D: Disk> Receives<D> {
+    pub(super) fn new(numbers: Numbers, jobs: Spawner<ReceiveEnd<D>>) -> Receives<D> {
+        Receives { senders: Senders::new(numbers.clone()), receives: Vec::new(), numbers, jobs }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.receives.is_empty()
+    }
+
+    pub(super) fn statuses(&self) -> impl Iterator<Item = TransferStatus> {
+        self.receives
+            .iter()
+            .map(|receive| receive.status(receive.sender.and_then(|sender| self.senders.node_of(sender))))
+    }
+
+    /// Takes the senders' messages, writes their chunks, and answers them.
+    pub(super) fn advance(&mut self, cx: &mut Context<'_, D>) {
+        self.take_messages(cx);
+        self.write_chunks(cx);
+        self.admit_senders(cx);
+        let now = cx.turn.now;
+        self.senders.flush(cx.turn, cx.log.durable().0, |closed| {
+            if let Some(receive) = self.receives.iter_mut().find(|receive| receive.sender == Some(closed)) {
+                (receive.sender, receive.connected) = (None, now);
+            }
+        });
+    }
+
+    fn take_messages(&mut self, cx: &mut Context<'_, D>) {
+        for (sender, message, data) in self.senders.take_messages(cx.turn.now) {
+            match message {
+                Message::Begin(begin) => {
+                    let transfer = begin.transfer;
+                    if let Err(reason) = self.begin_receive(cx, sender, begin) {
+                        self.senders.refuse(cx.turn.now, sender, transfer, reason);
+                    }
+                }
+                Message::Chunk(header) => self.take_chunk(cx, sender, header, data),
+                Message::Abort { reason, .. } => {
+                    tracing::info!(%reason, "the sender gave its snapshot up");
+                    let of_sender = |receive: &Receive<D>| receive.sender == Some(sender);
+                    if let Some(at) = self.receives.iter().position(of_sender) {
+                        self.drop_receive(cx, at, "the sender gave it up");
+                    }
+                }
+                Message::Resume { transfer, .. } | Message::Done { transfer, .. } => {
+                    self.senders.refuse(cx.turn.now, sender, transfer, "out of place".to_owned());
+                }
+            }
+        }
+    }
+
+    /// Takes a sender's offer of a file.
+    fn begin_receive(&mut self, cx: &mut Context<'_, D>, sender: u64, begin: Begin) -> Result<(), String> {
+        let (group, transfer) = (begin.name.group, begin.transfer);
+        let replica = cx.groups.number_of(group).ok_or("this shard has no such group")?;
+        let manifest = manifest_of(&begin)?;
+        if let Some(at) = self.receives.iter().position(|receive| receive.group == group) {
+            return self.resume_or_replace(cx, at, sender, begin, manifest);
+        }
+        let id = manifest.id;
+        if id.index <= cx.groups[replica].raft.committed() {
+            self.senders.acknowledge(sender, transfer);
+            return Ok(()); // the log has caught up
+        }
+        if self.receives.len() >= Limits::default().receives_max {
+            self.senders.wait_for_slot(cx.turn.now, sender, begin);
+            return Ok(());
+        }
+        let bytes: u64 = manifest.runs.iter().map(|run| run.bytes).sum();
+        let receive = Receive {
+            group,
+            replica,
+            id,
+            attempt: self.numbers.next(),
+            sender: None,
+            connected: cx.turn.now,
+            manifest,
+            files: Vec::new(),
+            begin: begin.clone(),
+            stage: Stage::Between,
+            inbox: VecDeque::new(),
+            bad_chunks: 0,
+            file_bytes_done: 0,
+        };
+        self.receives.push(receive);
+        let at = self.receives.len() - 1;
+        if let Err(busy) = self.begin_file(cx, at, sender, begin) {
+            self.receives.pop();
+            return Err(busy);
+        }
+        tracing::info!(%group, %id, bytes, "receiving a snapshot");
+        count_milestone(cx.turn, Milestone::Receiving, cx.groups[replica].group, id);
+        Ok(())
+    }
+
+    /// Gives free slots to the senders that wait, and refuses those that have waited too long.
+    fn admit_senders(&mut self, cx: &mut Context<'_, D>) {
+        loop {
+            let has_slot = self.receives.len() < Limits::default().receives_max;
+            let Some((sender, begin)) = self.senders.take_waiting(cx.turn, has_slot) else { return };
+            let transfer = begin.transfer;
+            let refused = match has_slot {
+                true => self.begin_receive(cx, sender, begin).err(),
+                false => Some("as many snapshots as may come at a time are on their way here".to_owned()),
+            };
+            refused.into_iter().for_each(|reason| self.senders.refuse(cx.turn.now, sender, transfer, reason));
+        }
+    }
+
+    /// Starts the job that creates the next file of a snapshot.
+    fn begin_file(
+        &mut self,
+        cx: &mut Context<'_, D>,
+        at: usize,
+        sender: u64,
+        begin: Begin,
+    ) -> Result<(), String> {
+        let slot = cx.files().folder().begin_receive(begin.name.group, begin.name.id);
+        let slot = slot.map_err(|busy| busy.to_string())?;
+        let receive = &mut self.receives[at];
+        receive.begin = begin.clone();
+        receive.stage = Stage::Receiving(None);
+        receive.file_bytes_done = 0;
+        let (group, attempt) = (receive.group, receive.attempt);
+        self.set_sender(cx, at, sender);
+        self.jobs.spawn(async move {
+            let created = Receiver::create(slot, begin).await;
+            let result = created.map(Step::Ready).map_err(|error| error.to_string());
+            ReceiveEnd { group, attempt, result }
+        });
+        Ok(())
+    }
+
+    /// Moves a receive to the connection `sender`, and dismisses its earlier one.
+    fn set_sender(&mut self, cx: &mut Context<'_, D>, at: usize, sender: u64) {
+        let receive = &mut self.receives[at];
+        receive.connected = cx.turn.now;
+        receive.inbox.clear();
+        let before = receive.sender.replace(sender).filter(|before| *before != sender);
+        before.into_iter().for_each(|before| self.senders.dismiss(cx.turn.now, before));
+        self.senders.keep(sender);
+    }
+
+    /// Takes an offer for a group that is receiving already. The same snapshot goes on; another may replace
+    /// it.
+    fn resume_or_replace(
+        &mut self,
+        cx: &mut Context<'_, D>,
+        at: usize,
+        sender: u64,
+        begin: Begin,
+        manifest: Manifest,
+    ) -> Result<(), String> {
+        let receive = &mut self.receives[at];
+        if receive.id != manifest.id || !contents(&receive.manifest).eq(contents(&manifest)) {
+            // A snapshot whose sender is gone gives way to any other, even to an older one.
+            let has_other_sender = receive.sender.is_some_and(|before| before != sender);
+            if !matches!(receive.stage, Stage::Receiving(_) | Stage::Between) {
+                return Err("another one is being installed".to_owned());
+            }
+            if has_other_sender && manifest.id.index < receive.id.index {
+                return Err("a newer one is on its way".to_owned());
+            }
+            self.drop_receive(cx, at, "another one took its place");
+            return self.begin_receive(cx, sender, begin);
+        }
+        let transfer = begin.transfer;
+        let is_complete = receive.files.iter().any(|file| content(&file.reference) == content_of(&begin));
+        let is_same_file = content_of(&receive.begin) == content_of(&begin);
+        match &mut receive.stage {
+            Stage::Receiving(_) | Stage::Between if is_complete => {
+                self.set_sender(cx, at, sender);
+                self.senders.acknowledge(sender, transfer);
+                Ok(())
+            }
+            Stage::Between => self.begin_file(cx, at, sender, begin),
+            Stage::Receiving(_) if !is_same_file => {
+                self.drop_receive(cx, at, "its files come in another order");
+                self.begin_receive(cx, sender, begin)
+            }
+            stage => {
+                receive.begin = begin;
+                let mut resume = None;
+                if let Stage::Receiving(Some(receiver)) = stage {
+                    receiver.resumes(&receive.begin);
+                    resume = receiver.resume();
+                }
+                self.set_sender(cx, at, sender);
+                self.senders.send(sender, resume);
+                Ok(())
+            }
+        }
+    }
+
+    fn take_chunk(&mut self, cx: &mut Context<'_, D>, sender: u64, header: ChunkHeader, data: Vec<u8>) {
+        let receive = self.receives.iter_mut().find(|receive| receive.sender == Some(sender));
+        match receive {
+            Some(receive) if receive.inbox.len() < INBOX_MAX => receive.inbox.push_back((header, data)),
+            _ => self.senders.refuse(
+                cx.turn.now,
+                sender,
+                header.transfer,
+                "a chunk nobody asked for".to_owned(),
+            ),
+        }
+    }
+
+    /// Writes the queued chunks as the pacer allows, and drops the receives that cannot or need not go on.
+    fn write_chunks(&mut self, cx: &mut Context<'_, D>) {
+        let mut at = 0;
+        while at < self.receives.len() {
+            let receive = &mut self.receives[at];
+            if receive.sender.is_some() {
+                receive.connected = cx.turn.now;
+            }
+            let is_arriving = matches!(receive.stage, Stage::Receiving(_) | Stage::Between);
+            let abandoned = is_arriving && cx.turn.now.saturating_sub(receive.connected) >= KEEP_FOR;
+            if abandoned || receive.bad_chunks > BAD_CHUNKS_MAX {
+                self.drop_receive(cx, at, "its sender is gone, or sends garbage");
+                continue;
+            }
+            // A receive without a sender is obsolete once the log has caught up.
+            let waits = receive.sender.is_none() && is_arriving;
+            let (id, replica) = (receive.id, receive.replica);
+            if waits && id.index <= cx.groups[replica].raft.committed() {
+                self.drop_receive(cx, at, "the log has overtaken it");
+                continue;
+            }
+            self.write_chunk(cx, at);
+            at += 1;
+        }
+    }
+
+    fn write_chunk(&mut self, cx: &mut Context<'_, D>, at: usize) {
+        let receive = &mut self.receives[at];
+        let Stage::Receiving(place @ Some(_)) = &mut receive.stage else { return };
+        let Some((_, data)) = receive.inbox.front() else { return };
+        if let Err(time) = cx.turn.pacer.take(cx.turn.now, Transfer::Receive, data.len() as u64) {
+            return cx.turn.wake_by(time);
+        }
+        let (group, attempt) = (receive.group, receive.attempt);
+        let (header, data) = receive.inbox.pop_front().expect("just seen");
+        let mut receiver = *place.take().expect("just seen");
+        receive.file_bytes_done = header.offset + u64::from(header.data_bytes);
+        self.jobs.spawn(async move {
+            let result = match receiver.chunk(header, &data).await {
+                Ok(progress) => Ok(Step::Wrote(receiver, progress)),
+                Err(ReceiveError::BadChunk { .. }) => Ok(Step::Refused(receiver)),
+                Err(error) => Err(error.to_string()),
+            };
+            ReceiveEnd { group, attempt, result }
+        });
+    }
+
+    /// Takes the result of a job.
+    pub(super) fn finish_step(&mut self, cx: &mut Context<'_, D>, end: ReceiveEnd<D>) {
+        let ReceiveEnd { group, attempt, result } = end;
+        let of_attempt = |receive: &Receive<D>| receive.group == group && receive.attempt == attempt;
+        let Some(at) = self.receives.iter().position(of_attempt) else { return cx.files().delete_unused() };
+        match result {
+            Err(reason) => self.drop_receive(cx, at, &reason),
+            Ok(Step::Ready(receiver) | Step::Wrote(receiver, Progress::More)) => {
+                self.request_chunk(at, receiver)
+            }
+            Ok(Step::Refused(receiver)) => {
+                self.receives[at].bad_chunks += 1;
+                self.request_chunk(at, receiver);
+            }
+            Ok(Step::Wrote(receiver, Progress::Complete)) => self.load(cx, at, receiver),
+            Ok(Step::Complete(file)) => self.finish_file(at, file),
+            Ok(Step::Loaded(machine, manifest, guards)) => self.install(cx, at, machine, manifest, guards),
+        }
+    }
+
+    /// Asks for the next chunk.
+    fn request_chunk(&mut self, at: usize, mut receiver: Receiver<D>) {
+        let receive = &mut self.receives[at];
+        if receiver.transfer() != receive.begin.transfer {
+            receiver.resumes(&receive.begin); // the sender reconnected meanwhile
+        }
+        let (resume, sender) = (receiver.resume(), receive.sender);
+        receive.stage = Stage::Receiving(Some(Box::new(receiver)));
+        if let Some(sender) = sender {
+            self.senders.send(sender, resume);
+        }
+    }
+
+    /// Starts the job that verifies a complete file. After the last file it opens all in a new machine.
+    fn load(&mut self, cx: &mut Context<'_, D>, at: usize, receiver: Receiver<D>) {
+        let receive = &mut self.receives[at];
+        receive.stage = Stage::Loading;
+        let (group, attempt, manifest) = (receive.group, receive.attempt, receive.manifest.clone());
+        let is_last = receive.files.len() + 1 == manifest.runs.len();
+        let mut files = if is_last { std::mem::take(&mut receive.files) } else { Vec::new() };
+        let mut machine = cx.groups.new_machine(group);
+        let loader = cx.files().loader.clone();
+        self.jobs.spawn(async move {
+            let work = async {
+                let file = finish(receiver, &loader.folder).await.map_err(|error| error.to_string())?;
+                if !is_last {
+                    return Ok(Step::Complete(file));
+                }
+                files.push(file);
+                let manifest = local_manifest(manifest, &files)?;
+                let loaded = machine.open(&loader, &manifest, OpenMode { is_whole: true, rests: true }).await;
+                loaded.map_err(|error| LoadError::from(error).to_string())?;
+                let guards = files.into_iter().map(|file| file.guard).collect();
+                Ok(Step::Loaded(machine, manifest, guards))
+            };
+            let result = work.await;
+            ReceiveEnd { group, attempt, result }
+        });
+    }
+
+    /// Acknowledges a durable file that is not the last.
+    fn finish_file(&mut self, at: usize, file: File) {
+        runtime::mark!("install.one_of_several_files");
+        let receive = &mut self.receives[at];
+        receive.files.push(file);
+        receive.file_bytes_done = 0;
+        receive.stage = Stage::Between;
+        receive.inbox.clear();
+        if let Some(sender) = receive.sender {
+            let transfer = receive.begin.transfer;
+            self.senders.acknowledge(sender, transfer);
+        }
+    }
+
+    /// Replaces the replica's state by the loaded one, and adds the snapshot's record to the log's batch.
+    fn install(
+        &mut self,
+        cx: &mut Context<'_, D>,
+        at: usize,
+        machine: Machine,
+        manifest: Manifest,
+        guards: Vec<Guard>,
+    ) {
+        let Receive { replica: number, id, .. } = self.receives[at];
+        count_milestone(cx.turn, Milestone::Loaded, cx.groups[number].group, id);
+        let receive = &mut self.receives[at];
+        let replica = &mut cx.groups[number];
+        // If the log has the snapshot's entry, the later entries stay.
+        let reset = replica.raft.term_at(id.index) != Some(id.term);
+        let Some(config) = Config::decode(&manifest.membership) else {
+            return self.drop_receive(cx, at, "its configuration is of a newer version");
+        };
+        if !replica.raft.snapshot_installed(cx.turn.now, id, &config) {
+            runtime::mark!("install.overtaken");
+            let reason = "the log has overtaken it";
+            return self.drop_receive(cx, at, reason);
+        }
+        receive.stage = Stage::Recording;
+        runtime::mark!("install.log_restarts", reset);
+        runtime::mark!("install.log_kept", !reset);
+        if !runtime::mutant!("install.not_recorded") {
+            cx.log.snapshot(manifest.group, id, &manifest.encode(), reset);
+        }
+        replica.install_snapshot(id.index, machine, config, &mut cx.turn.answers);
+        cx.checkpoints.add_installed(cx.log.building(), number, manifest, guards);
+        cx.groups.mark_dirty(number);
+    }
+
+    /// Answers the sender of an installed snapshot whose record is durable.
+    pub(super) fn confirm(&mut self, now: Time, replica: usize, id: EntryId) {
+        let of_snapshot = |receive: &Receive<D>| receive.replica == replica && receive.id == id;
+        let Some(at) = self.receives.iter().position(of_snapshot) else { return };
+        let receive = self.receives.swap_remove(at);
+        if let Some(sender) = receive.sender {
+            let transfer = receive.begin.transfer;
+            self.senders.acknowledge(sender, transfer);
+            self.senders.dismiss(now, sender);
+        }
+    }
+
+    /// Gives up a snapshot. Its sender gets the reason, or success if the log has caught up meanwhile.
+    fn drop_receive(&mut self, cx: &mut Context<'_, D>, at: usize, reason: &str) {
+        let receive = self.receives.swap_remove(at);
+        let is_committed = receive.id.index <= cx.groups[receive.replica].raft.committed();
+        tracing::info!(group = %receive.group, id = %receive.id, %reason, "no longer receiving a snapshot");
+        if let Some(sender) = receive.sender {
+            let transfer = receive.begin.transfer;
+            if is_committed {
+                self.senders.acknowledge(sender, transfer);
+                self.senders.dismiss(cx.turn.now, sender);
+            } else {
+                self.senders.refuse(cx.turn.now, sender, transfer, reason.to_owned());
+            }
+        }
+        drop(receive);
+        cx.files().delete_unused();
+    }
+}
+
+/// Verifies a received file, gives it its final name, and keeps it for the install. It no longer counts
+/// against the folder's limit on receives.
+async fn finish<D: Disk>(receiver: Receiver<D>, folder: &Folder<D>) -> Result<File, SnapshotError> {
+    let received = receiver.finish().await?;
+    let reference = received.reference;
+    let guard =
+        folder.hold(reference.name, Use::Installing).expect("it was just completed and is still kept");
+    drop(received.guard);
+    Ok(File { reference, guard })
+}
+
+/// Identifies a file by entry, size and checksum. Its name differs from sender to sender.
+fn content(run: &FileReference) -> (EntryId, u64, u32) {
+    (run.name.id, run.bytes, run.checksum)
+}
+
+/// The manifest with the files' local names.
+fn local_manifest(manifest: Manifest, files: &[File]) -> Result<Manifest, String> {
+    let here = |run: &FileReference| {
+        let file = files.iter().find(|file| content(&file.reference) == content(run));
+        file.map(|file| file.reference).ok_or_else(|| format!("{} is not here", run.name.file_name()))
+    };
+    let runs = manifest.runs.iter().map(here).collect::<Result<_, _>>()?;
+    Ok(Manifest { runs, ..manifest })
+}
+
+/// The same as [`content`], for an offered file.
+fn content_of(begin: &Begin) -> (EntryId, u64, u32) {
+    (begin.name.id, begin.file_bytes, begin.checksum)
+}
+
+fn contents(manifest: &Manifest) -> impl Iterator<Item = (EntryId, u64, u32)> {
+    manifest.runs.iter().map(content)
+}
+
+/// Decodes and checks the manifest that comes with an offered file.
+fn manifest_of(begin: &Begin) -> Result<Manifest, String> {
+    let manifest = Manifest::decode(&begin.meta).map_err(|error| error.to_string())?;
+    check_files(&manifest)?;
+    let is_in_it = |run: &FileReference| run.name == begin.name && content(run) == content_of(begin);
+    if manifest.group != begin.name.group || !manifest.runs.iter().any(is_in_it) {
+        return Err("the manifest is about another snapshot".to_owned());
+    }
+    Ok(manifest)
+}

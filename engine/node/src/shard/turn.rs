@@ -1,0 +1,121 @@
+//! What all parts of a shard share in a turn: the time and the settings to read, and the outputs to add to.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::{NodeId, Time};
+use runtime::pulse::Pulse;
+use snapshot::Lookups;
+
+use super::answers::Answers;
+use super::mesh::Mesh;
+use super::pacer::Pacer;
+use super::settings::ShardSettings;
+use crate::app::Valid;
+use crate::base::fatal::Fatal;
+use crate::base::health::Health;
+use crate::base::io::Action;
+use crate::directory::Directory;
+use crate::metrics::ShardMetrics;
+
+/// Reads the boot clock.
+pub(crate) type Clock = Rc<dyn Fn() -> Time>;
+
+/// The inputs and outputs that belong to no single part. It is reused from turn to turn.
+pub(crate) struct Turn {
+    /// When the turn began.
+    pub(super) now: Time,
+    pub(super) shard: u16,
+    pub(super) settings: ShardSettings,
+    pub(super) directory: Arc<Directory>,
+    /// A planned stop is under way: no new work begins.
+    pub(super) is_stopping: bool,
+    /// The users and settings that are in force on this shard.
+    pub(super) setup: Rc<Valid>,
+    /// That setup limits the sum of all keys.
+    pub(super) has_dataset_limit: bool,
+    pub(super) pacer: Pacer,
+    /// Pauses the long work of state machines.
+    pub(super) pulse: Pulse,
+    clock: Clock,
+
+    /// Answers to requests. They are delivered at the end of the turn.
+    pub(super) answers: Answers,
+    /// Work at the sockets. The driver does it after the turn.
+    pub(super) actions: Vec<Action>,
+    /// Messages to the other shards of this node.
+    pub(super) mesh: Mesh,
+    /// Work is left: the next turn begins at once.
+    pub(super) has_more: bool,
+    /// The next turn begins at this time at the latest.
+    pub(super) wake_at: Time,
+    /// Why the node cannot go on.
+    pub(super) fatal: Option<Fatal>,
+}
+
+impl Turn {
+    pub(super) fn new(
+        now: Time,
+        settings: ShardSettings,
+        clock: Clock,
+        pacer: Pacer,
+        lookups: Lookups,
+    ) -> Turn {
+        let pulse_clock = Rc::clone(&clock);
+        let setup = settings.directory.access.valid();
+        Turn {
+            has_dataset_limit: setup.setup.dataset_bytes_max() > 0,
+            setup: Rc::new(setup),
+            now,
+            pulse: Pulse::new(move || Duration::from_micros(pulse_clock().0), settings.units_per_look),
+            shard: settings.shard,
+            directory: Arc::clone(&settings.directory),
+            settings,
+            is_stopping: false,
+            pacer,
+            clock,
+            answers: Answers::new(lookups),
+            actions: Vec::new(),
+            mesh: Mesh::default(),
+            has_more: false,
+            wake_at: Time::NEVER,
+            fatal: None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn begin(&mut self, now: Time) {
+        (self.now, self.has_more, self.wake_at) = (now, false, Time::NEVER);
+        self.pulse.begin_turn();
+        self.health().begin_turn();
+    }
+
+    /// Puts the node's newest setup in force.
+    pub(super) fn adopt_setup(&mut self) {
+        self.setup = Rc::new(self.directory.access.valid());
+        self.has_dataset_limit = self.setup.setup.dataset_bytes_max() > 0;
+    }
+
+    /// The present time, which is later than [`Turn::now`] by the work done since.
+    pub(super) fn read_clock(&self) -> Time {
+        (self.clock)()
+    }
+
+    /// Asks for a turn no later than `time`.
+    pub(super) fn wake_by(&mut self, time: Time) {
+        self.wake_at = self.wake_at.min(time);
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.directory.node
+    }
+
+    pub(super) fn health(&self) -> &Health {
+        &self.directory.shard(self.shard).health
+    }
+
+    pub(super) fn metrics(&self) -> &ShardMetrics {
+        self.directory.metrics(self.shard)
+    }
+}

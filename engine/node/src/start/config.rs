@@ -1,0 +1,175 @@
+//! The configuration of a node, and the settings that its shards get from it.
+
+use std::sync::Arc;
+
+use net::slot::Redirect;
+use raft::NodeId;
+use runtime::Limits;
+
+use crate::address_book::{Names, SystemNames};
+use crate::base::address::Peer;
+use crate::base::error::StartError;
+use crate::base::fatal::{FatalHook, abort_hook};
+use crate::base::level::Level;
+use crate::data_dir::{Identity, MachineId, shards_of};
+use crate::directory::Directory;
+use crate::options::budget::Budget;
+use crate::options::{BUILDER, Given, Options};
+use crate::shard::front::{Fronts, Protocol};
+use crate::shard::settings::{ShardSettings, SharedDataDir};
+use crate::shard::store::ServingLimits;
+use crate::tls::Tls;
+
+/// Everything that a node is started with.
+#[derive(Clone)]
+pub struct Config {
+    /// The settings of `ringraft serve`.
+    pub options: Options,
+    /// What was given and could not be understood.
+    pub wrong: Option<String>,
+    /// The machine of the data groups.
+    pub machine: MachineId,
+    /// Looks the names of peers up.
+    pub names: Arc<dyn Names>,
+    /// The size of a segment of the log.
+    pub segment_bytes: u64,
+    /// The limit of each shard's log.
+    pub log_bytes_max: u64,
+    /// What the process may use; before that was looked at, more than there is.
+    memory_bytes: u64,
+    /// The most that a shard applies without a checkpoint, in place of the budget's.
+    pub unsaved_bytes_max: Option<u64>,
+    /// The default number of groups of a new cluster. A cluster that has formed keeps its own number.
+    pub groups_if_new: Option<u32>,
+    /// The newest feature level that the node supports.
+    pub supports: Level,
+    /// Called when the node cannot go on.
+    pub fatal: FatalHook,
+    /// What its clients speak.
+    pub(crate) protocol: Protocol,
+}
+
+impl From<Options> for Config {
+    fn from(options: Options) -> Config {
+        Config {
+            options,
+            wrong: None,
+            machine: MachineId { name: String::new(), version: 0 },
+            names: Arc::new(SystemNames),
+            segment_bytes: 64 << 20,
+            log_bytes_max: 4 << 30,
+            memory_bytes: u64::MAX,
+            unsaved_bytes_max: None,
+            groups_if_new: None,
+            supports: Level::NEWEST,
+            fatal: abort_hook(),
+            protocol: Protocol::default(),
+        }
+    }
+}
+
+impl Config {
+    /// The same for a node whose clients speak `protocol`.
+    pub fn with_protocol(self, protocol: Protocol) -> Config {
+        Config { protocol, ..self }
+    }
+
+    /// This node.
+    pub(crate) fn node(&self) -> NodeId {
+        NodeId(self.options.node)
+    }
+
+    /// The nodes of the cluster with their addresses as they were given.
+    pub(crate) fn listed(&self) -> Result<Vec<(NodeId, net::handshake::Address)>, StartError> {
+        let mut listed = Vec::new();
+        for Peer { node, address } in &self.options.cluster {
+            let wire = net::handshake::Address::new(&address.host, address.port);
+            let wrong = |error| StartError::Settings(format!("the peer address of node {node}: {error}"));
+            listed.push((NodeId(*node), wire.map_err(wrong)?));
+        }
+        listed.sort_by_key(|(node, _)| *node);
+        Ok(listed)
+    }
+
+    /// Reads the limits of this process, and logs how its shards divide them.
+    pub(crate) fn fit(&mut self, shards: u16) {
+        let limits = Limits::of_process();
+        self.memory_bytes = limits.memory_bytes;
+        self.budget(shards).tell(&limits, shards);
+    }
+
+    /// How the shards divide the memory.
+    pub(crate) fn budget(&self, shards: u16) -> Budget {
+        let budget = Budget::new(self.memory_bytes, shards, &self.options);
+        Budget { unsaved_bytes: self.unsaved_bytes_max.unwrap_or(budget.unsaved_bytes), ..budget }
+    }
+
+    /// The settings of one shard. `randomness` gives its seed, and the id of a cluster that it may found.
+    pub(crate) fn shard_settings(
+        &self,
+        shard: u16,
+        identity: &Identity,
+        (directory, fronts): (Arc<Directory>, &Fronts),
+        data_dir: Arc<SharedDataDir>,
+        randomness: [u8; 24],
+    ) -> ShardSettings {
+        let (seed, candidate) = randomness.split_first_chunk::<8>().expect("24 bytes");
+        let candidate = candidate.first_chunk::<16>().expect("24 bytes");
+        let budget = self.budget(directory.placement.shards);
+        ShardSettings {
+            shard,
+            node: self.node(),
+            incarnation: identity.incarnation.0,
+            boot: data_dir.boot(),
+            options: Arc::new(self.options.clone()),
+            deadline_us: u64::try_from(self.options.deadline.as_micros()).unwrap_or(u64::MAX),
+            units_per_look: runtime::pulse::UNITS_PER_LOOK,
+            memory_bytes: budget.memory_bytes,
+            snapshot_after_bytes: budget.snapshot_after_bytes,
+            unsaved_bytes_max: budget.unsaved_bytes,
+            log_bytes_max: self.log_bytes_max,
+            store: identity.store,
+            snapshots_dir: data_dir.shard_dir(u32::from(shard)).join("snapshots"),
+            directory,
+            fronts: Arc::clone(fronts),
+            tls: Tls::default(),
+            data_dir,
+            seed: u64::from_le_bytes(*seed),
+            cluster_candidate: *candidate,
+            guesses_groups: self.options.groups.is_none() && self.groups_if_new.is_some(),
+            supports: self.supports,
+            born: identity.born,
+            prepared: identity.prepared,
+        }
+    }
+
+    /// Refuses settings that cannot work; nothing is touched.
+    pub(crate) fn check(&self) -> Result<(), StartError> {
+        if let Some(wrong) = &self.wrong {
+            return Err(StartError::Settings(wrong.clone()));
+        }
+        let options = &self.options;
+        let given = Given {
+            options,
+            names: BUILDER,
+            // A client whose requests are passed on needs only the address that it has found.
+            is_advertised: options.advertise.is_some() || options.redirect == Redirect::Proxy,
+            shards: shards_of(&options.data, options.shards),
+        };
+        given.check().map_err(StartError::Settings)?;
+        let log = raftlog::Options {
+            segment_bytes: self.segment_bytes,
+            cap_bytes: self.log_bytes_max,
+            ..raftlog::Options::new([0; 16], 0, 1)
+        };
+        log.check().map_err(|error| StartError::Settings(error.to_string()))
+    }
+
+    /// The bytes of its files that each shard holds, and checks at a start.
+    pub(crate) fn serving(&self, shards: u16) -> ServingLimits {
+        ServingLimits {
+            mapped_bytes_max: self.budget(shards).mapped_bytes / u64::from(shards.max(1)),
+            checked_at_start_bytes: self.options.check_at_start_mib.bytes(),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! The start of a node: from its [`Config`] to its data directory, to what its shards share, and to their threads.
+
+mod config;
+mod recovering;
+mod running;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use net::handshake::Address;
+
+use crate::access::Credentials;
+use crate::address_book::AddressBook;
+use crate::base::address::Address as Endpoint;
+use crate::base::error::StartError;
+use crate::base::placement::Placement;
+use crate::data_dir::{DataDir, Identity, Random, Wanted};
+use crate::directory::{Directory, NodeFacts};
+use crate::shard::front::Fronts;
+use crate::shard::opening::Places;
+use crate::shard::settings::{ELECTION_TIMEOUT_MIN, ShardSettings, SharedDataDir};
+use crate::tls::Tls;
+
+pub use config::Config;
+pub use running::Running;
+
+/// What the shards of a node share and are started with.
+pub struct Prepared {
+    pub(crate) identity: Identity,
+    pub(crate) directory: Arc<Directory>,
+    data_dir: Arc<SharedDataDir>,
+    pub(crate) shards: u16,
+    peer: SocketAddr,
+    tls: Tls,
+    fronts: Fronts,
+}
+
+impl Prepared {
+    /// From the settings and the opened data directory.
+    pub fn new(config: &Config, data_dir: DataDir) -> Result<Prepared, StartError> {
+        let credentials = Credentials::read(&config.options).map_err(StartError::Settings)?;
+        Prepared::with(config, credentials, data_dir)
+    }
+
+    /// From the settings, what their files hold, and the opened data directory.
+    fn with(config: &Config, credentials: Credentials, data_dir: DataDir) -> Result<Prepared, StartError> {
+        let addresses = AddressBook::new(config.node(), config.listed()?, Arc::clone(&config.names));
+        addresses.look_up_all();
+        let peer = listening(config, &addresses)?;
+        let own = addresses.as_listed(config.node()).ok_or_else(|| not_listed(config))?;
+        let identity = data_dir.identity().clone();
+        let shards = u16::try_from(identity.shards)
+            .map_err(|_| StartError::Settings("shards: at most 65535".into()))?;
+        let (placement, setup) = (Placement { shards, groups: identity.groups }, &config.protocol.setup);
+        let passwords = data_dir.passwords(setup).map_err(|error| StartError::DataDir(error.to_string()))?;
+        let directory = Arc::new(Directory::new(
+            config.node(),
+            placement,
+            addresses,
+            credentials.access(config.options.insecure, setup, passwords),
+        ));
+        directory.raise_level(identity.level);
+        directory.nodes.learn(own_facts(config, &identity, &own, shards)?);
+        let data_dir = Arc::new(SharedDataDir::new(data_dir));
+        let fronts = (config.protocol.fronts)(&directory);
+        Ok(Prepared { fronts, identity, directory, data_dir, shards, peer, tls: credentials.tls })
+    }
+
+    /// What `shard` is told.
+    pub fn settings(&self, shard: u16, config: &Config, randomness: [u8; 24]) -> ShardSettings {
+        let (directory, data_dir) = (Arc::clone(&self.directory), Arc::clone(&self.data_dir));
+        let settings =
+            config.shard_settings(shard, &self.identity, (directory, &self.fronts), data_dir, randomness);
+        ShardSettings { tls: self.tls.clone(), ..settings }
+    }
+}
+
+/// Opens the node's directory for a start.
+pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, StartError> {
+    let listed = config.listed()?;
+    if !listed.iter().any(|(node, _)| *node == config.node()) {
+        return Err(not_listed(config));
+    }
+    // For people to read: the file takes no names.
+    let written = |address: &Address| {
+        let ip = address.host().parse().unwrap_or(IpAddr::from([0, 0, 0, 0]));
+        SocketAddr::new(ip, address.port())
+    };
+    let wanted = Wanted {
+        node: config.node(),
+        shards: config.options.shards,
+        groups: config
+            .options
+            .groups
+            .or_else(|| config.groups_if_new.filter(|_| crate::data_dir::is_new(&config.options.data))),
+        cluster: listed.iter().map(|(node, address)| (*node, written(address))).collect(),
+        supports: config.supports,
+    };
+    let unusable = |error: crate::data_dir::DataDirError| match error.is_passing() {
+        true => runtime::StartError::DataDir(format!(
+            "{error}: make room there, or raise the limit, and start again"
+        ))
+        .into(),
+        false => StartError::DataDir(error.to_string()),
+    };
+    config.machine.check(&config.options.data).map_err(unusable)?;
+    let mut data_dir = DataDir::open_with(&config.options.data, wanted, random).map_err(unusable)?;
+    keep_lease_promise(&mut data_dir, config.options.lease_reads).map_err(unusable)?;
+    Ok(data_dir)
+}
+
+/// A node that runs with lease reads promises leaders not to elect others for a while, and must keep its word across a
+/// restart. While it runs with them its cores do (they vote late after a start), and a marker says so to later starts:
+/// the first one without them waits as long before anything of it can vote, then forgets the promise.
+fn keep_lease_promise(
+    data_dir: &mut DataDir,
+    lease_reads: bool,
+) -> Result<(), crate::data_dir::DataDirError> {
+    if lease_reads {
+        return data_dir.promise_leases();
+    }
+    if data_dir.has_promised_leases() {
+        tracing::info!("lease reads are off: waiting until leases of before have ended");
+        std::thread::sleep(ELECTION_TIMEOUT_MIN);
+        data_dir.forget_leases()?;
+    }
+    Ok(())
+}
+
+/// All addresses of this host that a setting names, at least one if it is given.
+fn resolved(name: &str, address: Option<&Endpoint>) -> Result<Vec<SocketAddr>, StartError> {
+    let Some(address) = address else { return Ok(Vec::new()) };
+    address.resolve_all().map_err(|error| StartError::Settings(format!("{name}: {address}: {error}")))
+}
+
+/// Where this node's shard 0 listens for peers.
+fn listening(config: &Config, addresses: &AddressBook) -> Result<SocketAddr, StartError> {
+    if let Some(address) = resolved("peer_listen", config.options.peer_listen.as_ref())?.first() {
+        return Ok(*address);
+    }
+    let (address, elsewhere) = addresses.listening().ok_or_else(|| not_listed(config))?;
+    if let Some(reason) = elsewhere {
+        tracing::warn!("{reason}: peers are awaited at {address}; --peer-listen says where else");
+    }
+    Ok(address)
+}
+
+fn not_listed(config: &Config) -> StartError {
+    let node = config.options.node;
+    StartError::Settings(format!("node {node} is not in the cluster list: add its own peer address"))
+}
+
+fn own_facts(
+    config: &Config,
+    identity: &Identity,
+    peer: &Address,
+    shards: u16,
+) -> Result<NodeFacts, StartError> {
+    let (advertise, client) =
+        (&config.options.advertise, resolved("client", config.options.client.as_ref())?);
+    let (client_host, client_port) = match (advertise, client.first()) {
+        (_, None) => (advertise.clone().unwrap_or_default(), 0),
+        (None, Some(client)) => (client.ip().to_string(), client.port()),
+        (Some(text), Some(client)) => advertised(text, client.port())?,
+    };
+    Ok(NodeFacts {
+        node: config.node(),
+        incarnation: identity.incarnation.0,
+        peer_host: peer.host().to_owned(),
+        client_host,
+        client_port,
+        peer_port: peer.port(),
+        shards,
+    })
+}
+
+/// What clients are told: `host`, or `host:port`.
+fn advertised(text: &str, port: u16) -> Result<(String, u16), StartError> {
+    let host = text.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(text);
+    let has_port = host.contains(':') && host.parse::<IpAddr>().is_err();
+    let address = if has_port { text.parse() } else { Address::new(host, port) };
+    let address =
+        address.map_err(|error| StartError::Settings(format!("the advertised address: {error}")))?;
+    Ok((address.host().to_owned(), address.port()))
+}
+
+/// Where the shard of `settings` keeps its data.
+pub(crate) fn places(config: &Config, identity: &Identity, settings: &ShardSettings, shards: u16) -> Places {
+    let shard = settings.shard;
+    let defaults = raftlog::Options::new(identity.store, u32::from(shard), u32::from(shards));
+    let small_part = usize::try_from(config.segment_bytes / 64).unwrap_or(usize::MAX);
+    let log_options = raftlog::Options {
+        heals: settings.data_dir.has_peers(),
+        segment_bytes: config.segment_bytes,
+        early_bytes: defaults.early_bytes.min(small_part),
+        cap_bytes: config.log_bytes_max,
+        cache_bytes_max: config.budget(shards).cache_bytes,
+        scrub_every: config.options.scrub_every,
+        seed: settings.seed.rotate_left(32) ^ u64::from(shard),
+        ..defaults
+    };
+    let log_dir = settings.data_dir.shard_dir(u32::from(shard)).join("log");
+    let (snapshots_dir, serving) = (settings.snapshots_dir.clone(), config.serving(shards));
+    Places { shard, log_dir, log_options, snapshots_dir, serving }
+}

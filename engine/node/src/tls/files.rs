@@ -1,0 +1,73 @@
+//! Files in PEM, of nodes and of clients. Errors are sentences that name the setting and the file, and quote nothing of it.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::words::in_words;
+use crate::options::decode;
+
+const CUT: &str = "a block of PEM is damaged or cut short";
+
+fn wrong(name: &str, path: &Path, why: impl Display) -> String {
+    format!("{name} {}: {why}", path.display())
+}
+
+/// The file with each line at the margin: files that were joined have marks inside, and those from YAML are indented.
+fn pem(name: &str, path: &Path) -> Result<String, String> {
+    let bytes = std::fs::read(path).map_err(|why| wrong(name, path, why))?;
+    // Exports of PKCS#12 have names in any encoding between the blocks.
+    let text =
+        decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into()).replace('\u{feff}', "");
+    Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
+}
+
+/// One certificate at least.
+pub fn certificates(name: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_slice_iter(pem(name, path)?.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        Ok(certificates) if certificates.is_empty() => {
+            Err(wrong(name, path, "no certificate in PEM, which begins with -----BEGIN CERTIFICATE-----"))
+        }
+        Ok(certificates) => Ok(certificates),
+        Err(_) => Err(wrong(name, path, CUT)),
+    }
+}
+
+/// The certificates of a file as authorities.
+pub fn roots(name: &str, path: &Path, trusted: &[CertificateDer<'static>]) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    for certificate in trusted {
+        roots.add(certificate.clone()).map_err(|error| wrong(name, path, in_words(&error)))?;
+    }
+    Ok(roots)
+}
+
+/// A private key.
+pub fn private_key(name: &str, path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    let text = pem(name, path)?;
+    let why = if text.contains("ENCRYPTED") {
+        "the key has a pass phrase: write it without one, with `openssl pkey -in FILE -out NEW`"
+    } else if text.contains("PRIVATE KEY-----") {
+        CUT
+    } else {
+        "no private key in PEM"
+    };
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| wrong(name, path, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_outside_of_the_blocks_need_not_be_text() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let bytes =
+            b"friendlyName: f\xfcr db\n-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
+        std::fs::write(&file, bytes).unwrap();
+        assert_eq!(certificates("tls_cert", file.path()), Ok(vec![vec![1, 2, 3].into()]));
+    }
+}

@@ -1,0 +1,55 @@
+//! The cryptography that a feature has chosen, and what a node makes with it from its settings.
+
+use std::sync::Arc;
+
+use net::password::Password;
+
+use super::clients::ClientTls;
+use super::peers::PeerTls;
+use crate::options::{Options, Secrets};
+
+#[cfg(feature = "aws-lc-rs")]
+pub(super) use {aws_lc_rs as crypto, rustls::crypto::aws_lc_rs::default_provider};
+#[cfg(not(feature = "aws-lc-rs"))]
+pub(super) use {ring as crypto, rustls::crypto::ring::default_provider};
+
+/// The password with this text in clear. A build without a provider has none.
+pub(crate) fn password_of(clear: &[u8]) -> Option<Password> {
+    crypto::digest::digest(&crypto::digest::SHA256, clear).as_ref().try_into().ok().map(Password::from_bytes)
+}
+
+/// Says this to a node whose peers prove a secret, as its first words and as its proof. Neither may get anywhere.
+#[cfg(feature = "fuzzing")]
+pub fn strangers_words(bytes: &[u8]) {
+    static PEERS: std::sync::LazyLock<PeerTls> = std::sync::LazyLock::new(|| {
+        let secret = crate::options::Secret::new("a secret for the fuzzer").expect("it is one");
+        PeerTls::new(&[secret], false).expect("it is long enough")
+    });
+    let mut session = PEERS.answer().expect("a session can be made");
+    let mut plain = Vec::new();
+    let _refused = session.take_in(bytes, &mut plain);
+    assert!(plain.is_empty() && session.is_handshaking(), "a stranger was heard before the handshake");
+    let judged = PEERS.judge(&[7; 32], super::peers::End::Caller, bytes);
+    assert!(!matches!(judged, super::peers::Judged::Proven(_)), "a secret was guessed");
+}
+
+/// What a node's sockets need to know.
+#[derive(Clone, Default)]
+pub(crate) struct Tls {
+    /// The node's certificate. `None`: clients speak plain RESP.
+    pub(crate) clients: Option<Arc<ClientTls>>,
+    /// What the nodes share. `None`: every caller at a port for peers may be one.
+    pub(crate) peers: Option<Arc<PeerTls>>,
+}
+
+impl Tls {
+    /// Reads the files that a node's settings name.
+    ///
+    /// # Errors
+    /// A sentence that names the setting and the file.
+    pub(crate) fn new(options: &Options, secrets: &Secrets) -> Result<Tls, String> {
+        let secrets = super::peers::proven(secrets);
+        let peers = (!secrets.is_empty()).then(|| PeerTls::new(&secrets, options.plain_peers)).transpose()?;
+        Ok(Tls { clients: ClientTls::new(options)?.map(Arc::new), peers: peers.map(Arc::new) })
+    }
+}

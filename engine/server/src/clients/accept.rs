@@ -1,0 +1,81 @@
+//! Which clients may be connected: accepting or rejecting a connection, and closing it when its user loses
+//! the right to it.
+
+use std::net::SocketAddr;
+
+use raft::Time;
+use runtime::SocketId;
+
+use super::Clients;
+use super::connection::{Connection, Suspension};
+use super::errors::{PROTECTED, STOPPING, TOO_MANY_CLIENTS};
+use node::app::Valid;
+use node::base::io::Action;
+use redis::{ClusterView, Login, Session};
+
+impl Clients {
+    /// Adds a new connection, given the client's address and this node's. A rejected connection gets an error
+    /// and is closed.
+    pub(super) fn accept(
+        &mut self,
+        now: Time,
+        socket: SocketId,
+        [address, local_address]: [SocketAddr; 2],
+        actions: &mut Vec<Action>,
+    ) {
+        self.connections.metrics().connections_total.add(1);
+        self.accepted += 1;
+        let shards = u64::from(self.directory.placement.shards);
+        let id = self.accepted * shards + u64::from(self.shard);
+        let mut session = Session::new(id, address, local_address, self.view.unix_time());
+        self.shared.client_ids(id).insert(id);
+        session.begin(self.view.setup());
+        let (login, clients_max) = (session.login, self.directory.clients_max());
+        self.unauthenticated.prune(&self.connections, clients_max);
+        while let Some(oldest) = self.unauthenticated.next_to_close(&self.connections, login, clients_max) {
+            self.close(oldest, actions);
+        }
+        let mut client = Box::new(Connection::new(now, socket, session));
+        let rejection = self.rejection(login, address);
+        match rejection {
+            None => actions.push(Action::Receive { socket }),
+            Some(error) => {
+                self.connections.metrics().rejected_total.add(1);
+                client.reject(error);
+            }
+        }
+        if login == Login::Missing {
+            self.unauthenticated.push(socket);
+        }
+        let index = self.connections.insert(client);
+        self.connections.publish_count();
+        if rejection.is_some() {
+            self.connections.touch(index);
+        }
+    }
+
+    /// The error for a new connection that is not served.
+    fn rejection(&self, login: Login, address: SocketAddr) -> Option<&'static [u8]> {
+        if self.connections.is_stopping {
+            Some(STOPPING)
+        } else if login != Login::Missing && !self.directory.access.welcomes_without_login(address.ip()) {
+            Some(PROTECTED)
+        } else {
+            (self.connections.count() >= self.directory.clients_max()).then_some(TOO_MANY_CLIENTS)
+        }
+    }
+
+    /// Puts a setup in force, and closes the connections that it does not allow.
+    pub(super) fn put_in_force(&mut self, valid: &Valid, actions: &mut Vec<Action>) {
+        self.view.adopt(valid);
+        for index in self.connections.indexes() {
+            let Some(client) = self.connections.get_mut(index) else { continue };
+            match client.suspended {
+                _ if client.session.follow(self.view.setup()) => {}
+                // A client that is changing the setup gets its reply first.
+                Some((_, Suspension::ChangingSetup | Suspension::AwaitingSetup(_))) => client.closing = true,
+                _ => self.close(index, actions),
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! This shard's part of CLIENT LIST, KILL and UNBLOCK, and the delivery of forwarded invalidations and
+//! MONITOR lines.
+
+use std::time::Duration;
+
+use net::resp::reply;
+
+use super::Clients;
+use super::caches::send_invalidation;
+use super::connection::Connection;
+use node::base::io::Action;
+use node::request::ReplyTo;
+use redis::{ClientsAsk, ClusterView};
+
+impl Clients {
+    /// Applies `ask` to the connections of this shard that its filter selects. Returns the answer as RESP.
+    pub(super) fn on_clients_ask(
+        &mut self,
+        ask: &ClientsAsk,
+        asker: ReplyTo,
+        actions: &mut Vec<Action>,
+    ) -> Vec<u8> {
+        let now = self.view.unix_time();
+        let connections = &mut self.connections;
+        let filter = match ask {
+            ClientsAsk::List(filter)
+            | ClientsAsk::Kill(filter)
+            | ClientsAsk::Unblock(filter, _)
+            | ClientsAsk::Invalidate(filter, _) => filter,
+            ClientsAsk::Monitor(lines) => {
+                self.monitors.send_lines(connections, lines);
+                return Vec::new();
+            }
+        };
+        let is_selected = |client: &Connection| !client.closing && filter.takes(&client.session, now);
+        let mut selected: Vec<usize> =
+            connections.indexes().filter(|index| connections.get(*index).is_some_and(is_selected)).collect();
+        match ask {
+            ClientsAsk::List(_) => return self.list(&selected, now),
+            ClientsAsk::Kill(_) => selected.iter().for_each(|index| self.kill(*index, asker, actions)),
+            ClientsAsk::Unblock(_, reply) => {
+                selected.retain(|index| self.blocking.unblock(connections, *index, reply))
+            }
+            ClientsAsk::Invalidate(_, keys) => {
+                selected.iter().for_each(|index| send_invalidation(connections, *index, keys.as_deref()));
+            }
+            ClientsAsk::Monitor(_) => {}
+        }
+        let mut answer = Vec::new();
+        reply::integer(&mut answer, i64::try_from(selected.len()).unwrap_or(i64::MAX));
+        answer
+    }
+
+    /// The lines of CLIENT LIST for these connections, as a bulk string.
+    fn list(&mut self, indexes: &[usize], now: Duration) -> Vec<u8> {
+        for client in self.connections.iter_mut() {
+            client.session.is_blocked = client.is_paused || client.waiter().is_some();
+        }
+        let lines: String =
+            indexes.iter().map(|index| redis::client_line(&self.connections[*index].session, now)).collect();
+        let mut answer = Vec::new();
+        reply::bulk(&mut answer, lines.as_bytes());
+        answer
+    }
+
+    fn kill(&mut self, index: usize, asker: ReplyTo, actions: &mut Vec<Action>) {
+        let client = &mut self.connections[index];
+        match asker {
+            // A client that kills itself gets its reply first.
+            ReplyTo::Client { socket, .. } if socket == client.socket => client.closing = true,
+            _ => self.close(index, actions),
+        }
+    }
+}

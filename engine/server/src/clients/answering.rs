@@ -1,0 +1,115 @@
+//! From answers to replies. No reply is dropped or replaced for its size: a long one keeps the buffer that it came in,
+//! and `speculative.rs` bounds how many there can be.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+
+use redis::LongReply;
+use runtime::SocketId;
+
+use super::speculative::Repetition;
+use super::{Clients, errors};
+use node::base::io::Action;
+use node::request::{Kind, Outcome, ReplyTo};
+use node::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
+use redis::to_proto;
+
+impl Clients {
+    /// Turns the answer to a request into reply number `reply`, or into one part of it.
+    #[inline]
+    pub(super) fn on_answer(
+        &mut self,
+        socket: SocketId,
+        reply: u64,
+        mut part: u32,
+        outcome: Outcome,
+        bytes: Cow<'_, [u8]>,
+    ) {
+        let Some(index) = self.connections.find(socket) else { return };
+        let bytes = errors::for_outcome(outcome).map_or(bytes, Cow::Borrowed);
+        if self.connections[index].suspended.as_ref().is_some_and(|(of, _)| *of == reply) {
+            return self.on_step_answer(index, outcome, &bytes);
+        }
+        self.connections.touch(index);
+        let client = &mut self.connections[index];
+        if ReplyTo::is_speculative_part(part) {
+            // A leader of release 0.2.0 sends the long answer, or says that it has dropped it.
+            let is_too_long =
+                matches!(outcome, Outcome::TooLong | Outcome::Unknown) || bytes.len() > SPECULATIVE_BYTES_MAX;
+            if !client.on_speculative_answer(reply, is_too_long) {
+                return;
+            }
+            part += ReplyTo::SPECULATIVE;
+        }
+        client.on_answer(bytes.len());
+        if bytes.starts_with(b"-")
+            && matches!(part, 0 | ReplyTo::WHOLE | ReplyTo::LOOKUP)
+            && client.replies.is_open(reply)
+        {
+            self.connections.record_error(index, reply, &bytes);
+        }
+        if part == ReplyTo::LOOKUP && outcome == Outcome::Done {
+            let is_missing = u64::from(*bytes == *b"$-1\r\n");
+            self.directory.metrics(self.shard).count_lookups(1 - is_missing, is_missing);
+        }
+        if part != ReplyTo::WHOLE && part != ReplyTo::LOOKUP {
+            return self.on_part(index, reply, part, bytes.into_owned());
+        }
+        let client = &mut self.connections[index];
+        let proto = client.session.proto;
+        if bytes.len() < LONG_ANSWER_BYTES {
+            client.fill(reply, |out| to_proto(&bytes, proto, out));
+        } else {
+            client.fill_long(reply, LongReply::new(bytes.into_owned(), proto));
+        }
+    }
+
+    /// Adds one part to a gathered reply, and fills the reply with its last part.
+    fn on_part(&mut self, index: usize, reply: u64, part: u32, mut bytes: Vec<u8>) {
+        let client = &mut self.connections[index];
+        let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply) else { return };
+        let (gather, bytes_max) = (&mut client.gathering[at].1, self.reply_limits.gathered_bytes);
+        if gather.is_scattered_read() && gather.bytes() + bytes.len() > bytes_max {
+            bytes = errors::too_long_gathered(bytes_max);
+        }
+        if !gather.add_owned(part as usize, bytes) {
+            return;
+        }
+        let (proto, (_, gather)) = (client.session.proto, client.gathering.swap_remove(at));
+        let (found, missed) = gather.lookups();
+        self.directory.metrics(self.shard).count_lookups(found, missed);
+        if gather.bytes() < LONG_ANSWER_BYTES {
+            client.fill(reply, |out| gather.finish(proto, out));
+        } else {
+            client.fill_long(reply, gather.into_long(proto));
+        }
+    }
+
+    /// Asks the groups again for speculative reads, as firm requests.
+    pub(super) fn repeat(&mut self, socket: SocketId, repetitions: Vec<Repetition>) {
+        for Repetition { reply, group, part, query } in repetitions {
+            self.connections.ask_group(group, Kind::Read, ReplyTo::Client { socket, reply, part }, query);
+        }
+    }
+
+    /// Closes the connections with the most unread bytes until the rest fits the shard's limit. Back-pressure bounds
+    /// each connection, but not their number.
+    #[cold]
+    pub(super) fn shed_unread(&mut self, actions: &mut Vec<Action>) {
+        let unread = |index| self.connections.get(index).map(|client| (client.counted.unread_bytes, index));
+        let mut all: Vec<(usize, usize)> = self.connections.indexes().filter_map(unread).collect();
+        all.sort_unstable_by_key(|one| Reverse(*one));
+        let limit = self.reply_limits.unread_bytes;
+        for (bytes, index) in all {
+            if self.usage.unread_bytes <= limit {
+                return;
+            }
+            tracing::warn!(
+                address = %self.connections[index].session.address, bytes,
+                "closing the connection of a client: the clients of this shard have more than {} MiB of replies unread, and it has the most",
+                limit >> 20
+            );
+            self.close(index, actions);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Clients in a [blocking command](redis::waiting): when each tries again, and how its command ends.
+
+use std::collections::BTreeMap;
+
+use raft::{GroupId, Time};
+use redis::waiting::{Blocked, Home, News, Waiter, WaiterAction};
+use runtime::SocketId;
+
+use super::connections::Connections;
+use super::errors::{STOPPING, UNKNOWN};
+use node::request::{Kind, Outcome};
+
+/// A fence is sent again after this long: it can be lost like the attempt before it.
+const FENCE_US: u64 = 500_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// An attempt is in flight.
+    Attempting,
+    /// It waits for its turn.
+    Parked,
+    /// The outcome of its attempt is unknown. This node's replica reports it, at the latest when it applies
+    /// the fence of this epoch.
+    Uncertain { epoch: u64, fence_at: Time, until: Time },
+}
+
+/// One blocked client.
+struct BlockedClient {
+    /// The index of its connection.
+    index: usize,
+    socket: SocketId,
+    command: Blocked,
+    phase: Phase,
+    ends_at: Option<Time>,
+    /// The reply from CLIENT UNBLOCK. It ends the command as soon as no attempt can take an element.
+    ending: Option<&'static [u8]>,
+    /// Another attempt is due.
+    is_due: bool,
+    /// The replica has skipped entries since the last attempt, so it cannot report an unknown outcome.
+    has_missed_news: bool,
+}
+
+/// The blocked clients of a shard, by their waiters' numbers.
+pub(super) struct Blocking {
+    home: Home,
+    waiters: BTreeMap<u64, BlockedClient>,
+    last_number: u64,
+    /// Rises with every unknown outcome.
+    epoch: u64,
+}
+
+impl Blocking {
+    pub(super) fn new(home: Home) -> Blocking {
+        Blocking { home, waiters: BTreeMap::new(), last_number: 0, epoch: 0 }
+    }
+
+    /// Adds a client's blocking command and returns its waiter's number.
+    pub(super) fn add(&mut self, connections: &Connections, index: usize, command: Blocked) -> u64 {
+        let timeout_us = command.timeout.and_then(|timeout| u64::try_from(timeout.as_micros()).ok());
+        let ends_at = timeout_us.map(|us| Time(connections.now.0.saturating_add(us)));
+        let blocked = BlockedClient {
+            index,
+            socket: connections[index].socket,
+            command,
+            phase: Phase::Parked,
+            ends_at,
+            ending: None,
+            is_due: true,
+            has_missed_news: false,
+        };
+        self.last_number += 1;
+        self.waiters.insert(self.last_number, blocked);
+        connections.metrics().blocking_commands.set(self.waiters.len() as u64);
+        self.last_number
+    }
+
+    /// Takes the next step of a waiter, if one is due.
+    pub(super) fn advance(&mut self, connections: &mut Connections, number: u64) {
+        let (waiter, epoch, now) = (Waiter { home: self.home, number }, self.epoch, connections.now);
+        let Some(blocked) = self.waiters.get_mut(&number) else { return };
+        let (index, group) = (blocked.index, blocked.command.group);
+        let Some(client) = connections.get(index) else { return };
+        let is_over =
+            blocked.ends_at.is_some_and(|at| at < now) || client.ended && blocked.command.is_queued();
+        let ending = blocked
+            .ending
+            .or(connections.is_stopping.then_some(STOPPING))
+            .or(is_over.then_some(Blocked::TIMED_OUT));
+        match (&mut blocked.phase, ending) {
+            (Phase::Parked, Some(reply)) => self.abandon(connections, number, reply),
+            (Phase::Parked, None) if blocked.is_due => {
+                (blocked.phase, blocked.is_due, blocked.has_missed_news) = (Phase::Attempting, false, false);
+                let (reply_to, attempt) =
+                    (client.suspended_reply_to(), blocked.command.attempt(waiter, epoch));
+                connections.ask_group(group, Kind::Write, reply_to, attempt);
+            }
+            (Phase::Uncertain { until, .. }, _) if *until <= now || blocked.has_missed_news => {
+                self.abandon(connections, number, UNKNOWN)
+            }
+            (Phase::Uncertain { fence_at, .. }, _) if *fence_at <= now => {
+                *fence_at = Time(now.0 + FENCE_US);
+                connections.tell_group(
+                    client.socket,
+                    group,
+                    Kind::Write,
+                    WaiterAction::Fence.entry(waiter, epoch),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles the answer to a waiter's attempt.
+    pub(super) fn on_answer(
+        &mut self,
+        connections: &mut Connections,
+        number: u64,
+        outcome: Outcome,
+        reply: &[u8],
+    ) {
+        let Some(blocked) = self.waiters.get_mut(&number) else { return };
+        let was_queued = blocked.command.is_queued();
+        blocked.phase = Phase::Parked;
+        match outcome {
+            Outcome::Done if blocked.command.waits_on(reply) => {
+                let gauge = &connections.metrics().blocked_clients;
+                gauge.set(gauge.get() + u64::from(blocked.command.is_queued() && !was_queued));
+            }
+            Outcome::Done => return self.end(connections, number, reply),
+            Outcome::Unknown => {
+                self.epoch += 1;
+                let until = Time(connections.now.0 + connections.deadline_us);
+                blocked.phase = Phase::Uncertain { epoch: self.epoch, fence_at: connections.now, until };
+            }
+            // It keeps its place through an election, and tries again with the next tick.
+            Outcome::NotLeader | Outcome::Refused | Outcome::Busy if was_queued => {
+                return blocked.is_due = true;
+            }
+            _ => return self.abandon(connections, number, reply),
+        }
+        self.advance(connections, number);
+    }
+
+    /// Handles news of a waiter from this node's replica.
+    pub(super) fn on_news(&mut self, connections: &mut Connections, waiter: Waiter, news: &News) {
+        let Some(blocked) = self.waiters.get_mut(&waiter.number).filter(|_| waiter.home == self.home) else {
+            return;
+        };
+        match (news, blocked.phase) {
+            (News::Served(reply), _) => return self.end(connections, waiter.number, reply),
+            (News::Turn, _) => blocked.is_due = true,
+            (News::Fenced(fenced), Phase::Uncertain { epoch, .. }) if *fenced >= epoch => {
+                (blocked.phase, blocked.is_due) = (Phase::Parked, true);
+            }
+            (News::Fenced(_), _) => {}
+        }
+        self.advance(connections, waiter.number);
+    }
+
+    /// Makes the waiters of `group` try again: its replica has installed a snapshot and skipped their news.
+    pub(super) fn on_restored(&mut self, connections: &mut Connections, group: GroupId) {
+        for blocked in self.waiters.values_mut().filter(|blocked| blocked.command.group == group) {
+            (blocked.is_due, blocked.has_missed_news) = (true, true);
+        }
+        self.advance_all(connections);
+    }
+
+    pub(super) fn advance_all(&mut self, connections: &mut Connections) {
+        let numbers: Vec<u64> = self.waiters.keys().copied().collect();
+        numbers.into_iter().for_each(|number| self.advance(connections, number));
+    }
+
+    /// CLIENT UNBLOCK. Returns whether the client was blocked.
+    pub(super) fn unblock(
+        &mut self,
+        connections: &mut Connections,
+        index: usize,
+        reply: &'static [u8],
+    ) -> bool {
+        let Some(number) = connections.get(index).and_then(|client| client.waiter()) else { return false };
+        self.waiters.entry(number).and_modify(|blocked| blocked.ending = Some(reply));
+        self.advance(connections, number);
+        true
+    }
+
+    /// Ends a waiter that was not served, and removes it from the group's queues.
+    pub(super) fn abandon(&mut self, connections: &mut Connections, number: u64, reply: &[u8]) {
+        let Some(blocked) = self.waiters.get(&number) else { return };
+        let leave = WaiterAction::Leave.entry(Waiter { home: self.home, number }, self.epoch);
+        connections.tell_group(blocked.socket, blocked.command.group, Kind::Write, leave);
+        self.end(connections, number, reply);
+    }
+
+    fn end(&mut self, connections: &mut Connections, number: u64, reply: &[u8]) {
+        let Some(blocked) = self.waiters.remove(&number) else { return };
+        let metrics = connections.metrics();
+        metrics.blocking_commands.set(self.waiters.len() as u64);
+        metrics.blocked_clients.set(metrics.blocked_clients.get() - u64::from(blocked.command.is_queued()));
+        connections.resume(blocked.index, reply);
+    }
+}

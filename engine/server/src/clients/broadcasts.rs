@@ -1,0 +1,111 @@
+//! Broadcasts: messages and questions to the clients of all shards of all nodes. Every shard adds its counts to the answer.
+//! Between nodes they go through shard 0.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::Time;
+use redis::{Broadcast, SubscriberCounts};
+
+use super::Clients;
+use super::front::Message;
+use node::request::ReplyTo;
+use node::shard::front::Host;
+
+/// A node that does not answer a broadcast within this time is left out.
+const BROADCAST_TIME: Duration = Duration::from_secs(1);
+
+/// How far a broadcast goes beyond this shard.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reach {
+    /// To the other shards of this node.
+    pub(super) shards: bool,
+    /// To all other nodes.
+    pub(super) nodes: bool,
+}
+
+impl Reach {
+    pub(super) const EVERYWHERE: Reach = Reach { shards: true, nodes: true };
+}
+
+/// The open broadcasts of a shard, by number.
+#[derive(Default)]
+pub(super) struct Broadcasts {
+    next: u64,
+    open: HashMap<u64, Open>,
+    /// Broadcasts that wait for a version of the setup on this shard: number, version, deadline.
+    awaiting_setup: Vec<(u64, u64, Time)>,
+}
+
+struct Open {
+    reply_to: ReplyTo,
+    counts: SubscriberCounts,
+    /// The parts that are still to come.
+    missing: usize,
+}
+
+impl Clients {
+    /// Tells this shard's clients, and all others within `reach`.
+    pub(super) fn broadcast(
+        &mut self,
+        host: &mut Host<'_>,
+        what: &Arc<Broadcast>,
+        reach: Reach,
+        reply_to: ReplyTo,
+    ) {
+        let counts = match **what {
+            Broadcast::KillScripts => SubscriberCounts::received(host.kill_scripts()),
+            _ => self.on_broadcast(what),
+        };
+        let broadcasts = &mut self.open_broadcasts;
+        let (number, deadline, mut missing) = (broadcasts.next, self.connections.now + BROADCAST_TIME, 0);
+        broadcasts.next += 1;
+        if let Broadcast::AwaitSetup(version) = **what
+            && host.setup().version < version
+            && !runtime::mutant!("setup.answered_early")
+        {
+            broadcasts.awaiting_setup.push((number, version, deadline));
+            missing += 1;
+        }
+        for shard in host.other_shards().filter(|_| reach.shards) {
+            let reach = Reach { shards: false, nodes: reach.nodes && shard == 0 };
+            host.send(
+                shard,
+                Message::Broadcast(Arc::clone(what), reach, ReplyTo::Shard { shard: self.shard, number }),
+            );
+            missing += 1;
+        }
+        if reach.nodes && self.shard == 0 {
+            missing += host.ask_nodes(number, &what.encode(), deadline);
+        }
+        broadcasts.keep(host, number, Open { reply_to, counts, missing });
+    }
+}
+
+impl Broadcasts {
+    /// Answers a broadcast that has all its parts, and keeps any other.
+    fn keep(&mut self, host: &mut Host<'_>, number: u64, open: Open) {
+        if open.missing == 0 {
+            host.answer(open.reply_to, &open.counts.encode());
+        } else {
+            self.open.insert(number, open);
+        }
+    }
+
+    /// Adds the part of a shard or a node. Empty bytes stand for a missing answer.
+    pub(super) fn add(&mut self, host: &mut Host<'_>, number: u64, bytes: &[u8]) {
+        let Some(mut open) = self.open.remove(&number) else { return };
+        open.counts.add(SubscriberCounts::decode(bytes).unwrap_or_default());
+        open.missing -= 1;
+        self.keep(host, number, open);
+    }
+
+    /// Adds this shard's part where the awaited setup is in force, or the time is up.
+    pub(super) fn confirm_setup(&mut self, host: &mut Host<'_>, now: Time) {
+        let in_force = host.setup().version;
+        let due =
+            self.awaiting_setup.extract_if(.., |(_, version, until)| *version <= in_force || *until <= now);
+        due.collect::<Vec<_>>().into_iter().for_each(|(number, ..)| self.add(host, number, b""));
+    }
+}

@@ -1,0 +1,117 @@
+//! CLIENT TRACKING: which clients cache which keys, and their invalidations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redis::{ClientFilter, ClientsAsk, ClusterView};
+
+use super::connections::Connections;
+use crate::clients::view::View;
+
+/// Above this many bytes of tracked keys, some are invalidated although they have not changed.
+const BYTES_MAX: usize = 64 << 20;
+/// The memory that a tracked key takes in addition to its bytes.
+const KEY_BYTES: usize = 80;
+
+/// The tracking clients of a shard.
+#[derive(Default)]
+pub(super) struct Caches {
+    /// The index of each client's connection, by client id.
+    indexes: BTreeMap<u64, usize>,
+    /// The ids of the clients that track prefixes.
+    by_prefix: BTreeSet<u64>,
+    /// Keys with the ids of their readers. An invalidation removes the pair.
+    read: BTreeSet<(Vec<u8>, u64)>,
+    bytes: usize,
+}
+
+impl Caches {
+    /// Records a client's tracking mode and the keys that it read, after one of its commands.
+    pub(super) fn track(&mut self, connections: &mut Connections, index: usize) {
+        let Some(session) = connections.get_mut(index).map(|client| &mut client.session) else { return };
+        let id = session.id;
+        let Some(tracking) = &mut session.tracking else { return self.untrack(connections, id) };
+        self.indexes.insert(id, index);
+        self.by_prefix.extend(tracking.prefixes.first().map(|_| id));
+        for key in tracking.read.drain(..) {
+            self.bytes += (KEY_BYTES + key.len()) * usize::from(self.read.insert((key, id)));
+        }
+        connections.metrics().tracking_clients.set(self.indexes.len() as u64);
+    }
+
+    /// Forgets a client. Its keys stay until they are invalidated or the last tracking client is gone.
+    pub(super) fn untrack(&mut self, connections: &Connections, id: u64) {
+        self.by_prefix.remove(&id);
+        if self.indexes.remove(&id).is_some() && self.indexes.is_empty() {
+            *self = Caches::default();
+        }
+        connections.metrics().tracking_clients.set(self.indexes.len() as u64);
+    }
+
+    /// Invalidates keys until [`BYTES_MAX`] holds. It runs after the turn's reads have reserved their
+    /// replies, so that no invalidation overtakes its read.
+    pub(super) fn trim(&mut self, connections: &mut Connections, view: &View) {
+        while let Some((key, _)) = self.read.first().filter(|_| self.bytes > BYTES_MAX) {
+            self.invalidate_readers(connections, view, &key.clone());
+        }
+    }
+
+    /// Invalidates changed keys for their readers and for the clients that track a prefix of them.
+    pub(super) fn invalidate_keys(
+        &mut self,
+        connections: &mut Connections,
+        view: &View,
+        keys: &BTreeSet<&[u8]>,
+    ) {
+        keys.iter().for_each(|key| self.invalidate_readers(connections, view, key));
+        for &id in &self.by_prefix {
+            let tracking =
+                self.indexes.get(&id).and_then(|index| connections.get(*index)?.session.tracking.as_ref());
+            for prefix in tracking.map(|tracking| tracking.prefixes.clone()).unwrap_or_default() {
+                let found: Vec<_> =
+                    keys.iter().filter(|key| key.starts_with(&prefix)).map(|key| key.to_vec()).collect();
+                if !found.is_empty() {
+                    self.invalidate(connections, view, id, Some(found));
+                }
+            }
+        }
+    }
+
+    /// Invalidates all keys for all tracking clients.
+    pub(super) fn invalidate_all(&mut self, connections: &mut Connections, view: &View) {
+        (self.read, self.bytes) = Default::default();
+        self.indexes.keys().for_each(|id| self.invalidate(connections, view, *id, None));
+    }
+
+    fn invalidate_readers(&mut self, connections: &mut Connections, view: &View, key: &[u8]) {
+        let readers: Vec<_> =
+            self.read.range((key.to_vec(), 0)..).take_while(|(read, _)| read == key).cloned().collect();
+        for reader in readers {
+            self.read.remove(&reader);
+            self.bytes -= KEY_BYTES + key.len();
+            self.invalidate(connections, view, reader.1, Some(vec![reader.0]));
+        }
+    }
+
+    /// Sends an invalidation to client `id`, or to the client that it redirects to. `None` means all keys.
+    fn invalidate(&self, connections: &mut Connections, view: &View, id: u64, keys: Option<Vec<Vec<u8>>>) {
+        let Some(&index) = self.indexes.get(&id) else { return };
+        match connections.get(index).and_then(|client| client.session.tracking.as_ref()?.redirect) {
+            Some(to) if !view.has_client(to) => {
+                let message = connections[index].session.lose_redirect();
+                connections.push_message(index, &message);
+            }
+            Some(to) => connections.forward(ClientsAsk::Invalidate(ClientFilter::of(to), keys)),
+            None => send_invalidation(connections, index, keys.as_deref()),
+        }
+    }
+}
+
+/// Sends an invalidation on a connection, if its session can take one. `None` means all keys.
+pub(super) fn send_invalidation(connections: &mut Connections, index: usize, keys: Option<&[Vec<u8>]>) {
+    let Some(client) = connections.get_mut(index) else { return };
+    let mut message = Vec::new();
+    client.session.invalidation(keys, &mut message);
+    if !message.is_empty() {
+        connections.push_message(index, &message);
+    }
+}

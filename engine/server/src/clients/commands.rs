@@ -1,0 +1,525 @@
+//! From a client's bytes to requests. A turn calls, in this order: [`Clients::on_data`] for each read,
+//! [`Clients::take_arrivals`], [`Clients::parse`], [`Clients::plan`] and [`Clients::keep_unparsed`].
+
+use std::ops::Range;
+
+use net::resp::{Limits, Parse, ProtocolError};
+use raft::Time;
+use redis::table::{Flag, ReplyClass, Row};
+use runtime::SocketId;
+
+use super::connection::{Connection, INITIAL_WINDOW, LARGE_REQUEST_BYTES, Room, Suspension};
+use super::connections::request_kind;
+use super::input::{Arrival, ArrivedBytes};
+use super::requests::{RequestBody, Requests};
+use super::{Clients, limits, setup};
+use node::base::io::ClientData;
+use node::request::{ReplyTo, RequestHead};
+use node::shard::front::{FilesRequest, StoreRequest};
+use redis::Command;
+use redis::{Asked, Login, Plan, Request, Way, plan};
+
+/// The most words and commands that a turn makes room for before it parses.
+const EXPECTED_MAX: usize = 4096;
+
+/// The commands found in a turn's arrivals, before they are planned.
+#[derive(Default)]
+pub(super) struct Parsed<'t> {
+    words: Vec<&'t [u8]>,
+    /// Words of inline commands that had to be unquoted.
+    quoted: Vec<Vec<u8>>,
+    commands: Vec<ParsedCommand>,
+    /// The consumed bytes of each arrival.
+    used: Vec<usize>,
+}
+
+struct ParsedCommand {
+    /// The index of its connection.
+    client: usize,
+    /// Its words in [`Parsed::words`], or among the unquoted words if `quoted` is set.
+    words: Range<usize>,
+    quoted: bool,
+    /// Where it ends in its arrival.
+    end: usize,
+    /// Its size as sent.
+    bytes: usize,
+    /// Set if the command was too large and is discarded.
+    refused: Option<ProtocolError>,
+}
+
+impl Parsed<'_> {
+    /// The unquoted words as the planner takes them.
+    pub(super) fn quoted(&self) -> Vec<&[u8]> {
+        self.quoted.iter().map(Vec::as_slice).collect()
+    }
+
+    /// The consumed bytes of each arrival.
+    pub(super) fn into_used(self) -> Vec<usize> {
+        self.used
+    }
+}
+
+impl Clients {
+    /// Takes bytes from a client. They are copied only if other input of that client is waiting.
+    pub(super) fn on_data(&mut self, socket: SocketId, data: ClientData) {
+        let Some(index) = self.connections.find(socket) else { return };
+        self.connections.metrics().received_bytes_total.add(data.len() as u64);
+        let client = &mut self.connections[index];
+        if client.closing {
+            return; // input after QUIT or a fatal error is discarded
+        }
+        let Some(arrival) = client.arrival else {
+            client.arrival = Some(self.arrivals.len());
+            let bytes = if client.input.is_empty() {
+                ArrivedBytes::Fresh(data)
+            } else {
+                client.input.push(&data);
+                ArrivedBytes::Buffered
+            };
+            return self.arrivals.push(Arrival { socket, bytes });
+        };
+        let earlier = std::mem::replace(&mut self.arrivals[arrival].bytes, ArrivedBytes::Buffered);
+        if let ArrivedBytes::Fresh(first) = earlier {
+            client.input.push(&first);
+        }
+        client.input.push(&data);
+    }
+
+    /// Takes the input to parse in this turn: new bytes, and buffered input that has room again.
+    pub(super) fn take_arrivals(&mut self) -> Vec<Arrival> {
+        for index in std::mem::take(&mut self.unblocked) {
+            let Some(client) = self.connections.get_mut(index) else { continue };
+            client.is_scheduled = false;
+            if client.arrival.is_none() && client.can_parse() {
+                client.arrival = Some(self.arrivals.len());
+                self.arrivals.push(Arrival { socket: client.socket, bytes: ArrivedBytes::Buffered });
+            }
+        }
+        let mut arrivals = std::mem::take(&mut self.arrivals);
+        arrivals.retain_mut(|arrival| {
+            let Some(index) = self.connections.find(arrival.socket) else { return false };
+            let client = &mut self.connections[index];
+            client.arrival = None;
+            if let ArrivedBytes::Buffered = arrival.bytes {
+                let taken = if client.can_parse() { client.input.take() } else { None };
+                let Some((bytes, at)) = taken else {
+                    self.connections.touch(index); // the flush stops reading if too much is buffered
+                    return false;
+                };
+                arrival.bytes = ArrivedBytes::Taken(bytes, at);
+            }
+            true
+        });
+        arrivals
+    }
+
+    /// Parses the commands in `arrivals`, as far as each connection and the shard have room.
+    pub(super) fn parse<'t>(&mut self, arrivals: &'t [Arrival]) -> Parsed<'t> {
+        if arrivals.is_empty() {
+            return Parsed::default();
+        }
+        // The last turn with input gives the sizes, which saves growing the lists step by step.
+        let (words, commands) = self.last_parsed;
+        let mut parsed = Parsed {
+            words: Vec::with_capacity(words.min(EXPECTED_MAX)),
+            quoted: Vec::new(),
+            commands: Vec::with_capacity(commands.min(EXPECTED_MAX)),
+            used: Vec::with_capacity(arrivals.len()),
+        };
+        let mut room = limits::shard_room(self.usage);
+        for arrival in arrivals {
+            let used = match self.connections.find(arrival.socket) {
+                Some(index) => self.parse_one(index, arrival.bytes(), &mut room, &mut parsed),
+                None => arrival.bytes().len(),
+            };
+            parsed.used.push(used);
+        }
+        self.last_parsed = (parsed.words.len(), parsed.commands.len());
+        parsed
+    }
+
+    /// Parses one client's arrival and returns how many bytes it consumed.
+    fn parse_one<'t>(
+        &mut self,
+        index: usize,
+        input: &'t [u8],
+        shard_room: &mut Room,
+        parsed: &mut Parsed<'t>,
+    ) -> usize {
+        let client = &mut self.connections[index];
+        let before = parsed.commands.len();
+        let mut room = client.room();
+        let mut limits = &self.parser_limits;
+        if client.session.login == Login::Missing {
+            // One command at a time: it may log in, which changes the limits for the next.
+            (room.requests, limits) = (room.requests.min(1), &Limits::STRANGERS);
+        }
+        let (mut used, mut need) = (0, 0);
+        while room.is_left() && shard_room.is_left() && used < input.len() {
+            let start = parsed.words.len();
+            let parse = match client.parser.next_whole(&input[used..], limits, &mut parsed.words) {
+                Some(consumed) => Parse::Command { args: Default::default(), consumed },
+                None => client.parser.next(&input[used..], limits),
+            };
+            let (words, quoted, consumed, refused) = match parse {
+                Parse::Command { args, consumed } => {
+                    args.iter().for_each(|arg| parsed.words.push(arg));
+                    (start..parsed.words.len(), false, consumed, None)
+                }
+                Parse::Quoted { words, consumed } => {
+                    let start = parsed.quoted.len();
+                    parsed.quoted.extend(words);
+                    (start..parsed.quoted.len(), true, consumed, None)
+                }
+                Parse::Refused { error, consumed } => (0..0, false, consumed, Some(error)),
+                Parse::Empty { consumed } | Parse::Skipped { consumed } => {
+                    used += consumed;
+                    continue;
+                }
+                Parse::Incomplete { need: bytes } => {
+                    need = bytes;
+                    break;
+                }
+                Parse::Error(error) => {
+                    // As in Redis, the error follows the earlier replies and then the connection closes.
+                    client.protocol_error = Some(error);
+                    used = input.len();
+                    break;
+                }
+            };
+            parsed.commands.push(ParsedCommand {
+                client: index,
+                words,
+                quoted,
+                end: used + consumed,
+                bytes: consumed,
+                refused,
+            });
+            used += consumed;
+            room.requests -= 1;
+            if consumed >= LARGE_REQUEST_BYTES {
+                room.bytes = room.bytes.saturating_sub(consumed);
+                shard_room.bytes = shard_room.bytes.saturating_sub(consumed);
+            }
+        }
+        shard_room.requests = shard_room.requests.saturating_sub(parsed.commands.len() - before);
+        client.input.set_need(need);
+        self.connections.touch(index);
+        used
+    }
+
+    /// Plans every parsed command. Each is answered here or adds requests to `requests`.
+    pub(super) fn plan<'t>(
+        &mut self,
+        now: Time,
+        parsed: &'t Parsed<'_>,
+        quoted: &'t [&'t [u8]],
+        requests: &mut Requests<'t>,
+    ) {
+        self.connections.take_steps(requests);
+        if parsed.commands.is_empty() {
+            return self.reply_protocol_errors();
+        }
+        requests.reserve(parsed.commands.len());
+        self.view.refresh(now);
+        self.monitors.begin_lines(&self.directory);
+        let deadline = Time(now.0 + self.connections.deadline_us);
+        let mut commands = 0;
+        for command in &parsed.commands {
+            let client = &self.connections[command.client];
+            if client.resumes_at.is_some() {
+                continue;
+            }
+            let was_tracking = client.session.tracking.is_some();
+            let words = if command.quoted {
+                &quoted[command.words.clone()]
+            } else {
+                &parsed.words[command.words.clone()]
+            };
+            self.plan_one(command, words, deadline, requests);
+            let client = &mut self.connections[command.client];
+            if client.watches.follow(&client.session, &client.replies) && client.resumes_at.is_none() {
+                client.rewind(command.end);
+            }
+            // A command that waits in the input counts when it runs.
+            commands += u64::from(client.resumes_at.is_none_or(|at| at == command.end));
+            let is_tracking = client.session.tracking.is_some();
+            self.connections.take_steps(requests);
+            if was_tracking || is_tracking {
+                self.caches.track(&mut self.connections, command.client);
+            }
+        }
+        self.caches.trim(&mut self.connections, &self.view);
+        self.monitors.forward_lines(&mut self.connections);
+        self.connections.metrics().commands_total.add(commands);
+        self.reply_protocol_errors();
+    }
+
+    /// Plans one command and carries it out, unless it is refused or paused.
+    fn plan_one<'t>(
+        &mut self,
+        command: &ParsedCommand,
+        words: &'t [&'t [u8]],
+        deadline: Time,
+        requests: &mut Requests<'t>,
+    ) {
+        let client = &mut self.connections[command.client];
+        if client.closing {
+            return; // it follows a QUIT
+        }
+        if let Some(error) = command.refused {
+            self.scratch.clear();
+            error.write(&mut self.scratch);
+            return client.replies.push(&self.scratch, &mut client.out);
+        }
+        if is_http(words) {
+            client.closing = true;
+            return;
+        }
+        if self.pause.holds(&client.session, words, &self.view) {
+            client.is_paused = true;
+            return client.rewind(command.end - command.bytes);
+        }
+        let is_deep = client.speculative.is_open() || client.replies.len() >= self.reply_limits.firm_requests;
+        let must_be_speculative = match is_deep.then(|| ReplyClass::of(words)) {
+            None => false,
+            Some(ReplyClass::Short) if client.speculative.lets_writes_pass() => false,
+            Some(ReplyClass::Read) if client.may_read_speculatively() => true,
+            Some(_) => return client.hold(command.end - command.bytes),
+        };
+        let previous = client.session.planned;
+        self.scratch.clear();
+        let mut plan = plan(&mut client.session, words, &self.view, &mut self.scratch);
+        let is_speculative = match &plan {
+            Plan::One(request) if must_be_speculative && !request.may_write() => true,
+            Plan::One(Request { command: Command::Call(call), .. }) if !call.writes => {
+                is_in_run(client, previous)
+            }
+            Plan::One(Request { command: Command::Get { .. }, .. }) => {
+                client.replies.len() >= INITIAL_WINDOW && is_in_run(client, previous)
+            }
+            Plan::Done => false,
+            // Planning a read has changed nothing.
+            _ if must_be_speculative => return client.hold(command.end - command.bytes),
+            _ => false,
+        };
+        let changes = client.session.take_subscription_changes();
+        changes.into_iter().for_each(|change| self.channels.change(client.socket, change));
+        let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
+        if let Some(error) = limits::refusal(&plan, command.bytes, self.connections.is_stopping) {
+            error.clone_into(&mut self.scratch);
+            plan = Plan::Done;
+        }
+        begin_own_broadcast(&mut self.connections[command.client]);
+        self.record_planned(command.client, words, &plan, is_wanted);
+        let client = &mut self.connections[command.client];
+        if !is_wanted && matches!(plan, Plan::Done) {
+            return;
+        }
+        match plan {
+            Plan::Block(blocked) => self.begin_blocking(command, *blocked),
+            Plan::ChangeSetup(change) => {
+                setup::begin_change(&mut self.connections, command.client, command.end, change)
+            }
+            Plan::Migrate(migration) => {
+                client.suspend(Suspension::Migrating(None), command.end);
+                client.watches.end(migration.watch(), &client.replies);
+                let step = migration.start();
+                self.migrations.advance(&mut self.connections, command.client, migration, step);
+            }
+            plan => self.carry_out(command, plan, is_speculative, deadline, requests),
+        }
+        if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
+            client.drop_last_reply();
+        }
+    }
+
+    /// Carries out a plan that does not suspend the client. The planner's reply, if any, is in `scratch`.
+    fn carry_out<'t>(
+        &mut self,
+        command: &ParsedCommand,
+        plan: Plan<'t>,
+        is_speculative: bool,
+        deadline: Time,
+        requests: &mut Requests<'t>,
+    ) {
+        let client = &mut self.connections[command.client];
+        match plan {
+            Plan::Done | Plan::Push => client.replies.push(&self.scratch, &mut client.out),
+            Plan::Block(_) | Plan::Migrate(_) | Plan::ChangeSetup(_) => unreachable!("they suspend"),
+            Plan::Broadcast(broadcast, gather) => {
+                let reply = client.replies.reserve();
+                client.gathering.push((reply, gather));
+                client.queue_broadcast(reply, broadcast);
+            }
+            Plan::Close => {
+                client.replies.push(&self.scratch, &mut client.out);
+                client.closing = true;
+            }
+            Plan::One(request) => {
+                let reply_to = reserve_answer(client, command.bytes, &request, is_speculative);
+                requests.push((head(&request, reply_to, deadline), RequestBody::Command(request.command)));
+            }
+            Plan::Scatter(parts, gather) => {
+                let reply = client.reserve_reply(command.bytes);
+                client.gathering.push((reply, gather));
+                for (part, request) in parts.into_iter().enumerate() {
+                    client.written.note_request(&request);
+                    let part = u32::try_from(part).expect("a command has at most a million arguments");
+                    let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
+                    requests
+                        .push((head(&request, reply_to, deadline), RequestBody::Command(request.command)));
+                }
+            }
+            Plan::Ask(Asked { group, way, bytes }, gather) => {
+                let reply = reserve_grown_reply(client, command, bytes.len());
+                client.gathering.push((reply, gather));
+                if matches!(way, Way::Write | Way::Run) {
+                    client.written.note_group(group);
+                }
+                let kind = request_kind(way);
+                let reply_to = ReplyTo::Client { socket: client.socket, reply, part: 0 };
+                let head = RequestHead { group, kind, reply_to, deadline, proxied: false };
+                requests.push((head, RequestBody::Owned(bytes)));
+            }
+            Plan::Clients(ask, gather) => {
+                let (socket, reply) = (client.socket, client.replies.reserve());
+                client.gathering.push((reply, gather(usize::from(self.directory.placement.shards))));
+                self.clients_asks.push((ask, socket, reply));
+            }
+            Plan::Wait { replicas, timeout } => {
+                self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
+            }
+            Plan::ResetStatistics => {
+                for (shard, facts) in (0..).zip(self.directory.shards.iter()) {
+                    *self.shared.call_statistics(shard) = Default::default();
+                    facts.metrics.reset_statistics();
+                }
+                client.replies.push(&self.scratch, &mut client.out);
+            }
+            Plan::TakeSnapshots => {
+                if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
+                    self.store_requests.push_front(StoreRequest::CheckpointAll);
+                }
+                net::resp::reply::simple(&mut self.scratch, "OK");
+                client.replies.push(&self.scratch, &mut client.out);
+            }
+            Plan::Files(ask) => {
+                let (socket, reply) = (client.socket, client.replies.reserve());
+                let reply_to = ReplyTo::Client { socket, reply, part: ReplyTo::WHOLE };
+                let request = FilesRequest {
+                    ask,
+                    client: (self.shard, socket),
+                    reply_to,
+                    encode: crate::admin::files::encode_answer,
+                };
+                self.store_requests.push_back(StoreRequest::Files(request));
+            }
+            Plan::Status(_) => {
+                let status = node::observe::status::node_status(&self.directory);
+                net::resp::reply::bulk(&mut self.scratch, status.as_bytes());
+                client.replies.push(&self.scratch, &mut client.out);
+            }
+        }
+    }
+
+    fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {
+        let (group, number) = (blocked.group, self.blocking.add(&self.connections, command.client, blocked));
+        let client = &mut self.connections[command.client];
+        client.written.note_group(group);
+        client.suspend(Suspension::Blocked(number), command.end);
+        self.blocking.advance(&mut self.connections, number);
+    }
+
+    /// Ends the connections whose input is not valid RESP, with an error after their earlier replies.
+    fn reply_protocol_errors(&mut self) {
+        self.connections.for_each_touched(|client| {
+            if let Some(error) = client.protocol_error.take().filter(|_| !client.closing) {
+                self.scratch.clear();
+                error.write(&mut self.scratch);
+                client.end_with(&self.scratch);
+            }
+        });
+    }
+
+    /// Keeps the unparsed rest of each arrival for a later turn. `used` is [`Parsed::into_used`].
+    pub(super) fn keep_unparsed(&mut self, arrivals: Vec<Arrival>, used: &[usize]) {
+        for (arrival, used) in arrivals.into_iter().zip(used) {
+            let Some(index) = self.connections.find(arrival.socket) else { continue };
+            let client = &mut self.connections[index];
+            let used = client.resumes_at.take().unwrap_or(*used);
+            match arrival.bytes {
+                _ if client.closing => {}
+                ArrivedBytes::Fresh(data) if used < data.len() => client.input.push(&data[used..]),
+                ArrivedBytes::Taken(bytes, at) => client.input.put_back(bytes, at + used),
+                ArrivedBytes::Fresh(_) | ArrivedBytes::Buffered => {}
+            }
+        }
+    }
+}
+
+/// Whether the planned read continues a pipeline of reads. It is speculative then although it could be firm, which
+/// keeps far less in memory. A read that may answer a whole collection is so from the third of a pipeline on.
+fn is_in_run(client: &Connection, previous: Option<(&Row, bool)>) -> bool {
+    let is_deep_for = |row: &Row| client.replies.len() >= INITIAL_WINDOW || !row.has(Flag::Fast);
+    client.replies.len() >= 2
+        && !client.mixes_commands
+        && client.may_read_speculatively()
+        && previous.is_some_and(|(row, _)| !row.writes())
+        && client.session.planned.is_some_and(|(row, _)| is_deep_for(row))
+}
+
+/// Queues the broadcast that the planned command needs beside its plan. Its reply is dropped, and holds back that of the command.
+#[inline]
+fn begin_own_broadcast(client: &mut Connection) {
+    let Some(broadcast) = client.session.broadcast.take() else { return };
+    let reply = client.replies.reserve();
+    client.drop_last_reply();
+    client.gathering.push((reply, redis::Gather::words(|_, _| Some(()))));
+    client.queue_broadcast(reply, *broadcast);
+}
+
+/// Reserves the reply to a request of `bytes`. The text of a script can make it larger than the command that the parser counted,
+/// so the later commands wait if it has filled the connection's room.
+fn reserve_grown_reply(client: &mut Connection, command: &ParsedCommand, bytes: usize) -> u64 {
+    let reply = client.reserve_reply(bytes);
+    if bytes > command.bytes && client.room().bytes == 0 {
+        client.rewind(command.end);
+    }
+    reply
+}
+
+/// Whether the reply counts as a keyspace hit or miss.
+fn is_lookup(request: &Request<'_>) -> bool {
+    matches!(request.command, Command::Get { .. })
+}
+
+/// Whether a command is HTTP, from a browser or a cross-protocol attack. Its connection closes without a reply, as in Redis.
+fn is_http(words: &[&[u8]]) -> bool {
+    words
+        .first()
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
+}
+
+/// Takes the place of the reply to a request for one group, and says where its answer goes.
+#[inline]
+fn reserve_answer(
+    client: &mut Connection,
+    bytes: usize,
+    request: &Request<'_>,
+    is_speculative: bool,
+) -> ReplyTo {
+    client.written.note_request(request);
+    let reply = client.reserve_reply(bytes);
+    let mut part = if is_lookup(request) { ReplyTo::LOOKUP } else { ReplyTo::WHOLE };
+    if is_speculative {
+        client.read_speculatively(reply, part, request);
+        part -= ReplyTo::SPECULATIVE;
+    }
+    ReplyTo::Client { socket: client.socket, reply, part }
+}
+
+fn head(request: &Request<'_>, reply_to: ReplyTo, deadline: Time) -> RequestHead {
+    let kind = request_kind(request.way());
+    RequestHead { group: request.group, kind, reply_to, deadline, proxied: false }
+}

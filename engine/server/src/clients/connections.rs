@@ -1,0 +1,245 @@
+//! The table of a shard's connections, and the operations on it that all parts of the clients share.
+
+use std::ops::{Index, IndexMut, Range};
+use std::sync::Arc;
+
+use raft::{GroupId, Time};
+use redis::LongReply;
+use runtime::SocketId;
+
+use super::connection::Connection;
+use super::requests::{RequestBody, Requests};
+use super::shared::Shared;
+use node::directory::Directory;
+use node::metrics::ShardMetrics;
+use node::request::{Kind, ReplyTo, Request, RequestHead};
+use node::shard::answers::LONG_ANSWER_BYTES;
+use node::shard::settings::ShardSettings;
+use redis::{ClientsAsk, Way, to_proto};
+
+/// The connections of a shard. Each has an index, which is reused after it closes.
+pub(super) struct Connections {
+    shard: u16,
+    directory: Arc<Directory>,
+    shared: Arc<Shared>,
+    /// When this turn began.
+    pub(super) now: Time,
+    /// How long a request may take.
+    pub(super) deadline_us: u64,
+    /// The node is stopping: new commands for groups are refused.
+    pub(super) is_stopping: bool,
+    /// Indexed by [`SocketId::slot`], which is dense.
+    table: Vec<Option<Box<Connection>>>,
+    count: u64,
+    /// The connections to flush at the end of this turn.
+    touched: Vec<usize>,
+    /// The next requests of suspended clients' commands.
+    steps: Vec<Request>,
+    /// Invalidations and MONITOR lines, for connections that may be on any shard.
+    forwarded: Vec<ClientsAsk>,
+}
+
+impl Connections {
+    pub(super) fn new(settings: &ShardSettings, shared: Arc<Shared>) -> Connections {
+        Connections {
+            shard: settings.shard,
+            directory: Arc::clone(&settings.directory),
+            shared,
+            now: Time(0),
+            deadline_us: settings.deadline_us,
+            is_stopping: false,
+            table: Vec::new(),
+            count: 0,
+            touched: Vec::new(),
+            steps: Vec::new(),
+            forwarded: Vec::new(),
+        }
+    }
+
+    pub(super) fn metrics(&self) -> &ShardMetrics {
+        self.directory.metrics(self.shard)
+    }
+
+    /// Adds a connection and returns its index.
+    pub(super) fn insert(&mut self, client: Box<Connection>) -> usize {
+        let index = client.socket.slot() as usize;
+        if self.table.len() <= index {
+            self.table.resize_with(index + 1, || None);
+        }
+        self.table[index] = Some(client);
+        self.count += 1;
+        index
+    }
+
+    pub(super) fn remove(&mut self, index: usize) -> Option<Box<Connection>> {
+        let client = self.table[index].take()?;
+        self.count -= 1;
+        Some(client)
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Updates the metric of connected clients.
+    pub(super) fn publish_count(&self) {
+        self.metrics().clients.set(self.count);
+    }
+
+    /// The index of the connection on `socket`, if it is open.
+    pub(super) fn find(&self, socket: SocketId) -> Option<usize> {
+        let index = socket.slot() as usize;
+        self.table.get(index)?.as_ref().filter(|client| client.socket == socket).map(|_| index)
+    }
+
+    pub(super) fn get(&self, index: usize) -> Option<&Connection> {
+        self.table[index].as_deref()
+    }
+
+    pub(super) fn get_mut(&mut self, index: usize) -> Option<&mut Connection> {
+        self.table[index].as_deref_mut()
+    }
+
+    /// All indexes, also the unused ones: for loops that touch or close connections.
+    pub(super) fn indexes(&self) -> Range<usize> {
+        0..self.table.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Connection> {
+        self.table.iter().filter_map(Option::as_deref)
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
+        self.table.iter_mut().filter_map(Option::as_deref_mut)
+    }
+
+    /// Has a connection flushed at the end of this turn.
+    pub(super) fn touch(&mut self, index: usize) {
+        if let Some(client) = self.table[index].as_mut().filter(|client| !client.touched) {
+            client.touched = true;
+            self.touched.push(index);
+        }
+    }
+
+    pub(super) fn has_touched(&self) -> bool {
+        !self.touched.is_empty()
+    }
+
+    pub(super) fn for_each_touched(&mut self, mut visit: impl FnMut(&mut Connection)) {
+        for index in &self.touched {
+            if let Some(client) = &mut self.table[*index] {
+                visit(client);
+            }
+        }
+    }
+
+    /// Takes the indexes of the touched connections. The caller clears their `touched` flags.
+    pub(super) fn take_touched(&mut self) -> Vec<usize> {
+        std::mem::take(&mut self.touched)
+    }
+
+    /// Keeps the list from [`Connections::take_touched`] for the next turn, unless a new one has begun.
+    pub(super) fn reuse_touched(&mut self, mut touched: Vec<usize>) {
+        if self.touched.is_empty() {
+            touched.clear();
+            self.touched = touched;
+        }
+    }
+
+    /// Sends a client a message that no command asked for.
+    pub(super) fn push_message(&mut self, index: usize, message: &[u8]) {
+        if let Some(client) = self.get_mut(index) {
+            client.push_message(message);
+            self.touch(index);
+        }
+    }
+
+    /// Queues a request for a step of a suspended client's command.
+    pub(super) fn ask_group(&mut self, group: GroupId, kind: Kind, reply_to: ReplyTo, bytes: Vec<u8>) {
+        let deadline = Time(self.now.0 + self.deadline_us);
+        self.steps
+            .push(Request { head: RequestHead { group, kind, reply_to, deadline, proxied: false }, bytes });
+    }
+
+    /// Queues a request whose answer is dropped. It goes in a client's name, because only clients' requests cross the mesh.
+    pub(super) fn tell_group(&mut self, socket: SocketId, group: GroupId, kind: Kind, bytes: Vec<u8>) {
+        self.ask_group(group, kind, ReplyTo::Client { socket, reply: u64::MAX, part: 0 }, bytes);
+    }
+
+    /// Gives a client's watch back to the leader.
+    pub(super) fn give_back(&mut self, socket: SocketId, watch: redis::Watch) {
+        let asked = watch.release();
+        self.tell_group(socket, asked.group, request_kind(asked.way), asked.bytes);
+    }
+
+    /// Moves the queued steps into this turn's requests.
+    pub(super) fn take_steps(&mut self, requests: &mut Requests<'_>) {
+        if !self.steps.is_empty() {
+            self.steps.drain(..).for_each(|step| requests.push((step.head, RequestBody::Owned(step.bytes))));
+        }
+    }
+
+    /// Ends the command of a suspended client with `reply`, so that its next commands can run.
+    pub(super) fn resume(&mut self, index: usize, reply: &[u8]) {
+        let Some(client) = self.get_mut(index) else { return };
+        let Some((number, _)) = client.suspended.take() else { return };
+        let proto = client.session.proto;
+        if reply.len() < LONG_ANSWER_BYTES {
+            client.fill(number, |out| to_proto(reply, proto, out));
+        } else {
+            client.fill_long(number, LongReply::new(reply.to_vec(), proto));
+        }
+        if reply.starts_with(b"-") {
+            self.record_error(index, number, reply);
+        }
+        self.touch(index);
+    }
+
+    /// Counts an error that fills a reserved reply, and marks its command as failed.
+    #[cold]
+    pub(super) fn record_error(&mut self, index: usize, reply: u64, error: &[u8]) {
+        self.shared.call_statistics(self.shard).count_error(error);
+        if let Some(client) = self.get_mut(index) {
+            client.timings.fail(reply);
+        }
+    }
+
+    /// Queues a message for the connections of all shards of this node.
+    pub(super) fn forward(&mut self, ask: ClientsAsk) {
+        self.forwarded.push(ask);
+    }
+
+    pub(super) fn take_forwarded(&mut self) -> Vec<ClientsAsk> {
+        std::mem::take(&mut self.forwarded)
+    }
+
+    /// Whether steps or forwarded messages wait to be taken.
+    pub(super) fn has_output(&self) -> bool {
+        !self.steps.is_empty() || !self.forwarded.is_empty()
+    }
+}
+
+/// For a connection that is known to be open: found or parsed in this turn.
+impl Index<usize> for Connections {
+    type Output = Connection;
+
+    fn index(&self, index: usize) -> &Connection {
+        self.get(index).expect("the connection is open")
+    }
+}
+
+impl IndexMut<usize> for Connections {
+    fn index_mut(&mut self, index: usize) -> &mut Connection {
+        self.get_mut(index).expect("the connection is open")
+    }
+}
+
+/// The kind of request for the planner's [`Way`].
+pub(super) fn request_kind(way: Way) -> Kind {
+    match way {
+        Way::Write => Kind::Write,
+        Way::Read => Kind::Read,
+        Way::Control => Kind::Control,
+        Way::Run => Kind::Decide,
+    }
+}

@@ -1,0 +1,214 @@
+//! [`Clients`] as the front of a shard, and the messages between the fronts of a node.
+
+use std::any::Any;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use raft::{GroupId, Time};
+use redis::notice::Notice;
+use redis::{Broadcast, ClientsAsk};
+use runtime::SocketId;
+
+use super::Clients;
+use super::broadcasts::Reach;
+use super::messages::concerns;
+use super::requests::Requests;
+use super::shared::Shared;
+use crate::setup::RedisSetup;
+use node::app::{Events, SharedSetup};
+use node::base::io::{Action, Input};
+use node::request::{Offer, Outcome, ReplyTo, offers};
+use node::shard::front::{Front, Host, Protocol, StopAction, StoreRequest};
+
+/// Redis's protocol, for the settings of a node.
+pub fn protocol() -> Protocol {
+    Protocol {
+        setup: SharedSetup::new(RedisSetup::default()),
+        fronts: |directory| {
+            let shared = Arc::new(Shared::new(directory.placement.shards));
+            Arc::new(move |settings| Box::new(Clients::new(settings, Arc::clone(&shared))))
+        },
+    }
+}
+
+/// A message to the clients of another shard.
+pub(super) enum Message {
+    /// A request about its connections.
+    Ask(ClientsAsk, ReplyTo),
+    /// A broadcast, and how far that shard passes it on.
+    Broadcast(Arc<Broadcast>, Reach, ReplyTo),
+    /// The notices of a replica on the sender's shard.
+    Notices(GroupId, Arc<[Notice]>),
+}
+
+impl Clients {
+    fn answer_ask(&mut self, host: &mut Host<'_>, ask: &ClientsAsk, reply_to: ReplyTo) {
+        let answer = self.on_clients_ask(ask, reply_to, host.actions());
+        host.answer(reply_to, &answer);
+    }
+}
+
+impl Front for Clients {
+    fn begin_turn(&mut self, now: Time) {
+        self.connections.now = now;
+    }
+
+    fn has_socket(&self, socket: SocketId) -> bool {
+        self.connections.find(socket).is_some()
+    }
+
+    fn handle_input(&mut self, input: Input, actions: &mut Vec<Action>) {
+        let now = self.connections.now;
+        match input {
+            Input::ClientAccepted { socket, address, local_address } => {
+                self.accept(now, socket, [address, local_address], actions)
+            }
+            Input::ClientData { socket, data } => self.on_data(socket, data),
+            Input::Taken { socket, bytes } => self.on_taken(now, socket, bytes),
+            Input::Sent { socket, parts } => self.on_sent(socket, parts),
+            Input::Ended { socket, orderly } => self.on_ended(socket, orderly, actions),
+            _ => unreachable!("the shard keeps the events of its peers"),
+        }
+    }
+
+    fn gather_input(&mut self) -> bool {
+        self.gathered = self.take_arrivals();
+        !self.gathered.is_empty()
+    }
+
+    fn handle_message(&mut self, host: &mut Host<'_>, message: Box<dyn Any + Send>) {
+        match *message.downcast().expect("the fronts of a node are of one type") {
+            Message::Ask(ask, reply_to) => self.answer_ask(host, &ask, reply_to),
+            Message::Broadcast(what, reach, reply_to) => self.broadcast(host, &what, reach, reply_to),
+            Message::Notices(group, notices) => self.on_notices(group, &notices),
+        }
+    }
+
+    fn handle_question(&mut self, host: &mut Host<'_>, question: &[u8], reply_to: ReplyTo) -> bool {
+        let Some(what) = Broadcast::decode(question) else { return false };
+        self.broadcast(host, &Arc::new(what), Reach { shards: true, nodes: false }, reply_to);
+        true
+    }
+
+    fn handle_part(&mut self, host: &mut Host<'_>, number: u64, answer: &[u8]) {
+        self.open_broadcasts.add(host, number, answer);
+    }
+
+    fn offer_requests(&mut self, dispatch: &mut dyn FnMut(&[Offer<'_>])) {
+        let arrivals = std::mem::take(&mut self.gathered);
+        let parsed = self.parse(&arrivals);
+        {
+            let (quoted, mut requests) = (parsed.quoted(), Requests::new());
+            self.plan(self.connections.now, &parsed, &quoted, &mut requests);
+            dispatch(&offers(&requests));
+        }
+        let used = parsed.into_used();
+        self.keep_unparsed(arrivals, &used);
+    }
+
+    fn take_store_request(&mut self) -> Option<StoreRequest> {
+        self.store_requests.pop_front()
+    }
+
+    fn send_messages(&mut self, host: &mut Host<'_>) {
+        if !self.connections.has_output() && self.clients_asks.is_empty() && self.broadcasts.is_empty() {
+            return;
+        }
+        for ask in self.connections.take_forwarded() {
+            self.answer_ask(host, &ask, ReplyTo::Nobody);
+            host.other_shards()
+                .for_each(|shard| host.send(shard, Message::Ask(ask.clone(), ReplyTo::Nobody)));
+        }
+        for (ask, socket, reply) in std::mem::take(&mut self.clients_asks) {
+            for shard in 0..self.directory.placement.shards {
+                let reply_to = ReplyTo::Client { socket, reply, part: shard.into() };
+                if shard == self.shard {
+                    self.answer_ask(host, &ask, reply_to);
+                } else {
+                    host.send(shard, Message::Ask(ask.clone(), reply_to.seen_from_other_shards(self.shard)));
+                }
+            }
+        }
+        for (what, reply_to) in std::mem::take(&mut self.broadcasts) {
+            self.broadcast(host, &Arc::new(what), Reach::EVERYWHERE, reply_to);
+        }
+    }
+
+    fn tick(&mut self, actions: &mut Vec<Action>) {
+        self.expire(self.connections.now, actions);
+    }
+
+    fn review(&mut self, host: &mut Host<'_>) {
+        self.measure(self.connections.now);
+        self.open_broadcasts.confirm_setup(host, self.connections.now);
+    }
+
+    /// Gives a replica's notices to the clients of this shard, and of each other one that they concern.
+    fn handle_events(&mut self, host: &mut Host<'_>, group: GroupId, events: Events) {
+        let notices: Vec<Notice> = *events.downcast().expect("only the key-value machine has events");
+        if let Some(Notice::Calls(calls)) = notices.last() {
+            self.shared.call_statistics(self.shard).add(calls);
+        }
+        self.on_notices(group, &notices);
+        let notices: Arc<[Notice]> = notices.into();
+        for shard in host.other_shards() {
+            if notices.iter().any(|notice| concerns(notice, &self.directory, shard)) {
+                host.send(shard, Message::Notices(group, Arc::clone(&notices)));
+            }
+        }
+    }
+
+    fn handle_published(&mut self, host: &mut Host<'_>, message: &[u8]) {
+        if let Some(what) = Broadcast::decode(message) {
+            self.broadcast(host, &Arc::new(what), Reach::EVERYWHERE, ReplyTo::Nobody);
+        }
+    }
+
+    fn adopt_setup(&mut self, host: &mut Host<'_>) {
+        self.put_in_force(&host.setup().clone(), host.actions());
+        self.open_broadcasts.confirm_setup(host, self.connections.now);
+    }
+
+    fn handle_answer(
+        &mut self,
+        socket: SocketId,
+        reply: u64,
+        part: u32,
+        outcome: Outcome,
+        bytes: Cow<'_, [u8]>,
+    ) {
+        self.on_answer(socket, reply, part, outcome, bytes);
+    }
+
+    fn flush(&mut self, host: &mut Host<'_>) {
+        self.record_answered(|| host.read_clock());
+        self.send_replies(self.connections.now, host.actions());
+    }
+
+    fn has_more(&self) -> bool {
+        !self.unblocked.is_empty() || !self.broadcasts.is_empty() || self.connections.has_output()
+    }
+
+    fn stop(&mut self, action: StopAction, actions: &mut Vec<Action>) -> bool {
+        match action {
+            StopAction::Begin => self.begin_stop(),
+            StopAction::Wait | StopAction::FailRequests => {}
+            StopAction::FailReplies => self.fail_unanswered(),
+            StopAction::FinishClients => self.finish_all(self.connections.now, actions),
+            StopAction::Close => self.connections.indexes().for_each(|index| self.close(index, actions)),
+        }
+        self.connections.count() > 0
+    }
+
+    fn owes_answers(&self) -> bool {
+        self.connections.iter().any(|client| !client.has_sent_all() || client.can_parse())
+    }
+
+    fn bounds(&self) -> Vec<(&'static str, usize, usize)> {
+        self.queues()
+    }
+
+    fn leftovers(&self) -> Vec<(&'static str, usize)> {
+        self.open_counts()
+    }
+}

@@ -1,0 +1,118 @@
+//! The limits on all connections of a shard together, and on the size of a command. The back-pressure on a
+//! single connection is in `connection.rs`.
+
+use super::connection::{Connection, Room, Usage};
+use super::errors::{STEP_TOO_LARGE, STOPPING, TOO_LARGE, too_much_input};
+use node::base::level::Level;
+use node::options::budget;
+use redis::{Plan, Request};
+
+/// The least and the most firm requests of a connection.
+const FIRM_REQUESTS_MIN: usize = 4;
+const FIRM_REQUESTS_MAX: usize = 256;
+
+/// Unanswered requests of a shard, at most. Further commands wait in their connections' input.
+pub(super) const SHARD_REQUESTS_MAX: usize = 64 << 10;
+
+/// Bytes of a shard's large unanswered requests, at most; the last request may exceed it. It is a few times
+/// the bytes that a disk writes during one request.
+const SHARD_REQUEST_BYTES_MAX: usize = 8 << 20;
+
+/// A connection with no more input than this is never ended for the shard's total.
+const INPUT_BYTES_ALLOWED: usize = 4 << 20;
+
+/// Buffered input of one connection, at most: more than clients send in one pipeline, and half of Redis's
+/// limit.
+const PIPELINE_BYTES_MAX: u64 = 512 << 20;
+
+/// The limits on buffered input.
+pub(super) struct InputLimits {
+    pub(super) connection_bytes: usize,
+    shard_bytes: usize,
+}
+
+impl InputLimits {
+    /// Allows an eighth of the memory for one connection, and a quarter for all shards together.
+    pub(super) fn new(memory_bytes: u64, shards: u16) -> InputLimits {
+        let of_one = (memory_bytes / 8).min(PIPELINE_BYTES_MAX);
+        let of_all = (memory_bytes / 4 / u64::from(shards.max(1))).max(of_one);
+        InputLimits {
+            connection_bytes: usize::try_from(of_one).unwrap_or(usize::MAX),
+            shard_bytes: usize::try_from(of_all).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Ends the connection with an error if its input exceeds a limit.
+    pub(super) fn enforce(&self, client: &mut Connection, shard: Usage) {
+        let input_bytes = client.input.len();
+        let all_bytes = shard.input_bytes - client.counted.input_bytes + input_bytes;
+        if input_bytes > self.connection_bytes {
+            client.end_with(&too_much_input("one connection", self.connection_bytes));
+        } else if all_bytes > self.shard_bytes && input_bytes > INPUT_BYTES_ALLOWED {
+            client.end_with(&too_much_input("all connections of this port", self.shard_bytes));
+        }
+    }
+}
+
+/// How many more requests the shard may take before others are answered.
+pub(super) fn shard_room(shard: Usage) -> Room {
+    let bytes = SHARD_REQUEST_BYTES_MAX.saturating_sub(shard.request_bytes);
+    let requests = if bytes == 0 { 0 } else { SHARD_REQUESTS_MAX.saturating_sub(shard.requests) };
+    Room { requests, bytes }
+}
+
+/// The limits on replies.
+pub(super) struct ReplyLimits {
+    /// The longest reply that is put together from the answers of several groups.
+    pub(super) gathered_bytes: usize,
+    /// Unread bytes of all connections. Above it, those with the most are closed.
+    pub(super) unread_bytes: usize,
+    /// Firm requests of one connection: as many as `unread_bytes` holds of the longest value.
+    pub(super) firm_requests: usize,
+}
+
+impl ReplyLimits {
+    pub(super) fn new(memory_bytes: u64, shards: u16) -> ReplyLimits {
+        let unread_bytes = budget::unread_bytes_max(memory_bytes, shards);
+        ReplyLimits {
+            gathered_bytes: budget::reply_bytes_max(memory_bytes, Level::NEWEST),
+            unread_bytes,
+            firm_requests: (unread_bytes / redis::ELEMENT_BYTES_MAX)
+                .clamp(FIRM_REQUESTS_MIN, FIRM_REQUESTS_MAX),
+        }
+    }
+}
+
+/// The error for a command of `bytes` bytes that is not carried out: the node is stopping, or the command
+/// does not fit in an entry of the log.
+pub(super) fn refusal(plan: &Plan<'_>, bytes: usize, is_stopping: bool) -> Option<&'static [u8]> {
+    let needs_group = matches!(
+        plan,
+        Plan::One(_)
+            | Plan::Scatter(..)
+            | Plan::Ask(..)
+            | Plan::ChangeSetup(_)
+            | Plan::Files(_)
+            | Plan::Block(_)
+            | Plan::Migrate(_)
+    );
+    if is_stopping && needs_group {
+        return Some(STOPPING);
+    }
+    // A step adds some numbers to its command.
+    if matches!(plan, Plan::Block(_) | Plan::Migrate(_)) && bytes > raft::COMMAND_BYTES_MAX / 8 {
+        return Some(STEP_TOO_LARGE);
+    }
+    if matches!(plan, Plan::Ask(asked, _) if asked.bytes.len() > raft::COMMAND_BYTES_MAX) {
+        return Some(TOO_LARGE);
+    }
+    // A command's encoding is never larger than its RESP form, so only large commands are measured.
+    let is_too_large = |request: &Request<'_>| request.command.encoded_bytes() > raft::COMMAND_BYTES_MAX;
+    let is_too_large = bytes > raft::COMMAND_BYTES_MAX
+        && match plan {
+            Plan::One(request) => is_too_large(request),
+            Plan::Scatter(requests, _) => requests.iter().any(is_too_large),
+            _ => false,
+        };
+    is_too_large.then_some(TOO_LARGE)
+}

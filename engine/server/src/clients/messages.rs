@@ -1,0 +1,94 @@
+//! Events for this shard's clients: the notices of this node's replicas, and broadcasts such as PUBLISH.
+
+use std::collections::BTreeSet;
+
+use raft::GroupId;
+use redis::channels::Sort;
+use redis::notice::Notice;
+use runtime::SocketId;
+
+use super::Clients;
+use node::directory::Directory;
+use redis::{Broadcast, ClusterView, SubscriberCounts};
+
+impl Clients {
+    /// Passes the notices of a replica of `group` to the blocked, tracking and subscribed clients.
+    pub(super) fn on_notices(&mut self, group: GroupId, notices: &[Notice]) {
+        let mut changed = BTreeSet::new();
+        for notice in notices {
+            match notice {
+                Notice::Waiter(waiter, news) => self.blocking.on_news(&mut self.connections, *waiter, news),
+                Notice::Restored => {
+                    self.blocking.on_restored(&mut self.connections, group);
+                    self.caches.invalidate_all(&mut self.connections, &self.view);
+                }
+                Notice::Changed(key) => changed.extend([&key[..]]),
+                Notice::AllChanged => self.caches.invalidate_all(&mut self.connections, &self.view),
+                Notice::Scripts(scripts) if self.shard == 0 => {
+                    self.shared.script_texts().note_stored(group, scripts.clone());
+                }
+                Notice::Calls(_) | Notice::Scripts(_) => {}
+                Notice::Event { name, db, key } => {
+                    for (channel, message) in self.view.setup().settings.events.messages(name, *db, key) {
+                        self.publish(Sort::Channel, &channel, message);
+                    }
+                }
+            }
+        }
+        self.caches.invalidate_keys(&mut self.connections, &self.view, &changed);
+    }
+
+    /// Carries out a broadcast on this shard and returns the shard's part of the answer.
+    pub(super) fn on_broadcast(&mut self, broadcast: &Broadcast) -> SubscriberCounts {
+        match broadcast {
+            Broadcast::Publish { sort, channel, message } => return self.publish(*sort, channel, message),
+            Broadcast::Pause { ms, holds_reads } => {
+                self.pause.begin(&mut self.connections, *ms, *holds_reads)
+            }
+            Broadcast::FlushScripts { from }
+                if self.shard == 0 && *from != u64::from(self.directory.node.0) =>
+            {
+                self.shared.script_texts().flush();
+            }
+            Broadcast::Denied(denied) if self.shard == 0 => {
+                self.shared.journal().note_denial(
+                    &self.view.setup().settings,
+                    self.view.unix_time(),
+                    denied.clone(),
+                    None,
+                );
+            }
+            _ => {}
+        }
+        self.channels.answer(broadcast)
+    }
+
+    /// Sends a message to this shard's subscribers of `channel`, and counts them.
+    fn publish(&mut self, sort: Sort, channel: &[u8], message: &[u8]) -> SubscriberCounts {
+        let receivers = self.channels.receivers(sort, channel);
+        let receivers: Vec<(Option<Vec<u8>>, SocketId)> =
+            receivers.map(|(pattern, socket)| (pattern.map(<[u8]>::to_vec), socket)).collect();
+        for (pattern, socket) in &receivers {
+            let Some(index) = self.connections.find(*socket) else { continue };
+            self.scratch.clear();
+            let proto = self.connections[index].session.proto;
+            redis::channels::message(sort, pattern.as_deref(), channel, message, proto, &mut self.scratch);
+            self.connections.push_message(index, &self.scratch);
+        }
+        SubscriberCounts::received(receivers.len() as u64)
+    }
+}
+
+/// Whether a replica's notice concerns the clients of another `shard` of this node.
+pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bool {
+    let metrics = directory.metrics(shard);
+    match notice {
+        Notice::Waiter(waiter, _) => {
+            (waiter.home.node, waiter.home.shard) == (directory.node.0.into(), shard)
+        }
+        Notice::Restored => metrics.blocking_commands.get() + metrics.tracking_clients.get() > 0,
+        Notice::Changed(_) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
+        Notice::Event { .. } | Notice::Scripts(_) => true,
+        Notice::Calls(_) => false,
+    }
+}

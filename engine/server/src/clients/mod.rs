@@ -1,0 +1,306 @@
+//! The clients of one shard: bytes in, requests out; answers in, replies out.
+//!
+//! `front.rs` is what the shard calls. `commands.rs` turns bytes into requests. `answering.rs` turns answers into replies, and
+//! [`Clients::send_replies`] sends them. Nothing here touches a socket of a client: the shard passes in the
+//! inputs and carries out the [`Action`]s.
+
+mod accept;
+mod activity;
+mod admin;
+mod answering;
+mod blocking;
+mod broadcasts;
+mod caches;
+mod commands;
+mod connection;
+mod connections;
+mod errors;
+mod front;
+mod input;
+mod inspection;
+mod limits;
+mod messages;
+mod migrating;
+mod monitors;
+mod pausing;
+mod replies;
+mod requests;
+mod setup;
+mod shared;
+mod speculative;
+mod stopping;
+#[cfg(test)]
+mod tests;
+mod timings;
+mod unauthenticated;
+mod view;
+mod wait;
+mod watches;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use net::resp::Limits;
+use raft::Time;
+use redis::waiting::Home;
+use runtime::{Part, SocketId};
+
+use blocking::Blocking;
+use broadcasts::Broadcasts;
+use caches::Caches;
+use connection::{Suspension, Usage};
+use connections::Connections;
+use input::Arrival;
+use limits::{InputLimits, ReplyLimits};
+use migrating::Migrations;
+use monitors::Monitors;
+use pausing::Pause;
+use shared::Shared;
+use unauthenticated::Unauthenticated;
+use view::View;
+
+pub use front::protocol;
+
+use node::base::io::Action;
+use node::directory::Directory;
+use node::metrics::Rates;
+use node::request::{Outcome, ReplyTo};
+use node::shard::front::StoreRequest;
+use node::shard::settings::ShardSettings;
+use redis::{Broadcast, Channels, ClientsAsk};
+
+/// All clients of a shard.
+struct Clients {
+    shard: u16,
+    directory: Arc<Directory>,
+    shared: Arc<Shared>,
+    view: View,
+    connections: Connections,
+    /// Connections accepted since the start. Client ids are made from it.
+    accepted: u64,
+    unauthenticated: Unauthenticated,
+    parser_limits: Limits,
+    input_limits: InputLimits,
+    reply_limits: ReplyLimits,
+    /// The total of all connections, as of their last flush.
+    usage: Usage,
+    /// The input that has arrived, and the part of it that this turn parses.
+    arrivals: Vec<Arrival>,
+    gathered: Vec<Arrival>,
+    /// The numbers of words and of commands in the last arrivals.
+    last_parsed: (usize, usize),
+    /// Connections whose buffered input waits until the shard has room for requests.
+    starved: Vec<usize>,
+    /// Connections whose buffered input is parsed in the next turn.
+    unblocked: Vec<usize>,
+    /// The buffer in which one reply at a time is built.
+    scratch: Vec<u8>,
+    blocking: Blocking,
+    caches: Caches,
+    /// The subscriptions.
+    channels: Channels<SocketId>,
+    migrations: Migrations,
+    monitors: Monitors,
+    pause: Pause,
+    rates: Rates,
+    open_broadcasts: Broadcasts,
+    // Outputs, until the shard takes them.
+    store_requests: VecDeque<StoreRequest>,
+    broadcasts: Vec<(Broadcast, ReplyTo)>,
+    clients_asks: Vec<(ClientsAsk, SocketId, u64)>,
+}
+
+impl Clients {
+    fn new(settings: &ShardSettings, shared: Arc<Shared>) -> Clients {
+        let input_limits = InputLimits::new(settings.memory_bytes, settings.directory.placement.shards);
+        Clients {
+            shard: settings.shard,
+            directory: Arc::clone(&settings.directory),
+            view: View::new(settings, Arc::clone(&shared), input_limits.connection_bytes as u64),
+            connections: Connections::new(settings, Arc::clone(&shared)),
+            accepted: 0,
+            unauthenticated: Unauthenticated::default(),
+            parser_limits: Limits::default(),
+            input_limits,
+            reply_limits: ReplyLimits::new(settings.memory_bytes, settings.directory.placement.shards),
+            usage: Usage::default(),
+            arrivals: Vec::new(),
+            gathered: Vec::new(),
+            last_parsed: (0, 0),
+            starved: Vec::new(),
+            unblocked: Vec::new(),
+            scratch: Vec::new(),
+            blocking: Blocking::new(Home {
+                node: settings.directory.node.0.into(),
+                shard: settings.shard,
+                start: settings.seed,
+            }),
+            caches: Caches::default(),
+            channels: Channels::default(),
+            migrations: Migrations::default(),
+            monitors: Monitors::default(),
+            pause: Pause::default(),
+            rates: Rates::default(),
+            open_broadcasts: Broadcasts::default(),
+            store_requests: VecDeque::new(),
+            shared,
+            broadcasts: Vec::new(),
+            clients_asks: Vec::new(),
+        }
+    }
+
+    /// Sets the gauge of commands per second.
+    pub(crate) fn measure(&mut self, now: Time) {
+        let metrics = self.directory.metrics(self.shard);
+        self.rates.measure(now, metrics);
+        for (gauge, count) in [&metrics.channels, &metrics.patterns, &metrics.shard_channels]
+            .into_iter()
+            .zip(self.channels.counts())
+        {
+            gauge.set(count as u64);
+        }
+    }
+
+    /// Handles the answer to a step of a suspended client's command.
+    fn on_step_answer(&mut self, index: usize, outcome: Outcome, bytes: &[u8]) {
+        let connections = &mut self.connections;
+        let Some((_, suspension)) = &mut connections[index].suspended else { return };
+        match suspension {
+            &mut Suspension::Blocked(number) => self.blocking.on_answer(connections, number, outcome, bytes),
+            Suspension::Migrating(migration) => {
+                if let Some(mut migration) = migration.take()
+                    && let Some(step) = migration.hear(bytes)
+                {
+                    self.migrations.advance(connections, index, migration, step);
+                }
+            }
+            Suspension::ChangingSetup => {
+                self.broadcasts.extend(setup::on_answer(connections, index, outcome, bytes))
+            }
+            Suspension::AwaitingSetup(reply) => {
+                let reply = std::mem::take(reply);
+                connections.resume(index, &reply);
+            }
+        }
+    }
+
+    /// Ends the turn for every touched connection: sends its replies, pauses or resumes reading, and closes
+    /// it if it is done.
+    pub(crate) fn send_replies(&mut self, now: Time, actions: &mut Vec<Action>) {
+        let touched = self.connections.take_touched();
+        for index in touched.iter().copied() {
+            let Some(mut client) = self.connections.get_mut(index) else { continue };
+            client.touched = false;
+            self.input_limits.enforce(client, self.usage);
+            let socket = client.socket;
+            while let Some((reply, broadcast)) = client.next_broadcast() {
+                self.broadcasts.push((broadcast, ReplyTo::Client { socket, reply, part: 0 }));
+            }
+            client.take_slice();
+            if client.watches.has_ended() || client.speculative.has_reads() {
+                self.ask_for_client(index);
+                client = &mut self.connections[index];
+            }
+            client.flush(now, actions);
+            let usage = client.usage();
+            self.usage.replace(std::mem::replace(&mut client.counted, usage), usage);
+            if client.is_done() {
+                if client.lingers && !client.ended {
+                    client.finish(now, actions);
+                } else {
+                    self.close(index, actions);
+                }
+            } else if client.can_parse() && !client.is_scheduled {
+                client.is_scheduled = true;
+                self.starved.push(index);
+            }
+        }
+        self.connections.reuse_touched(touched);
+        if self.usage.unread_bytes > self.reply_limits.unread_bytes {
+            self.shed_unread(actions);
+        }
+        if limits::shard_room(self.usage).is_left() {
+            self.unblocked.append(&mut self.starved);
+        }
+    }
+
+    /// Queues the requests that a client's answers have made due: they give its watches back, and repeat its reads.
+    #[cold]
+    fn ask_for_client(&mut self, index: usize) {
+        let client = &mut self.connections[index];
+        let socket = client.socket;
+        let ended: Vec<_> = std::iter::from_fn(|| client.watches.next_ended(&client.replies)).collect();
+        let repetitions = client.take_repetitions(self.reply_limits.firm_requests);
+        ended.into_iter().for_each(|watch| self.connections.give_back(socket, watch));
+        self.repeat(socket, repetitions);
+    }
+
+    /// Handles the end of a send.
+    pub(crate) fn on_sent(&mut self, socket: SocketId, parts: Vec<Part>) {
+        let Some(index) = self.connections.find(socket) else { return };
+        let bytes = parts.iter().map(|part| part.bytes().len() as u64).sum();
+        self.connections.metrics().sent_bytes_total.add(bytes);
+        self.connections[index].on_sent(parts);
+        self.connections.touch(index);
+    }
+
+    /// Records that a client has read `bytes` bytes since it connected.
+    pub(crate) fn on_taken(&mut self, now: Time, socket: SocketId, bytes: u64) {
+        if let Some(index) = self.connections.find(socket) {
+            self.connections[index].on_taken(now, bytes);
+        }
+    }
+
+    /// Handles the end of a client's input. After an `orderly` end its commands are still answered.
+    pub(crate) fn on_ended(&mut self, socket: SocketId, orderly: bool, actions: &mut Vec<Action>) {
+        let Some(index) = self.connections.find(socket) else { return };
+        if !orderly {
+            return self.close(index, actions);
+        }
+        let client = &mut self.connections[index];
+        client.ended = true;
+        if let Some(number) = client.waiter() {
+            self.blocking.advance(&mut self.connections, number);
+        }
+        self.connections.touch(index);
+    }
+
+    /// Closes a connection at once and removes it from every part that knows it.
+    fn close(&mut self, index: usize, actions: &mut Vec<Action>) {
+        let Some(mut client) = self.connections.remove(index) else { return };
+        client.session.end().into_iter().for_each(|change| self.channels.change(client.socket, change));
+        if let Some(number) = client.waiter() {
+            self.blocking.abandon(&mut self.connections, number, b"");
+        }
+        self.caches.untrack(&self.connections, client.session.id);
+        self.shared.client_ids(client.session.id).remove(&client.session.id);
+        self.monitors.set(&self.connections, index, false);
+        actions.push(Action::Close { socket: client.socket });
+        self.usage.replace(client.counted, Usage::default());
+        self.connections.publish_count();
+        let socket = client.socket;
+        client.watches.into_all().for_each(|watch| self.connections.give_back(socket, watch));
+    }
+
+    /// Does the work that time makes due: blocking commands, migrations, the end of a pause, and the timeouts
+    /// of connections.
+    pub(crate) fn expire(&mut self, now: Time, actions: &mut Vec<Action>) {
+        self.unauthenticated.settle(&mut self.connections, &self.directory.access);
+        self.blocking.advance_all(&mut self.connections);
+        self.migrations.advance_finished(&mut self.connections);
+        self.pause.end_if_due(&mut self.connections);
+        let needs_login = self.directory.access.needs_login();
+        for index in self.connections.indexes() {
+            let Some(client) = self.connections.get_mut(index) else { continue };
+            if needs_login && client.is_login_overdue(now) {
+                client.end_with(errors::NO_LOGIN);
+                self.connections.touch(index);
+            } else if let Some(why) = client.disconnect_reason(now) {
+                tracing::warn!(address = %client.session.address, "closing the connection of a client: {why}");
+                self.close(index, actions);
+            } else if client.tick(now, actions) {
+                self.connections.touch(index);
+            }
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! MONITOR: connections that get a line for each command of any shard of this node.
+
+use std::collections::BTreeSet;
+
+use redis::ClientsAsk;
+
+use super::connections::Connections;
+use node::directory::Directory;
+
+#[derive(Default)]
+pub(super) struct Monitors {
+    /// The indexes of this shard's monitors.
+    indexes: BTreeSet<usize>,
+    /// The lines of this turn's commands. `None` if no shard has a monitor.
+    pub(super) lines: Option<Vec<u8>>,
+}
+
+impl Monitors {
+    pub(super) fn is_empty(&self) -> bool {
+        self.indexes.is_empty()
+    }
+
+    /// Records whether a connection is a monitor.
+    pub(super) fn set(&mut self, connections: &Connections, index: usize, is_monitor: bool) {
+        let has_changed = if is_monitor { self.indexes.insert(index) } else { self.indexes.remove(&index) };
+        if has_changed {
+            connections.metrics().monitors.set(self.indexes.len() as u64);
+        }
+    }
+
+    /// Starts collecting this turn's lines, if any shard has a monitor.
+    pub(super) fn begin_lines(&mut self, directory: &Directory) {
+        self.lines = directory.shards.iter().any(|shard| shard.metrics.monitors.get() > 0).then(Vec::new);
+    }
+
+    /// Forwards this turn's lines to all shards.
+    pub(super) fn forward_lines(&mut self, connections: &mut Connections) {
+        if let Some(lines) = self.lines.take().filter(|lines| !lines.is_empty()) {
+            connections.forward(ClientsAsk::Monitor(lines));
+        }
+    }
+
+    /// Sends lines to this shard's monitors.
+    pub(super) fn send_lines(&self, connections: &mut Connections, lines: &[u8]) {
+        self.indexes.iter().for_each(|index| connections.push_message(*index, lines));
+    }
+}

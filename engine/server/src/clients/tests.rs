@@ -1,0 +1,360 @@
+//! [`Clients`] without a shard: the tests play the sockets and the groups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+use redis::notice::Notice;
+use redis::waiting::{Home, News, Waiter};
+use runtime::SocketId;
+
+use super::Clients;
+use super::connection::INITIAL_WINDOW;
+use super::errors::{STOPPING, UNKNOWN};
+use super::replies::SLICE_BYTES;
+use super::shared::Shared;
+use node::base::address::Peer;
+use node::base::io::{Action, ClientData};
+use node::options::Options;
+use node::request::{Kind, Outcome, ReplyTo, RequestHead};
+use node::shard::front::{Front, StopAction};
+use node::start::{Config, Prepared, open_data_dir};
+use redis::Broadcast;
+
+/// A group's answer to a blocking command that has to wait, with ticket 1.
+const WAITS: &[u8] = b"@\x01";
+
+/// An [`Action`] without its socket.
+#[derive(Debug, PartialEq, Eq)]
+enum Did {
+    Receive,
+    Pause,
+    Send(String),
+    Finish,
+    Close,
+}
+
+fn send(bytes: &[u8]) -> Did {
+    Did::Send(String::from_utf8_lossy(bytes).into_owned())
+}
+
+/// The clients of a shard with one group, and one connection to them.
+struct Fixture {
+    clients: Clients,
+    socket: SocketId,
+    /// The waiter of the first blocking command.
+    waiter: Waiter,
+    now: Time,
+    actions: Vec<Action>,
+    _dir: tempfile::TempDir,
+}
+
+impl Fixture {
+    fn new() -> Fixture {
+        let dir = tempfile::tempdir().unwrap();
+        let (data, cluster) = (dir.path().to_path_buf(), vec!["1=127.0.0.1:7101".parse::<Peer>().unwrap()]);
+        let options =
+            Options { node: 1, data, cluster, shards: Some(1), groups: Some(1), ..Options::default() };
+        let config = Config::from(options).with_protocol(super::protocol());
+        let data_dir = open_data_dir(&config, &mut node::data_dir::system_random).unwrap();
+        let settings = Prepared::new(&config, data_dir).unwrap().settings(0, &config, [7; 24]);
+        settings.directory.raise_level(settings.supports);
+        let mut fixture = Fixture {
+            clients: Clients::new(&settings, Arc::new(Shared::new(1))),
+            socket: SocketId::simulated(1, 1),
+            waiter: Waiter { home: Home { node: 1, shard: 0, start: settings.seed }, number: 1 },
+            now: Time(1_000_000),
+            actions: Vec::new(),
+            _dir: dir,
+        };
+        fixture.accept(fixture.socket);
+        assert_eq!(fixture.flush(), [Did::Receive]);
+        fixture
+    }
+
+    fn accept(&mut self, socket: SocketId) {
+        let address = ([127, 0, 0, 1], 1).into();
+        self.clients.accept(self.now, socket, [address, address], &mut self.actions);
+    }
+
+    /// Passes in bytes from the client and returns the turn's requests.
+    fn receive(&mut self, bytes: &[u8]) -> Vec<RequestHead> {
+        self.clients.on_data(self.socket, ClientData::Owned(bytes.to_vec()));
+        self.plan()
+    }
+
+    /// The first half of a turn: from the input to requests.
+    fn plan(&mut self) -> Vec<RequestHead> {
+        self.clients.begin_turn(self.now);
+        self.clients.gather_input();
+        let mut heads = Vec::new();
+        self.clients.offer_requests(&mut |requests| heads.extend(requests.iter().map(|(head, _)| **head)));
+        heads
+    }
+
+    fn answer(&mut self, request: &RequestHead, outcome: Outcome, bytes: &[u8]) {
+        let ReplyTo::Client { socket, reply, part } = request.reply_to else { panic!("{request:?}") };
+        self.clients.on_answer(socket, reply, part, outcome, bytes.into());
+    }
+
+    /// The end of a turn. Its sends stay in flight until [`Fixture::complete_send`].
+    fn flush(&mut self) -> Vec<Did> {
+        self.clients.record_answered(|| self.now);
+        self.clients.send_replies(self.now, &mut self.actions);
+        let did = |action| match action {
+            Action::Receive { .. } => Did::Receive,
+            Action::Pause { .. } => Did::Pause,
+            Action::Send { parts, .. } => {
+                send(&parts.iter().flat_map(|part| part.bytes().to_vec()).collect::<Vec<u8>>())
+            }
+            Action::Finish { .. } => Did::Finish,
+            Action::Close { .. } => Did::Close,
+            _ => panic!("an action that no test expects"),
+        };
+        self.actions.drain(..).map(did).collect()
+    }
+
+    fn complete_send(&mut self) {
+        self.clients.on_sent(self.socket, Vec::new());
+    }
+
+    /// Sends a blocking command and has the group say that it must wait.
+    fn block(&mut self, commands: &[u8]) {
+        let [attempt] = self.receive(commands)[..] else { panic!("one attempt") };
+        self.answer(&attempt, Outcome::Done, WAITS);
+        assert_eq!(self.flush(), []);
+        assert!(self.plan().is_empty(), "later commands wait");
+    }
+}
+
+#[test]
+fn replies_leave_in_the_order_of_commands() {
+    let mut fixture = Fixture::new();
+    let [set, get] = fixture.receive(b"SET k v\r\nPING\r\nGET k\r\n")[..] else { panic!("two requests") };
+    assert_eq!((set.group, set.kind, get.kind), (GroupId(1), Kind::Write, Kind::Read));
+    fixture.answer(&get, Outcome::Done, b"$1\r\nv\r\n");
+    assert_eq!(fixture.flush(), [], "the SET is unanswered");
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(b"+OK\r\n+PONG\r\n$1\r\nv\r\n")]);
+    fixture.complete_send();
+    assert!(!fixture.clients.owes_answers());
+}
+
+#[test]
+fn a_command_may_arrive_over_several_turns() {
+    let mut fixture = Fixture::new();
+    assert!(fixture.receive(b"*2\r\n$3\r\nGE").is_empty());
+    assert_eq!(fixture.flush(), []);
+    assert_eq!(fixture.receive(b"T\r\n$1\r\nk\r\n").len(), 1);
+}
+
+#[test]
+fn an_answer_after_its_deadline_is_ignored() {
+    let mut fixture = Fixture::new();
+    let set = fixture.receive(b"SET k v\r\n")[0];
+    fixture.answer(&set, Outcome::Unknown, b"");
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(UNKNOWN)]);
+}
+
+#[test]
+fn a_client_that_is_done_sending_still_gets_its_replies() {
+    let mut fixture = Fixture::new();
+    let set = fixture.receive(b"SET k v\r\n")[0];
+    fixture.clients.on_ended(fixture.socket, true, &mut fixture.actions);
+    assert_eq!(fixture.flush(), []);
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(b"+OK\r\n")]);
+    fixture.complete_send();
+    assert_eq!(fixture.flush(), [Did::Close]);
+}
+
+#[test]
+fn a_long_pipeline_waits_for_answers() {
+    let mut fixture = Fixture::new();
+    let requests = fixture.receive(&b"SET k v\r\n".repeat(INITIAL_WINDOW + 10));
+    assert_eq!(requests.len(), INITIAL_WINDOW);
+    assert_eq!(fixture.flush(), [Did::Pause]);
+    assert!(!fixture.clients.has_more() && fixture.plan().is_empty());
+    fixture.answer(&requests[0], Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(b"+OK\r\n"), Did::Receive]);
+    assert!(fixture.clients.has_more());
+    assert_eq!(fixture.plan().len(), 2, "one for the answer, one for the wider window");
+}
+
+#[test]
+fn commands_wait_while_a_large_reply_is_unread() {
+    let mut fixture = Fixture::new();
+    let get = fixture.receive(b"GET k\r\n")[0];
+    let mut value = Vec::new();
+    net::resp::reply::bulk(&mut value, &vec![b'v'; 2 << 20]);
+    fixture.answer(&get, Outcome::Done, &value);
+    assert!(fixture.flush() == [send(&value[..SLICE_BYTES]), Did::Pause]);
+    assert!(fixture.receive(b"GET k\r\n").is_empty());
+    assert_eq!(fixture.flush(), []);
+    fixture.complete_send();
+    assert!(fixture.flush() == [send(&value[SLICE_BYTES..2 * SLICE_BYTES])]);
+    fixture.complete_send();
+    assert_eq!(fixture.flush(), [send(&value[2 * SLICE_BYTES..]), Did::Receive]);
+    assert_eq!(fixture.plan().len(), 1);
+}
+
+#[test]
+fn a_blocked_client_tries_again_in_its_turn_and_then_goes_on() {
+    let mut fixture = Fixture::new();
+    fixture.block(b"BLPOP list 0\r\nSET k v\r\n");
+    fixture.clients.on_notices(GroupId(1), &[Notice::Waiter(fixture.waiter, News::Turn)]);
+    assert!(fixture.clients.has_more());
+    let [attempt] = fixture.plan()[..] else { panic!("one attempt") };
+    let popped = b"*2\r\n$4\r\nlist\r\n$1\r\nx\r\n";
+    fixture.answer(&attempt, Outcome::Done, popped);
+    assert_eq!(fixture.flush(), [send(popped)]);
+    assert_eq!(fixture.plan().len(), 1, "the SET");
+}
+
+#[test]
+fn a_blocked_client_times_out_and_leaves_its_queue() {
+    let mut fixture = Fixture::new();
+    fixture.block(b"BLPOP list 1\r\n");
+    fixture.now = fixture.now + Duration::from_millis(1001);
+    fixture.clients.begin_turn(fixture.now);
+    fixture.clients.tick(&mut fixture.actions);
+    assert_eq!(fixture.flush(), [send(b"*-1\r\n")]);
+    let [leave] = fixture.plan()[..] else { panic!("one request") };
+    assert_eq!(leave.kind, Kind::Write);
+    fixture.answer(&leave, Outcome::Done, b"+OK\r\n");
+    fixture.complete_send();
+    assert_eq!(fixture.flush(), [], "its answer is dropped");
+}
+
+#[test]
+fn a_stopping_node_refuses_new_requests_and_answers_the_earlier_ones() {
+    let mut fixture = Fixture::new();
+    let set = fixture.receive(b"SET k v\r\n")[0];
+    fixture.clients.begin_stop();
+    assert!(fixture.receive(b"SET k w\r\nPING\r\n").is_empty());
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(&[b"+OK\r\n", STOPPING, b"+PONG\r\n"].concat())]);
+    assert!(fixture.clients.owes_answers());
+    fixture.complete_send();
+    assert!(!fixture.clients.owes_answers());
+    fixture.clients.finish_all(fixture.now, &mut fixture.actions);
+    assert!(!fixture.clients.stop(StopAction::Close, &mut fixture.actions), "no connection is left");
+    assert_eq!(fixture.flush(), [Did::Finish, Did::Close]);
+}
+
+#[test]
+fn a_paused_command_counts_once() {
+    let mut fixture = Fixture::new();
+    let pause = |ms| Broadcast::Pause { ms, holds_reads: true };
+    fixture.clients.on_broadcast(&pause(60_000));
+    assert!(fixture.receive(b"SET k v\r\n").is_empty());
+    fixture.flush();
+    fixture.clients.on_broadcast(&pause(0));
+    fixture.flush();
+    assert_eq!(fixture.plan().len(), 1);
+    assert_eq!(fixture.clients.connections.metrics().commands_total.get(), 1);
+}
+
+#[test]
+fn a_command_that_a_limit_refuses_counts_as_failed() {
+    let mut fixture = Fixture::new();
+    fixture.clients.begin_stop();
+    assert!(fixture.receive(b"SET k v\r\n").is_empty());
+    assert_eq!(fixture.flush(), [send(STOPPING)]);
+    fixture.complete_send();
+    fixture.receive(b"INFO commandstats\r\n");
+    let [Did::Send(info)] = &fixture.flush()[..] else { panic!("one reply") };
+    let set = info.lines().find(|line| line.starts_with("cmdstat_set:"));
+    assert!(set.is_some_and(|line| line.ends_with("failed_calls=1")), "{info}");
+}
+
+#[test]
+fn a_stopping_node_ends_blocking_commands_and_rejects_new_connections() {
+    let mut fixture = Fixture::new();
+    fixture.block(b"BLPOP list 0\r\n");
+    fixture.clients.begin_stop();
+    assert_eq!(fixture.flush(), [send(STOPPING)]);
+    let late = SocketId::simulated(2, 1);
+    fixture.accept(late);
+    assert_eq!(fixture.flush(), [send(STOPPING)]);
+    fixture.clients.on_sent(late, Vec::new());
+    assert_eq!(fixture.flush(), [Did::Close]);
+    assert!(!fixture.clients.has_socket(late));
+}
+
+fn is_speculative(request: &RequestHead) -> bool {
+    request.reply_to.speculative_source().is_some()
+}
+
+#[test]
+fn requests_that_may_answer_values_wait_beyond_the_firm_ones() {
+    let mut fixture = Fixture::new();
+    fixture.clients.reply_limits.firm_requests = 2;
+    let first = fixture.receive(b"LPOP q\r\nLPOP q\r\nSET k v\r\nSET k v NX GET\r\n");
+    assert_eq!(first.len(), 3, "the plain SET has a short reply");
+    fixture.answer(&first[0], Outcome::Done, b"$1\r\na\r\n");
+    fixture.flush();
+    assert!(fixture.plan().is_empty());
+    fixture.answer(&first[1], Outcome::Done, b"$1\r\nb\r\n");
+    fixture.flush();
+    assert_eq!(fixture.plan().len(), 1);
+    assert_eq!(fixture.clients.connections.metrics().commands_total.get(), 4);
+}
+
+#[test]
+fn a_long_answer_has_its_speculative_read_and_all_later_ones_repeated_before_the_next_write() {
+    let mut fixture = Fixture::new();
+    fixture.clients.reply_limits.firm_requests = 2;
+    let reads = fixture.receive(&[&b"GET k\r\n".repeat(6)[..], b"SET k v\r\n"].concat());
+    assert!(reads.iter().map(is_speculative).eq([false, false, true, true, true, true]));
+    fixture.answer(&reads[4], Outcome::Done, b"+stale\r\n");
+    reads[..3].iter().for_each(|read| fixture.answer(read, Outcome::Done, b"+a\r\n"));
+    fixture.answer(&reads[3], Outcome::TooLong, b"");
+    assert_eq!(fixture.flush(), [send(b"+a\r\n+a\r\n+a\r\n"), Did::Pause]);
+    assert!(fixture.plan().is_empty(), "a speculative request is still under way");
+    fixture.answer(&reads[5], Outcome::Done, b"+stale\r\n");
+    fixture.flush();
+    let [long] = fixture.plan()[..] else { panic!("the first goes alone") };
+    assert!(long.kind == Kind::Read && !is_speculative(&long));
+    fixture.answer(&long, Outcome::Done, b"+long\r\n");
+    fixture.flush();
+    let [b, c, set] = fixture.plan()[..] else { panic!("two reads and the write") };
+    assert_eq!([b.kind, c.kind, set.kind], [Kind::Read, Kind::Read, Kind::Write]);
+    for (request, answer) in [(b, "+b\r\n"), (c, "+c\r\n"), (set, "+OK\r\n")] {
+        fixture.answer(&request, Outcome::Done, answer.as_bytes());
+    }
+    fixture.complete_send();
+    assert_eq!(fixture.flush(), [send(b"+long\r\n+b\r\n+c\r\n+OK\r\n")]);
+}
+
+#[test]
+fn a_run_of_reads_of_collections_is_speculative_from_its_third() {
+    let reads = Fixture::new().receive(&b"LRANGE q 0 -1\r\n".repeat(4));
+    assert!(reads.iter().map(is_speculative).eq([false, false, true, true]));
+}
+
+#[test]
+fn a_long_reply_does_not_count_as_unread_messages() {
+    let mut fixture = Fixture::new();
+    let get = fixture.receive(b"GET k\r\n")[0];
+    fixture.answer(&get, Outcome::Done, &vec![b'+'; 33 << 20]);
+    let index = fixture.clients.connections.find(fixture.socket).unwrap();
+    fixture.clients.connections.push_message(index, b">1\r\n+news\r\n");
+    assert_eq!(fixture.clients.connections[index].disconnect_reason(fixture.now), None);
+}
+
+#[test]
+fn the_connection_with_the_most_unread_bytes_is_closed_before_memory_runs_out() {
+    let mut fixture = Fixture::new();
+    fixture.clients.reply_limits.unread_bytes = 5000;
+    let (first, second) = (fixture.socket, SocketId::simulated(2, 1));
+    fixture.accept(second);
+    for (socket, bytes) in [(first, 3000), (second, 2500)] {
+        fixture.socket = socket;
+        let get = fixture.receive(b"GET k\r\n")[0];
+        fixture.answer(&get, Outcome::Done, &vec![b'+'; bytes]);
+    }
+    fixture.flush();
+    assert_eq!([first, second].map(|socket| fixture.clients.has_socket(socket)), [false, true]);
+}

@@ -1,0 +1,241 @@
+//! The cluster as the clients of one shard see it, made from the node's directory.
+
+use std::sync::{Arc, MutexGuard};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use raft::{GroupId, NodeId, Time};
+use redis::Setup;
+use redis::activity::{CallStatistics, Journal};
+
+use super::shared::Shared;
+use crate::setup::RedisSetup;
+use net::slot::SlotMap;
+use node::app::{KeyCount, Valid};
+use node::base::level::Level;
+use node::base::placement::Placement;
+use node::directory::{Directory, NodeFacts};
+use node::observe::metrics;
+use node::options::LogLevel;
+use node::shard::settings::ShardSettings;
+use redis::{ClusterView, Leader, Node, Place, Redirect, Session, Statistics};
+
+/// A `maxmemory` below this has room for no key.
+const SMALLEST_KEY_BYTES: u64 = 32;
+
+/// What the planner asks about the cluster.
+pub(super) struct View {
+    directory: Arc<Directory>,
+    shared: Arc<Shared>,
+    shard: u16,
+    redirect: Redirect,
+    slots: SlotMap,
+    /// The node table, refreshed when the directory's epoch moved.
+    nodes: Vec<Node>,
+    seen_epoch: u64,
+    started: Duration,
+    /// When the turn began.
+    now: Time,
+    input_bytes_max: u64,
+    /// The users and settings that are in force on this shard.
+    setup: Arc<Setup>,
+    is_out_of_memory: bool,
+}
+
+impl View {
+    pub(super) fn new(settings: &ShardSettings, shared: Arc<Shared>, input_bytes_max: u64) -> View {
+        let groups =
+            u16::try_from(settings.directory.placement.groups).expect("the data directory bounds the groups");
+        View {
+            directory: Arc::clone(&settings.directory),
+            shard: settings.shard,
+            redirect: settings.options.redirect,
+            slots: SlotMap::new(groups),
+            nodes: Vec::new(),
+            seen_epoch: 0,
+            started: runtime::now(),
+            now: Time(0),
+            input_bytes_max,
+            setup: setup_of(&settings.directory.access.valid()),
+            shared,
+            is_out_of_memory: false,
+        }
+    }
+
+    pub(super) fn adopt(&mut self, valid: &Valid) {
+        self.setup = setup_of(valid);
+    }
+
+    /// Brings the node table up to date; called before a turn's commands are planned.
+    pub(super) fn refresh(&mut self, now: Time) {
+        self.now = now;
+        let settings = &self.setup.settings;
+        let some_expire = || self.directory.shards.iter().any(|shard| shard.metrics.expiring_keys.get() > 0);
+        self.is_out_of_memory = settings.dataset_bytes_max > 0
+            && self.directory.shards.dataset_bytes().max(SMALLEST_KEY_BYTES) > settings.dataset_bytes_max
+            && settings.policy.is_none_or(|policy| policy.is_volatile && !some_expire());
+        let epoch = self.directory.epoch();
+        if epoch != self.seen_epoch {
+            self.seen_epoch = epoch;
+            let nodes = self.directory.nodes.all();
+            self.nodes = nodes
+                .iter()
+                .map(|facts| node(facts, self.directory.nodes.is_reachable(facts.node)))
+                .collect();
+        }
+    }
+
+    /// Which shard of `node` has `group`.
+    fn shard_of(&self, node: NodeId, group: GroupId) -> u16 {
+        let shards = self.nodes.iter().find(|known| known.id == node).map(|known| known.shards);
+        let placement = Placement {
+            shards: shards.unwrap_or(self.directory.placement.shards).max(1),
+            groups: self.directory.placement.groups,
+        };
+        placement.shard_of(group)
+    }
+}
+
+fn setup_of(valid: &Valid) -> Arc<Setup> {
+    Arc::clone(RedisSetup::of(&*valid.setup).expect("a node that speaks Redis has its setup"))
+}
+
+fn node(facts: &NodeFacts, is_reachable: bool) -> Node {
+    Node {
+        id: facts.node,
+        host: facts.client_host.clone(),
+        port: facts.client_port,
+        shards: facts.shards,
+        reachable: is_reachable,
+    }
+}
+
+fn of_database(count: KeyCount) -> (u8, u64, u64) {
+    (count.database, count.keys, count.expiring)
+}
+
+impl ClusterView for View {
+    fn cluster_id(&self) -> [u8; 16] {
+        self.directory.nodes.cluster()
+    }
+
+    fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    fn own(&self) -> Place {
+        Place { node: self.directory.node, shard: self.shard }
+    }
+
+    fn slot_map(&self) -> SlotMap {
+        self.slots
+    }
+
+    fn leader(&self, group: GroupId) -> Option<Leader> {
+        let facts = self.directory.groups.get(group)?;
+        let node = facts.leader.or(facts.last_leader)?;
+        let place = Place { node, shard: self.shard_of(node, group) };
+        Some(Leader { place, current: facts.leader.is_some() })
+    }
+
+    fn has_led(&self, group: GroupId) -> bool {
+        self.shard_of(self.directory.node, group) == self.shard
+            && self.directory.groups.has_led(self.now, group)
+    }
+
+    fn level(&self) -> Level {
+        self.directory.level()
+    }
+
+    fn setup(&self) -> &Setup {
+        &self.setup
+    }
+
+    fn note_wrong_password(&self, from: &Session) {
+        self.directory.access.note_wrong_password(self.now, from.address);
+    }
+
+    fn has_client(&self, id: u64) -> bool {
+        self.shared.client_ids(id).contains(&id)
+    }
+
+    fn is_out_of_memory(&self) -> bool {
+        self.is_out_of_memory
+    }
+
+    fn journal(&self) -> MutexGuard<'_, Journal> {
+        self.shared.journal()
+    }
+
+    fn script_texts(&self) -> Option<MutexGuard<'_, redis::ScriptTexts>> {
+        Some(self.shared.script_texts())
+    }
+
+    fn call_statistics(&self) -> CallStatistics {
+        let mut all = CallStatistics::default();
+        (0..self.directory.placement.shards).for_each(|shard| all.add(&self.shared.call_statistics(shard)));
+        all
+    }
+
+    fn log_level(&self) -> &'static str {
+        LogLevel::name()
+    }
+
+    fn set_log_level(&self, name: &[u8]) -> Result<(), &'static str> {
+        LogLevel::set(name)
+    }
+
+    fn own_commands(&self) -> &'static [redis::table::Row] {
+        &crate::admin::COMMANDS
+    }
+
+    fn epoch(&self) -> u64 {
+        self.directory.epoch()
+    }
+
+    fn input_bytes_max(&self) -> u64 {
+        self.input_bytes_max
+    }
+
+    fn redirect(&self) -> Redirect {
+        self.redirect
+    }
+
+    fn unix_time(&self) -> Duration {
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    fn statistics(&self) -> Statistics {
+        let all = metrics::all(&self.directory);
+        let of = |name: &str| all.iter().find(|(known, _)| *known == name).map_or(0, |(_, value)| *value);
+        let keys = match self.redirect {
+            Redirect::Proxy => of("ringraft_keys"),
+            Redirect::Moved => self.directory.metrics(self.shard).keys_led.get(),
+        };
+        Statistics {
+            uptime: runtime::now().saturating_sub(self.started),
+            clients: of("ringraft_clients"),
+            blocked_clients: of("ringraft_blocked_clients") + of("ringraft_paused_clients"),
+            clients_max: self.directory.clients_max(),
+            connections_total: of("ringraft_connections_total"),
+            rejected_total: of("ringraft_rejected_total"),
+            commands_total: of("ringraft_commands_total"),
+            commands_per_second: of("ringraft_commands_per_second"),
+            received_bytes_total: of("ringraft_received_bytes_total"),
+            sent_bytes_total: of("ringraft_sent_bytes_total"),
+            hits_total: of("ringraft_hits_total"),
+            misses_total: of("ringraft_misses_total"),
+            memory_bytes: of("ringraft_memory_bytes"),
+            memory_bytes_peak: of("ringraft_memory_bytes_peak"),
+            cpu_user: Duration::from_micros(of("ringraft_cpu_user_us_total")),
+            cpu_system: Duration::from_micros(of("ringraft_cpu_system_us_total")),
+            keys,
+            expired_keys: self.directory.shards.iter().map(|shard| shard.metrics.expired_since_reset()).sum(),
+            databases: match self.redirect {
+                Redirect::Proxy => self.directory.shards.key_counts().into_iter().map(of_database).collect(),
+                Redirect::Moved => Vec::new(),
+            },
+            metrics: all,
+            ..Statistics::default()
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! WAIT: how many other nodes have a client's writes.
+
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+
+use super::Clients;
+use super::requests::{RequestBody, Requests};
+use node::request::control::{replicas_in_answer, replicas_request};
+use node::request::{Kind, ReplyTo, RequestHead};
+use redis::Gather;
+
+impl Clients {
+    /// Asks the leader of each group that the client has written to how many other nodes have its log. A
+    /// client that has written nothing gets the number of other reachable nodes.
+    pub(super) fn wait_for_replicas(
+        &mut self,
+        index: usize,
+        (replicas, timeout): (u64, Option<Duration>),
+        deadline: Time,
+        requests: &mut Requests<'_>,
+    ) {
+        let client = &mut self.connections[index];
+        let groups: Vec<GroupId> = client.written.groups(self.directory.placement.groups).collect();
+        let nodes = self.directory.nodes.all();
+        if groups.is_empty() {
+            let others = nodes.iter().filter(|facts| facts.node != self.directory.node);
+            let reachable = others.filter(|facts| self.directory.nodes.is_reachable(facts.node)).count();
+            net::resp::reply::integer(&mut self.scratch, i64::try_from(reachable).unwrap_or(i64::MAX));
+            return client.replies.push(&self.scratch, &mut client.out);
+        }
+        let reply = client.replies.reserve();
+        // An acknowledged write is on a quorum, so at least this many other nodes have it.
+        let known = u16::try_from(nodes.len() / 2).unwrap_or(u16::MAX);
+        client.gathering.push((reply, Gather::replicas(groups.len(), known, replicas_in_answer)));
+        for (part, group) in (0..).zip(groups) {
+            let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
+            let (deadline, bytes) = replicas_request(deadline, replicas, timeout);
+            let head = RequestHead { group, kind: Kind::Control, reply_to, deadline, proxied: false };
+            requests.push((head, RequestBody::Owned(bytes)));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! A connection's watches: EXEC waits until they are in force, and the leader gets back those that have ended.
+
+use std::collections::VecDeque;
+
+use redis::Watch;
+
+use super::replies::ReplyQueue;
+use redis::Session;
+
+/// The watches that the leaders keep for one connection.
+#[derive(Default)]
+pub(super) struct Watches {
+    current: Option<Watch>,
+    /// Watches that have ended, each with the number of the first reply that does not depend on it.
+    ended: VecDeque<(u64, Watch)>,
+    /// The next commands wait until the replies before this number are answered.
+    awaited: u64,
+}
+
+impl Watches {
+    /// Follows the session after a command. True: the next commands must wait for the earlier replies.
+    ///
+    /// WATCH is a read that waits for a quorum, and the leader would decide a pipelined EXEC before it.
+    #[inline]
+    pub(super) fn follow(&mut self, session: &Session, replies: &ReplyQueue) -> bool {
+        let watch = session.watch();
+        if watch.is_none() && self.current.is_none() {
+            return false;
+        }
+        if let (Some(ended), None) = (self.current, watch) {
+            self.end(ended, replies);
+        }
+        self.current = watch;
+        let waits = watch.is_some() && session.has_begun_transaction() && !replies.is_empty();
+        if waits {
+            self.awaited = replies.next();
+        }
+        waits
+    }
+
+    /// Whether the connection's next commands wait.
+    pub(super) fn holds_commands(&self, replies: &ReplyQueue) -> bool {
+        replies.first() < self.awaited
+    }
+
+    /// Has a watch given back once all commands so far are answered. Sent at once, it would part the transactions
+    /// that a leader decides together.
+    pub(super) fn end(&mut self, watch: Watch, replies: &ReplyQueue) {
+        self.ended.push_back((replies.next(), watch));
+    }
+
+    /// Whether a watch waits to be given back.
+    pub(super) fn has_ended(&self) -> bool {
+        !self.ended.is_empty()
+    }
+
+    /// Takes the next watch to give back.
+    pub(super) fn next_ended(&mut self, replies: &ReplyQueue) -> Option<Watch> {
+        let (reply, watch) = *self.ended.front()?;
+        (reply <= replies.first()).then(|| {
+            self.ended.pop_front();
+            watch
+        })
+    }
+
+    /// All watches of a connection that closes.
+    pub(super) fn into_all(self) -> impl Iterator<Item = Watch> {
+        self.ended.into_iter().map(|(_, watch)| watch).chain(self.current)
+    }
+}

@@ -1,0 +1,315 @@
+//! [`Kv`] as the application of a replica: from the bytes of requests to commands, and its head in checkpoints.
+
+use raft::EntryId;
+use redis::notice::{Notice, Tuning};
+use redis::screen::{self, Screen, Size};
+use redis::{Command, Limits};
+use smallvec::SmallVec;
+use snapshot::{CheckEntry, Maintenance, RangeTombstones, RestoreError, Spots, Store};
+
+use super::databases::{restore_head, save_head};
+use super::entry::{self, map_key, restore_key};
+use super::machine::{Kv, TOUCHED_MAX, refuse};
+use super::parts::{Sweep, is_of_parts};
+use super::removals::only_removes;
+use crate::setup::RedisSetup;
+use node::app::{
+    Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY, Head, Intake,
+    LoggedTime, Matter, Pass, Ran, Status, Stored, Verdict,
+};
+use node::base::level::{ESTIMATES, Level};
+
+/// This number of keys stays in the processor's caches, and is not fetched ahead.
+const CACHED_KEYS: usize = 2048;
+
+const _: () = assert!(screen::GROWTH_PER_BYTE <= GROWTH_PER_BYTE);
+
+impl App for Kv {
+    fn prepare(&self, bytes: &[u8], intake: Intake) -> Verdict {
+        let pending = match intake.cost {
+            Cost::Accepted => None,
+            _ if screen::looks_light(bytes) => None,
+            Cost::ByLength => return Verdict::NeedsScreening,
+            Cost::ByState(pending) => Some(pending),
+        };
+        let Ok(command) = Command::decode(bytes) else { return Verdict::plain(intake, || false, || false) };
+        let is_no_op =
+            |call| self.store.resident_only(|| redis::no_op_reply(self, call).is_some()) == Ok(true);
+        match (&command, pending) {
+            _ if intake.is_foreign && !redis::knows(&command) => Verdict::Unknown,
+            _ if intake.is_out_of_room && !only_removes(&command) => Verdict::NoRoom,
+            (Command::Call(call), _) if intake.allows_no_op && is_no_op(call) => Verdict::NoOp,
+            (_, Some(pending)) => self.screen(&command, pending),
+            (_, None) => Verdict::APPEND,
+        }
+    }
+
+    fn stamp(&self, request: &mut [u8], unix_ms: u64) -> bool {
+        redis::codec::stamp(request, unix_ms)
+    }
+
+    fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
+        match matter {
+            Matter::Commands(commands) => self.decide_commands(unix_ms, commands),
+            Matter::Due(request) => self.due_before(unix_ms, request).into_iter().map(Decided::own).collect(),
+            Matter::Shift(ahead_ms) => vec![Decided::own(Command::Shift { ms: unix_ms, ahead_ms }.to_vec())],
+        }
+    }
+
+    fn tune(&mut self, conditions: &Conditions<'_>) {
+        let &Conditions { now, level, setup, dataset_bytes, some_can_spare, tells_changes, .. } = conditions;
+        self.retune(Tuning {
+            settings: RedisSetup::of(setup).map(|setup| setup.settings).unwrap_or_default(),
+            dataset_bytes,
+            some_can_spare,
+            now_ms: now.0 / 1000,
+            tells_changes,
+            level,
+            limits: Limits::of_node(conditions.reply_bytes, conditions.memory_bytes, conditions.shards),
+        });
+    }
+
+    fn look_ahead(&self, ahead: Ahead<'_, '_>) {
+        match ahead {
+            Ahead::Caches(requests) => self.prefetch_for(requests),
+            Ahead::Blocks(_, level, command) => {
+                Command::decode(command).iter().for_each(|command| self.look_at(command, level))
+            }
+        }
+    }
+
+    fn apply(&mut self, _entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
+        if !pass.in_task && redis::codec::may_take_long(command) {
+            return Ran::NeedsTask;
+        }
+        let level = pass.level;
+        match &Command::decode(command) {
+            Ok(command) if !pass.has_blocks(|| self.look_at(command, level)) => Ran::NeedsBlocks,
+            Ok(command) if self.run(command, reply) => Ran::Done,
+            Ok(_) => Ran::Unknown,
+            Err(error) => {
+                refuse(*error, reply);
+                Ran::Unknown
+            }
+        }
+    }
+
+    fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran {
+        if !in_task && redis::codec::may_take_long(query) {
+            return Ran::NeedsTask;
+        }
+        match Command::decode(query) {
+            // The client's node counts these by their replies.
+            Ok(command @ (Command::Get { .. } | Command::MGet { .. })) => self.read(&command, reply),
+            Ok(command) => self.read_and_count(&command, reply),
+            Err(error) => refuse(error, reply),
+        }
+        Ran::Done
+    }
+
+    fn status(&self, counts: Option<&mut Counts>) -> Status {
+        if let Some(counts) = counts {
+            *counts = Counts {
+                keys: Some(self.len() as u64),
+                databases: self.counts.by_database().collect(),
+                expired: self.expired_total,
+                functions: self.function_counts.of(&self.databases.libraries),
+            };
+        }
+        let due_ms = self.due_ms();
+        Status {
+            due_ms,
+            is_urgent: due_ms == 0 && self.tuning.excess_bytes() > 0,
+            time: Some(LoggedTime { now_ms: self.databases.now_ms, ahead_ms: self.databases.ahead_ms }),
+            dataset: Dataset {
+                bytes: self.counts.bytes(),
+                is_weighed: self.counting.unweighed == 0 && self.is_counted(),
+                expiring: self.counts.expiring(),
+                evicted: self.eviction.total,
+                hits: self.hits.get(),
+                misses: self.misses.get(),
+                can_spare: self.can_spare(),
+            },
+            maintenance: match self.databases.dropped() {
+                Some(_) => Maintenance::Due,
+                None if self.sweep.is_some() || self.wants_counting() => Maintenance::CanWait,
+                None => Maintenance::Done,
+            },
+        }
+    }
+
+    fn take_events(&mut self) -> Option<Events> {
+        self.notices.extend(self.decider.get_mut().take_calls().map(Notice::Calls));
+        (!self.notices.is_empty()).then(|| Box::new(std::mem::take(&mut self.notices)) as Events)
+    }
+
+    fn maintain(&mut self) {
+        match self.sweep {
+            _ if self.databases.dropped().is_some() => self.free_space(),
+            Some(sweep) => self.sweep_some(sweep),
+            None => self.count_some(),
+        }
+    }
+}
+
+impl Stored for Kv {
+    const IDENTITY: (&'static str, u32) = ("ringraft.kv", 1);
+    const CHECK: CheckEntry = check_entry;
+
+    fn save_head(&self) -> Vec<u8> {
+        save_head(&self.counts, &self.databases)
+    }
+
+    fn restore_head(&mut self, head: Head<'_>) -> Result<RangeTombstones, RestoreError> {
+        if let Head::InFiles(bytes) | Head::Loaded(bytes) = head {
+            let (counts, databases) = restore_head(bytes)?;
+            if matches!(head, Head::InFiles(_)) && counts.slots() != self.slots() {
+                return Err(RestoreError::new("the files are those of other slots"));
+            }
+            self.counting.unweighed = usize::MAX;
+            self.sweep = (databases.drawn > 0).then(Sweep::default);
+            (self.counts, self.databases, self.notices) = (counts, databases, vec![Notice::Restored]);
+            let scripts = &self.databases.scripts;
+            self.notices.extend((!scripts.is_unused()).then(|| Notice::Scripts(scripts.clone())));
+        }
+        self.counting.is_estimate = true; // a checkpoint does not say whether its counts are exact
+        Ok(RangeTombstones::default())
+    }
+}
+
+#[doc(hidden)]
+impl AsRef<Store> for Kv {
+    fn as_ref(&self) -> &Store {
+        &self.store
+    }
+}
+
+#[doc(hidden)]
+impl AsMut<Store> for Kv {
+    fn as_mut(&mut self) -> &mut Store {
+        &mut self.store
+    }
+}
+
+impl Kv {
+    pub(crate) fn retune(&mut self, tuning: Tuning) {
+        self.eviction.tune(&tuning);
+        self.tuning = tuning;
+    }
+
+    /// When the next key expires, or the turn of a waiter lapses.
+    fn deadline_ms(&self) -> u64 {
+        self.databases.first_due.deadline_ms().min(self.databases.queues.due_ms())
+    }
+
+    fn due_ms(&self) -> u64 {
+        if self.due_eviction().is_some() { 0 } else { self.deadline_ms() }
+    }
+
+    /// The eviction or the time entry that is due before `request`, if one is.
+    fn due_before(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
+        let time = || Command::Time { ms: unix_ms }.to_vec();
+        // What an idle leader proposes comes here again as a request, and gets the eviction in front of it.
+        let Some(request) = request else { return (self.due_ms() <= unix_ms).then(time) };
+        self.choose_eviction(unix_ms)
+            .or_else(|| (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(time))
+    }
+
+    /// Bounds the cost of a write. The entries that are not applied yet add at most `pending` bytes to a key.
+    fn screen(&self, command: &Command<'_>, pending: u64) -> Verdict {
+        let size_of = |db, key: &[u8]| {
+            let look =
+                || self.stored(self.databases.position(db, key), key).map(Size::of).unwrap_or_default();
+            self.store.resident_only(look).unwrap_or(Size::UNKNOWN)
+        };
+        let screen =
+            Screen { size_of: &size_of, pending, limits: self.tuning.limits, level: self.tuning.level };
+        match screen.verdict(command.clone()) {
+            screen::Verdict::Append { entry, growth } => Verdict::Append { entry, growth },
+            // The leader refuses an unknown command on its way to the log.
+            screen::Verdict::Decide(_) if !redis::knows(command) => Verdict::APPEND,
+            screen::Verdict::Decide(command) => Verdict::Decide(command),
+        }
+    }
+
+    fn decide_commands(&self, unix_ms: u64, commands: &mut dyn Iterator<Item = &[u8]>) -> Vec<Decided> {
+        let mut decider = std::mem::take(&mut *self.decider.borrow_mut());
+        decider.tuning = self.tuning;
+        self.limits.set(self.tuning.limits);
+        let decided = decider.decide(self, unix_ms, commands);
+        *self.decider.borrow_mut() = decider;
+        let to_command = |redis::Decided { reply, entry, published }| match entry {
+            Some(command) => Decided::Write { command, reply, published },
+            None => Decided::Read { query: Command::Answer { reply: &reply }.to_vec(), published },
+        };
+        decided.into_iter().map(to_command).collect()
+    }
+
+    /// Reads what applying a command will read.
+    fn look_at(&self, command: &Command<'_>, level: Level) {
+        let reads_all = level < ESTIMATES.needs || self.tuning.settings.dataset_bytes_max > 0;
+        match command {
+            Command::Time { ms } => self.look_at_due(*ms),
+            Command::Evict { ms, keys, .. } => {
+                self.look_at_due(*ms);
+                for (db, key) in keys.in_databases() {
+                    self.stored(self.databases.position(db, key), key);
+                }
+            }
+            command => {
+                let mut has_collections = false;
+                command.for_each_written(|db, key, is_read| {
+                    let position = self.databases.position(db, key);
+                    if is_read || reads_all {
+                        has_collections |=
+                            self.stored(position, key).is_some_and(|value| value.kind != redis::Type::String);
+                    } else {
+                        self.owned_id(&map_key(position, key));
+                    }
+                });
+                if has_collections {
+                    self.limits.set(command.with_limits().1);
+                    redis::rehearse(self, command);
+                }
+            }
+        }
+    }
+
+    fn prefetch_for(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
+        // Where there are many groups, they push each other out of the processor's caches.
+        let has_many_keys = self.len() * usize::from(redis::SLOT_COUNT) >= CACHED_KEYS * self.slots().len();
+        let has_many_parts = self.may_have_many_parts();
+        if !has_many_keys && !has_many_parts {
+            return;
+        }
+        let (mut spots, mut calls) = (Spots::new(), SmallVec::<[_; TOUCHED_MAX]>::new());
+        for command in requests.filter_map(|request| Command::decode(request).ok()) {
+            if has_many_keys {
+                command.for_each_key(|db, key| {
+                    if spots.len() < TOUCHED_MAX {
+                        spots.push(self.store.spot(&map_key(self.databases.position(db, key), key)));
+                    }
+                });
+            }
+            if let (true, Command::Call(call)) = (has_many_parts, command) {
+                calls.push(call);
+            }
+        }
+        self.store.touch(spots);
+        if !calls.is_empty() {
+            self.store.touch(calls.iter().filter_map(|call| self.spot_of_field(call)).collect());
+        }
+    }
+}
+
+/// Says what is wrong with a saved entry.
+pub(super) fn check_entry(key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
+    if key == HEAD_KEY {
+        return restore_head(value).map(|_| ());
+    }
+    if is_of_parts(key) {
+        return Ok(());
+    }
+    restore_key(key)?;
+    entry::checked_value(value).map(|_| ())
+}

@@ -1,0 +1,268 @@
+//! How many keys there are, in all and in each slot: so that DBSIZE need not walk, not even after a start. Saved with every image,
+//! under the empty key, which stands before all others.
+
+use super::hash::Position;
+use node::compat::{KeyCount, RestoreError};
+use redis::DATABASES;
+use std::ops::Range;
+
+/// The type in a save, where entries have theirs.
+const COUNTS_TYPE: u8 = 2;
+
+/// Numbers of keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Counts {
+    slots: Range<u16>,
+    /// By database.
+    databases: [OfDatabase; DATABASES as usize],
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct OfDatabase {
+    len: usize,
+    /// How many of them expire.
+    expiring: usize,
+    /// What they would take in memory. It is not saved: a start counts again.
+    bytes: u64,
+    /// By slot; empty until there is a key.
+    slot_lens: Vec<u32>,
+}
+
+impl Counts {
+    /// Of no keys in a group that owns `slots`.
+    pub(super) fn new(slots: Range<u16>) -> Self {
+        Self { slots, databases: Default::default() }
+    }
+
+    /// How many keys exist.
+    pub(super) fn len(&self) -> usize {
+        self.databases.iter().map(|database| database.len).sum()
+    }
+
+    /// How many of them a database has.
+    pub(super) fn len_of(&self, db: u8) -> usize {
+        self.databases[usize::from(db)].len
+    }
+
+    /// What all keys would take in memory.
+    pub(super) fn bytes(&self) -> u64 {
+        self.databases.iter().fold(0, |sum, database| sum.saturating_add(database.bytes))
+    }
+
+    /// How many of them expire.
+    pub(super) fn expiring(&self) -> u64 {
+        self.databases.iter().map(|database| database.expiring.min(database.len) as u64).sum()
+    }
+
+    /// A key takes other bytes than before.
+    pub(super) fn weigh(&mut self, db: u8, before: u64, after: u64) {
+        let bytes = &mut self.databases[usize::from(db)].bytes;
+        *bytes = bytes.saturating_add(after).saturating_sub(before);
+    }
+
+    fn some_expire(&self) -> bool {
+        self.databases.iter().any(|database| database.expiring > 0)
+    }
+
+    /// By database, as far as there is a key: how many keys, and how many of them expire.
+    pub(super) fn by_database(&self) -> impl Iterator<Item = KeyCount> {
+        let databases = (0..).zip(&self.databases).filter(|(_, database)| database.len > 0);
+        databases.map(|(database, OfDatabase { len, expiring, .. })| {
+            let (keys, expiring) = (*len as u64, *expiring as u64);
+            KeyCount { database, keys, expiring }
+        })
+    }
+
+    /// The slots that are counted.
+    pub(super) fn slots(&self) -> Range<u16> {
+        self.slots.clone()
+    }
+
+    /// How many keys of database 0 a slot has.
+    pub(super) fn slot_len(&self, slot: u16) -> usize {
+        self.databases[0].slot_len(self.slots.start, slot)
+    }
+
+    /// A key has come or gone, if it has.
+    pub(super) fn count(&mut self, db: u8, position: Position, existed: bool, exists: bool) {
+        if existed == exists {
+            return;
+        }
+        let database = &mut self.databases[usize::from(db)];
+        if database.slot_lens.is_empty() {
+            database.slot_lens = vec![0; self.slots.len()];
+        }
+        // None for a slot of another group, whose keys no plan sends here.
+        let at = position.slot().checked_sub(self.slots.start);
+        let mut others = 1;
+        let slot_len = at.and_then(|at| database.slot_lens.get_mut(usize::from(at))).unwrap_or(&mut others);
+        if exists {
+            *slot_len += 1;
+            database.len += 1;
+        } else if let Some(less) = slot_len.checked_sub(1) {
+            // An estimate may be too low. That of all keys is never lower than those of the slots together.
+            *slot_len = less;
+            database.len -= 1;
+        }
+    }
+
+    /// A key expires, or does not any more.
+    pub(super) fn count_expiring(&mut self, db: u8, did: bool, does: bool) {
+        let expiring = &mut self.databases[usize::from(db)].expiring;
+        // Of a key that was not in memory it is not known whether it did.
+        *expiring = (*expiring + usize::from(does)).saturating_sub(usize::from(did));
+    }
+
+    /// No key of a database exists any more, or of any.
+    pub(super) fn clear(&mut self, db: Option<u8>) {
+        match db {
+            Some(db) => self.databases[usize::from(db)] = OfDatabase::default(),
+            None => self.databases = Default::default(),
+        }
+    }
+
+    /// Two databases change their names.
+    pub(super) fn swap(&mut self, a: u8, b: u8) {
+        self.databases.swap(a.into(), b.into());
+    }
+
+    /// The saved form: type, flags, the first slot and the one behind the last. Then, where there is only database 0 and no key expires,
+    /// the number of keys, and that of each slot. Else, with a flag, so for each database that has keys, behind its number and how many of
+    /// them expire.
+    pub(super) fn save(&self) -> Vec<u8> {
+        let is_plain = self.len() == self.databases[0].len && !self.some_expire();
+        let mut out = Vec::with_capacity(14 + 4 * self.slots.len());
+        out.extend_from_slice(&[COUNTS_TYPE, if is_plain { 0 } else { BY_DATABASE }]);
+        out.extend_from_slice(&self.slots.start.to_le_bytes());
+        out.extend_from_slice(&self.slots.end.to_le_bytes());
+        if is_plain {
+            self.databases[0].save(self.slots.len(), &mut out);
+            return out;
+        }
+        for (db, database) in (0..).zip(&self.databases).filter(|(_, database)| database.len > 0) {
+            out.push(db);
+            out.extend_from_slice(&(database.expiring as u64).to_le_bytes());
+            database.save(self.slots.len(), &mut out);
+        }
+        out
+    }
+
+    /// The counts behind a saved form.
+    ///
+    /// # Errors
+    /// It is none, or its numbers contradict each other.
+    pub(super) fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let Some((&[COUNTS_TYPE, flags, a, b, c, d], mut rest)) = bytes.split_first_chunk() else {
+            return Err(wrong("are of an unknown form"));
+        };
+        let slots = u16::from_le_bytes([a, b])..u16::from_le_bytes([c, d]);
+        let mut counts = Self::new(slots);
+        match flags {
+            0 => (counts.databases[0], rest) = OfDatabase::restore(counts.slots.len(), rest)?,
+            BY_DATABASE => {
+                while let Some((&[db], behind)) = rest.split_first_chunk() {
+                    let database = counts.databases.get_mut(usize::from(db));
+                    let database = database.ok_or_else(|| wrong("are of a database that there is not"))?;
+                    let (expiring, behind) = number(behind)?;
+                    (*database, rest) = OfDatabase::restore(counts.slots.len(), behind)?;
+                    database.expiring = expiring;
+                }
+            }
+            _ => return Err(wrong("are of an unknown form")),
+        }
+        if rest.is_empty() { Ok(counts) } else { Err(wrong("are not one for each slot")) }
+    }
+}
+
+/// Saved flag: the numbers are by database.
+const BY_DATABASE: u8 = 1;
+
+fn wrong(reason: &str) -> RestoreError {
+    RestoreError::new(format!("the numbers of keys {reason}"))
+}
+
+fn number(bytes: &[u8]) -> Result<(usize, &[u8]), RestoreError> {
+    let (number, rest) = bytes.split_first_chunk().ok_or_else(|| wrong("are cut short"))?;
+    let number = usize::try_from(u64::from_le_bytes(*number)).map_err(|_| wrong("are too large"))?;
+    Ok((number, rest))
+}
+
+impl OfDatabase {
+    fn slot_len(&self, start: u16, slot: u16) -> usize {
+        let at = slot.checked_sub(start);
+        at.and_then(|at| self.slot_lens.get(usize::from(at))).map_or(0, |&len| len as usize)
+    }
+
+    fn save(&self, slots: usize, out: &mut Vec<u8>) {
+        out.extend_from_slice(&(self.len as u64).to_le_bytes());
+        for at in 0..slots {
+            out.extend_from_slice(&self.slot_lens.get(at).copied().unwrap_or(0).to_le_bytes());
+        }
+    }
+
+    fn restore(slots: usize, bytes: &[u8]) -> Result<(Self, &[u8]), RestoreError> {
+        let (len, rest) = number(bytes)?;
+        let (lens, rest) =
+            rest.split_at_checked(4 * slots).ok_or_else(|| wrong("are not one for each slot"))?;
+        let slot_lens: Vec<u32> = lens.as_chunks().0.iter().map(|&len| u32::from_le_bytes(len)).collect();
+        let counted = slot_lens.iter().try_fold(0_usize, |sum, &len| sum.checked_add(len as usize));
+        if counted.is_none_or(|counted| counted > len) {
+            return Err(wrong("do not add up"));
+        }
+        let slot_lens = if len == 0 { Vec::new() } else { slot_lens };
+        Ok((Self { len, expiring: 0, bytes: 0, slot_lens }, rest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn saved_counts_come_back_and_are_pinned() {
+        let mut counts = Counts::new(12_180..12_183);
+        assert_eq!(Counts::restore(&counts.save()), Ok(counts.clone()));
+        counts.count(0, Position::of(b"foo"), false, true); // slot 12182
+        counts.count(0, Position::of(b"bar"), false, true); // of another group
+        assert_eq!((counts.len(), counts.slot_len(12_182), counts.slot_len(12_181)), (2, 1, 0));
+        let mut saved = b"\x02\0\x94\x2f\x97\x2f\x02\0\0\0\0\0\0\0".to_vec();
+        saved.extend_from_slice(b"\0\0\0\0\0\0\0\0\x01\0\0\0");
+        assert_eq!(counts.save(), saved);
+        assert_eq!(Counts::restore(&saved), Ok(counts.clone()));
+        counts.count(0, Position::of(b"foo"), true, false);
+        counts.count(0, Position::of(b"bar"), true, false);
+        assert_eq!((counts.len(), counts.slot_len(12_182)), (0, 0));
+        let reason = |bytes: &[u8]| Counts::restore(bytes).unwrap_err().to_string();
+        assert!(reason(&saved[..25]).ends_with("are not one for each slot"));
+        assert!(reason(&saved[..9]).ends_with("are cut short"));
+        saved[14] = 9;
+        assert!(reason(&saved).ends_with("do not add up"));
+        saved[1] = 2;
+        assert!(reason(&saved).ends_with("are of an unknown form"));
+    }
+
+    #[test]
+    fn counts_of_databases_come_back() {
+        let mut counts = Counts::new(12_180..12_183);
+        counts.count(0, Position::of(b"foo"), false, true);
+        counts.count_expiring(0, false, true);
+        counts.count(3, Position::of(b"foo").within(3), false, true);
+        assert_eq!(Counts::restore(&counts.save()), Ok(counts.clone()));
+        let expected = [(0, 1), (3, 0)].map(|(database, expiring)| KeyCount { database, keys: 1, expiring });
+        assert_eq!(counts.by_database().collect::<Vec<_>>(), expected);
+        counts.swap(0, 3);
+        counts.clear(Some(3));
+        assert_eq!((counts.len(), counts.slot_len(12_182), counts.some_expire()), (1, 1, false));
+        assert_eq!(counts.save()[1], 0, "as the first release has it");
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_restore_or_are_refused(bytes: Vec<u8>) {
+            let _ = Counts::restore(&bytes);
+            let _ = Counts::restore(&[&b"\x02\0\0\0\x02\0"[..], &bytes].concat());
+            let _ = Counts::restore(&[&b"\x02\x01\0\0\x02\0"[..], &bytes].concat());
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Which keys are those of which database, and what time it is.
+//!
+//! The keys of a database stand in a space of their own (see [`Position`]): so two databases change their names in no time, and one is
+//! emptied in no time by giving it another space. What the old one held is freed little by little. Which space a database has is this
+//! replica's business: no entry and no answer tells of it.
+
+use std::num::NonZeroU64;
+use std::rc::Rc;
+
+use redis::pack::{self, Pack};
+use redis::waiting::Queues;
+use redis::{DATABASES, StoredScripts};
+
+use super::counts::Counts;
+use super::hash::Position;
+use node::compat::RestoreError;
+
+/// The type in a save, where entries have theirs.
+const DATABASES_TYPE: u8 = 3;
+
+/// Saved flag: a pack follows, of the counter, the libraries and the queues, and then a head without this flag.
+const HAS_MORE: u8 = 1;
+
+/// Saved flag, from feature level 3 on: the time's distance from the wall clock follows, and then a head without this flag.
+const IS_AHEAD: u8 = 2;
+
+/// Saved flag, from feature level 3 on: the stored scripts follow behind their length, and then a head without this flag.
+const HAS_SCRIPTS: u8 = 3;
+
+/// What a save says before all keys, under the empty one: the numbers of keys and, if there is more to say, the databases before these,
+/// behind their length.
+pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
+    let mut head = Vec::new();
+    if !databases.scripts.is_unused() {
+        head.extend([DATABASES_TYPE, HAS_SCRIPTS]);
+        pack::put(&mut head, &databases.scripts.encode());
+    }
+    if databases.ahead_ms > 0 {
+        head.extend([DATABASES_TYPE, IS_AHEAD]);
+        pack::put_number(&mut head, databases.ahead_ms);
+    }
+    if databases.drawn > 0 || !databases.libraries.is_empty() || databases.queues != Queues::default() {
+        head.extend([DATABASES_TYPE, HAS_MORE]);
+        pack::put_number(&mut head, databases.drawn);
+        pack::put(&mut head, &databases.libraries);
+        pack::put(&mut head, &databases.queues.encode());
+    }
+    head.extend(save_plain_head(counts, databases));
+    head
+}
+
+fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
+    let counts = counts.save();
+    let Some(databases) = databases.save() else { return counts };
+    let len = u32::try_from(databases.len()).expect("there are at most 65,536 spaces");
+    [&[DATABASES_TYPE, 0], &len.to_le_bytes()[..], &databases, &counts].concat()
+}
+
+/// What [`save_head`] wrote.
+///
+/// # Errors
+/// It is of no form that this version knows.
+pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
+    let [DATABASES_TYPE, HAS_SCRIPTS, rest @ ..] = bytes else { return restore_head_without_scripts(bytes) };
+    let mut rest = Pack(rest);
+    let scripts = rest.next().and_then(StoredScripts::decode).ok_or_else(wrong)?;
+    let (counts, databases) = restore_head_without_scripts(rest.0)?;
+    Ok((counts, Databases { scripts, ..databases }))
+}
+
+fn restore_head_without_scripts(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
+    let [DATABASES_TYPE, IS_AHEAD, rest @ ..] = bytes else { return restore_unshifted_head(bytes) };
+    let mut rest = Pack(rest);
+    let ahead_ms = rest.number().ok_or_else(wrong)?;
+    let (counts, databases) = restore_unshifted_head(rest.0)?;
+    Ok((counts, Databases { ahead_ms, ..databases }))
+}
+
+fn restore_unshifted_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
+    let [DATABASES_TYPE, HAS_MORE, rest @ ..] = bytes else { return restore_plain_head(bytes) };
+    let mut rest = Pack(rest);
+    let (drawn, libraries) = rest.number().zip(rest.next()).ok_or_else(wrong)?;
+    let queues = rest.next().and_then(Queues::decode).ok_or_else(wrong)?;
+    let (counts, databases) = restore_plain_head(rest.0)?;
+    Ok((counts, Databases { drawn, libraries: libraries.into(), queues, ..databases }))
+}
+
+fn restore_plain_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
+    let Some(([DATABASES_TYPE, 0, a, b, c, d], rest)) = bytes.split_first_chunk() else {
+        return Ok((Counts::restore(bytes)?, Databases::default()));
+    };
+    let (databases, counts) =
+        rest.split_at_checked(u32::from_le_bytes([*a, *b, *c, *d]) as usize).ok_or_else(wrong)?;
+    Ok((Counts::restore(counts)?, Databases::restore(databases)?))
+}
+
+fn wrong() -> RestoreError {
+    RestoreError::new("the databases are of an unknown form")
+}
+
+const COUNT: usize = DATABASES as usize;
+
+/// The databases of one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Databases {
+    /// The time that the log has come to, in milliseconds since 1970.
+    pub(super) now_ms: u64,
+    /// How far that time is [ahead](redis::Keyspace::ahead_ms) of the wall clock.
+    pub(super) ahead_ms: u64,
+    /// No deadline stands before this one.
+    pub(super) first_due: Position,
+    /// The last number that was [drawn](redis::Keyspace::draw).
+    pub(super) drawn: u64,
+    /// The libraries of functions, encoded.
+    pub(super) libraries: Rc<[u8]>,
+    pub(super) scripts: StoredScripts,
+    /// The blocked clients.
+    pub(super) queues: Queues,
+    /// The space of each.
+    spaces: [u16; COUNT],
+    /// Spaces whose keys are gone and not freed yet.
+    dropped: Vec<u16>,
+}
+
+impl Default for Databases {
+    fn default() -> Self {
+        let mut spaces = [0; COUNT];
+        spaces.iter_mut().zip(0..).for_each(|(space, db)| *space = db);
+        Self {
+            now_ms: 0,
+            ahead_ms: 0,
+            first_due: Position::END,
+            drawn: 0,
+            libraries: Rc::default(),
+            scripts: StoredScripts::default(),
+            queues: Queues::default(),
+            spaces,
+            dropped: Vec::new(),
+        }
+    }
+}
+
+impl Databases {
+    /// Where a key of a database stands.
+    pub(super) fn position(&self, db: u8, key: &[u8]) -> Position {
+        Position::of(key).within(self.space(db))
+    }
+
+    /// The space of a database.
+    pub(super) fn space(&self, db: u8) -> u16 {
+        self.spaces[usize::from(db)]
+    }
+
+    /// The database whose key stands there; `None`: its keys are gone.
+    pub(super) fn of(&self, position: Position) -> Option<u8> {
+        let space = position.space()?;
+        let db = self.spaces.iter().position(|known| *known == space)?;
+        u8::try_from(db).ok()
+    }
+
+    /// Whether something that expires then is there still.
+    pub(super) fn is_alive(&self, expires: Option<NonZeroU64>) -> bool {
+        expires.is_none_or(|at| at.get() > self.now_ms)
+    }
+
+    /// A key expires there.
+    pub(super) fn note_due(&mut self, deadline: Position) {
+        self.first_due = self.first_due.min(deadline);
+    }
+
+    /// All keys are gone.
+    pub(super) fn clear(&mut self) {
+        Self { first_due: self.first_due, spaces: self.spaces, dropped: self.dropped, .. } = Self::default();
+    }
+
+    /// The keys of a database are gone, and are to be freed.
+    pub(super) fn drop_space(&mut self, db: u8) {
+        let is_free = |space: &u16| !self.spaces.contains(space) && !self.dropped.contains(space);
+        let free = (0..=u16::MAX).find(is_free).expect("spaces are freed faster than databases are emptied");
+        self.dropped.push(std::mem::replace(&mut self.spaces[usize::from(db)], free));
+    }
+
+    /// Two databases change their names.
+    pub(super) fn swap(&mut self, a: u8, b: u8) {
+        self.spaces.swap(a.into(), b.into());
+    }
+
+    /// A space that is to be freed.
+    pub(super) fn dropped(&self) -> Option<u16> {
+        self.dropped.last().copied()
+    }
+
+    /// It is free.
+    pub(super) fn freed(&mut self, space: u16) {
+        self.dropped.retain(|dropped| *dropped != space);
+    }
+
+    /// The saved form, unless there is nothing to say: the time, the first deadline, the spaces, and those to be freed.
+    fn save(&self) -> Option<Vec<u8>> {
+        if *self == Self::default() {
+            return None;
+        }
+        let mut out = Vec::new();
+        out.extend_from_slice(&self.now_ms.to_le_bytes());
+        out.extend_from_slice(&self.first_due.cursor().to_le_bytes());
+        self.spaces.iter().chain(&self.dropped).for_each(|space| out.extend_from_slice(&space.to_le_bytes()));
+        Some(out)
+    }
+
+    /// What a saved form says.
+    ///
+    /// # Errors
+    /// It is none.
+    fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let (now_ms, rest) = bytes.split_first_chunk().ok_or_else(wrong)?;
+        let (first_due, rest) = rest.split_first_chunk().ok_or_else(wrong)?;
+        let (spaces, odd) = rest.as_chunks();
+        let all: Vec<u16> = spaces.iter().map(|space| u16::from_le_bytes(*space)).collect();
+        let (spaces, dropped) = all.split_first_chunk().filter(|_| odd.is_empty()).ok_or_else(wrong)?;
+        let mut seen = all.clone();
+        seen.sort_unstable();
+        seen.dedup();
+        if seen.len() != all.len() {
+            return Err(RestoreError::new("two databases have one space"));
+        }
+        let first_due = Position::from_cursor(u64::from_le_bytes(*first_due));
+        Ok(Self {
+            now_ms: u64::from_le_bytes(*now_ms),
+            first_due,
+            spaces: *spaces,
+            dropped: dropped.to_vec(),
+            ..Self::default()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn databases_come_back_with_their_spaces() {
+        let mut databases = Databases::default();
+        assert_eq!(databases.save(), None);
+        databases.drop_space(0);
+        databases.swap(0, 3);
+        databases.drop_space(3);
+        assert_eq!((databases.space(0), databases.space(3), databases.dropped()), (3, 17, Some(16)));
+        (databases.now_ms, databases.first_due) = (258, Position::deadline(7, Position::of(b"a")));
+        let saved = databases.save().unwrap();
+        assert_eq!(saved[..8], *b"\x02\x01\0\0\0\0\0\0");
+        let counts = Counts::new(0..2);
+        let head = save_head(&counts, &databases);
+        assert_eq!(head[..7], *b"\x03\0\x34\0\0\0\x02");
+        assert_eq!(restore_head(&head), Ok((counts.clone(), databases.clone())));
+        let ahead = Databases { ahead_ms: 5, ..databases.clone() };
+        assert_eq!(save_head(&counts, &ahead), [b"\x03\x02\x05", &head[..]].concat());
+        assert_eq!(restore_head(&save_head(&counts, &ahead)), Ok((counts.clone(), ahead)));
+        let plain = save_head(&counts, &Databases::default());
+        assert_eq!((&plain, restore_head(&plain)), (&counts.save(), Ok((counts, Databases::default()))));
+        assert_eq!(databases.of(Position::of(b"x").within(3)), Some(0));
+        assert_eq!(databases.of(Position::of(b"x")), None, "its keys are gone");
+        databases.freed(0);
+        databases.drop_space(5);
+        assert_eq!(databases.space(5), 0, "a free space is used again");
+        let twice = [&saved[..], &3_u16.to_le_bytes()].concat();
+        assert!(
+            Databases::restore(&twice).is_err() && Databases::restore(&saved[..saved.len() - 1]).is_err()
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_restore_or_are_refused(bytes: Vec<u8>) {
+            let _ = restore_head(&bytes);
+            let _ = restore_head(&[&b"\x03\0\x30\0\0\0"[..], &bytes].concat());
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! The key-value machine: the keys of one group, one [`Kv`] each, on which the commands of [`redis`] work.
+//!
+//! `app.rs` is what a replica calls, and `keys.rs` what commands call. The keys stand in an [ordered map](snapshot::Store), by
+//! slot, 32-bit hash and key: see [`Position`].
+
+mod app;
+mod counting;
+mod counts;
+mod databases;
+pub mod entry;
+mod eviction;
+mod expiry;
+mod function_counts;
+mod keys;
+mod machine;
+mod parts;
+mod released;
+mod removals;
+pub mod saved;
+#[cfg(test)]
+pub(crate) mod tests;
+mod usage;
+mod watches;
+
+/// Deprecated: the machine keeps its keys in an ordered map.
+#[deprecated = "ringraft does not use it any more"]
+pub mod item {
+    pub use super::released::Item;
+}
+
+/// Deprecated: the machine keeps its keys in an ordered map.
+#[deprecated = "ringraft does not use it any more"]
+pub mod table {
+    pub use super::released::{Positions, Table, bytes_of_saved};
+}
+
+pub use machine::Kv;
+pub use redis::{
+    Batch, Call, Command, Condition, DecodeError, KEY_BYTES_MAX, List, Position, SLOT_COUNT, SlotMap,
+    VALUE_BYTES_MAX, codec, command, glob, hash, key_slot, slot,
+};
+pub use saved::{SavedKey, SavedKeys};

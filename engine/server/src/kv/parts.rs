@@ -1,0 +1,214 @@
+//! The parts of large values in the store, and how their room comes back.
+//!
+//! | key | value |
+//! |---|---|
+//! | `0x80` plus the id's length, the id, the part's number | the part |
+//! | the same with the id 0, and a deleted value's id as the number | the number from which its parts are still to be freed |
+//! | `0xa0`, the key of a large value | its id, for a SET that does not read what it replaces |
+
+use std::ops::Bound;
+
+use redis::{Call, Keyspace, Parts, Type, Value};
+use runtime::pulse;
+use smallvec::SmallVec;
+use snapshot::Spot;
+
+use super::keys::{LOOKUP_UNITS, STEP_UNITS, units_of};
+use super::machine::Kv;
+
+/// Where parts begin, and keys end.
+pub(super) const PARTS: u8 = 0x80;
+const OWNERS: u8 = 0xa0;
+const DELETED_VALUES: u64 = 0;
+
+/// What stands before a part, where a key's value has its type.
+const PART_HEAD: &[u8] = &[9];
+
+/// So many parts are freed one by one: with their value, or in a slice of background work.
+const FREED_MAX: usize = 256;
+
+/// A store of this size stays in the processor's caches.
+const CACHED_BYTES: u64 = 1 << 20;
+
+type PartKey = SmallVec<[u8; 24]>;
+
+/// The id is short, so that the first eight bytes tell the parts of a value apart: the store searches by those.
+#[expect(clippy::big_endian_bytes, reason = "keys are compared as bytes")]
+fn part_key(id: u64, number: u64) -> PartKey {
+    let zeros = u8::try_from(id.leading_zeros() / 8).expect("at most 8");
+    let (mut key, at) = ([0; 24], usize::from(9 - zeros));
+    key[0] = PARTS + 8 - zeros;
+    key[1..9].copy_from_slice(&id.wrapping_shl(8 * u32::from(zeros)).to_be_bytes());
+    key[at..at + 8].copy_from_slice(&number.to_be_bytes());
+    PartKey::from_buf_and_len(key, at + 8)
+}
+
+fn owner_key(map_key: &[u8]) -> Vec<u8> {
+    [&[OWNERS], map_key].concat()
+}
+
+/// Whether a key of the store is one of this file's.
+pub(super) fn is_of_parts(key: &[u8]) -> bool {
+    matches!(key.first(), Some(PARTS..=OWNERS))
+}
+
+/// The id, the number and the bytes of an entry that is a live part.
+pub(super) fn saved_part<'a>(key: &[u8], value: &'a [u8]) -> Option<(u64, u64, &'a [u8])> {
+    let (first, rest) = key.split_first()?;
+    let id_len = first.checked_sub(PARTS).filter(|len| *len <= 8)?;
+    let (id, number) = rest.split_at_checked(id_len.into())?;
+    let read = |bytes: &[u8]| bytes.iter().fold(0, |all, byte| all << 8 | u64::from(*byte));
+    Some((read(id), read(number), value.strip_prefix(PART_HEAD)?))
+}
+
+/// The id of a value's parts; 0: it has none.
+#[inline]
+pub(super) fn id_of(kind: Type, bytes: &[u8]) -> u64 {
+    Value { kind, bytes, expires: None }.extent().id
+}
+
+impl Parts for Kv {
+    fn part(&self, id: u64, number: u64) -> Option<&[u8]> {
+        pulse::work(LOOKUP_UNITS);
+        self.store.get(&part_key(id, number)).ok()??.strip_prefix(PART_HEAD)
+    }
+
+    fn parts(&self, id: u64, from: u64) -> Box<dyn Iterator<Item = (u64, &[u8])> + '_> {
+        let (first, last) = (part_key(id, from), part_key(id, u64::MAX));
+        let found =
+            self.store.range((Bound::Included(&first), Bound::Included(&last)), false).map_while(Result::ok);
+        Box::new(
+            found
+                .inspect(|(_, value)| pulse::work(STEP_UNITS + units_of(value.len())))
+                .filter_map(|(key, value)| saved_part(key, value))
+                .map(|(_, number, part)| (number, part)),
+        )
+    }
+}
+
+/// How far the parts of deleted values have been freed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sweep {
+    id: u64,
+    /// Slices in a row that missed a block and came no further.
+    rounds: u32,
+}
+
+impl Kv {
+    /// Whether parts are worth prefetching. That looks keys up, and must not wait for a block.
+    pub(super) fn may_have_many_parts(&self) -> bool {
+        self.databases.drawn > 0 && self.store.bytes() > CACHED_BYTES && self.store.is_resident()
+    }
+
+    /// Where the store has the field that a call looks up in a large value.
+    pub(super) fn spot_of_field(&self, call: &Call<'_>) -> Option<Spot> {
+        let (key, field) = call.field()?;
+        let id = Some(self.peek(call.db, key)?.extent().id).filter(|id| *id != 0)?;
+        Some(self.store.spot(&part_key(id, redis::types::first_number(field))))
+    }
+
+    pub(super) fn write_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
+        pulse::work(LOOKUP_UNITS + units_of(part.map_or(0, <[u8]>::len)));
+        match part {
+            Some(part) => self.store.put(&part_key(id, number), (PART_HEAD, part), |_| ()),
+            None => self.store.delete(&part_key(id, number)),
+        }
+    }
+
+    /// The id of the large value under a key, or 0. The files' filters answer for nearly all other keys.
+    pub(super) fn owned_id(&self, map_key: &[u8]) -> u64 {
+        if self.databases.drawn == 0 {
+            return 0;
+        }
+        let owner = self.store.get(&owner_key(map_key)).ok().flatten();
+        owner.and_then(<[u8]>::last_chunk).map_or(0, |id| u64::from_le_bytes(*id))
+    }
+
+    /// A key's value has another id than before; 0: none.
+    pub(super) fn set_owned_id(&mut self, map_key: &[u8], id: u64) {
+        match id {
+            0 => self.store.delete(&owner_key(map_key)),
+            id => self.store.put(&owner_key(map_key), (PART_HEAD, &id.to_le_bytes()), |_| ()),
+        }
+    }
+
+    /// The numbers of the first parts in memory, and whether those are all.
+    fn some_parts(&self, id: u64) -> (Vec<u64>, bool) {
+        let walk = || self.parts(id, 0).map(|(number, _)| number).take(FREED_MAX).collect::<Vec<_>>();
+        let walked = self.store.resident_only(walk);
+        let is_all = walked.as_ref().is_ok_and(|numbers| numbers.len() < FREED_MAX);
+        (walked.unwrap_or_else(|numbers| numbers), is_all)
+    }
+
+    /// Frees the parts of a value that the current command deletes: a few at once, many in the background.
+    pub(super) fn discard(&mut self, id: u64) {
+        match self.some_parts(id) {
+            (numbers, true) => numbers.into_iter().for_each(|number| self.write_part(id, number, None)),
+            (_, false) => self.discard_later(id),
+        }
+    }
+
+    pub(super) fn discard_later(&mut self, id: u64) {
+        self.write_part(DELETED_VALUES, id, Some(&0_u64.to_le_bytes()));
+        self.sweep =
+            Some(self.sweep.filter(|sweep| sweep.id < id).unwrap_or(Sweep { id, ..Sweep::default() }));
+    }
+
+    /// One slice of background work on the parts of deleted values.
+    pub(super) fn sweep_some(&mut self, sweep: Sweep) {
+        let waits = sweep.rounds >= super::expiry::ROUNDS_MAX;
+        let look = || {
+            let (id, from) = self.parts(DELETED_VALUES, sweep.id).next()?;
+            let parts = self.parts(id, from.try_into().map_or(0, u64::from_le_bytes));
+            Some((
+                id,
+                parts.map(|(number, _)| number).take(if waits { 1 } else { FREED_MAX }).collect::<Vec<_>>(),
+            ))
+        };
+        let looked = if waits { Ok(look()) } else { self.store.resident_only(look) };
+        self.sweep = match looked {
+            Ok(None) => None,
+            Ok(Some((id, numbers))) | Err(Some((id, numbers))) if !numbers.is_empty() => {
+                numbers.iter().for_each(|number| self.write_part(id, *number, None));
+                self.write_part(DELETED_VALUES, id, Some(&numbers[numbers.len() - 1].to_le_bytes()));
+                Some(Sweep { id, rounds: 0 })
+            }
+            Ok(Some((id, _))) => {
+                self.write_part(DELETED_VALUES, id, None);
+                Some(Sweep { id, ..Sweep::default() })
+            }
+            Err(_) => Some(Sweep { rounds: sweep.rounds + 1, ..sweep }),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::tests::fixture::FakeCluster;
+    use node::compat::{Progress, StateMachine};
+
+    #[test]
+    fn no_part_outlives_its_value_however_that_ends() {
+        let ends = [
+            "DEL h",
+            "SET h x",
+            "RENAME other h",
+            "RENAME h g; DEL g",
+            "COPY h g; DEL h g",
+            "EXPIRE h 0",
+            "MOVE h 1; SELECT 1; FLUSHDB",
+        ];
+        for (end, len) in ends.into_iter().flat_map(|end| [(end, 200), (end, 2000)]) {
+            let mut cluster = FakeCluster::new(1, redis::Redirect::Proxy);
+            let left =
+                |kv: &Kv| kv.store.range((Bound::Included(&[PARTS][..]), Bound::Unbounded), false).count();
+            cluster.line("SET other x");
+            (0..len).for_each(|field| drop(cluster.line(&format!("HSET h {field} v"))));
+            assert_eq!(left(&cluster.groups[0]), len + 1);
+            end.split(';').for_each(|line| assert!(!cluster.line(line).starts_with('-'), "{line}"));
+            while cluster.groups[0].thaw(1 << 16) == Progress::More {}
+            assert_eq!(left(&cluster.groups[0]), 0, "{end} of {len}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The keys in the files of a group's snapshot, for tools that read these without a machine.
+
+use std::num::NonZeroU64;
+
+use redis::{Type, Value};
+
+use super::databases::{Databases, restore_head};
+use super::entry::{checked_value, restore_key};
+use node::app::HEAD_KEY;
+use node::compat::RestoreError;
+
+/// A key, and what stands under it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SavedKey<'a> {
+    /// Its database.
+    pub db: u8,
+    /// The key.
+    pub key: &'a [u8],
+    /// Its type.
+    pub kind: Type,
+    /// The string, or the encoded collection.
+    pub value: &'a [u8],
+    /// When it expires by the wall clock, in milliseconds since 1970.
+    pub expires: Option<NonZeroU64>,
+    /// How far the times within its value are ahead of the wall clock.
+    pub ahead_ms: u64,
+    /// Whether it was not deleted.
+    pub is_live: bool,
+}
+
+impl<'a> SavedKey<'a> {
+    /// A key of database 0 that never expires.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn plain(key: &'a [u8], value: &'a [u8]) -> SavedKey<'a> {
+        SavedKey { db: 0, key, kind: Type::String, value, expires: None, ahead_ms: 0, is_live: true }
+    }
+}
+
+/// Tells whose keys the entries of a save are.
+#[derive(Default)]
+pub struct SavedKeys {
+    databases: Databases,
+}
+
+impl SavedKeys {
+    /// The id, the number and the bytes of an entry that is a live part of a large value.
+    pub fn part<'a>(key: &[u8], value: &'a [u8]) -> Option<(u64, u64, &'a [u8])> {
+        super::parts::saved_part(key, value)
+    }
+
+    /// The function libraries of the head that was read, encoded.
+    pub fn libraries(&self) -> &[u8] {
+        &self.databases.libraries
+    }
+
+    /// The key of the next entry, in the order saved. `None`: it is something else, or its database was emptied.
+    ///
+    /// # Errors
+    /// The entry is not one of the key-value machine.
+    pub fn read<'a>(&mut self, key: &'a [u8], value: &'a [u8]) -> Result<Option<SavedKey<'a>>, RestoreError> {
+        if key == HEAD_KEY {
+            (_, self.databases) = restore_head(value)?;
+            return Ok(None);
+        }
+        if super::parts::is_of_parts(key) {
+            return Ok(None);
+        }
+        let (position, key) = restore_key(key)?;
+        let found = checked_value(value)?;
+        let (is_live, deleted) = (found.is_some(), Value { kind: Type::String, bytes: b"", expires: None });
+        let Value { kind, bytes: value, expires } = found.unwrap_or(deleted);
+        let ahead_ms = self.databases.ahead_ms;
+        let expires =
+            expires.map(|at| NonZeroU64::new(at.get().saturating_sub(ahead_ms)).unwrap_or(NonZeroU64::MIN));
+        Ok(self.databases.of(position).map(|db| SavedKey {
+            db,
+            key,
+            kind,
+            value,
+            expires,
+            ahead_ms,
+            is_live,
+        }))
+    }
+}
+
+/// Names the keys that entries of a whole state stand for, each with its database and its entry. What is left out is a replica's own business: numbers
+/// of keys, deadlines, where a database stands, and what of it is still to be freed.
+///
+/// # Errors
+/// They are not of the key-value machine.
+#[cfg(feature = "simulation")]
+pub fn each_saved_key<'a>(
+    entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    mut name: impl FnMut(u8, &'a [u8], &'a [u8]),
+) -> Result<(), RestoreError> {
+    let mut keys = SavedKeys::default();
+    for (key, value) in entries {
+        if let Some(saved) = keys.read(key, value)? {
+            name(saved.db, saved.key, value);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,11 @@
+//! Redis on the engine: [`kv`] is the application of every data group, and `clients` is the front of every shard.
+//!
+//! What each command means stands in the package `ringraft-redis`, which has no I/O and knows no engine. Programs use this package
+//! through the crate `ringraft`.
+
+mod admin;
+mod clients;
+pub mod kv;
+mod setup;
+
+pub use clients::protocol;

@@ -1,0 +1,16 @@
+//! The crate `ringraft` as a program uses it. All of these tests are one binary, so that the engine is linked once.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
+
+#[cfg(feature = "cli")]
+mod cli;
+mod embedding;
+mod ends;
+mod kv_snapshots;
+mod leases;
+mod local_cluster;
+mod machines;
+mod membership;
+mod pages;
+mod released;
+mod snapshots;
