@@ -27,7 +27,7 @@ thread_local! {
 }
 
 #[derive(Debug)]
-enum Step {
+enum Operation {
     Put(Range<usize>),
     Delete(usize),
     DeleteRange(Range<usize>),
@@ -40,16 +40,16 @@ fn draw_range(random: &mut fastrand::Rng, len_max: usize) -> Range<usize> {
     start..KEYS.min(start + random.usize(..len_max))
 }
 
-fn steps(command: u64) -> Vec<Step> {
+fn steps(command: u64) -> Vec<Operation> {
     let random = &mut fastrand::Rng::with_seed(command);
     let count = random.usize(1..5);
     let draw = |_| match random.u8(..100) {
-        0..2 => Step::Put(draw_range(random, KEYS)),
-        2..30 => Step::Put(draw_range(random, 8)),
-        30..45 => Step::Delete(random.usize(..KEYS)),
-        45..52 => Step::DeleteRange(draw_range(random, 100)),
-        52..80 => Step::Get(random.usize(..KEYS)),
-        _ => Step::Walk(draw_range(random, 150), random.bool()),
+        0..2 => Operation::Put(draw_range(random, KEYS)),
+        2..30 => Operation::Put(draw_range(random, 8)),
+        30..45 => Operation::Delete(random.usize(..KEYS)),
+        45..52 => Operation::DeleteRange(draw_range(random, 100)),
+        52..80 => Operation::Get(random.usize(..KEYS)),
+        _ => Operation::Walk(draw_range(random, 150), random.bool()),
     };
     (0..count).map(draw).collect()
 }
@@ -89,12 +89,12 @@ impl Machine for Drawn {
         let (index, mut read) = (entry.id.index.0, Vec::new());
         for step in steps(command) {
             match step {
-                Step::Put(range) => range.for_each(|number| tx.put(key(number), value(index))),
-                Step::Delete(number) => tx.delete(key(number)),
-                Step::DeleteRange(range) => tx.delete_range(keys(&range))?,
-                Step::Get(number) => read.push(hash_of(tx.get(key(number))?)),
-                Step::Walk(range, false) => read.push(digest_of(tx.range(keys(&range)))?),
-                Step::Walk(range, true) => read.push(digest_of(tx.range_back(keys(&range)))?),
+                Operation::Put(range) => range.for_each(|number| tx.put(key(number), value(index))),
+                Operation::Delete(number) => tx.delete(key(number)),
+                Operation::DeleteRange(range) => tx.delete_range(keys(&range))?,
+                Operation::Get(number) => read.push(hash_of(tx.get(key(number))?)),
+                Operation::Walk(range, false) => read.push(digest_of(tx.range(keys(&range)))?),
+                Operation::Walk(range, true) => read.push(digest_of(tx.range_back(keys(&range)))?),
             }
         }
         tx.put(LAST, index.to_le_bytes());
@@ -130,11 +130,11 @@ impl State {
         let mut read = Vec::new();
         for step in steps(command) {
             match step {
-                Step::Put(range) => self.keys[range].fill(Some(index)),
-                Step::Delete(number) => self.keys[number] = None,
-                Step::DeleteRange(range) => self.keys[range].fill(None),
-                Step::Get(number) => read.push(hash_of(self.keys[number].map(value))),
-                Step::Walk(range, descending) => read.push(self.walk(range, descending)),
+                Operation::Put(range) => self.keys[range].fill(Some(index)),
+                Operation::Delete(number) => self.keys[number] = None,
+                Operation::DeleteRange(range) => self.keys[range].fill(None),
+                Operation::Get(number) => read.push(hash_of(self.keys[number].map(value))),
+                Operation::Walk(range, descending) => read.push(self.walk(range, descending)),
             }
         }
         self.reply = (index, hash_of(read));

@@ -76,7 +76,7 @@ impl GroupCopy {
     ///
     /// # Errors
     /// What is odd about it: the group is to be begun again.
-    pub(crate) fn take(
+    pub(crate) fn handle_reply(
         &mut self,
         reply: Reply<'_>,
         write: impl FnOnce(usize, &[u8]),
@@ -198,17 +198,17 @@ mod tests {
         assert_eq!(asks(&copy).unwrap(), "RINGRAFT FILES 1");
         assert_eq!(copy.refused("TRYAGAIN no snapshot yet"), Some(Next::Now));
         assert_eq!(asks(&copy).unwrap(), "RINGRAFT SNAPSHOT 1");
-        assert_eq!(copy.take(reply(b"+OK\r\n"), none), Ok(Next::Saving));
+        assert_eq!(copy.handle_reply(reply(b"+OK\r\n"), none), Ok(Next::Saving));
         let listed = |index| {
             format!(
                 "*3\r\n:{index}\r\n:3\r\n*2\r\n*3\r\n$1\r\na\r\n:6\r\n:7\r\n*3\r\n$1\r\nb\r\n:1\r\n:7\r\n"
             )
         };
-        assert_eq!(copy.take(reply(listed(4).as_bytes()), none), Ok(Next::Now));
+        assert_eq!(copy.handle_reply(reply(listed(4).as_bytes()), none), Ok(Next::Now));
         assert_eq!(asks(&copy).unwrap(), "RINGRAFT SNAPSHOT 1", "its entry is before the last");
-        assert_eq!(copy.take(reply(b"+OK\r\n"), none), Ok(Next::Saving));
+        assert_eq!(copy.handle_reply(reply(b"+OK\r\n"), none), Ok(Next::Saving));
         assert!(copy.named().is_none());
-        assert_eq!(copy.take(reply(listed(5).as_bytes()), none), Ok(Next::Now));
+        assert_eq!(copy.handle_reply(reply(listed(5).as_bytes()), none), Ok(Next::Now));
         assert_eq!(copy.named().map(|group| (group.index, group.term)), Some((5, 3)));
         let mut got = Vec::new();
         for (ask, answer) in
@@ -216,7 +216,8 @@ mod tests {
         {
             assert_eq!(asks(&copy).unwrap(), format!("RINGRAFT READ {ask}"));
             assert_eq!(copy.refused("TRYAGAIN too many"), Some(Next::Busy));
-            let taken = copy.take(reply(answer.as_bytes()), |file, piece| got.push((file, piece.to_vec())));
+            let taken =
+                copy.handle_reply(reply(answer.as_bytes()), |file, piece| got.push((file, piece.to_vec())));
             assert_eq!(taken, Ok(Next::Now));
         }
         assert_eq!(asks(&copy), None);
@@ -226,11 +227,12 @@ mod tests {
     #[test]
     fn what_is_not_what_was_asked_for_ends_it() {
         let mut copy = GroupCopy::new(1, Vec::new(), 0, 4);
-        assert!(copy.take(reply(b"+OK\r\n"), |_, _| ()).is_err());
+        assert!(copy.handle_reply(reply(b"+OK\r\n"), |_, _| ()).is_err());
         let listed = b"*3\r\n:1\r\n:3\r\n*1\r\n*3\r\n$1\r\na\r\n:6\r\n:7\r\n";
-        assert_eq!(copy.take(reply(listed), |_, _| ()), Ok(Next::Now));
+        assert_eq!(copy.handle_reply(reply(listed), |_, _| ()), Ok(Next::Now));
         assert!(
-            copy.take(reply(b"$3\r\nabc\r\n"), |_, _| ()).is_err_and(|what| what.contains("ends after 3"))
+            copy.handle_reply(reply(b"$3\r\nabc\r\n"), |_, _| ())
+                .is_err_and(|what| what.contains("ends after 3"))
         );
         assert_eq!(copy.refused("ERR a is kept no longer"), None);
     }

@@ -62,7 +62,7 @@ pub(super) fn fetch(
         let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
         let mut written = Ok(0);
         let answer = client.ask(&words, |reply| {
-            copy.take(reply, |file, piece| {
+            copy.handle_reply(reply, |file, piece| {
                 written = arriving.as_mut().map_or(Ok(0), |arriving| arriving.write(file, piece));
             })
         });

@@ -59,7 +59,7 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Takes the next command, which has at least a name.
-    pub(super) fn take(&mut self, mut command: Words, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
+    pub(super) fn apply(&mut self, mut command: Words, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
         command[0].make_ascii_lowercase();
         match (&command[0][..], &mut self.transaction) {
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"script", _) => {}
@@ -182,7 +182,7 @@ mod tests {
     fn a_newer_option_of_a_stream_is_named() {
         let take = |line: &str| {
             let sink = &mut Sink { map: SlotMap::new(1), target: None };
-            let outcome = Changes::default().take(line.split(' ').map(Into::into).collect(), sink);
+            let outcome = Changes::default().apply(line.split(' ').map(Into::into).collect(), sink);
             outcome.map_err(|failure| failure.error.to_string())
         };
         assert_eq!(take("XADD x KEEPREF MAXLEN = 1 LIMIT 9 1-1 acked 1"), Ok(()));

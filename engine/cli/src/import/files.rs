@@ -123,7 +123,7 @@ impl Pass<'_, '_> {
                         ));
                     }
                     Parse::Command { args, consumed } => {
-                        changes.take(args.iter().map(|word| word.to_vec()).collect(), &mut self.sink)?;
+                        changes.apply(args.iter().map(|word| word.to_vec()).collect(), &mut self.sink)?;
                         Some(consumed)
                     }
                     Parse::Refused { error, .. } => return Err(Failure::failed(refusal(&error))),

@@ -181,10 +181,10 @@ impl<'s> Follower<'s> {
                 Parse::Empty { consumed } | Parse::Skipped { consumed } => consumed,
                 Parse::Command { args, consumed } => self
                     .changes
-                    .take(args.iter().map(|word| word.to_vec()).collect(), &mut Sink::of(target))
+                    .apply(args.iter().map(|word| word.to_vec()).collect(), &mut Sink::of(target))
                     .map(|()| consumed)?,
                 Parse::Quoted { words, consumed } => {
-                    self.changes.take(words, &mut Sink::of(target)).map(|()| consumed)?
+                    self.changes.apply(words, &mut Sink::of(target)).map(|()| consumed)?
                 }
                 Parse::Refused { error, .. } | Parse::Error(error) => {
                     return Err(Failure::failed(format!("{}: {}", self.server, refusal(&error))));

@@ -138,7 +138,7 @@ impl Backup {
             Err(bad) => return Ok(Heard::Again(bad.to_string())),
         };
         let mut written = Ok(0);
-        let next = copy.take(reply, |file, piece| {
+        let next = copy.handle_reply(reply, |file, piece| {
             written = arriving.as_mut().map_or(Ok(0), |arriving| arriving.write(file, piece));
         });
         written.map_err(told)?;

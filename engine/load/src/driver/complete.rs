@@ -48,7 +48,7 @@ impl Worker {
             // After the read: what came during a long pass must not look as if it had come before it.
             let now_ns = shared.now_ns();
             // What came before the end of a connection still counts.
-            let understood = self.take_replies(shared, link, now_ns);
+            let understood = self.handle_replies(shared, link, now_ns);
             match (received, understood) {
                 (Ok(Received::More), Ok(())) if self.links[link].is_up() => {}
                 (Ok(_), Ok(())) => return,
@@ -60,7 +60,7 @@ impl Worker {
         }
     }
 
-    fn take_replies(&mut self, shared: &Shared, link: usize, now_ns: u64) -> Result<(), String> {
+    fn handle_replies(&mut self, shared: &Shared, link: usize, now_ns: u64) -> Result<(), String> {
         let input = std::mem::take(&mut self.links[link].input);
         let filled = self.links[link].filled;
         let mut taken = 0;

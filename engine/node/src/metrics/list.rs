@@ -20,10 +20,10 @@ macro_rules! metrics {
 
         impl ShardMetrics {
             /// Takes over what the shard's log says of itself.
-            pub(crate) fn take_log(&self, stats: &Stats) {
+            pub(crate) fn record_log(&self, stats: &Stats) {
                 $($( $( {
-                    let read = |$stats: &Stats| -> <$kind as Measure>::Taken { $read };
-                    self.$field.take(read(stats));
+                    let read = |$stats: &Stats| -> <$kind as Measure>::Reading { $read };
+                    self.$field.record(read(stats));
                 } )? )*)*
             }
 

@@ -21,9 +21,9 @@ pub use list::ShardMetrics;
 /// Something that a shard counts or measures.
 pub(crate) trait Measure: Default {
     /// What it may be set to.
-    type Taken;
+    type Reading;
     /// Sets it.
-    fn take(&self, taken: Self::Taken);
+    fn record(&self, reading: Self::Reading);
     /// As it is now.
     fn value(&self) -> Value;
 }
@@ -81,7 +81,7 @@ impl Gauge {
 
 impl Greatest {
     pub(crate) fn set(&self, value: u64) {
-        self.take(value);
+        self.record(value);
     }
 }
 
@@ -97,10 +97,10 @@ impl Times {
 }
 
 impl Measure for Counter {
-    type Taken = u64;
+    type Reading = u64;
 
-    fn take(&self, taken: u64) {
-        self.0.store(taken, Relaxed);
+    fn record(&self, reading: u64) {
+        self.0.store(reading, Relaxed);
     }
 
     fn value(&self) -> Value {
@@ -109,10 +109,10 @@ impl Measure for Counter {
 }
 
 impl Measure for Gauge {
-    type Taken = u64;
+    type Reading = u64;
 
-    fn take(&self, taken: u64) {
-        self.set(taken);
+    fn record(&self, reading: u64) {
+        self.set(reading);
     }
 
     fn value(&self) -> Value {
@@ -121,10 +121,10 @@ impl Measure for Gauge {
 }
 
 impl Measure for Greatest {
-    type Taken = u64;
+    type Reading = u64;
 
-    fn take(&self, taken: u64) {
-        self.0.store(taken, Relaxed);
+    fn record(&self, reading: u64) {
+        self.0.store(reading, Relaxed);
     }
 
     fn value(&self) -> Value {
@@ -133,9 +133,9 @@ impl Measure for Greatest {
 }
 
 impl Measure for Times {
-    type Taken = (Spread, u64);
+    type Reading = (Spread, u64);
 
-    fn take(&self, (spread, total_us): (Spread, u64)) {
+    fn record(&self, (spread, total_us): (Spread, u64)) {
         for (bucket, count) in self.buckets.iter().zip(spread.counts()) {
             bucket.store(*count, Relaxed);
         }

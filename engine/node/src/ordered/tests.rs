@@ -185,19 +185,19 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum Operation {
     Apply(Vec<Change>),
     Save(bool),
     Forget,
     Restart,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = Operation> {
     prop_oneof![
-        12 => prop::collection::vec(change(), 1..5).prop_map(Step::Apply),
-        3 => any::<bool>().prop_map(Step::Save),
-        1 => Just(Step::Forget),
-        1 => Just(Step::Restart),
+        12 => prop::collection::vec(change(), 1..5).prop_map(Operation::Apply),
+        3 => any::<bool>().prop_map(Operation::Save),
+        1 => Just(Operation::Forget),
+        1 => Just(Operation::Restart),
     ]
 }
 
@@ -208,10 +208,10 @@ proptest! {
         let mut world = World::new();
         for step in steps {
             match step {
-                Step::Apply(changes) => drop(world.apply(&changes)),
-                Step::Save(is_kept) => world.save(is_kept),
-                Step::Forget => world.machine.forget_saved(),
-                Step::Restart => {
+                Operation::Apply(changes) => drop(world.apply(&changes)),
+                Operation::Save(is_kept) => world.save(is_kept),
+                Operation::Forget => world.machine.forget_saved(),
+                Operation::Restart => {
                     world.save(true);
                     let files = shelve(&world.saves, u64::MAX, world.machine.serves().unwrap());
                     world.machine = Plain.into();

@@ -134,13 +134,13 @@ impl Answers {
         self.bytes.truncate(start);
     }
 
-    /// The position of the next answer, for [`Answers::take_back`].
+    /// The position of the next answer, for [`Answers::cancel`].
     pub(crate) fn next(&self) -> usize {
         self.list.len()
     }
 
     /// Cancels an answer. Its request will be answered later.
-    pub(crate) fn take_back(&mut self, place: usize) {
+    pub(crate) fn cancel(&mut self, place: usize) {
         if let Some(answer) = self.list.get_mut(place) {
             answer.to = ReplyTo::Nobody;
         }
@@ -278,7 +278,7 @@ mod tests {
         answers.fail(ReplyTo::Handle { call: 3 }, Outcome::Done);
         let place = answers.next();
         answers.fail(ReplyTo::Handle { call: 4 }, Outcome::Done);
-        answers.take_back(place);
+        answers.cancel(place);
         let mut seen = Vec::new();
         answers.drain(|to, _, _| seen.push(to));
         assert_eq!(seen, [ReplyTo::Handle { call: 3 }, ReplyTo::Nobody]);

@@ -158,7 +158,7 @@ struct Driver {
 
 impl Driver {
     async fn run(&mut self, health: &Health) -> Result<(), Fatal> {
-        let ended = self.take_turns().await;
+        let ended = self.run_turns().await;
         health.end();
         if ended.is_err() || !self.shard.is_stopped() {
             return ended;
@@ -168,7 +168,7 @@ impl Driver {
         self.shard.close_log().await
     }
 
-    async fn take_turns(&mut self) -> Result<(), Fatal> {
+    async fn run_turns(&mut self) -> Result<(), Fatal> {
         let mut events = Vec::new();
         while !self.shard.is_stopped() {
             self.ring.wait().await;
@@ -178,11 +178,11 @@ impl Driver {
             self.ring.events(&mut events);
             self.sockets.begin_turn(&mut self.inputs);
             for event in events.drain(..) {
-                if let Some(event) = self.sockets.take_in(event, &mut self.inputs) {
-                    self.take_event(event);
+                if let Some(event) = self.sockets.handle_event(event, &mut self.inputs) {
+                    self.handle_event(event);
                 }
             }
-            self.take_messages();
+            self.handle_messages();
             let now = now();
             let (count, bytes) = self.shard.room_for_calls();
             let calls_wait = self.calls.0.take(now, count.min(MESSAGES_PER_TURN_MAX), bytes, |call| {
@@ -207,7 +207,7 @@ impl Driver {
     }
 
     /// Turns an event of the ring into an input of the shard.
-    fn take_event(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let input = match event {
             Event::Accepted { listener, socket } if self.listeners.clients.contains(&listener) => {
                 if !self.shard.shares_connections() {
@@ -258,7 +258,7 @@ impl Driver {
     }
 
     /// Drains the mailbox. Connections from other shards become inputs.
-    fn take_messages(&mut self) {
+    fn handle_messages(&mut self) {
         let Driver { mailbox, messages, .. } = self;
         let mut connections = Vec::new();
         mailbox.drain(MESSAGES_PER_TURN_MAX, |message| match message {

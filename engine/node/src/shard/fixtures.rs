@@ -193,7 +193,7 @@ impl Parts {
             turn.begin(turn.now + Duration::from_millis(10));
             log.note_time(turn.now);
             log.poll_durable(0).expect("no write fails");
-            groups.take_durable(log);
+            groups.handle_durable(log);
             log_jobs.run().into_iter().for_each(|job| assert!(log.finish_job(turn, job).is_none()));
             groups.tick(turn.now, log);
             for replica in groups.numbers() {

@@ -192,12 +192,12 @@ impl<D: Disk> Shard<D> {
     /// Takes in durable batches, entries that were read back, and the results of background jobs.
     fn complete(&mut self) -> Result<(), Fatal> {
         if self.log.poll_durable(self.turn.shard)? {
-            self.groups.take_durable(&mut self.log);
+            self.groups.handle_durable(&mut self.log);
             self.route_outputs();
-            self.store.take_durable(&self.turn, &self.log, &mut self.groups);
+            self.store.handle_durable(&self.turn, &self.log, &mut self.groups);
         }
         for loaded in self.log.take_loaded() {
-            self.groups.take_loaded(&mut self.turn, &mut self.log, &mut self.peers, loaded);
+            self.groups.handle_loaded(&mut self.turn, &mut self.log, &mut self.peers, loaded);
             self.route_outputs();
         }
         for result in self.background.take_results() {
@@ -245,7 +245,7 @@ impl<D: Disk> Shard<D> {
                 self.deferred.inputs.push(input);
                 continue;
             }
-            let Some(input) = store.take_input(now, input, peers.local()) else { continue };
+            let Some(input) = store.handle_input(now, input, peers.local()) else { continue };
             match input {
                 Input::ClientAccepted { .. } | Input::ClientData { .. } | Input::Taken { .. } => {
                     front.handle_input(input, &mut turn.actions)
@@ -259,7 +259,7 @@ impl<D: Disk> Shard<D> {
                 Input::Sent { socket, .. } => peers.sent(now, socket),
                 Input::Ended { socket, .. } => peers.ended(now, socket),
                 Input::PeerData { socket, buffer, filled } => peers
-                    .take_data(now, socket, buffer, filled)
+                    .handle_data(now, socket, buffer, filled)
                     .into_iter()
                     .for_each(|link| self.read_link(link)),
             }
@@ -287,8 +287,10 @@ impl<D: Disk> Shard<D> {
         while is_sound && let Some(received) = link.next(now) {
             self.peers.confirm_link(number);
             match received {
-                Received::Frame(frame) => is_sound = self.take_frame(number, peer, frame.body, frame.tail),
-                Received::Forming(message) => self.members.take_forming(now, &self.peers, peer.node, message),
+                Received::Frame(frame) => is_sound = self.handle_frame(number, peer, frame.body, frame.tail),
+                Received::Forming(message) => {
+                    self.members.handle_forming(now, &self.peers, peer.node, message)
+                }
             }
         }
         if !is_sound {
@@ -302,13 +304,13 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Takes a frame's heartbeat, Raft messages, answers and requests, in this order. False: it is malformed.
-    fn take_frame(&mut self, link: usize, peer: PeerShard, body: &[u8], tail: &[u8]) -> bool {
+    fn handle_frame(&mut self, link: usize, peer: PeerShard, body: &[u8], tail: &[u8]) -> bool {
         let Some(frame) = peers::open_frame(body, tail) else {
             tracing::warn!(node = %peer.node, "a frame contradicts itself");
             return false;
         };
         let (now, was_lost) = (self.turn.now, self.peers.is_lost(link));
-        if frame.beat.is_some_and(|beat| self.peers.take_heartbeat(link, now, beat)) {
+        if frame.beat.is_some_and(|beat| self.peers.handle_heartbeat(link, now, beat)) {
             self.peer_is_lost(link);
         }
         let is_sender_lost = self.peers.is_lost(link);
@@ -336,7 +338,7 @@ impl<D: Disk> Shard<D> {
                 self.deferred.requests.push(Request { head, bytes: bytes.to_vec() });
             } else if head.kind != Kind::Node {
                 requests.push((head, bytes));
-            } else if let Some(group) = self.peers.take_busy(&mut self.turn, head.reply_to, bytes) {
+            } else if let Some(group) = self.peers.handle_busy(&mut self.turn, head.reply_to, bytes) {
                 self.applier().handle_busy_leader(group);
             } else if let Some(question) = self.peers.answer_question(&mut self.turn, head.reply_to, bytes)
                 && !self.with_front(|front, host| front.handle_question(host, question, head.reply_to))
@@ -374,7 +376,7 @@ impl<D: Disk> Shard<D> {
             }
             LinkEvent::Down { link } => {
                 let (peer, unanswered) = (peers.peer(link), peers.clear_link(link));
-                self.take_unanswered(unanswered);
+                self.handle_unanswered(unanswered);
                 self.groups.for_link(&self.peers, link, |raft| raft.unreachable(peer.node));
                 if peer.shard == 0 {
                     self.members.disconnected(peer.node);
@@ -404,11 +406,11 @@ impl<D: Disk> Shard<D> {
         let (node, now) = (self.peers.peer(link).node, self.turn.now);
         tracing::info!(%node, link, "a peer's shard is lost");
         let unanswered = self.peers.give_up(link);
-        self.take_unanswered(unanswered);
+        self.handle_unanswered(unanswered);
         self.groups.for_link(&self.peers, link, |raft| raft.peer_lost(now, node));
     }
 
-    fn take_unanswered(&mut self, requests: Vec<Unanswered>) {
+    fn handle_unanswered(&mut self, requests: Vec<Unanswered>) {
         for request in requests {
             if !self.end_question(&request.0, Outcome::Unknown, &[]) {
                 self.intake().handle_unanswered(request);
@@ -437,7 +439,7 @@ impl<D: Disk> Shard<D> {
         self.intake().wake_held();
         let has_input = admits_clients && self.front.gather_input();
         let mut from_threads: Vec<Request> =
-            messages.drain(..).filter_map(|message| self.take_message(message)).collect();
+            messages.drain(..).filter_map(|message| self.handle_message(message)).collect();
         let waiting = from_threads.extract_if(.., |request| admission::must_wait(&self.turn, &request.head));
         self.deferred.requests.extend(waiting);
         let has_requests = has_input || !from_threads.is_empty();
@@ -463,7 +465,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Routes a message of another thread. A request for a group is returned.
-    fn take_message(&mut self, message: ShardMessage) -> Option<Request> {
+    fn handle_message(&mut self, message: ShardMessage) -> Option<Request> {
         let Shard { turn, log, peers, groups, store, members, .. } = self;
         match message {
             ShardMessage::Request { head, bytes } => return Some(Request { head, bytes }),
@@ -489,7 +491,7 @@ impl<D: Disk> Shard<D> {
                 turn.mesh.connect(shards);
                 members.sync_shards(turn, log, peers, groups);
             }
-            ShardMessage::Formed(record) => members.take_formed(turn, log, peers, groups, &record),
+            ShardMessage::Formed(record) => members.handle_formed(turn, log, peers, groups, &record),
             ShardMessage::Members(new) => self.adopt_members(new),
             ShardMessage::Shutdown => self.begin_stop(),
             ShardMessage::Connection(connection) => drop(connection), // the driver takes these
@@ -562,7 +564,7 @@ impl<D: Disk> Shard<D> {
     fn expire(&mut self) {
         self.groups.expire(&mut self.turn, self.log.is_full());
         let overdue = self.peers.take_overdue(self.turn.now);
-        self.take_unanswered(overdue);
+        self.handle_unanswered(overdue);
         self.groups.expire_unstarted(&mut self.turn);
         self.front.tick(&mut self.turn.actions);
     }
@@ -576,7 +578,7 @@ impl<D: Disk> Shard<D> {
         placer.review_backlog();
         placer.place_leaders(log.is_disk_full(), || members.leader_candidates(peers));
         members.review(turn, log, peers, groups);
-        turn.metrics().take_log(&log.stats());
+        turn.metrics().record_log(&log.stats());
         self.applier().measure();
         self.with_front(|front, host| front.review(host));
         self.applier().evict_if_due();
@@ -684,7 +686,7 @@ impl<D: Disk> Shard<D> {
             }
             ReplyTo::Clock { node, asked } => {
                 if let (Outcome::Done, Ok(unix_ms)) = (outcome, bytes[..].try_into()) {
-                    peers.take_clock(*now, members.current(), (node, u64::from_le_bytes(unix_ms), asked));
+                    peers.handle_clock(*now, members.current(), (node, u64::from_le_bytes(unix_ms), asked));
                 }
             }
             ReplyTo::Front { .. } | ReplyTo::Nobody => {}
@@ -715,7 +717,7 @@ impl<D: Disk> Shard<D> {
             StopAction::FailRequests => {
                 for link in 0..self.peers.len() {
                     let unanswered = self.peers.give_up(link);
-                    self.take_unanswered(unanswered);
+                    self.handle_unanswered(unanswered);
                 }
                 self.groups.fail_all(&mut self.turn);
             }

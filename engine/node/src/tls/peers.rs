@@ -207,8 +207,8 @@ mod tests {
         let (mut one, mut two) = (caller.call().unwrap(), called.answer().unwrap());
         while one.is_handshaking() || two.is_handshaking() {
             let mut plain = Vec::new();
-            two.take_in(&one.take_out(), &mut plain).unwrap();
-            one.take_in(&two.take_out(), &mut plain).unwrap();
+            two.receive(&one.take_out(), &mut plain).unwrap();
+            one.receive(&two.take_out(), &mut plain).unwrap();
             assert!(plain.is_empty());
         }
         (one, two)

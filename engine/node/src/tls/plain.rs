@@ -55,7 +55,7 @@ impl Sockets {
         self.0.connect(address)
     }
 
-    pub(crate) fn take_in(&mut self, event: Event, _inputs: &mut [Input]) -> Option<Event> {
+    pub(crate) fn handle_event(&mut self, event: Event, _inputs: &mut [Input]) -> Option<Event> {
         Some(event)
     }
 

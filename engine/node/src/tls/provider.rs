@@ -27,7 +27,7 @@ pub fn strangers_words(bytes: &[u8]) {
     });
     let mut session = PEERS.answer().expect("a session can be made");
     let mut plain = Vec::new();
-    let _refused = session.take_in(bytes, &mut plain);
+    let _refused = session.receive(bytes, &mut plain);
     assert!(plain.is_empty() && session.is_handshaking(), "a stranger was heard before the handshake");
     let judged = PEERS.judge(&[7; 32], super::peers::End::Caller, bytes);
     assert!(!matches!(judged, super::peers::Judged::Proven(_)), "a secret was guessed");

@@ -35,7 +35,7 @@ impl Session {
     ///
     /// # Errors
     /// The other end does not speak TLS as it should, or refuses us. What is to be told to it is in [`Session::take_out`].
-    pub(super) fn take_in(&mut self, mut bytes: &[u8], plain: &mut Vec<u8>) -> Result<bool, Error> {
+    pub(super) fn receive(&mut self, mut bytes: &[u8], plain: &mut Vec<u8>) -> Result<bool, Error> {
         let mut is_closed = false;
         while !bytes.is_empty() {
             let taken = self.connection.read_tls(&mut bytes);

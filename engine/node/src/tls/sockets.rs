@@ -249,7 +249,7 @@ impl Sockets {
     }
 
     /// Takes what the ring saw at a socket under TLS; anything else comes back.
-    pub(crate) fn take_in(&mut self, event: Event, inputs: &mut Vec<Input>) -> Option<Event> {
+    pub(crate) fn handle_event(&mut self, event: Event, inputs: &mut Vec<Input>) -> Option<Event> {
         let Some(mut entry) = event.socket().and_then(|socket| self.take(socket)) else { return Some(event) };
         if matches!(entry.stage, Stage::Closed) {
             match event {
@@ -322,7 +322,7 @@ impl Sockets {
             Stage::Waiting(first) => first.extend_from_slice(bytes),
             Stage::Plain => entry.plain.extend_from_slice(bytes),
             Stage::Tls(session) => {
-                let said = session.take_in(bytes, &mut entry.plain);
+                let said = session.receive(bytes, &mut entry.plain);
                 let outcome = said.map_err(|error| in_words(&error)).and_then(|is_closed| {
                     if is_closed {
                         entry.ended.get_or_insert(true);

@@ -216,7 +216,7 @@ impl Clients {
         quoted: &'t [&'t [u8]],
         requests: &mut Requests<'t>,
     ) {
-        self.connections.take_steps(requests);
+        self.connections.queue_steps(requests);
         if parsed.commands.is_empty() {
             return self.reply_protocol_errors();
         }
@@ -244,7 +244,7 @@ impl Clients {
             // A command that waits in the input counts when it runs.
             commands += u64::from(client.resumes_at.is_none_or(|at| at == command.end));
             let is_tracking = client.session.tracking.is_some();
-            self.connections.take_steps(requests);
+            self.connections.queue_steps(requests);
             if was_tracking || is_tracking {
                 self.caches.track(&mut self.connections, command.client);
             }

@@ -173,7 +173,7 @@ impl Connections {
     }
 
     /// Moves the queued steps into this turn's requests.
-    pub(super) fn take_steps(&mut self, requests: &mut Requests<'_>) {
+    pub(super) fn queue_steps(&mut self, requests: &mut Requests<'_>) {
         if !self.steps.is_empty() {
             self.steps.drain(..).for_each(|step| requests.push((step.head, RequestBody::Owned(step.bytes))));
         }

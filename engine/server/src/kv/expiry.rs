@@ -116,7 +116,7 @@ impl Kv {
             self.expired_total += keys.len() as u64;
             for key in keys {
                 let db = db.expect("its keys were found");
-                self.take_away(db, position, &key);
+                self.remove_key(db, position, &key);
                 self.has_expired(db, &key);
             }
             self.store.delete(&map_key(deadline, &position.to_saved()));

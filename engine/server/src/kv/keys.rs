@@ -184,7 +184,7 @@ impl Keyspace for Kv {
     }
 
     fn remove(&mut self, db: u8, key: &[u8]) -> bool {
-        let Some(at) = self.take_away(db, self.databases.position(db, key), key) else { return false };
+        let Some(at) = self.remove_key(db, self.databases.position(db, key), key) else { return false };
         let is_there = self.databases.is_alive(at);
         if is_there {
             self.changed(db, key)
@@ -353,7 +353,12 @@ impl Kv {
     }
 
     /// Takes a key away. Answers when it expired, if it was there.
-    pub(super) fn take_away(&mut self, db: u8, position: Position, key: &[u8]) -> Option<Option<NonZeroU64>> {
+    pub(super) fn remove_key(
+        &mut self,
+        db: u8,
+        position: Position,
+        key: &[u8],
+    ) -> Option<Option<NonZeroU64>> {
         let (before, id) = self.unlink(db, position, key)?;
         if id != 0 {
             self.discard(id);

@@ -24,7 +24,7 @@ impl std::fmt::Debug for Encoded {
 
 /// What happens next.
 #[derive(Clone, Debug)]
-enum Step {
+enum Move {
     Apply(Encoded),
     /// A save begins, and is written while so many of the next commands are applied; it may come to nothing.
     Save {
@@ -118,12 +118,12 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![plain, timed]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = Move> {
     prop_oneof![
-        30 => command().prop_map(|command| Step::Apply(Encoded(command))),
-        3 => (0..9_usize, any::<bool>()).prop_map(|(beside, kept)| Step::Save { beside, kept }),
-        1 => memory().prop_map(Step::Install),
-        2 => (0..400_usize).prop_map(Step::Thaw),
+        30 => command().prop_map(|command| Move::Apply(Encoded(command))),
+        3 => (0..9_usize, any::<bool>()).prop_map(|(beside, kept)| Move::Save { beside, kept }),
+        1 => memory().prop_map(Move::Install),
+        2 => (0..400_usize).prop_map(Move::Thaw),
     ]
 }
 
@@ -289,16 +289,16 @@ proptest! {
         let mut at = 0;
         while at < steps.len() {
             match &steps[at] {
-                Step::Apply(command) => group.apply(&command.0),
-                Step::Save { beside, kept } => {
+                Move::Apply(command) => group.apply(&command.0),
+                Move::Save { beside, kept } => {
                     let commands = steps[at + 1..].iter().take(*beside).filter_map(|step| match step {
-                        Step::Apply(command) => Some(command.0.clone()),
+                        Move::Apply(command) => Some(command.0.clone()),
                         _ => None,
                     });
                     group.save(&commands.collect::<Vec<_>>(), *kept);
                 }
-                Step::Install(memory) => group.install(*memory),
-                Step::Thaw(budget_bytes) => {
+                Move::Install(memory) => group.install(*memory),
+                Move::Thaw(budget_bytes) => {
                     let machines = group.replicas.iter_mut().chain([&mut group.first]);
                     machines.for_each(|machine| machine.thaw(*budget_bytes));
                 }

@@ -25,7 +25,7 @@ fn shards_are_joined_by_kind() {
     for (shard, metrics) in (1..).zip(node.shards.iter().map(|shard| &shard.metrics)) {
         let mut stats = raftlog::Stats::default();
         (stats.batches, stats.is_full, stats.written.longest_us) = (shard, true, shard * 10);
-        metrics.take_log(&stats);
+        metrics.record_log(&stats);
         metrics.commands_total.add(shard);
         metrics.commit.add(Duration::from_micros(shard * 100));
     }

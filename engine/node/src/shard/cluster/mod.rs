@@ -110,7 +110,7 @@ impl ClusterDriver {
     ) {
         self.published = None;
         if let Some(record) = turn.settings.data_dir.record() {
-            self.take_formed(turn, log, peers, groups, &record);
+            self.handle_formed(turn, log, peers, groups, &record);
             if turn.shard == 0 {
                 turn.mesh.send_to_others(0, || ShardMessage::Formed(record.clone()));
             }
@@ -132,7 +132,7 @@ impl ClusterDriver {
     }
 
     /// Takes the record of the formed cluster from shard 0.
-    pub(super) fn take_formed<D: Disk>(
+    pub(super) fn handle_formed<D: Disk>(
         &mut self,
         turn: &mut Turn,
         log: &mut ShardLog<D>,
@@ -176,7 +176,7 @@ impl ClusterDriver {
         self.bootstrap.former.iter_mut().for_each(|former| former.disconnected(node));
     }
 
-    pub(super) fn take_forming(&mut self, now: Time, peers: &Peers, node: NodeId, message: Forming) {
+    pub(super) fn handle_forming(&mut self, now: Time, peers: &Peers, node: NodeId, message: Forming) {
         if let (Some(former), Some(incarnation)) = (&mut self.bootstrap.former, peers.incarnation_of(node)) {
             former.heard(now, node, incarnation, message);
         }

@@ -14,7 +14,7 @@ use crate::shard::turn::Turn;
 
 impl Groups {
     /// Takes entries that were read back, to apply them or to send them.
-    pub(in crate::shard) fn take_loaded<D: Disk>(
+    pub(in crate::shard) fn handle_loaded<D: Disk>(
         &mut self,
         turn: &mut Turn,
         log: &mut ShardLog<D>,

@@ -293,7 +293,7 @@ impl Groups {
     }
 
     /// Tells the cores which of their writes are durable. Only now do they send acks and votes.
-    pub(super) fn take_durable<D: Disk>(&mut self, log: &mut ShardLog<D>) {
+    pub(super) fn handle_durable<D: Disk>(&mut self, log: &mut ShardLog<D>) {
         while let Some((batch, number)) = self.writing.front().copied()
             && batch <= log.durable()
         {

@@ -58,7 +58,7 @@ impl Heartbeats {
     }
 
     /// Takes a heartbeat. True: the peer's node has restarted.
-    pub(super) fn take(&mut self, link: usize, now: Time, beat: Beat) -> bool {
+    pub(super) fn record(&mut self, link: usize, now: Time, beat: Beat) -> bool {
         let peer = self.peer(link);
         if beat.is_healthy {
             (peer.healthy_at, peer.lost) = (now, false);
@@ -127,17 +127,17 @@ mod tests {
         let mut heartbeats = Heartbeats::new(SILENCE_MAX);
         for link in [0, 2] {
             assert!(!heartbeats.connected(link, at(0), 7), "the first connection is no restart");
-            assert!(!heartbeats.take(link, at(100), beat(7, true)));
+            assert!(!heartbeats.record(link, at(100), beat(7, true)));
         }
         assert!(heartbeats.is_lost(1) && heartbeats.is_lost(9), "never connected");
         assert_eq!(silent(&mut heartbeats, 1099), NONE);
-        assert!(!heartbeats.take(2, at(1099), beat(7, true)));
+        assert!(!heartbeats.record(2, at(1099), beat(7, true)));
         assert_eq!(silent(&mut heartbeats, 1100), [0]);
         assert!(heartbeats.is_lost(0) && !heartbeats.is_lost(2));
         assert_eq!(silent(&mut heartbeats, 2098), NONE, "link 0 was given up already");
         assert_eq!(silent(&mut heartbeats, 9000), [2]);
         // Back, and lost again.
-        assert!(!heartbeats.take(0, at(9000), beat(7, true)));
+        assert!(!heartbeats.record(0, at(9000), beat(7, true)));
         assert!(!heartbeats.is_lost(0));
         assert_eq!(silent(&mut heartbeats, 10_000), [0]);
     }
@@ -147,13 +147,13 @@ mod tests {
         let mut heartbeats = Heartbeats::new(SILENCE_MAX);
         heartbeats.connected(0, at(0), 1);
         for tick in 1..10 {
-            heartbeats.take(0, at(tick * 100), beat(1, false));
+            heartbeats.record(0, at(tick * 100), beat(1, false));
             assert_eq!(silent(&mut heartbeats, tick * 100), NONE);
         }
         assert_eq!(silent(&mut heartbeats, 1000), [0]);
-        heartbeats.take(0, at(1100), beat(1, false));
+        heartbeats.record(0, at(1100), beat(1, false));
         assert!(heartbeats.is_lost(0));
-        heartbeats.take(0, at(1200), beat(1, true));
+        heartbeats.record(0, at(1200), beat(1, true));
         assert!(!heartbeats.is_lost(0));
     }
 
@@ -161,16 +161,16 @@ mod tests {
     fn a_greeting_or_heartbeat_shows_a_restart_and_reconnecting_is_no_sign_of_health() {
         let mut heartbeats = Heartbeats::new(SILENCE_MAX);
         heartbeats.connected(0, at(0), 1);
-        heartbeats.take(0, at(0), beat(1, true));
+        heartbeats.record(0, at(0), beat(1, true));
         assert!(!heartbeats.connected(0, at(500), 1), "only the connection broke");
         assert!(heartbeats.connected(0, at(600), 2));
         assert!(!heartbeats.connected(0, at(700), 2));
         assert_eq!(silent(&mut heartbeats, 1000), [0], "however often it connects");
-        heartbeats.take(0, at(1100), beat(2, true));
-        assert!(heartbeats.take(0, at(1200), beat(3, true)));
-        assert!(!heartbeats.take(0, at(1300), beat(3, true)));
+        heartbeats.record(0, at(1100), beat(2, true));
+        assert!(heartbeats.record(0, at(1200), beat(3, true)));
+        assert!(!heartbeats.record(0, at(1300), beat(3, true)));
         assert!(!heartbeats.is_unfit(0) && !heartbeats.is_unfit(7));
-        heartbeats.take(0, at(1350), Beat { is_unfit: true, ..beat(3, true) });
+        heartbeats.record(0, at(1350), Beat { is_unfit: true, ..beat(3, true) });
         assert!(heartbeats.is_unfit(0));
         heartbeats.forget(0);
         assert!(heartbeats.is_lost(0) && !heartbeats.is_unfit(0));

@@ -24,7 +24,7 @@ impl Peers {
 
     /// Takes bytes of a connection whose greeting is not checked yet.
     /// The buffer comes back if `socket` is not one.
-    pub(super) fn take_incoming(
+    pub(super) fn handle_incoming(
         &mut self,
         socket: SocketId,
         buffer: BufferMut,

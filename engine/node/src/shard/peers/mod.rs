@@ -148,8 +148,8 @@ impl Peers {
     }
 
     /// Takes a heartbeat. True: the peer's node has restarted.
-    pub(super) fn take_heartbeat(&mut self, link: usize, now: Time, beat: Beat) -> bool {
-        self.heartbeats.take(link, now, beat)
+    pub(super) fn handle_heartbeat(&mut self, link: usize, now: Time, beat: Beat) -> bool {
+        self.heartbeats.record(link, now, beat)
     }
 
     /// Marks one peer as lost that has sent no healthy heartbeat in time, and returns its link.
@@ -190,7 +190,7 @@ impl Peers {
     }
 
     /// Takes bytes received on a socket. Returns the socket's link, which may have whole frames now.
-    pub(super) fn take_data(
+    pub(super) fn handle_data(
         &mut self,
         now: Time,
         socket: SocketId,
@@ -198,7 +198,7 @@ impl Peers {
         filled: usize,
     ) -> Option<usize> {
         let Some(number) = self.link_of_socket(socket) else {
-            let _stale = self.take_incoming(socket, buffer, filled);
+            let _stale = self.handle_incoming(socket, buffer, filled);
             return None;
         };
         let link = self.links[number].link.as_mut().expect("not taken out");

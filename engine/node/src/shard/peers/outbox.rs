@@ -275,7 +275,7 @@ impl Outbox {
     }
 
     /// Takes an answer, or without `outcome` a piece of one. A whole answer takes out its request.
-    pub(crate) fn take_answer<'a>(
+    pub(crate) fn handle_answer<'a>(
         &mut self,
         sequence: u64,
         outcome: Option<Outcome>,
@@ -524,7 +524,7 @@ mod tests {
             for (sequence, outcome, range) in
                 super::super::open_frame(&aligned(&body), &tail).unwrap().replies
             {
-                let answered = follower.take_answer(sequence, outcome, &tail[range]);
+                let answered = follower.handle_answer(sequence, outcome, &tail[range]);
                 answers.extend(answered.map(|answered| (answered.sequence, answered.bytes.into_owned())));
             }
         }

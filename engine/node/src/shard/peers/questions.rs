@@ -31,7 +31,7 @@ impl Peers {
         outcome: Option<Outcome>,
         bytes: &'a [u8],
     ) -> Option<Answered<'a>> {
-        self.links[link].outbox.take_answer(sequence, outcome, bytes)
+        self.links[link].outbox.handle_answer(sequence, outcome, bytes)
     }
 
     /// Notes that a frame of `link` has brought `bytes` of answers.
@@ -62,7 +62,7 @@ impl Peers {
     }
 
     /// Takes such a message, and returns its group. `None`: the question is another one.
-    pub(in crate::shard) fn take_busy(
+    pub(in crate::shard) fn handle_busy(
         &mut self,
         turn: &mut Turn,
         to: ReplyTo,
@@ -159,7 +159,7 @@ impl Peers {
             return;
         }
         self.clocks.schedule(now, members.map(|members| members.active().len()));
-        self.take_clock(now, members, (turn.node(), self.clocks.own_ms(), now));
+        self.handle_clock(now, members, (turn.node(), self.clocks.own_ms(), now));
         if self.directory.allows(&QUESTIONS).is_ok() {
             self.clocks.asked(now);
             self.ask_nodes(READ_CLOCK.to_vec(), now + clocks::ANSWER_TIME, |node| ReplyTo::Clock {
@@ -170,7 +170,7 @@ impl Peers {
     }
 
     /// Takes a node's clock, which showed `unix_ms` between `asked` and `now`.
-    pub(in crate::shard) fn take_clock(
+    pub(in crate::shard) fn handle_clock(
         &mut self,
         now: Time,
         members: Option<&Members>,

@@ -76,7 +76,7 @@ fn exchange(ends: &mut [End; 2]) {
         if let Some((mut buffer, from)) = receive.take_if(|_| !unread.is_empty()) {
             let filled = buffer.len().min(from + unread.len());
             buffer[from..filled].copy_from_slice(unread.drain(..filled - from).as_slice());
-            peers.take_data(START, socket(), buffer, filled);
+            peers.handle_data(START, socket(), buffer, filled);
         }
         let (_, mut link) = peers.take_out(LINK);
         while let Some(Received::Frame(frame)) = link.next(START) {
@@ -124,7 +124,7 @@ fn a_silent_peer_is_given_up_and_only_its_reads_may_be_sent_again() {
     let may_repeat: Vec<bool> =
         peers.give_up(LINK).iter().map(|(_, unapplied)| unapplied.is_some()).collect();
     assert_eq!((may_repeat, peers.is_up(LINK)), (vec![false, true], false));
-    peers.take_heartbeat(
+    peers.handle_heartbeat(
         LINK,
         later,
         Beat { boot: 1, is_healthy: true, is_unfit: false, is_disk_full: false },

@@ -123,7 +123,7 @@ impl<D: Disk> Store<D> {
     }
 
     /// Publishes the checkpoints whose records have become durable.
-    pub(super) fn take_durable(&mut self, turn: &Turn, log: &ShardLog<D>, groups: &mut Groups) {
+    pub(super) fn handle_durable(&mut self, turn: &Turn, log: &ShardLog<D>, groups: &mut Groups) {
         for (replica, id) in self.checkpoints.publish_durable(turn, log.durable(), groups) {
             self.transfers.confirm_installed(turn.now, replica, id);
         }
@@ -251,8 +251,8 @@ impl<D: Disk> Store<D> {
     }
 
     /// Takes an input of a snapshot's connection. Any other input comes back.
-    pub(super) fn take_input(&mut self, now: Time, input: Input, local: &Local) -> Option<Input> {
-        self.transfers.take_input(now, input, local)
+    pub(super) fn handle_input(&mut self, now: Time, input: Input, local: &Local) -> Option<Input> {
+        self.transfers.handle_input(now, input, local)
     }
 
     /// The driver has dialed for a transfer.

@@ -36,7 +36,7 @@ impl Fixture {
         for _ in 0..20 {
             self.parts.pass(Duration::from_millis(10));
             let Parts { turn, log, peers, groups, .. } = &mut self.parts;
-            self.store.take_durable(turn, log, groups);
+            self.store.handle_durable(turn, log, groups);
             self.jobs.run().into_iter().for_each(|job| self.store.finish_job(turn, log, peers, groups, job));
             self.store.advance(turn, log, peers, groups, false, |_| false);
         }

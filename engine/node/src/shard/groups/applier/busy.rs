@@ -56,7 +56,7 @@ impl<D: Disk> Applier<'_, D> {
             tracing::warn!(?took, "{doing} took long, and the group's other requests waited");
         }
         let before = replica.unflushed.bytes();
-        if replica.take_back(worker) {
+        if replica.give_back(worker) {
             replica.end_task(ended, &mut self.turn.answers);
         }
         let bytes = replica.measure_memtable() - before;

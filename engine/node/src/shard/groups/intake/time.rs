@@ -115,7 +115,7 @@ impl<D: Disk> Intake<'_, D> {
                 self.propose_time(number);
             }
         }
-        self.turn.metrics().time_ahead_ms_max.take(distance_ms);
+        self.turn.metrics().time_ahead_ms_max.record(distance_ms);
     }
 
     /// Proposes the next time entry where the last one left keys due.

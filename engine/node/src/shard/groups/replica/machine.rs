@@ -119,7 +119,7 @@ impl Machine {
 
     /// Takes the machine back from a task. False: a snapshot or a stop has replaced it meanwhile.
     #[inline]
-    pub(crate) fn take_back(&mut self, machine: Machine) -> bool {
+    pub(crate) fn give_back(&mut self, machine: Machine) -> bool {
         let Machine::Lent(flush_end) = self else { return false };
         let flush_end = flush_end.take();
         *self = machine;

@@ -238,7 +238,7 @@ impl Replica {
         let reply = std::mem::take(&mut self.reply);
         let worker = Worker { machine: self.machine.lend(), attempts: self.attempts, reply };
         match task::start(&self.pulse, lookups, doing, worker, call) {
-            Ok((worker, ended)) => self.take_back(worker).then_some(ended),
+            Ok((worker, ended)) => self.give_back(worker).then_some(ended),
             Err(paused) => {
                 self.task = Some(paused);
                 None
@@ -248,9 +248,9 @@ impl Replica {
 
     /// Takes back what a task had. False: the state was replaced meanwhile, and the task's result is void.
     #[inline]
-    pub(crate) fn take_back(&mut self, Worker { machine, attempts, reply }: Worker) -> bool {
+    pub(crate) fn give_back(&mut self, Worker { machine, attempts, reply }: Worker) -> bool {
         self.task = None;
-        let is_current = self.machine.take_back(machine);
+        let is_current = self.machine.give_back(machine);
         runtime::mark!("task.replaced", !is_current);
         if is_current {
             (self.attempts, self.reply) = (attempts, reply);

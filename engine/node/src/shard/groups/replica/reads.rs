@@ -150,9 +150,9 @@ impl ReadQueue {
 
     /// Takes the tentative answers back, because the lease has ended. Their reads go to the front and wait
     /// for the round that confirms `id`.
-    pub(crate) fn retry_tentative(&mut self, id: ReadId, mut take_back: impl FnMut(usize)) {
+    pub(crate) fn retry_tentative(&mut self, id: ReadId, mut give_back: impl FnMut(usize)) {
         for (place, read) in self.tentative.drain(..).rev() {
-            take_back(place);
+            give_back(place);
             self.queue.push_front(WaitingRead { id, by_lease: false, ..read });
         }
     }

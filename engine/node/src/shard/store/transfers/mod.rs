@@ -134,7 +134,7 @@ impl<D: Disk> Transfers<D> {
     }
 
     /// Takes an input at a snapshot's socket; any other comes back.
-    pub(super) fn take_input(&mut self, now: Time, input: Input, local: &Local) -> Option<Input> {
+    pub(super) fn handle_input(&mut self, now: Time, input: Input, local: &Local) -> Option<Input> {
         if self.sends.is_empty() && self.receives.senders.is_empty() {
             return Some(input);
         }

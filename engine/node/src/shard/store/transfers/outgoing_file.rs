@@ -35,7 +35,7 @@ impl<F: File> OutgoingFile<F> {
     }
 
     /// Takes a message of the receiver. False: it violates the protocol.
-    pub(super) fn take_message(&mut self, message: Message) -> bool {
+    pub(super) fn handle_message(&mut self, message: Message) -> bool {
         self.window.heard(message).is_none_or(|message| self.pass_to_sender(message))
     }
 

@@ -47,7 +47,7 @@ fn begun(chunk: u64) -> OutgoingFile<File> {
 fn begin(file: &mut OutgoingFile<File>, chunk: u64) {
     assert!(matches!(file.step(), Step::Send(Message::Begin(_))));
     assert_eq!(file.bytes_to_read(), 0, "nobody has asked for it");
-    assert!(file.take_message(resume(chunk)));
+    assert!(file.handle_message(resume(chunk)));
 }
 
 /// Reads the next chunk. `meanwhile` runs during the read.
@@ -81,7 +81,7 @@ fn send_all(file: &mut OutgoingFile<File>) -> Vec<u64> {
 fn chunks_are_sent_before_earlier_ones_are_acknowledged() {
     let mut file = begun(0);
     assert_eq!(send_all(&mut file), [0, 1, 2, 3]);
-    assert!(file.take_message(resume(1)) && file.take_message(resume(2)));
+    assert!(file.handle_message(resume(1)) && file.handle_message(resume(2)));
     assert_eq!(send_all(&mut file), [4, 5], "as many as were answered");
 }
 
@@ -100,18 +100,18 @@ fn a_rewind_drops_the_chunk_that_was_read_ahead() {
     read(&mut file, |_| {});
     assert_eq!(sent(&mut file), Some(0));
     read(&mut file, |_| {});
-    assert!(file.take_message(resume(0)), "the first was refused");
+    assert!(file.handle_message(resume(0)), "the first was refused");
     assert_eq!(sent(&mut file), None);
     assert_eq!(send_all(&mut file), [0, 1, 2, 3]);
 
     // The same during a read, with other chunks in flight. Their answers cause no second rewind.
-    assert!(file.take_message(resume(1)));
-    read(&mut file, |file| assert!(file.take_message(resume(1))));
+    assert!(file.handle_message(resume(1)));
+    read(&mut file, |file| assert!(file.handle_message(resume(1))));
     assert_eq!(sent(&mut file), None);
     assert_eq!(send_all(&mut file), [1, 2], "two of four are not answered");
-    assert!(file.take_message(resume(1)) && file.take_message(resume(1)));
+    assert!(file.handle_message(resume(1)) && file.handle_message(resume(1)));
     assert_eq!(send_all(&mut file), [3, 4]);
-    assert!(file.take_message(resume(2)) && file.take_message(resume(3)));
+    assert!(file.handle_message(resume(2)) && file.handle_message(resume(3)));
     assert_eq!(send_all(&mut file), [5, 6]);
 }
 
@@ -124,9 +124,9 @@ fn a_lost_connection_takes_its_chunks_with_it() {
     assert_eq!(send_all(&mut file), [2, 3, 4, 5]);
 
     // The same during a read, just after another answer.
-    assert!(file.take_message(resume(3)));
+    assert!(file.handle_message(resume(3)));
     read(&mut file, |file| {
-        assert!(file.take_message(resume(3)));
+        assert!(file.handle_message(resume(3)));
         file.disconnected();
     });
     assert_eq!(sent(&mut file), None);
@@ -143,7 +143,7 @@ fn a_transfer_can_end_with_chunks_in_flight() {
         let mut file = begun(0);
         read(&mut file, |_| {});
         assert_eq!(sent(&mut file), Some(0));
-        read(&mut file, |file| assert!(file.take_message(end.clone())));
+        read(&mut file, |file| assert!(file.handle_message(end.clone())));
         assert_eq!(sent(&mut file), None, "nobody wants what was read meanwhile");
         assert_eq!(file.bytes_to_read(), 0);
         assert_eq!(file.step(), Step::Over(outcome));
@@ -155,8 +155,8 @@ fn messages_about_the_previous_file_are_ignored() {
     let mut file = begun(0);
     read(&mut file, |_| {});
     let before = TransferId(4);
-    assert!(file.take_message(Message::Abort { transfer: before, reason: String::new() }));
-    assert!(file.take_message(Message::Resume { transfer: before, offset: 0 }));
+    assert!(file.handle_message(Message::Abort { transfer: before, reason: String::new() }));
+    assert!(file.handle_message(Message::Resume { transfer: before, offset: 0 }));
     assert_eq!(sent(&mut file), Some(0));
     assert_eq!(send_all(&mut file), [1, 2, 3]);
 }
@@ -164,9 +164,9 @@ fn messages_about_the_previous_file_are_ignored() {
 #[test]
 fn a_receiver_that_violates_the_protocol_is_detected() {
     let mut file = begun(0);
-    assert!(!file.take_message(Message::Resume { transfer: TRANSFER, offset: 1 }));
+    assert!(!file.handle_message(Message::Resume { transfer: TRANSFER, offset: 1 }));
     read(&mut file, |file| {
-        let results: Vec<bool> = (0..=CHUNKS_UNDER_WAY_MAX).map(|_| file.take_message(resume(0))).collect();
+        let results: Vec<bool> = (0..=CHUNKS_UNDER_WAY_MAX).map(|_| file.handle_message(resume(0))).collect();
         assert_eq!(results, [true, true, true, true, false], "more than it has to say");
     });
 }

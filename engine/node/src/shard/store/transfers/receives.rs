@@ -84,10 +84,10 @@ enum Stage<D: Disk> {
 pub(crate) struct ReceiveEnd<D: Disk> {
     group: GroupId,
     attempt: u64,
-    result: Result<Step<D>, String>,
+    result: Result<Outcome<D>, String>,
 }
 
-enum Step<D: Disk> {
+enum Outcome<D: Disk> {
     Ready(Receiver<D>),
     Wrote(Receiver<D>, Progress),
     Refused(Receiver<D>),
@@ -125,7 +125,7 @@ impl<D: Disk> Receives<D> {
 
     /// Takes the senders' messages, writes their chunks, and answers them.
     pub(super) fn advance(&mut self, cx: &mut Context<'_, D>) {
-        self.take_messages(cx);
+        self.handle_messages(cx);
         self.write_chunks(cx);
         self.admit_senders(cx);
         let now = cx.turn.now;
@@ -136,7 +136,7 @@ impl<D: Disk> Receives<D> {
         });
     }
 
-    fn take_messages(&mut self, cx: &mut Context<'_, D>) {
+    fn handle_messages(&mut self, cx: &mut Context<'_, D>) {
         for (sender, message, data) in self.senders.take_messages(cx.turn.now) {
             match message {
                 Message::Begin(begin) => {
@@ -145,7 +145,7 @@ impl<D: Disk> Receives<D> {
                         self.senders.refuse(cx.turn.now, sender, transfer, reason);
                     }
                 }
-                Message::Chunk(header) => self.take_chunk(cx, sender, header, data),
+                Message::Chunk(header) => self.handle_chunk(cx, sender, header, data),
                 Message::Abort { reason, .. } => {
                     tracing::info!(%reason, "the sender gave its snapshot up");
                     let of_sender = |receive: &Receive<D>| receive.sender == Some(sender);
@@ -236,7 +236,7 @@ impl<D: Disk> Receives<D> {
         self.set_sender(cx, at, sender);
         self.jobs.spawn(async move {
             let created = Receiver::create(slot, begin).await;
-            let result = created.map(Step::Ready).map_err(|error| error.to_string());
+            let result = created.map(Outcome::Ready).map_err(|error| error.to_string());
             ReceiveEnd { group, attempt, result }
         });
         Ok(())
@@ -303,7 +303,7 @@ impl<D: Disk> Receives<D> {
         }
     }
 
-    fn take_chunk(&mut self, cx: &mut Context<'_, D>, sender: u64, header: ChunkHeader, data: Vec<u8>) {
+    fn handle_chunk(&mut self, cx: &mut Context<'_, D>, sender: u64, header: ChunkHeader, data: Vec<u8>) {
         let receive = self.receives.iter_mut().find(|receive| receive.sender == Some(sender));
         match receive {
             Some(receive) if receive.inbox.len() < INBOX_MAX => receive.inbox.push_back((header, data)),
@@ -355,8 +355,8 @@ impl<D: Disk> Receives<D> {
         receive.file_bytes_done = header.offset + u64::from(header.data_bytes);
         self.jobs.spawn(async move {
             let result = match receiver.chunk(header, &data).await {
-                Ok(progress) => Ok(Step::Wrote(receiver, progress)),
-                Err(ReceiveError::BadChunk { .. }) => Ok(Step::Refused(receiver)),
+                Ok(progress) => Ok(Outcome::Wrote(receiver, progress)),
+                Err(ReceiveError::BadChunk { .. }) => Ok(Outcome::Refused(receiver)),
                 Err(error) => Err(error.to_string()),
             };
             ReceiveEnd { group, attempt, result }
@@ -370,16 +370,16 @@ impl<D: Disk> Receives<D> {
         let Some(at) = self.receives.iter().position(of_attempt) else { return cx.files().delete_unused() };
         match result {
             Err(reason) => self.drop_receive(cx, at, &reason),
-            Ok(Step::Ready(receiver) | Step::Wrote(receiver, Progress::More)) => {
+            Ok(Outcome::Ready(receiver) | Outcome::Wrote(receiver, Progress::More)) => {
                 self.request_chunk(at, receiver)
             }
-            Ok(Step::Refused(receiver)) => {
+            Ok(Outcome::Refused(receiver)) => {
                 self.receives[at].bad_chunks += 1;
                 self.request_chunk(at, receiver);
             }
-            Ok(Step::Wrote(receiver, Progress::Complete)) => self.load(cx, at, receiver),
-            Ok(Step::Complete(file)) => self.finish_file(at, file),
-            Ok(Step::Loaded(machine, manifest, guards)) => self.install(cx, at, machine, manifest, guards),
+            Ok(Outcome::Wrote(receiver, Progress::Complete)) => self.load(cx, at, receiver),
+            Ok(Outcome::Complete(file)) => self.finish_file(at, file),
+            Ok(Outcome::Loaded(machine, manifest, guards)) => self.install(cx, at, machine, manifest, guards),
         }
     }
 
@@ -409,14 +409,14 @@ impl<D: Disk> Receives<D> {
             let work = async {
                 let file = finish(receiver, &loader.folder).await.map_err(|error| error.to_string())?;
                 if !is_last {
-                    return Ok(Step::Complete(file));
+                    return Ok(Outcome::Complete(file));
                 }
                 files.push(file);
                 let manifest = local_manifest(manifest, &files)?;
                 let loaded = machine.open(&loader, &manifest, OpenMode { is_whole: true, rests: true }).await;
                 loaded.map_err(|error| LoadError::from(error).to_string())?;
                 let guards = files.into_iter().map(|file| file.guard).collect();
-                Ok(Step::Loaded(machine, manifest, guards))
+                Ok(Outcome::Loaded(machine, manifest, guards))
             };
             let result = work.await;
             ReceiveEnd { group, attempt, result }

@@ -75,11 +75,11 @@ impl<D: Disk> Outgoing<D> {
     }
 
     /// Takes a message of the receiver. False: it violates the protocol.
-    fn take_message(&mut self, message: Message) -> bool {
+    fn handle_message(&mut self, message: Message) -> bool {
         if let Message::Resume { offset, .. } = message {
             self.file.1 = offset.min(self.file.0);
         }
-        self.current.take_message(message)
+        self.current.handle_message(message)
     }
 }
 
@@ -231,7 +231,7 @@ impl<D: Disk> Sends<D> {
     pub(super) fn advance(&mut self, cx: &mut Context<'_, D>) {
         let mut at = 0;
         while at < self.outgoing.len() {
-            self.take_messages(cx, at);
+            self.handle_messages(cx, at);
             match self.send_next(cx, at) {
                 Next::Continue => {}
                 Next::Read => self.read_chunk(at),
@@ -258,7 +258,7 @@ impl<D: Disk> Sends<D> {
     }
 
     /// Takes the receiver's messages and the connection's events.
-    fn take_messages(&mut self, cx: &mut Context<'_, D>, at: usize) {
+    fn handle_messages(&mut self, cx: &mut Context<'_, D>, at: usize) {
         let outgoing = &mut self.outgoing[at];
         let incoming = outgoing.connection.receive(cx.turn.now);
         if incoming.has_frames {
@@ -266,7 +266,7 @@ impl<D: Disk> Sends<D> {
         }
         let mut is_valid = true;
         for (message, _) in incoming.messages {
-            is_valid &= outgoing.take_message(message);
+            is_valid &= outgoing.handle_message(message);
         }
         if !is_valid {
             outgoing.connection.hang_up(cx.turn.now);
