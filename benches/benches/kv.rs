@@ -1,12 +1,13 @@
-//! The key-value machine: what a command costs when a million keys do not fit into the processor's caches, and what fetching
+//! The key-value machine as a replica calls it: what a command costs when a million keys do not fit into the processor's caches, and what fetching
 //! ahead, as shards do, takes off it.
 
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use node::app::{Ahead, App, Cost, Intake, PREFETCHED_MAX, Pass};
 use raft::{EntryId, Index, Term};
+use ringraft::Level;
 use ringraft::kv::{Command, Condition, Kv, SLOT_COUNT};
-use ringraft::state_machine::{PREFETCHED_MAX, StateMachine};
 
 /// As in the server.
 #[global_allocator]
@@ -27,11 +28,17 @@ fn set(key: &[u8]) -> Vec<u8> {
     Command::Set { key, value: &VALUE, condition: Condition::Always, get: false }.to_vec()
 }
 
+fn apply(machine: &mut dyn App, command: &[u8], reply: &mut Vec<u8>) {
+    reply.clear();
+    let mut pass = Pass { in_task: false, level: Level::NEWEST, blocks: None };
+    black_box(machine.apply(EntryId::new(Term(1), Index(1)), command, &mut pass, reply));
+}
+
 /// One at a time, or with as many fetched ahead as shards do.
-fn run(machine: &mut Kv, requests: &[Vec<u8>], ahead: bool, mut each: impl FnMut(&mut Kv, &[u8])) {
+fn run(machine: &mut dyn App, requests: &[Vec<u8>], ahead: bool, mut each: impl FnMut(&mut dyn App, &[u8])) {
     for some in requests.chunks(PREFETCHED_MAX) {
         if ahead {
-            machine.prefetch(&mut some.iter().map(Vec::as_slice));
+            machine.look_ahead(Ahead::Caches(&mut some.iter().map(Vec::as_slice)));
         }
         some.iter().for_each(|request| each(machine, request));
     }
@@ -40,10 +47,8 @@ fn run(machine: &mut Kv, requests: &[Vec<u8>], ahead: bool, mut each: impl FnMut
 fn kv(criterion: &mut Criterion) {
     let mut machine = Kv::new(0..SLOT_COUNT);
     let mut reply = Vec::new();
-    let entry = EntryId::new(Term(1), Index(1));
     for number in 0..KEYS {
-        let _done = machine.apply(entry, &set(&key(number)), &mut reply);
-        reply.clear();
+        apply(&mut machine, &set(&key(number)), &mut reply);
     }
     let mut random = fastrand::Rng::with_seed(1);
     let mut requests = |make: fn(&[u8]) -> Vec<u8>| -> Vec<Vec<u8>> {
@@ -51,6 +56,15 @@ fn kv(criterion: &mut Criterion) {
     };
     let mut group = criterion.benchmark_group("kv");
     group.throughput(Throughput::Elements(BATCH));
+    let (writes, intake) =
+        (requests(set), Intake { is_foreign: true, cost: Cost::ByLength, ..Intake::default() });
+    group.bench_function("prepare a set of another node", |bencher| {
+        bencher.iter(|| {
+            run(&mut machine, &writes, false, |machine, write| {
+                drop(black_box(machine.prepare(write, intake)))
+            })
+        });
+    });
     for (name, ahead) in [("one by one", false), ("fetched ahead", true)] {
         group.bench_function(format!("get, {name}"), |bencher| {
             let get = |key: &[u8]| Command::Get { key }.to_vec();
@@ -59,7 +73,7 @@ fn kv(criterion: &mut Criterion) {
                 |requests| {
                     run(&mut machine, requests, ahead, |machine, query| {
                         reply.clear();
-                        machine.query(query, &mut reply);
+                        machine.query(query, false, &mut reply);
                         black_box(&reply);
                     });
                 },
@@ -71,8 +85,7 @@ fn kv(criterion: &mut Criterion) {
                 || requests(set),
                 |requests| {
                     run(&mut machine, requests, ahead, |machine, command| {
-                        reply.clear();
-                        let _done = machine.apply(entry, command, &mut reply);
+                        apply(machine, command, &mut reply)
                     });
                 },
                 criterion::BatchSize::PerIteration,

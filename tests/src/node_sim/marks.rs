@@ -22,7 +22,8 @@ const HEADERS: &str = "tests/it/raftlog/marks.rs: blocks that are gone reach it"
 const ENTRIES: &str = "tests/it/rotten.rs: clusters of real processes do that";
 
 /// Needs a leader that leads again before it is known which of its entries count.
-const WAITERS: &str = "engine/src/shard/groups/waiters.rs has tests: one seed in thousands reaches it";
+const WAITERS: &str =
+    "engine/node/src/shard/groups/replica/waiters.rs has tests: one seed in thousands reaches it";
 
 /// Every mark, where it stands, and who reaches it.
 pub const MARKS: &[(&str, Reached)] = &[
@@ -109,7 +110,10 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("write.waits_among_older", Elsewhere(WAITERS)),
     ("save.holds_applying", BySeeds),
     ("group.stopped", BySeeds),
-    ("read.panicked", Elsewhere("engine/tests/machines.rs: the simulator's machines answer all reads")),
+    (
+        "read.panicked",
+        Elsewhere("engine/tests/library/machines.rs: the simulator's machines answer all reads"),
+    ),
     ("skip.taken_back", BySeeds),
     ("skip.over", Elsewhere("tests/it/scripted_sim.rs plays it: somebody must decide it")),
     ("stop.cut_short", BySeeds),
@@ -119,7 +123,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     (
         "start.term_of_entries",
         Elsewhere(
-            "engine/src/shard/groups/starting.rs has a test: the power must go in a long turn that installs",
+            "engine/node/src/shard/groups/starting.rs has a test: the power must go in a long turn that installs",
         ),
     ),
     ("start.joining", BySeeds),

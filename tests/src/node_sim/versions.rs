@@ -137,6 +137,7 @@ impl<A: App> App for Versioned<A> {
         let ahead = Ahead::Blocks(entry, pass.level, command);
         match self.version {
             _ if !pass.in_task && command.len() > SHORT_BYTES_MAX => Ran::NeedsTask,
+            Version::Old(_) if !pass.in_task && redis::codec::may_take_long(command) => Ran::NeedsTask,
             Version::Old(some) if some.has(command) => match pass.has_blocks(|| self.look_ahead(ahead)) {
                 true => Ran::Unknown,
                 false => Ran::NeedsBlocks,

@@ -15,7 +15,7 @@ use std::sync::{Mutex, PoisonError};
 use serde_json::Value as Json;
 use testkit::client::{Client, Value};
 use testkit::needs;
-use testkit::process::built_binary;
+use testkit::process::build_dir;
 
 /// The environment variable that names the folder of servers and large archives.
 pub const VARIABLE: &str = "RINGRAFT_RELEASED";
@@ -64,7 +64,7 @@ impl Release {
     pub fn server(self) -> Option<PathBuf> {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-        let dir = built_binary("ringraft").expect("the server is built").with_file_name("released");
+        let dir = build_dir().expect("the tests have a place").join("released");
         let (program, packed) =
             (dir.join(format!("ringraft-{}", self.commit)), self.folder().join("ringraft.xz"));
         if program.is_file() {

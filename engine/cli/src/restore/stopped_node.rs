@@ -12,9 +12,10 @@ use snapshot::Manifest;
 
 use super::source::{Group, Source};
 use crate::inspect::stopped::{Of, Stopped};
-use node::compat::{Progress, StateMachine};
+use node::app::Storage;
 use node::data_dir::snapshots_dir;
 use server::kv::{Command, Kv, SLOT_COUNT, SavedKey, SlotMap};
+use snapshot::Progress;
 use tool::terminal::exit::{Exit, Failure};
 
 /// Opens the directory of a node. Nothing in it is changed, and no node can start on it meanwhile.
@@ -100,7 +101,7 @@ impl Newer {
         };
         let takes = self.changes_all || saved.is_none_or(is_changed);
         if takes {
-            self.kv.restore_entry(key, value).map_err(Failure::failed)?;
+            self.kv.load_entry(key, value).map_err(Failure::failed)?;
         }
         Ok(takes)
     }
@@ -112,8 +113,8 @@ impl Newer {
             reply.clear();
             self.kv.execute(command, &mut reply);
         })?;
-        self.kv.forget_saved(); // else the image has only what the log has changed
-        let (mut image, mut entries) = (self.kv.freeze(), Entries::new());
+        self.kv.forget_checkpoint(); // else the image has only what the log has changed
+        let (mut image, mut entries) = (self.kv.begin_flush(), Entries::new());
         while image.write(&mut entries, 1 << 20) != Progress::Done {}
         Ok(entries)
     }

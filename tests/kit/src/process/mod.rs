@@ -28,8 +28,8 @@ pub use turns::Share;
 /// The environment variable that names the binary under test.
 pub const BINARY_VARIABLE: &str = "RINGRAFT_BIN";
 
-/// Finds the `ringraft` binary: `$RINGRAFT_BIN`, or the one that was built into the same target directory
-/// as the running executable.
+/// Finds the server: `$RINGRAFT_BIN`, or the one that was built into the same target directory as the running
+/// executable. A test gets `ringraft-tested`, which Cargo builds with the tests of `ringraft-tests`.
 ///
 /// # Errors
 ///
@@ -43,7 +43,10 @@ pub fn find_ringraft() -> Result<PathBuf, String> {
             Err(format!("{BINARY_VARIABLE}={} is no file", path.display()))
         };
     }
-    built_binary("ringraft").map_err(|error| format!("{error}, or set {BINARY_VARIABLE}"))
+    let is_test =
+        std::env::current_exe().is_ok_and(|this| this.parent().is_some_and(|dir| dir.ends_with("deps")));
+    built_binary(if is_test { "ringraft-tested" } else { "ringraft" })
+        .map_err(|error| format!("{error}, or set {BINARY_VARIABLE}"))
 }
 
 /// Finds a binary of the same build as the running executable.
@@ -73,7 +76,11 @@ pub fn data_dir() -> Result<TempDir, String> {
 }
 
 /// Where Cargo puts this build's executables.
-fn build_dir() -> Result<PathBuf, String> {
+///
+/// # Errors
+///
+/// A sentence, when the running executable is not found.
+pub fn build_dir() -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| format!("the running executable: {error}"))?;
     let dir = this.parent().unwrap_or(Path::new("."));
     let dir = if dir.ends_with("deps") { dir.parent().unwrap_or(dir) } else { dir };

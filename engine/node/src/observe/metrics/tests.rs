@@ -92,7 +92,7 @@ shards', all others the sum over them. `_us` are microseconds, `_bytes` bytes.
 A shard measures with the clock of its turns: a write ends in the turn that sees it, so that a turn that takes long makes the writes
 under way look longer, as it does for those who wait for them.
 
-This page is written by `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft metrics`.
+This page is written by `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-node metrics`.
 ";
 
 #[test]
