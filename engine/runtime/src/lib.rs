@@ -20,54 +20,49 @@
 //! # Ok::<(), runtime::StartError>(())
 //! ```
 //!
-//! - [`Ring`]: sockets, one timer, and under [`RealDisk`] all reads, writes and syncs of files.
-//! - [`Disk`] and [`File`]: the seam behind which a simulated disk can stand; [`Buffer`] is what crosses it. [`ReadDisk`]
-//!   is for tools that look at what no node works on.
-//! - [`Doorbell`] and [`mailbox()`]: how other threads reach a shard.
-//! - [`pulse`]: long work that pauses, so that the shard goes on.
-//! - [`check_host`], [`bind`], [`lock_dir`], [`allowed_cpus`], [`Limits`]: what a process asks before it starts.
+//! Each folder imports only those listed above it:
+//!
+//! | folder | what it has |
+//! |---|---|
+//! | `sys` | the unsafe code: a safe io_uring, and the memory that it works on ([`Buffer`]) |
+//! | `host` | what a process asks before it starts: [`check_host`], [`bind`], [`lock_dir`], [`allowed_cpus`], [`Limits`] |
+//! | `wake` | how other threads reach a shard: [`Doorbell`], [`mailbox`], the watchdog |
+//! | `ring` | [`Ring`]: sockets, one timer, and the reads, writes and syncs of files |
+//! | `disk` | [`Disk`] and [`File`], which [`RealDisk`] and a simulated disk implement; [`ReadDisk`] for tools that only read |
+//! | `shard` | [`spawn_shard`] and [`Context`]: a shard's thread and its background work |
+//!
+//! [`pulse`] lets long work pause, so that the shard goes on. [`probe`] has the marks and mutants of tests.
 //!
 //! # The executor's faults, and where they are dealt with
 //!
-//! glommio is pinned to 0.9.0. It can park with runnable tasks (`watchdog`); wakers dropped by other threads can corrupt
-//! memory (none ever leaves its thread but one that is never dropped: `doorbell`, `watchdog`); executors leak at their end (they have none:
+//! glommio is pinned to 0.9.0. It can park with runnable tasks (`wake::watchdog`); wakers dropped by other threads can corrupt
+//! memory (none ever leaves its thread but one that is never dropped: `wake`); executors leak at their end (they have none:
 //! `shard::worker`); a panicking task takes its executor along (all code of a shard is polled under `catch_unwind`);
 //! its direct files misread the end of a file and may take a disk for one with polled I/O (they are not used:
-//! `real_disk`).
+//! `disk::real`).
 
-mod buffer;
-mod claims;
 mod clock;
 mod disk;
-mod doorbell;
 mod host;
-mod limits;
-mod mailbox;
 pub mod probe;
 pub mod pulse;
-mod read_disk;
-mod real_disk;
-mod refusal;
 mod ring;
 mod shard;
 mod slots;
-mod sync_probe;
 mod sys;
-mod usage;
-mod watchdog;
+mod wake;
 
-pub use buffer::{BLOCK_BYTES, Buffer, BufferMut};
-pub use claims::{DirLock, LockError, bind, lock_dir, share_dir};
 pub use clock::now;
-pub use disk::{Disk, File, is_unreadable};
-pub use doorbell::Doorbell;
-pub use host::{HostReport, StartError, allowed_cpus, check_host, raise_descriptor_limit};
-pub use limits::{Limits, memory_available};
-pub use mailbox::{Mailbox, MailboxSender, mailbox};
-pub use read_disk::{ReadDisk, ReadFile};
-pub use real_disk::{RealDisk, RealFile, SyncMode};
-pub use ring::{Event, KEEPALIVE, ListenerId, Part, Ring, SocketId};
+pub use disk::{Disk, File, ReadDisk, ReadFile, RealDisk, RealFile, SyncMode, is_unreadable};
+pub use host::{
+    DirLock, HostReport, Limits, LockError, StartError, Usage, allowed_cpus, bind, check_host, lock_dir,
+    memory_available, raise_descriptor_limit, share_dir,
+};
+pub use ring::{Event, KEEPALIVE, Ring};
 pub use shard::{Context, REST, ShardPanicked, ShardSpec, ShardThread, spawn_shard};
-pub use sys::{MapsLarge, ReceivedBuffer, end_on_sigbus};
-pub use usage::Usage;
-pub use watchdog::rescues;
+pub use sys::{
+    BLOCK_BYTES, Buffer, BufferMut, ListenerId, MapsLarge, Part, ReceivedBuffer, SocketId, end_on_sigbus,
+};
+pub use wake::doorbell::Doorbell;
+pub use wake::mailbox::{Mailbox, MailboxSender, mailbox};
+pub use wake::watchdog::rescues;

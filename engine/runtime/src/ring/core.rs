@@ -26,9 +26,8 @@ use std::{
 use super::{files::FileOperation, state::State};
 use crate::{
     clock::now,
-    doorbell::Bell,
     sys::{Operation, Uring},
-    watchdog::Watched,
+    wake::{doorbell::Bell, watchdog::Watched},
 };
 
 /// The main loop lets glommio's reactor have a look at least this often while it is busy.

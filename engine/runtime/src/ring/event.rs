@@ -1,72 +1,8 @@
-//! What goes into the ring and what comes out of it.
+//! The events that the ring hands to its shard.
 
 use std::io;
 
-use crate::{Buffer, BufferMut, sys::ReceivedBuffer};
-
-/// One connection of this shard. An id of a closed connection is stale for ever: no later connection gets it, and
-/// whatever is asked of it is ignored.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct SocketId {
-    slot: u32,
-    generation: u32,
-}
-
-impl SocketId {
-    pub(super) fn from_key((slot, generation): (u32, u32)) -> SocketId {
-        SocketId { slot, generation }
-    }
-
-    pub(super) fn key(self) -> (u32, u32) {
-        (self.slot, self.generation)
-    }
-
-    /// An id for whoever stands in for a ring, such as a simulator: no two alive may share a slot, and no two ever both.
-    pub fn simulated(slot: u32, generation: u32) -> SocketId {
-        SocketId { slot, generation }
-    }
-
-    /// Its place in the shard's table of connections: small and dense, taken over by a later connection after close.
-    pub fn slot(self) -> u32 {
-        self.slot
-    }
-}
-
-/// One listener of this shard.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct ListenerId {
-    slot: u32,
-    generation: u32,
-}
-
-impl ListenerId {
-    pub(super) fn from_key((slot, generation): (u32, u32)) -> ListenerId {
-        ListenerId { slot, generation }
-    }
-
-    pub(super) fn key(self) -> (u32, u32) {
-        (self.slot, self.generation)
-    }
-}
-
-/// A piece of a gathered send.
-#[derive(Debug)]
-pub enum Part {
-    /// Bytes made for this send: replies, headers.
-    Bytes(Vec<u8>),
-    /// Shared bytes: entries of the log, pieces of a snapshot.
-    Buffer(Buffer),
-}
-
-impl Part {
-    /// The bytes to send.
-    pub fn bytes(&self) -> &[u8] {
-        match self {
-            Part::Bytes(bytes) => bytes,
-            Part::Buffer(buffer) => buffer,
-        }
-    }
-}
+use crate::sys::{BufferMut, ListenerId, Part, ReceivedBuffer, SocketId};
 
 /// What happened on the shard's ring. No event ever names a socket that was closed before the event was handed out.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 //! The batch of completions *is* the shard's inbox. One turn is: [`Ring::wait`], [`Ring::events`], work, and the next
 //! wait submits all that the work has queued with one system call. A connection is an entry of a table, not a task.
 
+mod blocking;
 mod core;
 mod event;
 mod files;
@@ -18,10 +19,11 @@ use std::{
 };
 
 pub(crate) use self::core::Core;
-pub use event::{Event, ListenerId, Part, SocketId};
+pub(crate) use blocking::blocking;
+pub use event::Event;
 pub use sockets::KEEPALIVE;
 
-use crate::{BufferMut, Doorbell};
+use crate::{BufferMut, Doorbell, ListenerId, Part, SocketId};
 
 /// The ring of one shard. Clones are the same ring; it stays on its thread.
 ///

@@ -13,13 +13,12 @@ use rustix::{
     net::{AddressFamily, Shutdown, SocketFlags, SocketType, ipproto, socket_with, sockopt},
 };
 
-use super::{
-    event::{Event, ListenerId, Part, SocketId},
-    state::State,
-};
+use super::{event::Event, state::State};
 use crate::{
     BufferMut,
-    sys::{Completion, Gathered, Lent, Operation, Pinned, Target, bytes_acknowledged},
+    sys::{
+        Completion, Gathered, Lent, ListenerId, Operation, Part, Pinned, SocketId, Target, bytes_acknowledged,
+    },
 };
 
 /// A listener. Its descriptor is shared with its operations and closes with the last of them.

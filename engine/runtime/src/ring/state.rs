@@ -3,14 +3,14 @@
 use std::{io, mem, os::fd::OwnedFd, rc::Rc, task::Waker, time::Duration};
 
 use super::{
-    event::{Event, ListenerId, SocketId},
+    event::Event,
     files::FileSlot,
     sockets::{Listener, Socket},
 };
 use crate::{
     clock::now,
     slots::{Generations, Slots},
-    sys::{Completion, Operation, Pinned, Target, Uring},
+    sys::{Completion, ListenerId, Operation, Pinned, SocketId, Target, Uring},
 };
 
 /// How long a listener rests after accepting has failed for want of something.

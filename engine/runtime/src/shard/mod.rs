@@ -4,19 +4,12 @@ mod background;
 mod job;
 mod worker;
 
-use std::{
-    any::Any,
-    fmt, io,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use std::{any::Any, fmt, rc::Rc, sync::Arc, time::Duration};
 
 pub(crate) use background::Background;
 pub use worker::spawn_shard;
 
-use crate::{RealDisk, Ring, watchdog::Watched};
+use crate::{RealDisk, Ring, ring::blocking, wake::watchdog::Watched};
 use job::Outcome;
 
 /// How long background work that has time rests between slices of at most a millisecond while the main loop is busy.
@@ -136,17 +129,6 @@ impl fmt::Debug for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Context")
     }
-}
-
-/// Runs `work` on a thread that may block, for what no ring does. A panic goes on in the caller.
-pub(crate) async fn blocking<T: Send + 'static>(
-    ring: &Ring,
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let _blocking = ring.core().watched().blocking();
-    // A panic that reached glommio's thread would end it, and leave the caller waiting for ever.
-    let work = move || catch_unwind(AssertUnwindSafe(work));
-    glommio::executor().spawn_blocking(work).await.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// What a caught panic said.

@@ -24,11 +24,13 @@ use super::{
 };
 use crate::{
     Doorbell, Ring, StartError,
-    doorbell::Bell,
-    host, refusal,
+    host::{self, refusal},
     ring::Core,
     sys::{EventfdReader, Uring},
-    watchdog::{self, Watched},
+    wake::{
+        doorbell::Bell,
+        watchdog::{self, Watched},
+    },
 };
 
 /// glommio's own buffers, of which nothing here makes use: its minimum.

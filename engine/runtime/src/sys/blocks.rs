@@ -11,10 +11,18 @@ use std::{
     rc::Rc,
 };
 
-use bytemuck::Zeroable;
+use bytemuck::{Pod, Zeroable};
 use memmap2::{Advice, MmapMut};
 
-use crate::buffer::{BLOCK_BYTES, Block};
+/// The unit of buffers and of direct disk I/O, in bytes.
+pub const BLOCK_BYTES: usize = 4096;
+
+/// One block. Its only purpose is its alignment.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C, align(4096))]
+pub(crate) struct Block([u8; BLOCK_BYTES]);
+
+const _: () = assert!(size_of::<Block>() == BLOCK_BYTES && align_of::<Block>() == BLOCK_BYTES);
 
 /// The size of a huge page where pages have 4 KiB. Where they are larger, areas are memory as any other.
 const HUGE_PAGE_BYTES: usize = 2 << 20;

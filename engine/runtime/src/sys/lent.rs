@@ -2,8 +2,7 @@
 
 use std::{fmt, ptr::NonNull};
 
-use super::Blocks;
-use crate::buffer::BufferMut;
+use super::{BufferMut, blocks::Blocks};
 
 /// A value on the heap that is only reached through its raw address, so that moving the owner neither moves the value
 /// nor claims it from the kernel.

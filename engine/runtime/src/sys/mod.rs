@@ -2,13 +2,16 @@
 //! the handle of a running fiber, and an allocator.
 //!
 //! [`Uring`] is a safe ring: whoever starts an [`Operation`] gives away all memory and file descriptors it uses, and
-//! gets them back with its completion, never before.
+//! gets them back with its completion, never before. `buffer` and `ids` are safe code: they stand here because
+//! operations own buffers and name sockets.
 #![allow(unsafe_code)]
 
 mod allocator;
 mod blocks;
+mod buffer;
 mod eventfd;
 pub(crate) mod fiber;
+mod ids;
 mod lent;
 mod operation;
 mod receive_pool;
@@ -17,9 +20,12 @@ mod tcp_info;
 mod uring;
 
 pub use allocator::MapsLarge;
-pub(crate) use blocks::Blocks;
+pub use blocks::BLOCK_BYTES;
+pub use buffer::{Buffer, BufferMut};
 pub(crate) use eventfd::EventfdReader;
+pub use ids::{ListenerId, SocketId};
 pub(crate) use lent::{Lent, Pinned};
+pub use operation::Part;
 pub(crate) use operation::{Gathered, Operation, Target};
 pub use receive_pool::ReceivedBuffer;
 pub use sigbus::end_on_sigbus;

@@ -8,11 +8,26 @@ use std::{
 use io_uring::{opcode, squeue, types};
 use socket2::SockAddr;
 
-use super::{Lent, Pinned, receive_pool::GROUP};
-use crate::{
-    Buffer,
-    ring::{ListenerId, Part, SocketId},
-};
+use super::{Buffer, Lent, ListenerId, Pinned, SocketId, receive_pool::GROUP};
+
+/// A piece of a gathered send.
+#[derive(Debug)]
+pub enum Part {
+    /// Bytes made for this send: replies, headers.
+    Bytes(Vec<u8>),
+    /// Shared bytes: entries of the log, pieces of a snapshot.
+    Buffer(Buffer),
+}
+
+impl Part {
+    /// The bytes to send.
+    pub fn bytes(&self) -> &[u8] {
+        match self {
+            Part::Bytes(bytes) => bytes,
+            Part::Buffer(buffer) => buffer,
+        }
+    }
+}
 
 /// Whom a completion is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

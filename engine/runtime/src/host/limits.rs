@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// What Linux says of a group's memory in version 1 if there is no limit is about this much, rounded to pages.
+/// Version 1 reports about this much memory, rounded to pages, for a group without a limit.
 const NO_LIMIT: u64 = 1 << 62;
 
 /// The limits of this process.
@@ -19,19 +19,19 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The limits as they are now.
+    /// Reads the current limits.
     pub fn of_process() -> Limits {
         Limits::under(Path::new("/"), machine_bytes())
     }
 
-    /// The limits that the files of `proc` and `sys` under `root` tell of, on a machine with so much memory.
+    /// Reads the limits from `proc` and `sys` under `root`. The machine's memory is the upper bound.
     fn under(root: &Path, machine_bytes: u64) -> Limits {
         let memory = groups(root, "memory").into_iter().filter_map(|group| group.memory_limit());
         let cpu = groups(root, "cpu").into_iter().filter_map(|group| group.cpu_millis());
         Limits { memory_bytes: memory.min().unwrap_or(u64::MAX).min(machine_bytes), cpu_millis: cpu.min() }
     }
 
-    /// How many processors' time there is for so many processors: at least one.
+    /// How many of the given processors the quota can keep busy: at least one.
     pub fn cpus(&self, allowed: usize) -> usize {
         let quota =
             self.cpu_millis.map_or(usize::MAX, |millis| usize::try_from(millis / 1000).unwrap_or(usize::MAX));
@@ -39,7 +39,7 @@ impl Limits {
     }
 }
 
-/// Memory that could still be taken, without what the system would have to write out or kill for: of the machine, and of every
+/// The memory that can still be allocated without swapping or killing: the least of the machine and of every
 /// control group with a limit.
 pub fn memory_available() -> u64 {
     available_under(Path::new("/"))
@@ -107,7 +107,7 @@ impl ControlGroup {
     }
 }
 
-/// The number behind a name at the begin of a line.
+/// The number that follows a name at the start of a line.
 fn field(text: &str, name: &str) -> Option<u64> {
     let mut lines = text.lines().map(str::split_whitespace);
     lines.find_map(|mut words| (words.next() == Some(name)).then(|| words.next()?.parse().ok())?)

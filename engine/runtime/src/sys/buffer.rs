@@ -3,6 +3,7 @@
 //! All memory is made of whole 4096-byte blocks aligned to 4096 bytes, as O_DIRECT wants it. A [`BufferMut`] has one
 //! owner and can be written; [`BufferMut::freeze`] turns it into a [`Buffer`], a cheap view that can be cloned and
 //! sliced but not written until the last other view is gone.
+#![deny(unsafe_code)]
 
 use std::{
     fmt,
@@ -10,21 +11,9 @@ use std::{
     rc::Rc,
 };
 
-use bytemuck::{Pod, Zeroable};
+use super::blocks::{BLOCK_BYTES, Blocks};
 
-use crate::sys::Blocks;
-
-/// The unit of buffers and of direct disk I/O, in bytes.
-pub const BLOCK_BYTES: usize = 4096;
-
-/// One block. Its only purpose is its alignment.
-#[derive(Clone, Copy, Pod, Zeroable)]
-#[repr(C, align(4096))]
-pub(crate) struct Block([u8; BLOCK_BYTES]);
-
-const _: () = assert!(size_of::<Block>() == BLOCK_BYTES && align_of::<Block>() == BLOCK_BYTES);
-
-/// Memory with one owner: 4096-aligned, a multiple of 4096 bytes long, zeroed at birth.
+/// Memory with one owner: 4096-aligned, a multiple of 4096 bytes long, zeroed when it is made.
 pub struct BufferMut {
     blocks: Blocks,
 }
@@ -35,8 +24,8 @@ impl BufferMut {
         BufferMut { blocks: Blocks::zeroed(bytes.div_ceil(BLOCK_BYTES)) }
     }
 
-    /// The same for what disks write or read at once: up to 8 MiB lie side by side in the machine's memory, if it has huge pages to
-    /// give, which some disks take in half the time.
+    /// Like [`BufferMut::zeroed`], for large disk I/O: up to 8 MiB are physically contiguous if huge pages are
+    /// available. Some disks transfer such memory in half the time.
     pub fn side_by_side(bytes: usize) -> BufferMut {
         BufferMut { blocks: Blocks::side_by_side(bytes.div_ceil(BLOCK_BYTES)) }
     }

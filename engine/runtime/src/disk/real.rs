@@ -20,16 +20,17 @@ use rustix::{
 
 use crate::{
     BLOCK_BYTES, Buffer, BufferMut, Disk, File, Ring,
-    shard::blocking,
+    ring::blocking,
     sys::{Lent, Operation},
 };
 
 /// How many zeros [`Disk::create`] writes at once.
 const ZEROS_BYTES: usize = 1024 * 1024;
-/// A durable write of so many bytes begins at once, not at the end of the turn: beside what it takes a system call is nothing.
+/// A durable write of at least this size is submitted at once, not at the end of the turn. The extra system call is
+/// small beside the write.
 const EAGER_BYTES: usize = 64 << 10;
 
-/// An operation that was interrupted, or that the system could not begin just then, is repeated so often in a row.
+/// The most retries in a row of an operation that was interrupted, or that the system could not begin.
 const REPEATED_MAX: u32 = 1000;
 
 /// Whether an operation is to be repeated as it was: it has done nothing, and says nothing about the disk.
@@ -66,12 +67,12 @@ impl RealDisk {
         &self.ring
     }
 
-    /// How writes are made durable from now on.
+    /// How writes are made durable.
     pub fn sync_mode(&self) -> SyncMode {
         self.sync_mode.get()
     }
 
-    /// Makes writes durable in this way from now on, on all clones and their files.
+    /// Sets how later writes are made durable, on all clones and their files.
     pub fn set_sync_mode(&self, mode: SyncMode) {
         self.sync_mode.set(mode);
     }
@@ -101,7 +102,7 @@ fn open_direct(path: &Path, flags: OFlags) -> io::Result<(OwnedFd, bool, u64)> {
     let (descriptor, direct) = match rustix::fs::open(path, flags | OFlags::DIRECT, mode) {
         Ok(descriptor) => (descriptor, true),
         Err(Errno::INVAL) => {
-            // A new file may be there by now: the refusal came after it was made.
+            // The refused open may have created the file already.
             let made = flags.contains(OFlags::EXCL) && path.exists();
             let flags = if made { flags - (OFlags::CREATE | OFlags::EXCL) } else { flags };
             (rustix::fs::open(path, flags, mode)?, false)
@@ -115,23 +116,24 @@ fn open_direct(path: &Path, flags: OFlags) -> io::Result<(OwnedFd, bool, u64)> {
     Ok((descriptor, direct, bytes))
 }
 
-/// btrfs writes what changes to another place, for which there may be no room. It does not for files that say so while they are empty;
-/// other file systems know no such flag.
+/// Turns off copy-on-write on btrfs, where an overwrite would need free space. The flag works only on an empty
+/// file, and other file systems lack it.
 fn overwrite_in_place(file: &OwnedFd) {
     let flags = rustix::fs::ioctl_getflags(file);
     let _where_it_is_known = flags.and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
 }
 
-/// A file that grows gets room for as many bytes as it has, and for so many at least.
+/// The least space that is allocated for a growing file. A larger file gets as much as it has.
 const AHEAD_BYTES_MIN: u64 = 1 << 20;
 
-/// Cuts a file of `before` bytes, or adds zeros. The first of them have their place on the disk already: ext4 lets one
-/// direct write into a hole in at a time.
+/// Cuts a file of `before` bytes, or adds zeros. The first zeros are allocated, because ext4 runs only one direct
+/// write into a hole at a time.
 fn change_len(file: &OwnedFd, before: u64, file_bytes: u64) -> io::Result<()> {
     let ahead = file_bytes.saturating_sub(before).min(before.max(AHEAD_BYTES_MIN));
     if ahead > 0 {
         match rustix::fs::fallocate(file, FallocateFlags::empty(), before, ahead) {
-            // Not every file system can. Where there is no room for all of it there may be for what is written.
+            // These errors are ignored: some file systems cannot allocate, and the writes may fit where the whole
+            // allocation does not.
             Ok(())
             | Err(
                 Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR | Errno::NOSPC | Errno::DQUOT,
@@ -153,7 +155,7 @@ fn create_directory(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => {}
         other => other?,
     }
-    // Also when it was there: whoever made it may not have come as far as this.
+    // An existing directory is synced too: the process that made it may have crashed before its sync.
     path.parent().map_or(Ok(()), sync_directory)
 }
 
@@ -272,8 +274,8 @@ impl RealFile {
         false
     }
 
-    /// What a write is said to have failed with. A full disk has taken nothing of a direct write, which may be repeated then. Through the
-    /// page cache it may have lost others as well, and told one of them alone.
+    /// The error to report for a failed write. A direct write that a full disk refused may be repeated. A write
+    /// through the page cache may not, because other writes may be lost without an error of their own.
     fn write_error(&self, error: Errno) -> io::Error {
         match error {
             Errno::NOSPC | Errno::DQUOT if !self.is_direct() => {
@@ -283,14 +285,14 @@ impl RealFile {
         }
     }
 
-    /// Has the kernel take a large durable write that was just queued.
+    /// Submits a large durable write that was just queued.
     fn begin_large(&self, durable_bytes: usize) {
         if durable_bytes >= EAGER_BYTES {
             self.inner.ring.submit();
         }
     }
 
-    /// Writes some of `data`; says how much.
+    /// Writes some of `data`. Returns the bytes written.
     async fn write_some(&self, offset: u64, data: Buffer, durable: bool) -> Result<u32, Errno> {
         let file = Rc::clone(&self.inner.descriptor);
         let bytes = if durable { data.len() } else { 0 };
@@ -299,7 +301,7 @@ impl RealFile {
         written.await.0
     }
 
-    /// Writes some of `data` and syncs it if that was all; says how much.
+    /// Writes some of `data` and syncs it if that was all. Returns the bytes written.
     async fn write_some_linked(&self, offset: u64, data: Buffer) -> Result<u32, Errno> {
         let (file, bytes) = (|| Rc::clone(&self.inner.descriptor), data.len());
         let write = Operation::Write { file: file(), data, offset, durable: false };
@@ -334,7 +336,8 @@ impl RealFile {
                 Err(error) if is_passing(error, &mut repeated) || self.refuses_direct(error) => continue,
                 Err(error) => return Err(self.write_error(error)),
             };
-            // A direct write that stops within a block has to write that block again. None at all: no room, mostly.
+            // A direct write that stops within a block has to write that block again. No progress at all mostly
+            // means a full disk.
             let whole = if self.is_direct() { bytes - bytes % BLOCK_BYTES } else { bytes };
             if whole == 0 {
                 return Err(self.write_error(Errno::NOSPC));
@@ -404,7 +407,7 @@ impl File for RealFile {
         loop {
             let operation = Operation::Sync { file: Rc::clone(&self.inner.descriptor) };
             match self.inner.ring.core().start(operation).await.0 {
-                // It has not looked at what was written, so nothing was reported that the next would keep quiet about.
+                // This sync did not look at the writes, so it has consumed no write error that the retry would miss.
                 Err(error) if is_passing(error, &mut repeated) => {}
                 result => return Ok(result.map(drop)?),
             }

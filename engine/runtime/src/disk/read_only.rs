@@ -1,4 +1,4 @@
-//! Files that are only read, at once.
+//! A read-only file system whose calls block.
 
 use std::{
     fs, io,
@@ -12,13 +12,12 @@ use std::{
 use crate::{Buffer, Disk, File};
 
 /// The file system, for tools that only look: every call blocks until it is answered, and what would change something is
-/// refused. What a start does to make itself safe from a crash is left undone, as nothing is built upon it: syncs do
-/// nothing, and what is left over from an interrupted creation stays.
+/// refused. Syncs do nothing, and files left by an interrupted creation stay.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadDisk;
 
 impl ReadDisk {
-    /// What a future says that waits for nothing but a `ReadDisk`.
+    /// Runs a future that waits only for a `ReadDisk`, and returns its output.
     ///
     /// # Panics
     /// If it waits for something else.

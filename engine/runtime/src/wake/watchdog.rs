@@ -1,4 +1,4 @@
-//! One thread that sees to it that no shard sleeps while it has something to do.
+//! A thread that wakes shards which sleep although they have work.
 //!
 //! glommio 0.9.0 can park an executor whose tasks are runnable: when one of its own completions arrives between its
 //! last look at the reactor and its check whether to run at all, it takes "must preempt" for "nothing to run". It then
@@ -6,8 +6,8 @@
 //! thread wakes it when a shard does not move although it should.
 //!
 //! That wake is the only use that another thread makes of a waker of glommio, and no other means will do. A task that
-//! reads an eventfd helps once: when it is itself among the runnable that sleep, nobody reads any more (seen within
-//! minutes). A foreign wake goes through an eventfd that glommio arms again each time before it sleeps. It is sound
+//! reads an eventfd helps once: when that task is itself runnable in a parked executor, the eventfd is not read
+//! again. A foreign wake goes through an eventfd that glommio arms again each time before it sleeps. It is sound
 //! because the task never ends and its waker is never dropped, and bounded because the count of pending wakes is.
 
 use std::{
@@ -22,19 +22,19 @@ use std::{
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::doorbell::Bell;
+use crate::wake::doorbell::Bell;
 
 /// How often shards are looked at while any of them moves.
 const TICK: Duration = Duration::from_millis(20);
-/// How often when none does.
+/// How often shards are looked at while none moves.
 const IDLE_TICK: Duration = Duration::from_millis(100);
-/// A shard that has not moved for this long is made to look around, whatever is known of it.
+/// A shard that has not moved for this long is woken, even if no work is known for it.
 const NUDGE_EVERY: Duration = Duration::from_secs(1);
 
 /// How many wakes in a row a shard may leave unanswered before they get rare. glommio counts pending wakes in sixteen
 /// bits. A parked shard takes all at once, so only one that computes for minutes gets here, and that one needs no wake.
 const UNANSWERED_MAX: u64 = 10_000;
-/// How rare.
+/// The interval of those rare wakes.
 const NUDGE_RARELY: Duration = Duration::from_secs(60);
 
 static RESCUES: AtomicU64 = AtomicU64::new(0);
@@ -120,7 +120,7 @@ impl Watched {
         poll(&mut descriptors, Some(&nothing)).is_ok_and(|ready| ready > 0)
     }
 
-    /// Parked, and should not be.
+    /// Whether the shard is parked although it has work.
     fn oversleeps(&self) -> bool {
         self.owed.load(Ordering::Relaxed)
             || (self.bell.is_parked() && (self.bell.is_rung() || self.ring_is_readable()))
@@ -207,7 +207,7 @@ struct Watchdog {
 static WATCHDOG: Watchdog =
     Watchdog { running: Mutex::new(false), shards: Mutex::new(Vec::new()), work: Condvar::new() };
 
-/// Sees to it that the watchdog's thread runs.
+/// Starts the watchdog's thread, unless it runs.
 pub(crate) fn start() -> std::io::Result<()> {
     let mut running = WATCHDOG.running.lock().unwrap_or_else(PoisonError::into_inner);
     if !*running {

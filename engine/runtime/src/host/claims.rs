@@ -53,10 +53,10 @@ pub struct DirLock {
 }
 
 impl Drop for DirLock {
-    /// Closing would not do: a child that another thread has forked and that has not begun its program yet holds the same
-    /// open file, and with it the lock. Whoever opened the directory again in that moment was refused (flock(2)).
+    /// Unlocks explicitly. Closing is not enough: between its fork and its exec, a child of another thread holds
+    /// the same open file, and with it the lock (flock(2)).
     fn drop(&mut self) {
-        // What cannot be unlocked is unlocked when the file closes.
+        // If this fails, closing the file releases the lock.
         let _ = rustix::fs::flock(&self.file, FlockOperation::Unlock);
     }
 }
@@ -65,7 +65,7 @@ impl Drop for DirLock {
 ///
 /// # Errors
 ///
-/// [`LockError::InUse`] when somebody has it; [`LockError::Io`] when the file cannot be made or locked.
+/// [`LockError::InUse`] when the lock is held; [`LockError::Io`] when the file cannot be made or locked.
 pub fn lock_dir(dir: &Path) -> Result<DirLock, LockError> {
     let path = dir.join(NAME);
     let failed = |source: io::Error| LockError::Io { path: path.clone(), source };
@@ -77,8 +77,8 @@ pub fn lock_dir(dir: &Path) -> Result<DirLock, LockError> {
     }
 }
 
-/// Shares `dir/LOCK` with others who only read, so that no node works on the directory meanwhile. Nothing is made or
-/// written: where there is no lock file no node ever was, and `None` is enough.
+/// Shares `dir/LOCK` with other readers, so that no node works on the directory meanwhile. Nothing is made or
+/// written: without a lock file, no node has used the directory, and the result is `None`.
 ///
 /// # Errors
 ///

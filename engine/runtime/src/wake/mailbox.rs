@@ -59,7 +59,7 @@ impl<T: Send> Mailbox<T> {
         }
     }
 
-    /// Whether there was nothing in it just now.
+    /// Whether the mailbox was empty at the time of the call.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
@@ -74,7 +74,7 @@ impl<T> fmt::Debug for Mailbox<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doorbell::Bell;
+    use crate::wake::doorbell::Bell;
 
     #[test]
     fn values_come_out_in_order_and_a_full_box_refuses() {

@@ -10,12 +10,13 @@ use std::{
 
 use crate::{Buffer, BufferMut};
 
-/// What Linux says when a device or a file system cannot give back what stands in one place: EIO; ENODATA of a medium error;
-/// EILSEQ, EBADMSG and EUCLEAN of a checksum or a structure that is wrong; EREMOTEIO of a device behind another one.
+/// The errors of Linux for bytes that a device or a file system cannot read: EIO; ENODATA of a medium error;
+/// EILSEQ, EBADMSG and EUCLEAN of a checksum or a structure that is wrong; EREMOTEIO of a device behind another
+/// one.
 const UNREADABLE: [i32; 6] = [5, 61, 84, 74, 117, 121];
 
-/// Whether a read failed for what stands in that place, which is lost then. Other failures (no memory, no descriptors, a device that
-/// went away) say nothing about it.
+/// Whether a read failed because the bytes at that offset are lost. Other failures (no memory, no descriptors, a
+/// device that went away) say nothing about the bytes.
 pub fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| UNREADABLE.contains(&code))
 }
@@ -48,7 +49,7 @@ pub trait Disk: Clone + 'static {
     /// What the file system says; the parent must exist.
     async fn create_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// The names in a directory, sorted. Names that are not UTF-8 are none of ours and are left out.
+    /// The names in a directory, sorted. Names that are not UTF-8 are left out.
     ///
     /// # Errors
     ///
@@ -85,8 +86,8 @@ pub trait Disk: Clone + 'static {
 
 /// An open file. Clones are the same one; it closes with the last.
 ///
-/// A failed write or sync says nothing about what is on the disk, and repeating a failed sync proves nothing: whoever
-/// needs the bytes durable must give up the file.
+/// A failed write or sync says nothing about what is on the disk, and repeating a failed sync proves nothing: a
+/// caller that needs the bytes durable must give up the file.
 #[expect(async_fn_in_trait, reason = "shards are single threads: no future of this trait is ever sent")]
 pub trait File: Clone + 'static {
     /// Its size in bytes, as far as this handle's own operations know it.

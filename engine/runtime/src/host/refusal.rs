@@ -1,25 +1,52 @@
-//! Why the kernel refused an io_uring, and what to change: what the error number alone does not tell, the machine does.
+//! [`StartError`], and its sentences for a refused io_uring. The error number does not tell the cause, so the
+//! machine's settings are read too.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::process::{Resource, getrlimit};
 
-use crate::host::{MEMLOCK_BYTES_MIN, StartError, kibibytes};
-
+/// glommio asks for this much memory that may be locked. The rings of one shard take a little less.
+pub(super) const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 const NEEDED: &str = "Linux 6.0 or newer is needed";
 const PERMIT: &str = "in a container allow it with docker run --security-opt seccomp=unconfined, or with a profile that \
                       permits io_uring_setup, io_uring_enter and io_uring_register";
 
 /// The shards of the newest engine of this process, for the sum in a message.
-pub(crate) static SHARDS: AtomicU64 = AtomicU64::new(0);
+pub(super) static SHARDS: AtomicU64 = AtomicU64::new(0);
 
-/// What a failure to set up a ring means here and now.
+/// Why shards cannot run here. Each message is a sentence that says what to change.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// io_uring is missing, too old, or forbidden.
+    #[error("{0}")]
+    IoUring(String),
+    /// A resource limit of the process is too low.
+    #[error("{0}")]
+    Limits(String),
+    /// The data directory is of no use.
+    #[error("{0}")]
+    DataDir(String),
+    /// A thread could not be started.
+    #[error("{0}")]
+    Thread(String),
+    /// The executor could not be made.
+    #[error("cannot make a shard's executor: {0}")]
+    Executor(String),
+}
+
+/// A limit in words.
+pub(super) fn kibibytes(limit: Option<u64>) -> String {
+    limit.map_or_else(|| "unlimited".to_owned(), |bytes| format!("{} KiB", bytes / 1024))
+}
+
+/// Explains a failure to set up a ring by the machine's current settings.
 pub(crate) fn ring_error(error: &io::Error) -> StartError {
     explain(error, &Host::observe())
 }
 
-/// What of this machine decides which cause it was. All of it can change between the refusal and the look at it.
+/// The settings that tell the causes apart. They may have changed since the refusal.
 #[derive(Default)]
 struct Host {
     /// The sysctl `kernel.io_uring_disabled`; `None`: this kernel has no such setting (it came with Linux 6.6), or it
@@ -88,7 +115,7 @@ fn no_memory(host: &Host) -> String {
     )
 }
 
-/// What a failure of glommio to make its rings means. It has only words for some causes.
+/// Explains a failure of glommio to make its rings. For some causes glommio gives only a text.
 pub(crate) fn executor_error(words: String) -> StartError {
     match ["Cannot allocate memory", "OutOfMemory"].iter().any(|sign| words.contains(sign)) {
         true => ring_error(&io::Error::from_raw_os_error(libc::ENOMEM)),

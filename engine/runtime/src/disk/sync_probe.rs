@@ -1,4 +1,4 @@
-//! Which way to make a write durable is the faster one here.
+//! Measures which way to make a write durable is faster in a directory.
 
 use std::{
     io,
@@ -8,7 +8,7 @@ use std::{
 
 use rustix::fs::FsWord;
 
-use crate::{BLOCK_BYTES, BufferMut, Disk, File, RealDisk, SyncMode, clock::now, shard::blocking};
+use crate::{BLOCK_BYTES, BufferMut, Disk, File, RealDisk, SyncMode, clock::now, ring::blocking};
 
 /// How long the probe may take in all.
 const PROBE_FOR: Duration = Duration::from_millis(100);
@@ -25,12 +25,13 @@ const NAME: &str = ".sync-probe";
 const HONOURS_DSYNC: [FsWord; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 
 impl RealDisk {
-    /// Chooses how writes in `dir` are made durable from now on, and logs it: by fdatasync, but where the file system is known to
-    /// honour O_DSYNC whichever is faster, as measured for at most about 100 ms. Elsewhere that may cost twice the time for each write.
+    /// Chooses how writes in `dir` are made durable, and logs the choice. If the file system is known to honour
+    /// O_DSYNC, the faster way wins, as measured for at most about 100 ms. Other file systems get fdatasync, which
+    /// may double the time of a write.
     ///
     /// # Errors
     ///
-    /// What the file system says of the probe's file. The mode is as before then.
+    /// What the file system says of the probe's file. The mode is unchanged then.
     pub async fn probe(&self, dir: &Path) -> io::Result<SyncMode> {
         let honours = {
             let dir = dir.to_owned();
@@ -66,7 +67,7 @@ impl RealDisk {
         let data = BufferMut::zeroed(BLOCK_BYTES).freeze();
         let (mut dsync, mut linked) = (Vec::new(), Vec::new());
         let end = now() + PROBE_FOR;
-        // By turns, so that a slow moment of the device slows both.
+        // The two modes alternate, so that a slow moment of the device slows both.
         for write in 0..WRITES {
             for (mode, times) in [(SyncMode::Dsync, &mut dsync), (SyncMode::LinkedSync, &mut linked)] {
                 self.set_sync_mode(mode);

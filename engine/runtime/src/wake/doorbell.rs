@@ -14,7 +14,7 @@ use rustix::{
     io::Errno,
 };
 
-/// Somebody rang since the shard last looked.
+/// The bell was rung since the shard last looked.
 const RUNG: u32 = 1;
 /// The shard is about to park, or has: only the eventfd wakes it.
 const PARKED: u32 = 2;
@@ -27,7 +27,7 @@ pub(crate) struct Bell {
     state: AtomicU32,
     /// Read by glommio's ring.
     eventfd: OwnedFd,
-    /// Polled by the shard's own ring; nobody reads it.
+    /// Polled by the shard's own ring, and never read.
     ring_eventfd: OwnedFd,
 }
 
@@ -46,17 +46,18 @@ impl Bell {
         &self.eventfd
     }
 
-    /// The shard is up: rings from now on are for its next look. True when somebody rang before.
+    /// Notes that the shard is awake: later rings count for its next look. Returns whether the bell was rung.
     pub(crate) fn unpark(&self) -> bool {
         self.state.swap(0, Ordering::AcqRel) & RUNG != 0
     }
 
-    /// The shard wants to park. False when somebody has rung already: then it must not.
+    /// Notes that the shard is about to park. Returns false if the bell was rung: then the shard must not park.
     pub(crate) fn park(&self) -> bool {
         self.state.fetch_or(PARKED, Ordering::AcqRel) & RUNG == 0
     }
 
-    /// After [`Bell::park`]: the shard parks in its own ring. False when somebody has rung: then it must not.
+    /// After [`Bell::park`]: the shard parks in its own ring. Returns false if the bell was rung: then the shard
+    /// must not park.
     pub(crate) fn sleep(&self) -> bool {
         self.state.fetch_or(ASLEEP, Ordering::AcqRel) & RUNG == 0
     }
@@ -112,7 +113,7 @@ impl Doorbell {
         Doorbell { bell }
     }
 
-    /// A doorbell that wakes nobody: for queues into a shard that a simulator drives.
+    /// A doorbell that wakes no thread: for queues into a shard that a simulator drives.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! What the process has taken of the machine.
+//! The processor time and memory that the process has used.
 
 use std::fs;
 use std::time::Duration;
@@ -6,18 +6,18 @@ use std::time::Duration;
 /// Processor time and memory of this process; 0 where the system does not say.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Usage {
-    /// Processor time of its own.
+    /// Processor time in user mode.
     pub user: Duration,
     /// Processor time that the kernel spent for it.
     pub system: Duration,
-    /// Its memory that is resident.
+    /// Resident memory.
     pub memory_bytes: u64,
-    /// The most that was.
+    /// The peak of resident memory.
     pub memory_bytes_peak: u64,
 }
 
 impl Usage {
-    /// As it is now.
+    /// Reads the current usage.
     pub fn of_process() -> Usage {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         Usage::parse(

@@ -1,4 +1,4 @@
-//! What the host must offer, asked before anything depends on it.
+//! Checks before a start that the host has what shards need, and pins threads to cores.
 
 use std::path::Path;
 
@@ -9,10 +9,9 @@ use rustix::{
     thread::{CpuSet, sched_getaffinity, sched_setaffinity},
 };
 
-use crate::{BLOCK_BYTES, BufferMut, refusal::ring_error, sys};
+use super::refusal::{MEMLOCK_BYTES_MIN, SHARDS, StartError, kibibytes, ring_error};
+use crate::{BLOCK_BYTES, BufferMut, sys};
 
-/// glommio asks for this much memory that may be locked. The rings of one shard take a little less.
-pub(crate) const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 /// Descriptors of a shard's thread: its ring and glommio's three, eventfds, and copies of them.
 const DESCRIPTORS_PER_SHARD: u64 = 24;
 /// A shard takes this many clients even where descriptors are few: an operator must get in.
@@ -22,27 +21,6 @@ const DESCRIPTORS_BESIDES: u64 = 128;
 const TMPFS_MAGIC: FsWord = 0x0102_1994;
 const RAMFS_MAGIC: FsWord = 0x8584_58f6;
 const NAME: &str = ".host-check";
-
-/// Why shards cannot run here. Each message is a sentence that says what to change.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    /// io_uring is missing, too old, or forbidden.
-    #[error("{0}")]
-    IoUring(String),
-    /// A resource limit of the process is too low.
-    #[error("{0}")]
-    Limits(String),
-    /// The data directory is of no use.
-    #[error("{0}")]
-    DataDir(String),
-    /// A thread could not be started.
-    #[error("{0}")]
-    Thread(String),
-    /// The executor could not be made.
-    #[error("cannot make a shard's executor: {0}")]
-    Executor(String),
-}
 
 /// What [`check_host`] has found.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,7 +32,7 @@ pub struct HostReport {
     pub direct: bool,
     /// The cores the process may use.
     pub cpus: Vec<usize>,
-    /// What works but is worth saying, each a sentence.
+    /// Warnings for the operator, one sentence each.
     pub warnings: Vec<String>,
     /// Clients that each shard may have, so that descriptors are left for files and peers.
     pub clients_max: u64,
@@ -67,7 +45,7 @@ pub struct HostReport {
 /// One sentence that says what is missing and what to change: io_uring absent or forbidden, too little memory that may
 /// be locked, too few file descriptors, a directory that cannot be written or gives back other bytes than were written.
 pub fn check_host(data_dir: &Path, shards: usize) -> Result<HostReport, StartError> {
-    crate::refusal::SHARDS.store(shards as u64, std::sync::atomic::Ordering::Relaxed);
+    SHARDS.store(shards as u64, std::sync::atomic::Ordering::Relaxed);
     check_ring()?;
     check_memlock()?;
     let clients_max = check_descriptors(shards)?;
@@ -97,11 +75,6 @@ fn check_ring() -> Result<(), StartError> {
         ));
     }
     Ok(())
-}
-
-/// A limit in words.
-pub(crate) fn kibibytes(limit: Option<u64>) -> String {
-    limit.map_or_else(|| "unlimited".to_owned(), |bytes| format!("{} KiB", bytes / 1024))
 }
 
 /// Whether glommio may lock the memory it insists on.
@@ -194,7 +167,7 @@ fn is_in_memory(dir: &Path) -> bool {
 /// The cores this process may run on, in order: its affinity, which a container or `taskset` may have narrowed, and not
 /// what the machine has. Empty if that cannot be told.
 pub fn allowed_cpus() -> Vec<usize> {
-    // Of the process's first thread: a shard thread that asks is perhaps pinned.
+    // The affinity of the process's first thread, because the calling thread may be pinned.
     let set = sched_getaffinity(Some(getpid()));
     set.map_or_else(|_| Vec::new(), |set| (0..CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect())
 }

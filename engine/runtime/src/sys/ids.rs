@@ -1,0 +1,47 @@
+//! The ids of connections and listeners, by which a completion finds its socket.
+
+/// One connection of this shard. An id of a closed connection is stale for ever: no later connection gets it, and
+/// whatever is asked of it is ignored.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct SocketId {
+    slot: u32,
+    generation: u32,
+}
+
+impl SocketId {
+    pub(crate) fn from_key((slot, generation): (u32, u32)) -> SocketId {
+        SocketId { slot, generation }
+    }
+
+    pub(crate) fn key(self) -> (u32, u32) {
+        (self.slot, self.generation)
+    }
+
+    /// An id for a stand-in of the ring, such as a simulator. Live ids must differ in `slot`, and no pair of `slot`
+    /// and `generation` may be used twice.
+    pub fn simulated(slot: u32, generation: u32) -> SocketId {
+        SocketId { slot, generation }
+    }
+
+    /// Its place in the shard's table of connections: small and dense, taken over by a later connection after close.
+    pub fn slot(self) -> u32 {
+        self.slot
+    }
+}
+
+/// One listener of this shard.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct ListenerId {
+    slot: u32,
+    generation: u32,
+}
+
+impl ListenerId {
+    pub(crate) fn from_key((slot, generation): (u32, u32)) -> ListenerId {
+        ListenerId { slot, generation }
+    }
+
+    pub(crate) fn key(self) -> (u32, u32) {
+        (self.slot, self.generation)
+    }
+}
