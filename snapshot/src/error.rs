@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::file::format::VERSION;
+use crate::format::file::VERSION;
 
 /// Why a snapshot operation failed.
 ///

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::file::format::{
+use crate::format::file::{
     BLOCK_TRAILER_BYTES, CHUNK_BYTES, FILTER_ALIGN, FOOTER_BYTES, FileHeader, Footer, HEADER_BYTES,
     INDEX_ENTRY_BYTES, IndexEntry, PREFIX_BYTES, read_pod,
 };

@@ -1,15 +1,19 @@
 //! The store: for each group an ordered map from bytes to bytes, as large as the disk.
 //!
+//! Each folder imports only those listed above it:
+//!
 //! | folder | what it has |
 //! |---|---|
-//! | `store` | [`Store`], the map: a memtable, an immutable memtable and cached rows above the files |
-//! | `file` | the sorted file: written by [`Builder`], searched by [`SortedFile`], passed through by [`FileStream`] |
-//! | `flush` | [`Flush`] writes an immutable memtable to a new file |
-//! | `compaction` | which older files go into that new one, and their [`Merge`] |
-//! | `cache` | [`BlockCache`] knows which blocks are resident; [`Loader`] opens files and loads blocks |
+//! | `format` | what is stored: a file's structs, its [`SnapshotName`], and the [`Manifest`] of a checkpoint's files |
+//! | `machine` | what a state machine implements to be saved: [`Frozen`], [`CheckEntry`] |
 //! | `folder` | [`Folder`] knows the files of a shard, their users, and which may go |
-//! | `manifest` | a [`Manifest`] names the files of a checkpoint, in the log |
-//! | [`transfer`] | moves a file to a peer |
+//! | `file` | the sorted file: written by [`Builder`], searched by [`SortedFile`], passed through by [`FileStream`] |
+//! | `compaction` | which older files go into a new one, and their [`Merge`] |
+//! | `cache` | [`BlockCache`] knows which blocks are resident |
+//! | `store` | [`Store`], the map: a memtable, an immutable memtable and cached rows above the files |
+//! | `loader` | [`Loader`] opens the files of a checkpoint for a store, and loads blocks into the cache |
+//! | `flush` | [`Flush`] writes an immutable memtable to a new file |
+//! | [`transfer`] | moves a file to a peer, within a [`RateLimit`] |
 //!
 //! The shard says when each of these works. Nothing here knows what keys mean, and only [`Map`] is unsafe.
 
@@ -20,14 +24,13 @@ mod error;
 mod file;
 mod flush;
 mod folder;
-mod frozen;
+mod format;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-mod limits;
-mod manifest;
+mod loader;
+mod machine;
 mod mmap;
-mod panics;
 mod store;
 pub mod transfer;
 
@@ -35,12 +38,9 @@ pub mod transfer;
 pub mod format_spec {}
 
 #[cfg(test)]
-mod fake_disk;
-#[cfg(test)]
 mod tests;
 
 pub use cache::blocks::{BlockCache, Load};
-pub use cache::loader::{Loader, OpenMode, Pause, SLICE_BYTES};
 pub use cache::lookups::{Attempts, Lookups, NotYet, PausedLook};
 pub use cache::pager::Pager;
 pub use compaction::merge::Merge;
@@ -48,25 +48,27 @@ pub use compaction::plan::Merges;
 pub use error::SnapshotError;
 pub use file::block::{Block, Item};
 pub use file::builder::{BuildSpec, Builder, Finished, ItemError, Room};
-pub use file::format::{
-    BLOCK_BYTES, CHUNK_BYTES, KEY_BYTES_MAX, MEMBERSHIP_BYTES_MAX, PAGE_BYTES, VALUE_BYTES_MAX, VERSION,
-};
 pub use file::layout::Summary;
 pub use file::reader::{CheckPass, SortedFile};
 pub use file::stream::{Blocks, FileStream, Scan};
 pub use flush::{Flush, FlushError, Flushed, Rest};
-pub use folder::name::{NameError, SnapshotName, Stage};
+pub use folder::limits::Limits;
 pub use folder::registry::{FileStatus, Refused, Use};
 pub use folder::{Folder, Guard, OpenReport, Slot};
-pub use frozen::{CheckEntry, Frozen, IsDeleted, Progress, RestoreError, SaveSink};
-pub use limits::{Limits, RateLimit, TRANSFER_BURST_BYTES, TRANSFER_BYTES_PER_SECOND};
-pub use manifest::{FILES_MAX, FileReference, MANIFEST_BYTES_MAX, Manifest, ManifestError};
+pub use format::file::{
+    BLOCK_BYTES, CHUNK_BYTES, KEY_BYTES_MAX, MEMBERSHIP_BYTES_MAX, PAGE_BYTES, VALUE_BYTES_MAX, VERSION,
+};
+pub use format::manifest::{FILES_MAX, FileReference, MANIFEST_BYTES_MAX, Manifest, ManifestError};
+pub use format::name::{NameError, SnapshotName, Stage};
+pub use loader::{Loader, OpenMode, Pause, SLICE_BYTES};
+pub use machine::frozen::{CheckEntry, Frozen, IsDeleted, Progress, RestoreError, SaveSink};
+pub use machine::panics::caught;
 pub use mmap::Map;
-pub use panics::caught;
 pub use store::saved::Saved;
 pub use store::{
     Changes, Ends, Items, Maintenance, Parts, RangeTombstones, Seen, Spot, Spots, Store, ValueMut, is_deleted,
 };
+pub use transfer::rate::{RateLimit, TRANSFER_BURST_BYTES, TRANSFER_BYTES_PER_SECOND};
 
 #[cfg(not(target_endian = "little"))]
 compile_error!("the file format is little-endian, and its structs are used as they lie in memory");

@@ -7,7 +7,7 @@ use std::ops::{Deref, Range};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use crate::file::format::PAGE_BYTES;
+use crate::format::file::PAGE_BYTES;
 use memmap2::{Advice, Mmap, UncheckedAdvice};
 use rustix::mm::{MlockFlags, mlock_with, munlock};
 

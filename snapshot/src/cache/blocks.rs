@@ -12,7 +12,7 @@ use super::open_file::OpenFile;
 use super::pager::Bytes;
 use crate::file::block_states::BlockPlace;
 use crate::file::reader::Section;
-use crate::manifest::FileReference;
+use crate::format::manifest::FileReference;
 
 type Ranges = Vec<Range<usize>>;
 
@@ -75,7 +75,7 @@ impl Load {
 }
 
 impl BlockCache {
-    pub(super) fn new(bytes_max: u64) -> BlockCache {
+    pub(crate) fn new(bytes_max: u64) -> BlockCache {
         BlockCache {
             files: RefCell::default(),
             bytes_max,
@@ -92,12 +92,12 @@ impl BlockCache {
     }
 
     /// A file that is open already. Checkpoints of a group share their older files.
-    pub(super) fn find(&self, reference: &FileReference) -> Option<Rc<OpenFile>> {
+    pub(crate) fn find(&self, reference: &FileReference) -> Option<Rc<OpenFile>> {
         self.files.borrow_mut().retain(|file| file.open.strong_count() > 0);
         self.all().into_iter().find(|open| open.reference == *reference)
     }
 
-    pub(super) fn add(&self, open: &Rc<OpenFile>) {
+    pub(crate) fn add(&self, open: &Rc<OpenFile>) {
         let scrubbed_to = Cell::new(if open.is_resident() { usize::MAX } else { 0 });
         let file = CachedFile { open: Rc::downgrade(open), scrubbed_to, was_read: Cell::new(false) };
         self.files.borrow_mut().push(file);
@@ -119,7 +119,7 @@ impl BlockCache {
     }
 
     /// Whether so many bytes more fit without an eviction.
-    pub(super) fn has_room(&self, bytes: u64) -> bool {
+    pub(crate) fn has_room(&self, bytes: u64) -> bool {
         self.bytes().saturating_add(bytes) <= self.bytes_max
     }
 
@@ -155,7 +155,7 @@ impl BlockCache {
     }
 
     /// What was evicted since the last call.
-    pub(super) fn take_evicted(&self) -> Vec<(Bytes, Ranges)> {
+    pub(crate) fn take_evicted(&self) -> Vec<(Bytes, Ranges)> {
         let evicted = self.evicted.take().into_iter();
         evicted.filter_map(|(open, ranges)| Some((open.upgrade()?.file.bytes().clone(), ranges))).collect()
     }

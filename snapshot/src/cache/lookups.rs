@@ -7,8 +7,8 @@ use std::sync::Once;
 
 use super::open_file::{Miss, OpenFile};
 use crate::error::SnapshotError;
-use crate::file::format::BLOCK_BYTES;
 use crate::file::reader::{Access, Section};
+use crate::format::file::BLOCK_BYTES;
 
 /// What one round loads at most: about two of the largest blocks. A request that needs more asks again.
 pub(super) const ROUND_BYTES_MAX: u64 = 32 << 20;

@@ -9,8 +9,8 @@ use super::pager::Bytes;
 use crate::error::SnapshotError;
 use crate::file::reader::{Section, SortedFile};
 use crate::folder::Guard;
-use crate::frozen::CheckEntry;
-use crate::manifest::FileReference;
+use crate::format::manifest::FileReference;
+use crate::machine::frozen::CheckEntry;
 
 /// An open file. It is not deleted while this lives.
 pub(crate) struct OpenFile {

@@ -9,7 +9,7 @@ use std::{fs, io};
 use runtime::{Context, Disk};
 
 use crate::error::SnapshotError;
-use crate::file::format::PAGE_BYTES;
+use crate::format::file::PAGE_BYTES;
 use crate::mmap::Map;
 
 /// Files up to this size are copied, not mapped: most files of many groups are small, and a process has 65,530 mappings.
@@ -73,7 +73,7 @@ impl Deref for Bytes {
 
 /// How pages are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pages {
+pub(crate) enum Pages {
     /// All reads are under way before the first is waited for.
     AtOnce,
     /// One small read after the other.
@@ -83,7 +83,7 @@ pub(super) enum Pages {
 }
 
 /// Ranges of a file that a job is about to touch.
-pub(super) struct Read {
+pub(crate) struct Read {
     pub bytes: Bytes,
     pub path: PathBuf,
     pub ranges: Vec<Range<usize>>,
@@ -135,7 +135,7 @@ pub enum Pager {
 )]
 impl Pager {
     /// The bytes of a file, whose ends are on their way to memory.
-    pub(super) async fn open(&self, disk: &impl Disk, path: &Path) -> io::Result<Bytes> {
+    pub(crate) async fn open(&self, disk: &impl Disk, path: &Path) -> io::Result<Bytes> {
         let open = |path: PathBuf, copied_bytes_max| {
             let bytes = Bytes::open(&path, copied_bytes_max)?;
             bytes.read_ahead(bytes.ends()).map(|()| bytes)
@@ -151,7 +151,7 @@ impl Pager {
     }
 
     /// Reads pages, then runs a job that touches no others. With `rests` the core is then left alone for as long.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         disk: &impl Disk,
         reads: Vec<Read>,

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use crate::begun::Begun;
 use crate::error::SnapshotError;
-use crate::file::format::{CHUNK_BYTES, PAGE_BYTES};
+use crate::format::file::{CHUNK_BYTES, PAGE_BYTES};
 
 /// Simulated files are small, so only the smallest are not mapped.
 const COPIED_BYTES_MAX: u64 = 2 * PAGE_BYTES as u64;

@@ -1,15 +1,14 @@
 //! Several files as one: their items in order, of each key only the newest.
 
 use std::cmp::Ordering;
-use std::ops::Range;
 
 use runtime::File;
 
 use crate::error::SnapshotError;
 use crate::file::block::Item;
 use crate::file::hash::compare;
-use crate::file::stream::{Blocks, Scan};
-use crate::manifest::FILES_MAX;
+use crate::file::stream::{Blocks, Place, Scan};
+use crate::format::manifest::FILES_MAX;
 
 /// A pass over all items of several files, read through the disk seam a piece of each at a time. Where files have an
 /// item with the same key, that of the newest file comes; within a file keys differ.
@@ -33,12 +32,6 @@ struct Source<F> {
     /// Where the keys and values of `blocks` are.
     places: Vec<Place>,
     at: usize,
-}
-
-/// Where an item is in the memory of its blocks.
-pub(crate) struct Place {
-    pub(crate) key: Range<usize>,
-    pub(crate) value: Range<usize>,
 }
 
 impl<F: File> Merge<F> {

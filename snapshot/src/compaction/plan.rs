@@ -1,7 +1,7 @@
 //! Which files a flush merges with what it writes: few files to look into, few bytes written again.
 
-use crate::file::format::{BLOCK_BYTES, PAGE_BYTES};
-use crate::manifest::FILES_MAX;
+use crate::format::file::{BLOCK_BYTES, PAGE_BYTES};
+use crate::format::manifest::FILES_MAX;
 
 /// What a file spends on an item beside its key and value: lengths, offset, tag and filter bits.
 const ITEM_OVERHEAD_BYTES: usize = 12;

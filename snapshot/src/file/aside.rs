@@ -6,8 +6,8 @@ use runtime::{Buffer, Disk, File};
 
 use crate::begun::Begun;
 use crate::error::SnapshotError;
-use crate::folder::name::SnapshotName;
 use crate::folder::{Guard, Slot};
+use crate::format::name::SnapshotName;
 
 /// The file grows ahead of the writes in steps of this, so that a write rarely changes its size.
 const GROW_BYTES: u64 = 16 << 20;

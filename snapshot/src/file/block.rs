@@ -1,11 +1,11 @@
 //! Data blocks: runs of whole items behind one checksum.
 
 use crate::error::{Damage, ensure};
-use crate::file::format::{
+use crate::file::hash::{key_hash, tag};
+use crate::format::file::{
     BLOCK_HEADER_BYTES, BLOCK_PAYLOAD_BYTES_MAX, BLOCK_TRAILER_BYTES, BlockHeader, DIRECTORY_ITEM_BYTES,
     ITEM_HEADER_BYTES, IndexEntry, KEY_BYTES_MAX, VALUE_BYTES_MAX, read_pod,
 };
-use crate::file::hash::{key_hash, tag};
 
 /// One key and its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

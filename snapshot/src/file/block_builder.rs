@@ -1,11 +1,11 @@
 //! A data block in the making.
 
 use crate::file::filter::add_filter;
-use crate::file::format::{
+use crate::file::hash::{key_hash, tag};
+use crate::format::file::{
     BLOCK_BYTES, BLOCK_HEADER_BYTES, BLOCK_TRAILER_BYTES, BlockHeader, DIRECTORY_ITEM_BYTES,
     ITEM_HEADER_BYTES,
 };
-use crate::file::hash::{key_hash, tag};
 
 /// The items of the block being filled, and what its directory and its filter will say of them.
 #[derive(Default)]

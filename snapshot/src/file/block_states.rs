@@ -8,8 +8,8 @@ use std::path::Path;
 
 use crate::error::SnapshotError;
 use crate::file::block::{Block, Item, Trust};
-use crate::file::format::IndexEntry;
 use crate::file::reader::{Section, SortedFile, block_range};
+use crate::format::file::IndexEntry;
 
 /// What is known of one block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,16 +9,16 @@ use crate::begun::Begun;
 use crate::error::SnapshotError;
 use crate::file::aside::Aside;
 use crate::file::block_builder::{BlockBuilder, front_of_one, to_u32};
-use crate::file::format::{
-    BLOCK_BYTES, FILTER_ALIGN, FOOTER_BYTES, FOOTER_MAGIC, FileHeader, Footer, HEADER_MAGIC, KEY_BYTES_MAX,
-    MEMBERSHIP_BYTES_MAX, MetaHeader, PAGE_BYTES, SECTION_ALIGN, VALUE_BYTES_MAX, VERSION,
-};
 use crate::file::hash::prefix;
 use crate::file::index_builder::IndexBuilder;
 use crate::file::output::{Output, WRITE_BYTES};
-use crate::folder::name::SnapshotName;
 use crate::folder::{Guard, Slot};
-use crate::manifest::FileReference;
+use crate::format::file::{
+    BLOCK_BYTES, FILTER_ALIGN, FOOTER_BYTES, FOOTER_MAGIC, FileHeader, Footer, HEADER_MAGIC, KEY_BYTES_MAX,
+    MEMBERSHIP_BYTES_MAX, MetaHeader, PAGE_BYTES, SECTION_ALIGN, VALUE_BYTES_MAX, VERSION,
+};
+use crate::format::manifest::FileReference;
+use crate::format::name::SnapshotName;
 
 /// What a builder needs to know besides the items.
 #[derive(Clone, Debug, PartialEq, Eq)]

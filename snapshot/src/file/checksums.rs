@@ -1,8 +1,8 @@
 //! The table of chunk checksums in a file.
 
 use crate::error::Damage;
-use crate::file::format::{CHUNK_BYTES, FileHeader, PAGE_BYTES, read_pod};
 use crate::file::layout::Layout;
+use crate::format::file::{CHUNK_BYTES, FileHeader, PAGE_BYTES, read_pod};
 
 /// The checksum table, its own checksum verified.
 pub(crate) struct ChecksumTable<'a> {
@@ -49,8 +49,8 @@ pub(crate) struct Rolling {
 }
 
 impl Rolling {
-    /// The next piece, which is known to have this checksum.
-    pub fn take(&mut self, piece: &[u8], checksum: u32) {
+    /// Adds the next piece, whose checksum is known.
+    pub fn add_summed(&mut self, piece: &[u8], checksum: u32) {
         if self.open_bytes + piece.len() <= CHUNK_BYTES {
             // What was computed to check the piece serves again.
             self.open.combine(&crc32fast::Hasher::new_with_initial_len(checksum, piece.len() as u64));
@@ -104,7 +104,7 @@ mod tests {
         for piece_bytes in [4096, 300_000, 512 << 10, CHUNK_BYTES, 2 * CHUNK_BYTES + 5] {
             let mut rolling = Rolling::default();
             for piece in bytes.chunks(piece_bytes) {
-                rolling.take(piece, crc32fast::hash(piece));
+                rolling.add_summed(piece, crc32fast::hash(piece));
             }
             for number in 0..3 {
                 let chunk = &bytes[number * CHUNK_BYTES..(number + 1) * CHUNK_BYTES];

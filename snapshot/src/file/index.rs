@@ -2,11 +2,11 @@
 
 use crate::error::{Damage, ensure};
 use crate::file::filter::{FILTER_BLOCK_BYTES, filter_blocks, may_hold};
-use crate::file::format::{
+use crate::file::hash::prefix;
+use crate::format::file::{
     BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, BLOCK_TRAILER_BYTES, Footer, INDEX_ENTRY_BYTES, IndexEntry,
     PAGE_BYTES, PREFIX_BYTES, align_up, read_pod,
 };
-use crate::file::hash::prefix;
 
 /// The bytes of the index section, read in place.
 #[derive(Clone, Copy, Debug)]

@@ -2,8 +2,8 @@
 
 use crate::file::block_builder::to_u32;
 use crate::file::filter::FILTER_BLOCK_BYTES;
-use crate::file::format::IndexEntry;
 use crate::file::hash::prefix;
+use crate::format::file::IndexEntry;
 
 /// What is known of the blocks so far. A block is begun with its first key and ended when it is whole; its filter is added in
 /// between.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use raft::{EntryId, GroupId, Index, Term};
 
 use crate::error::{Damage, ensure};
-use crate::file::format::{
+use crate::format::file::{
     CHUNK_BYTES, FILTER_ALIGN, FOOTER_BYTES, FOOTER_MAGIC, FileHeader, Footer, HEADER_BYTES, HEADER_MAGIC,
     INDEX_ENTRY_BYTES, KEY_BYTES_MAX, MEMBERSHIP_BYTES_MAX, META_HEADER_BYTES, MetaHeader, PAGE_BYTES,
     PREFIX_BYTES, SECTION_ALIGN, VERSION, align_up, read_pod,

@@ -10,7 +10,6 @@ pub(crate) mod block_states;
 pub(crate) mod builder;
 pub(crate) mod checksums;
 pub(crate) mod filter;
-pub(crate) mod format;
 pub(crate) mod hash;
 pub(crate) mod index;
 pub(crate) mod index_builder;

@@ -2,10 +2,10 @@
 
 use crate::error::{Damage, ensure};
 use crate::file::block::Block;
-use crate::file::format::IndexEntry;
 use crate::file::hash::key_hash;
 use crate::file::index::IndexView;
 use crate::file::layout::Summary;
+use crate::format::file::IndexEntry;
 
 /// What `verify` proves beyond checksums: shape, order and counts of the items.
 #[derive(Default)]

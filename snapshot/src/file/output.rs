@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use runtime::{Buffer, BufferMut};
 
 use crate::file::checksums::Rolling;
-use crate::file::format::{CHUNK_BYTES, PAGE_BYTES};
+use crate::format::file::{CHUNK_BYTES, PAGE_BYTES};
 
 /// What is written at once. A device that others wait for too is not theirs until the write has ended, and on many the flush of
 /// their write takes this one along: so it is short.

@@ -9,19 +9,19 @@ use std::rc::Rc;
 
 use runtime::Disk;
 
-use crate::cache::loader::{Loader, OpenMode, SLICE_BYTES};
 use crate::compaction::merge::Merge;
 use crate::compaction::plan::{Merges, item_bytes};
 use crate::file::builder::{BuildSpec, Builder, Finished, Room};
 use crate::file::stream::FileStream;
 use crate::folder::registry::Use;
 use crate::folder::{Folder, Guard, Slot};
-use crate::frozen::{CheckEntry, Frozen, IsDeleted, Progress, SaveSink};
-use crate::manifest::{FileReference, Manifest};
-use crate::panics::caught;
+use crate::format::manifest::{FileReference, Manifest};
+use crate::loader::{Loader, OpenMode, SLICE_BYTES};
+use crate::machine::frozen::{CheckEntry, Frozen, IsDeleted, Progress, SaveSink};
+use crate::machine::panics::caught;
 use crate::store::is_deleted;
 use crate::store::saved::Saved;
-use sink::{Gathered, Sink, Step};
+use sink::{Gathered, Sink, SinkCall};
 
 pub use error::FlushError;
 
@@ -189,19 +189,21 @@ async fn merge<D: Disk>(
     let (mut value_left, mut gathered) = (0, Gathered::default());
     loop {
         let progress = write_slice(image, &mut gathered)?;
-        for step in gathered.steps() {
-            match step {
-                Step::Entry { key, value } => {
+        for call in gathered.calls() {
+            match call {
+                SinkCall::Entry { key, value } => {
                     merging.go_to(Some(key), image).await?;
                     if !merging.is_dropped(value) {
-                        value_left = Sink::take(&mut merging.output.builder, value_left, step)?;
+                        value_left = Sink::replay(&mut merging.output.builder, value_left, call)?;
                     }
                 }
-                Step::Begin { key, .. } => {
+                SinkCall::Begin { key, .. } => {
                     merging.go_to(Some(key), image).await?;
-                    value_left = Sink::take(&mut merging.output.builder, value_left, step)?;
+                    value_left = Sink::replay(&mut merging.output.builder, value_left, call)?;
                 }
-                Step::Part(_) => value_left = Sink::take(&mut merging.output.builder, value_left, step)?,
+                SinkCall::Part(_) => {
+                    value_left = Sink::replay(&mut merging.output.builder, value_left, call)?
+                }
             }
         }
         gathered.clear();

@@ -6,7 +6,7 @@ use runtime::Disk;
 
 use super::error::FlushError;
 use crate::file::builder::{Builder, ItemError};
-use crate::frozen::SaveSink;
+use crate::machine::frozen::SaveSink;
 
 /// Hands entries to the builder and keeps the first thing that is wrong with them.
 pub(super) struct Sink<'a, D: Disk> {
@@ -17,7 +17,7 @@ pub(super) struct Sink<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> Sink<'a, D> {
-    /// Goes on where so much is missing of the value that was begun.
+    /// A sink that still expects `value_left` bytes of the value that was begun.
     pub(super) fn new(builder: &'a mut Builder<D>, value_left: usize) -> Sink<'a, D> {
         Sink { builder, value_left, error: None }
     }
@@ -27,17 +27,17 @@ impl<'a, D: Disk> Sink<'a, D> {
         self.error.map_or(Ok(self.value_left), Err)
     }
 
-    /// Hands over what was gathered.
-    pub(super) fn take(
+    /// Hands one gathered call to the builder. Returns what is still missing of the value that was begun.
+    pub(super) fn replay(
         builder: &'a mut Builder<D>,
         value_left: usize,
-        step: Step<'_>,
+        call: SinkCall<'_>,
     ) -> Result<usize, FlushError> {
         let mut sink = Sink::new(builder, value_left);
-        match step {
-            Step::Entry { key, value } => sink.entry(key, value),
-            Step::Begin { key, value_bytes } => sink.begin(key, value_bytes),
-            Step::Part(bytes) => sink.part(bytes),
+        match call {
+            SinkCall::Entry { key, value } => sink.entry(key, value),
+            SinkCall::Begin { key, value_bytes } => sink.begin(key, value_bytes),
+            SinkCall::Part(bytes) => sink.part(bytes),
         }
         sink.end()
     }
@@ -77,7 +77,7 @@ impl<D: Disk> SaveSink for Sink<'_, D> {
     }
 }
 
-/// What one slice of an image hands out, in memory: a slice's bytes, so little.
+/// The calls that one slice of an image made, kept in memory.
 #[derive(Default)]
 pub(super) struct Gathered {
     bytes: Vec<u8>,
@@ -90,9 +90,9 @@ enum Place {
     Part(Range<usize>),
 }
 
-/// One thing that an image hands out.
+/// One call that an image made on its [`SaveSink`].
 #[derive(Clone, Copy)]
-pub(super) enum Step<'a> {
+pub(super) enum SinkCall<'a> {
     /// As [`SaveSink::entry`].
     Entry { key: &'a [u8], value: &'a [u8] },
     /// As [`SaveSink::begin`].
@@ -102,13 +102,13 @@ pub(super) enum Step<'a> {
 }
 
 impl Gathered {
-    /// All of it, in order.
-    pub(super) fn steps(&self) -> impl Iterator<Item = Step<'_>> {
+    /// The calls, in order.
+    pub(super) fn calls(&self) -> impl Iterator<Item = SinkCall<'_>> {
         let at = |range: &Range<usize>| &self.bytes[range.clone()];
         self.places.iter().map(move |place| match place {
-            Place::Entry { key, value } => Step::Entry { key: at(key), value: at(value) },
-            Place::Begin { key, value_bytes } => Step::Begin { key: at(key), value_bytes: *value_bytes },
-            Place::Part(bytes) => Step::Part(at(bytes)),
+            Place::Entry { key, value } => SinkCall::Entry { key: at(key), value: at(value) },
+            Place::Begin { key, value_bytes } => SinkCall::Begin { key: at(key), value_bytes: *value_bytes },
+            Place::Part(bytes) => SinkCall::Part(at(bytes)),
         })
     }
 

@@ -1,7 +1,7 @@
 //! A shard's snapshot directory: which files there are, which are live, and which may go.
 
+pub(crate) mod limits;
 mod mutants;
-pub(crate) mod name;
 pub(crate) mod registry;
 
 use std::cell::RefCell;
@@ -13,10 +13,10 @@ use raft::{EntryId, GroupId};
 use runtime::Disk;
 
 use crate::error::SnapshotError;
-use crate::folder::name::{SnapshotName, Stage};
+use crate::folder::limits::Limits;
 use crate::folder::registry::{FileStatus, Refused, Registry, Use};
-use crate::limits::Limits;
-use crate::manifest::Manifest;
+use crate::format::manifest::Manifest;
+use crate::format::name::{SnapshotName, Stage};
 
 pub use crate::folder::registry::Guard;
 

@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use raft::{EntryId, GroupId, Index, Term};
 
-use crate::folder::name::{SnapshotName, Stage};
-use crate::limits::Limits;
-use crate::manifest::Manifest;
+use crate::folder::limits::Limits;
+use crate::format::manifest::Manifest;
+use crate::format::name::{SnapshotName, Stage};
 
 /// What a file is used for. A used file is not deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,7 +8,7 @@ use super::memtable::Sought;
 use super::saved::Saved;
 use super::tombstones::{RangeTombstones, is_deleted};
 use crate::compaction::plan::OLDEST_PARTS;
-use crate::frozen::{Frozen, Progress};
+use crate::machine::frozen::{Frozen, Progress};
 
 /// The background work that a state has left, from the least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::memtable::Memtable;
 use super::tombstones::{DELETED, RangeTombstones, is_deleted};
-use crate::frozen::{Frozen, IsDeleted, Progress, SaveSink};
+use crate::machine::frozen::{Frozen, IsDeleted, Progress, SaveSink};
 
 /// Longer values are handed out in parts.
 const PART_BYTES_MAX: usize = 64 * 1024;

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::ops::Range;
 
-use crate::file::format::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::format::file::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// A key with its value, or with the mark that it was deleted.
 #[derive(Clone, Debug)]

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::GROUP;
 use super::group::{Group, REFUSED, cold, key};
-use crate::fake_disk::run;
 use crate::file::reader::Section;
+use crate::tests::fake_disk::run;
 use crate::{Load, NotYet, SnapshotError};
 
 /// Of each round and file: the section that was loaded, and how many blocks.

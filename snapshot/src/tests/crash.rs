@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{DIR, GROUP, Items, build, id, manifest, open};
-use crate::fake_disk::{FakeDisk, run};
+use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{FileStream, Folder, Manifest};
 
 fn items(tag: u8) -> Items {

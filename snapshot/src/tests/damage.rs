@@ -5,7 +5,7 @@ use std::path::Path;
 use proptest::prelude::*;
 
 use super::{Items, file_of, mixed_items};
-use crate::fake_disk::{FakeDisk, run};
+use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{CHUNK_BYTES, FileStream, PAGE_BYTES, SnapshotError, SortedFile};
 
 fn small_items() -> Items {

@@ -7,7 +7,7 @@ use raft::Index;
 
 use super::group::{Group, cold, key};
 use super::spec;
-use crate::fake_disk::run;
+use crate::tests::fake_disk::run;
 use crate::{Changes, FlushError, Flushed, Merges};
 
 const KEYS: u32 = 4000;

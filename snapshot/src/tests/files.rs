@@ -5,7 +5,7 @@ use std::path::Path;
 use proptest::prelude::*;
 
 use super::{DIR, GROUP, Items, build, file_of, id, mixed_items, open, push, spec};
-use crate::fake_disk::{FakeDisk, run};
+use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{
     Builder, FileStream, ItemError, KEY_BYTES_MAX, Map, PAGE_BYTES, Room, SnapshotError, SortedFile,
     VALUE_BYTES_MAX,
@@ -15,7 +15,7 @@ fn read_all<B: std::ops::Deref<Target = [u8]>>(run: &SortedFile<B>) -> Items {
     run.items().map(|item| item.unwrap()).map(|item| (item.key.to_vec(), item.value.to_vec())).collect()
 }
 
-async fn scan_all(file: FileStream<crate::fake_disk::FakeFile>) -> Items {
+async fn scan_all(file: FileStream<crate::tests::fake_disk::FakeFile>) -> Items {
     let mut scan = file.scan().await.unwrap();
     let mut found = Items::new();
     while let Some(blocks) = scan.next().await.unwrap() {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::{GROUP, id, open, spec};
-use crate::fake_disk::{FakeDisk, run};
+use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{
     Attempts, CheckEntry, Flush, Load, Loader, Maintenance, NotYet, OpenMode, Pager, RangeTombstones,
     RestoreError, Saved, SnapshotError, Store,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::{Items, build, id, open};
-use crate::fake_disk::{FakeDisk, run};
+use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{FileStream, Merge};
 
 async fn merge_all(disk: &FakeDisk, paths: &[std::path::PathBuf]) -> Items {

@@ -4,6 +4,7 @@ mod cache;
 mod crash;
 mod damage;
 mod dead;
+mod fake_disk;
 mod files;
 mod folder;
 mod golden;
@@ -18,7 +19,7 @@ use std::path::Path;
 
 use raft::{EntryId, GroupId, Index, Term};
 
-use crate::fake_disk::{FakeDisk, run};
+use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{
     BuildSpec, Builder, CheckPass, Finished, Folder, Limits, Manifest, OpenReport, Room, SortedFile,
 };

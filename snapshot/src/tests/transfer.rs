@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use runtime::Buffer;
 
 use super::{DIR, GROUP, build, id, manifest, mixed_items, open};
-use crate::fake_disk::{FakeDisk, FakeFile, run};
+use crate::tests::fake_disk::{FakeDisk, FakeFile, run};
 use crate::transfer::{
     Begin, CHUNK_BYTES_MIN, Message, Offer, Progress, ReceiveError, Received, Receiver, Sender, Step,
     TransferId,

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use proptest::prelude::*;
 
 use super::transfer::{Ends, ends};
-use crate::fake_disk::{FakeDisk, FakeFile, run};
+use crate::tests::fake_disk::{FakeDisk, FakeFile, run};
 use crate::transfer::{
     CHUNKS_UNDER_WAY_MAX, ChunkHeader, Message, Progress, ReceiveError, Receiver, Sender, Step, TransferId,
     Window,

@@ -2,7 +2,7 @@
 
 use raft::GroupId;
 
-use crate::folder::name::SnapshotName;
+use crate::format::name::SnapshotName;
 
 /// The most that one RINGRAFT READ answers: large enough that a backup is as fast as the disk, small enough that the
 /// answer is copied within a turn.

@@ -4,8 +4,8 @@ use bytemuck::{Pod, Zeroable};
 use raft::{EntryId, GroupId, Index, Term};
 
 use super::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
-use crate::file::format::{PAGE_BYTES, read_pod};
-use crate::folder::name::SnapshotName;
+use crate::format::file::{PAGE_BYTES, read_pod};
+use crate::format::name::SnapshotName;
 
 /// The longest `meta` of a `Begin`: room for a manifest.
 pub const META_BYTES_MAX: usize = 128 * 1024;
@@ -147,7 +147,7 @@ const _: () = {
     assert!(PREFIX_BYTES == 16 && CHECKSUM_OFFSET == 12);
     assert!(size_of::<BeginBody>() == 48);
     assert!(size_of::<ChunkBody>() == 32);
-    assert!(crate::manifest::MANIFEST_BYTES_MAX <= META_BYTES_MAX);
+    assert!(crate::format::manifest::MANIFEST_BYTES_MAX <= META_BYTES_MAX);
 };
 
 impl Message {

@@ -16,6 +16,7 @@
 
 mod backup;
 mod message;
+pub(crate) mod rate;
 mod receiver;
 mod sender;
 mod window;

@@ -10,9 +10,9 @@ use crate::error::SnapshotError;
 use crate::file::aside::Aside;
 use crate::file::checksums::Rolling;
 use crate::file::stream::FileStream;
-use crate::folder::name::SnapshotName;
 use crate::folder::{Guard, Slot};
-use crate::manifest::FileReference;
+use crate::format::manifest::FileReference;
+use crate::format::name::SnapshotName;
 
 /// Chunks whose writes are under way while the next is checked: enough to keep a disk busy, and little memory.
 const WRITES_UNDER_WAY_MAX: usize = 3;
@@ -142,7 +142,7 @@ impl<D: Disk> Receiver<D> {
         }
         let write = self.aside.begin_write(header.offset, buffer.freeze()).await?;
         self.writes.push_back(write);
-        self.checksums.take(data, header.data_checksum);
+        self.checksums.add_summed(data, header.data_checksum);
         self.received_bytes += data.len() as u64;
         let complete = self.received_bytes == self.begin.file_bytes;
         Ok(if complete { Progress::Complete } else { Progress::More })

@@ -9,11 +9,11 @@ use super::message::{Begin, ChunkHeader, META_BYTES_MAX, Message, TransferId};
 use super::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
 use crate::begun::Begun;
 use crate::error::SnapshotError;
-use crate::file::format::PAGE_BYTES;
 use crate::file::stream::FileStream;
 use crate::folder::Guard;
 use crate::folder::registry::Use;
-use crate::manifest::FileReference;
+use crate::format::file::PAGE_BYTES;
+use crate::format::manifest::FileReference;
 
 /// Chunks that are read while one is sent: a disk is slower if it is asked for one thing at a time.
 const READS_AHEAD: usize = 2;

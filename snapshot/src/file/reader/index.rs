@@ -8,9 +8,9 @@ use super::{Access, SortedFile, usize_range};
 use crate::error::{Damage, SnapshotError};
 use crate::file::block::{Block, Trust};
 use crate::file::block_states::BlockPlace;
-use crate::file::format::{Footer, INDEX_ENTRY_BYTES, IndexEntry, PAGE_BYTES, PREFIX_BYTES, read_pod};
 use crate::file::hash::key_hash;
 use crate::file::index::IndexView;
+use crate::format::file::{Footer, INDEX_ENTRY_BYTES, IndexEntry, PAGE_BYTES, PREFIX_BYTES, read_pod};
 
 impl<B: Deref<Target = [u8]>> SortedFile<B> {
     /// A section, for the loader.

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use crate::error::{Damage, SnapshotError};
 use crate::file::block::{Block, Item, Items, Trust};
 use crate::file::block_states::{BlockPlace, BlockStates};
-use crate::file::format::{FOOTER_BYTES, IndexEntry};
 use crate::file::hash::key_hash;
 use crate::file::layout::{Layout, Summary, check_file_bytes, decode_footer, decode_header};
 use crate::file::order::OrderCheck;
-use crate::manifest::FileReference;
+use crate::format::file::{FOOTER_BYTES, IndexEntry};
+use crate::format::manifest::FileReference;
 
 pub use self::back::FileItemsBack;
 pub use self::index::Section;

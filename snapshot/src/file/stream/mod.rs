@@ -3,19 +3,19 @@
 mod verify;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use runtime::{Buffer, BufferMut, Disk, File};
 
 use crate::begun::Begun;
-use crate::compaction::merge::Place;
 use crate::error::{Damage, SnapshotError};
 use crate::file::block::{Block, Item, Items, Trust};
-use crate::file::format::{FOOTER_BYTES, HEADER_BYTES, IndexEntry};
 use crate::file::index::IndexView;
 use crate::file::layout::{Layout, Summary, check_file_bytes, decode_footer, decode_header};
 use crate::file::reader::expect;
-use crate::manifest::FileReference;
+use crate::format::file::{FOOTER_BYTES, HEADER_BYTES, IndexEntry};
+use crate::format::manifest::FileReference;
 
 /// What a pass over a file reads at once, unless a block is larger: others wait for the same disk, and for the thread while a piece
 /// is verified.
@@ -272,4 +272,10 @@ impl Blocks {
             .take_while(move |item| !std::mem::replace(&mut failed, item.is_err()))
             .map(|item| item.map_err(|damage| damage.of(&self.path)))
     }
+}
+
+/// Where an item is in the memory of its blocks.
+pub(crate) struct Place {
+    pub(crate) key: Range<usize>,
+    pub(crate) value: Range<usize>,
 }

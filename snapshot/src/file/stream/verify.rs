@@ -10,11 +10,11 @@ use crate::begun::Begun;
 use crate::error::{Damage, SnapshotError};
 use crate::file::block::{Block, Trust};
 use crate::file::checksums::{ChecksumTable, Rolling};
-use crate::file::format::{CHUNK_BYTES, FOOTER_BYTES, IndexEntry};
 use crate::file::index::IndexView;
 use crate::file::layout::Layout;
 use crate::file::order::OrderCheck;
 use crate::file::reader::usize_range;
+use crate::format::file::{CHUNK_BYTES, FOOTER_BYTES, IndexEntry};
 
 /// Chunks that are read while another is checked: the disk is not to wait for that. Work at low priority comes to submit its reads
 /// only when it waits itself, so one alone would often begin late.
@@ -32,8 +32,8 @@ struct Blocks<'a> {
 }
 
 impl Blocks<'_> {
-    /// Takes the piece that follows the one before, from byte `start` on.
-    fn take(&mut self, start: u64, piece: &[u8]) -> Result<(), Damage> {
+    /// Checks the blocks that end in the next piece of the file, which begins at byte `start`.
+    fn check_piece(&mut self, start: u64, piece: &[u8]) -> Result<(), Damage> {
         let end = start + piece.len() as u64;
         while self.next < self.index.len() {
             let entry = self.index.entry(self.next);
@@ -128,7 +128,7 @@ impl<F: File> FileStream<F> {
             let Some((number, start, reading)) = ahead.pop_front() else { break };
             let chunk = reading.end().await?;
             table.check(layout, number, &chunk).map_err(damaged)?;
-            blocks.take(start, &chunk).map_err(damaged)?;
+            blocks.check_piece(start, &chunk).map_err(damaged)?;
         }
         blocks.order.end(&layout.summary).map_err(damaged)
     }

@@ -2,12 +2,12 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Runs code of a machine. `Err`: it panicked, and what it said.
+/// Runs code of a machine. If it panics, the error is the panic's message.
 pub fn caught<R>(work: impl FnOnce() -> R) -> Result<R, String> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).map(str::to_owned);
-        // The simulator's checks stand beside its machines, and unwind with a verdict.
+        // The simulator's checks unwind through machines with a verdict, which must not be caught.
         if text.is_none() && runtime::probe::is_on() {
             std::panic::resume_unwind(panic);
         }

@@ -62,7 +62,7 @@ impl FromStr for SnapshotName {
     }
 }
 
-/// How far a file is.
+/// Whether a file is being built, being received, or complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Being written from the state machine: `.run.tmp`.
@@ -87,7 +87,7 @@ impl Stage {
         format!("{name}{}", self.suffix())
     }
 
-    /// What a file name in a snapshot directory stands for; None for a stranger's file.
+    /// What a file name in a snapshot directory stands for; `None` if it is not a snapshot file's name.
     pub fn parse(file_name: &str) -> Option<(SnapshotName, Stage)> {
         [Stage::Building, Stage::Receiving, Stage::Complete].into_iter().find_map(|stage| {
             let name = file_name.strip_suffix(stage.suffix())?.parse().ok()?;

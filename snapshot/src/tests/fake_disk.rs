@@ -61,7 +61,7 @@ impl FakeDisk {
         self.state.borrow_mut().left = Some(operations);
     }
 
-    /// Lets the next sync of a file fail, and tells nobody afterwards.
+    /// Lets the next sync of a file fail, while later syncs succeed.
     pub fn fail_next_sync(&self) {
         self.state.borrow_mut().fails_sync = true;
     }

@@ -3,8 +3,8 @@
 use bytemuck::{Pod, Zeroable};
 use raft::{EntryId, GroupId, Index, Term};
 
-use crate::file::format::{MEMBERSHIP_BYTES_MAX, read_pod};
-use crate::folder::name::SnapshotName;
+use crate::format::file::{MEMBERSHIP_BYTES_MAX, read_pod};
+use crate::format::name::SnapshotName;
 
 /// The most runs a snapshot consists of.
 pub const FILES_MAX: usize = 8;

@@ -10,8 +10,8 @@ pub enum Progress {
     Done,
 }
 
-/// Saved bytes do not make a state: another machine or version saved them. They are whole, as their checksums are right, so the engine
-/// keeps them, and the start fails.
+/// A machine cannot restore its state from saved bytes, because another machine or version saved them. Their
+/// checksums are right, so the engine keeps them, and the start fails.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("cannot restore: {reason}")]
 pub struct RestoreError {
@@ -25,22 +25,23 @@ impl RestoreError {
     }
 }
 
-/// A stable image of a state, written out slice by slice beside the machine that goes on.
+/// A stable image of a state, written out slice by slice while the machine keeps running.
 pub trait Frozen {
     /// Hands the next entries to `sink`, about `budget_bytes` of them, at least some. A long value may be spread
     /// over several calls. Keys ascend strictly, as bytes, over the whole save, which is what a sorted snapshot
     /// file is built from.
     fn write(&mut self, sink: &mut dyn SaveSink, budget_bytes: usize) -> Progress;
 
-    /// `None`: the image is the whole state, and the snapshots before it are history. Else it has only what changed
-    /// since the image before it that was kept, of each key the newest entry, and of a deleted
-    /// one an entry that the function tells from others by its value: entries of older images that are covered by such
-    /// ones are dropped when files are merged, and these themselves where there is nothing left to cover.
+    /// `None`: the image is the whole state, and replaces all earlier snapshots. `Some`: the image has only the
+    /// newest entry of each key that changed since the last kept image, and the function recognises the entry of a
+    /// deleted key by its value. A merge drops the older entries of a deleted key, and the deletion itself once no
+    /// older entry is left.
     fn changes(&self) -> Option<IsDeleted> {
         None
     }
 
-    /// About how many bytes it will write in all: of an image of changes, to choose which files to merge it with.
+    /// About how many bytes it will write in all. For an image of changes, this decides which files it is merged
+    /// with.
     fn bytes(&self) -> u64 {
         0
     }

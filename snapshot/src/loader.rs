@@ -12,34 +12,35 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use runtime::Disk;
 
-use super::blocks::{BlockCache, Load};
-use super::open_file::OpenFile;
-use super::pager::{Bytes, Pager, Pages, Read};
+use crate::cache::blocks::{BlockCache, Load};
+use crate::cache::open_file::OpenFile;
+use crate::cache::pager::{Bytes, Pager, Pages, Read};
 use crate::error::{Damage, SnapshotError};
 use crate::file::block::Item;
-use crate::file::format::{BLOCK_BYTES, PAGE_BYTES};
 use crate::file::reader::{CheckPass, SortedFile};
 use crate::file::stream::FileStream;
 use crate::folder::Folder;
 use crate::folder::registry::Use;
-use crate::frozen::CheckEntry;
-use crate::manifest::{FileReference, Manifest};
+use crate::format::file::{BLOCK_BYTES, PAGE_BYTES};
+use crate::format::manifest::{FileReference, Manifest};
+use crate::machine::frozen::CheckEntry;
 use crate::store::saved::Saved;
 
-/// Lets the shard's turns go first, for so long while they have work. Background work awaits it between two slices.
+/// Lets the shard's turns go first, for up to the given time while they have work. Background work awaits it
+/// between two slices.
 pub type Pause = Rc<dyn Fn(Duration) -> Pin<Box<dyn Future<Output = ()>>>>;
 
-/// One slice of background work. Small entries of so many bytes take a fraction of a millisecond.
+/// The bytes in one slice of background work. With small entries, a slice takes a fraction of a millisecond.
 pub const SLICE_BYTES: usize = 64 << 10;
 
 /// Files that are opened at a time. A join of up to 30 futures polls all of them, which the simulator's pauses need.
 const OPENED_MAX: usize = 30;
 
-/// What one job verifies beside clients: under a millisecond.
+/// The bytes that one job verifies while clients are served: under a millisecond of work.
 const VERIFIED_BYTES: usize = 1 << 20;
-/// The same in a hurry. Each job costs a turn of the shard.
+/// The bytes of a job while the loader hurries. More, because each job costs a turn of the shard.
 const VERIFIED_BYTES_HURRIED: usize = 8 << 20;
-/// The same with a rest after each job.
+/// The bytes of a job that is followed by a rest.
 const VERIFIED_BYTES_RESTING: usize = 512 << 10;
 
 /// How the files of a checkpoint are opened.
@@ -51,12 +52,12 @@ pub struct OpenMode {
     pub rests: bool,
 }
 
-/// A shard's way to its files. Clones are the same.
+/// Opens a shard's files and loads their blocks. Clones share the folder and the cache.
 #[derive(Clone)]
 pub struct Loader<D: Disk> {
     /// The files.
     pub folder: Folder<D>,
-    /// What of them is resident.
+    /// Which of their blocks are resident.
     pub cache: Rc<BlockCache>,
     /// Awaited between two slices.
     pub pause: Pause,
@@ -291,7 +292,7 @@ fn read_of(file: &File, ranges: Vec<Range<usize>>, pages: Pages) -> Read {
     Read { bytes: file.bytes().clone(), path: file.path().to_path_buf(), ranges, pages }
 }
 
-/// A machine's check of an entry, as files take it.
+/// Adapts a machine's check of an entry to the items of a file.
 fn of_items(check: CheckEntry) -> impl FnMut(Item<'_>) -> Result<(), String> {
     move |item| check(item.key, item.value).map_err(|error| error.to_string())
 }

@@ -1,33 +1,16 @@
-//! How much of a shard the life of snapshots may take.
+//! Limits the bytes per second that a shard sends and receives.
 
 use std::time::Duration;
 
-/// Bounds of one shard's store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// Files built at the same time.
-    pub builds_max: usize,
-    /// Files sent at the same time.
-    pub sends_max: usize,
-    /// Files received at the same time.
-    pub receives_max: usize,
-}
-
 /// Bytes per second that one shard sends, and as many that it receives, unless configured otherwise.
 pub const TRANSFER_BYTES_PER_SECOND: u64 = 256 << 20;
-/// What may be moved at once after a pause.
+/// The bytes that may pass at once after a pause.
 pub const TRANSFER_BURST_BYTES: u64 = 4 << 20;
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits { builds_max: 2, sends_max: 4, receives_max: 4 }
-    }
-}
-
-/// A token bucket over time that is handed in.
+/// A token bucket. The caller supplies the time.
 ///
-/// A piece larger than what is left may pass when the bucket is not empty; the debt is waited off by the next.
-/// So no piece is too large to ever pass, and the mean still holds.
+/// A piece larger than what is left may pass when the bucket is not empty; the next piece waits until the debt is
+/// paid. So no piece is too large to ever pass, and the mean still holds.
 #[derive(Clone, Debug)]
 pub struct RateLimit {
     bytes_per_second: u64,
