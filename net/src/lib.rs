@@ -10,6 +10,7 @@
 //!   log entries exactly as they stand on disk, parsed in place.
 //! - [`handshake`]: what a connection starts with: who calls, who answers, and why not.
 //! - [`forming`]: how a cluster comes to be, exactly once.
+//! - `wire` (private): the addresses, ids and fields that the messages of both are made of.
 //! - [`level`]: what the nodes of a cluster may write while releases change.
 //! - [`link`]: one connection to one shard of a peer: dialling, back-off, greeting, silence.
 //! - [`slot`]: which group has a key, and how a client is led there.
@@ -25,6 +26,7 @@ pub mod link;
 pub mod password;
 pub mod resp;
 pub mod slot;
+mod wire;
 
 // The formats are little-endian and read in place.
 const _: () = assert!(cfg!(target_endian = "little"), "ringraft runs on little-endian machines");

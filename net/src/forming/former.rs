@@ -17,7 +17,7 @@ use std::time::Duration;
 use raft::{NodeId, Time};
 
 use super::{Birth, Cluster, Forming, Member, Notice, Output, Record, Roster, State};
-use crate::handshake::{Address, ClusterId};
+use crate::wire::{Address, ClusterId};
 
 /// Every connected peer is asked this often.
 pub const ROUND: Duration = Duration::from_millis(500);

@@ -27,7 +27,7 @@ pub use output::{Notice, Output};
 pub use record::{Member, Record, RecordError};
 pub use roster::{Cluster, REMOVED_MAX, Roster, Tombstone};
 
-use crate::handshake::{Address, ClusterId, Fields, HandshakeError, Writer};
+use crate::wire::{Address, ClusterId, Fields, HandshakeError, Writer};
 
 /// A cluster has at most so many nodes, as every group has a replica on each.
 pub const MEMBERS_MAX: usize = 7;

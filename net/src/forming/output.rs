@@ -3,7 +3,7 @@
 use raft::NodeId;
 
 use super::{Cluster, Forming};
-use crate::handshake::ClusterId;
+use crate::wire::ClusterId;
 
 /// What the engine has to do.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use raft::NodeId;
 
 use super::{GROUPS_MAX, MEMBERS_MAX};
-use crate::handshake::{Address, ClusterId, Fields, HandshakeError, Writer};
+use crate::wire::{Address, ClusterId, Fields, HandshakeError, Writer};
 
 /// One member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use raft::NodeId;
 use super::record::{members_are_possible, members_read, members_write};
 use super::{Birth, Member, Record, RecordError};
 use crate::frame::padded;
-use crate::handshake::{Fields, HandshakeError, HandshakeFault, Writer};
+use crate::wire::{Fields, HandshakeError, HandshakeFault, Writer};
 
 /// So many removed disks are remembered by name. Older ones are refused all the same, as the cluster does not list
 /// them; only one that never belonged to it could then be added after all.

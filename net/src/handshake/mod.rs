@@ -4,25 +4,20 @@
 //! Messages are bounded, checksummed and a multiple of 16 bytes long, so the frames behind them are aligned.
 //! The layout stands in `net/FORMAT.md`.
 
-mod address;
+mod codec;
 mod judge;
 #[cfg(test)]
 mod tests;
-mod wire;
-
-use std::fmt;
 
 use raft::NodeId;
 
-pub use address::{Address, AddressError, HOST_BYTES_MAX};
+pub use codec::{HANDSHAKE_BYTES_MAX, HANDSHAKE_HEADER_BYTES, HANDSHAKE_MAGIC};
 pub use judge::{Directory, KnownNode, Refusal, judge, judge_answer};
-pub(crate) use wire::{Fields, Writer};
-pub use wire::{
-    HANDSHAKE_BYTES_MAX, HANDSHAKE_HEADER_BYTES, HANDSHAKE_MAGIC, HANDSHAKE_VERSION, HandshakeError,
-    HandshakeFault,
-};
 
 use crate::forming::Forming;
+pub use crate::wire::{
+    Address, AddressError, ClusterId, HANDSHAKE_VERSION, HOST_BYTES_MAX, HandshakeError, HandshakeFault,
+};
 
 /// The version of everything nodes say to each other: frames, the archives in them, and log entries. It is the feature level
 /// of the cluster; this is the first, which every node speaks.
@@ -30,33 +25,6 @@ pub const FORMAT_VERSION: u16 = 1;
 
 /// The newest version that this program speaks.
 pub const FORMAT_VERSION_NEWEST: u16 = 3;
-
-/// The name of a cluster: random, given when it forms. All zeros: not yet part of one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct ClusterId(pub [u8; 16]);
-
-impl ClusterId {
-    /// Not yet part of a cluster.
-    pub const UNFORMED: ClusterId = ClusterId([0; 16]);
-
-    /// Whether this names a cluster.
-    pub fn is_formed(self) -> bool {
-        self != ClusterId::UNFORMED
-    }
-}
-
-impl fmt::Display for ClusterId {
-    /// 32 hexadecimal digits.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl fmt::Debug for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
-    }
-}
 
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -168,12 +136,12 @@ pub enum Message {
 impl Message {
     /// Appends the message's bytes.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        wire::encode(self, out);
+        codec::encode(self, out);
     }
 
     /// Reads the message at the front of `input`: the message and its bytes, a multiple of 16, or `None` if
     /// more bytes are needed, which are never more than [`HANDSHAKE_BYTES_MAX`] in all.
     pub fn decode(input: &[u8]) -> Result<Option<(Message, usize)>, HandshakeError> {
-        wire::decode(input)
+        codec::decode(input)
     }
 }

@@ -1,4 +1,4 @@
-//! Where somebody can be reached: a host and a port.
+//! Where a node can be reached: a host and a port.
 
 use std::fmt;
 use std::str::FromStr;

@@ -2,66 +2,21 @@
 
 use raft::NodeId;
 
-use super::{Address, ClusterId, Hello, Identity, Kind, Message, Refused, Welcome};
+use super::{Hello, Identity, Kind, Message, Refused, Welcome};
 use crate::forming::Forming;
 use crate::frame::padded;
+use crate::wire::{ClusterId, Fields, HANDSHAKE_VERSION, HandshakeError, HandshakeFault, Writer};
 
 /// The first bytes behind a message's checksum.
 pub const HANDSHAKE_MAGIC: [u8; 4] = *b"rrhs";
-/// The version of the layout.
-pub const HANDSHAKE_VERSION: u16 = 0;
 /// Checksum, magic, version, kind, length.
 pub const HANDSHAKE_HEADER_BYTES: usize = 16;
 /// The longest message.
 pub const HANDSHAKE_BYTES_MAX: usize = 8192;
 
-/// The peer said something that is no handshake message. The connection is closed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("byte {at} of a handshake message: {fault}")]
-pub struct HandshakeError {
-    /// Position in the message.
-    pub at: usize,
-    /// What is wrong there.
-    pub fault: HandshakeFault,
-}
-
-/// What can be wrong with a handshake message.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum HandshakeFault {
-    /// Whoever this is, it is no node.
-    #[error("no node starts with '{}'", .0.escape_ascii())]
-    Magic([u8; 4]),
-    /// The length is below the header's, above the limit, or no multiple of 16.
-    #[error("a message cannot be {0} bytes long")]
-    Length(u32),
-    /// Damaged on the way.
-    #[error("the checksum is {stored:08x}, the bytes give {computed:08x}")]
-    Checksum {
-        /// As the header says.
-        stored: u32,
-        /// As the bytes say.
-        computed: u32,
-    },
-    /// A node of another build.
-    #[error("handshake version {0}, this node speaks {HANDSHAKE_VERSION}")]
-    Version(u16),
-    /// No message of this version has this number.
-    #[error("no message has the kind {0}")]
-    Kind(u16),
-    /// The message ends within a field.
-    #[error("{0} ends early")]
-    Short(&'static str),
-    /// A field holds what it must not hold.
-    #[error("{0} is not possible")]
-    Value(&'static str),
-    /// Something follows the last field.
-    #[error("something follows the message")]
-    Trailing,
-}
-
 const KIND_HELLO: u16 = 1;
 const KIND_WELCOME: u16 = 2;
-/// Its layout stays as it is in all versions, so that even a node of another version can be told why.
+/// Its layout stays as it is in all versions, so that a node of another version can read why it is refused.
 const KIND_REFUSED: u16 = 3;
 const KIND_FORMING_FIRST: u16 = 16;
 
@@ -206,106 +161,4 @@ fn cut(text: &str, bytes_max: usize) -> &str {
         end -= 1;
     }
     &text[..end]
-}
-
-/// Writes little-endian fields, one behind the other.
-pub(crate) struct Writer<'a>(pub(crate) &'a mut Vec<u8>);
-
-impl Writer<'_> {
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
-    }
-
-    pub(crate) fn u16(&mut self, value: u16) {
-        self.bytes(&value.to_le_bytes());
-    }
-
-    pub(crate) fn u32(&mut self, value: u32) {
-        self.bytes(&value.to_le_bytes());
-    }
-
-    pub(crate) fn u64(&mut self, value: u64) {
-        self.bytes(&value.to_le_bytes());
-    }
-
-    /// A 16-bit length, then the text.
-    pub(crate) fn text(&mut self, text: &str) {
-        self.u16(u16::try_from(text.len()).expect("texts in messages are bounded"));
-        self.bytes(text.as_bytes());
-    }
-
-    pub(crate) fn address(&mut self, address: &Address) {
-        self.u16(address.port());
-        self.text(address.host());
-    }
-}
-
-/// Reads the same fields back; every error names the field and its place.
-pub(crate) struct Fields<'a> {
-    rest: &'a [u8],
-    at: usize,
-    field_at: usize,
-}
-
-impl<'a> Fields<'a> {
-    /// Fields that start at position `at` of what errors count from.
-    pub(crate) fn new(bytes: &'a [u8], at: usize) -> Fields<'a> {
-        Fields { rest: bytes, at, field_at: at }
-    }
-
-    /// The error that the field read last holds what it must not hold.
-    pub(crate) fn wrong(&self, field: &'static str) -> HandshakeError {
-        HandshakeError { at: self.field_at, fault: HandshakeFault::Value(field) }
-    }
-
-    pub(crate) fn slice(&mut self, field: &'static str, bytes: usize) -> Result<&'a [u8], HandshakeError> {
-        self.field_at = self.at;
-        let Some((taken, rest)) = self.rest.split_at_checked(bytes) else {
-            return Err(HandshakeError { at: self.at, fault: HandshakeFault::Short(field) });
-        };
-        self.rest = rest;
-        self.at += bytes;
-        Ok(taken)
-    }
-
-    pub(crate) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], HandshakeError> {
-        let bytes = self.slice(field, N)?;
-        Ok(bytes.try_into().expect("a slice of N bytes is an array of N"))
-    }
-
-    pub(crate) fn u16(&mut self, field: &'static str) -> Result<u16, HandshakeError> {
-        self.array(field).map(u16::from_le_bytes)
-    }
-
-    pub(crate) fn u32(&mut self, field: &'static str) -> Result<u32, HandshakeError> {
-        self.array(field).map(u32::from_le_bytes)
-    }
-
-    pub(crate) fn u64(&mut self, field: &'static str) -> Result<u64, HandshakeError> {
-        self.array(field).map(u64::from_le_bytes)
-    }
-
-    pub(crate) fn text(&mut self, field: &'static str, bytes_max: usize) -> Result<&'a str, HandshakeError> {
-        let bytes = usize::from(self.u16(field)?);
-        if bytes > bytes_max {
-            return Err(self.wrong(field));
-        }
-        let bytes = self.slice(field, bytes)?;
-        std::str::from_utf8(bytes).map_err(|_| self.wrong(field))
-    }
-
-    pub(crate) fn address(&mut self, field: &'static str) -> Result<Address, HandshakeError> {
-        let port = self.u16(field)?;
-        let host = self.text(field, super::HOST_BYTES_MAX)?;
-        Address::new(host, port).map_err(|_| self.wrong(field))
-    }
-
-    /// Nothing but less than 16 zeros may follow the last field.
-    pub(crate) fn finish(self) -> Result<(), HandshakeError> {
-        if self.rest.len() < 16 && self.rest.iter().all(|&byte| byte == 0) {
-            Ok(())
-        } else {
-            Err(HandshakeError { at: self.at, fault: HandshakeFault::Trailing })
-        }
-    }
 }
