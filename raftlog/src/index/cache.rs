@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use raft::{GroupId, Index};
 use runtime::Buffer;
 
-use crate::{BatchSeq, writer::buffers::BufferPool};
+use crate::{BatchSeq, disk::buffers::BufferPool};
 
 /// Bytes kept even if no entry is known to be needed, for peers that ask late. This is a small part of the
 /// CPU's cache, so that the buffers that are reused next stay in it too.

@@ -22,7 +22,7 @@ use futures_util::future::{FutureExt, Shared};
 use raft::{GroupId, Time};
 use runtime::{Buffer, File};
 
-use crate::{ReadError, recovery::salvage};
+use crate::{ReadError, disk::salvage};
 
 /// Pieces at most this far apart are read together: the extra bytes cost about as much as another read.
 const DISTANCE_BYTES_MAX: u64 = 64 << 10;

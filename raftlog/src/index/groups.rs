@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use raft::GroupId;
-use runtime::Disk;
 
-use crate::{Log, index::group::GroupLog};
+use crate::index::group::GroupLog;
 
 /// Groups below this number are looked up in an array, at four bytes each.
 const DIRECT_MAX: u32 = 1 << 16;
@@ -74,19 +73,6 @@ impl Groups {
     /// All groups, ascending.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (GroupId, &GroupLog)> {
         self.places.iter().map(|(group, place)| (*group, &self.logs[*place as usize]))
-    }
-}
-
-impl<D: Disk> Log<D> {
-    /// Loads the state of a few `groups` into the CPU's cache before entries are added to them, so that the
-    /// cache misses overlap. Changes nothing.
-    pub fn prefetch(&self, groups: impl Iterator<Item = GroupId> + Clone) {
-        for group in groups.clone() {
-            std::hint::black_box(self.groups.get(group).map(|log| log.last.index));
-        }
-        for group in groups {
-            std::hint::black_box(self.groups.get(group).map(GroupLog::prefetch));
-        }
     }
 }
 

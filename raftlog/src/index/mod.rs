@@ -4,9 +4,9 @@
 //! - `group`: one group's cursors, hard state and records; append, truncate and compact.
 //! - `records`: the queue that holds one group's records.
 //! - `cache`: recent batches, kept while their entries are still to be applied or sent.
-//! - `read`: reads entries from the cache or the disk, and verifies them.
+//! - `read`: finds entries in the bodies of records, and verifies them.
 //! - `extents`: merges nearby disk reads, and shares them between groups.
-//! - `scrub`: reads old entries in the background to find damage, and tracks damaged records.
+//! - `scrub`: the jobs that read old entries to find damage.
 
 pub(crate) mod cache;
 pub(crate) mod extents;

@@ -14,13 +14,13 @@ use runtime::{File, ReadDisk, ReadFile};
 
 use crate::{
     OpenError, Options, Recovered,
+    disk::salvage,
     format::{BLOCK, BLOCK_U64, RecordHeader, RecordKind, record_flags, usize_of},
     index::{group::GroupLog, records::Record},
     recovery::{
         log_end::{ValidLog, find_valid_log},
-        open::describe,
+        recovered::describe,
         replay::replay,
-        salvage,
         scan::ScannedBatch,
         survey::Survey,
     },

@@ -7,13 +7,13 @@ use runtime::File;
 
 use crate::{
     BatchSeq, OpenError,
+    disk::salvage,
     format::{
         BLOCK, BLOCK_U64, Expected, IndexRow, RecordKind, SegmentHeader, SegmentRow, batch_flags,
         decode_batch_header, decode_index, usize_of,
     },
     recovery::{
         log_end::ValidSegment,
-        salvage,
         scan::{ScannedBatch, read_batch},
         survey::{FoundSegment, Survey, io_error},
     },

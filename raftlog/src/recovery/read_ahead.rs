@@ -10,7 +10,7 @@ use std::{
 
 use runtime::{Buffer, BufferMut, File};
 
-use crate::recovery::salvage::{self, Salvaged};
+use crate::disk::salvage::{self, Salvaged};
 
 /// Files are read in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;

@@ -10,14 +10,12 @@ use runtime::{Disk, File};
 
 use crate::{
     OpenError, Options, Progress,
+    disk::salvage::{self, Salvaged},
     format::{
         BLOCK, BLOCK_U64, BatchHeader, Identity, SegmentHeader, could_be_torn, decode_batch_header,
         decode_segment_header, looks_unused,
     },
-    recovery::{
-        salvage::{self, Salvaged},
-        scan::Walk,
-    },
+    recovery::scan::Walk,
     writer::segments::{Slot, slot_number},
 };
 

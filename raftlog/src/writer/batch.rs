@@ -3,20 +3,19 @@
 //! The buffer may be recycled, so all padding is zeroed. Bodies move only if they outgrow the buffer, which
 //! the size hint makes rare. The directory is added after the bodies when the batch is closed.
 
-use std::task::{Context, Waker};
-
-use raft::{EntryId, GroupId};
-use runtime::Disk;
+use raft::{EntryId, GroupId, Time};
 
 use crate::{
-    BatchSeq, Log,
+    BatchSeq,
+    disk::buffers::{BatchMemory, BufferPool},
     format::{
         BATCH_HEADER_BYTES, BLOCK, BODY_ALIGN, Extent, RECORDS_MAX, ROW_BYTES_MAX, RecordHeader, RecordKind,
         encode_rows, record_flags, seal_bodies, u32_of, usize_of,
     },
-    log::BATCH_BYTES_SOFT,
-    writer::buffers::{BatchMemory, BufferPool},
 };
+
+/// While the pipeline is full, the open batch is closed at this size, so that no single write gets huge.
+pub(crate) const BATCH_BYTES_SOFT: usize = 1 << 20;
 
 /// The size of recent batches, as decaying peaks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,6 +61,13 @@ pub(crate) struct ClosedBatch {
     pub(crate) buffer: BatchMemory,
     pub(crate) records: Vec<RecordHeader>,
     pub(crate) extent: Extent,
+}
+
+/// A closed batch that waits for the pipeline or for a segment.
+pub(crate) struct QueuedBatch {
+    pub(crate) closed: ClosedBatch,
+    /// When the batch was opened.
+    pub(crate) since: Time,
 }
 
 impl ClosedBatch {
@@ -136,7 +142,7 @@ impl BatchBuilder {
         let record = self.records.last_mut().expect("checked by continues()");
         record.count += count;
         record.body_bytes += u32_of(body_bytes);
-        self.take(body_bytes)
+        self.extend_bodies(body_bytes)
     }
 
     /// Adds a record. Returns the offset of its body in the batch, and the space for the body.
@@ -150,11 +156,11 @@ impl BatchBuilder {
         }
         let (body_offset, body_bytes_u32) = (u32_of(start), u32_of(body_bytes));
         self.records.push(RecordHeader { body_offset, body_bytes: body_bytes_u32, ..record });
-        (body_offset, self.take(body_bytes))
+        (body_offset, self.extend_bodies(body_bytes))
     }
 
     #[inline]
-    fn take(&mut self, body_bytes: usize) -> &mut [u8] {
+    fn extend_bodies(&mut self, body_bytes: usize) -> &mut [u8] {
         let start = self.bodies_end;
         self.bodies_end += body_bytes;
         &mut self.buffer[start..start + body_bytes]
@@ -198,66 +204,6 @@ impl BatchBuilder {
         self.buffer[self.bodies_end..end].copy_from_slice(&directory);
         self.buffer[end..extent.bytes()].fill(0);
         ClosedBatch { seq: self.seq, flags: self.flags, buffer: self.buffer, records: self.records, extent }
-    }
-}
-
-impl<D: Disk> Log<D> {
-    /// Makes sure that a batch is open and has room for a record with a body of `body_bytes`.
-    #[inline]
-    pub(crate) fn open_batch(&mut self, body_bytes: usize) {
-        let bytes_max = self.batch_bytes_max();
-        let is_early =
-            self.building.as_ref().is_some_and(|builder| builder.bytes() >= self.options.early_bytes)
-                && self.is_idle()
-                && !self.segments.are_short(); // more batches take more blocks
-        match &mut self.building {
-            Some(builder) if builder.fits(body_bytes, bytes_max) && !is_early => builder.submitted = false,
-            _ => self.open_next_batch(body_bytes, bytes_max),
-        }
-    }
-
-    /// Whether no batch is in flight or queued.
-    #[inline]
-    pub(crate) fn is_idle(&self) -> bool {
-        self.pipeline.len() == 0 && self.queue.is_empty()
-    }
-
-    #[cold]
-    fn open_next_batch(&mut self, body_bytes: usize, bytes_max: usize) {
-        runtime::mark!("log.written_early", self.building.iter().any(|it| it.fits(body_bytes, bytes_max)));
-        // At most two rounds: if repeated hard states fill the batch, the next one has none to repeat.
-        loop {
-            self.close_building();
-            self.issue(&mut Context::from_waker(Waker::noop()));
-            self.building_since = self.now;
-            let begun_idle = self.is_idle();
-            let size_hint = self.size_hints[usize::from(begun_idle)];
-            let mut builder = BatchBuilder::new(self.next_seq, size_hint, &mut self.pool);
-            builder.begun_idle = begun_idle;
-            assert!(
-                builder.fits(body_bytes, bytes_max),
-                "a record of {body_bytes} bytes does not fit a segment of {} bytes",
-                self.options.segment_bytes
-            );
-            self.next_seq = BatchSeq(self.next_seq.0 + 1);
-            self.repeat_hard_states(&mut builder);
-            let has_room = builder.fits(body_bytes, bytes_max);
-            self.building = Some(builder);
-            if has_room {
-                return;
-            }
-        }
-    }
-
-    /// The largest batch: a segment without its header.
-    pub(crate) fn batch_bytes_max(&self) -> usize {
-        usize::try_from(self.options.segment_bytes).expect("checked by Options") - BLOCK
-    }
-
-    pub(crate) fn close_building(&mut self) {
-        if let Some(builder) = self.building.take() {
-            self.enqueue(builder);
-        }
     }
 }
 

@@ -15,7 +15,7 @@ use runtime::Buffer;
 use crate::{
     BatchSeq, LogError,
     format::BLOCK,
-    measures::WriteTimes,
+    stats::measures::WriteTimes,
     writer::disk_full::{self, DiskFull},
 };
 

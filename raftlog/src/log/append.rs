@@ -10,14 +10,25 @@ use bytemuck::Zeroable;
 use raft::{EntryId, GroupId, HardState, Index, Standing, Term};
 use runtime::Disk;
 
+use super::Log;
 use crate::{
-    Log,
     format::{RecordHeader, RecordKind, hard_state_flags, record_flags},
     index::{group::GroupLog, records::Record},
     writer::batch::BatchBuilder,
 };
 
 impl<D: Disk> Log<D> {
+    /// Loads the state of a few `groups` into the CPU's cache before entries are added to them, so that the
+    /// cache misses overlap. Changes nothing.
+    pub fn prefetch(&self, groups: impl Iterator<Item = GroupId> + Clone) {
+        for group in groups.clone() {
+            std::hint::black_box(self.groups.get(group).map(|log| log.last.index));
+        }
+        for group in groups {
+            std::hint::black_box(self.groups.get(group).map(GroupLog::prefetch));
+        }
+    }
+
     /// Returns the space for `count` consecutive entries of one term, starting at `first`, of `bytes` in all.
     /// The caller fills all of it with [`raft::encode_entry`] before it calls the log again. Entries from
     /// [`raft::encode_unsummed`] get their checksums when the batch is written.
@@ -188,7 +199,7 @@ impl<D: Disk> Log<D> {
 
     /// Repeats the hard states that changed in the previous batch, so that they survive the loss of that
     /// batch.
-    pub(crate) fn repeat_hard_states(&mut self, builder: &mut BatchBuilder) {
+    pub(super) fn repeat_hard_states(&mut self, builder: &mut BatchBuilder) {
         for group in self.hard_states_to_repeat.drain(..) {
             builder.push(hard_state_record(group, self.groups.get_or_new(group)), 0);
         }

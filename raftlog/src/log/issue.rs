@@ -4,44 +4,37 @@
 use std::{path::PathBuf, task::Context};
 
 use bytemuck::Zeroable;
-use raft::{GroupId, Index, Term, Time};
+use raft::{GroupId, Index, Term};
 use runtime::Disk;
 
+use super::Log;
 use crate::{
-    BatchSeq, Log, LogError,
+    BatchSeq, LogError,
     format::{
         BLOCK_U64, BatchHeader, RecordHeader, RecordKind, SegmentHeader, batch_flags, record_flags,
         seal_batch,
     },
     index::records::Record,
-    log::BATCH_BYTES_SOFT,
     writer::{
-        batch::{BatchBuilder, ClosedBatch, SizeHint},
+        batch::{BATCH_BYTES_SOFT, BatchBuilder, ClosedBatch, QueuedBatch, SizeHint},
         segments::{Segment, SegmentEnd},
     },
 };
 
-/// A closed batch that waits for the pipeline or for a segment.
-pub(crate) struct QueuedBatch {
-    pub(crate) closed: ClosedBatch,
-    /// When the batch was opened.
-    since: Time,
-}
-
 impl<D: Disk> Log<D> {
     /// Issues as much as possible: queued batches in order, then the open batch if its turn has ended.
-    pub(crate) fn pump(&mut self, context: &mut Context<'_>) {
+    pub(super) fn pump(&mut self, context: &mut Context<'_>) {
         self.issue(context);
         let grown = self.building.as_ref().is_some_and(|builder| builder.bytes() >= BATCH_BYTES_SOFT);
         if grown || self.checkpoint.due {
             self.close_submitted();
-            self.take_checkpoint();
+            self.enqueue_due_checkpoint();
             // With no write in flight, no completion would come to issue the batches just closed.
             self.issue(context);
         }
     }
 
-    pub(crate) fn issue(&mut self, context: &mut Context<'_>) {
+    pub(super) fn issue(&mut self, context: &mut Context<'_>) {
         while self.pipeline.error().is_none() && self.pipeline.len() < self.options.in_flight_max {
             if self.queue.is_empty() {
                 self.close_submitted();
@@ -61,7 +54,7 @@ impl<D: Disk> Log<D> {
 
     /// Queues a due checkpoint once its segment indexes are built. No batch may be open: the groups must be
     /// exactly what the closed batches make them.
-    fn take_checkpoint(&mut self) {
+    fn enqueue_due_checkpoint(&mut self) {
         if self.checkpoint.due && self.building.is_none() && self.build_indexes(self.options.looks_per_turn) {
             self.enqueue_checkpoint();
         }
@@ -227,13 +220,13 @@ impl<D: Disk> Log<D> {
     }
 
     /// Issues a batch without entries, whose header confirms that all earlier batches are durable.
-    pub(crate) fn issue_seal(&mut self, context: &mut Context<'_>) {
+    pub(super) fn issue_seal(&mut self, context: &mut Context<'_>) {
         self.enqueue_empty(batch_flags::SEAL);
         self.pump(context);
     }
 
     /// Queues a batch that holds only repeated hard states.
-    pub(crate) fn enqueue_empty(&mut self, flags: u16) {
+    pub(super) fn enqueue_empty(&mut self, flags: u16) {
         self.building_since = self.now;
         let mut builder = BatchBuilder::new(self.next_seq, SizeHint::default(), &mut self.pool);
         self.next_seq = BatchSeq(self.next_seq.0 + 1);
@@ -242,7 +235,7 @@ impl<D: Disk> Log<D> {
         self.push(builder.close(&mut SizeHint::default()));
     }
 
-    pub(crate) fn enqueue(&mut self, builder: BatchBuilder) {
+    pub(super) fn enqueue(&mut self, builder: BatchBuilder) {
         let size_hint = &mut self.size_hints[usize::from(builder.begun_idle)];
         let closed = builder.close(size_hint);
         self.push(closed);
@@ -254,13 +247,13 @@ impl<D: Disk> Log<D> {
     }
 
     /// The error for batches that a full disk refused.
-    pub(crate) fn disk_full_error(&self) -> LogError {
+    pub(super) fn disk_full_error(&self) -> LogError {
         let what = "no space is left on the disk".to_owned();
         LogError { batch: BatchSeq(self.pipeline.durable().0 + 1), what, ..self.no_segment_error() }
     }
 
     /// The error for batches that wait for a segment.
-    pub(crate) fn no_segment_error(&self) -> LogError {
+    pub(super) fn no_segment_error(&self) -> LogError {
         let path =
             self.segments.live().next_back().map_or_else(PathBuf::new, |segment| segment.slot.path.clone());
         LogError {

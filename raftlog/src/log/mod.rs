@@ -1,4 +1,26 @@
 //! The interface to the shard: synchronous calls that never wait, and one batch for each turn.
+//!
+//! [`Log`] owns the parts from `index` and `writer`. Each file here has its methods for one job:
+//!
+//! - `open`: runs recovery, and starts a fresh segment.
+//! - `append`: adds a group's entries, hard state or snapshot to the open batch, and to the index.
+//! - `building`: opens and closes that batch.
+//! - `issue`: gives a closed batch its segment, offset and header, and rolls to the next segment.
+//! - `read`: reads entries from the cache or the disk.
+//! - `checkpoint`, `segment_index`, `relocate`: reclaim space, and keep the next start short.
+//! - `scrub`: reads old entries in the background to find damage, and tracks damaged records.
+//! - `stats`: reports the counters.
+
+mod append;
+mod building;
+mod checkpoint;
+mod issue;
+mod open;
+mod read;
+mod relocate;
+mod scrub;
+mod segment_index;
+mod stats;
 
 use std::{
     collections::VecDeque,
@@ -13,27 +35,25 @@ use runtime::Disk;
 
 use crate::{
     BatchSeq, DiskSpace, LogError, Options, PreparedSegment, SegmentJob, Stats,
+    disk::buffers::BufferPool,
     format::{Identity, batch_flags},
     index::{
         cache::{Cache, Need},
         extents::RecentExtents,
         groups::Groups,
-        scrub::{DamagedRecords, Scrub},
+        scrub::Scrub,
     },
-    measures::Reads,
+    stats::measures::Reads,
     writer::{
-        batch::{BatchBuilder, SizeHint},
-        buffers::BufferPool,
+        batch::{BatchBuilder, QueuedBatch, SizeHint},
         checkpoint::CheckpointState,
-        issue::QueuedBatch,
+        damaged::DamagedRecords,
         pipeline::Pipeline,
         segment_index::{IndexBuilder, QueuedIndexes},
         segments::Segments,
     },
 };
 
-/// While the pipeline is full, the open batch is closed at this size, so that no single write gets huge.
-pub(crate) const BATCH_BYTES_SOFT: usize = 1 << 20;
 /// How long the pipeline must be empty before a seal batch is written.
 const SEAL_AFTER: Duration = Duration::from_millis(2);
 
@@ -53,49 +73,49 @@ const SEAL_AFTER: Duration = Duration::from_millis(2);
 /// Dropping a log with writes in flight is like a crash: they may or may not reach the disk. For a clean
 /// shutdown, await [`drain`](Log::drain).
 pub struct Log<D: Disk> {
-    pub(crate) dir: PathBuf,
-    pub(crate) options: Options,
-    pub(crate) identity: Identity,
-    pub(crate) boot_epoch: u64,
-    pub(crate) groups: Groups,
-    pub(crate) segments: Segments<D::File>,
-    pub(crate) cache: Cache,
-    pub(crate) pipeline: Pipeline,
-    pub(crate) building: Option<BatchBuilder>,
+    dir: PathBuf,
+    options: Options,
+    identity: Identity,
+    boot_epoch: u64,
+    groups: Groups,
+    segments: Segments<D::File>,
+    cache: Cache,
+    pipeline: Pipeline,
+    building: Option<BatchBuilder>,
     /// When the newest batch was opened.
-    pub(crate) building_since: Time,
+    building_since: Time,
     /// Groups whose term, vote or standing changed in the newest batch. The next batch repeats these.
-    pub(crate) hard_states_to_repeat: Vec<GroupId>,
+    hard_states_to_repeat: Vec<GroupId>,
     /// Closed batches that wait for the pipeline or for a segment.
-    pub(crate) queue: VecDeque<QueuedBatch>,
+    queue: VecDeque<QueuedBatch>,
     /// Since when the oldest queued batch has waited for a segment.
-    pub(crate) stalled_since: Option<Time>,
-    pub(crate) queued_bytes: u64,
+    stalled_since: Option<Time>,
+    queued_bytes: u64,
     /// For batches opened while the disk was busy, and while it was idle. The latter are written sooner.
-    pub(crate) size_hints: [SizeHint; 2],
-    pub(crate) pool: BufferPool,
+    size_hints: [SizeHint; 2],
+    pool: BufferPool,
     /// The number of the next batch to be opened.
-    pub(crate) next_seq: BatchSeq,
+    next_seq: BatchSeq,
     /// The newest batch that was handed to the disk.
-    pub(crate) issued: BatchSeq,
-    pub(crate) sealed: BatchSeq,
-    pub(crate) seal_at: Option<Time>,
-    pub(crate) checkpoint: CheckpointState,
-    pub(crate) index_builder: IndexBuilder,
-    pub(crate) queued_indexes: QueuedIndexes,
+    issued: BatchSeq,
+    sealed: BatchSeq,
+    seal_at: Option<Time>,
+    checkpoint: CheckpointState,
+    index_builder: IndexBuilder,
+    queued_indexes: QueuedIndexes,
     /// A relocation job is running.
-    pub(crate) relocating: bool,
+    relocating: bool,
     /// The last batch with relocated records. Until it is issued, the index points to their old locations.
-    pub(crate) relocated_in: BatchSeq,
+    relocated_in: BatchSeq,
     /// The earliest time for the next relocation, after a failed read.
-    pub(crate) relocation_due: Time,
-    pub(crate) scrub: Scrub,
-    pub(crate) damaged_records: DamagedRecords,
-    pub(crate) now: Time,
-    pub(crate) stats: Stats,
-    pub(crate) entries_bytes: u64,
-    pub(crate) reads: Rc<Reads>,
-    pub(crate) recent: RecentExtents,
+    relocation_due: Time,
+    scrub: Scrub,
+    damaged_records: DamagedRecords,
+    now: Time,
+    stats: Stats,
+    entries_bytes: u64,
+    reads: Rc<Reads>,
+    recent: RecentExtents,
 }
 
 impl<D: Disk> Log<D> {
@@ -135,7 +155,7 @@ impl<D: Disk> Log<D> {
         self.poll_with(&mut Context::from_waker(Waker::noop()))
     }
 
-    pub(crate) fn poll_with(&mut self, context: &mut Context<'_>) -> Result<BatchSeq, LogError> {
+    fn poll_with(&mut self, context: &mut Context<'_>) -> Result<BatchSeq, LogError> {
         self.pipeline.poll(self.now, context);
         if let Some(error) = self.pipeline.error() {
             return Err(error.clone());
@@ -198,7 +218,7 @@ impl<D: Disk> Log<D> {
         self.unsynced_bytes() < self.options.unsynced_bytes_max.min(self.options.segment_bytes)
     }
 
-    pub(crate) fn unsynced_bytes(&self) -> u64 {
+    fn unsynced_bytes(&self) -> u64 {
         let building = self.building.as_ref().map_or(0, |builder| builder.bytes() as u64);
         building + self.queued_bytes + self.pipeline.bytes()
     }

@@ -1,7 +1,8 @@
 //! How long the log's work takes and what its reads meet: a few additions for each batch and each read, none for an entry.
 //!
-//! The log reads no clock. Its times are those that it is told ([`Log::note_time`](crate::Log::note_time)): a turn's beginning, and
-//! the moment before a batch is issued. So what ends with a write ends in the turn that sees it.
+//! The log reads no clock. It uses the times that it is told ([`Log::note_time`](crate::Log::note_time)): a turn's
+//! beginning, and the moment before a batch is issued. So a write counts as ended in the turn that sees its
+//! completion.
 
 use std::cell::Cell;
 
@@ -15,14 +16,14 @@ use crate::ReadError;
 pub struct Took {
     /// How often it happened.
     pub count: u64,
-    /// All of it together.
+    /// The sum of the durations.
     pub total_us: u64,
-    /// The longest of all.
+    /// The longest duration.
     pub longest_us: u64,
 }
 
 impl Took {
-    /// It happened from `since` to `until`. Answers how long that is.
+    /// Counts the duration from `since` to `until`, and returns it.
     pub(crate) fn add(&mut self, since: Time, until: Time) -> u64 {
         let us = until.0.saturating_sub(since.0);
         self.count += 1;
@@ -34,10 +35,10 @@ impl Took {
 
 /// The first bound of a [`Spread`] is two to the power of this, in microseconds.
 const FIRST_BOUND_BITS: u32 = 5;
-/// The bounds of a [`Spread`].
+/// The number of bounds of a [`Spread`].
 const BOUNDS: usize = 17;
 
-/// How many durations are within each bound: 32 microseconds, and from one to the next twice as much, up to two seconds.
+/// A histogram of durations. Its bounds double from 32 microseconds up to two seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spread([u64; BOUNDS + 1]);
 
@@ -55,7 +56,7 @@ impl Spread {
 
     /// The place of the first bound that a duration is within; behind the last one if it is within none.
     pub fn place(us: u64) -> usize {
-        // It is within two to the power of so many bits, and within no lower power of two.
+        // The exponent of the lowest power of two that is at least `us`.
         let bits = u64::BITS - us.saturating_sub(1).leading_zeros();
         (bits.saturating_sub(FIRST_BOUND_BITS) as usize).min(BOUNDS)
     }
@@ -75,7 +76,7 @@ impl Spread {
     }
 }
 
-/// What became of writes.
+/// The durations of writes.
 #[derive(Debug, Default)]
 pub(crate) struct WriteTimes {
     pub(crate) written: Took,
@@ -83,7 +84,7 @@ pub(crate) struct WriteTimes {
     pub(crate) acked: Took,
 }
 
-/// What reads found. Shared with those under way, which know nothing of the log.
+/// The counters of reads. Shared with the reads in flight, which do not borrow the log.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     pub(crate) hits: Cell<u64>,
@@ -94,7 +95,7 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// A read ended so, after `bytes` from the disk.
+    /// Counts a finished read that got `bytes` from the disk.
     pub(crate) fn ended<T>(&self, bytes: u64, result: &Result<T, ReadError>) {
         add(&self.bytes, bytes);
         match result {
@@ -105,7 +106,7 @@ impl Reads {
     }
 }
 
-/// Counts `more`.
+/// Adds `more` to `counter`.
 pub(crate) fn add(counter: &Cell<u64>, more: u64) {
     counter.set(counter.get() + more);
 }
