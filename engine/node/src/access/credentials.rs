@@ -7,17 +7,17 @@ use crate::data_dir::Identity;
 use crate::options::{Doubtful, Options, Secret, Secrets};
 use crate::tls::{Tls, password_of};
 
-/// Directories that were born with this level have never taken a comment for a password or a secret.
+/// A directory created at this level or later has never accepted a comment line as a password or secret.
 const CHECKS_LINES: Level = Level(3);
 
-/// What a node asks of its clients and peers.
+/// The passwords and TLS settings with which a node checks its clients and peers.
 pub struct Credentials {
     passwords: Vec<Secret>,
     pub(crate) tls: Tls,
 }
 
 impl Credentials {
-    /// Reads the files, and logs what is doubtful in them.
+    /// Reads the files, and logs their doubtful lines.
     ///
     /// # Errors
     /// A sentence that names the setting and the file.
@@ -45,7 +45,7 @@ impl Credentials {
         Ok(Credentials { passwords: passwords.meant, tls })
     }
 
-    /// The access rules of the client ports. `cluster` has the passwords from when this node ran last.
+    /// The access rules of the client ports. `cluster` has the passwords stored by this node's last run.
     pub(crate) fn access(&self, is_insecure: bool, first: &SharedSetup, cluster: Valid) -> Access {
         let digest = |mark: &str, clear: &Secret| {
             password_of([mark, clear.reveal()].concat().as_bytes())

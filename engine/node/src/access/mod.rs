@@ -1,7 +1,7 @@
-//! The right to use the client ports of this node: the cluster's users, and what holds without a password.
+//! The right to use the client ports of this node: the cluster's users, and the rule without a password.
 //!
-//! Users belong to the cluster, in group 0. What a node was started with (`--password`) holds there at
-//! once, and becomes the cluster's if that has none. From then on group 0 alone says what is valid.
+//! Users belong to the cluster, in group 0. A node's own password (`--password`) is valid on that node at once, and
+//! becomes the cluster's if the cluster has none. From then on only group 0 decides which passwords are valid.
 
 mod credentials;
 
@@ -19,18 +19,18 @@ use crate::members::PasswordChange;
 
 pub use credentials::Credentials;
 
-/// What shards and pages ask about passwords.
+/// The login rules that the shards and the HTTP pages consult.
 #[derive(Debug)]
 pub struct Access {
-    /// What this node was started with.
+    /// The passwords that this node was started with.
     own: Vec<Password>,
     /// Without a password, clients of all hosts are served.
     is_insecure: bool,
     valid: RwLock<Valid>,
     needs_login: AtomicBool,
-    /// The cluster has had a password in this start.
+    /// The cluster has had a password at some time since this node started.
     is_cluster_s: AtomicBool,
-    /// What is known of the cluster's passwords is no older than this start.
+    /// The known passwords of the cluster are no older than this node's start.
     is_settled: AtomicBool,
     refusals: Mutex<LogBudget>,
 }
@@ -66,7 +66,7 @@ impl Access {
         self.valid.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// A client at `from` has failed to log in.
+    /// Logs a failed login from `from`, at a limited rate.
     pub fn note_wrong_password(&self, now: Time, from: SocketAddr) {
         let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(suppressed) = refusals.allow(now) {
@@ -74,12 +74,12 @@ impl Access {
         }
     }
 
-    /// Whether connections from there are served while there is no password.
+    /// Whether a connection from `from` is served while there is no password.
     pub fn welcomes_without_login(&self, from: IpAddr) -> bool {
         self.is_insecure || from.to_canonical().is_loopback()
     }
 
-    /// Group 0 has this setup. A start reads older states of it first, which say nothing new.
+    /// Adopts group 0's setup. Older versions, which a start replays first, are ignored.
     pub(crate) fn adopt(&self, Valid { version, mut setup }: Valid) {
         let mut valid = self.valid.write().unwrap_or_else(PoisonError::into_inner);
         if version < valid.version {
@@ -99,13 +99,13 @@ impl Access {
         *valid = Valid { version, setup };
     }
 
-    /// What the cluster is to take, as it has no password and this node was started with one.
+    /// The change that gives this node's passwords to the cluster, if the cluster has none.
     pub(crate) fn offer(&self) -> Option<PasswordChange> {
         let is_new = !self.own.is_empty() && !self.is_cluster_s.load(Ordering::Relaxed);
         is_new.then(|| PasswordChange { add: self.own.clone(), ..PasswordChange::default() })
     }
 
-    /// This node knows what the cluster knew when it started.
+    /// Records that this node has caught up with the setup that the cluster had at the node's start.
     pub(crate) fn settle(&self) {
         self.is_settled.store(true, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
-//! Where the other nodes can be reached: every address that an operator or a node itself has named is a candidate. They are
-//! called in turn; the one whose handshake proves the node's identity wins.
+//! The addresses of the other nodes. Every address that an operator or a node itself has named is a candidate.
+//! Candidates are dialed in turn until a handshake proves the node's identity.
 //!
-//! Names are looked up at the start and again while their node is not reached, never on a shard's thread.
+//! Names are looked up at the start and again while their node is unreachable, never on a shard's thread.
 
 mod names;
 mod trouble;
@@ -19,10 +19,10 @@ pub(crate) use names::SystemNames;
 pub use names::{Answer, Names};
 pub(crate) use trouble::{Trouble, Way};
 
-/// A name is looked up again after this at the earliest.
+/// The minimum time between two look-ups of a name.
 const LOOK_UP_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A start waits so long for the first look at all names: as long as a resolver usually takes to give up a server.
+/// The longest that a start waits for the first look-up of all names: a resolver's usual timeout for one server.
 const FIRST_LOOK_MAX: Duration = Duration::from_secs(5);
 
 /// The addresses that a node knows of the others, shared by its shards.
@@ -30,7 +30,7 @@ pub(crate) struct AddressBook {
     own: NodeId,
     names: Arc<dyn Names>,
     book: Mutex<Book>,
-    /// A name was looked up.
+    /// Signalled when a look-up ends.
     answered: Condvar,
 }
 
@@ -38,35 +38,35 @@ pub(crate) struct AddressBook {
 struct Book {
     nodes: BTreeMap<NodeId, Known>,
     hosts: BTreeMap<String, Host>,
-    /// Nodes that answer, and with which this one can form no cluster: why.
+    /// Nodes that answer but cannot form a cluster with this node, each with the reason.
     notices: Vec<(NodeId, String)>,
 }
 
-/// One node.
+/// The known addresses of one node.
 #[derive(Default)]
 struct Known {
-    /// As this node's operator says it.
+    /// The address that this node's operator lists.
     listed: Option<Address>,
-    /// As the node itself said it, and as the cluster formed or the node was added with.
+    /// The addresses that the node announced, and the address that it formed the cluster or was added with.
     told: Vec<Address>,
-    /// Where it answered last.
+    /// The address at which the node last answered.
     proven: Option<SocketAddr>,
-    /// What is wrong on the ways to its shards: by its shard and ours.
+    /// The failures to reach the node's shards, by remote and local shard.
     troubles: BTreeMap<Way, Trouble>,
 }
 
-/// What a host name means.
+/// The result of looking up a host name.
 #[derive(Default)]
 struct Host {
     ips: Vec<IpAddr>,
-    /// Why there are none.
+    /// The error of the last look-up.
     error: Option<String>,
     asked: bool,
     asked_at: Option<Time>,
 }
 
 impl AddressBook {
-    /// The nodes that the operator of node `own` lists; `names` looks names up.
+    /// Creates the book of node `own` from the nodes that its operator lists. `names` is the resolver.
     pub(crate) fn new(
         own: NodeId,
         listed: Vec<(NodeId, Address)>,
@@ -84,7 +84,7 @@ impl AddressBook {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks all names up and waits for the answers, but not for long.
+    /// Looks up all names, and waits at most `FIRST_LOOK_MAX` for the answers.
     pub(crate) fn look_up_all(self: &Arc<Self>) {
         let hosts: Vec<String> = {
             let mut book = self.book();
@@ -111,7 +111,7 @@ impl AddressBook {
         }
     }
 
-    /// The answer to a look-up.
+    /// Records the result of a look-up.
     fn answered(&self, name: &str, found: Result<Vec<IpAddr>, String>) {
         let mut book = self.book();
         let Some(host) = book.hosts.get_mut(name) else { return };
@@ -119,7 +119,7 @@ impl AddressBook {
         match found {
             Ok(ips) if ips.is_empty() => host.error = Some("it has no address".to_owned()),
             Ok(mut ips) => {
-                // IPv4 first. Resolvers change the order, and all nodes are to say the same of a name.
+                // Sorted, IPv4 first: resolvers vary the order, and all nodes must pick the same address.
                 ips.sort_unstable();
                 ips.dedup();
                 host.error = None;
@@ -128,14 +128,14 @@ impl AddressBook {
                     host.ips = ips;
                 }
             }
-            // What it was is as good a guess as any.
+            // The old addresses stay, as they are still the best guess.
             Err(error) => host.error = Some(error),
         }
         drop(book);
         self.answered.notify_all();
     }
 
-    /// What a member has said of itself, the newest first, or is known by to the cluster.
+    /// Records the addresses that a member announced or that the cluster has for the member, newest first.
     pub(crate) fn learn(&self, node: NodeId, told: Vec<Address>) {
         let mut book = self.book();
         let known = book.nodes.entry(node).or_default();
@@ -145,7 +145,7 @@ impl AddressBook {
         }
     }
 
-    /// Forgets what nodes that are no members any more have told.
+    /// Forgets the addresses learned from nodes that have left the cluster.
     pub(crate) fn keep_only(&self, is_member: impl Fn(NodeId) -> bool) {
         let mut book = self.book();
         if book.nodes.keys().all(|node| is_member(*node)) {
@@ -158,7 +158,7 @@ impl AddressBook {
         book.meet_hosts();
     }
 
-    /// Where to call a shard at the `attempt`th attempt; `None`: no address is known.
+    /// The address to dial for a shard on attempt number `attempt`; `None`: no address is known.
     pub(crate) fn candidate(&self, peer: PeerShard, attempt: u64) -> Option<SocketAddr> {
         let candidates = self.book().candidates(peer.node);
         let attempt = if runtime::mutant!("address.first_only") { 0 } else { attempt };
@@ -167,14 +167,14 @@ impl AddressBook {
         Some(SocketAddr::new(base.ip(), base.port().checked_add(peer.shard)?))
     }
 
-    /// A shard answered there and proved who it is: its node is called there first from now on.
+    /// Records that a shard proved its identity at `at`. Later dials of its node try that address first.
     pub(crate) fn proven(&self, peer: PeerShard, at: SocketAddr) {
         if let Some(known) = self.book().nodes.get_mut(&peer.node) {
             known.proven = Some(SocketAddr::new(at.ip(), at.port() - peer.shard));
         }
     }
 
-    /// Has the names of a node that is not reached looked up again, unless that was done lately.
+    /// Looks up the names of an unreachable node again, unless they were looked up recently.
     pub(crate) fn look_again(self: &Arc<Self>, now: Time, node: NodeId) {
         let due: Vec<String> = {
             let mut book = self.book();
@@ -189,7 +189,7 @@ impl AddressBook {
         }
     }
 
-    /// Has names looked up again that mean nothing yet, this node's own too, unless that was done lately.
+    /// Looks up again the names without an address, this node's too, unless they were looked up recently.
     pub(crate) fn look_for_unknown(self: &Arc<Self>, now: Time) {
         let due: Vec<String> = {
             let mut book = self.book();
@@ -201,7 +201,7 @@ impl AddressBook {
         }
     }
 
-    /// The nodes that the operator lists: names as what they mean now, if this host knows that.
+    /// The nodes that the operator lists, with each name replaced by its IP address if that is known.
     pub(crate) fn listed(&self) -> Vec<(NodeId, Address)> {
         let book = self.book();
         let listed = book.nodes.iter().filter_map(|(node, known)| Some((*node, known.listed.as_ref()?)));
@@ -214,8 +214,8 @@ impl AddressBook {
         meant.collect()
     }
 
-    /// Where this node listens for peers: at its address, or at all that this host has if others know better what its name
-    /// means; then with the reason. `None`: the operator does not list it.
+    /// The address at which this node listens for peers. It is a wildcard, with the reason, if the node's name gives no
+    /// usable address on this host. `None`: the operator does not list this node.
     pub(crate) fn listening(&self) -> Option<(SocketAddr, Option<String>)> {
         let book = self.book();
         let port = book.nodes.get(&self.own)?.listed.as_ref()?.port();
@@ -230,7 +230,7 @@ impl AddressBook {
         })
     }
 
-    /// What the operator calls a node.
+    /// A node's address as the operator lists it.
     pub(crate) fn as_listed(&self, node: NodeId) -> Option<Address> {
         self.book().nodes.get(&node)?.listed.clone()
     }
@@ -243,7 +243,7 @@ impl Known {
 }
 
 impl Host {
-    /// Whether it is to be looked up now; if so, it is.
+    /// Whether the name is due for a look-up. If so, marks the look-up as started.
     fn is_due(&mut self, now: Time) -> bool {
         let waits = self.asked_at.is_some_and(|at| now.saturating_sub(at) < LOOK_UP_INTERVAL);
         if waits || self.asked {
@@ -255,7 +255,7 @@ impl Host {
 }
 
 impl Book {
-    /// Keeps a place for each name that some node is known by, and for no other.
+    /// Updates `hosts` to hold exactly the names that occur in the nodes' addresses.
     fn meet_hosts(&mut self) {
         let mut hosts = BTreeMap::new();
         for address in self.nodes.values().flat_map(Known::addresses) {
@@ -274,7 +274,7 @@ impl Book {
         }
     }
 
-    /// The address of this node, or why its name does not tell here where others find it.
+    /// This node's IP address, or the reason why its name gives no address that peers can reach.
     fn own_ip(&self, own: NodeId) -> Result<IpAddr, String> {
         let listed =
             self.nodes.get(&own).and_then(|known| known.listed.as_ref()).ok_or("it is not listed")?;
@@ -290,7 +290,7 @@ impl Book {
         Ok(ip)
     }
 
-    /// Where the other listed nodes are.
+    /// The IP addresses of the other listed nodes.
     fn elsewhere(&self, own: NodeId) -> Vec<IpAddr> {
         let others = self.nodes.iter().filter(|(node, _)| **node != own);
         others.filter_map(|(_, known)| known.listed.as_ref()).flat_map(|listed| self.ips(listed)).collect()
@@ -315,7 +315,7 @@ impl Book {
 mod tests {
     use super::*;
 
-    /// What each name means.
+    /// A resolver with a fixed table of names and addresses.
     struct Hosts(&'static [(&'static str, &'static str)]);
 
     impl Names for Hosts {

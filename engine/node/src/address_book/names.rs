@@ -1,4 +1,4 @@
-//! Host names and who looks them up.
+//! The look-up of host names.
 
 use std::net::{IpAddr, ToSocketAddrs};
 use std::panic::RefUnwindSafe;
@@ -8,13 +8,13 @@ use super::AddressBook;
 
 /// Looks host names up.
 pub trait Names: Send + Sync + RefUnwindSafe {
-    /// Finds out which addresses `name` has and tells `answer`, now or later. It must not wait.
+    /// Resolves `name` and passes the result to `answer`, at once or later. Must not block.
     fn look_up(&self, name: &str, answer: Answer);
 }
 
-/// Who wants to know what a name means. Dropped without an answer, it counts as a failure.
+/// The receiver of a look-up's result. Dropping it without a result counts as a failed look-up.
 pub struct Answer {
-    /// A node that has ended meanwhile needs no answer.
+    /// Weak, because a node that has stopped needs no result.
     addresses: Weak<AddressBook>,
     name: String,
     is_given: bool,
@@ -25,7 +25,7 @@ impl Answer {
         Answer { addresses: Arc::downgrade(addresses), name: name.to_owned(), is_given: false }
     }
 
-    /// The addresses of the name, or why there are none.
+    /// Delivers the addresses of the name, or the error.
     pub fn give(mut self, found: Result<Vec<IpAddr>, String>) {
         self.tell(found);
     }
@@ -46,7 +46,7 @@ impl Drop for Answer {
     }
 }
 
-/// The resolver of the operating system. It may take long, so each look-up has a thread of its own, which ends with it.
+/// The operating system's resolver. Each look-up runs on a thread of its own, as it may block for a long time.
 pub(crate) struct SystemNames;
 
 impl Names for SystemNames {

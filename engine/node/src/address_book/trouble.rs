@@ -1,4 +1,4 @@
-//! Why nodes are not reached.
+//! The reasons why nodes are unreachable.
 
 use std::net::SocketAddr;
 
@@ -6,10 +6,10 @@ use raft::NodeId;
 
 use super::AddressBook;
 
-/// Why the last attempt to reach a node's shard came to nothing.
+/// Why the last attempt to reach a node's shard failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Trouble {
-    /// Where it was called, if anywhere.
+    /// The address that was dialed, if any.
     pub(crate) at: Option<SocketAddr>,
     pub(crate) reason: String,
 }
@@ -18,24 +18,24 @@ pub(crate) struct Trouble {
 pub(crate) type Way = (u16, u16);
 
 impl AddressBook {
-    /// An attempt to reach a node came to nothing.
+    /// Records a failed attempt to reach a node.
     pub(crate) fn failed(&self, node: NodeId, way: Way, at: Option<SocketAddr>, reason: String) {
         let mut book = self.book();
-        // Who knows no address wants to hear why its name means nothing.
+        // Without an address, the error of the name's look-up is the more useful reason.
         let reason = if at.is_none() { book.why_no_address(node).unwrap_or(reason) } else { reason };
         if let Some(known) = book.nodes.get_mut(&node) {
             known.troubles.insert(way, Trouble { at, reason });
         }
     }
 
-    /// The way is open, or nobody wants to go it any more.
+    /// Clears the failure of a pair of shards, which are connected or need no connection.
     pub(crate) fn is_well(&self, node: NodeId, way: Way) {
         if let Some(known) = self.book().nodes.get_mut(&node) {
             known.troubles.remove(&way);
         }
     }
 
-    /// The nodes that answer, and with which this one can form no cluster.
+    /// Records the nodes that answer but cannot form a cluster with this node.
     pub(crate) fn set_notices(&self, notices: Vec<(NodeId, String)>) {
         self.book().notices = notices;
     }
@@ -45,7 +45,7 @@ impl AddressBook {
         !book.notices.is_empty() || book.nodes.values().any(|known| !known.troubles.is_empty())
     }
 
-    /// The nodes that some shard does not reach, or that are of no use, each once.
+    /// The nodes that some shard cannot reach or that cannot form a cluster with this node, each once.
     pub(crate) fn troubles(&self) -> Vec<(NodeId, Trouble)> {
         let book = self.book();
         let notices =

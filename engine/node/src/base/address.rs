@@ -10,7 +10,7 @@ use std::str::FromStr;
 pub struct Address {
     /// A name or an IP address, without brackets.
     pub host: String,
-    /// Not 0.
+    /// The port; never 0.
     pub port: u16,
 }
 
@@ -18,7 +18,7 @@ pub struct Address {
 const CLIENT_PORT: u16 = 6101;
 
 impl Address {
-    /// Reads an address that a tool connects to. Without a port it is a node's usual one, and without a host this machine.
+    /// Parses an address that a tool connects to. The port defaults to the usual client port, the host to 127.0.0.1.
     #[doc(hidden)]
     pub fn of_target(text: &str) -> Result<Address, String> {
         let text = text.trim();
@@ -150,7 +150,7 @@ pub fn without_login(text: &str) -> String {
     }
 }
 
-/// A name for a letter that is not seen where it stands.
+/// Names an invisible character for a message.
 pub(crate) fn unseen(letter: char) -> String {
     match letter {
         ' ' => "a space".to_owned(),
@@ -161,7 +161,7 @@ pub(crate) fn unseen(letter: char) -> String {
     }
 }
 
-/// The number of a node.
+/// Parses a node's id.
 pub(crate) fn parse_node(text: &str) -> Result<u16, String> {
     match text.parse() {
         Ok(node) if node > 0 => Ok(node),

@@ -1,4 +1,4 @@
-//! The errors of a start, and the refusal of a skip.
+//! The errors of a start, and of skipping an entry.
 
 use raft::NodeId;
 
@@ -22,7 +22,7 @@ pub enum StartError {
         address: std::net::SocketAddr,
         /// Clients or peers.
         purpose: &'static str,
-        /// Which shard it was for.
+        /// The shard that needed the address.
         shard: u16,
         /// What the operating system said.
         source: std::io::Error,
@@ -30,16 +30,16 @@ pub enum StartError {
     /// A log or snapshot of this directory cannot be read; the text names file and offset.
     #[error("shard {shard}: {reason}")]
     Recovery {
-        /// Which shard.
+        /// The shard that could not recover.
         shard: u16,
-        /// What is wrong, where.
+        /// The problem and its location.
         reason: String,
         /// True when acknowledged data is damaged (exit code 5).
         corrupt: bool,
     },
 }
 
-/// Why an entry is not stepped over.
+/// Why an entry cannot be skipped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SkipError {
@@ -53,13 +53,13 @@ pub enum SkipError {
     /// There is no such group.
     #[error("there is no group {0}")]
     NoSuchGroup(raft::GroupId),
-    /// The limit of entries that are stepped over is reached.
+    /// The limit of skipped entries is reached.
     #[error("as many entries are stepped over as may be")]
     TooMany,
     /// The feature level of the cluster is too low; the text says which it needs.
     #[error("{0}")]
     TooLow(String),
-    /// The node directory has no leader now, or it was lost meanwhile. This may be asked twice: ask again.
+    /// The node directory has no leader, or lost it during the request. It is safe to ask again.
     #[error("the node directory (group 0) has no leader now; ask again")]
     Unavailable,
     /// The engine has stopped, or its shard is dead.

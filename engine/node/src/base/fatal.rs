@@ -1,4 +1,4 @@
-//! What ends a node: an environment that voids our promises.
+//! The errors that end a node, because it cannot keep its guarantees.
 
 use std::sync::Arc;
 
@@ -28,19 +28,19 @@ pub enum Fatal {
         /// File and offset, and what is wrong there.
         reason: String,
     },
-    /// The cluster has removed this node. Its data directory is of no more use and is refused from now on; to come
-    /// back it is added again, with an empty one.
+    /// The cluster has removed this node, and later starts refuse its data directory. To bring the node back, add it
+    /// again with an empty directory.
     #[error("{0}")]
     NoMember(String),
-    /// The cluster has other groups than this new node was started for, which had to guess. The next start has them.
+    /// This new node guessed the cluster's number of groups wrongly. The next start uses the right number.
     #[error("the cluster has {0} groups: start again to join it")]
     OtherGroups(u32),
-    /// A stop did not wait for a shard that takes no more turns.
+    /// A shard hangs, so the node stopped without waiting for it.
     #[error("shard {shard} hangs while {doing}")]
     Hung {
         /// The shard.
         shard: u16,
-        /// What it was doing.
+        /// The shard's activity when it hung.
         doing: String,
     },
     /// A shard's thread panicked, with this message: a bug.
@@ -63,7 +63,7 @@ impl Fatal {
 /// Called once, on the thread that found out, when the node cannot go on. All shards are silent by then.
 pub type FatalHook = Arc<dyn Fn(&Fatal) + Send + Sync>;
 
-/// The default: say why and abort, as a node that half works breaks promises.
+/// The default hook: logs the reason and aborts, as a node that half works would break its guarantees.
 pub(crate) fn abort_hook() -> FatalHook {
     Arc::new(|fatal| {
         tracing::error!(%fatal, "ringraft cannot go on");

@@ -1,4 +1,4 @@
-//! Whether each shard still turns.
+//! The detection of hung shards.
 //!
 //! A sound shard takes a turn at least ten times a second, also during [long work](runtime::pulse). One that takes none
 //! for five seconds is hung: it has lost its groups to the other nodes, `/healthz` fails, and a stop does not wait for it.
@@ -19,7 +19,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// which was suspended as a whole is not taken for hung.
 const LOOKS_MAX: u32 = 5;
 
-/// What a shard's thread does.
+/// The current activity of a shard's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Doing {
     /// The rest of a turn.
@@ -44,7 +44,7 @@ impl fmt::Display for Doing {
     }
 }
 
-/// The signs of life of one shard.
+/// The progress of one shard, which the monitor reads.
 #[derive(Default)]
 pub(crate) struct Health {
     turns: AtomicU64,
@@ -96,7 +96,7 @@ impl Health {
     }
 }
 
-/// The thread that looks at the shards of one node. Dropping this ends it.
+/// The thread that watches the shards of one node. Dropping the monitor ends the thread.
 pub(crate) struct Monitor {
     _stop: mpsc::Sender<()>,
 }

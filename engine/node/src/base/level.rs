@@ -1,4 +1,4 @@
-//! What the engine writes from a [feature level](net::level) on.
+//! The engine's features, each with the [feature level](net::level) that it needs.
 
 pub use net::level::Level;
 pub(crate) use net::level::{Feature, TooLow};

@@ -2,7 +2,7 @@
 
 use raft::{GroupId, NodeId};
 
-/// The counts that place groups. Fixed when the data directory is born.
+/// The counts that place groups. Fixed when the data directory is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement {
     /// The node's shards.
@@ -23,7 +23,7 @@ impl Placement {
         (1..=self.groups).map(GroupId).filter(move |group| self.shard_of(*group) == shard)
     }
 
-    /// The groups that shard `shard` has a replica of, group 0 last: so all others stand where they would without it.
+    /// The groups that shard `shard` has a replica of, with group 0 last so that it does not shift the others.
     pub(crate) fn hosted_by(self, shard: u16) -> impl Iterator<Item = GroupId> {
         self.groups_of(shard).chain((shard == 0).then_some(GroupId(0)))
     }

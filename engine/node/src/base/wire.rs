@@ -1,5 +1,5 @@
-//! What stands in a frame between two shards of different nodes: the rkyv body. The bytes of entries,
-//! commands and replies follow it in the frame's tail and are never archived.
+//! The rkyv body of a frame between two shards of different nodes. The bytes of entries, commands and replies follow in
+//! the frame's tail and are never archived.
 
 use raft::{GroupId, Message};
 use rkyv::rancor;
@@ -15,11 +15,11 @@ pub(crate) struct Body {
     /// Answers to requests passed on; their bytes stand in the tail after those of `calls`, one behind the
     /// other without padding.
     pub(crate) replies: Vec<Reply>,
-    /// That the sender's shard lives: every 100 ms, for all its groups.
+    /// The heartbeat of the sender's shard: one every 100 ms, for all its groups.
     pub(crate) beat: Option<Beat>,
 }
 
-/// A sign of life of a shard.
+/// The heartbeat of a shard.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Beat {
     /// The number of the node's start.
@@ -36,7 +36,7 @@ pub(crate) struct Beat {
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) group: GroupId,
-    /// The sender's number for it; with the sender's boot number it names the request for ever.
+    /// The sender's number for the request. Together with the sender's boot number it is unique for ever.
     pub(crate) sequence: u64,
     /// [`crate::request::Kind`] as a byte.
     pub(crate) kind: u8,
@@ -55,7 +55,7 @@ pub(crate) struct Reply {
 }
 
 impl Body {
-    /// True when there is nothing to say.
+    /// Whether the body has nothing to send.
     pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty() && self.calls.is_empty() && self.replies.is_empty() && self.beat.is_none()
     }

@@ -1,4 +1,4 @@
-//! The released ways to write a machine that keeps its state itself, and released helpers that the engine does not use.
+//! The released traits for machines that keep their own state, and released helpers that the engine does not use.
 //!
 //! `adapter.rs` makes a [`StateMachine`] the [application](crate::app) of a replica. Only this folder says *freeze* for the
 //! beginning of a flush, and *thaw* for maintenance.
@@ -25,10 +25,10 @@ pub use snapshot::{CheckEntry, Frozen, IsDeleted, NotYet, Progress, RestoreError
 pub enum Applied {
     /// The command took effect, or was refused in its reply; either way alike on every replica.
     Done,
-    /// The machine does not know this command, which a newer version proposed. Nothing changed. The group stops on this node, for
-    /// skipping the command would fork the replicas; all others go on, and so does this one with a version that knows the command.
-    /// Not for what a caller did wrong: that is refused in the reply, alike on every replica, and by
-    /// [`knows`](StateMachine::knows) where no version could read it.
+    /// The machine does not know this command from a newer version, and changed nothing. The group stops on this node
+    /// until it runs a version that knows the command, as skipping would fork the replicas. Other groups go on. Do not
+    /// use this for a caller's mistake: refuse that in the reply, alike on every replica, or in
+    /// [`knows`](StateMachine::knows) if no version could read the command.
     Unknown,
 }
 
@@ -37,8 +37,8 @@ pub enum Applied {
 /// Everything here must be deterministic: the same entries give the same state and the same replies on every
 /// node. No clock, no randomness, no iteration order of a seeded table may show.
 pub trait StateMachine: 'static {
-    /// What data directories call this machine: a start on another one's directory is refused, and nothing in it is touched. A machine
-    /// without a name may be given one later, and keeps it then.
+    /// The machine's name in data directories. A start on another machine's directory is refused and changes nothing. A
+    /// machine without a name may be given a name later, and must then keep it.
     fn name() -> &'static str
     where
         Self: Sized,
@@ -46,8 +46,8 @@ pub trait StateMachine: 'static {
         ""
     }
 
-    /// The version of what it writes: its commands and what it saves. Where a higher one has run a lower one is refused, so raise it
-    /// when older releases could not read what this one writes, and only then: as long as it stays, the way back is open.
+    /// The version of the machine's commands and saved data. A directory refuses versions below the highest that ran on
+    /// it. Raise it only when older releases could not read this one's data, as that rules out a downgrade.
     fn version() -> u32
     where
         Self: Sized,
@@ -55,8 +55,8 @@ pub trait StateMachine: 'static {
         0
     }
 
-    /// Whether this version knows a command. The group's leader asks its own machine before it takes one in: what that does not know is
-    /// refused (`ProposeError::NotKnown`), and no replica ever sees it.
+    /// Whether this version knows a command. The leader asks its machine before it accepts a command. An unknown
+    /// command is refused (`ProposeError::NotKnown`) and never reaches a replica.
     fn knows(&self, command: &[u8]) -> bool {
         let _ = command;
         true
@@ -68,28 +68,28 @@ pub trait StateMachine: 'static {
         false
     }
 
-    /// Writes the time into a command that has a place for it, in milliseconds since 1970, as the group's leader takes it in: so time is a
-    /// part of the log, and no replica looks at a clock. Answers whether it has one.
+    /// Writes the time (milliseconds since 1970) into a command as the leader accepts it, and returns whether the
+    /// command has a field for the time. The time is then part of the log, so no replica reads a clock.
     fn stamp(&self, command: &mut [u8], unix_ms: u64) -> bool {
         let _ = (command, unix_ms);
         false
     }
 
-    /// Before this time, in milliseconds since 1970, the state does not change by itself. Cheap.
+    /// The earliest time, in milliseconds since 1970, at which the state changes by itself. Must be cheap.
     fn due_ms(&self) -> u64 {
         u64::MAX
     }
 
-    /// What the leader proposes of its own accord once that time has come: in front of a `request`, if what that comes to depends on it,
-    /// and now and then while there are no requests.
+    /// The command that the leader proposes by itself once `due_ms` has passed. The engine asks ahead of a `request`,
+    /// whose result may depend on the command, and periodically while there are no requests.
     fn timely(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
         let _ = (unix_ms, request);
         None
     }
 
-    /// Applies one committed command and appends its reply. Cannot fail: what the command's author did wrong is
-    /// part of the reply, which is dropped where no caller waits for it. Commands arrive once each and in log order, but an entry may be
-    /// applied again after a restart from an older save. A panic stops the group on this node, as [`Applied::Unknown`] does.
+    /// Applies one committed command and appends its reply, which is dropped if no caller waits. Cannot fail: a
+    /// caller's mistake is part of the reply. Commands arrive once each and in log order, but an entry may be applied
+    /// again after a restart from an older save. A panic stops the group on this node, as [`Applied::Unknown`] does.
     fn apply(&mut self, entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied;
 
     /// Not called: a command from before the start is [applied](Self::apply) as any other.
@@ -116,39 +116,39 @@ pub trait StateMachine: 'static {
     #[deprecated = "the engine does not call it"]
     fn reach_tally(&mut self) {}
 
-    /// Carries out commands whose effect only the group's leader can find out, such as scripts, without a change to the state: in their
-    /// order, each as if those before it were applied. All that the log has is applied now, and nothing else comes before what this leads to.
-    /// Fewer than given, if the others have to wait for that; at least one.
+    /// Runs commands whose effect only the leader can determine, such as scripts, without changing the state. They run
+    /// in order, each as if the earlier ones were applied. The whole log is applied, and the results are its next
+    /// entries. Returns at least one result, and fewer than the commands if the rest must wait for those entries.
     fn decide(&self, unix_ms: u64, commands: &mut dyn Iterator<Item = &[u8]>) -> Vec<Decided> {
         let _ = (unix_ms, commands);
         Vec::new()
     }
 
-    /// Reads what [`apply`](Self::apply) would read for this command, and forgets it: for machines that answer from
-    /// [files](Self::serve). What of those is not in memory is brought there before the command is applied; without this,
-    /// `apply` waits for the disk, and all groups of the shard with it. What is not in memory [reads as absent](Saved::get) here; what
-    /// the machine makes of that is dropped, a panic too.
+    /// Performs the reads that [`apply`](Self::apply) would perform, for machines that answer from
+    /// [files](Self::serve). The engine loads the missing blocks before it applies the command; otherwise `apply`
+    /// blocks the whole shard on the disk. A block that is not in memory [reads as absent](Saved::get) here, so the
+    /// results and any panic are dropped.
     fn look_ahead(&self, command: &[u8]) {
         let _ = command;
     }
 
-    /// The same with the command's entry and the cluster's feature level, for machines whose reads depend on them.
-    /// This is what the engine calls.
+    /// Like `look_ahead`, with the command's entry and the cluster's feature level, for machines whose reads depend on
+    /// them. The engine calls this method.
     fn look_ahead_at(&self, entry: EntryId, level: Level, command: &[u8]) {
         let _ = (entry, level);
         self.look_ahead(command);
     }
 
-    /// The next commands or queries, at most [`PREFETCHED_MAX`], before the first of them is applied or answered. A large state can
-    /// read here a little of what each will look at: then the processor fetches from memory for all at once what it would fetch
-    /// for one after the other. Must be cheap, and leave alone what is in files.
+    /// Shows the next commands or queries, at most [`PREFETCHED_MAX`], before the first runs. A large state can touch
+    /// the memory that each will use, so that the processor fetches it in parallel. Must be cheap, and must not read
+    /// files.
     fn prefetch(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
         let _ = requests;
     }
 
-    /// Answers a question about the state as it is. A panic is an error for the caller, and nothing else. Asked again where something that
-    /// it read of [files](Self::serve) was not in memory and [seemed absent](Saved::get): what it answered then is dropped, and so is a
-    /// panic.
+    /// Answers a query from the current state. A panic only gives the caller an error. If a block of the
+    /// [files](Self::serve) was not in memory and [seemed absent](Saved::get), the answer or panic is dropped and the
+    /// query runs again.
     fn query(&self, query: &[u8], reply: &mut Vec<u8>);
 
     /// Takes a stable image for a save, in constant or very little time: of the state, or of what
@@ -157,27 +157,27 @@ pub trait StateMachine: 'static {
     /// that is done, before it freezes again.
     fn freeze(&mut self) -> Box<dyn Frozen>;
 
-    /// What became of the newest image, which is dropped by now: `kept` says that it is part of the group's snapshot
-    /// for good. If not, the next image must have its changes too. For machines whose images are changes; others need
-    /// not know.
+    /// Reports the outcome of the newest image, after it was dropped. `kept` says that the image is permanently part of
+    /// the group's snapshot; if not, the next image must include its changes. Only machines whose images are changes
+    /// need this.
     fn saved(&mut self, kept: bool) {
         let _ = kept;
     }
 
-    /// The group's snapshot cannot be read, and no image exists: the next one must be the whole state. For machines whose
-    /// images are changes.
+    /// Reports that the group's snapshot is unreadable, so the next image must be the whole state. No image exists
+    /// during the call. Only machines whose images are changes need this.
     fn forget_saved(&mut self) {}
 
-    /// Whether the machine answers from its group's snapshot files ([`serve`](Self::serve)) instead of holding all of their
-    /// entries itself, and how an entry is checked before. Asked of a fresh machine, and whenever an image was frozen.
+    /// The check for each entry, if the machine answers from its group's snapshot files ([`serve`](Self::serve))
+    /// instead of holding all entries itself. Called on a fresh machine, and after each freeze.
     fn serves(&self) -> Option<CheckEntry> {
         None
     }
 
-    /// The files of the group's snapshot: what is read of them was checked before, and the first kilobytes of each file are in
-    /// memory, as a machine may say there how to take the rest. On a fresh machine they come in place of
-    /// their entries, later in the place of the files before, once an image was [kept](Self::saved). What the machine
-    /// changed since goes above. False: it cannot use them, and a fresh machine is to be [given](Self::restore_entry) their entries.
+    /// Hands over the files of the group's snapshot. All data read from them is checked, and each file's first
+    /// kilobytes, where a machine may keep a header, are in memory. A fresh machine gets the files instead of their
+    /// entries; once an image was [kept](Self::saved), new files replace the old, and later changes override them.
+    /// False: the machine cannot use the files, so a fresh machine is [given](Self::restore_entry) their entries.
     fn serve(&mut self, saved: Saved) -> bool {
         let _ = saved;
         false
@@ -196,13 +196,13 @@ pub trait StateMachine: 'static {
         Progress::Done
     }
 
-    /// Whether what [`thaw`](Self::thaw) does next only makes later answers faster, and no request waits for it. Then it is called at
-    /// full speed only while no client is served.
+    /// Whether the next work of [`thaw`](Self::thaw) only speeds up later answers, and no request waits for it. Such
+    /// work runs at full speed only while no client is served.
     fn thaw_can_wait(&self) -> bool {
         false
     }
 
-    /// Takes back one saved entry. Called on a fresh machine with every entry of one save, in the order saved. Where
+    /// Restores one saved entry. Called on a fresh machine with every entry of one save, in the order saved. Where
     /// images are [changes](Frozen::changes), those of several saves follow each other, from the oldest on: a later
     /// entry takes the place of an earlier one with its key. After an error the machine is thrown away.
     ///
@@ -223,17 +223,17 @@ pub trait StateMachine: 'static {
         0
     }
 
-    /// How many keys it has, if it has such and knows: for INFO. Asked ten times a second.
+    /// The number of keys, if the machine has keys and counts them. Called ten times a second, for INFO.
     fn key_count(&self) -> Option<u64> {
         None
     }
 
-    /// The same by database, for INFO.
+    /// The number of keys in each database, for INFO.
     fn key_counts(&self) -> Vec<KeyCount> {
         Vec::new()
     }
 
-    /// How many keys it has removed since its start as they had expired.
+    /// The number of expired keys that the machine has removed since its start.
     fn expired_total(&self) -> u64 {
         0
     }

@@ -1,4 +1,4 @@
-//! Small files that are whole or not there at all.
+//! Small files that are replaced atomically.
 
 use std::fs;
 use std::io::{self, Write};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::DataDirError;
 
-/// What a small file is written under before it is whole.
+/// The suffix of the temporary file that a small file is first written to.
 pub(super) const ASIDE_SUFFIX: &str = ".tmp";
 
 /// Replaces `dir/name` by `content`: written aside, synced, renamed, the directory synced. After a crash the file has
@@ -44,7 +44,7 @@ pub(super) fn sync_dir(dir: &Path) -> Result<(), DataDirError> {
     synced.map_err(|source| DataDirError::io("sync", dir, source))
 }
 
-/// Creates `dir` and what is missing above it, each entry durable.
+/// Creates `dir` and its missing parents, durably.
 pub(super) fn create_dirs(dir: &Path) -> Result<(), DataDirError> {
     let mut missing: Vec<PathBuf> = Vec::new();
     let mut above = dir;
@@ -64,7 +64,7 @@ pub(super) fn create_dirs(dir: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// Makes the entry of `dir` itself durable. Fine if this process may not look there: then another one made it.
+/// Makes the entry of `dir` in its parent durable. A denied access is ignored: another process then created `dir`.
 pub(super) fn sync_parent(dir: &Path) -> Result<(), DataDirError> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     match sync_dir(parent.unwrap_or(Path::new("."))) {

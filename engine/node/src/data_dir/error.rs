@@ -12,24 +12,24 @@ use rustix::io::Errno;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
-    /// Something else than a directory is there.
+    /// The path is not a directory.
     #[error("{} is not a directory", path.display())]
     NotADirectory {
-        /// What was named as the data directory.
+        /// The path that was given as the data directory.
         path: PathBuf,
     },
-    /// The directory holds something else than a node's data.
+    /// The directory holds something other than a node's data.
     #[error(
         "{} is not empty and not a ringraft data directory (it holds {found:?}): name a new or empty one",
         path.display()
     )]
     Foreign {
-        /// What was named as the data directory.
+        /// The path that was given as the data directory.
         path: PathBuf,
-        /// One of the things in it.
+        /// One of the directory's entries.
         found: String,
     },
-    /// The identity is gone, the data is not.
+    /// The identity file is missing, but the directory holds data.
     #[error("{} is missing while {} holds data: restore the file, or start with an empty directory", path.display(), data.display())]
     IdentityLost {
         /// The missing file.
@@ -37,15 +37,15 @@ pub enum DataDirError {
         /// The data found.
         data: PathBuf,
     },
-    /// Another process works in it.
+    /// Another process is using the directory.
     #[error("{} is in use by {}", path.display(), holder(*pid))]
     InUse {
         /// The data directory.
         path: PathBuf,
-        /// The process, if it has left its id.
+        /// The id of that process, if it wrote one.
         pid: Option<u32>,
     },
-    /// A newer program wrote it.
+    /// A newer program wrote the directory.
     #[error("{}: format is {found}, this program knows up to {known}: use the program that wrote it", path.display())]
     NewerFormat {
         /// The file.
@@ -55,7 +55,7 @@ pub enum DataDirError {
         /// The newest one known.
         known: u32,
     },
-    /// What was asked for contradicts what the directory was made with.
+    /// A setting contradicts the value that the directory was created with.
     #[error("{}: {field} is {stored}, not {wanted}: {meaning}", path.display())]
     Contradiction {
         /// The file that holds the field.
@@ -66,15 +66,15 @@ pub enum DataDirError {
         stored: String,
         /// The value asked for.
         wanted: String,
-        /// What follows from it.
+        /// The consequence, or advice for the operator.
         meaning: &'static str,
     },
-    /// What was asked for makes no sense in itself.
+    /// A setting is invalid in itself.
     #[error("{field} {problem}")]
     Invalid {
-        /// Which wish.
+        /// The setting.
         field: &'static str,
-        /// What is wrong with it.
+        /// The problem with the setting.
         problem: String,
     },
     /// A file is not what this program wrote.
@@ -82,10 +82,10 @@ pub enum DataDirError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the file.
         problem: String,
     },
-    /// A part of a formed node's data is gone: its promises with it.
+    /// A part of a formed node's data is missing, so the node cannot keep its promises to the cluster.
     #[error("{} is missing: a node that lost data must be removed and added again", path.display())]
     Missing {
         /// The file or folder.
@@ -97,17 +97,17 @@ pub enum DataDirError {
         /// The forming record's file.
         path: PathBuf,
     },
-    /// The data are another state machine's, or a newer version's.
+    /// The data belong to another state machine, or to a newer version of this machine.
     #[error(
         "{}: the data are those of {stored}, and this program runs {started}: start the program that wrote them, or name another directory",
         path.display()
     )]
     Machine {
-        /// The file that says so.
+        /// The file that names the machine.
         path: PathBuf,
         /// The machine that wrote the data.
         stored: String,
-        /// The machine that was to work on them.
+        /// The machine that this program runs.
         started: String,
     },
     /// The node was removed from its cluster.
@@ -115,7 +115,7 @@ pub enum DataDirError {
     Removed {
         /// The data directory.
         path: PathBuf,
-        /// What the cluster said.
+        /// The reason that the cluster gave.
         reason: String,
     },
     /// The file system refused an operation.
@@ -125,14 +125,14 @@ pub enum DataDirError {
         action: &'static str,
         /// The file or folder.
         path: PathBuf,
-        /// Its answer.
+        /// The file system's error.
         source: io::Error,
     },
 }
 
 impl DataDirError {
-    /// Whether the same may succeed later, and nothing was harmed: the disk is full, or descriptors or memory ran out. Small
-    /// files are written anew each time, so it does not matter how far the last try came.
+    /// Whether the error is harmless and a retry may succeed: the disk is full, or descriptors or memory ran out. Small
+    /// files are rewritten whole, so a partial attempt does not matter.
     pub fn is_passing(&self) -> bool {
         use io::ErrorKind::{FileTooLarge, Interrupted, OutOfMemory, QuotaExceeded, StorageFull};
         let DataDirError::Io { source, .. } = self else { return false };

@@ -1,6 +1,6 @@
-//! `held`: entries that this node applies only as its cluster's directory says, over its starts.
+//! The file `held`: entries that this node applies only if the node directory allows it, even after a restart.
 //!
-//! See `members::skips`: the node has said that a group has stopped at them here, or steps over them with all others.
+//! See `members::skips`: the node has reported that a group stopped at these entries, or all replicas skip them.
 
 use std::path::Path;
 
@@ -11,11 +11,11 @@ use super::error::DataDirError;
 use super::opening::DataDir;
 use crate::members::{GroupEntry, read_words, write_words};
 
-/// The file: words, and the checksum of what stands before it.
+/// The file holds the entries as words, then their checksum.
 pub(super) const FILE_NAME: &str = "held";
 const BYTES_MAX: u64 = 1 << 20;
 
-/// What was held when the node stopped.
+/// Reads the entries that were held when the node stopped.
 pub(super) fn read(dir: &Path) -> Result<Vec<GroupEntry>, DataDirError> {
     let Some(bytes) = durable::read(dir, FILE_NAME, BYTES_MAX)? else { return Ok(Vec::new()) };
     let text = String::from_utf8(bytes).ok();
@@ -36,7 +36,7 @@ impl DataDir {
         self.held.iter().filter(|at| at.group == group).map(|at| at.entry).collect()
     }
 
-    /// Holds these entries of `group`, and no others of it, durably.
+    /// Replaces the held entries of `group`, durably.
     pub(crate) fn hold(&mut self, group: GroupId, entries: &[EntryId]) -> Result<(), DataDirError> {
         if self.held_of(group) == entries {
             return Ok(());
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_held_outlives_a_start_and_rot_is_noticed() {
+    fn held_entries_survive_a_restart_and_damage_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let wanted = Wanted {
             node: raft::NodeId(1),

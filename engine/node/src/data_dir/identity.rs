@@ -21,11 +21,11 @@ pub const FORMAT: u32 = (Level::NEWEST.0 - Level::FIRST.0) as u32;
 const BYTES_MAX: u64 = 64 * 1024;
 const HEAD: &str = "# Who this node is. Written by ringraft and covered by the checksum: not for editing.\n";
 const CHECKSUM_KEY: &str = "checksum = ";
-/// In front of the newest level of the program that made the directory: a comment, as the first release refuses fields that it does
-/// not know, and drops comments when it forms a cluster.
+/// The prefix of the line with the newest level of the program that created the directory. The line is a comment, as
+/// the first release refuses unknown fields; that release drops comments when it forms a cluster.
 const BORN_KEY: &str = "# Born with feature level ";
 
-/// A number drawn once, when a data directory is born: a node that lost its disk counts as another node.
+/// A random number drawn when a data directory is created, so that a node with a new disk counts as another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Incarnation(pub u64);
 
@@ -36,7 +36,7 @@ pub struct Identity {
     pub cluster: Option<ClusterId>,
     /// The node.
     pub node: NodeId,
-    /// Drawn when the directory was born; never 0.
+    /// Drawn when the directory was created; never 0.
     pub incarnation: Incarnation,
     /// Another random number of the directory, which its log and snapshot files carry.
     pub store: [u8; 16],
@@ -54,7 +54,7 @@ pub struct Identity {
     pub level: Level,
 }
 
-/// The file as TOML; 64-bit numbers are text, for TOML's own end at 63 bits.
+/// The file as TOML; 64-bit numbers are text, because TOML's integers have only 63 bits.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Stored {
@@ -66,14 +66,14 @@ struct Stored {
     shards: u32,
     groups: u32,
     members: Vec<String>,
-    /// From format 1 on.
+    /// The cluster's feature level; present from format 1 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     level: Option<u16>,
     #[serde(skip_serializing)]
     checksum: String,
 }
 
-/// What every version of the file has.
+/// The field that every version of the file has.
 #[derive(Deserialize)]
 struct AnyFormat {
     format: u32,
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_kept_where_the_first_release_looks_past_them_until_it_must_refuse() {
+    fn the_first_release_can_read_the_file_until_a_higher_level_is_prepared() {
         let born = Identity { born: Level(2), ..identity() };
         let text = born.to_text();
         assert!(
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_what_it_always_was() {
+    fn the_file_keeps_its_released_format() {
         let expected = concat!(
             "# Who this node is. Written by ringraft and covered by the checksum: not for editing.\n",
             "format = 0\n",

@@ -1,4 +1,4 @@
-//! `machine`: whose state a data directory holds. A file of its own, as `node.toml` has no room for new fields.
+//! The file `machine`: the state machine whose data a directory holds. `node.toml` cannot take new fields.
 
 use std::path::Path;
 
@@ -16,14 +16,14 @@ const HEAD: &str =
 /// A state machine, as data directories name it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineId {
-    /// Empty: it has no name.
+    /// Empty for a machine without a name.
     pub name: String,
-    /// The version of what it writes.
+    /// The version of the machine's formats.
     pub version: u32,
 }
 
 impl MachineId {
-    /// What a directory says. `None`: nothing yet.
+    /// Reads a directory's machine. `None`: the file does not exist yet.
     fn read(dir: &Path) -> Result<Option<MachineId>, DataDirError> {
         let Some(bytes) = durable::read(dir, FILE_NAME, BYTES_MAX)? else { return Ok(None) };
         let damaged = |problem: String| DataDirError::damaged(&dir.join(FILE_NAME), problem);
@@ -34,7 +34,7 @@ impl MachineId {
     /// Whether this machine may work on the data in `dir`. Changes nothing.
     ///
     /// # Errors
-    /// [`DataDirError::Machine`]: they are another machine's, or a newer version's.
+    /// [`DataDirError::Machine`]: the data belong to another machine, or to a newer version.
     pub(crate) fn check(&self, dir: &Path) -> Result<(), DataDirError> {
         let Some(stored) = MachineId::read(dir)? else { return Ok(()) };
         let is_same = stored.name == self.name || stored.name.is_empty() && self.may_be_unnamed();
@@ -45,12 +45,12 @@ impl MachineId {
         Err(DataDirError::Machine { path, stored, started })
     }
 
-    /// Whether this machine may have had no name before. The server's always had one.
+    /// Whether an earlier version of this machine may have had no name. The server's machine always had a name.
     fn may_be_unnamed(&self) -> bool {
         !self.name.starts_with("ringraft.")
     }
 
-    /// Says from now on that the data in `dir` are this machine's, durably.
+    /// Records durably that the data in `dir` belong to this machine.
     pub(super) fn write(&self, dir: &Path) -> Result<(), DataDirError> {
         if MachineId::read(dir)?.as_ref() == Some(self) {
             return Ok(());
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_its_machines_alone() {
+    fn a_directory_is_refused_to_other_machines() {
         let dir = tempfile::tempdir().unwrap();
         let [kv, queue, unnamed] = [machine("ringraft.kv", 1), machine("a \"queue\"", 3), machine("", 0)];
         let takes = |machine: &MachineId| machine.check(dir.path()).is_ok();
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_later_versions_add_is_no_damage_and_rot_is() {
+    fn unknown_fields_are_accepted_and_damage_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE_NAME);
         std::fs::write(&path, "name = \"queue\"\nversion = 1\nborn = 1970\n").unwrap();

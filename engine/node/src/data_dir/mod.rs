@@ -1,7 +1,7 @@
 //! A node's data directory and identity.
 //!
 //! ```text
-//! DIR/node.toml                    the node's identity; written last when the directory is born
+//! DIR/node.toml                    the node's identity; written last when the directory is created
 //! DIR/LOCK                         locked while a process works here; holds its pid
 //! DIR/boot                         number of the newest start
 //! DIR/cluster                      the forming record, once formed

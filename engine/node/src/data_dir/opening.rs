@@ -1,4 +1,4 @@
-//! Opening a data directory: all checks first, then the lock, then the first byte.
+//! Opening a data directory: all checks first, then the lock, then the first write.
 
 use std::fs;
 use std::io;
@@ -30,12 +30,12 @@ pub const GROUPS_MAX: u32 = net::forming::GROUPS_MAX;
 pub const GROUPS_MIN: u32 = 16;
 
 const LOCK_FILE_NAME: &str = "LOCK";
-/// What a file system may put into a directory by itself.
+/// The entry that a file system may create by itself.
 const TOLERATED: &str = "lost+found";
 const SHARD_PREFIX: &str = "shard-";
 const SHARD_FOLDERS: [&str; 2] = ["log", "snapshots"];
 
-/// What the operator asks for.
+/// The settings that a data directory is opened with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     /// The node.
@@ -67,7 +67,7 @@ pub struct DataDir {
     boot: u64,
     /// Entries that are applied only as the node directory says.
     pub(super) held: Vec<GroupEntry>,
-    /// A version of the members, and whether it has other nodes with the data.
+    /// A version of the members, and whether other nodes have the data in that version.
     pub(super) peers: Option<(u64, bool)>,
     /// A version of the members, and its encoded setup.
     passwords: (u64, Vec<u8>),
@@ -75,20 +75,18 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens the node's directory, or gives birth to it: a random incarnation and everything asked for are durable
-    /// before this returns. Each successful call is one start: it raises the boot number, durably.
+    /// Opens the node's directory, or creates it: a random incarnation and everything asked for are durable before this
+    /// returns. Each successful call is one start: it raises the boot number, durably.
     ///
     /// # Errors
-    ///
     /// [`DataDirError`]; show it and end. Nothing was changed, unless it is `Io`.
     pub fn open(dir: &Path, wanted: Wanted) -> Result<DataDir, DataDirError> {
         DataDir::open_with(dir, wanted, &mut system_random)
     }
 
-    /// [`DataDir::open`] with another source of the random numbers that a birth needs: for a simulator.
+    /// [`DataDir::open`] with another source of random numbers for a new directory, for the simulator.
     ///
     /// # Errors
-    ///
     /// As [`DataDir::open`].
     pub fn open_with(dir: &Path, wanted: Wanted, random: Random<'_>) -> Result<DataDir, DataDirError> {
         check_wanted(&wanted)?;
@@ -174,21 +172,19 @@ impl DataDir {
         self.finish_forming(Some((cluster, record.to_vec())))
     }
 
-    /// The cluster that this node is to join has this number of groups, which the next start uses.
+    /// Stores the number of groups of the cluster that this node will join, for the next start.
     ///
     /// # Errors
-    ///
     /// `Io`.
     pub(crate) fn store_groups(&mut self, groups: u32) -> Result<(), DataDirError> {
         let identity = Identity { groups, ..self.identity.clone() };
         identity.write(&self.dir)
     }
 
-    /// Has programs that do not support `prepared` refuse the directory from now on, durably, and notes the cluster's level.
+    /// Stores both levels durably. From then on, programs that do not support `prepared` refuse the directory.
     ///
     /// # Errors
-    ///
-    /// `Io`: it is as before, or as wanted.
+    /// `Io`: the file has either the old levels or the new ones.
     pub fn store_level(&mut self, prepared: Level, level: Level) -> Result<(), DataDirError> {
         let prepared = self.identity.prepared.max(prepared);
         let level = self.identity.level.max(level).min(prepared);
@@ -200,16 +196,15 @@ impl DataDir {
         Ok(())
     }
 
-    /// What clients of the cluster log in with, as far as this node knew when it ran last.
+    /// The cluster's users and passwords, as this node's last run stored them.
     pub(crate) fn passwords(&self, like: &SharedSetup) -> Result<Valid, DataDirError> {
         let setup = like.decode(&self.passwords.1).ok_or_else(|| no_passwords(&self.dir))?;
         Ok(Valid { version: self.passwords.0, setup })
     }
 
-    /// Has the next start ask clients for these passwords before it has heard of the cluster.
+    /// Stores the passwords, so that the next start requires them before it has contact with the cluster.
     ///
     /// # Errors
-    ///
     /// `Io`.
     pub(crate) fn store_passwords(&mut self, valid: &Valid) -> Result<(), DataDirError> {
         let newer = (self.passwords.0 < valid.version).then(|| valid.setup.encode());
@@ -221,22 +216,21 @@ impl DataDir {
         Ok(())
     }
 
-    /// Writes down that the cluster has removed this node, in the cluster's words: the directory is refused from now on.
+    /// Records that the cluster has removed this node, with the cluster's reason. Later starts refuse the directory.
     ///
     /// # Errors
-    ///
     /// `Io`.
     pub fn mark_removed(&mut self, reason: &str) -> Result<(), DataDirError> {
         durable::replace(&self.dir, record::REMOVED_FILE_NAME, format!("{reason}\n").as_bytes())
     }
 
-    /// Says from now on that the data are `machine`'s. To be done once all of them could be read: a program that cannot read them
+    /// Records that the data belong to `machine`. Call it after all data were read: a program that cannot read them
     /// must not claim them.
     pub(crate) fn belongs_to(&mut self, machine: &MachineId) -> Result<(), DataDirError> {
         machine.write(&self.dir)
     }
 
-    /// The record is durable; `node.toml` follows, now or at the start after a crash in between.
+    /// Writes the cluster's id to `node.toml` once the record is durable. After a crash in between, a start does so.
     fn finish_forming(&mut self, record: Option<(ClusterId, Vec<u8>)>) -> Result<(), DataDirError> {
         let Some((cluster, record)) = record else { return Ok(()) };
         self.record = Some(record);
@@ -285,16 +279,16 @@ fn no_passwords(dir: &Path) -> DataDirError {
     DataDirError::damaged(&dir.join(PASSWORDS_FILE_NAME), "it holds no passwords".to_owned())
 }
 
-/// What is in a directory, found out without touching it.
+/// The content of a directory, found without changing it.
 enum Found {
-    /// Nothing, or a birth that did not get to its end.
+    /// The directory is empty, or its creation was interrupted.
     Unborn,
     /// A node.
     Node { identity: Identity, record: Option<(ClusterId, Vec<u8>)>, boot: u64 },
 }
 
 impl Found {
-    /// Whether it is what the operator asks for.
+    /// Checks the content against `wanted`.
     fn check(&self, dir: &Path, wanted: &Wanted) -> Result<(), DataDirError> {
         let Found::Node { identity, record, .. } = self else {
             return match wanted.cluster.is_empty() {
@@ -325,7 +319,7 @@ impl Found {
         let formed = identity.cluster.is_some() || record.is_some();
         for (field, stored, wanted, meaning) in counts {
             if field == "groups" && !formed {
-                continue; // whoever is to join a cluster must have as many as that
+                continue; // a joining node must adopt its cluster's number
             }
             if let Some(wanted) = wanted.filter(|wanted| *wanted != stored) {
                 return Err(contradiction(field, stored.to_string(), wanted.to_string(), meaning));
@@ -382,7 +376,7 @@ fn survey(dir: &Path) -> Result<Found, DataDirError> {
     Ok(Found::Node { identity, record, boot })
 }
 
-/// A directory without `node.toml` holds nothing, or what a birth that was cut short leaves behind.
+/// Checks that a directory without `node.toml` holds at most the remains of an interrupted creation.
 fn check_unborn(dir: &Path) -> Result<(), DataDirError> {
     let lost = |data: PathBuf| DataDirError::IdentityLost { path: dir.join(identity::FILE_NAME), data };
     for name in names(dir)? {
@@ -412,7 +406,7 @@ fn check_unborn(dir: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// A formed node has all that it ever had.
+/// Checks that a formed node still has its record and all its shard folders.
 fn check_formed(
     dir: &Path,
     identity: &Identity,
@@ -460,7 +454,7 @@ fn lock(dir: &Path) -> Result<DirLock, DataDirError> {
     })
 }
 
-/// For the message to a second process; not durable, for it means nothing after a crash. A full disk may have no room for it.
+/// Writes the pid for a second process's error message. It is not synced, and a full disk only causes a warning.
 fn write_pid(dir: &Path) {
     let path = dir.join(LOCK_FILE_NAME);
     if let Err(error) = fs::write(&path, format!("{}\n", std::process::id())) {
@@ -468,24 +462,24 @@ fn write_pid(dir: &Path) {
     }
 }
 
-/// The shards of a new node that is given no number.
+/// The default number of shards of a new node.
 fn cores() -> u32 {
     let cores = runtime::Limits::of_process().cpus(runtime::allowed_cpus().len());
     u32::try_from(cores).unwrap_or(SHARDS_MAX).clamp(1, SHARDS_MAX)
 }
 
-/// How many shards a start with `wanted` in `dir` will have; nothing is touched, and what is wrong with the directory is not told.
+/// The number of shards that a start with `wanted` in `dir` will have. Changes nothing, and ignores errors.
 pub fn shards_of(dir: &Path, wanted: Option<u32>) -> u32 {
     let stored = || Identity::read(dir).ok().flatten().map(|identity| identity.shards);
     wanted.or_else(stored).unwrap_or_else(cores)
 }
 
-/// Whether no node lives in `dir`.
+/// Whether `dir` holds no node yet.
 pub fn is_new(dir: &Path) -> bool {
     matches!(Identity::read(dir), Ok(None))
 }
 
-/// Gives birth: folders first, the identity last.
+/// Creates a node's directory: the folders first, the identity last.
 fn bear(dir: &Path, wanted: &Wanted, random: Random<'_>) -> Result<Identity, DataDirError> {
     let shards = wanted.shards.unwrap_or_else(cores);
     let nodes = u32::try_from(wanted.cluster.len()).expect("at most NODES_MAX");
@@ -508,7 +502,7 @@ fn bear(dir: &Path, wanted: &Wanted, random: Random<'_>) -> Result<Identity, Dat
         prepared: Level::FIRST,
         level: Level::FIRST,
     };
-    durable::sync_parent(dir)?; // whoever made the directory may not have
+    durable::sync_parent(dir)?; // the directory's creator may not have synced it
     create_shards(dir, shards)?;
     record::write_boot(dir, 0)?;
     identity.write(dir)?;

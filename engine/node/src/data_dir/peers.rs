@@ -1,4 +1,4 @@
-//! `peers`: whether other nodes have this node's data, so that a start may go on without what is damaged.
+//! The file `peers`: whether other nodes have this node's data, so that a start may drop damaged data.
 //!
 //! A start must know this before it has read group 0. The forming record tells only how the cluster was when
 //! this node came to it; the file is written once that has changed.
@@ -15,8 +15,8 @@ use super::opening::DataDir;
 pub(super) const FILE_NAME: &str = "peers";
 const BYTES_MAX: u64 = 4096;
 
-/// The version of the members at the last change, and whether there are peers since. An unreadable text counts
-/// as none: group 0 tells it again.
+/// Reads the version of the members at the last change, and whether that version has peers. An unreadable text counts
+/// as no file, as group 0 supplies the fact again.
 pub(super) fn read(dir: &Path) -> Result<Option<(u64, bool)>, DataDirError> {
     let parse = |bytes: Vec<u8>| {
         let text = String::from_utf8(bytes).ok()?;
@@ -37,8 +37,7 @@ impl DataDir {
         self.last_peers().is_none_or(|(_, has_peers)| has_peers)
     }
 
-    /// Notes durably whether `version` of the members has peers. A start meets old versions again, which
-    /// change nothing.
+    /// Records durably whether `version` of the members has peers. Old versions, which a start replays, are ignored.
     pub(crate) fn store_peers(&mut self, version: u64, has_peers: bool) -> Result<(), DataDirError> {
         if self.last_peers().is_some_and(|last| last.0 < version && last.1 != has_peers) {
             let text = format!("{version} {}\n", if has_peers { "yes" } else { "no" });

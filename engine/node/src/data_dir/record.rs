@@ -10,7 +10,7 @@ use super::identity::ClusterId;
 
 /// The forming record's file.
 pub(super) const RECORD_FILE_NAME: &str = "cluster";
-/// Says that the cluster has removed the node, and why.
+/// The file that records that the cluster has removed the node, and why.
 pub(super) const REMOVED_FILE_NAME: &str = "removed";
 pub(super) const REMOVED_BYTES_MAX: u64 = 4096;
 /// The boot number's file.
@@ -22,7 +22,7 @@ const MAGIC: [u8; 8] = *b"RINGFORM";
 const VERSION: u32 = 0;
 const BOOT_BYTES_MAX: u64 = 64;
 
-/// In front of the record, little-endian; the checksum covers all that follows it.
+/// The header in front of the record, little-endian. The checksum covers all that follows it.
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C)]
 struct Header {
@@ -76,7 +76,7 @@ pub(super) fn decode_record(bytes: &[u8], path: &Path) -> Result<(ClusterId, Vec
     Ok((ClusterId(header.cluster), record.to_vec()))
 }
 
-/// The number of the newest start: `17 5a3bc0de`, the checksum of the digits behind them.
+/// Writes the number of the newest start, followed by the checksum of its digits: `17 5a3bc0de`.
 pub(super) fn write_boot(dir: &Path, boot: u64) -> Result<(), DataDirError> {
     durable::replace(dir, BOOT_FILE_NAME, encode_boot(boot).as_bytes())
 }

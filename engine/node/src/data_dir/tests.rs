@@ -1,4 +1,4 @@
-//! Every refusal's text, and what survives which interruption.
+//! Tests of every refusal's text, and of recovery from each interruption.
 
 use std::fs;
 use std::path::Path;
@@ -35,7 +35,7 @@ fn formed() -> (TempDir, Identity) {
     (dir, identity)
 }
 
-/// What a refusal says, with the directory's name replaced; and that it changed nothing.
+/// Returns a refusal's text with the directory's name replaced, and asserts that the refusal changed nothing.
 fn refusal(dir: &Path, wanted: Wanted) -> String {
     let before = contents(dir);
     let text = DataDir::open(dir, wanted).expect_err("refused").to_string();
@@ -197,7 +197,7 @@ fn newer_and_damaged_files_are_refused() {
 }
 
 #[test]
-fn a_formed_node_misses_nothing() {
+fn a_formed_node_with_missing_files_is_refused() {
     let gone = "is missing: a node that lost data must be removed and added again";
     for name in ["shard-001/log", "shard-000/snapshots"] {
         let (dir, _) = formed();
@@ -262,7 +262,7 @@ fn a_record_that_was_stored_in_part_is_stored_again() {
 }
 
 #[test]
-fn what_is_full_may_have_room_later() {
+fn a_full_disk_is_a_passing_error() {
     let passes = |errno| {
         DataDirError::io("write", Path::new("cluster"), std::io::Error::from_raw_os_error(errno)).is_passing()
     };
@@ -298,7 +298,7 @@ fn a_crash_between_record_and_identity_is_made_up_for() {
 }
 
 #[test]
-fn a_birth_cut_short_is_repeated() {
+fn an_interrupted_creation_is_repeated() {
     let (dir, _) = born();
     fs::remove_file(dir.path().join("node.toml")).unwrap();
     fs::write(dir.path().join("node.toml.tmp"), "format").unwrap();

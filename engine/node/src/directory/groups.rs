@@ -1,5 +1,5 @@
-//! What this node's replicas say of their groups. A group's line is written by the shard that owns it, and read by all
-//! without a lock.
+//! The published status of this node's replicas. The shard that owns a group writes the group's line, and all shards
+//! read it without a lock.
 
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft::{Config, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term, Time};
 
-/// What one group's replica on this node says of itself.
+/// The status of one group's replica on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupFacts {
     pub(crate) role: Role,
@@ -25,7 +25,7 @@ pub struct GroupFacts {
     pub(crate) quiesced: bool,
 }
 
-/// What is told of a group less often than its cursors move.
+/// The part of a group's status that changes less often than its indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupMembers {
     /// The newest configuration this node's replica knows, and whether it is known to be committed.
@@ -49,10 +49,10 @@ struct GroupLine {
     snapshot: AtomicU64,
     /// 1: recovering, 2: faulted, 4: quiesced.
     flags: AtomicU8,
-    /// Tells the configuration in `members` from others: twice its index, and one more when it is committed.
+    /// Identifies the configuration in `members`, by its index and whether it is committed.
     config_mark: AtomicU64,
     members: RwLock<Arc<GroupMembers>>,
-    /// When this node ceased to lead it; 0: never.
+    /// The time at which this node stopped leading the group; 0: never.
     led_until: AtomicU64,
 }
 
@@ -147,7 +147,7 @@ impl GroupTable {
         self.line(group).map(GroupLine::members).unwrap_or_default()
     }
 
-    /// Nearly all groups have the same members, and those that are not led here nothing else: they share one value.
+    /// Changes a group's members. Groups that are not led here nearly all have equal values, so they share one.
     fn change_members(&self, line: &GroupLine, change: impl FnOnce(&mut GroupMembers)) {
         let mut members = GroupMembers::clone(&line.members());
         change(&mut members);
@@ -180,7 +180,7 @@ impl GroupTable {
     }
 }
 
-/// As long as a walk over all keys may take.
+/// The period of `has_led`: the longest that a scan of all keys may take.
 const LATELY: Duration = Duration::from_secs(3600);
 
 const RECOVERING: u8 = 1;

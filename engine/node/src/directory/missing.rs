@@ -1,4 +1,4 @@
-//! What a node waits for: the nodes that it does not reach, why, and what stands still meanwhile.
+//! The nodes that this node cannot reach, the reasons, and the effect on the groups.
 
 use std::fmt::Write;
 
@@ -6,24 +6,24 @@ use raft::{GroupId, NodeId};
 
 use crate::directory::Directory;
 
-/// Another node that this one does not reach, or does not belong together with.
+/// A node that this node cannot reach, or cannot form a cluster with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MissingNode {
-    /// Which.
+    /// The missing node.
     pub node: NodeId,
-    /// Where it was called last; `None` if no address of it is known, or if it answers, but with a refusal.
+    /// The address that was dialed last. `None`: no address is known, or the node answers with a refusal.
     pub address: Option<String>,
-    /// Why it is missing, for an operator.
+    /// The reason why the node is missing, for an operator.
     pub reason: String,
 }
 
-/// All that is missing.
+/// The missing nodes, and their effect on the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Missing {
     pub(crate) nodes: Vec<MissingNode>,
     pub(crate) is_formed: bool,
-    /// Groups without a leader, and how many there are.
+    /// The number of groups without a leader, and the number of all groups.
     pub(crate) leaderless: (u32, u32),
 }
 
@@ -46,7 +46,7 @@ impl Missing {
         }
     }
 
-    /// One sentence about it; `None`: no node is missing.
+    /// One sentence for operators. `None`: no node is missing.
     pub(crate) fn sentence(&self) -> Option<String> {
         let mut nodes = String::new();
         for (place, missing) in self.nodes.iter().enumerate() {

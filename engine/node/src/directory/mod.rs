@@ -1,4 +1,4 @@
-//! What the shards of one node know together. Each table has a file; this one has the cluster's level and members.
+//! The state that a node's shards share. Each table has a file; this file has the cluster's level and members.
 
 mod groups;
 pub mod missing;
@@ -24,7 +24,7 @@ use nodes::NodeTable;
 use shards::{ShardFacts, ShardTable};
 use stops::Stops;
 
-/// The node's shared knowledge.
+/// The state that a node's shards share.
 pub struct Directory {
     /// This node.
     pub node: NodeId,
@@ -37,14 +37,14 @@ pub struct Directory {
     /// The health and the metrics of each shard.
     pub shards: ShardTable,
     pub(crate) stops: Stops,
-    /// Where the other nodes are called.
+    /// The addresses of the other nodes.
     pub(crate) address_book: Arc<AddressBook>,
     /// The users and rules of the client ports.
     pub access: Access,
     members: RwLock<Arc<Members>>,
     /// The cluster's feature level.
     level: AtomicU16,
-    /// Clients that each shard takes.
+    /// The most clients that each shard accepts.
     clients_max: AtomicU64,
     /// True once a shard cannot go on: every shard falls silent.
     dead: AtomicBool,
@@ -81,7 +81,7 @@ impl Directory {
         Level(self.level.load(Ordering::Relaxed))
     }
 
-    /// Group 0 says that the cluster has this level.
+    /// Records a level that group 0 has announced.
     pub fn raise_level(&self, level: Level) {
         self.level.fetch_max(level.0, Ordering::Relaxed);
     }
@@ -89,22 +89,22 @@ impl Directory {
     /// Whether the cluster's level allows to write something that older releases do not know. See [`crate::base::level`].
     ///
     /// # Errors
-    /// [`TooLow`]: what clients are told.
+    /// [`TooLow`]: the error for clients.
     pub fn allows(&self, feature: &Feature) -> Result<(), TooLow> {
         feature.allowed_at(self.level())
     }
 
-    /// The host has descriptors for no more clients than `count` on each shard.
+    /// Limits each shard to `count` clients, the most that the host has descriptors for.
     pub(crate) fn limit_clients(&self, count: u64) {
         self.clients_max.store(count.min(CLIENTS_MAX), Ordering::Relaxed);
     }
 
-    /// Clients that each shard takes.
+    /// The most clients that each shard accepts.
     pub fn clients_max(&self) -> u64 {
         self.clients_max.load(Ordering::Relaxed)
     }
 
-    /// How many groups are where the node directory wants them, and how many there are, group 0 included.
+    /// The number of groups whose configuration matches the node directory, and of all groups, group 0 included.
     pub(crate) fn groups_settled(&self) -> (u32, u32) {
         let members = self.members();
         let is_right = |config: &Config| crate::members::is_as_wanted(config, &members.nodes);
@@ -131,7 +131,7 @@ impl Directory {
             .is_some_and(|facts| facts.leader.is_some() && facts.applied >= facts.committed)
     }
 
-    /// What a shard says of itself.
+    /// The published status of a shard.
     pub fn shard(&self, shard: u16) -> &ShardFacts {
         &self.shards[usize::from(shard)]
     }

@@ -1,4 +1,4 @@
-//! The nodes of the cluster as this one has met them. The table changes when a peer introduces itself, and only cold
+//! The nodes of the cluster that this node knows. The table changes when a peer introduces itself, and only rare
 //! commands read it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ pub struct NodeFacts {
     pub node: NodeId,
     pub(crate) incarnation: u64,
     pub(crate) peer_host: String,
-    /// The host that its clients are told.
+    /// The host that is advertised to clients.
     pub client_host: String,
     /// Client port of shard 0; 0 while unknown or without clients.
     pub client_port: u16,
@@ -26,7 +26,7 @@ pub struct NodeFacts {
 }
 
 impl NodeFacts {
-    /// What the node says of itself in greetings: where its clients reach it, or its peers if it serves none.
+    /// The address in the node's greetings: its client address, or its peer address if it serves no clients.
     pub(crate) fn client_or_peer(&self) -> net::handshake::Address {
         let client = net::handshake::Address::new(&self.client_host, self.client_port);
         let address = client.or_else(|_| net::handshake::Address::new(&self.peer_host, self.peer_port));
@@ -40,7 +40,7 @@ pub struct NodeTable {
     node: NodeId,
     cluster: RwLock<[u8; 16]>,
     nodes: RwLock<Arc<Vec<NodeFacts>>>,
-    /// The nodes that some shard of this one is connected with: each with its shard and ours.
+    /// The open connections: each with the other node, its shard and the local shard.
     connected: Mutex<BTreeSet<(NodeId, Way)>>,
     /// The newest start of each node that this one was connected with.
     boots: RwLock<BTreeMap<NodeId, u64>>,
@@ -72,7 +72,7 @@ impl NodeTable {
         self.epoch.fetch_add(1, Ordering::Release);
     }
 
-    /// A member, as the node directory has it. Where its clients reach it, it has said itself if it was met.
+    /// Records a member from the node directory. A client address that is already known for the same disk is kept.
     pub(crate) fn learn_member(&self, facts: NodeFacts) {
         let known = self.all().iter().find(|known| known.node == facts.node).cloned();
         match known.filter(|known| known.incarnation == facts.incarnation) {
@@ -84,7 +84,7 @@ impl NodeTable {
         }
     }
 
-    /// Forgets the nodes that are no members any more.
+    /// Forgets the nodes that have left the cluster.
     pub(crate) fn keep_only(&self, is_member: impl Fn(NodeId) -> bool) {
         let mut table = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
         if table.iter().all(|known| is_member(known.node)) {
@@ -107,7 +107,7 @@ impl NodeTable {
         }
     }
 
-    /// The way to a shard of `node` is open or not. What clients are told of the cluster follows.
+    /// Records whether a connection to a shard of `node` is open. The clients' view of the cluster follows.
     pub(crate) fn set_connected(&self, node: NodeId, way: Way, is_open: bool) {
         let was_reachable = self.is_reachable(node);
         let mut connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
@@ -128,7 +128,7 @@ impl NodeTable {
         node == self.node || connected.range((node, (0, 0))..=(node, (u16::MAX, u16::MAX))).next().is_some()
     }
 
-    /// A node greeted in its start `boot`.
+    /// Records the number of the start in which a node greeted.
     pub(crate) fn set_boot(&self, node: NodeId, boot: u64) {
         self.boots.write().unwrap_or_else(PoisonError::into_inner).insert(node, boot);
     }

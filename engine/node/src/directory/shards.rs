@@ -1,4 +1,4 @@
-//! What each shard says of itself, and the sums over all of them.
+//! The published status of each shard, and the sums over all shards.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use crate::app::KeyCount;
 use crate::metrics::ShardMetrics;
 use crate::request::calls::CallQueue;
 
-/// What one shard says of itself to all others.
+/// The status that one shard publishes to the other shards.
 #[derive(Default)]
 pub struct ShardFacts {
     /// The shard stops, and no request waits for it.
@@ -17,10 +17,10 @@ pub struct ShardFacts {
     pub(crate) health: Arc<crate::base::health::Health>,
     pub metrics: ShardMetrics,
     pub(crate) transfers: TransferFacts,
-    /// What its flushes have written since it deleted files last. That much of the shared disk comes back.
+    /// The bytes that the shard has flushed since it last deleted files. That much disk space will be freed.
     pub(crate) flushed_bytes: AtomicU64,
     key_counts: Mutex<Vec<KeyCount>>,
-    /// The calls through the library that wait for it.
+    /// The calls through the library that wait for the shard.
     pub calls: Arc<CallQueue>,
 }
 
@@ -40,7 +40,7 @@ impl ShardTable {
         self.iter().all(|shard| shard.owes_nothing.load(Ordering::SeqCst))
     }
 
-    /// What the keys of all groups take at this node.
+    /// The size of the keys of all groups on this node.
     pub fn dataset_bytes(&self) -> u64 {
         self.iter().map(|shard| shard.metrics.dataset_bytes.get()).sum()
     }
@@ -54,7 +54,7 @@ impl ShardTable {
         sums
     }
 
-    /// Has all calls through the library refused from now on.
+    /// Refuses all further calls through the library.
     pub(crate) fn close_calls(&self) {
         self.iter().for_each(|shard| shard.calls.close());
     }

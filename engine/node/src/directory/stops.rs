@@ -11,20 +11,20 @@ use crate::members::Stop;
 pub(crate) struct Stops(Mutex<Vec<Stop>>);
 
 impl Stops {
-    /// Has group 0 know where a group has stopped on this node.
+    /// Sets or clears a group's stop on this node, for shard 0 to report to group 0.
     pub(crate) fn set(&self, group: GroupId, stop: Option<Stop>) {
         let mut stops = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stops.retain(|known| known.at.group != group);
         stops.extend(stop);
     }
 
-    /// A group goes on without applying the entry at which it had stopped, since this start.
+    /// Withdraws a group's stop in the start `boot`, as the group goes on without applying the entry.
     pub(crate) fn withdraw(&self, group: GroupId, boot: u64) {
         let mut stops = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stops.iter_mut().filter(|stop| stop.at.group == group).for_each(|stop| stop.taken_back = boot);
     }
 
-    /// Where groups have stopped on this node, as group 0 is to know it.
+    /// The stops on this node, to be reported to group 0.
     pub(crate) fn all(&self) -> Vec<Stop> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

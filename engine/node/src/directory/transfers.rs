@@ -7,9 +7,9 @@ use raft::{EntryId, GroupId, NodeId};
 /// Whether a snapshot is sent or received, and the node at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// It is sent to this node.
+    /// The snapshot is sent to the given node.
     To(NodeId),
-    /// It comes from this node; from none while its sender is away.
+    /// The snapshot comes from the given node. `None` while the sender is disconnected.
     From(Option<NodeId>),
 }
 
@@ -17,15 +17,15 @@ pub enum Direction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransferStatus {
-    /// The group whose state it is.
+    /// The snapshot's group.
     pub group: GroupId,
-    /// The last entry in it.
+    /// The last entry that the snapshot covers.
     pub id: EntryId,
     /// The receiver or the sender.
     pub direction: Direction,
-    /// How much of it has arrived.
+    /// The bytes that have arrived.
     pub bytes_done: u64,
-    /// How much it is.
+    /// The size of the snapshot in bytes.
     pub bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What is asked of group 0, and what it answers.
+//! The commands and the query of group 0, and their answers.
 //!
 //! A command is its version (a byte, 1), its kind (a byte), and the fields of its kind:
 //!
@@ -16,7 +16,7 @@
 //! | 10 | passwords | whether the old ones go 1, how many are added 1, each 32, how many are removed 1, each 32 |
 //! | 11 | setup | length 4, a [`SetupChange`]; its answer is its index, 8 bytes, and the reply for its client |
 //!
-//! Those from 7 on need [level](crate::base::level) 2.
+//! Kinds from 7 on need [level](crate::base::level) 2.
 //!
 //! An address is its host as text and its port, 2 bytes; a text is its length, 2 bytes, and its UTF-8. A version, kind
 //! or field that this program does not know stops the group: to skip it would fork the replicas. The answer is one byte,
@@ -38,31 +38,31 @@ const VERSION: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants name their fields")]
 pub enum Command {
-    /// A node shall join; its shard 0 listens for peers at this address.
+    /// Adds a node, whose shard 0 listens for peers at `peer`.
     Add { node: NodeId, peer: Address },
-    /// A node shall leave.
+    /// Begins the removal of a node.
     Remove { node: NodeId },
-    /// The disk with which a joining node turned up.
+    /// Records the disk (incarnation) of a joining node.
     Identify { node: NodeId, incarnation: u64, shards: u16, client: Address },
-    /// That disk is a voter of every group.
+    /// Records that the disk is a voter of every group.
     Joined { node: NodeId, incarnation: u64 },
-    /// That disk is in no group any more.
+    /// Records that the disk has left every group.
     Left { node: NodeId, incarnation: u64 },
-    /// A setting of the whole cluster.
+    /// Sets a setting of the whole cluster.
     Set { name: String, value: String },
-    /// A setting is gone. Needs [`crate::base::level::UNSET`].
+    /// Removes a setting. Needs [`crate::base::level::UNSET`].
     Unset { name: String },
-    /// A group has stopped on that disk, or the disk takes that back. Needs [`crate::base::level::SKIP`], as does the next.
+    /// Records or withdraws a group's stop on a disk. Needs [`crate::base::level::SKIP`], as does `Skip`.
     Stop { node: NodeId, incarnation: u64, stop: Stop },
-    /// All replicas of a group shall step over an entry.
+    /// Makes all replicas of a group skip an entry.
     Skip { group: GroupId, index: Index },
-    /// Clients log in with other passwords. Needs [`crate::base::level::PASSWORDS`].
+    /// Changes the clients' passwords. Needs [`crate::base::level::PASSWORDS`].
     Passwords(PasswordChange),
-    /// Users or settings change. Needs feature level 2.
+    /// Changes users or settings. Needs feature level 2.
     Setup(SetupChange),
 }
 
-/// A change of the passwords of the user `default`, which happens at once or not at all.
+/// An atomic change of the passwords of the user `default`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct PasswordChange {
     /// The old passwords are removed first.
@@ -85,7 +85,7 @@ impl std::fmt::Debug for SetupChange {
 }
 
 impl Command {
-    /// Its bytes.
+    /// Encodes the command.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         match self {
@@ -214,21 +214,21 @@ pub(crate) fn level_needed(command: &[u8]) -> Level {
     }
 }
 
-/// A command's bytes as they are written again; `None`: they are no command.
+/// Decodes a command and encodes it again. `None`: the bytes are not a command.
 #[cfg(feature = "fuzzing")]
 pub fn command_again(bytes: &[u8]) -> Option<Vec<u8>> {
     Command::decode(bytes).ok().map(|command| command.encode())
 }
 
-/// The question to group 0.
+/// A query to group 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// Everything.
+    /// Lists the whole node directory.
     List,
 }
 
 impl Ask {
-    /// Its bytes.
+    /// Encodes the query.
     pub fn encode(self) -> Vec<u8> {
         let Ask::List = self;
         vec![VERSION]
@@ -239,11 +239,11 @@ impl Ask {
     }
 }
 
-/// What came of a command. As a byte it is below 32, so that no verdict looks like an error of RESP.
+/// The result of a command. Its byte is below 32, so that no verdict looks like an error of RESP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Verdict {
-    /// It took effect now, or had before.
+    /// The command took effect, or had taken effect already.
     Done = 0,
     /// The node is a member already, or joins under another address.
     AlreadyMember = 1,
@@ -251,7 +251,7 @@ pub enum Verdict {
     NotMember = 2,
     /// The node is still being removed.
     StillLeaving = 3,
-    /// There are as many nodes as there may be.
+    /// A limit is reached: of nodes, passwords, settings or list entries.
     TooMany = 4,
     /// No active node would be left.
     LastNode = 5,
@@ -259,9 +259,9 @@ pub enum Verdict {
     AddressTaken = 6,
     /// Ids begin at 1.
     NoNode = 7,
-    /// It is about another disk, or about something that is over.
+    /// The command concerns another disk, or a change that has ended.
     Outdated = 8,
-    /// Some members have not stopped at the entry: they are named behind this byte, 2 bytes each.
+    /// Some members have not stopped at the entry: their ids follow this byte, 2 bytes each.
     NotStopped = 9,
 }
 
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn what_this_version_does_not_know_is_refused() {
+    fn unknown_command_encodings_are_refused() {
         for command in all() {
             let bytes = command.encode();
             for end in 0..bytes.len() {

@@ -86,7 +86,7 @@ impl<'a> Fields<'a> {
         self.address()?.ok_or(Malformed)
     }
 
-    /// Nothing follows.
+    /// Checks that no bytes are left.
     pub(super) fn end(self) -> Result<(), Malformed> {
         if self.0.is_empty() { Ok(()) } else { Err(Malformed) }
     }

@@ -11,12 +11,12 @@ impl Members {
         self.setup.passwords().to_vec()
     }
 
-    /// The users and settings, and how new they are.
+    /// The users and settings, with their version.
     pub(crate) fn valid(&self) -> Valid {
         Valid { version: self.version, setup: self.setup.clone() }
     }
 
-    /// A state from before there were users has the passwords as a setting.
+    /// Moves the passwords of an older state, which has no users, from its settings into the setup.
     pub(super) fn migrate_passwords(&mut self) {
         if let Some(words) = self.settings.remove("passwords") {
             let passwords = words.split(' ').filter_map(|word| Password::from_hex(word.as_bytes()));

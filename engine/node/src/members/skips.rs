@@ -1,16 +1,16 @@
-//! Entries that a group steps over, because its machine cannot get past them: who has stopped there, and the decision.
+//! Entries that a group skips because its machine cannot apply them: the replicas' stops, and the decision to skip.
 //!
-//! A replica that stepped over an entry which another applied would have another state for ever. So the directory keeps two lists, as
-//! settings:
+//! A replica that skipped an entry which another replica applied would diverge for ever. So the directory keeps two
+//! lists, as settings:
 //!
-//! - `stopped`: where groups have stopped, on which node. What stands there the node does not apply any more, also not after a start with
-//!   a version that could, unless it has taken that back (`?` and the number of that start).
-//! - `skipped`: the entries that every replica steps over. One is taken in only while every member has stopped there, and from then on
-//!   none can take that back.
+//! - `stopped`: the entries at which groups have stopped, by node. The node never applies such an entry, even with a
+//!   newer version, unless it has withdrawn the stop (`?` and the number of the start that withdrew it).
+//! - `skipped`: the entries that every replica skips. An entry is added only while every member has stopped there, and
+//!   from then on no member can withdraw its stop.
 //!
-//! Both change by commands that every member judges alike, so one of them comes first. A member that has applied the entry, or is away,
-//! has not said that it stopped there, and that refuses the decision. Who joins later applies nothing before it knows the directory that
-//! took it in.
+//! Both lists change by commands in group 0's log, so a withdrawal and a skip have one order on all members. A member
+//! that has applied the entry, or is down, has reported no stop, which blocks the skip. A node that joins later applies
+//! nothing until it has the directory that added it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -23,7 +23,7 @@ use super::state::Members;
 const STOPPED: &str = "stopped";
 const SKIPPED: &str = "skipped";
 
-/// So many entries are in either list at most: a setting is a short text.
+/// The most entries in either list, as a setting is a short text.
 const ENTRIES_MAX: usize = 1024;
 
 /// An entry of a group.
@@ -37,7 +37,7 @@ pub struct GroupEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stop {
     pub(crate) at: GroupEntry,
-    /// The node wants to apply the entry after all, since the start of this number. 0: it does not.
+    /// The number of the start that withdrew the stop in order to apply the entry. 0: the stop stands.
     pub(crate) taken_back: u64,
 }
 
@@ -89,7 +89,7 @@ impl FromStr for StoppedOn {
     }
 }
 
-/// Words with spaces between.
+/// Parses a list of words that are separated by spaces.
 pub fn read_words<T: FromStr>(text: &str) -> Vec<T> {
     text.split(' ').filter_map(|word| word.parse().ok()).collect()
 }
@@ -120,7 +120,7 @@ impl Members {
         }
     }
 
-    /// Where a group has stopped on a node, as it has said.
+    /// The stop that `node` has reported for `group`.
     pub(crate) fn stop_of(&self, node: NodeId, group: GroupId) -> Option<Stop> {
         let stopped: Vec<StoppedOn> = self.words(STOPPED);
         stopped.into_iter().find(|on| on.node == node && on.stop.at.group == group).map(|on| on.stop)
@@ -131,24 +131,24 @@ impl Members {
         self.words(SKIPPED)
     }
 
-    /// A disk says where a group has stopped on it, or that it takes that back.
+    /// Records a disk's report that a group has stopped, or the withdrawal of that report.
     pub(super) fn stop(&mut self, node: NodeId, incarnation: u64, stop: Stop) -> Verdict {
         if self.node(node).is_none_or(|known| known.incarnation != incarnation) {
             return Verdict::Outdated;
         }
         if stop.taken_back > 0 && self.skipped().contains(&stop.at) {
-            return Verdict::Done; // the decision stands, and whoever asked sees it
+            return Verdict::Done; // the skip stands, and the node finds it in the directory
         }
         let mut stopped: Vec<StoppedOn> = self.words(STOPPED);
         stopped.retain(|on| on.node != node || on.stop.at.group != stop.at.group);
         if stopped.len() >= ENTRIES_MAX {
-            stopped.retain(|on| on.stop.taken_back == 0); // who waits for these says so again
+            stopped.retain(|on| on.stop.taken_back == 0); // nodes repeat withdrawals they need
         }
         stopped.push(StoppedOn { node, stop });
         self.set_words(STOPPED, &stopped)
     }
 
-    /// All replicas step over an entry, if every member has stopped there.
+    /// Marks an entry as skipped, if every member has stopped there.
     pub(super) fn skip(&mut self, group: GroupId, index: Index) -> Verdict {
         let mut skipped = self.skipped();
         if skipped.iter().any(|at| at.group == group && at.entry.index == index) {
@@ -169,7 +169,7 @@ impl Members {
         nodes.filter(|node| !self.stop_of(*node, group).is_some_and(is_there)).collect()
     }
 
-    /// What a disk has said that is gone means nothing for the next one.
+    /// Forgets the stops of a removed disk, as they do not hold for the node's next disk.
     pub(super) fn forget_stops(&mut self, node: NodeId) {
         let mut stopped: Vec<StoppedOn> = self.words(STOPPED);
         if stopped.iter().any(|on| on.node == node) {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn another_disk_has_said_nothing() {
+    fn a_stop_does_not_count_for_another_disk() {
         let mut members = founded(2);
         (1..=2).for_each(|node| assert_eq!(stops(&mut members, node, at(1, 7), 0), Verdict::Done));
         assert_eq!(members.stop(NodeId(2), 5, Stop { at: at(1, 8), taken_back: 0 }), Verdict::Outdated);

@@ -13,10 +13,10 @@ use crate::app::SharedSetup;
 /// The version of the state's bytes.
 const VERSION: u8 = 1;
 
-/// Settings of the cluster there may be: each program version knows a handful.
+/// The most settings that a cluster may have. Each release uses only a handful.
 const SETTINGS_MAX: usize = 64;
 
-/// Where a node stands in its cluster.
+/// The stage of a node's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum MemberState {
@@ -29,7 +29,7 @@ pub enum MemberState {
 }
 
 impl MemberState {
-    /// The word for it, as `RINGRAFT MEMBER LIST` has it.
+    /// The state's name, as `RINGRAFT MEMBER LIST` shows it.
     pub fn word(self) -> &'static str {
         match self {
             MemberState::Joining => "joining",
@@ -45,15 +45,15 @@ impl MemberState {
 pub struct Member {
     /// Its id.
     pub node: NodeId,
-    /// Which disk it is; 0 while a joining node has not been heard of.
+    /// The id of the node's disk; 0 until a joining node has made contact.
     pub incarnation: u64,
     /// Where its shard 0 listens for peers.
     pub peer: String,
-    /// Where clients reach its shard 0, once it was heard of.
+    /// Where clients reach its shard 0, once the node has made contact.
     pub client: Option<String>,
-    /// Its shards; 0 while it has not been heard of.
+    /// The number of its shards; 0 until the node has made contact.
     pub shards: u16,
-    /// Where it stands.
+    /// The stage of its membership.
     pub state: MemberState,
 }
 
@@ -61,9 +61,9 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     pub(crate) node: NodeId,
-    /// 0: joining, and not heard of yet.
+    /// 0 until a joining node has made contact.
     pub(crate) incarnation: u64,
-    /// 0 as long as the incarnation is.
+    /// 0 while the incarnation is 0.
     pub(crate) shards: u16,
     pub(crate) peer: Address,
     pub(crate) client: Option<Address>,
@@ -71,7 +71,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Whether it is known which disk this is.
+    /// Whether the node's disk is known.
     pub(crate) fn is_identified(&self) -> bool {
         self.incarnation != 0
     }
@@ -80,11 +80,11 @@ impl Node {
 /// The node directory: the state of group 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// The index of the newest entry that changed it; 0: as the cluster formed.
+    /// The index of the newest entry that changed the directory; 0 if none has since the cluster formed.
     pub version: u64,
     /// The newest format that nodes of this cluster write.
     pub format: u16,
-    /// By ascending id. Empty only before it is known how the cluster formed.
+    /// The nodes by ascending id. Empty only until the forming record is known.
     pub nodes: Vec<Node>,
     /// Disks that were removed, the newest last.
     pub removed: Vec<Tombstone>,
@@ -94,7 +94,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// The directory of a cluster that has just formed: the same on all nodes, for the record is.
+    /// The directory of a newly formed cluster. It is the same on all nodes, because the forming record is.
     pub(crate) fn founded(record: &Record) -> Members {
         let node = |member: &net::forming::Member| Node {
             node: member.node,
@@ -107,7 +107,7 @@ impl Members {
         Members { nodes: record.members.iter().map(node).collect(), ..Members::default() }
     }
 
-    /// Whether it says nothing yet, not even how the cluster formed.
+    /// Whether the directory is still empty, without even the founding nodes.
     pub(crate) fn is_unfounded(&self) -> bool {
         self.nodes.is_empty()
     }
@@ -116,17 +116,17 @@ impl Members {
         self.nodes.iter().find(|known| known.node == node)
     }
 
-    /// Whether somebody joins or leaves.
+    /// Whether a node is joining or leaving.
     pub(crate) fn is_changing(&self) -> bool {
         self.nodes.iter().any(|node| node.state != MemberState::Active)
     }
 
-    /// The nodes that stay, ascending.
+    /// The active nodes, ascending.
     pub(crate) fn active(&self) -> Vec<NodeId> {
         self.nodes.iter().filter(|node| node.state == MemberState::Active).map(|node| node.node).collect()
     }
 
-    /// What other nodes are told: everybody whose disk is known.
+    /// The member list that is sent to other nodes: every node whose disk is known.
     pub(crate) fn roster(&self) -> Roster {
         let identified = self.nodes.iter().filter(|node| node.is_identified());
         let members = identified.map(|node| net::forming::Member {
@@ -139,7 +139,7 @@ impl Members {
         Roster { version: self.version, members: members.collect(), removed: self.removed.clone() }
     }
 
-    /// The nodes for the library.
+    /// The nodes, in the form of the public API.
     pub fn list(&self) -> Vec<Member> {
         let member = |node: &Node| Member {
             node: node.node,
@@ -179,7 +179,7 @@ impl Members {
         verdict
     }
 
-    /// Carries out such a command of entry `index`, and writes its answer. `None`: the change is unknown.
+    /// Applies the setup change of entry `index`, and writes its answer. `None`: the change is unknown.
     pub(super) fn change_setup(&mut self, index: u64, change: &SetupChange, out: &mut Vec<u8>) -> Option<()> {
         put_u64(out, index);
         (self.setup, self.version) = (self.setup.changed(index, &change.0, out)?, index);
@@ -217,7 +217,7 @@ impl Members {
         let others = self.nodes.iter().any(stays);
         match self.node_mut(node) {
             None => Verdict::NotMember,
-            // Nobody ever heard of it, so no group has it.
+            // The node never made contact, so it is in no group.
             Some(known) if !known.is_identified() => {
                 self.nodes.retain(|known| known.node != node);
                 Verdict::Done
@@ -313,12 +313,12 @@ impl Members {
         out
     }
 
-    /// Reads what [`Members::encode`] wrote. `None`: damaged, or of a newer version, or what no cluster comes to.
+    /// Reads what [`Members::encode`] wrote. `None`: damaged, or of a newer version, or an impossible state.
     pub fn decode(bytes: &[u8]) -> Option<Members> {
         Members::read(bytes, &SharedSetup::default()).ok()
     }
 
-    /// The same with a setup of the type of `like`.
+    /// Decodes a state whose setup has the type of `like`.
     pub(super) fn read(bytes: &[u8], like: &SharedSetup) -> Result<Members, Malformed> {
         let mut fields = Fields(bytes);
         if fields.byte()? != VERSION {
@@ -351,7 +351,7 @@ impl Members {
         let sound = members.nodes.is_sorted_by(|one, next| one.node < next.node)
             && members.nodes.len() <= MEMBERS_MAX
             && members.removed.len() <= REMOVED_MAX
-            // Other nodes are told of it.
+            // The member list is sent to other nodes, so it must be valid.
             && (members.is_unfounded() || members.roster().is_possible());
         if sound { Ok(members) } else { Err(Malformed) }
     }

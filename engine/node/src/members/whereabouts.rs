@@ -1,8 +1,8 @@
-//! Where members are now. What a node was added with, or the cluster formed with, stays in its line of the directory; a node that is
-//! elsewhere says so in a setting of the cluster, which nodes of version 0.1 keep, too, though they do not look at it.
+//! The current addresses of members. The directory keeps the address that a node joined or formed the cluster with. A
+//! node that has moved announces its address in a cluster setting, which version 0.1 stores but ignores.
 //!
-//! A setting `peer-K` holds `INCARNATION HOST:PORT` of one member. Settings are few and for ever, so members share the numbers K:
-//! who finds no line of its own takes one that is free. Two that take the same one at the same moment see it, and the loser takes another.
+//! A setting `peer-K` holds `INCARNATION HOST:PORT` of one member. Settings are few and permanent, so members share the
+//! numbers K: a member without a number takes a free one. If two take the same number at once, the loser retries.
 
 use net::forming::MEMBERS_MAX;
 use net::handshake::Address;
@@ -16,24 +16,24 @@ fn name(place: usize) -> String {
 }
 
 impl Members {
-    /// What stands in a place: the disk and its address. `None`: nothing that makes sense.
+    /// The disk and address that are stored in slot `place`. `None`: the slot is empty or malformed.
     fn told_in(&self, place: usize) -> Option<(u64, Address)> {
         let (incarnation, address) = self.settings.get(&name(place))?.split_once(' ')?;
         Some((u64::from_str_radix(incarnation, 16).ok()?, address.parse().ok()?))
     }
 
-    /// The place of a disk.
+    /// The slot that holds a disk's address.
     fn place_of(&self, incarnation: u64) -> Option<usize> {
         (0..MEMBERS_MAX).find(|place| self.told_in(*place).is_some_and(|(of, _)| of == incarnation))
     }
 
-    /// Where a member's peers reach its shard 0: as it said last, else as it came in.
+    /// The peer address of a member's shard 0: the last announced one, or else the one that the member joined with.
     pub(crate) fn peer_of(&self, node: &Node) -> Address {
         let told = self.place_of(node.incarnation).filter(|_| node.is_identified());
         told.and_then(|place| self.told_in(place)).map_or_else(|| node.peer.clone(), |(_, address)| address)
     }
 
-    /// What tells the others that the member `node` is at `address`; `None`: they know, or it is no member.
+    /// The command that announces `address` for `node`. `None`: the address is known, or the node is not a member.
     pub(crate) fn tell_where(&self, node: NodeId, incarnation: u64, address: &Address) -> Option<Command> {
         let own = self.node(node).filter(|own| own.is_identified() && own.incarnation == incarnation)?;
         if self.peer_of(own) == *address {
@@ -44,7 +44,7 @@ impl Members {
                 |node: &Node| node.is_identified() && self.place_of(node.incarnation) == Some(*place);
             !self.nodes.iter().any(is_held_by)
         };
-        // From its own number on, so that those who move together rarely want the same.
+        // The search starts at the node's id, so that nodes that move together rarely pick the same slot.
         let from = usize::from(node.0);
         let free = || (from..from + MEMBERS_MAX).map(|place| place % MEMBERS_MAX).find(is_free);
         let place = self.place_of(incarnation).or_else(free)?;
@@ -89,7 +89,7 @@ mod tests {
                     (1..=7).map(|node| (NodeId(node), 100 + u64::from(node), at(7000 + 100 * round + node)));
                 moved.filter_map(|(node, disk, address)| members.tell_where(node, disk, &address)).collect()
             };
-            // Each has seen the same directory: some may take the same place.
+            // All nodes have seen the same directory, so some may pick the same slot.
             for index in 1.. {
                 let commands = told(&members);
                 if commands.is_empty() {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_removed_disk_said_is_not_said_of_its_successor() {
+    fn a_new_disk_does_not_inherit_the_address_of_a_removed_one() {
         let mut members = seven();
         let moved = members.tell_where(NodeId(3), 103, &at(7303)).unwrap();
         members.carry_out(1, moved);

@@ -1,11 +1,11 @@
-//! Every metric of a shard, declared once: its field, its kind and what it says. See [`super`] for how to add one.
+//! Every metric of a shard, declared once: its field, its kind and its help. See [`super`] for how to add one.
 
 use raftlog::Stats;
 
 use super::{Counter, Gauge, Greatest, Measure, Names, Row, Section, Times};
 
-/// `field: Kind, "help"` is counted where it happens: `directory.metrics(shard).field.add(1)`. With `from` it is taken from what the
-/// log says of itself.
+/// `field: Kind, "help"` is counted where the event happens: `directory.metrics(shard).field.add(1)`. A row with `from`
+/// is read from the log's statistics.
 macro_rules! metrics {
     ($( $title:literal $about:literal {
         $( $field:ident: $kind:ident $(from |$stats:ident| $read:expr)?, $help:literal; )*
@@ -19,7 +19,7 @@ macro_rules! metrics {
         }
 
         impl ShardMetrics {
-            /// Takes over what the shard's log says of itself.
+            /// Copies the statistics of the shard's log.
             pub(crate) fn record_log(&self, stats: &Stats) {
                 $($( $( {
                     let read = |$stats: &Stats| -> <$kind as Measure>::Reading { $read };
@@ -27,7 +27,7 @@ macro_rules! metrics {
                 } )? )*)*
             }
 
-            /// All of them as they are.
+            /// The current values of all metrics.
             pub(crate) fn sections(&self) -> Vec<Section> {
                 vec![ $( Section { title: $title, about: $about, rows: vec![ $( Row {
                     names: const { &Names {

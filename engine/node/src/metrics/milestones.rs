@@ -1,43 +1,43 @@
-//! The life of a snapshot in eleven steps: each is counted for INFO (docs/METRICS.md) and leaves a line in the log, so that one
-//! can be followed with `RINGRAFT_LOG=info,ringraft::snapshots=debug`, on every node that has a part in it.
+//! The eleven steps of a snapshot. Each is counted for INFO (docs/METRICS.md) and logged, so that a snapshot can be
+//! followed across nodes with `RINGRAFT_LOG=info,ringraft::snapshots=debug`.
 
 use crate::metrics::{Counter, ShardMetrics};
 
-/// A step of it. The order is that of one snapshot's life: 1 to 5 where it is made, 6 and 7 on a leader that has a follower which is
-/// too far behind for its log, 8 to 10 on that follower, 11 wherever a newer one took its place.
+/// A step of a snapshot, in order: 1 to 5 on the node that builds it, 6 and 7 on a leader whose follower is too far
+/// behind for the log, 8 to 10 on that follower, 11 wherever a newer snapshot replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Milestone {
-    /// A group is to be saved: its log has grown, a follower or an operator asks for it, or something in its log is damaged.
+    /// A checkpoint is due: the log has grown or is damaged, or a follower or an operator asks for one.
     Due,
-    /// Its state is frozen, at an entry that is applied and durable.
+    /// The flush has begun, at an entry that is applied and durable.
     Frozen,
     /// The file is whole: synced, renamed, its directory synced.
     Written,
-    /// The log's record that names the file is durable: that is the state a start begins with.
+    /// The log's record that names the file is durable, so a start begins with this state.
     Published,
-    /// The entries that it stands for are dropped.
+    /// The entries that the snapshot covers are dropped from the log.
     Shortened,
-    /// The leader offers it to a follower.
+    /// The leader offers the snapshot to a follower.
     Offered,
-    /// Its file is held and read, to be sent.
+    /// The file is open for sending.
     Sending,
-    /// The follower begins to receive it.
+    /// The follower begins to receive the snapshot.
     Receiving,
-    /// All of it came and was verified, and its state stands ready.
+    /// The whole snapshot has arrived and is verified, and its state is ready.
     Loaded,
-    /// It is the follower's state, and the record of that is durable: the leader is told.
+    /// The snapshot is the follower's state, durably, and the leader is told.
     Installed,
-    /// Files that are no longer needed are deleted.
+    /// Obsolete files are deleted.
     Collected,
 }
 
 impl Milestone {
-    /// 1 to 11.
+    /// The step's number, 1 to 11.
     pub(crate) fn number(self) -> usize {
         self as usize + 1
     }
 
-    /// How a shard counts it, and what its log calls it.
+    /// The step's counter, and its name in the log.
     fn told(self, metrics: &ShardMetrics) -> (&Counter, &'static str) {
         match self {
             Milestone::Due => (&metrics.snapshots_due_total, "due"),
@@ -54,7 +54,7 @@ impl Milestone {
         }
     }
 
-    /// Counts it on a shard. Answers what the shard's log calls it.
+    /// Counts the step on a shard, and returns its name for the log.
     pub(crate) fn count(self, metrics: &ShardMetrics) -> &'static str {
         let (counter, name) = self.told(metrics);
         counter.add(1);

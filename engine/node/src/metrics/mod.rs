@@ -2,8 +2,8 @@
 //!
 //! # To add a metric
 //!
-//! One line in `list.rs` declares it, with its kind and what it says; one line counts it where it happens:
-//! `turn.metrics().my_metric.add(1)`. What concerns the node and no single shard is a line in `observe/metrics/mod.rs`. Then
+//! One line in `list.rs` declares it, with its kind and its help; one line counts it where it happens:
+//! `turn.metrics().my_metric.add(1)`. A metric of the whole node is a line in `observe/metrics/mod.rs`. Then
 //! `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-node metrics` writes docs/METRICS.md anew.
 
 mod list;
@@ -20,30 +20,30 @@ pub use list::ShardMetrics;
 
 /// Something that a shard counts or measures.
 pub(crate) trait Measure: Default {
-    /// What it may be set to.
+    /// The type of value that the metric is set from.
     type Reading;
-    /// Sets it.
+    /// Sets the metric.
     fn record(&self, reading: Self::Reading);
-    /// As it is now.
+    /// The current value.
     fn value(&self) -> Value;
 }
 
-/// It only grows, from the node's start on.
+/// A metric that only grows from the node's start on.
 #[derive(Default)]
 pub struct Counter(AtomicU64);
 
-/// It goes up and down; a node's is the sum over its shards.
+/// A metric that goes up and down. A node's value is the sum over its shards.
 #[derive(Default)]
 pub struct Gauge(AtomicU64);
 
-/// Of a node the greatest of its shards' is told.
+/// A metric whose value for a node is the maximum over its shards.
 #[derive(Default)]
 pub struct Greatest(AtomicU64);
 
-/// Bounds of [`Times`], and one more bucket for what is beyond them.
+/// The buckets of [`Times`]: one for each bound, and one for longer durations.
 const BUCKETS: usize = Spread::BOUNDS_US.len() + 1;
 
-/// How long something took, each time. Only its shard adds to it.
+/// A histogram of durations. Only its own shard adds to it.
 #[derive(Default)]
 pub struct Times {
     buckets: [AtomicU64; BUCKETS],
@@ -61,7 +61,7 @@ impl Counter {
         self.0.load(Relaxed)
     }
 
-    /// Counts from zero again, as CONFIG RESETSTAT wants it.
+    /// Resets the counter to zero, for CONFIG RESETSTAT.
     pub(crate) fn reset(&self) {
         self.0.store(0, Relaxed);
     }
@@ -73,7 +73,7 @@ impl Gauge {
         self.0.load(Relaxed)
     }
 
-    /// Gives it a new value.
+    /// Sets the value.
     pub fn set(&self, value: u64) {
         self.0.store(value, Relaxed);
     }
@@ -86,7 +86,7 @@ impl Greatest {
 }
 
 impl Times {
-    /// It took so long.
+    /// Records one duration.
     pub(crate) fn add(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let grow =
@@ -164,7 +164,7 @@ impl ShardMetrics {
         self.expired_keys.get().saturating_sub(self.expired_before_reset.get())
     }
 
-    /// A client asked for keys: so many were there, and so many not.
+    /// Counts the keys that a client's read found and missed.
     pub fn count_lookups(&self, found: u64, missed: u64) {
         if found > 0 {
             self.hits_total.add(found);
@@ -175,7 +175,7 @@ impl ShardMetrics {
     }
 }
 
-/// What a metric says now.
+/// The current value of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Counter(u64),
@@ -184,7 +184,7 @@ pub(crate) enum Value {
     Times(Distribution),
 }
 
-/// How many durations were within which bound and beyond the one before it, and all of them together.
+/// The number of durations in each bucket, and the sum of all durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Distribution {
     pub(crate) buckets: [u64; BUCKETS],
@@ -196,7 +196,7 @@ impl Distribution {
         self.buckets.iter().sum()
     }
 
-    /// The bound that so many of a hundred were within; 0 if there were none.
+    /// The bucket bound that `percent` percent of the durations are within; 0 without durations.
     pub(crate) fn within(&self, percent: u64) -> u64 {
         let wanted = (self.count() * percent).div_ceil(100);
         let mut seen = 0;
@@ -210,7 +210,7 @@ impl Distribution {
 }
 
 impl Value {
-    /// Of two shards together.
+    /// Combines the values of two shards.
     pub(crate) fn join(self, other: Value) -> Value {
         match (self, other) {
             (Value::Counter(one), Value::Counter(two)) => Value::Counter(one + two),
@@ -225,20 +225,20 @@ impl Value {
     }
 }
 
-/// What a metric is called where.
+/// The names of a metric in the different outputs.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Names {
     pub(crate) plain: &'static str,
-    /// Of [`Times`] in INFO.
+    /// The names of a [`Times`] in INFO.
     pub(crate) count: &'static str,
     pub(crate) total_us: &'static str,
     pub(crate) half_us: &'static str,
     pub(crate) most_us: &'static str,
-    /// Of [`Times`] as a histogram.
+    /// The name of a [`Times`] as a histogram.
     pub(crate) seconds: &'static str,
 }
 
-/// A metric and what it says.
+/// A metric with its help and value.
 pub(crate) struct Row {
     pub(crate) names: &'static Names,
     pub(crate) help: &'static str,
@@ -254,7 +254,7 @@ pub(crate) struct Section {
 }
 
 impl Row {
-    /// As fields of INFO.
+    /// The metric as fields of INFO.
     pub(crate) fn fields(&self) -> Vec<(&'static str, u64)> {
         match self.value {
             Value::Counter(value) | Value::Gauge(value) | Value::Greatest(value) => {
@@ -288,7 +288,7 @@ impl Rates {
     }
 }
 
-/// How often something happens in a second, from looks at its counter.
+/// A rate per second, computed from samples of a counter.
 #[derive(Default)]
 pub(crate) struct PerSecond {
     seen: VecDeque<(Time, u64)>,
@@ -297,7 +297,7 @@ pub(crate) struct PerSecond {
 impl PerSecond {
     const WINDOW: Duration = Duration::from_secs(1);
 
-    /// The counter is at `count` now. Answers by how much it grew in the last second.
+    /// Adds the sample `count`, and returns the counter's growth in the last second.
     pub(crate) fn look(&mut self, now: Time, count: u64) -> u64 {
         self.seen.push_back((now, count));
         while self.seen.len() > 2 && self.seen[1].0 + PerSecond::WINDOW <= now {

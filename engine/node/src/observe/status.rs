@@ -1,7 +1,7 @@
-//! What a node says of itself and its cluster, and the JSON behind `RINGRAFT STATUS`.
+//! A node's status, and the JSON behind `RINGRAFT STATUS`.
 //!
-//! The JSON is written by hand, as an embedder without the `cli` feature has no JSON library; `ringraft status` reads
-//! it with serde (`cli/status`), and a test there holds the two together.
+//! The JSON is written by hand, as this package has no JSON library. `ringraft status` parses it with serde
+//! (`engine/cli/src/cluster/status`), where a test pins the fields.
 
 use std::fmt::Write;
 
@@ -30,24 +30,24 @@ pub struct EngineStatus {
     /// How many of the groups have, as far as this node knows, the configuration that the node directory wants. All of
     /// them, unless a change of membership is under way.
     pub groups_settled: u32,
-    /// The feature level of the cluster: what its nodes may use of their releases.
+    /// The cluster's feature level, which decides the features that its nodes may use.
     pub level: Level,
-    /// The level that the cluster goes to; its own if it goes nowhere.
+    /// The level that the cluster is moving to, or its current level.
     pub next_level: Level,
     /// The newest level that the release of each member supports, as far as this node knows.
     pub supports: Vec<(NodeId, Level)>,
     /// Snapshots on their way to and from this node, as of at most a tenth of a second ago.
     pub transfers: Vec<TransferStatus>,
-    /// Messages of groups that this node has sent to others since it started: none while all groups rest.
+    /// The number of Raft messages that this node has sent since its start. Idle groups send none.
     pub raft_messages_sent: u64,
-    /// Signs of life of its shards that it has sent.
+    /// The number of heartbeats that this node's shards have sent.
     pub beats_sent: u64,
-    /// Connections with peers that it closed because something came that no sound node sends: a network or a machine
-    /// damages what passes, or a stranger has found the port.
+    /// The number of peer connections closed because of invalid data. Either a network or a machine corrupts traffic,
+    /// or another program connects to the port.
     pub links_damaged: u64,
     /// The other nodes that this one does not reach, with the reasons.
     pub missing: Vec<MissingNode>,
-    /// A sentence for operators about them and what stands still for want of them; `None`: no node is missing.
+    /// A sentence for operators about the missing nodes and their effect. `None`: no node is missing.
     pub waiting: Option<String>,
 }
 
@@ -57,27 +57,27 @@ pub struct EngineStatus {
 pub struct GroupStatus {
     /// The group.
     pub group: GroupId,
-    /// What this node is in it.
+    /// This node's role in the group.
     pub role: Role,
     /// Its leader, if known.
     pub leader: Option<NodeId>,
-    /// The newest term heard of.
+    /// The newest term that this node has seen.
     pub term: Term,
     /// The last entry of this node's log.
     pub last: Index,
-    /// Up to here entries never change.
+    /// The index of the last committed entry.
     pub committed: Index,
-    /// Up to here they are in this node's state.
+    /// The index of the last entry that this node has applied.
     pub applied: Index,
-    /// The entry of this node's newest snapshot, which its log begins behind; 0 without one.
+    /// The last entry in this node's newest snapshot; 0 without a snapshot. The log begins after that entry.
     pub snapshot: Index,
     /// Whether this replica takes part as it should.
     pub standing: Standing,
-    /// Nothing is to be done, and nothing is sent.
+    /// Whether the group is idle and sends no messages.
     pub quiesced: bool,
     /// The newest configuration that this node knows.
     pub config: Config,
-    /// Whether that is known to be committed.
+    /// Whether `config` is known to be committed.
     pub config_committed: bool,
     /// On the leader: how far each follower is, as of at most a second ago.
     pub followers: Vec<FollowerStatus>,
@@ -212,7 +212,7 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     Ok(())
 }
 
-/// A text that others had a say in, or null.
+/// Writes a text as an escaped JSON string, or `null`.
 fn write_text(out: &mut String, text: Option<&str>) -> std::fmt::Result {
     let Some(text) = text else { return out.write_str("null") };
     out.push('"');

@@ -1,4 +1,4 @@
-//! The flags of `ringraft serve`: one for each setting, and a few that are none.
+//! The flags of `ringraft serve`: one for each setting, and a few that are not settings.
 
 use std::path::{Path, PathBuf};
 
@@ -79,8 +79,8 @@ impl Options {
         Ok((options, layers))
     }
 
-    /// Refuses addresses for peers that other hosts reach, unless peers prove themselves. Without a password clients are served on this
-    /// machine alone.
+    /// Refuses peer addresses that other hosts can reach, unless there is a secret or `--insecure`. Client addresses
+    /// need no check: without a password only local clients are served.
     fn check_reach(&self) -> Result<(), SettingsError> {
         let members = self.cluster.iter().map(|member| ("cluster", &member.address));
         let own = self.peer_listen.iter().map(|address| ("peer_listen", address));

@@ -1,23 +1,23 @@
-//! How much memory a node takes for what: parts of what its process may use, where the settings say nothing else.
+//! The memory budget of a node: shares of the process's limit, unless the settings give other values.
 
 use runtime::Limits;
 
 use crate::base::level::{LONG_REPLIES, Level};
 use crate::options::{Mib, Options};
 
-/// Memory that nothing here divides: the program, its threads, clients' buffers, what the allocator keeps.
+/// Memory outside the budget: the program, its threads, clients' buffers and the allocator's reserves.
 const BESIDES_BYTES: u64 = 64 << 20;
 
-/// A log's entries that are kept in memory, at most.
+/// The largest cache of a log's entries.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
 
-/// Less than that, and the parts that one read of files needs push each other out.
+/// The least memory for mapped files. With less, the blocks that one read needs evict each other.
 pub const MAPPED_BYTES_MIN: u64 = 64 << 20;
 
-/// The default memory for keys that are saved, at most.
+/// The upper limit of the default memory for flushed keys.
 const STATE_BYTES_MAX: u64 = 1 << 30;
 
-/// The default log between two checkpoints, at most.
+/// The upper limit of the default log size between two checkpoints.
 const SNAPSHOT_AFTER_BYTES_MAX: u64 = 256 << 20;
 
 /// The rounds of checkpoints by which a shard may lag before applying waits. From three on clients are slowed down.
@@ -43,17 +43,17 @@ pub fn unread_bytes_max(memory_bytes: u64, shards: u16) -> usize {
 /// The memory of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Budget {
-    /// All that the process may take.
+    /// The memory limit of the process.
     pub(crate) memory_bytes: u64,
-    /// For keys that are saved.
+    /// The memory for flushed keys.
     pub(crate) state_bytes: u64,
-    /// For snapshot files that are read; the system may have most of it back.
+    /// The memory for mapped snapshot files. The system can reclaim most of it.
     pub(crate) mapped_bytes: u64,
     /// The log of a shard between two checkpoints.
     pub(crate) snapshot_after_bytes: u64,
     /// The most that a shard applies without a checkpoint.
     pub(crate) unsaved_bytes: u64,
-    /// Of each shard's log.
+    /// The size of each shard's log cache.
     pub(crate) cache_bytes: u64,
 }
 
@@ -72,20 +72,20 @@ impl Budget {
             state_bytes: state.map_or(part.min(STATE_BYTES_MAX), Mib::bytes),
             mapped_bytes: mapped.map_or((memory_bytes / 2).max(MAPPED_BYTES_MIN), Mib::bytes),
             snapshot_after_bytes: after,
-            // Between two saves there is always room for as much as the settings want there.
+            // The limit always leaves room for the configured log size between two checkpoints.
             unsaved_bytes: unsaved.max(after.saturating_mul(2)),
             cache_bytes: (unsaved / 4).clamp(4 << 20, CACHE_BYTES_MAX),
         }
     }
 
-    /// What cannot be given back when memory is short, at its most.
+    /// The most memory that the node cannot give back when memory is short.
     fn bytes_max(&self, shards: u16) -> u64 {
         let shard = self.unsaved_bytes.min(ROUNDS_UNSAVED_MAX.saturating_mul(self.snapshot_after_bytes));
         let shards = u64::from(shards).saturating_mul(shard.saturating_add(self.cache_bytes));
         self.state_bytes.saturating_add(shards).saturating_add(BESIDES_BYTES)
     }
 
-    /// Says what the process may use and what was made of it; warns of settings that do not fit.
+    /// Logs the process's limits and the budget, and warns of settings that do not fit.
     pub(crate) fn tell(&self, limits: &Limits, shards: u16) {
         let (memory, needs) = (Mib::from_bytes(limits.memory_bytes), Mib::from_bytes(self.bytes_max(shards)));
         let cpus = limits.cpu_millis.map_or_else(
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_takes_fits_what_it_may() {
+    fn the_budget_fits_the_memory_limit() {
         for memory in [160, 256, 400, 1500, 4096, 24_000] {
             for shards in [1, 2, 8] {
                 let budget = Budget::new(memory * MIB, shards, &Options::default());
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_win() {
+    fn explicit_settings_override_the_default_budget() {
         let mib = |mib: u64| Some(Mib::from_bytes(mib * MIB));
         let wanted = Options {
             state_memory_mib: mib(900),

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-/// Whether clients must show a certificate, where some are known.
+/// Whether clients must show a certificate, if an authority for clients is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientCertificates {
     /// A client without one is let in, too.

@@ -1,4 +1,4 @@
-//! Flag over environment over file over default, each value with its origin.
+//! The layers of settings: a flag overrides the environment, then the file, then the default. Values keep their origin.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -88,7 +88,7 @@ impl Layers {
     /// The value of `name`, parsed; `None` if no layer gives one.
     ///
     /// # Errors
-    /// `parse` refused it: the text names the setting and the layer.
+    /// `parse` refused the value: the text names the setting and the layer.
     pub fn optional<T>(
         &self,
         name: &str,
@@ -123,7 +123,7 @@ impl Layers {
     /// The value of a setting of [`SETTINGS`](super::SETTINGS).
     ///
     /// # Errors
-    /// As [`Layers::required`], unless its type says what it is without a word.
+    /// As [`Layers::required`], unless its type has a value for a missing setting.
     pub(super) fn value<T: Value>(&self, setting: &Setting) -> Result<T, SettingsError> {
         let parse = |text: &str| T::parse(text, setting);
         match T::unsaid() {
@@ -138,7 +138,7 @@ impl Layers {
     }
 }
 
-/// As it is displayed: without secrets.
+/// The same as `Display`, which hides secrets.
 impl fmt::Debug for Layers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -226,7 +226,7 @@ fn not_toml(settings: &[Setting], path: &Path, text: &str, error: &toml::de::Err
     SettingsError(format!("{shown} is not valid TOML: line {}: {}{advice}", before + 1, error.message()))
 }
 
-/// Where a file has a space that is none for TOML: web pages and word processors make such.
+/// Finds a space character that TOML does not accept. Web pages and word processors produce such characters.
 fn odd_space(text: &str) -> Option<String> {
     let is_odd = |letter: &char| !letter.is_ascii() && (letter.is_whitespace() || *letter == '\u{feff}');
     let find = |(number, line): (usize, &str)| Some((number + 1, line.chars().find(is_odd)?));

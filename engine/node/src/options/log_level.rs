@@ -9,7 +9,7 @@ const LEVELS: [(&str, &str); 5] =
 /// `None` in a program that embeds the engine: the log is that program's.
 static OF_PROCESS: Mutex<Option<LogLevel>> = Mutex::new(None);
 
-/// The level that is in force, and the way to change it.
+/// The current log level, and the function that changes it.
 pub struct LogLevel {
     name: &'static str,
     change: Box<dyn Fn(&str) + Send>,
@@ -21,7 +21,7 @@ impl LogLevel {
         LEVELS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, filter)| *filter)
     }
 
-    /// The process logs at the level `name`, and `change` puts another filter in force.
+    /// Registers the process's log level `name`, and the function `change` that sets another filter.
     pub fn install(name: &'static str, change: impl Fn(&str) + Send + 'static) {
         *OF_PROCESS.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(LogLevel { name, change: Box::new(change) });

@@ -1,9 +1,9 @@
-//! Every setting of a node, once: here it has its name, type, help, default and limits. The name gives the flag `--a-b`, the variable
-//! `RINGRAFT_A_B`, the key `a_b` in the file of `--config`, and the field `a_b` of [`Options`], which programs that embed the engine change.
+//! The one table of a node's settings, each with its name, type, help, default and limits. A name gives the flag
+//! `--a-b`, the variable `RINGRAFT_A_B`, the key `a_b` in `--config`, and the field `a_b` of [`Options`] for embedders.
 //!
 //! # To add a setting
 //!
-//! One row below, and its use: a shard has all of them as `turn.settings.options`.
+//! Add a row below. A shard reads the settings from `turn.settings.options`.
 
 mod args;
 pub mod budget;
@@ -41,11 +41,11 @@ pub use value::{Kind, Mib, Secret, Value};
 /// The default of a setting.
 #[derive(Clone, Copy)]
 enum Fallback {
-    /// It must be said.
+    /// The setting must be given.
     Required,
-    /// This, as one would write it.
+    /// A fixed value, written as in a flag.
     Is(&'static str),
-    /// Something that depends on the machine or on other settings, in words.
+    /// A description of a default that depends on the machine or on other settings.
     Found(&'static str),
 }
 
@@ -59,26 +59,26 @@ impl Fallback {
     }
 }
 
-/// What is known of a setting beside its value.
+/// The description of a setting.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
-    /// As in the settings file: `a_b`.
+    /// The name, as in the settings file: `a_b`.
     pub name: &'static str,
-    /// How it may stand there.
+    /// The form of the value in the settings file.
     pub kind: Kind,
     /// The default's text, if it has one that does not depend on the machine.
     pub default: Option<&'static str>,
-    /// What it is without a default, in words.
+    /// A description of the default, if there is no fixed one.
     pub otherwise: &'static str,
-    /// What a value is called in the help.
+    /// The placeholder for the value in the help.
     pub value_name: &'static str,
-    /// What it is for.
+    /// The help text.
     pub help: &'static str,
-    /// The least and the most that may be written.
+    /// The smallest and the largest allowed value.
     pub limits: (u64, u64),
 }
 
-/// `field: type, "VALUE", fallback $(, least..=most)?;` below the help.
+/// Declares the settings. A row is its help, then `field: type, "VALUE", fallback $(, least..=most)?;`.
 macro_rules! options {
     ($( $(#[doc = $help:literal])+ $name:ident: $type:ty, $value_name:literal, $fallback:expr $(, $least:literal..=$most:expr)?; )*) => {
         /// The settings of a node.
@@ -99,7 +99,7 @@ macro_rules! options {
         }, )* ];
 
         impl Default for Options {
-            /// Without a node, a directory, a cluster and an address for clients.
+            /// The defaults, which lack a node id, a directory, a cluster and an address for clients.
             fn default() -> Options {
                 let mut settings = SETTINGS.iter();
                 Options { $( $name: {
@@ -198,12 +198,12 @@ impl Setting {
         Setting { name, kind, default, otherwise: "", value_name: "", help: "", limits: (0, u64::MAX) }
     }
 
-    /// `RINGRAFT_A_B`.
+    /// The environment variable: `RINGRAFT_A_B`.
     pub fn variable(&self) -> String {
         format!("RINGRAFT_{}", self.name.to_uppercase())
     }
 
-    /// `--a-b`.
+    /// The flag: `--a-b`.
     pub fn flag(&self) -> String {
         format!("--{}", self.name.replace('_', "-"))
     }

@@ -1,19 +1,19 @@
-//! What the addresses of a node must hold together: one check for `ringraft serve` and for programs that embed the engine.
+//! The check that a node's addresses fit together, shared by `ringraft serve` and programs that embed the engine.
 
 use super::Options;
 use crate::base::address::Address;
 use crate::data_dir::NODES_MAX;
 
-/// What messages call the settings.
+/// The names of the settings in error messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Names {
     /// The list of nodes.
     pub(crate) cluster: &'static str,
-    /// What stands before one line of it.
+    /// The word in front of one member of the list.
     pub(crate) member: &'static str,
-    /// What says where a node listens for peers, if not where they reach it.
+    /// The setting for the address at which a node listens for peers, if peers dial another address.
     pub(crate) peer_listen: &'static str,
-    /// What is to be given beside a wildcard address for clients.
+    /// The setting that a wildcard address for clients requires.
     pub(crate) advertise: &'static str,
 }
 
@@ -37,7 +37,7 @@ pub(crate) const FLAGS: Names = Names {
 pub(crate) struct Given<'a> {
     pub(crate) options: &'a Options,
     pub(crate) names: Names,
-    /// Clients need not be told what a wildcard means, or are.
+    /// A wildcard client address is allowed: another address is advertised, or clients need none.
     pub(crate) is_advertised: bool,
     pub(crate) shards: u32,
 }
@@ -52,7 +52,7 @@ struct Ports<'a> {
 }
 
 impl Given<'_> {
-    /// One sentence about the first thing that cannot work; nothing is touched.
+    /// Returns a sentence about the first problem with the addresses. Changes nothing.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.check_members()?;
         let Names { advertise, .. } = self.names;
@@ -97,7 +97,7 @@ impl Given<'_> {
         }
     }
 
-    /// Addresses on one host need room between them. How many shards other nodes have is not known here: each has at least one.
+    /// Checks that the port ranges on one host do not overlap. Other nodes count as one shard, as theirs are unknown.
     fn check_ports(&self) -> Result<(), String> {
         let Given { options, names, shards, .. } = self;
         let Options { node, cluster, peer_listen, client, http, .. } = options;

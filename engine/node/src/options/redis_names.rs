@@ -1,4 +1,4 @@
-//! What takes the place of a setting of Redis, for a `redis.conf` or a flag of `redis-server` that is given to a node.
+//! Advice that replaces Redis's settings, for a node that is given a `redis.conf` or a flag of `redis-server`.
 
 /// Settings of Redis, and what to do in their place.
 const PLACES: &[(&[&str], &str)] = &[
@@ -24,11 +24,11 @@ const PLACES: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// How the names of the settings begin that CONFIG SET changes for the whole cluster.
+/// The prefixes of the settings that CONFIG SET changes for the whole cluster.
 const OF_CLUSTER: [&str; 6] =
     ["maxmemory", "lfu-", "slowlog-", "notify-keyspace", "latency-monitor", "acllog-"];
 
-/// A sentence about `name`, if that is a setting of Redis and none of a node.
+/// Advice about `name`, if it is a setting of Redis that a node does not have.
 pub fn instead_of(name: &str) -> Option<String> {
     let name = name.to_ascii_lowercase().replace('_', "-");
     let is_of_cluster = OF_CLUSTER.iter().any(|start| name.starts_with(start));

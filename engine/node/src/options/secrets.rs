@@ -1,7 +1,7 @@
 //! Passwords and secrets from settings and from files.
 //!
-//! Each line of a file is one. A line that looks like a comment or holds only spaces is doubtful: release 0.2.0 took it for a password,
-//! so a node that exists starts with a warning, and a new one is refused.
+//! Each line of a file is one secret. A line that looks like a comment or holds only spaces is doubtful. Release 0.2.0
+//! took it for a password, so an existing node starts with a warning, and a new node is refused.
 
 use std::path::Path;
 
@@ -9,33 +9,33 @@ use super::Secret;
 use super::text::{MARK, NOT_TEXT, read_marked};
 use crate::base::address::unseen;
 
-/// What becomes of doubtful lines.
+/// The treatment of doubtful lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubtful {
-    /// The node is new.
+    /// Doubtful lines are an error, as the node is new.
     Refuse,
-    /// Nothing depends on them. They count only if the file has no other line.
+    /// Doubtful lines count only if the file has no other line, as nothing depends on them.
     Skip,
-    /// Peers or clients may know nothing else.
+    /// Doubtful lines stay valid, as peers or clients may know no other secret.
     Keep,
 }
 
-/// What a setting and its file say.
+/// The secrets from a setting and its file.
 #[derive(Debug, Default)]
 pub struct Secrets {
     /// The setting first, then the file line by line.
     pub meant: Vec<Secret>,
-    /// What release 0.2.0 read besides, and others may still use: the first line with its byte order mark, and kept doubtful lines.
+    /// Forms that release 0.2.0 read and others may still use: a line with its byte order mark, kept doubtful lines.
     pub former: Vec<Secret>,
     /// Sentences for the log. They show no secret.
     pub warnings: Vec<String>,
 }
 
 impl Secrets {
-    /// Reads the setting `name`, which is `password` or `secret`, and its file. The file is read once, so it may be a pipe.
+    /// Reads the setting `name` (`password` or `secret`) and its file. The file is read once, so it may be a pipe.
     ///
     /// # Errors
-    /// The file cannot be read, says nothing, or has a line that is refused. The sentence names it, and nothing that stands in it.
+    /// The file cannot be read, is empty, or has a refused line. The sentence names the file and never quotes it.
     pub fn read(
         name: &str,
         given: Option<&Secret>,
@@ -99,7 +99,7 @@ impl Secrets {
     }
 }
 
-/// Why a line is hardly meant as a secret.
+/// The reason why a line is probably not meant as a secret.
 fn doubt(line: &str) -> Option<&'static str> {
     let start = line.trim_start();
     match start {

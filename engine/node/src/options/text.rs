@@ -8,7 +8,7 @@ pub(super) const MARK: char = '\u{feff}';
 /// The text of a file, without its byte order mark.
 ///
 /// # Errors
-/// The reason, without the file's name and without anything that stands in it.
+/// The reason, without the file's name or content.
 pub fn read_text(path: &Path) -> Result<String, String> {
     let text = read_marked(path)?;
     Ok(text.strip_prefix(MARK).unwrap_or(&text).to_owned())
@@ -20,7 +20,7 @@ pub(super) fn read_marked(path: &Path) -> Result<String, String> {
     decode(&bytes).ok_or_else(|| NOT_TEXT.to_owned())
 }
 
-/// The text in the bytes of a file, with the mark of UTF-8.
+/// Decodes the bytes of a file. A UTF-8 byte order mark is kept.
 pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, []) = bytes.as_chunks::<2>() else { return None };
@@ -33,5 +33,5 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// The error for a file of other bytes.
+/// The error for a file that is not text.
 pub(super) const NOT_TEXT: &str = "it is not text in UTF-8 or UTF-16";

@@ -1,4 +1,4 @@
-//! What settings hold, and how each is read from text.
+//! The types of settings, and how each is parsed.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::units::{parse_duration, parse_size, parse_switch};
 use crate::base::address::{Address, Peer, parse_members, parse_node};
 use net::slot::Redirect;
 
-/// How a value may stand in a settings file.
+/// The form of a value in a settings file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A string.
@@ -26,21 +26,21 @@ pub enum Kind {
 
 /// The type of a setting.
 pub trait Value: Sized {
-    /// How it stands in a settings file.
+    /// The form of the value in a settings file.
     const KIND: Kind;
 
-    /// What `text` means, within the limits of `setting`.
+    /// Parses `text`, and checks the limits of `setting`.
     ///
     /// # Errors
-    /// Why it means nothing.
+    /// The reason why `text` is invalid.
     fn parse(text: &str, setting: &Setting) -> Result<Self, String>;
 
-    /// Its default. `None`: it must be given.
+    /// The value when no layer gives one. `None`: the setting is required.
     fn unsaid() -> Option<Self> {
         None
     }
 
-    /// What it is in a program that says nothing.
+    /// The value in `Options::default()`.
     fn fallback(setting: &Setting) -> Self;
 }
 
@@ -116,16 +116,16 @@ impl<T: Value> Value for Option<T> {
 pub struct Secret(String);
 
 impl Secret {
-    /// A secret.
+    /// Wraps `text` as a secret.
     ///
     /// # Errors
-    /// An empty one would protect nothing.
+    /// The text is empty.
     pub fn new(text: impl Into<String>) -> Result<Secret, String> {
         let text = text.into();
         if text.is_empty() { Err("it is empty".to_owned()) } else { Ok(Secret(text)) }
     }
 
-    /// In clear.
+    /// The secret in clear text.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -137,7 +137,7 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// An amount of memory or disk, which settings say in MiB, or with a unit.
+/// An amount of memory or disk, which a setting gives in MiB or with a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Mib(u64);
 
@@ -147,7 +147,7 @@ impl Mib {
         Mib(bytes)
     }
 
-    /// In bytes.
+    /// The size in bytes.
     pub fn bytes(self) -> u64 {
         self.0
     }

@@ -7,19 +7,19 @@ use super::tx::VALUE;
 use super::{Entry, Machine, Tx, View};
 use crate::app::{Ahead, App, HEAD_KEY, Head, Intake, Pass, Ran, Stored, Verdict};
 
-/// The first byte of each command; others are of later releases.
+/// The first byte of each command. Other values belong to later releases.
 const FORMAT: u8 = 1;
 
-/// The first byte of each query. What is asked gets no time.
+/// The first byte of each query. A query carries no time.
 const QUERY: u8 = 2;
 
-/// A command is its format, the time (8 bytes, by the leader), and what the machine calls a command.
+/// The length of a command's prefix: its format and the leader's time (8 bytes). The machine's command follows.
 const PREFIX_BYTES: usize = 9;
 
-/// What of the files is held in memory beside them, row by row: ranges are read from the files.
+/// The size of the row cache: none, as ranges are read from the files.
 const ROWS_BYTES_MAX: u64 = 0;
 
-/// What the engine replicates of a [`Machine`]: `Ordered::from(MyMachine)`.
+/// Wraps a [`Machine`] so that the engine can replicate it: `Ordered::from(MyMachine)`.
 pub struct Ordered<M> {
     machine: M,
     store: Store,
@@ -33,19 +33,19 @@ impl<M: Machine> From<M> for Ordered<M> {
     }
 }
 
-/// A command's bytes.
+/// Encodes a command.
 pub fn encode<M: Machine>(command: &M::Command) -> Vec<u8> {
     let mut bytes = vec![0; PREFIX_BYTES];
     bytes[0] = FORMAT;
     postcard::to_extend(command, bytes).expect("only a type that cannot be written fails here")
 }
 
-/// A query's bytes.
+/// Encodes a query.
 pub fn encode_query<M: Machine>(query: &M::Query) -> Vec<u8> {
     postcard::to_extend(query, vec![QUERY]).expect("only a type that cannot be written fails here")
 }
 
-/// Its time and what it says; `None`: this version does not know it.
+/// Decodes a command and its time. `None`: this version does not know the command.
 fn decode<M: Machine>(bytes: &[u8]) -> Option<(u64, M::Command)> {
     let (head, command) = bytes.split_at_checked(PREFIX_BYTES)?;
     let unix_ms = u64::from_le_bytes(head[1..].try_into().ok()?);

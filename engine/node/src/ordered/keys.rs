@@ -4,9 +4,9 @@ use std::ops::{Bound, Range, RangeFrom, RangeFull, RangeInclusive, RangeTo, Rang
 
 use snapshot::Ends;
 
-/// A range of keys: any of the standard library's over something that has bytes.
+/// A range of keys: any standard range over a type that is `AsRef<[u8]>`.
 pub trait KeyRange {
-    /// Its ends.
+    /// The lower and the upper bound.
     fn ends(&self) -> (Bound<&[u8]>, Bound<&[u8]>);
 }
 
@@ -36,7 +36,7 @@ impl KeyRange for RangeFull {
     }
 }
 
-/// The empty key is the engine's.
+/// Excludes the empty key from a range, as that key belongs to the engine.
 pub(super) fn own_keys<'k>((from, to): Ends<'k>) -> Ends<'k> {
     let from = match from {
         Bound::Unbounded | Bound::Included([]) => Bound::Excluded(&[][..]),
@@ -49,12 +49,12 @@ pub(super) fn own_keys<'k>((from, to): Ends<'k>) -> Ends<'k> {
 #[derive(Clone, Debug)]
 pub struct Prefix {
     first: Vec<u8>,
-    /// The first key behind all of them; `None`: there is none.
+    /// The first key after the range. `None`: the range has no upper bound.
     end: Option<Vec<u8>>,
 }
 
 impl Prefix {
-    /// The keys that begin so.
+    /// The range of the keys that begin with `prefix`.
     pub fn new(prefix: impl AsRef<[u8]>) -> Prefix {
         let prefix = prefix.as_ref();
         let last = prefix.iter().rposition(|byte| *byte < u8::MAX);

@@ -23,30 +23,31 @@ pub const KEY_BYTES_MAX: usize = snapshot::KEY_BYTES_MAX;
 /// The longest value of the map, in bytes.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 
-/// The state of one group: two functions over an ordered map from bytes to bytes. Wrapped in [`Ordered`] it is what the engine replicates.
+/// A group's state machine: two functions over an ordered map of bytes. [`Ordered`] wraps it for the engine.
 ///
-/// Both must be deterministic: no clock, no randomness, no state but what is in the map. The value itself is configuration, alike on all nodes.
+/// Both must be deterministic: no clock, no randomness, no state outside the map. `self` is configuration, which must
+/// be the same on all nodes.
 pub trait Machine: 'static {
-    /// What data directories call this machine: a start on another one's directory is refused, and nothing in it is touched.
+    /// The machine's name in data directories. A start on another machine's directory is refused and changes nothing.
     const NAME: &'static str;
-    /// The version of its commands and of what it puts into the map. Raise it when older releases could not read what this one writes, and
-    /// only then: as long as it stays, the way back is open.
+    /// The version of the machine's commands and stored values. Raise it only when older releases could not read what
+    /// this release writes: a downgrade is possible while the version stays the same.
     const VERSION: u32 = 1;
 
-    /// What is proposed. One that the leader's version does not know is refused before it is in the log.
+    /// The type of commands. A command that the leader's version does not know is refused before it enters the log.
     type Command: Serialize + DeserializeOwned;
-    /// What becomes of it.
+    /// The reply to a command.
     type Reply: Serialize + DeserializeOwned;
-    /// What is asked.
+    /// The type of queries.
     type Query: Serialize + DeserializeOwned;
-    /// What comes back.
+    /// The answer to a query.
     type Answer: Serialize + DeserializeOwned;
 
     /// Carries out a command. Its changes appear together, or not at all if it returns [`NotYet`]: then it runs again.
     /// It may also run ahead of its turn, on an earlier state, to find what it reads: changes, reply and panic are dropped then.
     ///
     /// # Errors
-    /// [`NotYet`], as `tx` says it.
+    /// [`NotYet`], passed on from `tx`.
     fn apply(&self, entry: &Entry, command: Self::Command, tx: &mut Tx<'_>) -> Result<Self::Reply, NotYet>;
 
     /// Whether a command only takes data away. A full disk takes such commands and refuses all others, so a
@@ -56,18 +57,18 @@ pub trait Machine: 'static {
         false
     }
 
-    /// Answers a question about the map as it is.
+    /// Answers a query from the current map.
     ///
     /// # Errors
-    /// [`NotYet`], as `view` says it.
+    /// [`NotYet`], passed on from `view`.
     fn query(&self, query: Self::Query, view: &View<'_>) -> Result<Self::Answer, NotYet>;
 }
 
 /// The entry of the log that holds a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it is.
+    /// The entry's term and index.
     pub id: EntryId,
-    /// When the leader took it in, in milliseconds since 1970. Never less than that of the entry before.
+    /// The time at which the leader accepted the command, in milliseconds since 1970. It never decreases.
     pub unix_ms: u64,
 }

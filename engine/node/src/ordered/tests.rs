@@ -13,7 +13,7 @@ use testkit::shelf::{Entries, index_of, shelve};
 type Key = Vec<u8>;
 type Found = Vec<(Key, Vec<u8>)>;
 
-/// The map as it is, through a machine.
+/// A machine that exposes the map's operations directly.
 struct Plain;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ enum Change {
     Delete(Key),
     /// All keys from the first up to the second.
     DeleteRange(Key, Key),
-    /// Puts, looks, and deletes again: one's own changes are seen.
+    /// Puts, looks, and deletes again: a command sees its own changes.
     Look(Key),
 }
 
@@ -81,7 +81,7 @@ impl Machine for Plain {
     }
 }
 
-/// A machine with files as a shard gives them, and what must be in it.
+/// A machine with files like a shard's, and the content that the map should have.
 struct World {
     machine: Ordered<Plain>,
     expected: BTreeMap<Key, Vec<u8>>,
@@ -119,7 +119,7 @@ impl World {
         postcard::from_bytes(&answer).unwrap()
     }
 
-    /// Writes an image, in slices, and has it kept or not.
+    /// Flushes the machine in slices, and keeps or discards the result.
     fn save(&mut self, is_kept: bool) {
         let mut image = self.machine.freeze();
         let mut entries = Entries::new();
@@ -204,7 +204,7 @@ fn step() -> impl Strategy<Value = Operation> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
     #[test]
-    fn the_map_is_one_whatever_was_saved_when(steps in prop::collection::vec(step(), 1..30), ends in prop::collection::vec((end(), end()), 4)) {
+    fn the_map_does_not_depend_on_when_it_was_saved(steps in prop::collection::vec(step(), 1..30), ends in prop::collection::vec((end(), end()), 4)) {
         let mut world = World::new();
         for step in steps {
             match step {
@@ -247,7 +247,7 @@ fn a_command_sees_its_own_changes_and_time_never_goes_back() {
 }
 
 #[test]
-fn what_is_not_in_memory_is_asked_for_and_the_function_runs_again() {
+fn a_missing_block_is_requested_and_the_function_runs_again() {
     let mut world = World::new();
     let key = |number: u32| format!("{number:08}").into_bytes();
     let puts: Vec<Change> = (0..20_000).map(|number| Change::Put(key(number), vec![7; 40])).collect();

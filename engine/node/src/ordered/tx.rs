@@ -1,4 +1,4 @@
-//! What a machine reads and changes.
+//! The views through which a machine reads and changes the map.
 
 use snapshot::{Changes, Seen, Store};
 
@@ -6,12 +6,12 @@ use super::keys::{KeyRange, Prefix, own_keys};
 use super::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use snapshot::NotYet;
 
-/// What stands before each value in the store.
+/// The byte in front of each value in the store.
 pub(super) const VALUE: u8 = 1;
 
 /// Keys in order, ascending or descending, each with its value.
 ///
-/// The first [`NotYet`] is the last item: what is missing is loaded, and the function runs again.
+/// The first [`NotYet`] is the last item: the missing blocks are loaded, and the function runs again.
 pub struct Items<'a>(snapshot::Items<'a>);
 
 impl<'a> Iterator for Items<'a> {
@@ -22,7 +22,7 @@ impl<'a> Iterator for Items<'a> {
     }
 }
 
-/// The map as it is, for a query.
+/// The current map, for a query.
 pub struct View<'a> {
     pub(super) store: &'a Store,
 }
@@ -41,18 +41,18 @@ impl<'a> View<'a> {
         Items(self.store.range(own_keys(range.ends()), false))
     }
 
-    /// The same from its end downwards.
+    /// The keys of a range, descending.
     pub fn range_back(&self, range: impl KeyRange) -> Items<'a> {
         Items(self.store.range(own_keys(range.ends()), true))
     }
 
-    /// The keys that begin so, ascending.
+    /// The keys that begin with `prefix`, ascending.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Items<'a> {
         self.range(Prefix::new(prefix))
     }
 }
 
-/// The map with the changes of one command, which count all together once it has ended well.
+/// The map with the changes of one command. The changes take effect together when the command succeeds.
 pub struct Tx<'a> {
     pub(super) store: &'a Store,
     pub(super) changes: Changes,
@@ -108,12 +108,12 @@ impl<'a> Tx<'a> {
         Items(self.changes.range(self.store, own_keys(range.ends()), false))
     }
 
-    /// The same from its end downwards.
+    /// The keys of a range, descending.
     pub fn range_back(&self, range: impl KeyRange) -> Items<'_> {
         Items(self.changes.range(self.store, own_keys(range.ends()), true))
     }
 
-    /// The keys that begin so, ascending.
+    /// The keys that begin with `prefix`, ascending.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Items<'_> {
         self.range(Prefix::new(prefix))
     }

@@ -11,7 +11,7 @@ use runtime::Doorbell;
 use crate::base::completion::Completer;
 use crate::request::{CallAnswer, Kind, Outcome};
 
-/// Calls that wait for one shard at most. Programs start tens of thousands at one moment; a million is a loop that never awaits.
+/// The most calls that may wait for one shard. Bursts reach tens of thousands; a million means a runaway loop.
 pub(crate) const CALLS_WAITING_MAX: usize = 1 << 20;
 
 /// Bytes of the calls that wait for one shard at most.
@@ -24,13 +24,13 @@ const CALLS_KEPT_MAX: usize = 16 << 10;
 pub struct Call {
     /// The group that is asked.
     pub group: GroupId,
-    /// What is asked of it.
+    /// The kind of the request.
     pub kind: Kind,
     /// The command or query.
     pub bytes: Vec<u8>,
-    /// The shard must take it before this.
+    /// The time by which the shard must take the call.
     pub deadline: Time,
-    /// How long it may take from when the shard has taken it.
+    /// The time that the call may take once the shard has taken it.
     pub patience: Duration,
     /// Gets the answer.
     pub completer: Completer<CallAnswer>,
@@ -53,7 +53,7 @@ struct State {
 }
 
 impl CallQueue {
-    /// The shard runs, and is woken by `doorbell`.
+    /// Sets the doorbell that wakes the running shard.
     pub(crate) fn open(&self, doorbell: Doorbell) {
         let _opened_before = self.doorbell.set(doorbell);
     }
@@ -78,7 +78,7 @@ impl CallQueue {
         }
     }
 
-    /// Hands up to `count` calls, and no more than one beyond `bytes`, to the shard, whose time is `now`. True if some may be left.
+    /// Hands the shard up to `count` calls, stopping once they reach `bytes`. Returns true if calls may be left.
     pub(crate) fn take(&self, now: Time, count: usize, bytes: usize, mut accept: impl FnMut(Call)) -> bool {
         let mut state = match self.state.try_lock() {
             Ok(state) => state,

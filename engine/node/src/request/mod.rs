@@ -119,7 +119,7 @@ impl Kind {
 pub struct RequestHead {
     /// The group that is asked.
     pub group: GroupId,
-    /// What is asked of it.
+    /// The kind of the request.
     pub kind: Kind,
     /// Where the answer goes.
     pub reply_to: ReplyTo,
@@ -256,7 +256,7 @@ pub type Offer<'a> = (&'a RequestHead, &'a dyn Encode);
 /// The requests of one turn, or of one frame.
 pub(crate) type Offers<'a> = SmallVec<[Offer<'a>; 32]>;
 
-/// Offers requests that stand beside their heads.
+/// Makes offers from pairs of a head and a body.
 pub fn offers<B: Encode>(requests: &[(RequestHead, B)]) -> Offers<'_> {
     requests.iter().map(|(head, body)| (head, body as &dyn Encode)).collect()
 }

@@ -25,7 +25,7 @@ use crate::tls::Tls;
 pub struct Config {
     /// The settings of `ringraft serve`.
     pub options: Options,
-    /// What was given and could not be understood.
+    /// The error of a setting that could not be parsed.
     pub wrong: Option<String>,
     /// The machine of the data groups.
     pub machine: MachineId,
@@ -35,7 +35,7 @@ pub struct Config {
     pub segment_bytes: u64,
     /// The limit of each shard's log.
     pub log_bytes_max: u64,
-    /// What the process may use; before that was looked at, more than there is.
+    /// The process's memory limit; `u64::MAX` until the limit has been read.
     memory_bytes: u64,
     /// The most that a shard applies without a checkpoint, in place of the budget's.
     pub unsaved_bytes_max: Option<u64>,
@@ -45,7 +45,7 @@ pub struct Config {
     pub supports: Level,
     /// Called when the node cannot go on.
     pub fatal: FatalHook,
-    /// What its clients speak.
+    /// The protocol of the node's clients.
     pub(crate) protocol: Protocol,
 }
 
@@ -69,7 +69,7 @@ impl From<Options> for Config {
 }
 
 impl Config {
-    /// The same for a node whose clients speak `protocol`.
+    /// Sets the protocol of the node's clients.
     pub fn with_protocol(self, protocol: Protocol) -> Config {
         Config { protocol, ..self }
     }
@@ -165,7 +165,7 @@ impl Config {
         log.check().map_err(|error| StartError::Settings(error.to_string()))
     }
 
-    /// The bytes of its files that each shard holds, and checks at a start.
+    /// The limits for the bytes of snapshot files that each shard maps, and checks at a start.
     pub(crate) fn serving(&self, shards: u16) -> ServingLimits {
         ServingLimits {
             mapped_bytes_max: self.budget(shards).mapped_bytes / u64::from(shards.max(1)),

@@ -1,4 +1,4 @@
-//! The start of a node: from its [`Config`] to its data directory, to what its shards share, and to their threads.
+//! The start of a node: from its [`Config`] to its data directory, its shards' shared state and their threads.
 
 mod config;
 mod recovering;
@@ -24,7 +24,7 @@ use crate::tls::Tls;
 pub use config::Config;
 pub use running::Running;
 
-/// What the shards of a node share and are started with.
+/// The shared state that the shards of a node start with.
 pub struct Prepared {
     pub(crate) identity: Identity,
     pub(crate) directory: Arc<Directory>,
@@ -36,13 +36,13 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// From the settings and the opened data directory.
+    /// Builds the shared state from the settings and the opened data directory.
     pub fn new(config: &Config, data_dir: DataDir) -> Result<Prepared, StartError> {
         let credentials = Credentials::read(&config.options).map_err(StartError::Settings)?;
         Prepared::with(config, credentials, data_dir)
     }
 
-    /// From the settings, what their files hold, and the opened data directory.
+    /// Like `new`, with credentials that are already read.
     fn with(config: &Config, credentials: Credentials, data_dir: DataDir) -> Result<Prepared, StartError> {
         let addresses = AddressBook::new(config.node(), config.listed()?, Arc::clone(&config.names));
         addresses.look_up_all();
@@ -66,7 +66,7 @@ impl Prepared {
         Ok(Prepared { fronts, identity, directory, data_dir, shards, peer, tls: credentials.tls })
     }
 
-    /// What `shard` is told.
+    /// The settings of `shard`.
     pub fn settings(&self, shard: u16, config: &Config, randomness: [u8; 24]) -> ShardSettings {
         let (directory, data_dir) = (Arc::clone(&self.directory), Arc::clone(&self.data_dir));
         let settings =
@@ -81,7 +81,7 @@ pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, Sta
     if !listed.iter().any(|(node, _)| *node == config.node()) {
         return Err(not_listed(config));
     }
-    // For people to read: the file takes no names.
+    // The file's list is only for people to read, and cannot hold host names.
     let written = |address: &Address| {
         let ip = address.host().parse().unwrap_or(IpAddr::from([0, 0, 0, 0]));
         SocketAddr::new(ip, address.port())
@@ -109,9 +109,9 @@ pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, Sta
     Ok(data_dir)
 }
 
-/// A node that runs with lease reads promises leaders not to elect others for a while, and must keep its word across a
-/// restart. While it runs with them its cores do (they vote late after a start), and a marker says so to later starts:
-/// the first one without them waits as long before anything of it can vote, then forgets the promise.
+/// Keeps the promise of lease reads, not to elect another leader for a while, across a restart. With lease reads on,
+/// the Raft cores delay their votes after a start, and a marker file is written. The first start with lease reads off
+/// waits for the same time before it can vote, and then removes the marker.
 fn keep_lease_promise(
     data_dir: &mut DataDir,
     lease_reads: bool,
@@ -174,7 +174,7 @@ fn own_facts(
     })
 }
 
-/// What clients are told: `host`, or `host:port`.
+/// Parses the address that is advertised to clients: `host` or `host:port`.
 fn advertised(text: &str, port: u16) -> Result<(String, u16), StartError> {
     let host = text.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(text);
     let has_port = host.contains(':') && host.parse::<IpAddr>().is_err();

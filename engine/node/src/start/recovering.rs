@@ -1,4 +1,4 @@
-//! The start of a node while its shards recover: all at once, and a long one says how far it is.
+//! The wait for a node's shards, which recover in parallel. A long recovery logs its progress.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::RecvTimeoutError;
@@ -11,14 +11,14 @@ use runtime::MailboxSender;
 use crate::base::error::StartError;
 use crate::shard::message::ShardMessage;
 
-/// A start that takes longer says so, and again after as long.
+/// The interval at which a long start logs its progress.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// What a shard says when it has recovered or could not.
+/// The result of a shard's recovery.
 pub(crate) type Recovered = Result<(u16, MailboxSender<ShardMessage>), StartError>;
 
-/// Waits until every shard has recovered or could not; the first failure is the answer, and stops the others. `logs` are the
-/// shards' log directories, and how far each is.
+/// Waits until every shard has recovered or failed. Returns the first failure, and then stops the other shards. `logs`
+/// has each shard's log directory and progress.
 pub(crate) fn gather(
     recovered: &mpsc::Receiver<Recovered>,
     logs: &[(PathBuf, Progress)],
@@ -57,7 +57,7 @@ fn tell(logs: &[(PathBuf, Progress)], shards_ready: usize) {
     tracing::info!(shards_ready, shards = logs.len(), log_bytes_read, log_bytes_max, "recovering");
 }
 
-/// What the files in `dir` take: more than a start reads, since not all of them are in use.
+/// The size of the files in `dir`. A start reads less, as not all files are in use.
 fn file_bytes(dir: &Path) -> u64 {
     let Ok(files) = std::fs::read_dir(dir) else { return 0 };
     files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.len()).sum()

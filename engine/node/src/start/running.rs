@@ -25,7 +25,7 @@ use crate::shard::settings::SharedDataDir;
 
 /// One node of a cluster, running in this process. Dropping it stops it.
 pub struct Running {
-    /// What its shards know together.
+    /// The state that the shards share.
     pub directory: Arc<Directory>,
     /// How long a request may wait.
     pub deadline: Duration,
@@ -33,7 +33,7 @@ pub struct Running {
     pub client: Option<SocketAddr>,
     /// Where shard 0 listens for peers.
     pub peer: SocketAddr,
-    /// The nodes that it was started with.
+    /// The nodes that the settings list.
     pub listed: Vec<NodeId>,
     mailboxes: Vec<Arc<MailboxSender<ShardMessage>>>,
     threads: Vec<ShardThread>,
@@ -119,12 +119,12 @@ impl Running {
         })
     }
 
-    /// Where the pages about this node are.
+    /// The address of this node's HTTP pages.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.pages.as_ref()?.address()
     }
 
-    /// Has every shard save the states of its groups and compact its log behind them, in the background.
+    /// Has every shard take a checkpoint of its groups and shorten its log, in the background.
     pub fn take_snapshots(&self) {
         for mailbox in &self.mailboxes {
             // A full mailbox is a busy shard: its log grows, and it will save by itself.
@@ -199,7 +199,7 @@ fn serve_pages(address: SocketAddr, directory: &Arc<Directory>) -> Result<Pages,
     pages.map_err(|source| StartError::Bind { address, purpose: "pages", shard: 0, source })
 }
 
-/// Where a shard serves clients: at its first address, or not at all, and at as many of the others as it can have.
+/// Binds a shard's client addresses. The first must succeed; the others are optional.
 fn listen_for_clients(addresses: &[SocketAddr], shard: u16) -> Result<Vec<TcpListener>, StartError> {
     let mut listeners = Vec::new();
     for base in addresses {
@@ -237,8 +237,8 @@ fn listen(base: SocketAddr, shard: u16, purpose: &'static str) -> Result<TcpList
 /// How long a start waits for an address that an earlier, killed start still holds.
 const REBIND_FOR: Duration = Duration::from_secs(3);
 
-/// The core of a shard, where a node has a shard for each of `cpus`. Otherwise the kernel spreads them: nodes that share a machine would all
-/// begin with its first cores.
+/// The core that a shard is pinned to, if the node has a shard for each of `cpus`. Otherwise the kernel places the
+/// shards, as nodes that share a machine would all pick its first cores.
 fn cpu_for(shard: u16, shards: u16, cpus: &[usize]) -> Option<usize> {
     (shards > 1 && usize::from(shards) == cpus.len()).then(|| cpus[usize::from(shard)])
 }

@@ -1,4 +1,4 @@
-//! The certificate that a node shows its clients, and those that it wants to see of them.
+//! The certificate that a node shows its clients, and the check of the clients' certificates.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ use super::provider::default_provider;
 use super::words::in_words;
 use crate::options::{ClientCertificates, Options};
 
-/// Files are looked at again when a client comes, at most this often.
+/// The minimum time between two checks of the files for changes. A new client triggers the check.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The files of a node's certificate, and what was read of them.
+/// The files of a node's certificate, and the configuration read from them.
 pub(crate) struct ClientTls {
     cert: PathBuf,
     key: PathBuf,
-    /// Who signs the certificates of clients.
+    /// The authority that signs the certificates of clients.
     client_ca: Option<PathBuf>,
     client_certs: ClientCertificates,
     /// Plain RESP is refused.
@@ -30,7 +30,7 @@ pub(crate) struct ClientTls {
 
 struct Current {
     config: Arc<ServerConfig>,
-    /// When the files were written last.
+    /// The modification times of the files.
     written: Vec<Option<SystemTime>>,
     looked_at: Duration,
 }
@@ -59,7 +59,7 @@ impl ClientTls {
         }))
     }
 
-    /// For a client that comes now: as the files are. While they make no sense, as they were.
+    /// The configuration for a new client. Changed files are read again; if they are invalid, the old one stays.
     pub(super) fn config(&self) -> Arc<ServerConfig> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let now = runtime::now();

@@ -1,4 +1,4 @@
-//! Files in PEM, of nodes and of clients. Errors are sentences that name the setting and the file, and quote nothing of it.
+//! PEM files of nodes and clients. An error names the setting and the file, and never quotes the file's content.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -16,7 +16,7 @@ fn wrong(name: &str, path: &Path, why: impl Display) -> String {
     format!("{name} {}: {why}", path.display())
 }
 
-/// The file with each line at the margin: files that were joined have marks inside, and those from YAML are indented.
+/// Reads a file without byte order marks and indentation, which come from joined files and from YAML.
 fn pem(name: &str, path: &Path) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|why| wrong(name, path, why))?;
     // Exports of PKCS#12 have names in any encoding between the blocks.
@@ -25,7 +25,7 @@ fn pem(name: &str, path: &Path) -> Result<String, String> {
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
-/// One certificate at least.
+/// Reads the certificates of a file. A file without any is an error.
 pub fn certificates(name: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_slice_iter(pem(name, path)?.as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if certificates.is_empty() => {
@@ -36,7 +36,7 @@ pub fn certificates(name: &str, path: &Path) -> Result<Vec<CertificateDer<'stati
     }
 }
 
-/// The certificates of a file as authorities.
+/// Makes a store of trusted authorities from the certificates of a file.
 pub fn roots(name: &str, path: &Path, trusted: &[CertificateDer<'static>]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for certificate in trusted {
@@ -45,7 +45,7 @@ pub fn roots(name: &str, path: &Path, trusted: &[CertificateDer<'static>]) -> Re
     Ok(roots)
 }
 
-/// A private key.
+/// Reads the private key of a file.
 pub fn private_key(name: &str, path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let text = pem(name, path)?;
     let why = if text.contains("ENCRYPTED") {

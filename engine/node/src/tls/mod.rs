@@ -1,7 +1,7 @@
-//! TLS between the ring and the shard: clients may speak it at the same ports as plain RESP, and peers that share a secret always do.
+//! TLS between the ring and the shard. Clients may use TLS at the plain RESP ports; peers with a secret always use it.
 //!
-//! The shard knows nothing of it. [`Sockets`] stands between its driver and the ring: bytes are decrypted on their way in and encrypted on
-//! their way out, and a peer is connected when it has proved itself.
+//! The shard is unaware of TLS. [`Sockets`] sits between the shard's driver and the ring: it decrypts incoming bytes,
+//! encrypts outgoing bytes, and reports a peer as connected once the peer has proved that it knows the secret.
 
 #[cfg(feature = "tls")]
 mod clients;

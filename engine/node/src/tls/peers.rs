@@ -1,8 +1,8 @@
-//! How nodes prove to each other that they belong together.
+//! How nodes prove to each other that they belong to the same cluster.
 //!
-//! Two nodes that meet speak TLS 1.3 first, under certificates that say nothing. Then each proves that it knows the cluster's
-//! secret, by a code over what only the two ends of this very connection have. So who listens learns nothing, and who passes a proof on to
-//! another connection proves nothing there. The end that called goes first: strangers get no code to try secrets on.
+//! Two nodes set up TLS 1.3 with throwaway certificates. Then each proves that it knows the cluster's secret, by an
+//! HMAC over key material unique to this connection. An eavesdropper learns nothing, and a proof is worthless on
+//! another connection. The dialing end goes first, so a stranger that connects gets no HMAC to test guesses against.
 
 use std::sync::Arc;
 
@@ -15,51 +15,51 @@ use super::provider::{crypto::hmac, default_provider};
 use super::session::{Binding, Session};
 use crate::options::{Secret, Secrets};
 
-/// More can never be tried by whoever wants to guess one.
+/// The minimum length of a secret, which makes guessing infeasible.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// Secrets that may be valid at a time, while they are replaced.
+/// The most secrets that may be valid at once, during a rotation.
 const SECRETS_MAX: usize = 4;
 
 const PROOF_BYTES: usize = 32;
 
-/// What other protocols do not say: a client that has lost its way is told so.
+/// The ALPN name of the peer protocol. A client of another protocol is told that it has the wrong port.
 const PROTOCOL: &[u8] = b"ringraft-peer/1";
 
-/// Which end of a connection proves something. Else each could send the other's proof back.
+/// The end of a connection that a proof comes from. Without it, an end could echo the other end's proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum End {
-    /// The one that called.
+    /// The end that dialed.
     Caller = 1,
-    /// The one that was called.
+    /// The end that accepted.
     Called = 2,
 }
 
-/// What became of a proof.
+/// The result of checking a proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Judged {
     /// More bytes must come.
     Incomplete,
-    /// They share a secret. The proof took so many bytes.
+    /// The two ends share a secret. The number is the proof's length in bytes.
     Proven(usize),
-    /// They do not.
+    /// The two ends share no secret.
     Refused,
 }
 
-/// The secret of the cluster, and what talking under it takes.
+/// The cluster's secrets, and the TLS configurations for peers.
 pub(crate) struct PeerTls {
     secrets: Vec<hmac::Key>,
-    /// Peers that have no secret yet are talked to, too.
+    /// Peers that have no secret yet are accepted too.
     pub(super) allows_plain: bool,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
 }
 
-/// The secrets to prove: those that are meant, and as far as there is room those that a peer of release 0.2.0 reads from the same file.
+/// The secrets to prove: the intended ones and, while there is room, those that release 0.2.0 reads from the same file.
 pub(super) fn proven(Secrets { meant, former, .. }: &Secrets) -> Vec<Secret> {
     let is_long = |secret: &&Secret| secret.reveal().len() >= SECRET_BYTES_MIN;
-    // A secret that is long enough only with its byte order mark goes by that form alone.
+    // A secret that is long enough only with its byte order mark is used in that form only.
     let is_replaced = |secret: &Secret| {
         let is_marked = |other: &Secret| other.reveal().strip_prefix('\u{feff}') == Some(secret.reveal());
         !is_long(&secret) && former.iter().filter(is_long).any(is_marked)
@@ -88,18 +88,18 @@ impl PeerTls {
         Ok(PeerTls { secrets: secrets.iter().map(key).collect(), allows_plain, server, client })
     }
 
-    /// The end that was called.
+    /// Creates the session of the end that accepted.
     pub(super) fn answer(&self) -> Result<Session, Error> {
         Session::server(Arc::clone(&self.server))
     }
 
-    /// The end that calls.
+    /// Creates the session of the end that dials.
     pub(super) fn call(&self) -> Result<Session, Error> {
         let name = ServerName::try_from("ringraft").expect("it is a name");
         Session::client(Arc::clone(&self.client), name)
     }
 
-    /// `[count 1][a proof by each secret 32 ..]`.
+    /// Encodes the proof of `end`: `[count 1][a proof by each secret 32 ..]`.
     pub(super) fn prove(&self, binding: &Binding, end: End) -> Vec<u8> {
         let mut proof = vec![u8::try_from(self.secrets.len()).expect("they are few")];
         for secret in &self.secrets {
@@ -133,7 +133,7 @@ fn said(binding: &Binding, end: End) -> [u8; 33] {
     said
 }
 
-/// TLS 1.3 under a certificate that was made a moment ago, and that nobody looks at.
+/// Builds the TLS 1.3 configurations, with a fresh self-signed certificate that peers do not verify.
 fn configurations() -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), Box<dyn std::error::Error>> {
     let provider = Arc::new(default_provider());
     let made = rcgen::generate_simple_self_signed(vec!["ringraft".to_owned()])?;
@@ -154,7 +154,7 @@ fn configurations() -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), Box<dyn st
     Ok((Arc::new(server), Arc::new(client)))
 }
 
-/// Peers prove themselves by the secret, so a certificate only has to be that of who shows it.
+/// Accepts any certificate whose key the peer holds, as peers authenticate by the secret.
 #[derive(Debug)]
 struct AnyCertificate(Arc<CryptoProvider>);
 
@@ -202,7 +202,7 @@ mod tests {
         PeerTls::new(&secrets, false).unwrap()
     }
 
-    /// Two ends that have shaken hands.
+    /// Two sessions that have completed their handshake.
     fn connected(caller: &PeerTls, called: &PeerTls) -> (Session, Session) {
         let (mut one, mut two) = (caller.call().unwrap(), called.answer().unwrap());
         while one.is_handshaking() || two.is_handshaking() {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn who_shares_a_secret_is_proven_on_this_connection_alone() {
+    fn a_proof_of_a_shared_secret_is_valid_on_its_own_connection_only() {
         let (old, new) = ("an old secret of the cluster", "a new secret of the cluster");
         let (one, two) = (tls(&[old, new]), tls(&[new]));
         let (caller, called) = connected(&one, &two);

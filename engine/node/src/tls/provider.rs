@@ -1,4 +1,4 @@
-//! The cryptography that a feature has chosen, and what a node makes with it from its settings.
+//! The cryptography provider that a feature selects, and the TLS state that a node builds from its settings.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ pub(super) use {aws_lc_rs as crypto, rustls::crypto::aws_lc_rs::default_provider
 #[cfg(not(feature = "aws-lc-rs"))]
 pub(super) use {ring as crypto, rustls::crypto::ring::default_provider};
 
-/// The password with this text in clear. A build without a provider has none.
+/// Hashes a clear-text password. A build without a provider returns `None`.
 pub(crate) fn password_of(clear: &[u8]) -> Option<Password> {
     crypto::digest::digest(&crypto::digest::SHA256, clear).as_ref().try_into().ok().map(Password::from_bytes)
 }
 
-/// Says this to a node whose peers prove a secret, as its first words and as its proof. Neither may get anywhere.
+/// Feeds `bytes` to a node with a secret, as a handshake and as a proof, and asserts that neither is accepted.
 #[cfg(feature = "fuzzing")]
 pub fn strangers_words(bytes: &[u8]) {
     static PEERS: std::sync::LazyLock<PeerTls> = std::sync::LazyLock::new(|| {
@@ -33,12 +33,12 @@ pub fn strangers_words(bytes: &[u8]) {
     assert!(!matches!(judged, super::peers::Judged::Proven(_)), "a secret was guessed");
 }
 
-/// What a node's sockets need to know.
+/// The TLS state of a node's sockets.
 #[derive(Clone, Default)]
 pub(crate) struct Tls {
     /// The node's certificate. `None`: clients speak plain RESP.
     pub(crate) clients: Option<Arc<ClientTls>>,
-    /// What the nodes share. `None`: every caller at a port for peers may be one.
+    /// The cluster's secrets. `None`: any connection to a peer port is accepted without a proof.
     pub(crate) peers: Option<Arc<PeerTls>>,
 }
 

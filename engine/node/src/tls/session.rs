@@ -6,12 +6,12 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, Error, ServerConfig, ServerConnection};
 
-/// What both ends of a connection know and nobody else does.
+/// Key material that only the two ends of a connection know.
 pub(super) type Binding = [u8; 32];
 
 const BINDING_LABEL: &[u8] = b"EXPORTER-ringraft-peer";
 
-/// Turns what the network brings into what was meant, and back.
+/// Decrypts the received bytes of one connection, and encrypts the bytes to send.
 pub(super) struct Session {
     connection: Connection,
 }
@@ -21,26 +21,26 @@ impl Session {
         Session::new(ServerConnection::new(config)?.into())
     }
 
-    /// The end that called. `name` is asked for, and looked for in the certificate if the configuration cares.
+    /// Creates the dialing end. `name` is the server name, which the configuration may check in the certificate.
     pub(super) fn client(config: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Session, Error> {
         Session::new(ClientConnection::new(config, name)?.into())
     }
 
     fn new(mut connection: Connection) -> Result<Session, Error> {
-        connection.set_buffer_limit(None); // who writes does so in pieces
+        connection.set_buffer_limit(None); // the caller writes in bounded pieces
         Ok(Session { connection })
     }
 
-    /// Takes bytes of the network and adds what they mean to `plain`. True: the other end says that nothing more comes.
+    /// Decrypts received bytes and appends the result to `plain`. Returns true if the other end has finished sending.
     ///
     /// # Errors
-    /// The other end does not speak TLS as it should, or refuses us. What is to be told to it is in [`Session::take_out`].
+    /// The other end violates TLS or refuses this end. The alert to send is in [`Session::take_out`].
     pub(super) fn receive(&mut self, mut bytes: &[u8], plain: &mut Vec<u8>) -> Result<bool, Error> {
         let mut is_closed = false;
         while !bytes.is_empty() {
             let taken = self.connection.read_tls(&mut bytes);
             if !taken.is_ok_and(|count| count > 0) {
-                break; // behind its last word
+                break; // bytes after the closing alert
             }
             let state = self.connection.process_new_packets()?;
             let before = plain.len();
@@ -52,7 +52,7 @@ impl Session {
         Ok(is_closed)
     }
 
-    /// Encrypts bytes, or keeps them until the handshake is through.
+    /// Encrypts bytes, or keeps them until the handshake is complete.
     pub(super) fn write(&mut self, plain: &[u8]) {
         self.connection.writer().write_all(plain).expect("its buffer has no limit");
     }
@@ -62,7 +62,7 @@ impl Session {
         self.connection.send_close_notify();
     }
 
-    /// What is to be sent.
+    /// Takes the encrypted bytes that wait to be sent.
     pub(super) fn take_out(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
         while self.connection.wants_write() {
@@ -75,7 +75,7 @@ impl Session {
         self.connection.is_handshaking()
     }
 
-    /// What this connection has and no other one. Only after the handshake.
+    /// The key material that is unique to this connection. Available only after the handshake.
     pub(super) fn binding(&self) -> Result<Binding, Error> {
         let binding = [0; 32];
         match &self.connection {

@@ -1,7 +1,7 @@
 //! The ring's sockets as the driver uses them, some of them under TLS.
 //!
-//! Most sockets pass through: those of plain clients after their first byte, and those of peers where there is no secret. The others have an
-//! entry here. It receives for the shard, which gets what the bytes mean.
+//! Most sockets pass through: those of plain clients after their first byte, and those of peers if there is no secret.
+//! Every other socket has an entry here, which receives its bytes and hands them to the shard decrypted.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -19,19 +19,19 @@ use super::words::in_words;
 use crate::base::clock::now;
 use crate::base::io::{ClientData, Input};
 
-/// The first byte of TLS, which is none of RESP and none of ours.
+/// The first byte of a TLS handshake. Neither RESP nor the peer protocol begins with it.
 const HANDSHAKE: u8 = 0x16;
 
-/// A handshake takes the shard a fraction of a millisecond to two: so many begin in a turn, and the others wait for the next ones.
+/// The most handshakes that begin in one turn, as each costs the shard up to 2 ms. The others wait for later turns.
 const HANDSHAKES_PER_TURN: usize = 2;
 
-/// A handshake that is not through by then never will be.
+/// The timeout of a handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 
-/// So much is encrypted at a time; the rest when the other end has taken that.
+/// The bytes that are encrypted at a time. The next piece follows once the last is sent.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// What a peer has sent and the shard does not want yet.
+/// The limit of a peer's bytes that the shard has not asked for yet. Above it, receiving pauses.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
 
 /// The alert `protocol_version`, as clients of every version understand it.
@@ -39,27 +39,27 @@ const NO_TLS_HERE: &[u8] = &[0x15, 0x03, 0x01, 0x00, 0x02, 0x02, 70];
 
 const TLS_ONLY: &[u8] = b"-ERR this node serves clients under TLS only (with redis-cli: --tls)\r\n";
 
-/// Who is at the other end.
+/// The kind of the other end of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Client,
-    /// A peer that called.
+    /// A peer that dialed this node.
     Caller,
-    /// A peer that we have called.
+    /// A peer that this node dialed.
     Called,
 }
 
 enum Stage {
-    /// Nothing was said yet.
+    /// No byte has arrived yet.
     Silent,
-    /// Its first words wait for a turn that has time for a handshake.
+    /// The first bytes, which wait for a turn that has time for a handshake.
     Waiting(Vec<u8>),
-    /// A peer without a secret, which is let pass for now.
+    /// A peer without a secret, which `plain_peers` allows.
     Plain,
     Tls(Box<Session>),
-    /// It has been told why it is closed.
+    /// The connection is refused, and the other end has been sent the reason.
     Refused,
-    /// The shard is done with it; it is being told that nothing more comes.
+    /// The shard has closed the socket, and TLS's closing alert is being sent.
     Closed,
 }
 
@@ -74,21 +74,21 @@ struct Entry {
     socket: SocketId,
     role: Role,
     stage: Stage,
-    /// Peers: what both ends know, once the handshake is through.
+    /// For peers: the connection's key material, once the handshake is complete.
     binding: Option<Binding>,
-    /// What is sent and received means something to the shard.
+    /// The connection is set up and carries the shard's bytes.
     is_open: bool,
     since: Duration,
     /// Decrypted, and not taken by the shard yet.
     plain: Vec<u8>,
-    /// Where the shard wants a peer's bytes.
+    /// The buffer and offset into which the shard receives a peer's bytes.
     wanted: Option<(BufferMut, usize)>,
     sending: Option<Sending>,
-    /// The ring has a send of this socket.
+    /// A send on this socket is under way in the ring.
     is_sending: bool,
-    /// The shard has nothing more to say.
+    /// The shard has finished sending.
     is_finishing: bool,
-    /// Nothing more comes; whether in order.
+    /// Set when the connection has ended: true if the end was orderly.
     ended: Option<bool>,
 }
 
@@ -97,13 +97,13 @@ pub(crate) struct Sockets {
     ring: Ring,
     clients: Option<Arc<ClientTls>>,
     peers: Option<Arc<PeerTls>>,
-    /// By the socket's slot.
+    /// The entries, indexed by the socket's slot.
     table: Vec<Option<Box<Entry>>>,
     count: usize,
     /// Clients whose handshake is to begin.
     waiting: VecDeque<SocketId>,
     handshakes_left: usize,
-    /// Peers that did not answer in TLS: they are called again without, if that is allowed.
+    /// Peers that did not answer in TLS. The next dial is without TLS, if that is allowed.
     called_plain: Vec<SocketAddr>,
     swept_at: Duration,
     refusals: LogBudget,
@@ -125,7 +125,7 @@ impl Sockets {
         }
     }
 
-    /// A turn begins: clients that have waited for it are heard, and handshakes that take too long end.
+    /// Starts the handshakes of waiting clients, and ends the handshakes that have timed out.
     pub(crate) fn begin_turn(&mut self, inputs: &mut Vec<Input>) {
         self.handshakes_left = HANDSHAKES_PER_TURN;
         while self.handshakes_left > 0
@@ -142,7 +142,7 @@ impl Sockets {
         }
     }
 
-    /// Whether something waits for the next turn.
+    /// Whether a handshake waits for the next turn.
     pub(crate) fn has_more(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -150,7 +150,7 @@ impl Sockets {
     fn sweep(&mut self, inputs: &mut Vec<Input>) {
         self.swept_at = runtime::now();
         let is_late = |entry: &&Entry| {
-            // Who says nothing at all is the shard's to judge.
+            // The shard handles connections that have sent nothing at all.
             !entry.is_open
                 && !matches!(entry.stage, Stage::Silent)
                 && self.swept_at.saturating_sub(entry.since) > HANDSHAKE_TIME
@@ -186,7 +186,7 @@ impl Sockets {
         let plain = self.called_plain.iter().position(|known| *known == address);
         match (&self.peers, plain) {
             (Some(_), None) => self.insert(socket, Role::Called),
-            (_, Some(place)) => drop(self.called_plain.swap_remove(place)), // the time after that is TLS's turn again
+            (_, Some(place)) => drop(self.called_plain.swap_remove(place)), // the next dial tries TLS again
             (None, None) => {}
         }
         socket
@@ -222,7 +222,7 @@ impl Sockets {
                 .is_some_and(|entry| entry.as_ref().is_some_and(|entry| entry.socket == socket))
     }
 
-    /// Takes an entry out, to work on it with all others at hand.
+    /// Takes an entry out of the table, so that the entry and `self` can both be borrowed.
     fn take(&mut self, socket: SocketId) -> Option<Box<Entry>> {
         if !self.has(socket) {
             return None;
@@ -231,11 +231,11 @@ impl Sockets {
         self.table[socket.slot() as usize].take()
     }
 
-    /// Puts it back, after what has become possible is done.
+    /// Sends and delivers an entry's pending bytes, and puts the entry back into the table.
     fn put_back(&mut self, mut entry: Box<Entry>, inputs: &mut Vec<Input>) {
         self.send_on(&mut entry, inputs);
         self.deliver(&mut entry, inputs);
-        // A call that has failed is over for the shard.
+        // The shard has already been told that this dial failed.
         if entry.role == Role::Called && matches!(entry.stage, Stage::Refused) && !entry.is_sending {
             return self.ring.close(entry.socket);
         }
@@ -248,7 +248,7 @@ impl Sockets {
         self.table[slot] = Some(entry);
     }
 
-    /// Takes what the ring saw at a socket under TLS; anything else comes back.
+    /// Handles an event of a socket that has an entry. Returns any other event to the caller.
     pub(crate) fn handle_event(&mut self, event: Event, inputs: &mut Vec<Input>) -> Option<Event> {
         let Some(mut entry) = event.socket().and_then(|socket| self.take(socket)) else { return Some(event) };
         if matches!(entry.stage, Stage::Closed) {
@@ -268,7 +268,7 @@ impl Sockets {
                 self.ring.receive(entry.socket);
             }
             Event::Received { data, .. } => match (&entry.stage, entry.role, data.first().copied()) {
-                // The usual case: a client that speaks plainly is none of ours.
+                // The usual case: a client without TLS needs no entry.
                 (Stage::Silent, Role::Client, Some(first)) if first != HANDSHAKE && !self.requires_tls() => {
                     inputs.push(Input::ClientData { socket: entry.socket, data: ClientData::Pooled(data) });
                     return None;
@@ -309,7 +309,7 @@ impl Sockets {
         self.clients.as_ref().is_some_and(|tls| tls.is_required)
     }
 
-    /// A call has come to nothing.
+    /// Closes a dial that has failed, and tells the shard.
     fn give_up(&mut self, entry: &Entry, reason: String, inputs: &mut Vec<Input>) -> Option<Event> {
         self.ring.close(entry.socket);
         inputs.push(Input::NotConnected { socket: entry.socket, reason });
@@ -337,7 +337,7 @@ impl Sockets {
         }
     }
 
-    /// The first byte tells who speaks TLS.
+    /// Handles a connection's first bytes. The first byte tells whether the other end speaks TLS.
     fn first_words(&mut self, entry: &mut Entry, bytes: &[u8], inputs: &mut Vec<Input>) {
         let is_tls = bytes.first() == Some(&HANDSHAKE);
         let session = match (entry.role, is_tls) {
@@ -385,7 +385,7 @@ impl Sockets {
         }
     }
 
-    /// After the handshake clients are let in, and peers prove themselves, who called first.
+    /// After the handshake, opens a client's connection or exchanges proofs with a peer. The dialing end proves first.
     fn prove(&mut self, entry: &mut Entry, inputs: &mut Vec<Input>) -> Result<(), String> {
         let Stage::Tls(session) = &mut entry.stage else { return Ok(()) };
         if entry.is_open || session.is_handshaking() {
@@ -419,14 +419,14 @@ impl Sockets {
                 }
             }
             Judged::Refused => {
-                session.write(&[0]); // no proof: it hears that it has another secret
+                session.write(&[0]); // an empty proof tells the peer that the secrets differ
                 return Err("it has another secret than this node".to_owned());
             }
         }
         Ok(())
     }
 
-    /// A connection cannot go on. Its last words still leave.
+    /// Ends a connection after a TLS failure. Its pending alert is still sent.
     fn fail(&mut self, entry: &mut Entry, reason: &str, inputs: &mut Vec<Input>) {
         let who = if entry.role == Role::Client { "a client" } else { "a peer" };
         if entry.role == Role::Called && !entry.is_open {
@@ -439,7 +439,7 @@ impl Sockets {
         self.refuse(entry, &last_words, &format!("TLS with {who} failed: {reason}"));
     }
 
-    /// Tells the other end why it is closed, if it can be told, and the log, if there is room.
+    /// Refuses a connection: sends `last_words` if no send is under way, and logs `reason` at a limited rate.
     fn refuse(&mut self, entry: &mut Entry, last_words: &[u8], reason: &str) {
         if let Some(suppressed) = self.refusals.allow(now()) {
             let from = self.ring.peer_address(entry.socket).map(|address| address.to_string());
@@ -453,7 +453,7 @@ impl Sockets {
         }
     }
 
-    /// Sends what there is to send, one piece at a time.
+    /// Sends the pending bytes, one piece at a time.
     fn send_on(&mut self, entry: &mut Entry, inputs: &mut Vec<Input>) {
         if entry.is_sending {
             return;
@@ -490,7 +490,7 @@ impl Sockets {
         }
     }
 
-    /// Gives the shard what has come, as far as it wants it.
+    /// Hands the shard the received bytes that it has asked for.
     fn deliver(&mut self, entry: &mut Entry, inputs: &mut Vec<Input>) {
         let socket = entry.socket;
         if entry.is_open && !entry.plain.is_empty() {
@@ -516,12 +516,12 @@ impl Sockets {
         }
     }
 
-    /// Receives from a client, again and again.
+    /// Receives from a client until paused.
     pub(crate) fn receive(&mut self, socket: SocketId) {
         self.ring.receive(socket);
     }
 
-    /// Stops that.
+    /// Stops receiving from a client.
     pub(crate) fn pause(&mut self, socket: SocketId) {
         self.ring.pause(socket);
     }
@@ -551,7 +551,7 @@ impl Sockets {
         match self.take(socket) {
             None => self.ring.send(socket, parts),
             Some(mut entry) => {
-                // A client may be told something before it has said a word.
+                // The shard may send to a client that has not sent a byte yet.
                 if entry.role == Role::Client && matches!(entry.stage, Stage::Silent) {
                     entry.is_sending = true;
                     self.ring.send(socket, parts);
@@ -563,7 +563,7 @@ impl Sockets {
         }
     }
 
-    /// Says that nothing more is sent.
+    /// Shuts down the sending side.
     pub(crate) fn finish(&mut self, socket: SocketId, inputs: &mut Vec<Input>) {
         match self.take(socket) {
             None => self.ring.finish(socket),
@@ -580,7 +580,7 @@ impl Sockets {
         }
     }
 
-    /// Closes, whatever is under way. Who speaks TLS is told so, or it would have to take the end for an attack.
+    /// Closes a socket, even while it is in use. TLS sends its closing alert, or the end would look like an attack.
     pub(crate) fn close(&mut self, socket: SocketId) {
         if let Some(mut entry) = self.take(socket)
             && let Stage::Tls(session) = &mut entry.stage

@@ -1,13 +1,13 @@
-//! Errors of TLS in words that say what to do. rustls is stricter than OpenSSL, so these meet certificates that work with Redis.
+//! TLS errors as advice. rustls is stricter than OpenSSL, so it rejects some certificates that work with Redis.
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-/// Whether `error` is the one of the certificate library with this name. rustls passes some on without a type of its own.
+/// Whether `error` is the certificate library's error `name`. rustls has no variant for some of those errors.
 pub fn is_named(error: &Error, name: &str) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{other:?}").contains(name))
 }
 
-/// What is wrong, for a message or the log.
+/// Describes `error` for a message or the log.
 pub fn in_words(error: &Error) -> String {
     use AlertDescription as Alert;
     let words = match error {

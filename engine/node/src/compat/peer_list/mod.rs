@@ -1,4 +1,4 @@
-//! Addresses as the operator gives them, and whether they can work together.
+//! Parses the addresses that an operator gives, and checks that they fit together.
 
 use crate::data_dir::NODES_MAX;
 use std::fmt;
@@ -15,7 +15,7 @@ pub enum AddressError {
     NotAnAddress {
         /// The flag.
         flag: &'static str,
-        /// What was given.
+        /// The given text.
         text: String,
     },
     /// A port of 0.
@@ -23,13 +23,13 @@ pub enum AddressError {
     PortZero {
         /// The flag.
         flag: &'static str,
-        /// What was given.
+        /// The given address.
         address: SocketAddr,
     },
     /// Not a member of a cluster.
     #[error("--cluster: {text:?} is not NODE=IP:PORT, with a node from 1 to 65535")]
     NotAMember {
-        /// What was given.
+        /// The given text.
         text: String,
     },
     /// The same node twice.
@@ -52,7 +52,7 @@ pub enum AddressError {
     /// The last shard's port does not exist.
     #[error("{range}: shard {last} would listen on a port above 65535")]
     PortsExhausted {
-        /// What for.
+        /// The range of ports.
         range: Box<PortRange>,
         /// The last shard.
         last: u32,
@@ -60,9 +60,9 @@ pub enum AddressError {
     /// Two listeners want the same port.
     #[error("{first} and {second} overlap: leave as many ports free behind each address as it has shards")]
     Overlap {
-        /// One.
+        /// The first range.
         first: Box<PortRange>,
-        /// The other.
+        /// The second range.
         second: Box<PortRange>,
     },
     /// Clients cannot be told where to connect.
@@ -74,7 +74,7 @@ pub enum AddressError {
     /// Not a host.
     #[error("--advertise: {text:?} is not a host name or IP address")]
     NotAHost {
-        /// What was given.
+        /// The given text.
         text: String,
     },
     /// Reachable from outside although clients need no password.
@@ -136,7 +136,7 @@ pub fn parse_cluster(text: &str) -> Result<Vec<(NodeId, SocketAddr)>, AddressErr
 /// The ports behind one address: shard k listens on the address's port plus k.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortRange {
-    /// Whose: "node 2's peers", "clients", ...
+    /// The user of the ports: "node 2's peers", "clients", ...
     pub owner: String,
     /// Shard 0's address.
     pub first: SocketAddr,
@@ -157,7 +157,7 @@ impl PortRange {
         u32::from(self.first.port()).saturating_add(self.count.max(1) - 1)
     }
 
-    /// Whether some port is in both on the same host. A wildcard is every host's.
+    /// Whether the two ranges share a port on the same host. A wildcard matches every host.
     pub fn overlaps(&self, other: &PortRange) -> bool {
         let same_host = self.first.ip() == other.first.ip()
             || self.first.ip().is_unspecified()
@@ -188,7 +188,7 @@ pub struct Wishes {
     pub cluster: Vec<(NodeId, SocketAddr)>,
     /// Where clients connect to shard 0.
     pub client: SocketAddr,
-    /// What clients of a wildcard are told to connect to.
+    /// The host that is advertised to clients in place of a wildcard.
     pub advertise: Option<String>,
     /// Where metrics are served.
     pub http: Option<SocketAddr>,

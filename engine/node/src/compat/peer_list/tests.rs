@@ -90,7 +90,7 @@ fn overlaps_name_both() {
 }
 
 #[test]
-fn what_others_could_reach_or_not_reach_is_refused() {
+fn exposed_and_unreachable_addresses_are_refused() {
     assert_eq!(refusal(|wishes| wishes.node = NodeId(4)), "--cluster: node 4 itself is not listed");
     assert_eq!(
         refusal(|wishes| wishes.cluster[1].1 = "0.0.0.0:7201".parse().unwrap()),

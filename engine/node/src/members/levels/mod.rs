@@ -4,11 +4,12 @@
 //! |---|---|
 //! | `level` | the cluster's level; none: 1 |
 //! | `level.next` | the level it goes to: its members prepare their data directories for that first |
-//! | `release.1` to `release.7` | a member's [`Release`]; whose node is gone is another's to take |
+//! | `release.1` to `release.7` | a member's [`Release`]; the slot of a removed node can be reused |
 //!
-//! The way up: every member says what it supports. `level.next` is set, by an operator or because all members were born at that
-//! level. Each member notes it in its `node.toml`, which older releases refuse from then on, and says so. When all have, the leader of
-//! group 0 sets `level`, and what it allows may be written. So nothing new is ever in a directory that an older release opens.
+//! To raise the level, every member announces the level it supports. An operator sets `level.next`, or it is set
+//! because all members were created at that level. Each member stores it in `node.toml`, which older releases then
+//! refuse, and announces that. Then group 0's leader sets `level`. So no older release ever opens a directory with data
+//! of the new level.
 
 use net::forming::MEMBERS_MAX;
 use raft::NodeId;
@@ -20,14 +21,14 @@ use crate::base::level::Level;
 const LEVEL: &str = "level";
 const NEXT: &str = "level.next";
 
-/// What a node says of its release. Its value in group 0 is its fields, parted by spaces; later releases may add more.
+/// A node's announcement of its release. In group 0, spaces separate the fields; later releases may add more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Release {
     pub(crate) node: NodeId,
     pub(crate) incarnation: u64,
-    /// The start that said so. An older release says nothing, so what another start said means nothing.
+    /// The start that announced this. It is void for other starts, which may run an older, silent release.
     pub(crate) boot: u64,
-    /// The newest level it supports.
+    /// The newest level that the node supports.
     pub(crate) supports: Level,
     /// The level that its data directory is prepared for.
     pub(crate) prepared: Level,
@@ -53,7 +54,7 @@ impl Release {
         })
     }
 
-    /// Whether no other release can have taken its place unnoticed: an older one refuses the data directory.
+    /// Whether the announcement holds for later starts too, because older releases refuse the data directory.
     fn is_final(&self) -> bool {
         self.prepared >= self.supports
     }
@@ -69,7 +70,7 @@ impl Members {
         self.level_of(LEVEL)
     }
 
-    /// The level that the cluster goes to; its own if it goes nowhere.
+    /// The level that the cluster is moving to, or its current level.
     pub(crate) fn next_level(&self) -> Level {
         self.level_of(NEXT).max(self.level())
     }
@@ -78,14 +79,14 @@ impl Members {
         self.settings.get(name).and_then(|value| value.parse().ok()).map_or(Level::FIRST, Level)
     }
 
-    /// What `node` said of its release in its start `boot`, or, if that is not known, in its last one. `None`: nothing, as older
-    /// releases do.
+    /// The release that `node` announced in its start `boot`, or in its last start if `boot` is unknown. `None`: there
+    /// is no announcement, as with older releases.
     pub(crate) fn release(&self, node: &Node, boot: Option<u64>) -> Option<Release> {
         let (_, release) = self.said_by(node.node, node.incarnation)?;
         Some(release).filter(|release| release.is_final() || boot.is_none_or(|boot| boot == release.boot))
     }
 
-    /// The start in which a member spoke of its release.
+    /// The start in which a member announced its release.
     pub(crate) fn last_boot(&self, node: NodeId) -> Option<u64> {
         self.release(self.node(node)?, None).map(|release| release.boot)
     }
@@ -103,7 +104,7 @@ impl Members {
         })
     }
 
-    /// What a member has to say of its own release, if group 0 does not know it yet.
+    /// The command that announces a member's own release, unless group 0 has the announcement already.
     pub(crate) fn announcement(&self, own: Release) -> Option<Command> {
         let rank = self
             .nodes
@@ -116,7 +117,7 @@ impl Members {
                 return None;
             }
             Some((name, _)) => name,
-            // Members that say so at once do not take each other's places.
+            // The search starts at the node's rank, so that simultaneous announcements take different slots.
             None => (rank..rank + MEMBERS_MAX)
                 .map(|number| place(number % MEMBERS_MAX))
                 .find(|name| self.is_free(name))?,
@@ -132,7 +133,7 @@ impl Members {
         !said.is_some_and(is_member)
     }
 
-    /// The next step of the level, for the leader of group 0 to propose. `boot` tells the newest start of a node that is connected.
+    /// The next command that raises the level, for group 0's leader. `boot` gives a connected node's newest start.
     pub(crate) fn level_step(&self, boot: impl Fn(NodeId) -> Option<u64>) -> Option<Command> {
         let members = || self.nodes.iter().filter(|node| node.is_identified());
         let (level, next) = (self.level(), self.next_level());
@@ -149,16 +150,16 @@ impl Members {
         born.min().filter(|born| *born > level).map(|born| set(NEXT, born))
     }
 
-    /// The command that removes what a node said that is gone.
+    /// The command that removes the announcement of a node that has left.
     pub(crate) fn obsolete(&self) -> Option<Command> {
         let mut names = (0..MEMBERS_MAX).map(place).filter(|name| self.settings.contains_key(name));
         names.find(|name| self.is_free(name)).map(|name| Command::Unset { name })
     }
 
-    /// The command that has the cluster go to level `to`; `None`: it has, or does.
+    /// The command that raises the cluster to level `to`. `None`: the level is reached, or is being raised already.
     ///
     /// # Errors
-    /// What has to be done before, as a sentence.
+    /// A sentence that tells the operator what to do first.
     pub(crate) fn raise_level(
         &self,
         to: Level,

@@ -24,7 +24,7 @@ fn release(id: u16, supports: u16, born: u16) -> Release {
     Release { node, incarnation, boot: 5, supports: Level(supports), prepared: Level(1), born: Level(born) }
 }
 
-/// A cluster whose nodes run releases that differ; one that supports the first level only says nothing.
+/// A cluster whose nodes run different releases. A release that supports only the first level announces nothing.
 struct Cluster {
     members: Members,
     releases: Vec<Release>,
@@ -45,7 +45,7 @@ impl Cluster {
         assert_eq!(self.members.carry_out(self.index, command), Verdict::Done);
     }
 
-    /// All nodes say and prepare what they should, the leader takes its steps, until nothing is left to be done.
+    /// Runs the nodes' announcements and preparations and the leader's steps until nothing changes.
     fn settle(&mut self) {
         for _ in 0..100 {
             let next = self.members.next_level();
@@ -79,7 +79,7 @@ impl Cluster {
 }
 
 #[test]
-fn who_was_born_together_has_everything_at_once() {
+fn a_new_cluster_reaches_its_level_without_an_operator() {
     let mut cluster = Cluster::new(vec![release(1, 2, 2), release(2, 2, 2), release(3, 3, 3)]);
     cluster.settle();
     assert_eq!(cluster.levels(), (2, 2), "the newest level that all support");
@@ -112,7 +112,7 @@ fn a_cluster_that_was_updated_waits_for_its_operator() {
 }
 
 #[test]
-fn who_went_back_to_an_older_release_is_not_taken_for_what_it_was() {
+fn a_downgrade_voids_a_node_s_earlier_announcement() {
     let mut cluster = Cluster::new(vec![release(1, 2, 1), release(2, 2, 1)]);
     cluster.settle();
     cluster.boots.insert(NodeId(2), 6); // of the older release, which says nothing
@@ -135,7 +135,7 @@ fn the_level_rises_only_when_every_directory_is_prepared() {
     cluster.boots.insert(NodeId(2), 7);
     cluster.settle();
     assert_eq!(cluster.levels(), (2, 2));
-    // A directory that is prepared can be opened by no older release: further starts are no news.
+    // No older release can open a prepared directory, so later starts need no announcement.
     let later = Release { boot: 8, prepared: Level(2), ..release(2, 2, 1) };
     assert_eq!(cluster.members.announcement(later), None);
 }
@@ -170,7 +170,7 @@ fn places_of_nodes_that_are_gone_are_taken_again() {
 }
 
 #[test]
-fn what_later_releases_add_is_skipped_and_what_is_odd_is_nothing() {
+fn extra_fields_and_malformed_announcements_are_ignored() {
     let known = release(3, 2, 1);
     assert_eq!(Release::read(&known.value()), Some(known));
     assert_eq!(Release::read(&format!("{} arm64", known.value())), Some(known));

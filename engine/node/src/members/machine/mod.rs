@@ -33,7 +33,7 @@ impl App for Members {
     }
 
     fn query(&self, query: &[u8], _in_task: bool, reply: &mut Vec<u8>) -> Ran {
-        // A question of a newer version is answered with nothing, which is no state.
+        // A query of a newer version gets an empty answer, which does not decode as a state.
         if let Ok(Ask::List) = Ask::decode(query) {
             reply.extend_from_slice(&self.encode_before_setup());
         }

@@ -104,7 +104,7 @@ fn a_disk_that_was_lost_is_replaced_by_removing_and_adding_its_node() {
 }
 
 #[test]
-fn bounds_and_impossible_wishes_are_named() {
+fn limits_and_impossible_changes_have_their_own_verdicts() {
     let mut group = Group(founded(), 0);
     assert_eq!(group.run(&Command::Add { node: NodeId(0), peer: address(1) }), Verdict::NoNode);
     assert_eq!(group.run(&Command::Add { node: NodeId(9), peer: address(7101) }), Verdict::AddressTaken);
@@ -128,7 +128,7 @@ fn bounds_and_impossible_wishes_are_named() {
 }
 
 #[test]
-fn what_changes_nothing_makes_no_new_version() {
+fn a_command_without_effect_keeps_the_version() {
     let mut group = Group(founded(), 10);
     assert_eq!(group.remove(9), Verdict::NotMember);
     assert_eq!(group.0.version, 0);
@@ -172,9 +172,9 @@ fn a_directory_survives_a_save() {
     assert!(Members::default().restore_entry(b"other", &listed).is_err());
 }
 
-/// Saves come from disks and peers; what is read is told to other nodes, which assert that it is possible.
+/// Saved states come from disks and peers, and are passed on to other nodes, which assert that they are valid.
 #[test]
-fn a_directory_that_no_cluster_comes_to_is_refused() {
+fn an_impossible_directory_is_refused() {
     let bytes = founded().encode();
     assert_eq!(Members::decode(&bytes), Some(founded()));
     let shards_of_the_first = 1 + 8 + 2 + 2 + 2 + 8;

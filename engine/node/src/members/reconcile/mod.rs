@@ -1,29 +1,29 @@
-//! What the leader of a group does to bring its configuration where the directory says: a function of what it sees,
-//! without memory, so that whoever leads next goes on.
+//! The changes with which a leader makes its group's configuration match the node directory. They depend only on the
+//! current state, so that the next leader can continue.
 
 use net::forming::Tombstone;
 use raft::{Change, Config, FollowerState, FollowerStatus, Index, NodeId};
 
 use super::state::{MemberState, Node};
 
-/// A learner that lacks no more entries than this has caught up: what a busy group commits in a few milliseconds, so
-/// its vote is of use as soon as it has it.
+/// The most entries that a caught-up learner may lack. A busy group commits that number in a few milliseconds, so the
+/// learner is useful as soon as it becomes a voter.
 const LAG_MAX: u64 = 256;
 
 /// A follower as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Follower {
     pub(crate) node: NodeId,
-    /// It has nearly everything that is committed, and receives the rest.
+    /// The follower has nearly all committed entries, and is receiving the rest.
     pub(crate) is_caught_up: bool,
-    /// It was heard of lately.
+    /// The leader has heard from the follower recently.
     pub(crate) is_live: bool,
-    /// It is another disk than the one that this leader got to know under that id.
+    /// The node has another disk than the one that this leader first saw under that id.
     pub(crate) is_replaced: bool,
 }
 
 impl Follower {
-    /// What its leader, which has committed up to `committed`, knows of it.
+    /// Builds the view of a leader that has committed up to `committed`.
     pub(crate) fn new(
         status: &FollowerStatus,
         committed: Index,
@@ -48,8 +48,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) nodes: &'a [Node],
     pub(crate) removed: &'a [Tombstone],
     pub(crate) followers: &'a [Follower],
-    /// Nodes on whose account other groups have something to do: those that join may not vote yet, those that leave may not go
-    /// yet.
+    /// Nodes for which other groups still have changes to make. A joining node may not vote yet, and a leaving node may
+    /// not leave yet.
     pub(crate) held: &'a [NodeId],
 }
 
@@ -63,9 +63,9 @@ pub(crate) fn reconcile(situation: &Situation<'_>) -> Vec<Change> {
         let listed = situation.nodes.iter().any(|node| node.node == *member);
         !listed && situation.removed.iter().any(|tombstone| tombstone.node == *member)
     };
-    // A member that the directory never heard of is one that this node has yet to hear of.
+    // A member that is not in the directory and has no tombstone is newer than this node's directory.
     all.extend(situation.config.members().into_iter().filter(gone).map(Change::Remove));
-    // A step that its own new majority could not commit would be the group's last: rather a smaller one.
+    // A step that its new majority cannot commit would block the group for ever, so smaller steps are tried too.
     let without_living: Vec<Change> =
         all.iter().filter(|change| !situation.disarms_living(change)).cloned().collect();
     let without_votes: Vec<Change> =
@@ -93,8 +93,8 @@ impl Situation<'_> {
                 (caught_up && is_free).then_some(Change::Voter(id))
             }
             (true, false) => Some(Change::Learner(id)),
-            // Until the other groups are done it must hear that it is leaving: it may lead one, and who leads one lets
-            // nobody else remove it. So it comes back if it went too early, on the word of a replica that lagged.
+            // A leaving node stays until the other groups are done: it must learn of its removal, as only it can remove
+            // itself from a group that it leads. If a lagging replica removed it too early, it is added again.
             (false, true) if node.state == MemberState::Leaving => is_free.then_some(Change::Remove(id)),
             (false, false) if node.state == MemberState::Leaving && !is_free => Some(Change::Learner(id)),
             (false, _) => None,
@@ -135,13 +135,13 @@ impl Situation<'_> {
     }
 }
 
-/// Whether a configuration is what the directory wants in the end.
+/// Whether a configuration is the final one that the directory asks for.
 pub(crate) fn is_as_wanted(config: &Config, nodes: &[Node]) -> bool {
     let stay = nodes.iter().filter(|node| node.state != MemberState::Leaving).map(|node| node.node);
     !config.is_joint() && config.learners.is_empty() && stay.eq(config.voters.iter().copied())
 }
 
-/// Whether a configuration needs nothing more for the sake of `node`.
+/// Whether a configuration needs no further change for `node`.
 pub(crate) fn is_done_with(config: &Config, node: &Node) -> bool {
     let is_there = match node.state {
         MemberState::Joining | MemberState::Active => config.is_voter(node.node),

@@ -130,7 +130,7 @@ fn votes_in_group_0_wait_for_the_other_groups() {
 }
 
 #[test]
-fn who_leaves_hears_the_directory_until_the_other_groups_are_done() {
+fn a_leaving_node_stays_in_group_0_until_the_other_groups_are_done() {
     let nodes = nodes(&ALL, &[], &[4]);
     let (followers, held) = ([follower(2), follower(3), follower(4)], ids(&[4]));
     let (learns, gone) = (config(&ALL, &[4]), config(&ALL, &[]));
@@ -202,10 +202,10 @@ fn caught_up_means_nearly_there_replicating_and_alive() {
     assert!(!is(&joining, true));
 }
 
-/// From any configuration and any directory, with everybody alive, the steps end at what is wanted, and each one is a
-/// change that the core takes.
+/// From any configuration and directory, with all nodes alive, the steps reach the wanted configuration, and the Raft
+/// core accepts each step.
 #[test]
-fn every_way_ends_where_the_directory_points() {
+fn every_configuration_converges_to_the_directory() {
     let mut rng = fastrand::Rng::with_seed(17);
     for round in 0..2000 {
         let pick = |rng: &mut fastrand::Rng| (2..=7_u16).filter(|_| rng.bool()).collect::<Vec<u16>>();

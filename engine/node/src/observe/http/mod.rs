@@ -1,7 +1,7 @@
 //! Pages for operators and their tools: `/`, `/metrics`, `/healthz`, `/readyz` and `/status`.
 //!
-//! They are served by threads of their own, from what the shards publish: no shard waits for a page, and they answer when a shard
-//! does not.
+//! Separate threads serve the pages from data that the shards publish. So no shard waits for a page, and the pages
+//! answer even when a shard hangs.
 
 mod request;
 
@@ -22,15 +22,15 @@ use crate::observe::metrics::Format;
 use crate::observe::status;
 use request::{Request, Waiting};
 
-/// Pages that are written at a time; the next readers are told to come back. Probes do not count.
+/// The most pages that are served at once; further requests get a 503. Health probes do not count.
 const REQUESTS_MAX: usize = 16;
 
-/// A request must have come, and its answer be taken, within this.
+/// The timeout for receiving a request, and for sending its answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The pages of one node. Dropping it ends them.
+/// The HTTP server of one node. Dropping it stops the server.
 pub(crate) struct Pages {
     listener: Arc<TcpListener>,
     /// Behind a lock, as a handle alone would keep an engine out of `catch_unwind`.
@@ -44,7 +44,7 @@ struct Answer {
 }
 
 impl Pages {
-    /// Serves them at `listener`.
+    /// Starts to serve the pages at `listener`.
     pub(crate) fn serve(listener: TcpListener, directory: Arc<Directory>) -> io::Result<Pages> {
         listener.set_nonblocking(true)?;
         let listener = Arc::new(listener);
@@ -54,7 +54,7 @@ impl Pages {
         Ok(Pages { listener, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Where they are.
+    /// The address of the listener.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.listener.local_addr().ok()
     }
@@ -76,7 +76,7 @@ fn accept(listener: &TcpListener, directory: &Arc<Directory>) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return, // it was shut down
             Err(error) => {
-                // No descriptors, mostly: they come back.
+                // The usual cause is a lack of descriptors, which passes.
                 tracing::warn!(%error, "cannot take a request for a page");
                 std::thread::park_timeout(Duration::from_millis(100));
             }
@@ -135,12 +135,12 @@ fn serve(stream: TcpStream, request: &Request, directory: &Directory) -> io::Res
     send(stream, &answer, request.method == "HEAD")
 }
 
-/// Whoever starts and stops nodes asks without a password, and learns no more than that.
+/// Whether `path` is a health probe. Probes need no password, as they reveal only the node's health.
 fn is_open(path: &str) -> bool {
     matches!(path, "/healthz" | "/readyz")
 }
 
-/// Where clients need a password, pages do, in the form that browsers and Prometheus send.
+/// Checks a request's Basic login, which browsers and Prometheus send. Pages need a password if clients do.
 fn is_login(directory: &Directory, from: SocketAddr, login: Option<&str>) -> bool {
     let setup = directory.access.valid().setup;
     if setup.admit_to_pages(None) == Admission::Granted {
@@ -210,7 +210,7 @@ fn page(request: &Request, directory: &Directory) -> Answer {
     }
 }
 
-/// Why this node does not serve all keys now, if so.
+/// The reason why this node cannot serve all keys, if there is one.
 fn waits_for(directory: &Directory) -> Option<String> {
     let missing = Missing::of(directory);
     let (leaderless, all) = missing.leaderless;

@@ -1,4 +1,4 @@
-//! Requests for pages, and the connections that have not finished theirs.
+//! HTTP requests, and the connections whose request is incomplete.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -9,16 +9,16 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::PATIENCE;
 
-/// Connections that may be without a whole request. One more replaces the oldest, so idle ones cannot keep a probe out.
+/// The most connections with an incomplete request. A new one replaces the oldest, so idle ones cannot block a probe.
 const WAITING_MAX: usize = 64;
 
-/// A request without its body.
+/// The size limit of a request without its body.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// What the pages need to know of a request.
 pub(super) struct Request {
     pub(super) method: String,
-    /// Without scheme, host and query.
+    /// The path, without scheme, host and query.
     pub(super) path: String,
     /// The credentials of the header `Authorization`, if its scheme is `Basic`.
     pub(super) login: Option<String>,
@@ -76,7 +76,7 @@ enum Progress {
 }
 
 impl Connection {
-    /// Reads what has come, without waiting.
+    /// Reads the bytes that have arrived, without waiting.
     fn advance(&mut self) -> Progress {
         let mut some = [0; 2048];
         loop {
@@ -105,7 +105,7 @@ impl Waiting {
     /// Waits until something happens, and hands each finished request to `take`; `None` stands for a malformed one.
     ///
     /// # Errors
-    /// Of the listener, which must not block: `InvalidInput` once it is shut down.
+    /// An error of the listener, which must not block: `InvalidInput` once it is shut down.
     pub(super) fn turn(
         &mut self,
         listener: &TcpListener,

@@ -12,7 +12,7 @@ use crate::directory::Directory;
 use crate::metrics::{Names, Row, Section, Value};
 pub(crate) use text::Format;
 
-/// What is told of the node as a whole.
+/// The metrics that concern the node as a whole.
 fn of_node(directory: &Directory) -> Section {
     macro_rules! rows {
         ($($name:literal: $kind:ident = $value:expr, $help:literal;)*) => {
@@ -53,7 +53,7 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Of each shard, joined.
+/// The metrics of all shards, joined.
 fn of_shards(directory: &Directory) -> Vec<Section> {
     let mut all = directory.shards.iter().map(|shard| shard.metrics.sections());
     let mut joined = all.next().unwrap_or_default();

@@ -60,7 +60,7 @@ fn a_rate_is_that_of_the_last_second() {
     assert_eq!((seen[0], seen[5], seen[20], seen[25], seen[39]), (0, 1000, 1000, 500, 0));
 }
 
-/// docs/METRICS.md as the registry has it.
+/// Generates docs/METRICS.md from the registry.
 fn page() -> String {
     let mut page = String::from(INTRODUCTION);
     let node = node(1);

@@ -25,7 +25,7 @@ impl Format {
         }
     }
 
-    /// All metrics of a node, those of its shards apart.
+    /// All metrics of a node as text, with separate samples for each shard.
     pub(crate) fn text(self, directory: &Directory) -> String {
         let mut out = String::new();
         write_all(&mut out, self, directory).expect("writing into a string cannot fail");
