@@ -7,7 +7,7 @@ use redis::{Password, SetupChange};
 
 use node::app::{Admission, Setup, SharedSetup};
 
-/// One version of them.
+/// One version of Redis's users and settings.
 #[derive(Debug, Default)]
 pub(crate) struct RedisSetup(pub(crate) Arc<redis::Setup>);
 

@@ -1,4 +1,4 @@
-//! RINGRAFT FILES, READ and SNAPSHOT: what a backup asks a shard for.
+//! RINGRAFT FILES, READ and SNAPSHOT: the commands with which a backup reads a shard's files.
 
 use net::resp::{parse_integer, reply};
 use raft::GroupId;
@@ -30,7 +30,7 @@ fn asked<'a>(asked: Result<FilesAsk, String>, out: &mut Vec<u8>) -> Plan<'a> {
     }
 }
 
-/// A group that holds keys: the node directory is made anew with every cluster.
+/// Parses a data group's id. Group 0 is refused, as every cluster builds its own node directory.
 fn parse_group(word: &[u8], view: &dyn ClusterView) -> Result<GroupId, String> {
     let groups = u32::from(view.slot_map().groups());
     let group = parse_integer(word).and_then(|group| u32::try_from(group).ok());

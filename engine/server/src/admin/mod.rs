@@ -1,4 +1,4 @@
-//! RINGRAFT MEMBER, TRANSFER, SKIP and UPGRADE: what operators do to a cluster.
+//! RINGRAFT MEMBER, TRANSFER, SKIP and UPGRADE: the operators' commands.
 
 pub(crate) mod files;
 
@@ -127,7 +127,7 @@ fn skip<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     Plan::Ask(Asked { group: DIRECTORY, way: Way::Write, bytes }, Gather::words(verdict_in_words))
 }
 
-/// The group that a command names, from `first` on.
+/// Parses a command's group argument, which must be at least `first`.
 fn parse_group(args: &[&[u8]], view: &dyn ClusterView, first: u32) -> Result<GroupId, String> {
     let groups = u32::from(view.slot_map().groups());
     let group = parse_integer(args[2]).and_then(|group| u32::try_from(group).ok());
@@ -150,7 +150,7 @@ fn parse_node(word: &[u8]) -> Option<NodeId> {
     (number > 0).then_some(NodeId(number))
 }
 
-/// `4=10.0.0.4:7401`: names are for those who ask, as looking one up may take long.
+/// Parses `4=10.0.0.4:7401`. The client must resolve host names, as a look-up may block for a long time.
 fn parse_addition(word: &[u8]) -> Result<Command, String> {
     let (node, address) = std::str::from_utf8(word)
         .map_err(|_| "a member is NODE=IP:PORT".to_owned())

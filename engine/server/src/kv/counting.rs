@@ -1,5 +1,5 @@
-//! The numbers of keys. A plain write does not wait for its key's block, and then they are estimates, as after a start.
-//! A pass over all keys beside the turns makes them exact: by itself once all keys are in memory, else when a client asks.
+//! The key counts. They are estimates after a start, and after a plain write that did not wait for its key's block. A
+//! background pass makes them exact: by itself once all keys are in memory, otherwise when a client asks.
 
 use std::cell::Cell;
 use std::num::NonZeroU64;
@@ -8,13 +8,13 @@ use super::counts::Counts;
 use super::hash::Position;
 use super::machine::Kv;
 
-/// So many keys are counted in one slice of background work.
+/// The most keys that one slice of background work counts.
 const COUNTED_MAX: usize = 512;
 
-/// A pass is given up after so many slices in vain: the block cache cannot hold a block of each file.
+/// A pass is abandoned after this many slices without progress: the block cache cannot hold a block of each file.
 const ROUNDS_MAX: u32 = 16;
 
-/// What is counted of a key.
+/// The deadline and size of a key, as the counts need them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Weight {
     pub(super) expires: Option<NonZeroU64>,
@@ -31,19 +31,19 @@ impl Weight {
 /// What a write found under its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Change {
-    /// Nothing.
+    /// The key did not exist.
     New,
-    /// A value.
+    /// The key had a value of this weight.
     Was(Weight),
-    /// It was not in memory. By the files' filters it is there: they err in one of a hundred keys.
+    /// The key's block was not in memory. The files' filters say that it exists, and err for one key in a hundred.
     Unknown,
 }
 
-/// Whether the numbers are right, and what is done about it.
+/// Whether the counts are exact, and the pass that makes them exact.
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     pub(super) is_estimate: bool,
-    /// So many keys may have other bytes than are counted.
+    /// The number of keys whose size may differ from the counted size.
     pub(super) unweighed: usize,
     /// A client got the estimate, so a pass is worth reading the disk.
     is_asked_for: Cell<bool>,
@@ -56,14 +56,14 @@ struct Pass {
     /// The keys before this position are counted.
     to: Position,
     counts: Counts,
-    /// One of them was written since without a look at it.
+    /// A counted key was overwritten since, without a read of its old value.
     is_estimate: bool,
     /// Slices in a row that missed a block and came no further.
     rounds: u32,
 }
 
 impl Kv {
-    /// A key has changed that is now there (`after`) or not.
+    /// Updates the counts for a changed key. `after` is `None` if the key is gone.
     #[inline]
     pub(super) fn count(&mut self, db: u8, position: Position, change: Change, after: Option<Weight>) {
         match (change, after) {
@@ -98,17 +98,17 @@ impl Kv {
         self.change_deadline(position, old.expires, new.expires);
     }
 
-    /// Whether the numbers of keys are right.
+    /// Whether the key counts are exact.
     pub(super) fn is_counted(&self) -> bool {
         !self.counting.is_estimate
     }
 
-    /// A client is told a number of keys.
+    /// Notes that a client asked for a count, which starts a pass if the count is an estimate.
     pub(super) fn ask_for_count(&self) {
         self.counting.is_asked_for.set(self.counting.is_estimate);
     }
 
-    /// The keys have changed their databases: a pass begins anew.
+    /// Restarts the pass, because keys have changed their database.
     pub(super) fn forget_count(&mut self) {
         self.counting.pass = None;
     }

@@ -1,35 +1,35 @@
-//! How many keys there are, in all and in each slot: so that DBSIZE need not walk, not even after a start. Saved with every image,
-//! under the empty key, which stands before all others.
+//! The number of keys, in total and per slot, so that DBSIZE needs no scan, even after a start. Every flush saves the
+//! counts under the empty key, which sorts first.
 
 use super::hash::Position;
 use node::compat::{KeyCount, RestoreError};
 use redis::DATABASES;
 use std::ops::Range;
 
-/// The type in a save, where entries have theirs.
+/// The type byte of the saved counts, at the offset where an entry has its type.
 const COUNTS_TYPE: u8 = 2;
 
 /// Numbers of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Counts {
     slots: Range<u16>,
-    /// By database.
+    /// The counts of each database.
     databases: [OfDatabase; DATABASES as usize],
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OfDatabase {
     len: usize,
-    /// How many of them expire.
+    /// The number of keys with a deadline.
     expiring: usize,
-    /// What they would take in memory. It is not saved: a start counts again.
+    /// The memory that the keys would take. It is not saved: a start counts it again.
     bytes: u64,
-    /// By slot; empty until there is a key.
+    /// The number of keys in each slot; empty until there is a key.
     slot_lens: Vec<u32>,
 }
 
 impl Counts {
-    /// Of no keys in a group that owns `slots`.
+    /// Empty counts for a group that owns `slots`.
     pub(super) fn new(slots: Range<u16>) -> Self {
         Self { slots, databases: Default::default() }
     }
@@ -39,22 +39,22 @@ impl Counts {
         self.databases.iter().map(|database| database.len).sum()
     }
 
-    /// How many of them a database has.
+    /// The number of keys in a database.
     pub(super) fn len_of(&self, db: u8) -> usize {
         self.databases[usize::from(db)].len
     }
 
-    /// What all keys would take in memory.
+    /// The memory that all keys would take.
     pub(super) fn bytes(&self) -> u64 {
         self.databases.iter().fold(0, |sum, database| sum.saturating_add(database.bytes))
     }
 
-    /// How many of them expire.
+    /// The number of keys with a deadline.
     pub(super) fn expiring(&self) -> u64 {
         self.databases.iter().map(|database| database.expiring.min(database.len) as u64).sum()
     }
 
-    /// A key takes other bytes than before.
+    /// Records that a key's size has changed.
     pub(super) fn weigh(&mut self, db: u8, before: u64, after: u64) {
         let bytes = &mut self.databases[usize::from(db)].bytes;
         *bytes = bytes.saturating_add(after).saturating_sub(before);
@@ -64,7 +64,7 @@ impl Counts {
         self.databases.iter().any(|database| database.expiring > 0)
     }
 
-    /// By database, as far as there is a key: how many keys, and how many of them expire.
+    /// The numbers of keys and of keys with a deadline, for each database that is not empty.
     pub(super) fn by_database(&self) -> impl Iterator<Item = KeyCount> {
         let databases = (0..).zip(&self.databases).filter(|(_, database)| database.len > 0);
         databases.map(|(database, OfDatabase { len, expiring, .. })| {
@@ -83,7 +83,7 @@ impl Counts {
         self.databases[0].slot_len(self.slots.start, slot)
     }
 
-    /// A key has come or gone, if it has.
+    /// Counts a key that was created or deleted.
     pub(super) fn count(&mut self, db: u8, position: Position, existed: bool, exists: bool) {
         if existed == exists {
             return;
@@ -100,20 +100,20 @@ impl Counts {
             *slot_len += 1;
             database.len += 1;
         } else if let Some(less) = slot_len.checked_sub(1) {
-            // An estimate may be too low. That of all keys is never lower than those of the slots together.
+            // An estimate may be too low. The total never falls below the sum of the slots' counts.
             *slot_len = less;
             database.len -= 1;
         }
     }
 
-    /// A key expires, or does not any more.
+    /// Counts a key that gained or lost a deadline.
     pub(super) fn count_expiring(&mut self, db: u8, did: bool, does: bool) {
         let expiring = &mut self.databases[usize::from(db)].expiring;
-        // Of a key that was not in memory it is not known whether it did.
+        // For a key that was not in memory, it is unknown whether it had a deadline.
         *expiring = (*expiring + usize::from(does)).saturating_sub(usize::from(did));
     }
 
-    /// No key of a database exists any more, or of any.
+    /// Resets the counts of one database, or of all for `None`.
     pub(super) fn clear(&mut self, db: Option<u8>) {
         match db {
             Some(db) => self.databases[usize::from(db)] = OfDatabase::default(),
@@ -121,14 +121,14 @@ impl Counts {
         }
     }
 
-    /// Two databases change their names.
+    /// Swaps the counts of two databases.
     pub(super) fn swap(&mut self, a: u8, b: u8) {
         self.databases.swap(a.into(), b.into());
     }
 
-    /// The saved form: type, flags, the first slot and the one behind the last. Then, where there is only database 0 and no key expires,
-    /// the number of keys, and that of each slot. Else, with a flag, so for each database that has keys, behind its number and how many of
-    /// them expire.
+    /// The saved form: type, flags, the first slot and the end of the slots. If only database 0 has keys and none
+    /// expires, the number of keys and each slot's number follow. Otherwise a flag is set, and these numbers follow for
+    /// each database with keys, after the database's index and its number of expiring keys.
     pub(super) fn save(&self) -> Vec<u8> {
         let is_plain = self.len() == self.databases[0].len && !self.some_expire();
         let mut out = Vec::with_capacity(14 + 4 * self.slots.len());
@@ -147,10 +147,10 @@ impl Counts {
         out
     }
 
-    /// The counts behind a saved form.
+    /// Decodes the saved form.
     ///
     /// # Errors
-    /// It is none, or its numbers contradict each other.
+    /// The bytes are malformed, or its numbers contradict each other.
     pub(super) fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
         let Some((&[COUNTS_TYPE, flags, a, b, c, d], mut rest)) = bytes.split_first_chunk() else {
             return Err(wrong("are of an unknown form"));

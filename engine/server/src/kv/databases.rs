@@ -1,8 +1,8 @@
-//! Which keys are those of which database, and what time it is.
+//! The databases of a group, and the group's time.
 //!
-//! The keys of a database stand in a space of their own (see [`Position`]): so two databases change their names in no time, and one is
-//! emptied in no time by giving it another space. What the old one held is freed little by little. Which space a database has is this
-//! replica's business: no entry and no answer tells of it.
+//! Each database has its own key space (see [`Position`]). So a swap takes constant time, and so does emptying a
+//! database, which gets a new space while the old one is freed in the background. The assignment of spaces is local to
+//! the replica: no entry or answer depends on it.
 
 use std::num::NonZeroU64;
 use std::rc::Rc;
@@ -15,20 +15,20 @@ use super::counts::Counts;
 use super::hash::Position;
 use node::compat::RestoreError;
 
-/// The type in a save, where entries have theirs.
+/// The type byte of the saved databases, at the offset where an entry has its type.
 const DATABASES_TYPE: u8 = 3;
 
-/// Saved flag: a pack follows, of the counter, the libraries and the queues, and then a head without this flag.
+/// Saved flag: a pack of the counter, the libraries and the queues follows, then a head without this flag.
 const HAS_MORE: u8 = 1;
 
-/// Saved flag, from feature level 3 on: the time's distance from the wall clock follows, and then a head without this flag.
+/// Saved flag, from feature level 3 on: the time's lead over the wall clock follows, then a head without this flag.
 const IS_AHEAD: u8 = 2;
 
-/// Saved flag, from feature level 3 on: the stored scripts follow behind their length, and then a head without this flag.
+/// Saved flag, from feature level 3 on: the length and the stored scripts follow, then a head without this flag.
 const HAS_SCRIPTS: u8 = 3;
 
-/// What a save says before all keys, under the empty one: the numbers of keys and, if there is more to say, the databases before these,
-/// behind their length.
+/// Encodes the head, which is saved under the empty key. It ends with the key counts; the databases and their length
+/// precede them unless the databases are in their default state.
 pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
     let mut head = Vec::new();
     if !databases.scripts.is_unused() {
@@ -56,10 +56,10 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
     [&[DATABASES_TYPE, 0], &len.to_le_bytes()[..], &databases, &counts].concat()
 }
 
-/// What [`save_head`] wrote.
+/// Decodes the output of [`save_head`].
 ///
 /// # Errors
-/// It is of no form that this version knows.
+/// This version does not know the head's form.
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let [DATABASES_TYPE, HAS_SCRIPTS, rest @ ..] = bytes else { return restore_head_without_scripts(bytes) };
     let mut rest = Pack(rest);
@@ -103,11 +103,11 @@ const COUNT: usize = DATABASES as usize;
 /// The databases of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Databases {
-    /// The time that the log has come to, in milliseconds since 1970.
+    /// The time that the log has reached, in milliseconds since 1970.
     pub(super) now_ms: u64,
     /// How far that time is [ahead](redis::Keyspace::ahead_ms) of the wall clock.
     pub(super) ahead_ms: u64,
-    /// No deadline stands before this one.
+    /// A lower bound of all deadlines.
     pub(super) first_due: Position,
     /// The last number that was [drawn](redis::Keyspace::draw).
     pub(super) drawn: u64,
@@ -116,7 +116,7 @@ pub(super) struct Databases {
     pub(super) scripts: StoredScripts,
     /// The blocked clients.
     pub(super) queues: Queues,
-    /// The space of each.
+    /// The space of each database.
     spaces: [u16; COUNT],
     /// Spaces whose keys are gone and not freed yet.
     dropped: Vec<u16>,
@@ -141,7 +141,7 @@ impl Default for Databases {
 }
 
 impl Databases {
-    /// Where a key of a database stands.
+    /// The position of a key of a database.
     pub(super) fn position(&self, db: u8, key: &[u8]) -> Position {
         Position::of(key).within(self.space(db))
     }
@@ -151,36 +151,36 @@ impl Databases {
         self.spaces[usize::from(db)]
     }
 
-    /// The database whose key stands there; `None`: its keys are gone.
+    /// The database that a position belongs to. `None`: that database was emptied.
     pub(super) fn of(&self, position: Position) -> Option<u8> {
         let space = position.space()?;
         let db = self.spaces.iter().position(|known| *known == space)?;
         u8::try_from(db).ok()
     }
 
-    /// Whether something that expires then is there still.
+    /// Whether a key with this deadline has not expired yet.
     pub(super) fn is_alive(&self, expires: Option<NonZeroU64>) -> bool {
         expires.is_none_or(|at| at.get() > self.now_ms)
     }
 
-    /// A key expires there.
+    /// Records the position of a new deadline.
     pub(super) fn note_due(&mut self, deadline: Position) {
         self.first_due = self.first_due.min(deadline);
     }
 
-    /// All keys are gone.
+    /// Resets the spaces and the first deadline after all keys were deleted.
     pub(super) fn clear(&mut self) {
         Self { first_due: self.first_due, spaces: self.spaces, dropped: self.dropped, .. } = Self::default();
     }
 
-    /// The keys of a database are gone, and are to be freed.
+    /// Gives a database an empty space, and queues its old space to be freed.
     pub(super) fn drop_space(&mut self, db: u8) {
         let is_free = |space: &u16| !self.spaces.contains(space) && !self.dropped.contains(space);
         let free = (0..=u16::MAX).find(is_free).expect("spaces are freed faster than databases are emptied");
         self.dropped.push(std::mem::replace(&mut self.spaces[usize::from(db)], free));
     }
 
-    /// Two databases change their names.
+    /// Swaps the spaces of two databases.
     pub(super) fn swap(&mut self, a: u8, b: u8) {
         self.spaces.swap(a.into(), b.into());
     }
@@ -190,12 +190,12 @@ impl Databases {
         self.dropped.last().copied()
     }
 
-    /// It is free.
+    /// Records that a dropped space has been freed.
     pub(super) fn freed(&mut self, space: u16) {
         self.dropped.retain(|dropped| *dropped != space);
     }
 
-    /// The saved form, unless there is nothing to say: the time, the first deadline, the spaces, and those to be freed.
+    /// The saved form: the time, the first deadline, the spaces and the dropped spaces. `None` in the default state.
     fn save(&self) -> Option<Vec<u8>> {
         if *self == Self::default() {
             return None;
@@ -207,10 +207,10 @@ impl Databases {
         Some(out)
     }
 
-    /// What a saved form says.
+    /// Decodes the saved form.
     ///
     /// # Errors
-    /// It is none.
+    /// The bytes are malformed.
     fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
         let (now_ms, rest) = bytes.split_first_chunk().ok_or_else(wrong)?;
         let (first_due, rest) = rest.split_first_chunk().ok_or_else(wrong)?;

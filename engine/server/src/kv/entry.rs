@@ -1,4 +1,4 @@
-//! The bytes of a key, and of what stands under it, in a save.
+//! The saved form of keys and their values.
 
 use std::num::NonZeroU64;
 
@@ -8,17 +8,17 @@ use smallvec::SmallVec;
 use super::hash::Position;
 use node::compat::RestoreError;
 
-/// The types of the first release; [`Type`] has all. The numbers are part of the saved format; 2 and 3 stand before what a save says of its keys and databases.
+/// The types of the first release; [`Type`] has all. The numbers are saved; 2 and 3 mark the counts and the databases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
-    /// The key was deleted: stands in a layer to hide what lies below. Saved only in runs that lie over others.
+    /// A deleted key, which hides the key in older layers. Saved only in files that lie over other files.
     Tombstone = 0,
     /// A string.
     String = 1,
 }
 
-/// What a save holds under a key.
+/// The value that is saved under a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
     /// Its type.
@@ -32,7 +32,7 @@ pub struct Entry {
 /// A key of the map, in most cases without an allocation.
 pub(super) type MapKey = SmallVec<[u8; 64]>;
 
-/// What stands before a string: its type, flags, and when it expires.
+/// The bytes in front of a saved value: its type, flags and deadline.
 pub(super) type Head = SmallVec<[u8; 10]>;
 
 /// How many bytes the head of an entry takes.
@@ -40,7 +40,7 @@ pub(super) fn head_bytes(expires: Option<NonZeroU64>) -> usize {
     if expires.is_some() { 10 } else { 2 }
 }
 
-/// The key of the map for one that stands at a position.
+/// The map's key for a key at `position`.
 pub(super) fn map_key(position: Position, key: &[u8]) -> MapKey {
     let (place, at) = position.to_saved_start();
     let len = at + key.len();
@@ -56,7 +56,7 @@ pub(super) fn map_key(position: Position, key: &[u8]) -> MapKey {
     MapKey::from_vec(long)
 }
 
-/// The key that a command used last, as the map has it. A command that reads and writes its key hashes it once.
+/// The map's form of the last key used, so that a command that reads and writes a key hashes it only once.
 #[derive(Debug)]
 pub(super) struct LastKey {
     position: Position,
@@ -113,10 +113,10 @@ impl Entry {
         out.extend_from_slice(&self.value);
     }
 
-    /// The entry behind a saved form.
+    /// Decodes the saved form.
     ///
     /// # Errors
-    /// It is cut short, or of a type or with flags that this version does not know.
+    /// The bytes are cut short, or have a type or flags that this version does not know.
     pub fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
         let (kind, expires_ms, value) = parse(bytes)?;
         Ok(Self { kind, expires_ms, value: value.to_vec() })
@@ -177,7 +177,7 @@ pub(super) fn saved_value(bytes: &[u8]) -> Option<Value<'_>> {
     }
 }
 
-/// The same, or what is wrong with the saved form.
+/// Like `saved_value`, with an error for a malformed saved form.
 pub(super) fn checked_value(bytes: &[u8]) -> Result<Option<Value<'_>>, RestoreError> {
     saved_value(bytes).map_or_else(|| parse(bytes).map(|_| None), |value| Ok(Some(value)))
 }
@@ -188,10 +188,10 @@ pub fn save_key(position: Position, key: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(key);
 }
 
-/// The key behind a saved form, or the place of the key that a deadline is of.
+/// Decodes a saved key. For a deadline, the result holds the position of the key that expires.
 ///
 /// # Errors
-/// It is cut short, or its position is not that of the key.
+/// The bytes are cut short, or their position is not that of the key.
 pub fn restore_key(bytes: &[u8]) -> Result<(Position, &[u8]), RestoreError> {
     let (position, key) =
         Position::from_saved(bytes).ok_or_else(|| RestoreError::new("key without position"))?;

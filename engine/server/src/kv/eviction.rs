@@ -12,18 +12,18 @@ use super::hash::Position;
 use super::machine::Kv;
 use super::usage::Usages;
 
-/// One eviction takes so many keys, and two more for each write since the last: so it keeps up with any load.
+/// One eviction removes up to this many keys, plus two per write since the last one, to keep up with any load.
 const KEYS_MIN: u64 = 512;
 const KEYS_MAX: u64 = 32 << 10;
 const KEY_BYTES_MAX: usize = 4 << 20;
 
-/// A sample has at least so many keys for each of `maxmemory-samples`.
+/// The fewest keys in a sample for each unit of `maxmemory-samples`.
 const SAMPLED_MIN: u64 = 4;
 
-/// Keys with a deadline are looked for among all keys while one in so many has one.
+/// Keys with a deadline are sampled from all keys if at least one key in this many has a deadline.
 const SPARSE: u64 = 16;
 
-/// A leader that has found no key tries again after so long.
+/// The wait before a leader that found no key to evict tries again.
 const RETRY_MS: u64 = 50;
 
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ pub(super) struct Eviction {
 type Candidate<'k> = (Position, &'k [u8], Value<'k>);
 
 impl Eviction {
-    /// Begins or ends noting the use of keys, as the policy asks.
+    /// Starts or stops recording the use of keys, as the policy requires.
     pub(super) fn tune(&mut self, tuning: &Tuning) {
         let order = tuning.settings.policy.map(|policy| policy.order);
         let order = order.filter(|order| matches!(order, Order::Recency | Order::Frequency));
@@ -55,7 +55,7 @@ impl Eviction {
         self.tune(tuning);
     }
 
-    /// Works on the usages, if they are noted.
+    /// Runs `work` on the usage records, if the policy keeps any.
     #[inline]
     pub(super) fn usages<R>(&self, work: impl FnOnce(&mut Usages) -> R) -> Option<R> {
         self.usages.as_ref().map(|usages| work(&mut usages.borrow_mut()))
@@ -67,7 +67,7 @@ fn share(of: u64, part: u64, whole: u64) -> u64 {
 }
 
 impl Kv {
-    /// The policy, if this group is to evict. It keeps its share of the limit while another one can spare keys.
+    /// The policy, if this group must evict. A group below its share evicts nothing while another group can evict.
     pub(super) fn due_eviction(&self) -> Option<Policy> {
         let Tuning { settings, now_ms, .. } = &self.tuning;
         let policy = settings
@@ -77,7 +77,7 @@ impl Kv {
         (self.can_spare() || has_keys && !self.tuning.some_can_spare).then_some(policy)
     }
 
-    /// Whether it takes more than its even share of the limit, and has keys that may go.
+    /// Whether the group exceeds its even share of the limit, and has keys that may be evicted.
     pub(super) fn can_spare(&self) -> bool {
         let settings = &self.tuning.settings;
         settings.dataset_bytes_max > 0
@@ -127,12 +127,12 @@ impl Kv {
         self.eviction.usages(|usages| usages.of(position, &self.tuning)).unwrap_or(Usage::Unknown)
     }
 
-    /// About `count` keys that may go. Keys stand in the order of their hashes, so neighbours are a random sample.
+    /// Samples about `count` evictable keys. Keys are ordered by hash, so neighbours are a random sample.
     fn sample(&self, policy: Policy, count: u64) -> Vec<Candidate<'_>> {
         let may_go = |(.., value): &Candidate<'_>| !policy.is_volatile || value.expires.is_some();
         let eligible = if policy.is_volatile { self.counts.expiring() } else { self.len() as u64 };
         if policy.order == Order::Deadline || eligible * SPARSE < self.len() as u64 {
-            // The soonest deadlines are the first, unless those led to no key.
+            // The sample starts at the earliest deadline, unless a recent sample found no key there.
             let was_in_vain = self.tuning.now_ms
                 < self.eviction.retry_at_ms.get().saturating_add(10 * RETRY_MS)
                 && self.eviction.retry_at_ms.get() > 0;
@@ -159,7 +159,7 @@ impl Kv {
         of_databases.filter(may_go).collect()
     }
 
-    /// The next `count` entries of a range behind a hand, which moves on and goes round. They end at a block that is not in memory.
+    /// The next `count` entries of a range from the cursor `hand`, which wraps around. Stops at a missing block.
     fn go_round(&self, hand: &Cell<u64>, range: std::ops::Range<Position>, count: u64) -> Vec<Candidate<'_>> {
         let at =
             Some(Position::from_cursor(hand.get())).filter(|at| range.contains(at)).unwrap_or(range.start);
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
     use crate::kv::tests::fixture::FakeCluster;
 
-    /// Runs commands 10 ms apart, and tells the group what its node would.
+    /// Runs commands 10 ms apart, and gives the group the tuning that its node would.
     fn run(cluster: &mut FakeCluster, lines: &str) -> String {
         let run = |line| {
             let kv = &mut cluster.groups[0];

@@ -1,4 +1,4 @@
-//! What becomes of keys that expire, and of those of a database that was emptied.
+//! The removal of expired keys, and of the keys of emptied databases.
 
 use std::num::NonZeroU64;
 
@@ -8,14 +8,14 @@ use super::entry::{head, map_key};
 use super::hash::Position;
 use super::machine::Kv;
 
-/// So many keys that have expired are removed at most when the log says how late it is: a part of a millisecond. Its leader says so
-/// again while there are more.
+/// The most expired keys that one time entry of the log removes, which takes under a millisecond. The leader appends
+/// further time entries while expired keys are left.
 const REMOVED_MAX: usize = 512;
 
-/// So many keys of a database that was emptied are freed in one slice of background work.
+/// The most keys of an emptied database that one slice of background work frees.
 const FREED_MAX: usize = 512;
 
-/// After so many slices in vain one key is freed however long the disk takes: memory may not hold at once what tells of it.
+/// After this many slices without progress, one key is freed with blocking reads, as its blocks may not fit in memory.
 pub(super) const ROUNDS_MAX: u32 = 16;
 
 /// Keys that have expired.
@@ -30,13 +30,13 @@ struct Expired {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Freeing {
     from: Position,
-    /// So many slices in a row came to nothing.
+    /// The number of slices in a row that made no progress.
     rounds: u32,
 }
 
 impl Kv {
-    /// A key expires at another time than before. Deadlines are keys of their own, in the order of time: so those that have passed are
-    /// found at once, however many keys there are, and a start need not look for them.
+    /// Moves a key's deadline. Deadlines are keys of their own, ordered by time, so that expired keys are found at once
+    /// among any number of keys, and a start need not search for them.
     pub(super) fn change_deadline(
         &mut self,
         position: Position,
@@ -57,7 +57,7 @@ impl Kv {
         }
     }
 
-    /// Whether a key expires until a time that a request looks at, or may.
+    /// Whether a key that `request` reads expires by `unix_ms`, or may do so.
     pub(super) fn expires_for(&self, request: &[u8], unix_ms: u64) -> bool {
         let Ok(command) = Command::decode(request) else { return false };
         let (mut names_keys, mut expires) = (false, false);
@@ -69,7 +69,7 @@ impl Kv {
                 expires |= found.and_then(|found| found.expires).is_some_and(is_due);
             });
         });
-        // Numbers of keys have those that have expired.
+        // Key counts include expired keys.
         let counts = matches!(command, Command::DbSize | Command::SlotLen { .. } | Command::Flush);
         // The patterns of SORT name keys that its arguments do not.
         let is_sort = |call: &redis::Call<'_>| {
@@ -79,7 +79,7 @@ impl Kv {
         expires || looked.is_err() || has_patterns || !names_keys && !counts
     }
 
-    /// Some keys that have expired at a time, in that order, and the first deadline behind them.
+    /// Some keys that have expired by `now_ms`, in order of deadline, and the next deadline after them.
     fn expired(&self, now_ms: u64) -> (Vec<Expired>, Position) {
         let (mut removed, mut expired) = (0, Vec::new());
         for (deadline, of, _) in self.all_from(self.databases.first_due) {
@@ -88,7 +88,7 @@ impl Kv {
             }
             let Some((position, _)) = Position::from_saved(of) else { continue };
             let db = self.databases.of(position); // none: the database was emptied
-            // A deadline may be left of an older value that was written over without a look.
+            // A deadline may be left from an older value that was overwritten without being read.
             let keys = self.all_from(position).take_while(|found| found.0 == position && db.is_some());
             let keys = keys.filter(|(_, _, at)| at.is_some_and(|at| at.get() <= now_ms));
             let keys: Vec<Vec<u8>> = keys.map(|(_, key, _)| key.to_vec()).collect();
@@ -123,12 +123,12 @@ impl Kv {
         }
     }
 
-    /// Frees some of the keys of a database that was emptied, as far as what tells of them is in memory.
+    /// Frees some keys of an emptied database, as far as their blocks are in memory.
     pub(super) fn free_space(&mut self) {
         let Some(space) = self.databases.dropped() else { return };
         let (start, end) =
             (Position::slot_start(0).within(space), Position::slot_start(redis::SLOT_COUNT).within(space));
-        // What was hidden before is passed over.
+        // The scan skips the keys that earlier slices have deleted.
         let freeing = self.freeing.filter(|freeing| freeing.from.space() == Some(space));
         let Freeing { from, rounds } = freeing.unwrap_or(Freeing { from: start, rounds: 0 });
         let waits = rounds == ROUNDS_MAX;
@@ -138,7 +138,7 @@ impl Kv {
                 keys.map(|(position, key, value)| (position, key.to_vec(), value.expires, value.extent().id));
             keys.take((FREED_MAX >> rounds).max(1)).collect::<Vec<_>>()
         };
-        // A walk that lacks something may have passed over keys: it is tried again with fewer.
+        // A scan that missed a block may have skipped keys, so it is retried with fewer keys.
         let Ok(some) = (if waits { Ok(look()) } else { self.store.resident_only(look) }) else {
             self.freeing = Some(Freeing { from, rounds: rounds + 1 });
             return;

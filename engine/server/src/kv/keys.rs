@@ -203,7 +203,7 @@ impl Keyspace for Kv {
         self.all_changed();
         self.touch_watched(|of| db.is_none_or(|db| db == of));
         match db {
-            // An estimate may not know of the keys of another one.
+            // An estimated count may miss the keys of other databases.
             Some(db) if self.counts.len_of(db) < self.counts.len() || !self.is_counted() => {
                 if self.counts.len_of(db) > 0 || !self.is_counted() {
                     self.forget_count();
@@ -292,7 +292,7 @@ impl Keyspace for Kv {
 }
 
 impl Kv {
-    /// What stands under a key, for a command that uses it.
+    /// The value of a key. Records the use of the key, for eviction.
     #[inline]
     fn used(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
         let mut last_key = self.last_key.borrow_mut();
@@ -318,7 +318,7 @@ impl Kv {
         }
     }
 
-    /// Tells of a key that has expired and is removed now. Its watchers know its deadline.
+    /// Reports the removal of an expired key. Watches are left alone, as they know the key's deadline.
     pub(super) fn has_expired(&mut self, db: u8, key: &[u8]) {
         self.databases.queues.touch(db, key);
         self.notices.extend(self.tuning.tells_changes.then(|| Notice::Changed(key.to_vec())));
@@ -330,7 +330,7 @@ impl Kv {
         self.notices.extend(self.tuning.tells_changes.then_some(Notice::AllChanged));
     }
 
-    /// Keys of some databases change that are there.
+    /// Breaks the watches of the existing keys in the databases that `is_wanted` selects.
     fn touch_watched(&mut self, is_wanted: impl Fn(u8) -> bool) {
         if self.watches.get_mut().is_empty() {
             return;
@@ -341,18 +341,18 @@ impl Kv {
         }
     }
 
-    /// What stands under a key, expired or not. Nothing, if that is not in memory yet: then the answer is dropped.
+    /// The value of a key, expired or not. `None` also for a block that is not in memory; the answer is then dropped.
     pub(super) fn stored(&self, position: Position, key: &[u8]) -> Option<Value<'_>> {
         pulse::work(LOOKUP_UNITS);
         self.store.get(&map_key(position, key)).ok().flatten().and_then(saved_value)
     }
 
-    /// What stands under a key, unless it has expired.
+    /// The value of a key, unless it has expired.
     fn found(&self, position: Position, key: &[u8]) -> Option<Value<'_>> {
         self.stored(position, key).filter(|found| self.databases.is_alive(found.expires))
     }
 
-    /// Takes a key away. Answers when it expired, if it was there.
+    /// Removes a key. Returns its deadline, if the key existed.
     pub(super) fn remove_key(
         &mut self,
         db: u8,
@@ -366,7 +366,7 @@ impl Kv {
         Some(before)
     }
 
-    /// The same, but leaves the value's parts and answers their id, too.
+    /// Like `remove_key`, but keeps the value's parts and also returns their id.
     fn unlink(&mut self, db: u8, position: Position, key: &[u8]) -> Option<(Option<NonZeroU64>, u64)> {
         let (before, id) =
             self.stored(position, key).map(|value| (Weight::of(key, value), value.extent().id))?;
@@ -388,7 +388,7 @@ impl Kv {
         self.values_from(from).map(|(position, key, value)| (position, key, value.expires))
     }
 
-    /// The same with their values.
+    /// The keys, or the deadlines, from a position on, each with its value.
     pub(super) fn values_from(&self, from: Position) -> impl Iterator<Item = (Position, &[u8], Value<'_>)> {
         let has_parts_ahead = from < Position::DEADLINES && self.databases.drawn > 0;
         let end = if has_parts_ahead { Bound::Excluded(&[PARTS][..]) } else { Bound::Unbounded };

@@ -16,7 +16,7 @@ use snapshot::Store;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
-/// The keys that are fetched ahead at a time. More would push the first ones out of the processor's caches again.
+/// The most keys that are prefetched at a time. More would push the first ones out of the processor's caches.
 pub(super) const TOUCHED_MAX: usize = 256;
 
 /// The keys of one group.
@@ -39,11 +39,11 @@ pub struct Kv {
     pub(super) function_counts: FunctionCounts,
     pub(super) freeing: Option<Freeing>,
     pub(super) watches: RefCell<Watches>,
-    /// Parts of deleted values may be left.
+    /// The cleanup of the parts of deleted values, if any may be left.
     pub(super) sweep: Option<Sweep>,
     pub(super) eviction: Eviction,
     pub(super) tuning: Tuning,
-    /// Those of the command that runs. Each way into the machine sets them.
+    /// The limits of the running command. Every entry point of the machine sets them.
     pub(super) limits: Cell<Limits>,
     pub(super) notices: Vec<Notice>,
     pub(super) decider: RefCell<Decider>,
@@ -55,8 +55,8 @@ impl Kv {
         Self::with_memory(slots, u64::MAX)
     }
 
-    /// An empty key space for a group that owns `slots`. Of what is saved, about `saved_bytes_max` are held in memory; the rest is read
-    /// where it lies in the snapshot's files.
+    /// An empty key space for a group that owns `slots`. About `saved_bytes_max` of the flushed keys are held in
+    /// memory; the rest are read from the snapshot's files.
     pub fn with_memory(slots: Range<u16>, saved_bytes_max: u64) -> Self {
         Self {
             store: Store::new(saved_bytes_max),
@@ -91,7 +91,7 @@ impl Kv {
         self.len() == 0
     }
 
-    /// The slots whose keys stand here.
+    /// The slots that this group owns.
     pub fn slots(&self) -> Range<u16> {
         self.counts.slots()
     }
@@ -101,14 +101,14 @@ impl Kv {
         self.counts.slot_len(slot)
     }
 
-    /// Runs a command that has been agreed on: writes change the state, reads do not.
+    /// Runs a command that is committed: writes change the state, reads do not.
     pub fn execute(&mut self, command: &Command<'_>, out: &mut Vec<u8>) {
         if !self.run(command, out) {
             refuse(DecodeError::Malformed { offset: 0 }, out);
         }
     }
 
-    /// Runs a command, and calls the waiters whose turn has come. False: this version does not know it.
+    /// Runs a command, and wakes the waiters that it unblocks. False: this version does not know the command.
     pub(super) fn run(&mut self, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
         self.eviction.usages(|usages| usages.last = None);
         let (inner, limits) = command.with_limits();

@@ -79,15 +79,15 @@ fn saved_model(saved: &[(Vec<u8>, Vec<u8>)]) -> Model {
     entries_of(saved).map(entry).collect()
 }
 
-/// Without the counts.
+/// The saved entries without the head.
 fn entries_of(saved: &[(Vec<u8>, Vec<u8>)]) -> impl Iterator<Item = &(Vec<u8>, Vec<u8>)> {
     saved.iter().filter(|(key, _)| key != HEAD_KEY)
 }
 
-/// What one image hands out.
+/// The entries that one flush writes.
 type Saved = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// A save that is under way: what it must make of the snapshot before it, and what it has so far.
+/// A flush under way: the state that the snapshot must have afterwards, and the entries written so far.
 struct Save {
     frozen: Box<dyn Frozen>,
     expected: Model,
@@ -182,7 +182,7 @@ fn machine_agrees_with_a_sorted_map_through_saves_merges_and_flushes() {
             if let Some(whole) = save.take_if(done) {
                 deltas += u32::from(whole.frozen.changes().is_some());
                 let files = whole.end(&snapshot);
-                // A save may come to nothing; what it had is in the next one.
+                // A save may be discarded; the next save then has its changes.
                 let kept = rng.u32(..3) > 0;
                 kv.saved(kept);
                 if rng.u32(..9) == 0 {
@@ -195,7 +195,7 @@ fn machine_agrees_with_a_sorted_map_through_saves_merges_and_flushes() {
                 }
             }
             if rng.u32(..1500) == 0 && save.is_none() && !snapshot.is_empty() {
-                // A restart: what no save has is applied once more.
+                // A restart: the changes that no save has are applied again.
                 let mut again = restored(&snapshot);
                 for (_, key) in model.keys() {
                     let value = model[&(Position::of(key), key.clone())].clone();
@@ -280,10 +280,10 @@ fn slices_of_a_save_are_bounded_even_in_the_middle_of_a_value() {
         model.insert((Position::of(&key), key), value);
     }
     for budget_bytes in [1, 1000, 65_536, 100_000, 1 << 30] {
-        // No save is said to be kept: each has everything.
+        // No save is reported as kept, so each has all keys.
         let mut frozen = kv.freeze();
         let mut sink = Counting::default();
-        // The largest key, head and value that are never parted.
+        // The largest key, head and value that are never split.
         let slice_bytes_max = budget_bytes.max(6 + 5 + 2 + 65_536);
         while frozen.write(&mut sink, budget_bytes) == Progress::More {
             assert!(
@@ -399,7 +399,7 @@ fn large_values_come_in_rounds_that_fit_memory() {
         assert_eq!(shelf.look(|| missing(&served)), Err(40), "of a file that was just opened: {what}");
         shelf.load();
     }
-    // Without filters, which come later, some that stand before the right ones come, too.
+    // The filters are loaded later, so some blocks in front of the wanted ones are loaded too.
     let left = shelf.look(|| missing(&served)).unwrap_err();
     assert!((8..=16).contains(&left) && shelf.bytes() <= 33 << 20, "{left} are left of 40, each of a MiB");
     assert_eq!(shelf.ready(|| missing(&served)), Some(0));

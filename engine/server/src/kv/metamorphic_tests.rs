@@ -1,5 +1,5 @@
-//! Metamorphic: a machine made from what another has saved, at any entry and over any number of files, and given the entries
-//! behind, is the machine that applied all of them. It answers every command alike, for ever after.
+//! Metamorphic test: a machine restored from a checkpoint, at any entry and from any number of files, and given the
+//! later entries, answers every command like the machine that applied all entries.
 
 use super::*;
 use crate::kv::{Condition, List, Position, SLOT_COUNT};
@@ -26,7 +26,7 @@ impl std::fmt::Debug for Encoded {
 #[derive(Clone, Debug)]
 enum Move {
     Apply(Encoded),
-    /// A save begins, and is written while so many of the next commands are applied; it may come to nothing.
+    /// A save, written while the next `beside` commands are applied. It may be discarded.
     Save {
         beside: usize,
         kept: bool,
@@ -40,9 +40,9 @@ enum Move {
 /// How a machine holds what is saved.
 #[derive(Clone, Copy, Debug)]
 enum Memory {
-    /// It is given every entry.
+    /// The machine is given every entry.
     Restored,
-    /// It is given the files, and has so much memory for what is in them; of the files themselves, so much is in memory.
+    /// The machine is given the files. The numbers are its memory for their keys, and the size of the block cache.
     Served(u64, u64),
 }
 
@@ -137,7 +137,7 @@ fn apply(kv: &mut Kv, command: &[u8]) -> Vec<u8> {
 struct Replica {
     kv: Kv,
     shelf: Option<Shelf>,
-    /// Of the files, so much is in memory.
+    /// The size of the block cache.
     mapped: u64,
 }
 
@@ -170,7 +170,7 @@ impl Replica {
         self.shelf = Some(shelf);
     }
 
-    /// As a shard does it: no write looks at what was not in memory before, no answer counts that missed something.
+    /// Applies as a shard does: a write reads only blocks loaded ahead, and a read that missed one is repeated.
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
         let Some(shelf) = &self.shelf else { return apply(&mut self.kv, command) };
         if !Command::decode(command).unwrap().is_write() {
@@ -189,7 +189,7 @@ impl Replica {
         reply
     }
 
-    /// Counts what can be counted. False: some keys are not in memory, and there is an estimate.
+    /// Runs the counting pass. False: some keys are not in memory, so the count is still an estimate.
     fn is_counted(&mut self) -> bool {
         for _ in 0..100 {
             if !self.kv.wants_thaw() {
@@ -216,7 +216,7 @@ impl Replica {
 struct Group {
     first: Replica,
     files: Vec<File>,
-    /// What was applied behind the snapshot.
+    /// The commands that were applied after the snapshot.
     behind: Vec<Vec<u8>>,
     replicas: Vec<Replica>,
 }
@@ -284,7 +284,7 @@ impl Group {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
     #[test]
-    fn what_was_installed_and_went_on_is_what_applied_all(steps in prop::collection::vec(step(), 0..150), bytes_max in prop_oneof![0..3000_u64, Just(u64::MAX)]) {
+    fn a_restored_replica_answers_like_one_that_applied_every_entry(steps in prop::collection::vec(step(), 0..150), bytes_max in prop_oneof![0..3000_u64, Just(u64::MAX)]) {
         let mut group = Group { first: Replica::empty(bytes_max, bytes_max), files: Vec::new(), behind: Vec::new(), replicas: Vec::new() };
         let mut at = 0;
         while at < steps.len() {

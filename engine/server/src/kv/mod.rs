@@ -1,7 +1,7 @@
 //! The key-value machine: the keys of one group, one [`Kv`] each, on which the commands of [`redis`] work.
 //!
-//! `app.rs` is what a replica calls, and `keys.rs` what commands call. The keys stand in an [ordered map](snapshot::Store), by
-//! slot, 32-bit hash and key: see [`Position`].
+//! Replicas call `app.rs`; commands call `keys.rs`. The keys are stored in an [ordered map](snapshot::Store), by slot,
+//! 32-bit hash and key: see [`Position`].
 
 mod app;
 mod counting;

@@ -1,4 +1,4 @@
-//! The parts of large values in the store, and how their room comes back.
+//! The parts of large values in the store, and how their space is freed.
 //!
 //! | key | value |
 //! |---|---|
@@ -16,15 +16,15 @@ use snapshot::Spot;
 use super::keys::{LOOKUP_UNITS, STEP_UNITS, units_of};
 use super::machine::Kv;
 
-/// Where parts begin, and keys end.
+/// The first byte of the parts, which sort after all keys.
 pub(super) const PARTS: u8 = 0x80;
 const OWNERS: u8 = 0xa0;
 const DELETED_VALUES: u64 = 0;
 
-/// What stands before a part, where a key's value has its type.
+/// The byte in front of a part, at the offset where a key's value has its type.
 const PART_HEAD: &[u8] = &[9];
 
-/// So many parts are freed one by one: with their value, or in a slice of background work.
+/// The most parts that are freed at a time, with their value or in one slice of background work.
 const FREED_MAX: usize = 256;
 
 /// A store of this size stays in the processor's caches.
@@ -47,7 +47,7 @@ fn owner_key(map_key: &[u8]) -> Vec<u8> {
     [&[OWNERS], map_key].concat()
 }
 
-/// Whether a key of the store is one of this file's.
+/// Whether a key of the store is one of those in this module's table.
 pub(super) fn is_of_parts(key: &[u8]) -> bool {
     matches!(key.first(), Some(PARTS..=OWNERS))
 }
@@ -95,7 +95,7 @@ pub(super) struct Sweep {
 }
 
 impl Kv {
-    /// Whether parts are worth prefetching. That looks keys up, and must not wait for a block.
+    /// Whether parts are worth prefetching. Prefetching looks keys up, and must not wait for a block.
     pub(super) fn may_have_many_parts(&self) -> bool {
         self.databases.drawn > 0 && self.store.bytes() > CACHED_BYTES && self.store.is_resident()
     }
@@ -124,7 +124,7 @@ impl Kv {
         owner.and_then(<[u8]>::last_chunk).map_or(0, |id| u64::from_le_bytes(*id))
     }
 
-    /// A key's value has another id than before; 0: none.
+    /// Records the id of the large value under a key; 0: none.
     pub(super) fn set_owned_id(&mut self, map_key: &[u8], id: u64) {
         match id {
             0 => self.store.delete(&owner_key(map_key)),

@@ -1,4 +1,4 @@
-//! What the first release made public of the machine's inside, for programs that name it. Nothing here uses it.
+//! Internals of the machine that the first release made public. They are kept for programs that name them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeFrom;
@@ -23,7 +23,7 @@ impl Item {
         Item { position, key: key.to_vec(), value: value.map(<[u8]>::to_vec) }
     }
 
-    /// Where the key stands.
+    /// The key's position.
     pub fn position(&self) -> Position {
         self.position
     }
@@ -38,7 +38,7 @@ impl Item {
         self.value.as_deref().unwrap_or_default()
     }
 
-    /// What stands under the key.
+    /// The item's type.
     pub fn kind(&self) -> Kind {
         if self.is_live() { Kind::String } else { Kind::Tombstone }
     }
@@ -54,7 +54,7 @@ impl Item {
     }
 }
 
-/// About how much memory so many items take that take `saved_bytes` in files.
+/// Estimates the memory of `items` items that take `saved_bytes` in files.
 pub fn bytes_of_saved(items: u64, saved_bytes: u64) -> u64 {
     saved_bytes.saturating_add(items.saturating_mul(72))
 }
@@ -72,7 +72,7 @@ impl Table {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -82,7 +82,7 @@ impl Table {
         self.0.values().map(|item| 96 + (item.key().len() + item.value().len()) as u64).sum()
     }
 
-    /// About what the items take in a file.
+    /// The approximate size of the items in a file.
     pub fn saved_bytes(&self) -> u64 {
         self.bytes() - 72 * self.len() as u64
     }
@@ -92,7 +92,7 @@ impl Table {
         self.0.get(&(position, key.to_vec()))
     }
 
-    /// Leaves the positions that have no items.
+    /// Keeps only the positions that have no items.
     pub fn touch(&self, positions: &mut Positions) {
         positions.retain(|position| self.at(*position).is_empty());
     }
@@ -107,7 +107,7 @@ impl Table {
         self.0.get_mut(&(position, key.to_vec())).map(edit)
     }
 
-    /// Puts an item in the place of the one that its key has, or adds it. Answers whether the key had one.
+    /// Adds an item or replaces its key's item. Returns whether the key had an item.
     pub fn put(&mut self, item: Item) -> bool {
         self.0.insert((item.position, item.key.clone()), item).is_some()
     }

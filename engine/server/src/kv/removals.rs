@@ -5,7 +5,7 @@ use redis::waiting::WaiterAction;
 use redis::{Call, Command};
 use smallvec::SmallVec;
 
-/// Whether a command adds no data to speak of.
+/// Whether a command adds no significant data.
 pub(super) fn only_removes(command: &Command<'_>) -> bool {
     match command.with_limits().0 {
         Command::Del { .. }

@@ -9,7 +9,7 @@ use super::entry::{checked_value, restore_key};
 use node::app::HEAD_KEY;
 use node::compat::RestoreError;
 
-/// A key, and what stands under it.
+/// A saved key with its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedKey<'a> {
     /// Its database.
@@ -24,7 +24,7 @@ pub struct SavedKey<'a> {
     pub expires: Option<NonZeroU64>,
     /// How far the times within its value are ahead of the wall clock.
     pub ahead_ms: u64,
-    /// Whether it was not deleted.
+    /// False for a deleted key.
     pub is_live: bool,
 }
 
@@ -36,7 +36,7 @@ impl<'a> SavedKey<'a> {
     }
 }
 
-/// Tells whose keys the entries of a save are.
+/// Decodes the entries of a save into keys with their databases.
 #[derive(Default)]
 pub struct SavedKeys {
     databases: Databases,
@@ -53,7 +53,7 @@ impl SavedKeys {
         &self.databases.libraries
     }
 
-    /// The key of the next entry, in the order saved. `None`: it is something else, or its database was emptied.
+    /// The key of the next entry, in the order saved. `None`: the entry is not a key, or its database was emptied.
     ///
     /// # Errors
     /// The entry is not one of the key-value machine.
@@ -84,11 +84,11 @@ impl SavedKeys {
     }
 }
 
-/// Names the keys that entries of a whole state stand for, each with its database and its entry. What is left out is a replica's own business: numbers
-/// of keys, deadlines, where a database stands, and what of it is still to be freed.
+/// Calls `name` with the database, key and entry of each key in a whole state. It leaves out what may differ between
+/// replicas: key counts, deadlines, the databases' spaces, and keys that wait to be freed.
 ///
 /// # Errors
-/// They are not of the key-value machine.
+/// The entries are not from the key-value machine.
 #[cfg(feature = "simulation")]
 pub fn each_saved_key<'a>(
     entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,

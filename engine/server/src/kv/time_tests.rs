@@ -20,7 +20,7 @@ fn ahead(ahead_ms: u64) -> FakeCluster {
 }
 
 #[test]
-fn no_reply_shows_the_distance() {
+fn no_reply_shows_that_the_group_s_time_is_ahead() {
     let (mut plain, mut shifted) = (ahead(0), ahead(HOUR_MS));
     let script = "SET a 1 EXAT 1700000600; TTL a; EXPIRETIME a; SET b 1 PX 1500; PEXPIRETIME b; GETEX b PXAT 1700000002000; PTTL b;
         EXPIREAT a 1700000700 GT; PEXPIREAT a 1700000650000 GT; PTTL a; SET c 1; PEXPIREAT c 9223372036854775807; PEXPIRETIME c;

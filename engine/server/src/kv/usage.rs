@@ -1,5 +1,5 @@
-//! When or how often the keys of a replica were used. It is noted only under a policy that asks, and no other replica
-//! knows of it.
+//! The last use or the frequency of use of a replica's keys. It is recorded only under a policy that needs it, and is
+//! not replicated.
 
 use foldhash::HashMap;
 use redis::Usage;
@@ -8,20 +8,20 @@ use redis::settings::Order;
 
 use super::hash::Position;
 
-/// There are so many tables, so that none stops the shard when it grows.
+/// The number of tables. Each is small, so that its growth does not stall the shard.
 const TABLES: u64 = 256;
 /// The unit of a last use: 32 bits last for more than a year.
 const TICK_MS: u64 = 10;
-/// The counter of a new key, which must not be the first to go.
+/// The counter of a new key. It is above zero, so that new keys are not evicted first.
 const FIRST_COUNT: u8 = 5;
 
 #[derive(Debug)]
 pub(super) struct Usages {
-    /// By the hash of a key: the tick of its last use, or the minute of that above 8 bits of counter.
+    /// By the hash of a key: the tick of its last use, or that use's minute followed by an 8-bit counter.
     tables: Vec<HashMap<u32, u32>>,
     pub(super) order: Order,
     began_ms: u64,
-    /// A command reads and writes its key, and that is one use.
+    /// The last key used, so that a command that reads and writes a key counts as one use.
     pub(super) last: Option<Position>,
     random: fastrand::Rng,
 }

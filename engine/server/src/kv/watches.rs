@@ -100,7 +100,7 @@ impl Watches {
         self.last_id
     }
 
-    /// Gives a watch back.
+    /// Removes a watch.
     pub(super) fn remove(&mut self, token: u64) {
         if let Some(id) = self.by_token.remove(&token) {
             self.break_watch(id);

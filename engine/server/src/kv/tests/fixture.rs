@@ -1,4 +1,4 @@
-//! A cluster in one hand: every group's machine in this process, and plans carried out on the spot.
+//! A cluster in one process: every group's machine, and plans that are carried out at once.
 
 use std::time::Duration;
 

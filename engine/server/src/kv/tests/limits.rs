@@ -23,7 +23,7 @@ fn cluster(level: u16, reply_bytes: usize) -> FakeCluster {
     cluster
 }
 
-/// The reply to the last of some commands that are parted by semicolons. A script has no spaces.
+/// The reply to the last of some commands that are separated by semicolons. A script has no spaces.
 fn last(cluster: &mut FakeCluster, lines: &str) -> String {
     let run = |line: &str| cluster.run(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>());
     String::from_utf8_lossy(&lines.split(';').map(run).last().unwrap()).into_owned()
@@ -274,7 +274,7 @@ fn run_heavy(cluster: &mut FakeCluster, lines: &str) -> String {
     String::from_utf8_lossy(&reply).into_owned()
 }
 
-/// What changes with every write.
+/// Numbers that change with every write.
 fn fingerprint(cluster: &FakeCluster) -> (u64, u64, u64, usize) {
     let kv = &cluster.groups[0];
     (kv.counts.bytes(), kv.state_bytes(), kv.drawn(), kv.len())

@@ -1,4 +1,4 @@
-//! The commands on real machines: plans for both views of the cluster, and what only we answer.
+//! The commands on real machines: plans for both views of the cluster, and replies that differ from Redis's.
 
 mod differential;
 pub(crate) mod fixture;
@@ -82,7 +82,7 @@ fn cluster_nodes_send_clients_to_the_leader() {
     let crossed = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
     assert_eq!(cluster.line(&format!("MGET {own} {other}")), crossed);
     assert_eq!(cluster.line(&format!("DEL {own} {other}")), crossed);
-    // Nobody leads it now: the request waits in the engine for the end of the election.
+    // The group has no leader: the request waits in the engine for the end of the election.
     cluster.view.leaders[3] = Some(Leader { place: place(2, 1), current: false });
     assert_eq!(cluster.line(&format!("SET {other} 1")), "+OK\r\n");
     cluster.view.leaders[3] = None;
@@ -189,7 +189,7 @@ fn keys_and_values_have_limits() {
 }
 
 #[test]
-fn what_the_first_release_does_not_know_waits_for_the_level() {
+fn commands_after_the_first_release_need_the_feature_level() {
     let mut cluster = FakeCluster::new(1, Redirect::Proxy);
     cluster.view.level = Level::FIRST;
     for line in ["SET k v EX 10", "TTL k", "SETBIT k 1 1", "RENAME k l"] {
@@ -234,7 +234,7 @@ fn keys_are_gone_when_their_time_has_come() {
     at(&mut cluster, 999, &[("PTTL a", ":1"), ("GETEX a PX 5", "$1\r\n2")]);
     at(&mut cluster, 1003, &[("GET a", "$1\r\n2")]);
     at(&mut cluster, 1004, &[("EXISTS a b c", ":2"), ("DBSIZE", ":2"), ("KEYS a", "*0")]);
-    // A leader whose clock is behind the last one's brings nothing back.
+    // A new leader whose clock is behind does not revive expired keys.
     at(&mut cluster, 900, &[("GET a", "$-1"), ("SET a 1 PX 10", "+OK"), ("PTTL a", ":10")]);
 }
 
@@ -438,7 +438,7 @@ fn keys_that_do_not_expire_say_so() {
 }
 
 #[test]
-fn waits_and_statuses_are_the_engines_business() {
+fn waits_and_statuses_are_passed_to_the_engine() {
     let view = FakeView::new(2, Redirect::Proxy);
     let mut session = FakeCluster::new(2, Redirect::Proxy).session;
     let mut out = Vec::new();

@@ -161,7 +161,7 @@ impl Generator {
         }
         let mut args = vec![name.as_bytes().to_vec()];
         kinds.bytes().for_each(|kind| self.add(kind, &mut args));
-        // Of keys that do not exist Redis answers to any nonsense.
+        // For a missing key, Redis accepts even malformed arguments.
         if !matches!(name, "BITCOUNT" | "BITPOS" | "GETEX" | "BITOP") {
             self.damage(&mut args);
         }

@@ -18,7 +18,7 @@ fn parsed(reply: &[u8]) -> Reply {
     parsed
 }
 
-/// With all that has no order in one: sets, the pairs of maps, and the elements of arrays if `arrays`.
+/// Sorts the unordered parts of a reply: sets, the pairs of maps, and the elements of arrays if `arrays`.
 fn sorted(reply: Reply, arrays: bool) -> Reply {
     let sort = |replies: Vec<Reply>, order: bool| {
         let mut replies: Vec<Reply> = replies.into_iter().map(|reply| sorted(reply, arrays)).collect();
@@ -229,7 +229,7 @@ fn without_notes(replies: Vec<Reply>) -> Vec<Reply> {
     kept
 }
 
-/// Ours are some of theirs; two are newer than theirs.
+/// Checks that our subcommands are a subset of Redis's, except for two that are newer.
 fn compare_subcommands(ours: Reply, theirs: &Reply, arrays: bool) {
     let (Reply::Array(ours) | Reply::Set(ours)) = ours else { panic!("subcommands are a list") };
     let (Reply::Array(theirs) | Reply::Set(theirs)) = theirs else { panic!("subcommands are a list") };

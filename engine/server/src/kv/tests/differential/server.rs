@@ -15,7 +15,7 @@ pub(super) struct Redis {
 }
 
 impl Redis {
-    /// `None`, with a notice, where there is no such server.
+    /// Starts the server. `None`, with a notice, if `redis-server` is not available.
     pub fn start() -> Option<Self> {
         let version = Command::new("redis-server").arg("--version").output();
         let found = version.is_ok_and(|output| {
