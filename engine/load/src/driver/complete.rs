@@ -1,4 +1,4 @@
-//! What answers mean: success, refusal, redirection, doubt.
+//! The handling of replies: success, refusal, redirection and unknown outcome.
 
 use super::link::{InFlight, Received};
 use super::routes;
@@ -10,11 +10,11 @@ use crate::plan::source::{Class, Operation};
 use crate::plan::workload::Phase;
 use tool::connection::resp::{self, Reply};
 
-/// How long a connection rests after the server said 'not now'.
+/// The pause of a connection after a transient error.
 const REST_NS: u64 = 10_000_000;
-/// More redirections of one request than a cluster in order ever gives.
+/// The most redirections of one request. A healthy cluster never gives more.
 const MOVES_MAX: u8 = 5;
-/// Words of errors that pass by themselves. `TIMEOUT` is ringraft's 'outcome unknown'.
+/// The first words of transient errors. `TIMEOUT` is ringraft's 'outcome unknown'.
 const TRANSIENT: [&str; 8] =
     ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY", "MASTERDOWN", "MOVED", "TIMEOUT", "NOSPACE"];
 /// Words of errors after which it is certain that a write did not and will not take effect.
@@ -45,9 +45,9 @@ impl Worker {
     pub(crate) fn receive_from(&mut self, shared: &Shared, link: usize) {
         loop {
             let received = self.links[link].receive();
-            // After the read: what came during a long pass must not look as if it had come before it.
+            // The clock is read after the socket, so that a reply is never timed earlier than it arrived.
             let now_ns = shared.now_ns();
-            // What came before the end of a connection still counts.
+            // Replies that arrived before a connection ended still count.
             let understood = self.handle_replies(shared, link, now_ns);
             match (received, understood) {
                 (Ok(Received::More), Ok(())) if self.links[link].is_up() => {}
@@ -170,7 +170,7 @@ impl Worker {
         self.failed(operation, &word, if certain { Outcome::Refused } else { Outcome::Unknown });
     }
 
-    /// Follows `-MOVED`. False: this run does not, or it cannot be understood.
+    /// Follows `-MOVED`. False: the run is not in cluster mode, or the error is malformed.
     fn redirect(&mut self, link: usize, operation: Operation, text: &[u8], now_ns: u64) -> bool {
         let asked = self.routes.endpoints[self.links[link].endpoint].address;
         let Some((slot, address)) = routes::moved(text, asked).filter(|_| self.cluster) else { return false };
@@ -183,7 +183,7 @@ impl Worker {
         true
     }
 
-    /// A request without the answer it wanted.
+    /// Records a request that failed or has an unknown outcome.
     fn failed(&mut self, operation: Operation, kind: &str, outcome: Outcome) {
         let in_doubt = outcome == Outcome::Unknown && operation.class == Class::Write;
         let kinds = if in_doubt { &mut self.stats.unknown } else { &mut self.stats.errors };
@@ -201,7 +201,7 @@ impl Worker {
         }
     }
 
-    /// Gives a connection up: what waits in it may or may not have reached the server.
+    /// Closes a broken connection. Its unanswered requests may or may not have reached the server.
     pub(crate) fn break_link(&mut self, link: usize, kind: &str, now_ns: u64) {
         let was_up = self.links[link].is_up();
         if !was_up {

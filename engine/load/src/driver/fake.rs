@@ -23,13 +23,13 @@ pub(crate) struct Asked {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Act {
     Serve,
-    /// Say that it was done, and do nothing.
+    /// Answer OK without carrying the request out.
     Pretend,
     /// Do nothing and answer with this error.
     Refuse(&'static str),
-    /// Do it and answer with this error.
+    /// Carry the request out, and answer with this error.
     ServeAndSay(&'static str),
-    /// Do it, and close the connection without an answer.
+    /// Carry the request out, and close the connection without an answer.
     ServeAndHangUp,
     /// Answer that another node owns the slot.
     Moved(usize),
@@ -51,7 +51,7 @@ struct Shared {
     streams: Mutex<Vec<(usize, TcpStream)>>,
 }
 
-/// The servers; they end with it.
+/// The fake servers. Dropping this value stops them.
 pub(crate) struct Fake {
     shared: Arc<Shared>,
 }
@@ -82,7 +82,7 @@ impl Fake {
         self.shared.addresses.clone()
     }
 
-    /// Requests that node answered itself.
+    /// The number of requests that `node` has served itself.
     pub(crate) fn served(&self, node: usize) -> u64 {
         self.shared.served[node].load(Ordering::Relaxed)
     }
@@ -138,7 +138,7 @@ fn serve(shared: &Shared, node: usize, mut stream: TcpStream) {
     }
 }
 
-/// False: hang up.
+/// Answers one request. Returns false to close the connection.
 fn answer(shared: &Shared, node: usize, parts: &[&[u8]], out: &mut Vec<u8>) -> bool {
     let is_write = parts[0] == b"SET";
     match parts {

@@ -1,4 +1,4 @@
-//! One connection: a socket, what waits to be written, what waits to be answered.
+//! One connection: its socket, its unsent bytes and its unanswered requests.
 
 use crate::plan::source::Operation;
 use mio::net::TcpStream;
@@ -19,7 +19,7 @@ const CONNECT_NS_MAX: u64 = 1_000_000_000;
 /// A request that was put into the connection and is not answered.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct InFlight {
-    /// None: a login, or a question about who owns which slots.
+    /// None: a login, or CLUSTER SLOTS.
     pub(crate) operation: Option<Operation>,
     pub(crate) sent_ns: u64,
 }
@@ -34,9 +34,9 @@ enum State {
 /// What [`Link::receive`] did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Received {
-    /// There was more than fitted: ask again.
+    /// The socket may have more bytes: read again.
     More,
-    /// All there is.
+    /// The socket is drained.
     All,
 }
 
@@ -44,7 +44,7 @@ pub(crate) enum Received {
 pub(crate) struct Link {
     /// Which of the worker's endpoints it belongs to.
     pub(crate) endpoint: usize,
-    /// Not to be used before this time: the server said 'not now'.
+    /// The connection is not used before this time, after a transient error.
     pub(crate) rest_until_ns: u64,
     pub(crate) out: Vec<u8>,
     /// Received bytes are `input[..filled]`.
@@ -102,7 +102,7 @@ impl Link {
         Ok(())
     }
 
-    /// Whether a first attempt to connect has ended, this way or that.
+    /// Whether a first attempt to connect has ended, with or without success.
     pub(crate) fn was_tried(&self) -> bool {
         !matches!(self.state, State::Down { retry_ns: 0 } | State::Connecting { .. })
     }
@@ -148,7 +148,7 @@ impl Link {
         }
     }
 
-    /// Gives the connection up, and all that waits in it: the caller settles `in_flight`.
+    /// Closes the connection and drops its buffered bytes. The caller settles `in_flight`.
     pub(crate) fn close(&mut self, now_ns: u64) {
         self.stream = None;
         self.out.clear();

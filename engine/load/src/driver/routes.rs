@@ -1,4 +1,4 @@
-//! Who is asked for what: endpoints, and in cluster mode the owner of every slot.
+//! The routing of requests: the endpoints, and in cluster mode the owner of every slot.
 
 use super::link::Link;
 use crate::plan::keys::SLOTS;
@@ -23,7 +23,7 @@ pub(crate) type Owners = Vec<(u16, u16, SocketAddr)>;
 pub(crate) struct Routes {
     pub(crate) endpoints: Vec<Endpoint>,
     owner_of_slot: Vec<u16>,
-    /// Whose turn it is where it does not matter.
+    /// The round-robin position, for requests that any endpoint can take.
     turn: usize,
 }
 
@@ -44,7 +44,7 @@ impl Routes {
         }
     }
 
-    /// Takes over what a server said. Slots it did not name keep their owner.
+    /// Adopts the owners that a server has reported. Other slots keep their owner.
     pub(crate) fn learn(&mut self, owners: &Owners) {
         for (first, last, address) in owners {
             for slot in *first..=(*last).min(SLOTS - 1) {
@@ -53,13 +53,13 @@ impl Routes {
         }
     }
 
-    /// The owner of one slot.
+    /// Sets the owner of one slot.
     pub(crate) fn moved(&mut self, slot: u16, address: SocketAddr) {
         let endpoint = self.endpoint(address);
         self.owner_of_slot[usize::from(slot)] = u16::try_from(endpoint).unwrap_or(UNKNOWN);
     }
 
-    /// A connection for a request to `slot`: the owner's, even if it is full; any other when it has none.
+    /// A connection to the owner of `slot`, even a full one. If the owner has none, any other connection.
     pub(crate) fn link_to_owner(
         &mut self,
         slot: u16,
@@ -81,7 +81,7 @@ impl Routes {
         order.find_map(|endpoint| self.endpoints[endpoint].usable(links, now_ns))
     }
 
-    /// A connection with room, whoever it leads to.
+    /// A connection with room in its pipeline, to any endpoint.
     pub(crate) fn with_room(&mut self, links: &[Link], pipeline: usize, now_ns: u64) -> Option<usize> {
         let count = self.endpoints.len();
         for _ in 0..count {
@@ -94,7 +94,7 @@ impl Routes {
         None
     }
 
-    /// The connection belongs to the next endpoint from now on; answers which.
+    /// Moves a connection to the next endpoint, and returns that endpoint.
     pub(crate) fn move_on(&mut self, link: usize, from: usize) -> usize {
         let next = (from + 1) % self.endpoints.len();
         self.endpoints[from].links.retain(|other| *other != link);

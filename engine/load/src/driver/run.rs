@@ -36,7 +36,7 @@ pub enum LoadError {
     /// No target answered.
     #[error("no target answers: {0}")]
     Unavailable(String),
-    /// A target answered, but does not want this load.
+    /// A target answered, but refuses this load.
     #[error("{0}")]
     Refused(String),
     /// The system refused a thread, a timer or a poll.
@@ -96,7 +96,7 @@ fn workers(workload: &Workload, requests: &Requests) -> Result<Vec<Worker>, Load
         .collect()
 }
 
-/// Checks the load, and asks its targets in turn until one answers; in cluster mode it says who owns what.
+/// Checks the workload, and tries its targets until one answers. In cluster mode, also returns the slots' owners.
 pub fn probe(workload: &Workload, requests: &Requests) -> Result<(Client, Owners), LoadError> {
     if let Some(why) = workload.contradiction().or_else(|| requests.contradiction(workload)) {
         return Err(LoadError::Workload(why));
@@ -128,10 +128,10 @@ fn probe_one(target: SocketAddr, cluster: bool) -> Result<(Client, Owners), Clie
 struct Run<'a> {
     workload: &'a Workload,
     workers: Vec<Worker>,
-    /// How many kinds of operations their drivers have.
+    /// The number of kinds of operations that the workers' drivers have.
     kinds: usize,
     clock: Instant,
-    /// Whether and why it ends early: further phases then do nothing.
+    /// Whether and why the run ends early. Later phases then do nothing.
     end: End,
 }
 
@@ -180,7 +180,7 @@ impl Run<'_> {
             (_, None) => self.end.interrupted = shared.stop.into_inner(),
         }
         let end_ns = match self.workload.bound {
-            // Silence while the last answers were waited for is nobody's: nothing was asked any more.
+            // The wait for the last answers is not counted as a gap, as no more requests were sent.
             Bound::Time(time) => stats.ended_ns.min(start_ns.saturating_add(nanos(time))),
             Bound::Requests(_) => stats.ended_ns,
         };

@@ -54,7 +54,7 @@ fn requests_are_counted_exactly() {
 }
 
 #[test]
-fn only_reads_of_nothing_hit_nothing() {
+fn reads_of_missing_keys_have_no_hits() {
     let fake = Fake::new(ALL, |_| Act::Serve);
     let report = run_quietly(&Workload { reads_percent: 100, ..workload(&fake) });
     assert_eq!((report.hit_rate, report.writes.requests), (Some(0.0), 0));
@@ -155,7 +155,7 @@ fn a_dead_target_is_left_for_another() {
 }
 
 #[test]
-fn a_dead_owner_is_replaced_by_whoever_answers() {
+fn a_dead_owner_is_replaced_by_a_node_that_answers() {
     let fake = Fake::new(THREE, |_| Act::Serve);
     let mut killed = false;
     let workload = Workload { bound: Bound::Time(Duration::from_secs(1)), cluster: true, ..verified(&fake) };
@@ -173,7 +173,7 @@ fn a_dead_owner_is_replaced_by_whoever_answers() {
 }
 
 #[test]
-fn a_stall_is_paid_by_all_that_were_due() {
+fn a_stall_adds_to_the_latency_of_every_request_due_in_it() {
     const STALL_MS: u64 = 400;
     let fake = Fake::new(ALL, |asked| if asked.number == 100 { Act::Stall(STALL_MS) } else { Act::Serve });
     let workload = Workload {
@@ -240,7 +240,7 @@ fn the_observer_ends_a_run() {
 }
 
 #[test]
-fn who_cannot_be_loaded_is_named() {
+fn a_target_that_cannot_be_loaded_is_named() {
     let fake = Fake::new(ALL, |_| Act::Refuse("NOAUTH log in first"));
     let refused = run(&verified(&fake), &mut |_| ControlFlow::Continue(())).unwrap_err();
     assert!(refused.to_string().contains("NOAUTH"), "{refused}");

@@ -1,7 +1,7 @@
 //! One thread of load: a poll loop over its connections.
 //!
-//! A pass: send what is due, one write per connection; sleep until an answer comes or something is due; read
-//! everything that came. The clock is read per pass and per socket that has something, not per request.
+//! Each pass sends the due requests, with one write per connection, sleeps until an answer arrives or a request is due,
+//! and reads all answers. The clock is read per pass and per readable socket, not per request.
 
 use super::link::{InFlight, Link};
 use super::routes::{Owners, Routes};
@@ -26,13 +26,13 @@ use tool::connection::resp;
 const TIMER: Token = Token(usize::MAX);
 /// How often time-outs, reconnects and owners are looked after.
 const CARE_NS: u64 = 20_000_000;
-/// How often the owners of slots are asked for: leaders move without a word to clients that are proxied.
+/// How often the slots' owners are refreshed. Proxied clients are not told when a leader moves.
 const OWNERS_NS: u64 = 1_000_000_000;
-/// Without a single answer for this long, a phase without an end of its own is given up.
+/// A phase without a fixed end is given up after this time without any answer.
 const PATIENCE_NS: u64 = 30_000_000_000;
-/// The same while no target takes a connection.
+/// The shorter limit that applies while no target accepts a connection.
 const PATIENCE_ALONE_NS: u64 = 5_000_000_000;
-/// Nearer than this it does not pay to sleep.
+/// The shortest wait that is worth a sleep.
 const NAP_NS: u64 = 20_000;
 
 /// What all threads of a phase share.
@@ -97,7 +97,7 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Thread `thread` of `workload`'s. `owners` is empty unless in cluster mode.
+    /// Creates worker number `thread` of `workload`. `owners` is empty unless in cluster mode.
     pub(crate) fn new(
         workload: &Workload,
         run: u32,
@@ -174,7 +174,7 @@ impl Worker {
         self.routes.endpoints[endpoint].links.push(link);
     }
 
-    /// Every endpoint gets its connections, those that were learned of late too.
+    /// Opens the missing connections of every endpoint, including newly learned endpoints.
     pub(crate) fn open_links(&mut self) {
         for endpoint in 0..self.routes.endpoints.len() {
             while self.routes.endpoints[endpoint].links.len() < self.links_per_endpoint {
@@ -223,7 +223,7 @@ impl Worker {
             return Pass::Full;
         }
         while self.outstanding < self.window {
-            // A place first: what is taken from the source counts as sent.
+            // The connection is chosen first, as a request that is taken from the source counts as sent.
             let Some(place) = self.routes.with_room(&self.links, self.pipeline, now_ns) else { break };
             match self.source.next(now_ns, &mut self.rng, self.ledger.as_mut()) {
                 Next::Send(operation) => self.begin(operation, place, now_ns),
@@ -300,7 +300,7 @@ impl Worker {
         }
     }
 
-    /// Poll counts in milliseconds; the timer does not.
+    /// Arms the timer, which is finer than the milliseconds of poll.
     fn wake_in(&self, wait_ns: u64) -> io::Result<()> {
         let nanos = i64::try_from(wait_ns).expect("at most the care interval, far below a second");
         let it_value = Timespec { tv_sec: 0, tv_nsec: nanos };
@@ -328,7 +328,7 @@ impl Worker {
         }
     }
 
-    /// Looks after what no event tells of.
+    /// Handles the work that no event triggers: time-outs, reconnects and the refresh of owners.
     fn care(&mut self, shared: &Shared, now_ns: u64) {
         if now_ns < self.care_ns {
             return;
@@ -377,7 +377,7 @@ impl Worker {
         link.in_flight.push_back(InFlight { operation: None, sent_ns: now_ns });
     }
 
-    /// Owners have changed: ask soon, but not for every sign of it.
+    /// Schedules an early refresh of the owners. The short delay merges many signs of one change.
     pub(crate) fn owners_changed(&mut self, now_ns: u64) {
         self.owners_ns = self.owners_ns.min(now_ns + 100_000_000);
     }
@@ -397,11 +397,11 @@ enum Pass {
     Until(u64),
     /// There is no room, or nothing to send before something is answered.
     Full,
-    /// The source has no more.
+    /// The source has no more requests.
     SentAll,
 }
 
-/// A name for an I/O error that is short enough to be counted by.
+/// A short name for an I/O error, under which the error is counted.
 pub(crate) fn kind_of(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "connection closed".into(),

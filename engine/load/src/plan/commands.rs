@@ -17,7 +17,7 @@ const KEY: &str = "__key__";
 const RANDOM: &str = "__rand_int__";
 const DATA: &str = "__data__";
 
-/// Commands after which a connection no longer answers as the others do.
+/// Commands that change the state of a connection, so that it answers differently from the others.
 const STATEFUL: [&str; 13] = [
     "AUTH",
     "CLIENT REPLY",
@@ -97,7 +97,7 @@ impl Command {
         Ok(if is_read == Some(true) { Class::Read } else { Class::Write })
     }
 
-    /// Which word is its first key: the one that the server names, else the first argument.
+    /// The index of the command's first key: the word that the server names, or else the first argument.
     fn key_word(&self, server: &mut Client) -> Result<usize, ClientError> {
         let mut question: Vec<&[u8]> = vec![b"COMMAND", b"GETKEYS"];
         question.extend(self.words.iter().map(String::as_bytes));
@@ -128,9 +128,9 @@ fn first_item<T>(
 struct Template {
     class: Class,
     bytes: Vec<u8>,
-    /// Where digits go, and for which placeholder.
+    /// The offset of each number, with its placeholder.
     numbers: Vec<(usize, &'static str)>,
-    /// Where the first key stands.
+    /// The byte range of the first key.
     key: Range<usize>,
 }
 
@@ -147,7 +147,7 @@ impl Template {
         template
     }
 
-    /// Appends a word and answers where it stands.
+    /// Appends a word, and returns its byte range.
     fn push(&mut self, mut word: &str, value: &[u8]) -> Range<usize> {
         let (mut bytes, mut numbers) = (Vec::new(), Vec::new());
         let next = |word: &str| {

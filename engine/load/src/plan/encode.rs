@@ -29,7 +29,7 @@ pub(crate) struct Encoder {
     set: Vec<u8>,
     /// From the end of a SET's key to the end of the request: the value with its frame.
     value: Vec<u8>,
-    /// Where in `value` the value itself stands.
+    /// The byte range of the value itself within `value`.
     body: Range<usize>,
 }
 

@@ -2,7 +2,7 @@
 
 use super::encode;
 
-/// Keys are a prefix and twelve digits.
+/// The most keys, as a key is a prefix and twelve digits.
 pub const COUNT_MAX: u64 = 1_000_000_000_000;
 /// Hash slots of a Redis Cluster.
 pub const SLOTS: u16 = 16384;
@@ -56,7 +56,7 @@ const fn crc16_table() -> [u16; 256] {
 /// How often each key is used.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Distribution {
-    /// All alike.
+    /// All keys are equally likely.
     Uniform,
     /// The k-th most popular key is used in proportion to `k^-exponent`; popular keys lie scattered.
     Zipf {

@@ -25,11 +25,11 @@ const SEQUENCE_AT: Range<usize> = 24..34;
 /// How a write ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The server promised it.
+    /// The server acknowledged the write.
     Acknowledged,
-    /// It certainly did not and will not take effect.
+    /// The write certainly did not and will not take effect.
     Refused,
-    /// It may have taken effect, or may yet.
+    /// The write may have taken effect, or may still do so.
     Unknown,
 }
 
@@ -62,8 +62,8 @@ enum State {
 }
 
 impl Ledger {
-    /// A ledger for thread `thread` of `threads` and its part of `keys` keys. Values bear `run`; `filler` is
-    /// what stands in every value beyond [`VALUE_BYTES_MIN`], and has the length of a whole value.
+    /// A ledger for thread `thread` of `threads` and its part of `keys` keys. Values carry `run`. `filler` is as long
+    /// as a whole value, and supplies the bytes beyond [`VALUE_BYTES_MIN`].
     pub fn new(run: u32, thread: u64, threads: u64, keys: u64, filler: &[u8]) -> Ledger {
         assert!(filler.len() >= VALUE_BYTES_MIN, "the workload was checked");
         let own = (keys + threads - 1 - thread) / threads;
@@ -80,13 +80,13 @@ impl Ledger {
         }
     }
 
-    /// The own key nearest to `key`: how a thread draws from its own part of a common distribution.
+    /// This thread's key nearest to `key`, so that a thread draws its own part of a common distribution.
     pub fn own(&self, key: u64) -> u64 {
         let own = key - key % self.threads + self.thread;
         if self.place(own) < self.keys.len() { own } else { self.thread }
     }
 
-    /// A key that may be written now, `key` if possible; none if the few after it cannot either.
+    /// A key that may be written: `key` or one of the next few. `None` if all of them are busy or in doubt.
     pub fn writable(&self, key: u64) -> Option<u64> {
         const TRIES: usize = 64;
         let start = self.place(key);
@@ -95,7 +95,7 @@ impl Ledger {
         free.next().map(|place| place as u64 * self.threads + self.thread)
     }
 
-    /// A write of `key` begins: its sequence.
+    /// Begins a write of `key`, and returns its sequence.
     pub fn attempt(&mut self, key: u64) -> u32 {
         let key = self.key(key);
         assert_eq!(key.state, State::Free, "one write per key at a time");
@@ -128,7 +128,7 @@ impl Ledger {
         }
     }
 
-    /// What a read of `key` that begins now must at least return.
+    /// The lowest sequence that a read of `key` may return if it begins at this moment.
     pub fn floor(&self, key: u64) -> u32 {
         self.keys[self.place(key)].acknowledged
     }
@@ -165,7 +165,7 @@ impl Ledger {
         same.then_some(sequence)
     }
 
-    /// What was found so far.
+    /// The findings so far.
     pub fn verdict(&self) -> Verdict {
         Verdict {
             keys: self.keys.len() as u64,

@@ -29,7 +29,7 @@ impl Requests {
         }
     }
 
-    /// Why they cannot be sent as `workload`, if so.
+    /// The reason why these requests do not fit `workload`, if there is one.
     pub(crate) fn contradiction(&self, workload: &Workload) -> Option<&'static str> {
         match self {
             Requests::Strings => None,
@@ -60,7 +60,7 @@ impl Requests {
     }
 }
 
-/// What a driver keeps in an operation.
+/// A driver's state in an operation.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Stage {
     /// Which kind of operation it is.
@@ -76,11 +76,11 @@ pub(crate) struct Stage {
 /// What a reply means for its operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Advance {
-    /// It has another request to send.
+    /// The operation has another request to send.
     More,
-    /// It is complete; `found` says whether a read found a value.
+    /// The operation is complete; `found` says whether a read found a value.
     Done { found: bool },
-    /// The request has no such reply.
+    /// The reply does not fit the request.
     Odd,
 }
 

@@ -56,7 +56,7 @@ impl Schedule {
         due
     }
 
-    /// How far behind its times the schedule was at worst.
+    /// The schedule's greatest lag behind its due times.
     pub fn lag_max_ns(&self) -> u64 {
         self.lag_max_ns
     }

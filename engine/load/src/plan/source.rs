@@ -20,11 +20,11 @@ pub(crate) struct Operation {
     pub(crate) key: u64,
     /// Its hash slot, once it is known and if it matters.
     pub(crate) slot: u16,
-    /// Of a verified write: its own. Of a verified read: the least it must return.
+    /// For a verified write, its sequence. For a verified read, the lowest sequence that it may return.
     pub(crate) sequence: u32,
-    /// When it was due: from here its latency counts.
+    /// The time at which the request was due. Its latency counts from then.
     pub(crate) due_ns: u64,
-    /// How often it was sent elsewhere.
+    /// The number of redirections so far.
     pub(crate) moves: u8,
     pub(crate) stage: Stage,
 }
@@ -35,7 +35,7 @@ impl Operation {
     }
 }
 
-/// What [`Source::next`] has.
+/// The result of [`Source::next`].
 #[derive(Debug)]
 pub(crate) enum Next {
     /// Send this.
@@ -67,12 +67,12 @@ pub(crate) struct Mix {
     pub(crate) schedule: Option<Schedule>,
 }
 
-/// Every key once, and again until it worked.
+/// One request for every key, repeated until it succeeds.
 #[derive(Debug)]
 pub(crate) struct Sweep {
     pub(crate) phase: Phase,
     pub(crate) class: Class,
-    /// The next key; `threads` further the one after it.
+    /// The next key. The keys of one thread are `threads` apart.
     pub(crate) next: u64,
     pub(crate) threads: u64,
     pub(crate) keys: u64,
@@ -80,7 +80,7 @@ pub(crate) struct Sweep {
 }
 
 impl Source {
-    /// Of a thread that has nothing to do yet.
+    /// An empty source, for a thread that has nothing to do yet.
     pub(crate) fn nothing() -> Source {
         let (phase, class) = (Phase::Preload, Class::Read);
         Source::Sweep(Sweep { phase, class, next: 0, threads: 1, keys: 0, again: Vec::new() })
@@ -100,8 +100,8 @@ impl Source {
         }
     }
 
-    /// All was sent, at `now_ns`: how many requests were due by then and never sent, and how far (in
-    /// nanoseconds) the schedule was behind at worst.
+    /// Ends the source at `now_ns`. Returns the number of requests that were due and never sent, and the schedule's
+    /// greatest lag in nanoseconds.
     pub(crate) fn close(&mut self, now_ns: u64) -> (u64, u64) {
         match self {
             Source::Mix(Mix { schedule: Some(schedule), end_ns, .. }) => {
@@ -111,7 +111,7 @@ impl Source {
         }
     }
 
-    /// Whether it ends at a certain time, whatever happens.
+    /// Whether the source ends at a fixed time.
     pub(crate) fn ends_in_time(&self) -> bool {
         matches!(self, Source::Mix(mix) if mix.end_ns != u64::MAX)
     }
@@ -148,7 +148,7 @@ impl Mix {
     }
 }
 
-/// With a ledger a write may have to go to a neighbour, or to become a read when all of them are taken.
+/// Fits an operation to the ledger: a write moves to a nearby free key, or becomes a read if there is none.
 fn verified(ledger: &mut Ledger, operation: Operation) -> Operation {
     if operation.class == Class::Write
         && let Some(key) = ledger.writable(operation.key)
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn verified_writes_never_meet() {
+    fn verified_writes_of_one_key_never_overlap() {
         let mut ledger = Ledger::new(1, 0, 1, 5, &[b'x'; 40]);
         let mut rng = fastrand::Rng::with_seed(4);
         let picker = Picker::new(Distribution::Uniform, 5);

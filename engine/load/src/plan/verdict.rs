@@ -1,17 +1,17 @@
-//! The judgement over a server: what was compared, what was wrong.
+//! The verdict on a server: the values that were compared, and those that were wrong.
 
-/// What checking found.
+/// The result of comparing values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Finding {
     /// Values compared.
     pub checked: u64,
-    /// Values that were not what they must be.
+    /// Values that were wrong.
     pub wrong: u64,
-    /// The first few of them.
+    /// The first few wrong values.
     pub examples: Vec<Wrong>,
 }
 
-/// One value that was not what it must be.
+/// One wrong value.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Wrong {
     /// The key's number.
@@ -48,7 +48,7 @@ impl Finding {
 /// The judgement over all threads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Keys there are.
+    /// The number of keys.
     pub keys: u64,
     /// Writes that were acknowledged.
     pub acknowledged: u64,
@@ -66,7 +66,7 @@ impl Verdict {
         self.read_back.checked == self.keys && self.read_back.wrong == 0 && self.reads.wrong == 0
     }
 
-    /// Adds another thread's.
+    /// Adds another thread's verdict.
     pub fn merge(&mut self, other: &Verdict) {
         self.keys += other.keys;
         self.acknowledged += other.acknowledged;

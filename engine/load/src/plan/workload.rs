@@ -1,4 +1,4 @@
-//! What load to make.
+//! The description of a load.
 
 use super::keys::Distribution;
 use super::schedule::Arrival;
@@ -10,7 +10,7 @@ use std::time::Duration;
 pub struct Workload {
     /// Servers: connections are spread over them and move on to the next when one goes away.
     pub targets: Vec<SocketAddr>,
-    /// Ask the targets who owns which slots, send every request to its owner, follow `-MOVED`.
+    /// Ask the targets for the slots' owners, send every request to its owner, and follow `-MOVED`.
     pub cluster: bool,
     /// Threads; each has its own connections, keys (when verifying) and share of the rate.
     pub threads: usize,
@@ -22,9 +22,9 @@ pub struct Workload {
     pub pace: Pace,
     /// Reads among the requests, 0..=100; the rest are writes.
     pub reads_percent: u8,
-    /// Keys there are.
+    /// The number of keys.
     pub keys: u64,
-    /// Which of them are used how often.
+    /// How often each key is used.
     pub distribution: Distribution,
     /// What keys start with; a number of twelve digits follows.
     pub key_prefix: String,
@@ -33,7 +33,7 @@ pub struct Workload {
     pub value_bytes: usize,
     /// Write every key once before anything is measured.
     pub preload: bool,
-    /// Load that is not measured, before the one that is.
+    /// The duration of the unmeasured load that precedes the measurement.
     pub warmup: Duration,
     /// When the measured part ends.
     pub bound: Bound,
@@ -41,9 +41,9 @@ pub struct Workload {
     pub timeout: Duration,
     /// Check every value read, and read back every key at the end.
     pub verify: bool,
-    /// Groups of the cluster: with it the longest time in which one of them acknowledged no write is known.
+    /// The cluster's number of groups. If it is set, the run measures each group's longest gap between writes.
     pub groups: Option<u32>,
-    /// Where all randomness comes from.
+    /// The seed of all random choices.
     pub seed: u64,
 }
 
@@ -73,7 +73,7 @@ impl Default for Workload {
 }
 
 impl Workload {
-    /// Why it cannot be run, if so.
+    /// The reason why the workload cannot run, if there is one.
     pub(crate) fn contradiction(&self) -> Option<&'static str> {
         let rate_is_off =
             matches!(self.pace, Pace::Open { per_second, .. } if !(per_second > 0.0 && per_second < 1e9));
@@ -138,7 +138,7 @@ pub enum Phase {
 pub struct Progress {
     /// The part of the run.
     pub phase: Phase,
-    /// Since the phase began.
+    /// The time since the phase began.
     pub elapsed: Duration,
     /// The part of the phase that is done, 0..=1.
     pub fraction: f64,

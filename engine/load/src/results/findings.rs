@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// A latency curve has this many points for each nine of its percentile.
 const POINTS_PER_NINE: u32 = 10;
-/// It ends at p99.999.
+/// A latency curve ends at p99.999.
 const NINES_MAX: u32 = 5;
 
 /// All that a run found. As JSON it has the fields of its report, and its own beside them.
@@ -18,7 +18,7 @@ pub struct Findings {
     /// The totals.
     #[serde(flatten)]
     pub report: Report,
-    /// The kinds of operations of which one was answered.
+    /// The kinds of operations that got at least one answer.
     pub operations: Vec<OperationReport>,
     /// Throughput over the measured part.
     pub timeline: Vec<Interval>,
@@ -37,7 +37,7 @@ pub struct OperationReport {
     /// Its counts and latencies.
     #[serde(flatten)]
     pub class: ClassReport,
-    /// Microseconds by the nines of their percentile (1 is p90, 2 is p99), as far as there are requests enough.
+    /// Microseconds by the nines of their percentile (1 is p90, 2 is p99), as far as there are enough requests.
     #[serde(skip)]
     pub curve: Vec<(f64, f64)>,
 }

@@ -20,7 +20,7 @@ struct Group {
 pub struct Gap {
     /// The group that was silent, counted from 1 as everywhere.
     pub group: u32,
-    /// For how long, in nanoseconds.
+    /// The length of the gap, in nanoseconds.
     pub ns: u64,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Measured {
     pub(crate) elapsed: Duration,
     pub(crate) stats: Stats,
     pub(crate) gap: Option<Gap>,
-    /// By the driver's kinds of operations.
+    /// The latencies of each of the driver's kinds of operations.
     pub(crate) kinds: Vec<Class>,
     pub(crate) timeline: Vec<Interval>,
     pub(crate) first_error: Option<String>,
@@ -42,11 +42,11 @@ pub(crate) struct End {
 /// What a run found. As JSON its fields are only ever added to; times are in microseconds.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// From the first due request to the last answer.
+    /// The time from the first due request to the last answer.
     pub elapsed_us: u64,
-    /// Requests answered as wanted.
+    /// Requests that succeeded.
     pub requests: u64,
-    /// The same per second.
+    /// Successful requests per second.
     pub requests_per_second: f64,
     /// Reads.
     pub reads: ClassReport,
@@ -62,11 +62,11 @@ pub struct Report {
     pub redirects: u64,
     /// Connections that broke.
     pub connections_broken: u64,
-    /// Only with a rate.
+    /// How well the rate was kept; only for a run with a fixed rate.
     pub open_loop: Option<OpenLoop>,
-    /// Only when groups were watched.
+    /// The longest gap between acknowledged writes; only if groups were watched.
     pub longest_silence: Option<Silence>,
-    /// Only when verifying.
+    /// The verdict; only for a verified run.
     pub verified: Option<Verified>,
     /// The observer ended the run before its end.
     pub interrupted: bool,
@@ -77,9 +77,9 @@ pub struct Report {
 /// One class of requests.
 #[derive(Debug, Clone, Serialize)]
 pub struct ClassReport {
-    /// Requests answered as wanted.
+    /// Requests that succeeded.
     pub requests: u64,
-    /// The same per second.
+    /// Successful requests per second.
     pub requests_per_second: f64,
     /// From the due time (with a rate) or the send (without) to the answer; none without requests.
     pub latency: Option<Percentiles>,
@@ -106,9 +106,9 @@ pub struct OpenLoop {
     pub per_second: f64,
     /// Requests that were due and never sent.
     pub unsent: u64,
-    /// How far behind its times the schedule was at worst.
+    /// The schedule's greatest lag behind its due times.
     pub lag_max_us: u64,
-    /// The rate could not be kept: the latencies say how overload looks, not how the server does.
+    /// The rate could not be kept, so the latencies show overload and not the server's normal behaviour.
     pub saturated: bool,
 }
 
@@ -117,7 +117,7 @@ pub struct OpenLoop {
 pub struct Silence {
     /// The group.
     pub group: u32,
-    /// How long.
+    /// The length of the gap.
     pub us: u64,
 }
 
@@ -136,11 +136,11 @@ pub struct Verified {
     pub keys_in_doubt: u64,
     /// Values compared while the load ran.
     pub reads_checked: u64,
-    /// Of these, those that were stale or foreign.
+    /// The compared values that were stale or foreign.
     pub reads_wrong: u64,
     /// Keys that lost an acknowledged write or hold a foreign value.
     pub keys_wrong: u64,
-    /// A few of what was wrong.
+    /// A few of the wrong values.
     pub examples: Vec<Wrong>,
 }
 
@@ -193,11 +193,11 @@ impl Report {
         rows
     }
 
-    /// The end that a command with this report deserves.
+    /// The result of a command that produced this report.
     ///
     /// # Errors
-    /// [`Exit::Failed`]: something acknowledged was lost, or something read was wrong. [`Exit::Timeout`]: it
-    /// is not known, or the run came to no end. [`Exit::Unavailable`]: not one request was answered.
+    /// [`Exit::Failed`]: something acknowledged was lost, or something read was wrong. [`Exit::Timeout`]: the verdict
+    /// is incomplete, or the run was given up. [`Exit::Unavailable`]: not one request was answered.
     pub fn judge(&self) -> Result<(), Failure> {
         if let Some(verified) = self.verified.as_ref().filter(|verified| !verified.clean) {
             let wrong = verified.keys_wrong + verified.reads_wrong > 0;
@@ -217,7 +217,7 @@ impl Report {
         format!("{requests} requests in {seconds:.2} s: {rate} per second{}", hits.unwrap_or_default())
     }
 
-    /// The summary, and what deserves a line of its own.
+    /// The summary, and a line for each notable finding.
     pub(crate) fn sentences(&self) -> Vec<String> {
         let mut lines = vec![self.summary()];
         let counts = |kinds: &BTreeMap<String, u64>| {

@@ -1,4 +1,4 @@
-//! What one thread counted, and how the counts of several become one.
+//! The counts of one thread, and their merging across threads.
 
 use hdrhistogram::Histogram;
 
@@ -14,12 +14,12 @@ impl Latencies {
         Latencies(Histogram::new_with_bounds(10, LATENCY_NS_MAX, 3).expect("bounds in order, three digits"))
     }
 
-    /// Adds one.
+    /// Records one latency.
     pub fn record(&mut self, ns: u64) {
         self.0.saturating_record(ns);
     }
 
-    /// How many there are.
+    /// The number of latencies.
     pub fn count(&self) -> u64 {
         self.0.len()
     }
@@ -83,7 +83,7 @@ impl Kinds {
         }
     }
 
-    /// All of them together.
+    /// The sum of all counts.
     pub fn total(&self) -> u64 {
         self.0.iter().map(|(_, count)| count).sum()
     }
@@ -161,12 +161,12 @@ impl Stats {
         self.ended_ns = self.ended_ns.max(other.ended_ns);
     }
 
-    /// Requests that were answered as wanted.
+    /// Requests that succeeded.
     pub fn completed(&self) -> u64 {
         self.reads.latency.count() + self.writes.latency.count()
     }
 
-    /// Requests that were not.
+    /// Requests that failed or have an unknown outcome.
     pub fn failed(&self) -> u64 {
         self.errors.total() + self.unknown.total()
     }

@@ -5,7 +5,7 @@ use crate::plan::workload::Progress;
 use serde::Serialize;
 use std::time::Duration;
 
-/// With this many intervals neighbours are joined.
+/// The number of intervals at which neighbours are merged.
 const INTERVALS_MAX: usize = 400;
 
 /// A stretch of the measured part; it begins where the one before it ends.
@@ -14,7 +14,7 @@ const INTERVALS_MAX: usize = 400;
 pub struct Interval {
     /// Its end, from the start of the measured part.
     pub until_us: u64,
-    /// Operations answered as wanted, per second.
+    /// Successful operations per second.
     pub requests_per_second: f64,
     /// Operations that ended in an error or without an answer.
     pub failed: u64,

@@ -1,4 +1,4 @@
-//! How the clients of this program get in: password and TLS, given once on the command line and the same for all connections.
+//! The login and TLS settings of the tools, given once on the command line and used for all connections.
 
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
@@ -47,22 +47,22 @@ pub struct AccessArgs {
 
 #[derive(Debug, Default)]
 struct Access {
-    /// The commands that may log in, the likeliest first. A cluster may have adopted a password file as release 0.2.0 read it.
+    /// The AUTH commands to try, the likeliest first. A cluster may have the password as release 0.2.0 read the file.
     logins: Vec<Vec<u8>>,
-    /// Which of them has worked.
+    /// The index of the login that worked.
     accepted: AtomicUsize,
     password: Option<Secret>,
     tls: Option<Arc<ClientConfig>>,
-    /// What certificates are for, if not for an address.
+    /// The name that certificates must have, in place of the address.
     name: Option<ServerName<'static>>,
 }
 
 static ACCESS: OnceLock<Access> = OnceLock::new();
 
-/// Has all connections that this process makes from now on get in like this.
+/// Sets the login and TLS settings for all later connections of this process.
 ///
 /// # Errors
-/// [`Exit::Usage`](crate::terminal::exit::Exit::Usage): a file says nothing of use.
+/// [`Exit::Usage`](crate::terminal::exit::Exit::Usage): a flag or a file is invalid.
 pub fn set(args: &AccessArgs) -> Result<(), Failure> {
     let given = args.password.as_ref().map(Secret::new).transpose();
     let given = given.map_err(|problem| Failure::usage(format!("--password: {problem}")))?;
@@ -86,7 +86,7 @@ pub fn set(args: &AccessArgs) -> Result<(), Failure> {
         .map_err(|_| Failure::failed("said twice how to get in"))
 }
 
-/// The passwords that a tool tries: the one that is meant, then the first line of the file as it stands, if that is another.
+/// The passwords that a tool tries: the intended one, then the file's first line as written, if that differs.
 fn passwords(given: Option<&Secret>, file: Option<&Path>) -> Result<Vec<Secret>, Failure> {
     let Secrets { meant, former, warnings } =
         Secrets::read("password", given, file, Doubtful::Keep).map_err(Failure::usage)?;
@@ -109,7 +109,7 @@ pub fn password() -> Option<&'static str> {
     ACCESS.get()?.password.as_ref().map(Secret::reveal)
 }
 
-/// What a new connection says first; may be nothing.
+/// The login that a new connection sends first; empty without a password.
 pub fn login() -> &'static [u8] {
     ACCESS
         .get()
@@ -117,7 +117,7 @@ pub fn login() -> &'static [u8] {
         .map_or(&[], Vec::as_slice)
 }
 
-/// Logs in with `attempt`, which is given each login in turn while `is_wrong` holds for its error. Answers the first error.
+/// Calls `attempt` with each login in turn while `is_wrong` holds for its error. If all fail, returns the first error.
 pub(crate) fn log_in<E>(
     mut attempt: impl FnMut(&[u8]) -> Result<(), E>,
     is_wrong: impl Fn(&E) -> bool,
@@ -139,7 +139,7 @@ pub(crate) fn log_in<E>(
     first.map_or(Ok(()), Err)
 }
 
-/// An error of TLS in this program's words, and any other as it is.
+/// Rewrites a TLS error as advice. Other errors stay as they are.
 fn explained(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(inner) => io::Error::new(error.kind(), in_words(inner)),
@@ -160,7 +160,7 @@ pub enum Stream<S: Read + Write> {
 }
 
 impl<S: Read + Write> Stream<S> {
-    /// Over a socket to `host`.
+    /// Wraps a socket that is connected to `host`.
     pub fn new(socket: S, host: IpAddr) -> io::Result<Stream<S>> {
         let access = ACCESS.get();
         let Some(config) = access.and_then(|access| access.tls.clone()) else {
@@ -171,7 +171,7 @@ impl<S: Read + Write> Stream<S> {
         Ok(Stream::Tls(Box::new(StreamOwned::new(connection, socket))))
     }
 
-    /// Whether bytes may be there that no socket tells of: they are decrypted already.
+    /// Whether decrypted bytes may be buffered that the socket does not signal.
     pub fn may_hold_more(&self) -> bool {
         matches!(self, Stream::Tls(_))
     }

@@ -1,5 +1,5 @@
-//! A plain blocking RESP client: one question, one answer, or many of each. For `status`, for finding out who owns what, and
-//! for backups.
+//! A blocking RESP client, for single and pipelined commands. It is used for `status`, for finding the owners of slots,
+//! and for backups.
 
 use crate::connection::access::{self, Stream};
 use crate::connection::resp::{self, Reply};
@@ -13,9 +13,9 @@ pub enum ClientError {
     /// No connection, or it broke, or the time ran out. Whether the command took effect is not known.
     #[error("{address}: {error}")]
     Link {
-        /// Who was asked.
+        /// The server's address.
         address: SocketAddr,
-        /// What the socket said.
+        /// The socket's error.
         error: io::Error,
     },
     /// The server answered with an error; the text is the server's.
@@ -24,9 +24,9 @@ pub enum ClientError {
     /// The server's answer makes no sense.
     #[error("{address}: {what}")]
     Nonsense {
-        /// Who was asked.
+        /// The server's address.
         address: SocketAddr,
-        /// What is wrong with the answer.
+        /// The problem with the answer.
         what: String,
     },
 }
@@ -58,7 +58,7 @@ impl Client {
         Ok(client)
     }
 
-    /// From now on a question may take `timeout`: for one who would rather know soon that nobody is there.
+    /// Changes the timeout of later commands, so that connecting can have a shorter timeout than they have.
     ///
     /// # Errors
     /// [`ClientError::Link`]
@@ -121,10 +121,10 @@ impl Client {
         self.stream.write_all(requests).map_err(|error| ClientError::Link { address, error })
     }
 
-    /// Hands the next `count` replies to `take`, in order, errors of the server too, each with its place among them.
+    /// Hands the next `count` replies, server errors included, to `take` in order, each with its index.
     ///
     /// # Errors
-    /// [`ClientError::Link`] and [`ClientError::Nonsense`]: nothing is known of those that were not handed out.
+    /// [`ClientError::Link`] and [`ClientError::Nonsense`]: the outcome of the remaining commands is unknown.
     pub fn replies(
         &mut self,
         count: usize,

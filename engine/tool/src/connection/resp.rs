@@ -1,6 +1,6 @@
-//! The load client's own RESP2 codec: requests out, replies in, nothing copied.
+//! The tools' own RESP2 codec: requests out, replies in, nothing copied.
 //!
-//! It is written apart from the server's on purpose: two codecs by one hand would agree on its mistakes.
+//! It shares no code with the server's codec, so that a mistake in one is not hidden by the same mistake in the other.
 
 use std::io::Write as _;
 
@@ -55,7 +55,7 @@ impl<'a> Iterator for Elements<'a> {
 #[error("the server's reply is not RESP: {0}")]
 pub struct BadReply(&'static str);
 
-/// Arrays within arrays deeper than this are not replies of any server.
+/// The deepest nesting of arrays that is accepted. No server's reply is deeper.
 const DEPTH_MAX: usize = 8;
 /// Redis's limit for one bulk string.
 const BULK_BYTES_MAX: usize = 512 << 20;

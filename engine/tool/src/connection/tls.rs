@@ -55,8 +55,8 @@ pub fn tool_config(
     }))
 }
 
-/// Accepts what the usual rules accept, and an authority's certificate that is itself trusted, as `openssl req -x509` makes it.
-/// Names do not matter for that one: the holder of its key could sign a certificate for any name.
+/// Accepts what the usual rules accept, and an authority's certificate that is itself trusted, as `openssl req -x509`
+/// makes it. Its names are not checked: the holder of its key could sign a certificate for any name.
 #[derive(Debug)]
 struct Verifier {
     signed: Arc<WebPkiServerVerifier>,

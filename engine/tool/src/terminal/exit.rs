@@ -7,17 +7,17 @@ use std::process::ExitCode;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// It did not work, for a reason none of the others names.
+    /// The command failed for a reason that has no code of its own.
     Failed = 1,
     /// The command line, the environment or a settings file is wrong. Nothing was touched.
     Usage = 2,
-    /// Nobody answered, or the cluster cannot serve now.
+    /// No node answered, or the cluster is unavailable.
     Unavailable = 3,
     /// Time ran out, or it is not known whether the operation took effect.
     Timeout = 4,
     /// Stored bytes are damaged.
     Corruption = 5,
-    /// A disk failed in a way that must not be survived.
+    /// A disk failed, and it is not safe to go on.
     FatalIo = 6,
 }
 
