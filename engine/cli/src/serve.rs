@@ -18,7 +18,7 @@ pub fn run(args: &ServeArgs) -> Result<(), Failure> {
     run_as_told(args, &Beside::default())
 }
 
-/// What the flags that all commands share say to `serve`.
+/// The flags that all commands share, as far as they concern `serve`.
 #[derive(Default)]
 pub(super) struct Beside {
     /// The flags that ask for TLS as tools do: `--tls`, `--tls-ca` or `--tls-name`.
@@ -28,7 +28,7 @@ pub(super) struct Beside {
 }
 
 impl Beside {
-    /// Refuses flags without an effect on a new node. One that exists has started with them before, and gets warnings.
+    /// Refuses flags without effect on a new node. An existing node only gets warnings, as it has started with them.
     fn check(&self, options: &Options) -> Result<(), Failure> {
         let mut doubts: Vec<String> = self.log.iter().cloned().collect();
         let data = node::base::address::without_login(&options.data.to_string_lossy());
@@ -81,7 +81,7 @@ pub(super) fn run_as_told(args: &ServeArgs, beside: &Beside) -> Result<(), Failu
 
 fn start(args: &ServeArgs, options: &Options) -> Result<Engine, Failure> {
     let mut builder = sized(args, options.clone().into());
-    // One group holds all keys: then whatever commands name together is one entry of one log, as in one Redis.
+    // One group holds all keys, so that a command on several keys is one entry of one log, as atomic as in Redis.
     if options.redirect == Redirect::Proxy {
         builder = builder.groups_if_new(1);
     }
@@ -96,7 +96,7 @@ fn start(args: &ServeArgs, options: &Options) -> Result<Engine, Failure> {
     builder.start_kv().map_err(|error| Failure::new(exit_code(&error), error))
 }
 
-/// Puts a new start of this program in the place of this process.
+/// Replaces this process with a new start of this program.
 fn start_again() {
     use std::os::unix::process::CommandExt;
     if let Ok(program) = std::env::current_exe() {
@@ -105,7 +105,7 @@ fn start_again() {
     }
 }
 
-/// The sizes that tests choose.
+/// Applies the log sizes that tests choose.
 fn sized(args: &ServeArgs, mut builder: Builder) -> Builder {
     if let Some(bytes) = args.segment_bytes {
         builder = builder.segment_bytes(bytes);

@@ -1,4 +1,4 @@
-//! Keeps secrets out of messages, and out of the list of processes, where everybody on a machine sees the flags of a program.
+//! Keeps secrets out of messages, and out of the process list, where every user of a machine sees a program's flags.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -6,10 +6,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// Flags whose values nobody is to see, and the variables that say the same to those who run as the same user only.
+/// The flags that hold secrets, and the variables that replace them, which only the same user can read.
 const SECRETS: [(&str, &str); 2] = [("--password", "RINGRAFT_PASSWORD"), ("--secret", "RINGRAFT_SECRET")];
 
-/// Puts this program in the place of itself, with its secrets in the environment, if a flag names one.
+/// If a flag holds a secret, executes this program again with the secret in the environment instead.
 pub(crate) fn hide_secrets(args: &[OsString]) {
     let (kept, moved) = part(args.iter().cloned());
     if moved.is_empty() {
@@ -38,7 +38,7 @@ pub(crate) fn without_logins(mut message: String) -> String {
     message
 }
 
-/// The arguments without secrets, and the secrets by their variables.
+/// Splits the arguments into those without secrets, and the secrets with their variables.
 fn part(args: impl Iterator<Item = OsString>) -> (Vec<OsString>, Vec<(&'static str, OsString)>) {
     let (mut kept, mut moved) = (Vec::new(), Vec::new());
     let mut args = args;
@@ -56,7 +56,7 @@ fn part(args: impl Iterator<Item = OsString>) -> (Vec<OsString>, Vec<(&'static s
             Some((variable, Some(value))) => moved.push((variable, value)),
             Some((variable, None)) => match args.next() {
                 Some(value) => moved.push((variable, value)),
-                None => kept.push(arg), // it lacks its value, which is said in a moment
+                None => kept.push(arg), // the parser will report the missing value
             },
         }
     }

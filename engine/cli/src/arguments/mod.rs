@@ -1,4 +1,4 @@
-//! What users type: other spellings of flags, secrets to hide, and names that are no directories.
+//! The handling of arguments: other spellings of flags, secrets to hide, and paths that are not local directories.
 
 pub(crate) mod hidden;
 pub(crate) mod places;

@@ -1,8 +1,8 @@
-//! Names that are given for a directory on this machine, and mean something else.
+//! Detects paths that are given as a local directory but probably mean something else.
 
 use std::path::Path;
 
-/// Why a name is hardly meant as such a directory, as the end of a sentence.
+/// The reason why `path` is probably not meant as a local directory, as the end of a sentence.
 pub(crate) fn doubt(path: &Path) -> Option<&'static str> {
     let text = path.to_string_lossy();
     let first = text.split('/').next().unwrap_or_default();

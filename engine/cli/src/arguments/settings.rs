@@ -1,4 +1,4 @@
-//! The settings of `ringraft serve`, which are the [`Options`] of a node, and what its addresses are.
+//! The settings of `ringraft serve`, which are the [`Options`] of a node, and its address types.
 
 pub use net::slot::Redirect;
 pub use node::base::address::{Address, Peer as Member};

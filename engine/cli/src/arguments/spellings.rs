@@ -1,6 +1,6 @@
 //! The command line as users of Redis type it: `-h HOST -p PORT -a PASSWORD`, `-u URL`, and URLs with a login in `--target`.
 //!
-//! They become this program's own flags before those are parsed.
+//! These spellings are rewritten as this program's flags before the arguments are parsed.
 
 use std::ffi::OsString;
 
@@ -73,7 +73,7 @@ impl Server {
                 .map_or(0, |(count, _)| count);
             let target = [first].into_iter().chain(pieces.by_ref().take(count)).collect::<Vec<_>>().join(",");
             let Ok(url) = Url::parse(target.trim().trim_end_matches("/0")) else {
-                // The message about it is to name its fault, and not its login.
+                // The login is removed, so that the error message does not show it.
                 let parts = target.split_once("://").zip(target.rsplit_once('@'));
                 self.targets.push(
                     parts.map_or(target.clone(), |((scheme, _), (_, rest))| format!("{scheme}://{rest}")),
@@ -90,7 +90,7 @@ impl Server {
         }
     }
 
-    /// This program's flags for it. Flags among `given` win over a URL.
+    /// This program's flags for the server. Flags in `given` override a URL.
     fn flags(mut self, given: &[OsString]) -> Vec<String> {
         match (self.host, self.port) {
             (Some(host), Some(port)) if host.contains(':') => self.targets.push(format!("[{host}]:{port}")),

@@ -1,4 +1,4 @@
-//! `backup.toml`: what a backup consists of. It is written last, so that a directory without it is no backup.
+//! `backup.toml`: the catalog of a backup. It is written last, so a directory without it is an incomplete backup.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,16 +11,16 @@ use snapshot::{FILES_MAX, FileReference, SnapshotName, Stage};
 
 use server::kv::SLOT_COUNT;
 
-/// The version of what stands in the directory. A program reads its own and older ones.
+/// The version of the backup's format. A program reads its own version and older ones.
 pub(crate) const FORMAT: u32 = 0;
 const FILE_NAME: &str = "backup.toml";
-/// Begins the last line, behind it the CRC-32 of all lines before: without it a file that was cut between two groups would
-/// be a sound list of fewer groups.
+/// The prefix of the last line, which holds the CRC-32 of all earlier lines. Without it, a file that was cut between
+/// two groups would be a valid list of fewer groups.
 const CHECKSUM: &str = "# crc32 ";
-/// A group has at most eight files, so a list of all groups is far smaller; what is larger is no list of ours.
+/// The size limit of a catalog. A real one is far smaller, as a group has at most eight files.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// A backup.
+/// The catalog of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Catalog {
@@ -30,11 +30,11 @@ pub(crate) struct Catalog {
     pub(crate) ringraft: String,
     /// The cluster's id, in hex.
     pub(crate) cluster: String,
-    /// What was acknowledged before this (Unix time) is in it.
+    /// The backup has every write that was acknowledged before this Unix time.
     pub(crate) began_unix_s: u64,
-    /// Nothing that was written after this is in it.
+    /// The backup has no write that was made after this Unix time.
     pub(crate) ended_unix_s: u64,
-    /// By id.
+    /// The groups, by id.
     #[serde(rename = "group")]
     pub(crate) groups: Vec<Group>,
 }
@@ -46,10 +46,10 @@ pub(crate) struct Group {
     pub(crate) id: u32,
     /// The hash slots of its keys, as inclusive ranges.
     pub(crate) slots: Vec<(u16, u16)>,
-    /// The last entry that is in it.
+    /// The last entry that the state covers.
     pub(crate) index: u64,
     pub(crate) term: u64,
-    /// The newest first: an entry in one hides those of the same key in the ones behind it.
+    /// The files, newest first. An entry hides the entries of the same key in older files.
     #[serde(rename = "file")]
     pub(crate) files: Vec<File>,
 }
@@ -66,31 +66,31 @@ pub(crate) struct File {
 /// Why a directory cannot be read as a backup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CatalogError {
-    /// Not a backup, or one that did not end: take another.
+    /// The directory is not a backup, or the backup was not finished.
     #[error("{} is no backup: there is no {FILE_NAME} in it, which is written last", .0.display())]
     Missing(PathBuf),
-    /// A newer program wrote it: use that one.
+    /// A newer program wrote the backup, and is needed to read it.
     #[error("{}: is of format {found}; this program reads up to {FORMAT}", path.display())]
     Newer { path: PathBuf, found: u32 },
-    /// It is not what was written.
+    /// The catalog is damaged.
     #[error("{}: {problem}", path.display())]
     Damaged { path: PathBuf, problem: String },
-    /// The disk does not answer.
+    /// The catalog cannot be read.
     #[error("{}: {error}", path.display())]
     Io { path: PathBuf, error: io::Error },
 }
 
-/// The one thing that is read before the format is known.
+/// The only field that is read before the format is known.
 #[derive(Deserialize)]
 struct AnyFormat {
     format: u32,
 }
 
 impl Catalog {
-    /// Writes it into `dir`, so that after a crash it is there whole or not at all.
+    /// Writes the catalog into `dir`, atomically.
     ///
     /// # Errors
-    /// What the file system says; the directory is no backup then.
+    /// The file system's error. The directory is then not a backup.
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let (path, unfinished) = (dir.join(FILE_NAME), dir.join(format!("{FILE_NAME}.tmp")));
         let text = self.encode().map_err(io::Error::other)?;
@@ -108,7 +108,7 @@ impl Catalog {
         Ok(text)
     }
 
-    /// Reads the list of `dir`, and checks that it is whole and makes sense. The files are not looked at.
+    /// Reads and validates the catalog of `dir`. The snapshot files are not read.
     ///
     /// # Errors
     /// [`CatalogError`].
@@ -169,12 +169,12 @@ impl Catalog {
 }
 
 impl Group {
-    /// Where its files are.
+    /// The directory of the group's files.
     pub(crate) fn dir(&self, backup: &Path) -> PathBuf {
         backup.join(format!("group-{:05}", self.id))
     }
 
-    /// The entry that it is at.
+    /// The last entry that the group's state covers.
     pub(crate) fn entry(&self) -> EntryId {
         EntryId { term: Term(self.term), index: Index(self.index) }
     }
@@ -182,7 +182,7 @@ impl Group {
     /// Its files as the snapshot library names them, the newest first.
     ///
     /// # Errors
-    /// They cannot be the state of this group.
+    /// The files cannot be the state of this group.
     pub(crate) fn references(&self) -> Result<Vec<FileReference>, String> {
         let id = self.id;
         if !(1..=FILES_MAX).contains(&self.files.len()) {

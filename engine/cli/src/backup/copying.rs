@@ -1,5 +1,5 @@
-//! One group's files as questions to its leader and what its answers come to, without connection, disk and clock: whoever
-//! carries the questions may be the command line or a simulated operator.
+//! The backup of one group as a sequence of requests and answers, without I/O or a clock. Both the command line and the
+//! simulator drive it.
 
 use super::catalog::{File, Group};
 use tool::connection::resp::Reply;
@@ -11,49 +11,49 @@ pub enum Next {
     Now,
     /// The state is not saved yet: the next question follows a little later.
     Saving,
-    /// What was refused is about the moment: the same question follows a little later.
+    /// The refusal is transient: the same request is repeated a little later.
     Busy,
 }
 
-/// How far it is.
+/// The stage of a group's backup.
 enum Stage {
-    /// The files are to be named; they are kept from then on.
+    /// The leader is asked to list the files, and keeps them from then on.
     List,
-    /// They were not new enough: the state is to be saved.
+    /// The files are too old, so the leader is asked to save the state.
     Save,
-    /// They are read one after the other, each from its front.
+    /// The files are read one after the other, each from its start.
     Read { file: usize, offset: u64 },
 }
 
 /// The backup of one group.
 pub(crate) struct GroupCopy {
-    /// Its files are empty until they were named.
+    /// The group. Its list of files is empty until the leader has listed them.
     group: Group,
-    /// What was acknowledged before the leader was looked at is up to this entry of its log.
+    /// The leader's last index when it was found. All earlier acknowledged writes are at or below it.
     last: u64,
-    /// What is read at a time.
+    /// The bytes that one request reads.
     piece_bytes: u32,
     stage: Stage,
 }
 
 impl GroupCopy {
-    /// Of a group that has these slots and whose leader's log ended at `last`; nothing was asked yet.
+    /// Begins the backup of a group with these slots, whose leader's log ended at `last`.
     pub(crate) fn new(id: u32, slots: Vec<(u16, u16)>, last: u64, piece_bytes: u32) -> GroupCopy {
         let group = Group { id, slots, index: 0, term: 0, files: Vec::new() };
         GroupCopy { group, last, piece_bytes, stage: Stage::List }
     }
 
-    /// The files, once they were named.
+    /// The group with its files, once the leader has listed them.
     pub(crate) fn named(&self) -> Option<&Group> {
         matches!(self.stage, Stage::Read { .. }).then_some(&self.group)
     }
 
-    /// The files and what they are of, when all was read.
+    /// The group with its files, after all were read.
     pub(crate) fn into_group(self) -> Group {
         self.group
     }
 
-    /// The words of the next question; none when all is here.
+    /// The words of the next request. `None`: all files have been read.
     pub(crate) fn question(&self) -> Option<Vec<String>> {
         let id = self.group.id.to_string();
         let words = match self.stage {
@@ -72,10 +72,10 @@ impl GroupCopy {
         left.min(u64::from(self.piece_bytes))
     }
 
-    /// Takes the answer to the last question; `write` gets the bytes of a file, by its place among those of the group.
+    /// Handles the answer to the last request. `write` gets a file's index in the group, and a piece of the file.
     ///
     /// # Errors
-    /// What is odd about it: the group is to be begun again.
+    /// The answer is invalid, and the group's backup must start again.
     pub(crate) fn handle_reply(
         &mut self,
         reply: Reply<'_>,
@@ -118,7 +118,7 @@ impl GroupCopy {
         }
     }
 
-    /// Goes on to the next file behind the end of one.
+    /// Advances to the next file that has bytes left to read.
     fn pass_empty_files(&mut self) {
         while let Stage::Read { file, offset } = self.stage
             && file < self.group.files.len()
@@ -128,13 +128,13 @@ impl GroupCopy {
         }
     }
 
-    /// The answer was an error. None: it is not about the moment, and the group is to be begun again.
+    /// Handles an error reply. `None`: the error is not transient, and the group's backup must start again.
     pub(crate) fn refused(&mut self, text: &str) -> Option<Next> {
         if !text.starts_with("TRYAGAIN") {
             return None;
         }
         match self.stage {
-            // No snapshot yet, or as many backups as may be.
+            // There is no snapshot yet, or the limit of concurrent backups is reached.
             Stage::List => {
                 self.stage = Stage::Save;
                 Some(Next::Now)
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_what_was_asked_for_ends_it() {
+    fn an_unexpected_answer_ends_the_copy() {
         let mut copy = GroupCopy::new(1, Vec::new(), 0, 4);
         assert!(copy.handle_reply(reply(b"+OK\r\n"), |_, _| ()).is_err());
         let listed = b"*3\r\n:1\r\n:3\r\n*1\r\n*3\r\n$1\r\na\r\n:6\r\n:7\r\n";

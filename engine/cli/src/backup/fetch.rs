@@ -21,16 +21,16 @@ use tool::terminal::exit::{Exit, Failure};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the leader is asked whether the state is saved.
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
-/// How often it is asked whether it still leads, which it must for its log to be saved to the end.
+/// How often the node is asked whether it still leads. Only a leader is sure to save its log to the end.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// A refusal that is about the moment (others back up, too) is waited off for so long.
+/// The longest wait while the leader refuses because other backups are running.
 const BUSY_MAX: Duration = Duration::from_secs(60);
 
-/// Why a group's files are not here.
+/// Why a group's files were not fetched.
 pub(crate) enum FetchError {
-    /// Begin the group again, at whoever leads it then.
+    /// Start the group again, at its current leader.
     Again(Failure),
-    /// No use in trying again.
+    /// A retry would not help.
     Failed(Failure),
 }
 
@@ -81,7 +81,7 @@ pub(super) fn fetch(
         }
         waits.before(next, group, leader, patience)?;
     }
-    // The leader keeps the files only while they are read: all are copied before the first is waited for.
+    // The leader keeps the files only while they are read, so all are copied before any is synced.
     drop(client);
     let group = copy.into_group();
     arriving.map_or(Ok(()), |arriving| arriving.keep(&group, leader.node))?;
@@ -96,7 +96,7 @@ struct Waits {
 }
 
 impl Waits {
-    /// Waits before the next question, if that is to be, and not for ever.
+    /// Waits before the next request if `next` asks for it. Fails when a time limit is reached.
     fn before(
         &mut self,
         next: Next,
@@ -151,7 +151,7 @@ impl Arriving {
         Ok(Arriving { dir, files })
     }
 
-    /// Adds to the file at this place. It is not durable yet. Answers how much was added.
+    /// Appends to the file with this index, without a sync. Returns the number of bytes written.
     pub(crate) fn write(&mut self, file: usize, piece: &[u8]) -> Result<u64, FetchError> {
         if let Some((path, file)) = self.files.get_mut(file) {
             file.write_all(piece).map_err(disk_failed(path))?;
@@ -159,7 +159,7 @@ impl Arriving {
         Ok(piece.len() as u64)
     }
 
-    /// Makes all files durable, and judges each as `node` sent it.
+    /// Makes all files durable, and verifies each. Errors name `node` as the sender.
     pub(crate) fn keep(self, group: &Group, node: u16) -> Result<(), FetchError> {
         let references = group.references().map_err(|what| FetchError::Again(Failure::failed(what)))?;
         for ((path, file), reference) in self.files.into_iter().zip(references) {
@@ -171,7 +171,7 @@ impl Arriving {
     }
 }
 
-/// Judges what came as it is on this disk: every block, and that it is the file that was named.
+/// Verifies a received file on this disk: every block, and that it is the file that the leader listed.
 fn verify(path: &Path, reference: &FileReference, node: u16) -> Result<(), FetchError> {
     let verified = ReadDisk::answer(async {
         let mut run = FileStream::open(&ReadDisk, path).await?;
@@ -187,7 +187,7 @@ fn verify(path: &Path, reference: &FileReference, node: u16) -> Result<(), Fetch
     })
 }
 
-/// A node that leads no more may have entries in its log that never come to be: it would be waited for in vain.
+/// Fails if the node has lost the leadership: its last entries may never commit, so the wait for them would not end.
 fn still_leads(group: u32, leader: &Leader) -> Result<(), FetchError> {
     let status = status::fetch(&[leader.node_address]).map_err(FetchError::Again)?;
     let leads = |known: &&status::GroupStatus| known.id == group && known.role == Role::Leader;

@@ -1,4 +1,4 @@
-//! Who leads which group, found out so that a backup misses nothing that was acknowledged before.
+//! Finds each group's leader, in such a way that a backup misses no write that was acknowledged before it began.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::cluster::status::{self, GroupStatus, Role, Status};
 use node::base::placement::Placement;
 use tool::terminal::exit::Failure;
 
-/// What all nodes that answer say.
+/// The statuses of all nodes that answer.
 pub struct Look {
     nodes: BTreeMap<u16, (SocketAddr, Status)>,
 }
@@ -21,9 +21,9 @@ pub struct Leader {
     pub(crate) node: u16,
     /// Where its shard 0 listens.
     pub(crate) node_address: SocketAddr,
-    /// Where the shard listens that has the group.
+    /// The address of the shard that has the group.
     pub(crate) address: SocketAddr,
-    /// What was acknowledged before this look is up to here in its log, and will stay.
+    /// The leader's last index. All writes that were acknowledged before this look are at or below it.
     pub(crate) last: u64,
     pub(crate) slots: Vec<(u16, u16)>,
     /// The group's other voters: they have the same state in files of their own.
@@ -34,7 +34,7 @@ impl Look {
     /// Asks the targets, then the other nodes they name.
     ///
     /// # Errors
-    /// `Unavailable`: nobody answers. `Failed`: the targets are not of one cluster.
+    /// `Unavailable`: no node answers. `Failed`: the targets are not of one cluster.
     pub(crate) fn of(targets: &[SocketAddr]) -> Result<Look, Failure> {
         let mut nodes = BTreeMap::new();
         let mut silent = Vec::new();
@@ -59,7 +59,7 @@ impl Look {
         Ok(Look { nodes })
     }
 
-    /// What these nodes say, which were asked at these addresses.
+    /// Builds a look from statuses, each with the address that it came from.
     #[cfg(feature = "simulation")]
     pub fn of_statuses(statuses: impl IntoIterator<Item = (SocketAddr, Status)>) -> Look {
         let nodes = statuses.into_iter().map(|(address, status)| (status.node, (address, status)));
@@ -80,11 +80,11 @@ impl Look {
         all
     }
 
-    /// The leader of `group`: the node that leads it in the newest term of which any of a majority of its voters knows. A
-    /// leader that has been replaced and does not know it yet is none: it lacks what its successor has acknowledged.
+    /// The leader of `group` in the newest term that a majority of its voters reports. A leader that was replaced
+    /// without knowing it does not count, as it lacks the writes that its successor has acknowledged.
     ///
     /// # Errors
-    /// Why there is none now.
+    /// The reason why no leader is known.
     pub fn leader(&self, group: u32) -> Result<Leader, String> {
         let of_group = |status: &Status| status.groups.iter().find(|known| known.id == group).cloned();
         let all = self
@@ -123,7 +123,7 @@ impl Look {
     }
 }
 
-/// Asks all at once: one that does not answer costs its time once.
+/// Asks all nodes in parallel, so that silent nodes cost only one timeout.
 fn ask_all(
     addresses: &[SocketAddr],
     nodes: &mut BTreeMap<u16, (SocketAddr, Status)>,
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
     use crate::cluster::status::example;
 
-    /// Nodes that say of group 0 (of the example): in which term they are, and whether they lead.
+    /// A look at the example's group 0, from each node's term and whether the node leads.
     fn look(said: &[(u16, u64, bool)]) -> Look {
         let nodes = said.iter().map(|(node, term, leads)| {
             let mut status = example(&[Some(1)]);

@@ -24,11 +24,11 @@ use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::output;
 use tool::terminal::quantity::{self, grouped};
 
-/// How often a group is begun, should its leader fail or change meanwhile.
+/// The most attempts for one group, whose leader may fail or change.
 const ATTEMPTS_MAX: usize = 5;
 /// How long a group may be without a leader: a few elections.
 const LEADER_WAIT: Duration = Duration::from_secs(30);
-/// How often it is looked for.
+/// The interval between two searches for a leader.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Flags of `ringraft backup`.
@@ -63,9 +63,10 @@ struct Summary<'a> {
 /// backup began; groups are copied one after the other, so that they are not of the same moment.
 ///
 /// # Errors
-/// [`Exit::Usage`]: the directory is not empty, or the name means no directory. [`Exit::Unavailable`]: nobody answers, or a group has no leader.
-/// [`Exit::Timeout`]: a group was not saved in time. [`Exit::Corruption`]: what each node sent is damaged. [`Exit::Failed`]: the
-/// directory cannot be written. After all but the first it holds no `backup.toml`, and is of no use.
+/// [`Exit::Usage`]: the directory is not empty, or the name means no directory. [`Exit::Unavailable`]: no node answers,
+/// or a group has no leader. [`Exit::Timeout`]: a group was not saved in time. [`Exit::Corruption`]: what each node
+/// sent is damaged. [`Exit::Failed`]: the directory cannot be written. After all but the first it holds no
+/// `backup.toml`, and is of no use.
 pub fn run(args: &BackupArgs) -> Result<(), Failure> {
     check_place(&args.out)?;
     let targets = status::resolve(&args.target)?;
@@ -102,7 +103,7 @@ fn failed(error: std::io::Error, path: &Path) -> Failure {
     Failure::new(Exit::Failed, anyhow::Error::new(error).context(path.display().to_string()))
 }
 
-/// Refuses a name that means something else than a directory on this machine. A slash at its end says that it is one.
+/// Refuses a path that probably does not mean a local directory. A trailing slash marks a directory.
 fn check_place(out: &Path) -> Result<(), Failure> {
     const FILES: [&str; 10] = ["rdb", "aof", "tar", "tgz", "gz", "zst", "xz", "bz2", "zip", "json"];
     let text = out.to_string_lossy();
@@ -145,7 +146,7 @@ fn sync_dir(dir: &Path) -> Result<(), Failure> {
     fs::File::open(dir).and_then(|open| open.sync_all()).map_err(|error| failed(error, dir))
 }
 
-/// Brings one group into the backup, whoever leads it; `leader` did at first.
+/// Copies one group into the backup, following changes of its leader. `leader` is tried first.
 fn back_up(
     group: u32,
     mut leader: Option<Leader>,
@@ -184,7 +185,7 @@ fn back_up(
     }
 }
 
-/// Looks until the group has a leader.
+/// Polls until the group has a leader.
 fn find_leader(group: u32, targets: &[SocketAddr], cluster: &str) -> Result<Leader, Failure> {
     let deadline = Instant::now() + LEADER_WAIT;
     loop {

@@ -27,7 +27,7 @@ use std::time::Duration;
 use tool::terminal::exit::{Exit, ExitContext, Failure};
 use tool::terminal::{output, quantity};
 
-/// Unanswered requests per connection when there is a rate and nothing else is said.
+/// The default number of unanswered requests per connection with a fixed rate.
 const PIPELINE_OPEN: usize = 64;
 
 /// Flags of `ringraft bench`.

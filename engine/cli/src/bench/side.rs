@@ -33,7 +33,7 @@ impl FromStr for Side {
 }
 
 impl Side {
-    /// How reports call it: by its name, else by the product that `server` says it is, and its first address.
+    /// The side's title in reports: its name, or else the product that `server` reports, with its first address.
     pub(super) fn title(&self, server: &mut Client) -> String {
         let name = self.name.clone().or_else(|| product(server));
         format!("{} at {}", name.as_deref().unwrap_or("server"), self.targets[0])

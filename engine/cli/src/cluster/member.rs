@@ -1,4 +1,4 @@
-//! `ringraft member` and `ringraft transfer`: who belongs to a cluster, and who leads what.
+//! `ringraft member` and `ringraft transfer`: the members of a cluster, and the leaders of its groups.
 
 use crate::arguments::settings::{Address, Member};
 use crate::cluster::status::{self, MemberStatus};
@@ -14,7 +14,7 @@ use tool::terminal::{output, quantity};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often `--wait` and `transfer` look.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
-/// A command that found no leader is given again for so long: a few elections.
+/// How long a command that found no leader is retried: a few elections.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
 /// Flags of `ringraft member`.
@@ -36,7 +36,7 @@ pub enum Action {
         /// Wait until it is an active member; exit code 4 if that takes longer
         #[arg(long, value_name = "TIME", value_parser = quantity::parse_duration)]
         wait: Option<Duration>,
-        /// Whom to ask.
+        /// The nodes to ask.
         #[command(flatten)]
         target: Target,
     },
@@ -47,7 +47,7 @@ pub enum Action {
         /// Wait until it is gone; exit code 4 if that takes longer
         #[arg(long, value_name = "TIME", value_parser = quantity::parse_duration)]
         wait: Option<Duration>,
-        /// Whom to ask.
+        /// The nodes to ask.
         #[command(flatten)]
         target: Target,
     },
@@ -56,7 +56,7 @@ pub enum Action {
         /// Print JSON
         #[arg(long)]
         json: bool,
-        /// Whom to ask.
+        /// The nodes to ask.
         #[command(flatten)]
         target: Target,
     },
@@ -71,12 +71,12 @@ pub struct TransferArgs {
     /// The node that is to lead it
     #[arg(long, value_name = "NODE")]
     pub to: u16,
-    /// Whom to ask.
+    /// The nodes to ask.
     #[command(flatten)]
     pub target: Target,
 }
 
-/// Whom to ask: any node finds the leader.
+/// The nodes to ask. Any node finds the leader.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
     /// Client addresses; the first that answers does
@@ -94,7 +94,7 @@ impl Target {
 /// Runs `ringraft member`.
 ///
 /// # Errors
-/// [`Exit::Unavailable`]: nobody answered, or there is no leader. [`Exit::Timeout`]: `--wait` ran out; the change goes
+/// [`Exit::Unavailable`]: no node answered, or there is no leader. [`Exit::Timeout`]: `--wait` ran out; the change goes
 /// on. [`Exit::Failed`]: the cluster refused, and says why.
 pub fn run(args: &MemberArgs) -> Result<(), Failure> {
     match &args.action {
@@ -129,7 +129,7 @@ pub struct SkipArgs {
     /// The index of the entry, as `ringraft status` shows it before the @
     #[arg(long)]
     pub entry: u64,
-    /// Whom to ask.
+    /// The nodes to ask.
     #[command(flatten)]
     pub target: Target,
 }
@@ -137,7 +137,7 @@ pub struct SkipArgs {
 /// Runs `ringraft skip`.
 ///
 /// # Errors
-/// [`Exit::Unavailable`]: nobody answered, or there is no leader. [`Exit::Failed`]: a node may have applied the entry.
+/// [`Exit::Unavailable`]: no node answered, or there is no leader. [`Exit::Failed`]: a node may have applied the entry.
 pub fn run_skip(args: &SkipArgs) -> Result<(), Failure> {
     let SkipArgs { group, entry, target } = args;
     let words = [group.to_string(), entry.to_string()];
@@ -150,14 +150,14 @@ pub fn run_skip(args: &SkipArgs) -> Result<(), Failure> {
 /// Runs `ringraft transfer`: asks for it, and waits until it is done.
 ///
 /// # Errors
-/// [`Exit::Unavailable`]: nobody answered, or the group has no leader. [`Exit::Timeout`]: it was begun, and another node
-/// still leads. [`Exit::Failed`]: the group refused.
+/// [`Exit::Unavailable`]: no node answered, or the group has no leader. [`Exit::Timeout`]: the transfer began, and
+/// another node still leads. [`Exit::Failed`]: the group refused.
 pub fn run_transfer(args: &TransferArgs) -> Result<(), Failure> {
     transfer(&args.target.resolve()?, args.group, args.to)?;
     output::print(format!("group {}: led by node {}", args.group, args.to))
 }
 
-/// Has node `to` lead `group`: the same without a word.
+/// Makes node `to` the leader of `group`, without printing anything.
 ///
 /// # Errors
 /// As [`run_transfer`].
@@ -181,7 +181,7 @@ pub(crate) fn transfer(targets: &[SocketAddr], group: u32, to: u16) -> Result<()
     }
 }
 
-/// Gives a command until somebody takes or refuses it. All of ours may be given twice.
+/// Repeats a command until a node accepts or refuses it. All admin commands are safe to repeat.
 pub(crate) fn command(targets: &[SocketAddr], words: &[&[u8]]) -> Result<(), Failure> {
     let deadline = Instant::now() + RETRY_FOR;
     loop {
@@ -205,7 +205,7 @@ fn list(targets: &[SocketAddr]) -> Result<Vec<MemberStatus>, Failure> {
     })
 }
 
-/// Asks the targets in turn; the first that can answer does.
+/// Asks the targets in turn, and returns the first answer.
 fn ask_any<T>(
     targets: &[SocketAddr],
     words: &[&[u8]],
@@ -224,12 +224,12 @@ fn ask_any<T>(
     Err(Failure::unavailable(reasons.join("; ")))
 }
 
-/// Whether a refusal is about the moment.
+/// Whether a refusal is transient.
 fn passes(text: &str) -> bool {
     ["LOADING", "CLUSTERDOWN", "TIMEOUT", "TRYAGAIN", "NOSPACE"].iter().any(|word| text.starts_with(word))
 }
 
-/// Waits, if asked to, until the state of `node` is what it should be; answers with the state it has then.
+/// Waits up to `wait` until `is_done` accepts the state of `node`, and returns that state.
 fn wait_for(
     targets: &[SocketAddr],
     wait: Option<Duration>,

@@ -19,7 +19,7 @@ pub struct UpgradeArgs {
     /// How long to wait until it has that level; exit code 4 if that takes longer
     #[arg(long, value_name = "TIME", value_parser = quantity::parse_duration, default_value = "30s")]
     pub wait: Duration,
-    /// Whom to ask.
+    /// The nodes to ask.
     #[command(flatten)]
     pub target: Target,
 }
@@ -27,8 +27,9 @@ pub struct UpgradeArgs {
 /// Runs `ringraft upgrade`: without `--to` it changes nothing.
 ///
 /// # Errors
-/// [`tool::terminal::exit::Exit::Unavailable`]: nobody answered, or there is no leader. [`tool::terminal::exit::Exit::Failed`]: a node does not support the
-/// level. [`tool::terminal::exit::Exit::Timeout`]: it has begun, and some node was not prepared in time; it goes on.
+/// [`tool::terminal::exit::Exit::Unavailable`]: no node answered, or there is no leader.
+/// [`tool::terminal::exit::Exit::Failed`]: a node does not support the level. [`tool::terminal::exit::Exit::Timeout`]:
+/// some node was not prepared in time; the upgrade goes on.
 pub fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     let targets = args.target.resolve()?;
     let Some(to) = args.to else { return output::print(levels(&status::fetch(&targets)?)) };

@@ -14,7 +14,7 @@ type Words = Vec<Vec<u8>>;
 /// Where commands go.
 pub(super) struct Sink<'s, 't> {
     pub(super) map: SlotMap,
-    /// `None`: they are only checked.
+    /// `None`: the commands are only checked.
     pub(super) target: Option<&'s mut Replayer<'t>>,
 }
 
@@ -155,7 +155,7 @@ fn in_redis_7(mut words: Vec<&[u8]>) -> Vec<&[u8]> {
     }
 }
 
-/// How many words the option of XADD or XTRIM takes that stands first, if Redis 7.0 has it.
+/// The number of words in the leading option of XADD or XTRIM, if Redis 7.0 has that option.
 fn option_words(words: &[&[u8]]) -> Option<usize> {
     match &words.first()?.to_ascii_lowercase()[..] {
         b"nomkstream" => Some(1),

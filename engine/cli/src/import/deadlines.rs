@@ -11,7 +11,7 @@ use server::kv::key_slot;
 use tool::connection::resp::Reply;
 use tool::terminal::exit::Failure;
 
-/// About 31,700 years. Three times as much is still exact in a script's numbers.
+/// The distance by which deadlines are moved: about 31,700 years. Triple that is still exact in a script's numbers.
 const HOLD_MS: u64 = 1_000_000_000_000_000;
 
 /// Moves the deadlines of one page of a scan back. It may run twice, because a deadline that was moved back is not held.

@@ -28,7 +28,7 @@ pub(super) struct Pass<'p, 't> {
     pub(super) summary: &'p mut Summary,
     /// Deadlines were [held](super::deadlines), since a later command may extend one that has passed by now.
     pub(super) holds_deadlines: bool,
-    /// The cluster has keys. Commands would act on these: an old FLUSHALL would delete them, and a second import count twice.
+    /// The cluster has keys, so commands are refused: an old FLUSHALL would delete them, a second import count twice.
     pub(super) refuses_commands: bool,
 }
 
@@ -94,7 +94,7 @@ impl Pass<'_, '_> {
         Ok(())
     }
 
-    /// Passes on all commands. Answers whether the input has ended between two of them, outside a transaction.
+    /// Passes on all commands. Returns whether the input ended between two commands, outside a transaction.
     fn commands(&mut self, input: &mut impl Read, changes: &mut Changes) -> Result<bool, Failure> {
         let (mut parser, limits, mut buffer, mut used) = (Parser::new(), Limits::default(), Vec::new(), 0);
         let mut is_skipping = false;

@@ -16,11 +16,11 @@ use crate::restore::replayer::Replayer;
 use tool::terminal::exit::{Exit, ExitContext, Failure};
 use tool::terminal::quantity::grouped;
 
-/// A server pings its replicas every ten seconds. One that is silent for this long is lost, and is then called for as long again.
+/// The silence after which a server counts as lost, and the time for reconnecting. Servers ping every ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How long a read waits before signals and timers are looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Between two looks at the lag.
+/// The interval between two reports of the lag.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Imports from a server. After a signal it applies all that the server had at that time, and ends.
@@ -40,7 +40,7 @@ pub(super) fn run(
         Ok(()) => eprintln!(
             "ringraft: the cluster has all changes, and clients can switch to it; releasing deadlines"
         ),
-        // Other imports into the cluster may still need theirs held.
+        // Other imports into the cluster may still need their deadlines held.
         Err(failure) if failure.exit == Exit::Timeout || into_existing => {
             eprintln!(
                 "ringraft: deadlines are still held: run `ringraft import --release-deadlines` once no import runs"
@@ -52,7 +52,7 @@ pub(super) fn run(
     outcome.and(deadlines::release(target).map(|released| summary.deadlines = released))
 }
 
-/// Connects as a replica and asks for the stream `id` from a byte on. Answers the server's reply too.
+/// Connects as a replica and asks for the stream `id` from byte `from` on. Also returns the server's reply.
 fn psync(server: &Server, id: &str, from: &str) -> io::Result<(Link, String)> {
     let mut link = server.connect()?;
     // An old server refuses capabilities, and works without them.
@@ -72,7 +72,7 @@ struct Follower<'s> {
     /// The name of the replication stream, and how many of its bytes were parsed.
     id: String,
     offset: u64,
-    /// The bytes behind those.
+    /// The received bytes that are not parsed yet.
     buffer: Vec<u8>,
     parser: Parser,
     changes: Changes,
@@ -101,7 +101,7 @@ impl<'s> Follower<'s> {
         })
     }
 
-    /// Copies the snapshot. It follows its length, or stands between two copies of a mark.
+    /// Copies the snapshot, which the server sends after its length or between two copies of a mark.
     fn copy(&mut self, target: &mut Replayer<'_>, summary: &mut Summary) -> Result<(), Failure> {
         let server = self.server;
         let header = self.link.line().map_err(|error| server.failure(&error))?;

@@ -16,12 +16,12 @@ use tool::connection::resp;
 use tool::connection::tls::{system_authorities, tool_config};
 use tool::terminal::exit::Failure;
 
-/// For connecting, and for a reply.
+/// The timeout for connecting, and for a reply.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const INFO_BYTES_MAX: u64 = 1 << 20;
 
-/// Where the server is, and how to get in.
+/// The server's address, login and TLS settings.
 pub(super) struct Server {
     url: Url,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,

@@ -26,10 +26,10 @@ pub(super) fn number(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// What RDB data stands for.
+/// The role of RDB data in an import.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// All the data, unless it says otherwise.
+    /// The RDB data is the whole dataset, unless its properties say otherwise.
     Whole,
     /// Changes will follow, so [no key may expire](deadlines).
     Base,
@@ -44,7 +44,7 @@ pub(super) struct Loader<'l, 't> {
 }
 
 impl Loader<'_, '_> {
-    /// Reads to the end of the data. Answers the database that a replication stream behind it begins in.
+    /// Reads the data to its end. Returns the database in which a following replication stream begins.
     pub(super) fn load(&mut self, name: &str, source: impl Read) -> Result<u64, Failure> {
         let mut file = File::open(source).map_err(|error| at(name.to_owned(), error))?;
         let outcome = self.records(&mut file);

@@ -28,7 +28,7 @@ use tool::terminal::exit::Failure;
 use tool::terminal::output;
 use tool::terminal::quantity::grouped;
 
-/// The value of `--from-tls-ca` that stands for the system's authorities, wherever it keeps them.
+/// The value of `--from-tls-ca` that stands for the system's authorities, wherever they are stored.
 const DEFAULT_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Flags of `ringraft import`.
@@ -108,7 +108,7 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     if !args.check {
         let targets = status::resolve(&args.target)?;
         let (map, keys) = restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
-        // Whether this cluster takes the commands shows only now.
+        // Whether this cluster can take the commands is known only once its groups and keys are.
         if let Some(source) =
             source.as_ref().filter(|_| summary.changes > 0 && (map.groups() > 1 || keys > 0))
         {

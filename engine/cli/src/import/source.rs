@@ -10,7 +10,7 @@ use tool::terminal::exit::Failure;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Source {
     pub(super) files: Vec<PathBuf>,
-    /// A manifest has listed them.
+    /// Whether a manifest lists the files.
     pub(super) is_listed: bool,
 }
 
@@ -95,7 +95,7 @@ impl Source {
         Ok(Source { files: bases, is_listed: true })
     }
 
-    /// Whether it can be read twice, which a pipe cannot.
+    /// Whether the source can be read twice, which a pipe cannot.
     pub(super) fn can_be_checked(&self) -> bool {
         self.files.iter().all(|path| path.is_file() || !path.exists())
     }

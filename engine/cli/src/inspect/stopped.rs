@@ -24,7 +24,7 @@ pub struct Of {
     pub json: bool,
 }
 
-/// A data directory on which no node works as long as this lives.
+/// A data directory that is locked against nodes while this value lives.
 pub(crate) struct Stopped<'a> {
     /// The directory.
     pub(crate) dir: &'a Path,
@@ -35,7 +35,7 @@ pub(crate) struct Stopped<'a> {
 }
 
 impl Stopped<'_> {
-    /// Locks the directory and reads whose it is.
+    /// Locks the directory and reads its identity.
     ///
     /// # Errors
     /// [`Exit::Usage`]: there is none, a node works on it, or it has no such shard. [`Exit::Failed`], [`Exit::Corruption`]: it
@@ -66,12 +66,12 @@ impl Stopped<'_> {
         Ok(Stopped { dir, identity, shards, lock })
     }
 
-    /// Whose it is.
+    /// The directory's identity.
     pub(crate) fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Keeps nodes away from the directory as long as this lives.
+    /// The lock, which keeps nodes from starting on the directory while it lives.
     pub(crate) fn into_lock(self) -> Option<DirLock> {
         self.lock
     }

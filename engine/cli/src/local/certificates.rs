@@ -9,19 +9,19 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, 
 
 use tool::terminal::exit::{Exit, ExitContext, Failure};
 
-/// Where they are.
+/// The paths of the certificate files.
 #[derive(Debug, Clone)]
 pub struct Certificates {
-    /// What clients trust.
+    /// The authority that clients trust.
     pub ca: PathBuf,
-    /// What nodes show.
+    /// The certificate that nodes show.
     pub cert: PathBuf,
     /// Its key.
     pub key: PathBuf,
 }
 
 impl Certificates {
-    /// Makes them for nodes on this machine, in the new directory `dir`.
+    /// Creates the certificates for nodes on this machine, in the new directory `dir`.
     ///
     /// # Errors
     /// The files cannot be written.

@@ -1,4 +1,4 @@
-//! `ringraft demo`: a real cluster under load loses a node half way, and nothing else.
+//! `ringraft demo`: a real cluster under load loses a node half way, and no acknowledged write.
 
 use crate::bench::failure;
 use crate::local::launch::{Cluster, ClusterSpec, Directory, is_memory};
@@ -174,7 +174,7 @@ impl Drama {
         let over = progress.phase == Phase::ReadBack;
         match self.act {
             Act::AllWell if at(self.kill_at) => {
-                // A cluster that cannot say who leads is asked again at the next call.
+                // If no leaders are known, the next call asks again.
                 if let Some(node) = self.cluster.status().ok().and_then(|status| status.leads_most()) {
                     self.cluster.kill(node);
                     bar.say(&format!("node {node}, which led most groups, was killed"));

@@ -49,7 +49,7 @@ pub struct DevArgs {
 /// Runs `ringraft dev` until SIGINT or SIGTERM. A node that ends is started again.
 ///
 /// # Errors
-/// A node does not start: [`Exit::Failed`] with its last words.
+/// A node does not start: [`Exit::Failed`] with the end of its standard error.
 pub fn run(args: &DevArgs) -> Result<(), Failure> {
     let told = signals::told().exit(Exit::Failed)?;
     let interrupted = signals::interrupted().exit(Exit::Failed)?;
@@ -83,7 +83,7 @@ pub fn run(args: &DevArgs) -> Result<(), Failure> {
 fn keep_running(cluster: &mut Cluster, told: &UnixStream, stop: &dyn Fn() -> bool) -> Result<(), Failure> {
     while let Err(ended) = cluster.run_until(told.as_fd()) {
         let ChildError::Ended { node, status, words } = ended else { return Err(ended).exit(Exit::Failed) };
-        let words = if status.contains("SIGKILL") { "" } else { &words }; // who is killed has no last words
+        let words = if status.contains("SIGKILL") { "" } else { &words }; // a killed node logs no reason
         output::print(format!(
             "\nnode {node} ended ({status}){words}\nthe others go on, and it is started again in {AWAY:?}"
         ))?;
@@ -98,7 +98,7 @@ fn keep_running(cluster: &mut Cluster, told: &UnixStream, stop: &dyn Fn() -> boo
     Ok(())
 }
 
-/// What to do with it.
+/// The text that tells the user how to try the cluster.
 fn guide(cluster: &Cluster, directory: &Path, tls: Option<&Certificates>) -> Result<String, Failure> {
     let clients = cluster.clients();
     let targets: Vec<String> = clients.iter().map(ToString::to_string).collect();

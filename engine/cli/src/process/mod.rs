@@ -1,4 +1,4 @@
-//! What a running command says and hears beside its data: logs, progress, signals.
+//! A running command's logs, progress bars and signals.
 
 pub mod logging;
 pub mod progress;

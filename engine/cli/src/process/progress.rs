@@ -63,7 +63,7 @@ impl Bar {
         }
     }
 
-    /// A line that stays; without a terminal too.
+    /// Prints a permanent line, with or without a terminal.
     pub fn say(&self, line: &str) {
         self.bar.suspend(|| eprintln!("{line}"));
     }
@@ -80,14 +80,14 @@ impl Default for Bar {
     }
 }
 
-/// The progress of `backup` and `restore`: a bar of so many bytes of those that are known to come.
+/// The progress of `backup` and `restore`: a bar of the bytes done out of the bytes known so far.
 #[derive(Debug)]
 pub struct Amount {
     bar: ProgressBar,
 }
 
 impl Amount {
-    /// An empty bar of what is being done.
+    /// An empty bar with the label `doing`.
     pub fn new(doing: &'static str) -> Amount {
         let bar = ProgressBar::new(0).with_prefix(doing);
         let template =
@@ -97,34 +97,34 @@ impl Amount {
         Amount { bar }
     }
 
-    /// One that nobody sees.
+    /// A hidden bar.
     #[cfg(feature = "simulation")]
     pub fn unseen() -> Amount {
         Amount { bar: ProgressBar::hidden() }
     }
 
-    /// So many more bytes are to come.
+    /// Adds `bytes` to the total.
     pub fn more(&self, bytes: u64) {
         self.bar.inc_length(bytes);
     }
 
-    /// So many more are done.
+    /// Counts `bytes` as done.
     pub fn done(&self, bytes: u64) {
         self.bar.inc(bytes);
     }
 
-    /// How far it is, for [`Amount::back_to`].
+    /// The current position and total, for [`Amount::back_to`].
     pub fn mark(&self) -> (u64, u64) {
         (self.bar.position(), self.bar.length().unwrap_or_default())
     }
 
-    /// What came since was for nothing.
+    /// Returns to a mark, after the work since then was discarded.
     pub fn back_to(&self, (position, length): (u64, u64)) {
         self.bar.set_position(position);
         self.bar.set_length(length);
     }
 
-    /// A line that stays; without a terminal too.
+    /// Prints a permanent line, with or without a terminal.
     pub fn say(&self, line: &str) {
         self.bar.suspend(|| eprintln!("{line}"));
     }

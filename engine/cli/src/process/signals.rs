@@ -1,4 +1,4 @@
-//! Being told to end: SIGINT, SIGTERM, and a standard input that closes.
+//! The requests to stop: SIGINT, SIGTERM, and a standard input that closes.
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::iterator::Signals;
@@ -23,7 +23,7 @@ pub fn interrupted() -> io::Result<Arc<AtomicBool>> {
     Ok(raised)
 }
 
-/// Becomes readable with the first SIGINT or SIGTERM from now on: for who waits for other things besides.
+/// A socket that becomes readable at the next SIGINT or SIGTERM, for callers that poll other descriptors too.
 ///
 /// # Errors
 /// The system refuses signal handlers or a socket.
@@ -52,7 +52,7 @@ impl Ending {
         let signals = Signals::new(ENDING)?;
         // Any handler will do: the write then fails with EFBIG, which names the file.
         signal_hook::flag::register(SIGXFSZ, Arc::new(AtomicBool::new(false)))?;
-        // Log rotation sends it, and Redis outlives it.
+        // Log rotation sends SIGHUP, and Redis survives it.
         signal_hook::flag::register(SIGHUP, Arc::new(AtomicBool::new(false)))?;
         if until_stdin_closes {
             std::thread::Builder::new().name("stdin".into()).spawn(|| {

@@ -3,9 +3,9 @@
 use server::kv::{SavedKey, key_slot};
 use tool::connection::resp::{self, Reply};
 
-/// A batch is full once it has so many keys: half of what a node takes of one connection at a time.
+/// The most keys in a batch: half of what a node takes from one connection at a time.
 const BATCH_KEYS_MAX: usize = 512;
-/// Or once it has so many bytes: what a node takes of one connection at a time. One key may go beyond it.
+/// The size at which a batch is full: what a node takes from one connection at a time. One key may exceed it.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// An encoded request.
@@ -14,14 +14,14 @@ struct Request {
     request: Vec<u8>,
 }
 
-/// What became of a request.
+/// The result of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// It is acknowledged.
+    /// The request is acknowledged.
     Stored,
-    /// Not, or perhaps not: as it may be given twice, it is given again.
+    /// The request was not applied, or perhaps not. It is safe to repeat, so it is sent again.
     Again(String),
-    /// It never will be.
+    /// The request is refused permanently.
     Refused(String),
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Adds a string. Whether the batch is full.
+    /// Adds a string. Returns whether the batch is full.
     pub(crate) fn add(&mut self, SavedKey { db, key, value, expires, .. }: SavedKey<'_>) -> bool {
         let mut request = Vec::with_capacity(key.len() + value.len() + 64);
         let (db, at) = (db.to_string(), expires.map(|at| at.to_string()));
@@ -47,14 +47,14 @@ impl Batch {
         self.add_request(key_slot(key), request)
     }
 
-    /// Adds a request that may be applied twice. Whether the batch is full.
+    /// Adds a request that may be applied twice. Returns whether the batch is full.
     pub(super) fn add_request(&mut self, slot: u16, request: Vec<u8>) -> bool {
         self.bytes += request.len();
         self.left.push(Request { slot, request });
         self.left.len() >= BATCH_KEYS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
 
-    /// How many are left.
+    /// The number of requests that are left.
     pub(crate) fn len(&self) -> usize {
         self.left.len()
     }
@@ -70,7 +70,7 @@ impl Batch {
         requests.concat()
     }
 
-    /// Keeps what is not `stored`, by its place.
+    /// Keeps the requests whose place in `stored` is not true.
     pub(crate) fn keep_unstored(&mut self, stored: &[bool]) {
         let mut stored = stored.iter();
         self.left.retain(|_| stored.next() != Some(&true));

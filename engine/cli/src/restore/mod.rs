@@ -35,17 +35,17 @@ use tool::terminal::output;
 use tool::terminal::quantity::grouped;
 use writer::Writer;
 
-/// Groups of the backup that are restored at a time. Each has a batch, one value and a megabyte of each of its files in memory.
+/// The groups that are restored at a time. Each holds a batch, one value and a megabyte of each file in memory.
 const WORKERS_MAX: usize = 4;
 /// How long the target may take to find its leaders, and later to count its keys.
 const TARGET_WAIT: Duration = Duration::from_secs(30);
-/// A count of all ports of a cluster is wrong while a leader changes: it is taken again for so long.
+/// How long a wrong key count is retried, as the sum over all ports is wrong while a leader changes.
 const COUNT_WAIT: Duration = Duration::from_secs(10);
-/// A target with more keys than memory gives an estimate first, and counts them at least so fast.
+/// The lowest counting speed of a target with more keys than memory, which gives an estimate until it has counted.
 const COUNTED_BYTES_PER_SECOND: u64 = 1 << 20;
-/// Between two counts. A node that is asked more often takes that for load, and counts slowly.
+/// The interval between two counts. A node takes more frequent requests for load, and then counts slowly.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two tries to reach the target.
+/// The interval between two attempts to reach the target.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// A node answers within its deadline of 2 s, or not at all.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -77,7 +77,7 @@ struct Summary<'a> {
     groups: usize,
     files: usize,
     keys: u64,
-    /// Of keys and values.
+    /// The bytes of keys and values.
     bytes: u64,
     libraries: usize,
     restored: bool,
@@ -88,10 +88,13 @@ struct Summary<'a> {
 /// the target's log as any client's, so that it is on the disks of a majority when this returns.
 ///
 /// # Errors
-/// [`Exit::Usage`](tool::terminal::exit::Exit::Usage): the directory is no backup, or the target has keys. [`Exit::Corruption`](tool::terminal::exit::Exit::Corruption): a file of the backup is missing or
-/// not what was written; its name and the place are said, and nothing was written. [`Exit::Unavailable`](tool::terminal::exit::Exit::Unavailable): nobody answers.
-/// [`Exit::Timeout`](tool::terminal::exit::Exit::Timeout): the target stores nothing any more. [`Exit::Failed`](tool::terminal::exit::Exit::Failed): the target refuses a key, or has another number of
-/// keys at the end. After the last three some keys may be written: the same again with `--into-existing` goes on.
+/// [`Exit::Usage`](tool::terminal::exit::Exit::Usage): the directory is no backup, or the target has keys.
+/// [`Exit::Corruption`](tool::terminal::exit::Exit::Corruption): a file of the backup is missing or not what was
+/// written; the message names the file and the place, and nothing was written.
+/// [`Exit::Unavailable`](tool::terminal::exit::Exit::Unavailable): no node answers.
+/// [`Exit::Timeout`](tool::terminal::exit::Exit::Timeout): the target stores nothing any more.
+/// [`Exit::Failed`](tool::terminal::exit::Exit::Failed): the target refuses a key, or has another number of keys at the
+/// end. After the last three some keys may be written: run it again with `--into-existing` to continue.
 pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let begun = Instant::now();
     let source = Source::open(&args.from)?;
@@ -105,9 +108,9 @@ pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
     report(&source, &content, args, begun.elapsed())
 }
 
-/// Waits for the target's leaders. Answers its groups, and how many keys it has.
+/// Waits for the target's leaders. Returns its slot map and its number of keys.
 pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result<(SlotMap, u64), Failure> {
-    status::fetch(targets)?; // nobody there is another error than no leader
+    status::fetch(targets)?; // an unreachable target is a different error than a missing leader
     let status = status::wait_for_leaders(targets, TARGET_WAIT, || false)?;
     let groups = u16::try_from(status.groups.iter().filter(|group| !group.slots.is_empty()).count()).ok();
     let groups = groups
@@ -169,7 +172,7 @@ fn write_all(
                 false => write(saved, parts, &mut target, &amount),
             });
             let Err(failure) = target.finish(written.map(drop)) else { continue };
-            // Only the first is news.
+            // Only the first failure is reported.
             if !over.swap(true, Ordering::Relaxed) {
                 *failed.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
             }
@@ -205,7 +208,7 @@ fn write(
 /// How many keys the whole cluster has.
 ///
 /// # Errors
-/// [`Exit::Unavailable`](tool::terminal::exit::Exit::Unavailable): nobody could say.
+/// [`Exit::Unavailable`](tool::terminal::exit::Exit::Unavailable): no node gave a count.
 fn count_keys(targets: &[SocketAddr]) -> Result<u64, Failure> {
     let deadline = Instant::now() + TARGET_WAIT;
     loop {
@@ -223,7 +226,7 @@ fn count_keys(targets: &[SocketAddr]) -> Result<u64, Failure> {
     }
 }
 
-/// Asks one node; where every port answers for its own slots only, all ports.
+/// Counts the keys through one node, or through all ports if each port answers only for its own slots.
 fn count_by(target: SocketAddr) -> Result<u64, ClientError> {
     let mut client = Client::connect(target, ANSWER_TIMEOUT)?;
     let is_cluster = client.ask(&[b"CONFIG", b"GET", b"cluster-enabled"], |reply| match reply {

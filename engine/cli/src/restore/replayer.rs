@@ -14,7 +14,7 @@ use tool::terminal::exit::Failure;
 
 /// The batches are sent before they exceed this size together. A single command may be larger.
 const PENDING_BYTES_MAX: usize = 512 << 10;
-/// What a word of a command counts for beside its bytes.
+/// The overhead that each word of a command adds to a batch's size.
 const WORD_BYTES: usize = 32;
 
 /// The key that holds the number of a group's last batch.

@@ -18,17 +18,17 @@ use tool::connection::resp::{self, Reply};
 
 pub use crate::backup::copying::Next;
 
-/// What one node says of itself, and where it was asked.
+/// A node's address and its status as JSON.
 pub type Said = (SocketAddr, Vec<u8>);
 
-/// What has become of a question.
+/// The state of a request's answer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// Its answer is not whole yet.
+    /// The answer is incomplete.
     Nothing,
-    /// It is answered.
+    /// The request is answered.
     Next(Next),
-    /// The group is to be begun again, for this reason.
+    /// The group's backup must start again, for this reason.
     Again(String),
 }
 
@@ -53,7 +53,7 @@ pub struct Backup {
 pub struct GroupState {
     /// The group.
     pub group: u32,
-    /// The last entry in it.
+    /// The last entry that the state covers.
     pub index: u64,
     /// Its term.
     pub term: u64,
@@ -72,12 +72,12 @@ impl Backup {
         Ok(Backup { out: out.to_owned(), look, groups: Vec::new(), copying: None })
     }
 
-    /// The words that a node is asked first.
+    /// The encoded status request, which each node is sent first.
     pub fn status_question() -> Vec<u8> {
         encoded(&["RINGRAFT".to_owned(), "STATUS".to_owned()])
     }
 
-    /// Reads the answer to that; none if it is no status, or not whole.
+    /// Decodes the answer to the status request. `None`: it is incomplete, or not a status.
     pub fn status(bytes: &[u8]) -> Option<Vec<u8>> {
         match resp::decode(bytes) {
             Ok(Some((Reply::Bulk(json), _))) => Some(json.to_vec()),
@@ -85,22 +85,22 @@ impl Backup {
         }
     }
 
-    /// This is what all nodes that answer say now.
+    /// Records the current statuses of all nodes that answer.
     pub fn look(&mut self, said: &[Said]) {
         let status =
             |(at, json): &Said| serde_json::from_slice::<Status>(json).ok().map(|status| (*at, status));
         self.look = Look::of_statuses(said.iter().filter_map(status));
     }
 
-    /// The groups that the nodes told of.
+    /// The groups that the nodes have reported.
     pub fn groups(&self) -> Vec<u32> {
         self.look.groups()
     }
 
-    /// Begins a group, whose pieces are so large: where its leader's shard is to be called. What was there of it is gone.
+    /// Begins a group anew, with reads of `piece_bytes`. Returns the address of its leader's shard.
     ///
     /// # Errors
-    /// Why it has no leader now.
+    /// The reason why the group has no leader.
     pub fn begin_group(&mut self, group: u32, piece_bytes: u32) -> Result<SocketAddr, String> {
         self.copying = None;
         let Leader { node, address, last, slots, .. } = self.look.leader(group)?;
@@ -112,17 +112,17 @@ impl Backup {
         Ok(address)
     }
 
-    /// Where the group's leader is called.
+    /// The address of the group's leader.
     pub fn address(&self) -> Option<SocketAddr> {
         self.copying.as_ref().map(|copying| copying.address)
     }
 
-    /// The next question to the leader; none when all of the group is here.
+    /// The next request to the leader. `None`: the whole group has been read.
     pub fn question(&self) -> Option<Vec<u8>> {
         Some(encoded(&self.copying.as_ref()?.copy.question()?))
     }
 
-    /// Takes what has come in answer to it so far.
+    /// Handles the bytes of the answer that have arrived so far.
     ///
     /// # Errors
     /// The backup's own directory cannot be written.
@@ -152,10 +152,10 @@ impl Backup {
         Ok(Heard::Next(next))
     }
 
-    /// All of the group is here: judges each file, as the leader sent it.
+    /// Verifies each file of a group that has been read completely.
     ///
     /// # Errors
-    /// The files are not what was named; the leader's node.
+    /// The files differ from the leader's list. The error has the leader's id.
     pub fn end_group(&mut self) -> Result<(), (u16, String)> {
         let Some(Copying { copy, arriving, node, .. }) = self.copying.take() else { return Ok(()) };
         let group = copy.into_group();
@@ -165,7 +165,7 @@ impl Backup {
         Ok(())
     }
 
-    /// All groups are here: writes the list of them.
+    /// Writes the catalog, after all groups have been read.
     ///
     /// # Errors
     /// The directory cannot be written, or is no backup.
@@ -196,7 +196,7 @@ fn encoded(words: &[String]) -> Vec<u8> {
 /// Checks every byte of a backup, and reads what it holds.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A description of the backup's defect.
 pub fn read(dir: &Path) -> Result<Vec<GroupState>, String> {
     let told = |failure: tool::terminal::exit::Failure| format!("{:#}", failure.error);
     let source = Source::open(dir).map_err(told)?;
@@ -224,25 +224,25 @@ pub fn read(dir: &Path) -> Result<Vec<GroupState>, String> {
 pub struct Restore(Batch);
 
 impl Restore {
-    /// Adds a key. Whether it is time to [send](Restore::requests) what there is.
+    /// Adds a key. Returns whether it is time to [send](Restore::requests) the batch.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> bool {
         self.0.add(SavedKey::plain(key, value))
     }
 
-    /// How many are not acknowledged.
+    /// The number of keys that are not acknowledged.
     pub fn left(&self) -> usize {
         self.0.len()
     }
 
-    /// The requests of all that are not acknowledged.
+    /// The requests for all keys that are not acknowledged.
     pub fn requests(&self) -> Vec<u8> {
         self.0.requests(&(0..self.0.len()).collect::<Vec<_>>())
     }
 
-    /// Takes the answers to them, as far as there are any; what is not acknowledged stays.
+    /// Handles the answers that have arrived. Keys that are not acknowledged stay in the batch.
     ///
     /// # Errors
-    /// A key is refused for good, or an answer is none.
+    /// A key is refused for good, or an answer is malformed.
     pub fn hear(&mut self, mut bytes: &[u8]) -> Result<(), String> {
         let mut stored = Vec::new();
         while stored.len() < self.0.len()

@@ -1,4 +1,4 @@
-//! A backup, or a stopped node, as what it holds: keys and values, each once.
+//! A backup or a stopped node as a source of keys and values, each once.
 
 use std::path::{Path, PathBuf};
 
@@ -16,13 +16,13 @@ use tool::terminal::exit::{Exit, Failure};
 
 /// Where keys come from.
 pub(crate) struct Source {
-    /// What it is, up to the name of the cluster.
+    /// The description of the source, which the cluster's id follows in reports.
     pub(super) name: String,
     pub(super) cluster: String,
     pub(crate) groups: Vec<Group>,
-    /// What is known to be missing.
+    /// Notes about data that is known to be missing.
     pub(super) notes: Vec<String>,
-    /// Of a node's directory.
+    /// The lock of a node's directory.
     pub(super) _lock: Option<DirLock>,
 }
 
@@ -34,26 +34,26 @@ pub(crate) struct Group {
     /// The last entry that is in its files.
     #[cfg_attr(not(feature = "simulation"), expect(dead_code, reason = "the simulator compares it"))]
     pub(crate) entry: EntryId,
-    /// Where its files are.
+    /// The directory of the group's files.
     pub(super) dir: PathBuf,
     /// The newest first.
     pub(super) files: Vec<(PathBuf, FileReference)>,
-    /// What is newer than the files, in the log of a node.
+    /// The records of a node's log that are newer than the files.
     pub(super) log: Vec<RecordView>,
 }
 
-/// In every data directory of a node.
+/// The file that marks a node's data directory.
 const NODE_FILE_NAME: &str = "node.toml";
 
-/// What is in it.
+/// The totals of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Content {
     pub(crate) keys: u64,
-    /// Of keys and values.
+    /// The bytes of keys and values.
     pub(crate) bytes: u64,
     /// Keys that have a deadline.
     pub(super) expiring: u64,
-    /// Those of all groups.
+    /// The function libraries of all groups.
     pub(super) libraries: Libraries,
 }
 
@@ -86,8 +86,8 @@ impl Source {
         Ok(Source { name, cluster, groups, notes: Vec::new(), _lock: None })
     }
 
-    /// Reads and checks every byte of every file, that it is the file that was written, and that all of it together is keys
-    /// and values of the groups that it should be of.
+    /// Checks every byte of every file, that each is the listed file, and that the files hold only valid keys and
+    /// values of their own groups.
     ///
     /// # Errors
     /// [`Exit::Corruption`], with the file and the place in it, at the first damage. [`Exit::Failed`]: the disk does not answer.
@@ -116,8 +116,8 @@ impl Source {
 }
 
 impl Group {
-    /// Hands out its keys and their values, each key once, and answers its libraries. Memory holds a megabyte of each file, one value,
-    /// and what its log may change.
+    /// Hands out each key once, with its value, and returns the group's libraries. Memory holds a megabyte of each
+    /// file, one value, and what its log may change.
     ///
     /// # Errors
     /// As for [`Source::verify`], and what `take` says.
@@ -139,7 +139,7 @@ impl Group {
         each_value(|visit| entries.iter().try_for_each(|(key, value)| visit(key, value)), is_live, take)
     }
 
-    /// Goes through the entries of its files, each with the key that it is.
+    /// Visits the entries of the group's files, each with its decoded key if it is one.
     fn each_entry(
         &self,
         mut visit: impl FnMut(Option<SavedKey<'_>>, &[u8], &[u8]) -> Result<(), Failure>,

@@ -59,7 +59,7 @@ pub(super) fn open(dir: &Path) -> Result<Source, Failure> {
     Ok(Source { name, cluster: cluster.to_string(), groups, notes, _lock: stopped.into_lock() })
 }
 
-/// What a log makes of the keys that it changes.
+/// The effect of a log on the keys that it changes.
 pub(super) struct Newer {
     kv: Kv,
     changed: HashSet<(u8, Vec<u8>)>,
@@ -68,7 +68,7 @@ pub(super) struct Newer {
 }
 
 impl Newer {
-    /// Looks which keys the log of a group changes. `None`: it has no command.
+    /// Finds the keys that a group's log changes. `None`: the log changes no key.
     pub(super) fn of(group: &Group) -> Result<Option<Newer>, Failure> {
         let mut newer = Newer { kv: Kv::new(0..SLOT_COUNT), changed: HashSet::new(), changes_all: false };
         each_command(group, |command| {
@@ -87,14 +87,14 @@ impl Newer {
         Ok((newer.changes_all || !newer.changed.is_empty()).then_some(newer))
     }
 
-    /// Whether the log may change what a save has here: a key, or (`None`) what is said of all. Then it starts from that.
+    /// Loads a saved entry if the log may change it, and returns whether it did. `saved` is `None` for non-keys.
     pub(super) fn takes(
         &mut self,
         saved: Option<SavedKey<'_>>,
         key: &[u8],
         value: &[u8],
     ) -> Result<bool, Failure> {
-        // Parts are taken, so the keys that own them must be.
+        // All parts are loaded, so the keys that own them must be loaded too.
         let is_changed = |saved: SavedKey<'_>| {
             saved.kind != redis::Type::String || self.changed.contains(&(saved.db, saved.key.to_vec()))
         };
@@ -105,7 +105,7 @@ impl Newer {
         Ok(takes)
     }
 
-    /// Applies the log, and answers the entries of a save behind it.
+    /// Applies the log, and returns the entries of the resulting state.
     pub(super) fn into_entries(mut self, group: &Group) -> Result<Entries, Failure> {
         let mut reply = Vec::new();
         each_command(group, |command| {

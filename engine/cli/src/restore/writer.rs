@@ -1,4 +1,4 @@
-//! Requests that may be repeated, into a cluster: in batches, each to who owns its slot, repeated until it is acknowledged.
+//! Writes repeatable requests into a cluster in batches. Each goes to its slot's owner until it is acknowledged.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -11,21 +11,21 @@ use tool::connection::client::{Client, ClientError};
 use tool::connection::resp::{self, Reply};
 use tool::terminal::exit::Failure;
 
-/// A node takes a connection, and says who owns what, at once.
+/// The timeout for connecting and for CLUSTER SLOTS, which a node answers at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node answers a SET within its deadline of 2 s, or late when the batch is large and the disk slow.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// A batch of which nothing is acknowledged is repeated for so long: several elections.
+/// How long a batch is retried while none of it is acknowledged: several elections.
 const REPEAT_FOR: Duration = Duration::from_secs(60);
-/// Between two tries.
+/// The interval between two attempts.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
-/// A node that cannot be reached is passed by for so long.
+/// How long an unreachable node is avoided.
 const PASS_BY: Duration = Duration::from_secs(2);
 
 /// Writes into one cluster over connections of its own.
 pub(crate) struct Writer<'a> {
     targets: &'a [SocketAddr],
-    /// Who owns each slot, as far as that is known.
+    /// The owner of each slot, if it is known.
     owners: Vec<Option<SocketAddr>>,
     links: HashMap<SocketAddr, Client>,
     unreachable: HashMap<SocketAddr, Instant>,
@@ -93,8 +93,8 @@ impl<'a> Writer<'a> {
     /// Returns once all keys are acknowledged, which means: on the disks of a majority.
     ///
     /// # Errors
-    /// [`Exit::Timeout`](tool::terminal::exit::Exit::Timeout): for a minute nothing was. [`Exit::Failed`](tool::terminal::exit::Exit::Failed): the
-    /// cluster refuses a key, and says why.
+    /// [`Exit::Timeout`](tool::terminal::exit::Exit::Timeout): no progress for a minute.
+    /// [`Exit::Failed`](tool::terminal::exit::Exit::Failed): the cluster refuses a key, and says why.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         self.flush_by(&mut answer)
     }
@@ -116,7 +116,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Sends the batch, and keeps of it what is not acknowledged. Some: why that is.
+    /// Sends the batch, and keeps the requests that are not acknowledged. `Some`: the reason why any are left.
     fn write_once(&mut self, judge: &mut dyn FnMut(Reply<'_>) -> Answer) -> Result<Option<String>, Failure> {
         let mut parts: BTreeMap<SocketAddr, Vec<usize>> = BTreeMap::new();
         for place in 0..self.batch.len() {
@@ -176,8 +176,8 @@ impl<'a> Writer<'a> {
         error.to_string()
     }
 
-    /// Who is asked to store a key of `slot`: its owner, or while that is not known or not reached, any of the targets, which
-    /// pass it on or say who the owner is.
+    /// The node that gets a key of `slot`: its owner or, while that is unknown or unreachable, any target. A target
+    /// passes the key on or names the owner.
     fn address_of(&mut self, slot: u16) -> SocketAddr {
         self.unreachable.retain(|_, since| since.elapsed() < PASS_BY);
         let is_reached = |address: &SocketAddr| !self.unreachable.contains_key(address);
@@ -190,7 +190,7 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Asks the targets who owns what; what nobody says stays as it was.
+    /// Asks the targets for the slots' owners. Slots that no answer names keep their owner.
     fn learn_owners(&mut self) {
         for target in self.targets {
             let Ok(mut client) = Client::connect(*target, CONNECT_TIMEOUT) else { continue };

@@ -33,7 +33,7 @@ pub struct StatusArgs {
 /// Runs `ringraft status`.
 ///
 /// # Errors
-/// [`Exit::Unavailable`]: nobody answered. [`Exit::Timeout`]: `--wait` ran out; what is known is printed.
+/// [`Exit::Unavailable`]: no node answered. [`Exit::Timeout`]: `--wait` ran out; what is known is printed.
 pub fn run(args: &StatusArgs) -> Result<(), Failure> {
     let targets = resolve(&args.target)?;
     let (status, waited) = match args.wait {
@@ -54,7 +54,7 @@ pub fn run(args: &StatusArgs) -> Result<(), Failure> {
     waited.map_err(|wait| Failure::timeout(leaderless(&status, wait)))
 }
 
-/// Where the nodes are that a command is to ask.
+/// Resolves the addresses of a command's targets.
 ///
 /// # Errors
 /// [`Exit::Unavailable`]: a host has no address.

@@ -35,7 +35,7 @@ pub struct Status {
     /// The feature level of the cluster.
     #[serde(default = "first_level")]
     pub level: u16,
-    /// The level that it goes to; its own if it goes nowhere.
+    /// The level that the cluster is moving to, or its current level.
     #[serde(default = "first_level")]
     pub next_level: u16,
     /// The newest level that the release of each member supports.
@@ -44,25 +44,25 @@ pub struct Status {
     /// How many groups have the members that the node directory wants; all of them when no change is under way.
     #[serde(default)]
     pub groups_settled: u32,
-    /// Snapshots on their way to and from it, as of at most a tenth of a second ago.
+    /// The snapshots that the node is sending or receiving, as of at most a tenth of a second ago.
     #[serde(default)]
     pub transfers: Vec<TransferStatus>,
-    /// Messages of groups that it has sent to other nodes since it started.
+    /// The number of Raft messages that the node has sent since its start.
     #[serde(default)]
     pub raft_messages_sent: u64,
-    /// Signs of life of its shards that it has sent.
+    /// The number of heartbeats that the node's shards have sent.
     #[serde(default)]
     pub beats_sent: u64,
-    /// Connections with peers that it closed because of what came.
+    /// The number of peer connections that the node closed because of invalid data.
     #[serde(default)]
     pub links_damaged: u64,
-    /// Other nodes that it does not reach.
+    /// The other nodes that the node cannot reach.
     #[serde(default)]
     pub missing: Vec<MissingStatus>,
-    /// A sentence about them, and what stands still for want of them.
+    /// A sentence about the missing nodes and their effect.
     #[serde(default)]
     pub waiting: Option<String>,
-    /// What it measures, by the names of docs/METRICS.md.
+    /// The node's metrics, by the names of docs/METRICS.md.
     #[serde(default)]
     pub metrics: BTreeMap<String, u64>,
 }
@@ -72,9 +72,9 @@ pub struct Status {
 pub struct MissingStatus {
     /// The node.
     pub id: u16,
-    /// Where it was called last, if anywhere.
+    /// The address that was dialed last, if any.
     pub peer: Option<String>,
-    /// Why it is missing.
+    /// The reason why the node is missing.
     pub reason: String,
 }
 
@@ -101,23 +101,23 @@ pub struct GroupStatus {
     pub slots: Vec<(u16, u16)>,
     /// The node that leads it, as far as the answering node knows.
     pub leader: Option<u16>,
-    /// What the answering node is in it.
+    /// The answering node's role in the group.
     pub role: Role,
     /// The newest term the answering node saw.
     pub term: u64,
     /// Its log's last index.
     pub last: u64,
-    /// Up to here entries will never change.
+    /// The index of the last committed entry.
     pub committed: u64,
-    /// Up to here they are in the state machine.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// The entry of the answering node's newest snapshot, which its log begins behind; 0 without one.
+    /// The last entry in the answering node's newest snapshot; 0 without one. The log begins after that entry.
     #[serde(default)]
     pub snapshot: u64,
-    /// Nothing is to be done, and nothing is sent.
+    /// Whether the group is idle and sends no messages.
     #[serde(default)]
     pub quiesced: bool,
-    /// Who belongs to it, as the answering node knows.
+    /// The group's configuration, as the answering node knows it.
     #[serde(default)]
     pub config: ConfigStatus,
     /// If the answering node leads it: how far the others are, as of at most a second ago.
@@ -131,32 +131,32 @@ pub struct GroupStatus {
 /// A snapshot on its way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferStatus {
-    /// Whose state it is.
+    /// The snapshot's group.
     pub group: u32,
     /// The node that it is sent to, if the answering node sends it.
     pub to: Option<u16>,
     /// The node that it comes from, if the answering node receives it; none while its sender is away.
     pub from: Option<u16>,
-    /// The last entry in it.
+    /// The last entry that the snapshot covers.
     pub snapshot: u64,
-    /// How much of it has arrived.
+    /// The bytes that have arrived.
     pub bytes_done: u64,
-    /// How much it is.
+    /// The size of the snapshot in bytes.
     pub bytes: u64,
 }
 
 /// A group's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigStatus {
-    /// Who votes.
+    /// The voters.
     pub voters: Vec<u16>,
-    /// While it changes: who voted before, and does until the change is through.
+    /// During a change: the previous voters, which vote until the change is complete.
     pub outgoing: Vec<u16>,
-    /// Who receives the log and does not vote.
+    /// The nodes that receive the log and do not vote.
     pub learners: Vec<u16>,
-    /// Who will be a learner once the change is through.
+    /// The nodes that become learners when the change is complete.
     pub learners_next: Vec<u16>,
-    /// Whether it is known to be committed.
+    /// Whether the configuration is known to be committed.
     pub committed: bool,
 }
 
@@ -165,9 +165,9 @@ pub struct ConfigStatus {
 pub struct FollowerStatus {
     /// The follower.
     pub node: u16,
-    /// How it is fed: `probe`, `replicate` or `snapshot`.
+    /// The state of its replication: `probe`, `replicate` or `snapshot`.
     pub state: String,
-    /// Whether it does not vote.
+    /// Whether it is a learner, which does not vote.
     pub learner: bool,
     /// The newest index that is durable there.
     pub matched: u64,
@@ -182,7 +182,7 @@ pub struct FollowerStatus {
 pub struct MemberStatus {
     /// Its id.
     pub id: u16,
-    /// Which disk it is, in hex; zeros while it was not heard of.
+    /// The id of the node's disk, in hex; zeros until the node has made contact.
     pub incarnation: String,
     /// Where its shard 0 listens for peers.
     pub peer: String,
@@ -194,21 +194,21 @@ pub struct MemberStatus {
     pub state: String,
 }
 
-/// What a node is in a group.
+/// A node's role in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// It orders the group's writes.
+    /// The node orders the group's writes.
     Leader,
-    /// It follows a leader, or waits for one.
+    /// The node follows a leader, or waits for one.
     Follower,
-    /// It wants to lead.
+    /// The node is campaigning to become the leader.
     Candidate,
-    /// It receives the log but has no vote.
+    /// The node receives the log but has no vote.
     Learner,
-    /// Acknowledged data of it was damaged; it heals from its peers and does not vote.
+    /// The node's acknowledged data was damaged. It heals from its peers and does not vote.
     Recovering,
-    /// Its history contradicts the group's: remove it and add it again.
+    /// The node's history contradicts the group's: remove the node and add it again.
     Faulted,
     /// A role of a later version.
     #[serde(other)]

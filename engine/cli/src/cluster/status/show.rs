@@ -22,7 +22,7 @@ pub(super) fn tables(status: &Status) -> String {
     )
 }
 
-/// What the cluster's feature level is, and what stands between it and the next one.
+/// A line about the cluster's feature level, and what a higher level still needs.
 pub(crate) fn levels(status: &Status) -> String {
     let Status { level, next_level, supports, .. } = status;
     let common = supports.iter().map(|support| support.level).min().unwrap_or(*level);
@@ -145,8 +145,8 @@ fn members(group: &GroupStatus) -> String {
     shown
 }
 
-/// On the leader: who lacks nothing, who lacks how many entries, and who is fed otherwise than entry by entry:
-/// `2 3(-120) 4(snapshot)`.
+/// The leader's followers, each with the entries that it lacks, or its state if that is not `replicate`: `2 3(-120)
+/// 4(snapshot)`.
 fn followers(group: &GroupStatus) -> String {
     let word = |follower: &FollowerStatus| {
         let FollowerStatus { node, state, matched, .. } = follower;
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn whom_it_waits_for_stands_on_top() {
+    fn missing_nodes_are_shown_on_top() {
         let mut status = example(&[None]);
         status.waiting = Some("waiting for node 2 (127.0.0.1:7201: connection refused)".into());
         let shown = tables(&status);

@@ -11,7 +11,7 @@ use tool::terminal::output;
 /// Flags of `ringraft log dump`.
 #[derive(Debug, Clone, Args)]
 pub struct DumpArgs {
-    /// Whose log.
+    /// The data directory and shards to read.
     #[command(flatten)]
     pub of: Of,
     /// Only records of this group
@@ -45,7 +45,7 @@ struct Line {
     file: String,
     batch: u64,
     offset: u64,
-    /// None of a segment table, which is the whole log's.
+    /// `None` for a segment table, which belongs to the whole log.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<u32>,
     incarnation: u32,
@@ -68,7 +68,7 @@ struct Entry {
     term: u64,
     kind: &'static str,
     bytes: usize,
-    /// In hexadecimal digits.
+    /// The command in hexadecimal digits.
     command: String,
 }
 

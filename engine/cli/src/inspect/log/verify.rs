@@ -19,9 +19,9 @@ struct Shard {
     damaged: Vec<Place>,
     /// Where batches that count cannot be read at all.
     unreadable: Vec<Hole>,
-    /// Groups that lost something, which their peers have.
+    /// The groups that lost entries, which their peers have.
     lost_groups: Vec<u32>,
-    /// What they lost.
+    /// The lost entries.
     lost: Vec<Range>,
 }
 
@@ -30,7 +30,7 @@ struct Shard {
 struct Range {
     group: u32,
     first: u64,
-    /// None: nothing tells how far they went.
+    /// `None`: the end of the range is unknown.
     last: Option<u64>,
     term: Option<u64>,
     #[serde(skip)]
@@ -108,7 +108,7 @@ impl Place {
     }
 }
 
-/// What recovery could not read, but for the bodies that are named by their records.
+/// The places that recovery could not read, except for damaged bodies, which are reported with their records.
 fn holes(recovered: &Recovered, verified: &Verified) -> Vec<Hole> {
     let is_named = |loss: &&Loss| {
         let mut records = verified.damaged.iter().map(|damage| &damage.record);

@@ -18,7 +18,7 @@ use tool::terminal::output;
 /// Flags of `ringraft snapshot dump`.
 #[derive(Debug, Clone, Args)]
 pub struct DumpArgs {
-    /// Whose snapshots.
+    /// The data directory and shards to read.
     #[command(flatten)]
     pub of: Of,
     /// Only items of this group
@@ -36,7 +36,7 @@ pub struct DumpArgs {
 #[derive(Serialize)]
 struct Line {
     group: u32,
-    /// None of an item that is not of the key-value machine, such as those of group 0, the node directory.
+    /// `None` for an item that is not from the key-value machine, such as those of group 0, the node directory.
     slot: Option<u16>,
     /// The database, if it is not 0.
     #[serde(skip_serializing_if = "is_first")]
@@ -126,7 +126,7 @@ impl Line {
 }
 
 impl DumpArgs {
-    /// The state that the files of a group make together: of each key the newest entry, unless that says that it was deleted.
+    /// Prints the merged state of a group's files: the newest entry of each key, unless the key is deleted.
     fn dump(&self, files: &[&Found]) -> Result<(), Failure> {
         let (group, mut passes) = (files[0].name.group.0, 0);
         let is_wanted = |key: &[u8]| self.key.as_ref().is_none_or(|wanted| wanted.as_bytes() == key);
@@ -151,7 +151,7 @@ impl DumpArgs {
     }
 }
 
-/// Goes through the entries that files make together, the newest file first.
+/// Visits the merged entries of `files`, which are given newest first.
 fn each_entry(files: &[&Found], visit: &mut Visit<'_>) -> Result<(), Failure> {
     let mut scans = Vec::new();
     for found in files {

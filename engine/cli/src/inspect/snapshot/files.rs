@@ -11,19 +11,19 @@ use crate::inspect::stopped::Stopped;
 use node::data_dir::snapshots_dir;
 use tool::terminal::exit::{Exit, Failure};
 
-/// What a start makes of a file.
+/// The state of a file, as a start would judge it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum State {
-    /// The log names it: it is, or is a part of, its group's state.
+    /// The log names the file, which holds all or part of its group's state.
     Live,
-    /// The log names it, and it is not there.
+    /// The log names the file, but the file does not exist.
     Missing,
-    /// It is whole, and the log names another one: a start deletes it.
+    /// The file is complete, but the log names another. A start deletes it.
     Unnamed,
-    /// It was being built: a start deletes it.
+    /// The file was being built. A start deletes it.
     Building,
-    /// It was being received: a start deletes it.
+    /// The file was being received. A start deletes it.
     Receiving,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Found {
     pub(super) path: PathBuf,
     pub(super) state: State,
     pub(super) file_bytes: u64,
-    /// How the log names it, if it does.
+    /// The log's reference to the file, if there is one.
     pub(super) reference: Option<FileReference>,
 }
 
@@ -105,13 +105,13 @@ impl Files {
     }
 }
 
-/// What a tool ends with when a file cannot be read to its end.
+/// The failure for a file that cannot be read to its end.
 pub(super) fn failure(error: SnapshotError) -> Failure {
     let exit = if error.is_corrupt() { Exit::Corruption } else { Exit::Failed };
     Failure::new(exit, error)
 }
 
-/// The same for a file that is not there.
+/// The failure for a missing file.
 pub(super) fn missing(file: &Found) -> Failure {
     let missing = std::io::Error::from(std::io::ErrorKind::NotFound);
     let place = format!("{}: the log names it", file.path.display());

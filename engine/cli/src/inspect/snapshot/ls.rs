@@ -24,7 +24,7 @@ struct File {
     file: String,
     state: State,
     file_bytes: u64,
-    /// None where the file cannot be opened, or no start would.
+    /// `None` if the file cannot be opened, or a start would not open it.
     items: Option<u64>,
     keys_bytes: Option<u64>,
     values_bytes: Option<u64>,

@@ -1,4 +1,4 @@
-//! `ringraft snapshot`: takes them on running nodes, and looks into those of a stopped one, read-only.
+//! `ringraft snapshot`: takes snapshots on running nodes, and inspects those of a stopped node, read-only.
 
 mod dump;
 mod files;

@@ -31,11 +31,11 @@ pub struct TakeArgs {
     pub wait: Option<Duration>,
 }
 
-/// What one node is to have saved.
+/// A node that was asked to take snapshots.
 struct Asked {
     node: u16,
     address: SocketAddr,
-    /// Up to where, by group.
+    /// The index that each group's snapshot must reach.
     goal: BTreeMap<u32, u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Puts the entries of a save together to keys with whole values.
+//! Assembles the entries of a save into keys with whole values.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -59,7 +59,7 @@ struct Large {
 
 /// Hands out the wanted keys of a save, and answers its libraries. `pass` goes through the entries.
 ///
-/// Parts stand apart from their keys, so a second pass collects them. Memory holds the keys of large values, and the parts of one.
+/// A second pass collects the parts of large values. Memory holds the keys of those values, and one value's parts.
 pub(crate) fn each_value(
     mut pass: impl FnMut(&mut Visit<'_>) -> Result<(), Failure>,
     is_wanted: impl Fn(&SavedKey<'_>) -> bool,

@@ -20,10 +20,10 @@ use tool::connection::access;
 const LINES_KEPT: usize = 20;
 /// A line longer than this is cut.
 const LINE_BYTES_MAX: u64 = 4096;
-/// How often who waits for a ready line looks whether that is still wanted.
+/// How often the wait for a ready line checks whether it should stop.
 const WATCH_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A node that did not start or did not stay.
+/// A node that did not start or did not keep running.
 #[derive(Debug, thiserror::Error)]
 pub enum ChildError {
     /// The process could not be made.
@@ -31,27 +31,27 @@ pub enum ChildError {
     Start {
         /// The node.
         node: u16,
-        /// Why.
+        /// The system's error.
         error: io::Error,
     },
-    /// It ended; its last words.
+    /// The process ended.
     #[error("node {node} ended ({status}){words}")]
     Ended {
         /// The node.
         node: u16,
-        /// How.
+        /// The exit status.
         status: String,
         /// The end of its standard error, each line on a line of its own.
         words: String,
     },
-    /// It lives, but is not ready.
+    /// The process runs, but is not ready.
     #[error("node {node} was not ready after {waited:?}{words}")]
     NotReady {
         /// The node.
         node: u16,
-        /// How long it had.
+        /// The time that was allowed.
         waited: Duration,
-        /// As in `Ended`.
+        /// The end of its standard error.
         words: String,
     },
 }
@@ -109,7 +109,7 @@ impl Child {
             std::thread::spawn(move || {
                 each_line(stdout, |line| {
                     if let Ok(ready) = line.parse() {
-                        // Nobody may listen any more, which is no failure.
+                        // The receiver may be gone, which is not an error.
                         let _ = announce.send(ready);
                     }
                 });
@@ -150,7 +150,7 @@ impl Child {
         }
     }
 
-    /// Whether it still runs.
+    /// Checks that the process still runs.
     ///
     /// # Errors
     /// [`ChildError::Ended`]
@@ -162,12 +162,12 @@ impl Child {
         }
     }
 
-    /// SIGKILL: it has no time for anything.
+    /// Kills the process with SIGKILL.
     pub fn kill(self) {
         drop(self);
     }
 
-    /// Closes its standard input, which asks it to end in order.
+    /// Closes the node's standard input, which asks the node to stop cleanly.
     pub fn ask_to_end(&mut self) {
         self.process.stdin = None;
     }
@@ -177,14 +177,14 @@ impl Child {
         wait_readable(&[self.end()], Some(deadline))
     }
 
-    /// Readable once it has ended.
+    /// A descriptor that becomes readable once the process has ended.
     pub fn end(&self) -> BorrowedFd<'_> {
         self.end.as_fd()
     }
 
     fn ended(&mut self, status: String) -> ChildError {
         for reader in self.readers.drain(..) {
-            // Its pipes are closed, unless it left children of its own; then what was read must do.
+            // The pipes are closed unless the node left children of its own. Then the lines read so far must do.
             if reader.is_finished() || self.process.try_wait().is_ok_and(|status| status.is_some()) {
                 reader.join().unwrap_or_default();
             }
@@ -210,7 +210,7 @@ fn end_now(process: &mut process::Child) {
     let _ = process.wait();
 }
 
-/// Waits until one of these is readable, or closed, which is something to read too. False: the deadline has passed.
+/// Waits until one of the descriptors is readable or closed. False: the deadline has passed.
 pub fn wait_readable(any: &[BorrowedFd<'_>], deadline: Option<Instant>) -> bool {
     let mut any: Vec<PollFd<'_>> = any.iter().map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
     loop {
@@ -224,7 +224,7 @@ pub fn wait_readable(any: &[BorrowedFd<'_>], deadline: Option<Instant>) -> bool 
     }
 }
 
-/// Settings in this process's environment: a port, say, that all children would share. Logging stays.
+/// The settings in this process's environment, except for logging. Children must not share them, a port for example.
 fn inherited_settings() -> impl Iterator<Item = String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     names.filter(|name| name.starts_with("RINGRAFT_") && name != "RINGRAFT_LOG")

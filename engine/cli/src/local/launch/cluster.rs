@@ -18,7 +18,7 @@ const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long nodes may take to end in order.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What cluster to start.
+/// The description of a cluster to start.
 #[derive(Debug, Clone)]
 pub struct ClusterSpec {
     /// What to run: `executable serve ...`.
@@ -29,13 +29,13 @@ pub struct ClusterSpec {
     pub shards: u16,
     /// Groups.
     pub groups: u32,
-    /// What nodes show clients that speak TLS.
+    /// The certificates that nodes show to TLS clients.
     pub tls: Option<Certificates>,
     /// Pass the nodes' standard error on.
     pub loud: bool,
 }
 
-/// A running cluster. Dropping it kills its nodes; [`Cluster::end`] is kinder.
+/// A running cluster. Dropping it kills its nodes; [`Cluster::end`] stops them cleanly.
 #[derive(Debug)]
 pub struct Cluster {
     spec: ClusterSpec,
@@ -47,7 +47,7 @@ impl Cluster {
     /// Starts all nodes, and waits until each is ready and every group has a leader.
     ///
     /// # Errors
-    /// A node's last words, or [`Exit::Timeout`] when groups stay without leaders.
+    /// A failed node's last log lines, or [`Exit::Timeout`] when groups stay without leaders.
     pub fn start(spec: ClusterSpec, stop: &dyn Fn() -> bool) -> Result<Cluster, Failure> {
         let count = u16::try_from(spec.data.len()).exit(Exit::Usage)?;
         let ports = Ports::find(count, spec.shards).exit(Exit::Failed)?;
@@ -71,7 +71,7 @@ impl Cluster {
         self.ports.plans().iter().map(|ports| ports.client).collect()
     }
 
-    /// What the first node that answers knows.
+    /// The status from the first node that answers.
     ///
     /// # Errors
     /// [`Exit::Unavailable`]
@@ -104,15 +104,15 @@ impl Cluster {
     /// Waits until a node that was spawned again is ready.
     ///
     /// # Errors
-    /// Its last words.
+    /// The node's failure, with its last log lines.
     pub fn wait_ready(&mut self, node: u16) -> Result<(), ChildError> {
         self.wait_ready_unless(node, &|| false)
     }
 
-    /// [`Cluster::wait_ready`] for who may want to `stop` meanwhile.
+    /// [`Cluster::wait_ready`] that gives up once `stop` returns true.
     ///
     /// # Errors
-    /// The node's last words.
+    /// The node's failure, with its last log lines.
     pub fn wait_ready_unless(&mut self, node: u16, stop: &dyn Fn() -> bool) -> Result<(), ChildError> {
         match self.slot(node).and_then(Option::as_mut) {
             Some(child) => child.wait_ready(READY_TIMEOUT, stop).map(drop),
@@ -120,10 +120,10 @@ impl Cluster {
         }
     }
 
-    /// Whether all nodes that should run do.
+    /// Checks that all started nodes still run.
     ///
     /// # Errors
-    /// The last words of the first that does not.
+    /// The first node that has ended, with its last log lines.
     pub fn check(&mut self) -> Result<(), ChildError> {
         self.nodes.iter_mut().flatten().try_for_each(Child::check)
     }
@@ -131,7 +131,7 @@ impl Cluster {
     /// Waits until `told` is readable.
     ///
     /// # Errors
-    /// The last words of a node that ended first.
+    /// A node ended first. The error has its last log lines.
     pub fn run_until(&mut self, told: BorrowedFd<'_>) -> Result<(), ChildError> {
         let mut any = vec![told];
         any.extend(self.nodes.iter().flatten().map(Child::end));

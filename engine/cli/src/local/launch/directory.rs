@@ -43,7 +43,7 @@ impl Directory {
         path
     }
 
-    /// It stays, with all that is in it.
+    /// Keeps the directory and its content when this value is dropped.
     pub fn keep(&mut self) {
         self.keep = true;
     }

@@ -12,9 +12,9 @@ const TRIES: usize = 1000;
 /// The first ports of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortPlan {
-    /// Of shard 0, for clients.
+    /// The client address of shard 0.
     pub client: SocketAddr,
-    /// Of shard 0, for peers.
+    /// The peer address of shard 0.
     pub peer: SocketAddr,
 }
 
@@ -43,13 +43,13 @@ impl Ports {
         Ok(ports)
     }
 
-    /// By node, the first is node 1.
+    /// The ports of each node, from node 1 on.
     pub fn plans(&self) -> &[PortPlan] {
         &self.plans
     }
 
-    /// Lets the ports of the node at `place` go, so that it can take them. Another process may come between:
-    /// then the node says so.
+    /// Releases the ports of the node at `place`, so that the node can bind them. If another process takes one first,
+    /// the node reports it.
     pub fn release(&mut self, place: usize) {
         self.held[place].clear();
     }
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn ports_are_held_until_they_are_released() {
-        // Whoever else looks for ports just then, or forks, has a released one for a moment: so not every try counts.
+        // A concurrent port search or fork may hold a released port for a moment, so the test tries repeatedly.
         let taken = (0..TRIES).any(|_| {
             let mut ports = Ports::find(2, 1).unwrap();
             let [first, second] = [0, 1].map(|place| ports.plans()[place].client);
