@@ -72,10 +72,9 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
 fn named(what: &str) -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut files = Vec::new();
-    for folder in
-        ["raftlog/src", "snapshot/src", "net/src", "engine/node/src", "engine/server/src", "engine/redis/src"]
+    for folder in ["raftlog", "snapshot", "net", "engine/node", "engine/server", "engine/redis", "engine/cli"]
     {
-        sources(&root.join(folder), &mut files);
+        sources(&root.join(folder).join("src"), &mut files);
     }
     let call = format!("runtime::{what}!(\"");
     let texts: Vec<String> = files.iter().map(|path| fs::read_to_string(path).unwrap()).collect();

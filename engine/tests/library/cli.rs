@@ -46,7 +46,7 @@ fn mistakes_on_the_command_line_are_usage_errors() {
 }
 
 #[test]
-fn nobody_there_is_unavailable() {
+fn an_address_without_a_server_is_unavailable() {
     let target = format!("--target=127.0.0.1:{}", free_port());
     fails(&["bench", &target], 3, &["no target answers", "refused"]);
     fails(&["status", &target], 3, &["no status"]);

@@ -94,7 +94,7 @@ fn a_client_address_is_served_by_key_value_machines_however_they_are_made() {
 }
 
 #[test]
-fn a_node_is_ready_when_its_groups_answer_and_says_who_is_missing_until_then() {
+fn a_node_is_ready_when_its_groups_answer_and_names_missing_nodes_until_then() {
     let dir = tempfile::tempdir().unwrap();
     let addresses: [SocketAddr; 3] = free_addresses();
     let start = |node: u16| {

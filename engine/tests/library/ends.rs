@@ -88,7 +88,7 @@ fn after_the_end_of_an_engine_every_handle_says_so_at_once() {
 }
 
 #[test]
-fn who_asks_while_an_engine_stops_is_answered_and_applied_is_no_less_than_acknowledged() {
+fn a_call_during_a_stop_is_answered_and_every_acknowledged_write_is_applied() {
     let cluster = cluster(3);
     let group = cluster.group(1);
     let asker = |_| {
@@ -117,7 +117,7 @@ fn who_asks_while_an_engine_stops_is_answered_and_applied_is_no_less_than_acknow
 }
 
 #[test]
-fn a_node_that_cannot_go_on_tells_all_who_ask() {
+fn a_node_that_cannot_go_on_tells_every_caller() {
     struct Trap;
 
     /// Nobody can throw it away.

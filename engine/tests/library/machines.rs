@@ -209,7 +209,7 @@ fn the_directory_of_another_machine_is_refused_untouched() {
 }
 
 #[test]
-fn what_the_leader_does_not_know_is_refused_and_harms_nobody() {
+fn a_command_that_the_leader_does_not_know_is_refused_and_stops_no_replica() {
     let cluster = Cluster::start(OLD, 1);
     cluster.write(0, 1, "a");
     for node in &cluster.nodes {

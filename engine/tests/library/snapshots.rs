@@ -307,7 +307,7 @@ fn the_log_stays_short_and_a_restart_finds_everything() {
 }
 
 #[test]
-fn who_missed_too_much_of_the_log_gets_a_snapshot() {
+fn a_replica_that_missed_too_much_of_the_log_gets_a_snapshot() {
     let mut cluster = Cluster::start();
     cluster.write(0);
     cluster.stop_node(3);

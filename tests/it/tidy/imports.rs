@@ -10,15 +10,15 @@ pub(super) type Module = Vec<String>;
 /// Each module with those that it imports.
 pub(super) type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
-/// Files that only tests compile, beside those with "tests" in their names.
-const OF_TESTS: [&str; 4] = ["fixtures.rs", "test_keys.rs", "fake_disk.rs", "quorum_corpus.rs"];
+/// Files and folders that only tests compile, beside those with "tests" in their names.
+const OF_TESTS: [&str; 4] = ["fixtures.rs", "test_keys.rs", "fake_disk.rs", "forming/simulation/"];
 
 /// The imports in the product code of the package in `folder`. A name that `lib.rs` passes on counts for its own module.
 pub(super) fn imports_of(folder: &str) -> Imports {
     let mut files = BTreeMap::new();
     for source in sources() {
         let Some(path) = source.path.strip_prefix(&format!("{folder}/src/")) else { continue };
-        if source.is_test() || OF_TESTS.iter().any(|name| path.ends_with(name)) {
+        if source.is_test() || OF_TESTS.iter().any(|name| path.contains(name)) {
             continue;
         }
         let names = path.trim_end_matches(".rs").split('/').filter(|name| !matches!(*name, "mod" | "lib"));
@@ -55,16 +55,17 @@ pub(super) fn imports_of(folder: &str) -> Imports {
     files.iter().map(imports).collect()
 }
 
-/// The modules that stand in a cycle of imports, or import one.
+/// The modules that stand in a cycle of imports, or between two cycles.
 pub(super) fn in_cycles(mut left: Imports) -> Vec<String> {
-    // A module goes once all that it imports have gone.
-    while let Some(free) =
-        left.iter().find(|(_, imports)| imports.iter().all(|other| !left.contains_key(other)))
-    {
-        let module = free.0.clone();
-        left.remove(&module);
+    loop {
+        let imported: BTreeSet<Module> =
+            left.values().flatten().filter(|other| left.contains_key(*other)).cloned().collect();
+        let count = left.len();
+        left.retain(|module, others| imported.contains(module) && !others.is_disjoint(&imported));
+        if left.len() == count {
+            return left.keys().map(|module| module.join("::")).collect();
+        }
     }
-    left.keys().map(|module| module.join("::")).collect()
 }
 
 /// All paths in some code, with `a::{b, c}` spelled out.

@@ -93,6 +93,15 @@ fn a_layer_of_the_redis_package_imports_only_the_layers_below_it() {
     );
 }
 
+#[test]
+fn a_layer_of_the_log_or_the_store_imports_only_the_layers_below_it() {
+    let of_log = "batch_seq error options format stats disk index writer recovery log inspect fuzzing";
+    assert_layers("raftlog", &of_log.split(' ').collect::<Vec<_>>());
+    let of_store =
+        "format error begun machine mmap folder file compaction cache store loader flush transfer fuzzing";
+    assert_layers("snapshot", &of_store.split(' ').collect::<Vec<_>>());
+}
+
 /// The imports among the files of the shard, by their paths below it.
 fn imports_of_the_shard() -> Imports {
     let below = |module: &Vec<String>| (module[0] == "shard").then(|| module[1..].to_vec());

@@ -26,11 +26,18 @@ const PARTS: [&str; 7] = ["ringraft", "raft", "raftlog", "redis", "runtime", "sn
 /// The crates in which a module that a filter names as `ringraft::MODULE` may be.
 const HOMES: [&str; 4] = ["ringraft_node", "ringraft_server", "ringraft_embed", "ringraft_cli"];
 
-/// The modules of the releases whose code also stands under another name.
-const MOVED: [(&str, &[&str]); 3] = [
-    ("cli", &["ringraft_cli", "ringraft_tool", "ringraft_load"]),
-    ("shard", &["ringraft_server::clients"]),
-    ("engine", &["ringraft_node::start"]),
+/// The modules of the releases whose lines have other targets, too.
+const MOVED: [(&str, &[&str]); 10] = [
+    ("ringraft::cli", &["ringraft_cli", "ringraft_tool", "ringraft_load"]),
+    ("ringraft::shard", &["ringraft_server::clients"]),
+    ("ringraft::engine", &["ringraft_node::start"]),
+    ("raftlog::recovery", &["raftlog::log::open"]),
+    ("raftlog::index", &["raftlog::log::scrub"]),
+    ("raftlog::writer", &["raftlog::log::relocate"]),
+    ("runtime::real_disk", &["runtime::disk::real"]),
+    ("runtime::sync_probe", &["runtime::disk::sync_probe"]),
+    ("runtime::watchdog", &["runtime::wake::watchdog"]),
+    ("snapshot::cache", &["snapshot::loader"]),
 ];
 
 static QUEUE: OnceLock<Queue> = OnceLock::new();
@@ -87,15 +94,16 @@ fn understood(filter: &str) -> String {
     base.into_iter().chain(translated).collect::<Vec<_>>().join(",")
 }
 
-/// Adds to each directive about `ringraft::MODULE` the same directive for the crates that hold that module.
+/// Adds to each directive about a module the same directive for the other targets of that module's lines.
 fn with_crates(filter: &str) -> String {
     let mut all = Vec::new();
     for directive in directives(filter) {
         all.push(directive.to_owned());
-        let Some(path) = directive.strip_prefix("ringraft::") else { continue };
-        all.extend(HOMES.map(|home| format!("{home}::{path}")));
+        if let Some(path) = directive.strip_prefix("ringraft::") {
+            all.extend(HOMES.map(|home| format!("{home}::{path}")));
+        }
         for (module, places) in MOVED {
-            let Some(rest) = path.strip_prefix(module) else { continue };
+            let Some(rest) = directive.strip_prefix(module) else { continue };
             all.extend(places.iter().map(|place| format!("{place}{rest}")));
         }
     }

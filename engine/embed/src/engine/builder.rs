@@ -1,5 +1,6 @@
 //! The settings of an engine: the builder is the configuration.
 
+use std::any::TypeId;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -328,7 +329,8 @@ impl Builder {
 /// Whether `S` is the machine that knows Redis's commands.
 fn is_kv<S: 'static>() -> bool {
     #[cfg(feature = "redis")]
-    return std::any::TypeId::of::<S>() == std::any::TypeId::of::<server::kv::Kv>();
+    let kv = Some(TypeId::of::<server::kv::Kv>());
     #[cfg(not(feature = "redis"))]
-    false
+    let kv = None;
+    kv == Some(TypeId::of::<S>())
 }

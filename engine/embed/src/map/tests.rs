@@ -36,7 +36,7 @@ fn a_map_is_read_in_order_from_any_node_and_keeps_batches_whole() {
 }
 
 #[test]
-fn who_watches_hears_of_every_key_that_changes() {
+fn a_watch_hears_of_every_key_that_changes() {
     let cluster = Engine::local_cluster(1, Map::machine).unwrap();
     let map = Map::new(cluster.group(1));
     map.put("other", "1").wait().unwrap();

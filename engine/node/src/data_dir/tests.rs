@@ -94,7 +94,7 @@ fn counts_have_defaults() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn senseless_settings_of_a_directory_are_refused() {
     let (dir, _) = born();
     let bad = |change: fn(&mut Wanted)| {
         let mut wanted = wanted();

@@ -50,13 +50,13 @@ pub enum Command {
     Left { node: NodeId, incarnation: u64 },
     /// Sets a setting of the whole cluster.
     Set { name: String, value: String },
-    /// Removes a setting. Needs [`crate::base::level::UNSET`].
+    /// Removes a setting. Needs `UNSET`.
     Unset { name: String },
     /// Records or withdraws a group's stop on a disk. Needs [`crate::base::level::SKIP`], as does `Skip`.
     Stop { node: NodeId, incarnation: u64, stop: Stop },
     /// Makes all replicas of a group skip an entry.
     Skip { group: GroupId, index: Index },
-    /// Changes the clients' passwords. Needs [`crate::base::level::PASSWORDS`].
+    /// Changes the clients' passwords. Needs `PASSWORDS`.
     Passwords(PasswordChange),
     /// Changes users or settings. Needs feature level 2.
     Setup(SetupChange),

@@ -6,7 +6,7 @@
 //! 1. [`Command::Add`]: node 4 is `joining`. The members with lower ids call it.
 //! 2. A member that receives its greeting has group 0 record its disk ([`Command::Identify`]). From then on the members
 //!    tell the node that it is a member, and it starts its replicas.
-//! 3. The leader of each group compares the group's configuration with the directory ([`reconcile`]): the new node
+//! 3. The leader of each group compares the group's configuration with the directory (`reconcile`): the new node
 //!    becomes a learner, and a voter once it has caught up. Group 0 changes its own voters last.
 //! 4. The leader of group 0, which has a replica of every group, sees when all configurations are committed and as they
 //!    should be, and proposes [`Command::Joined`].

@@ -27,7 +27,7 @@ const ROUNDS_UNSAVED_MAX: u64 = 6;
 pub(crate) const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// The longest reply of a node whose process may take `memory_bytes`: an eighth of that, and at least what one
-/// frame carries. Below the level of [`LONG_REPLIES`] a peer takes no more than one frame.
+/// frame carries. Below the level of `LONG_REPLIES` a peer takes no more than one frame.
 pub fn reply_bytes_max(memory_bytes: u64, level: Level) -> usize {
     let most = if level >= LONG_REPLIES.needs { REPLY_BYTES_MAX } else { raft::COMMAND_BYTES_MAX };
     usize::try_from(memory_bytes / 8).unwrap_or(usize::MAX).clamp(raft::COMMAND_BYTES_MAX, most)

@@ -33,6 +33,7 @@ pub(crate) use ports::FLAGS;
 pub(crate) use ports::{BUILDER, Given};
 pub use redis_names::instead_of;
 pub use secrets::{Doubtful, Secrets};
+#[cfg(feature = "tls")]
 pub(crate) use text::decode;
 pub use text::read_text;
 pub use units::{parse_bytes, parse_duration};

@@ -11,6 +11,7 @@ use runtime::{Context, Disk as _, Event, ListenerId, Mailbox, MailboxSender, Rea
 use snapshot::{Pager, Pause};
 
 use super::Shard;
+use super::front::Fronts;
 use super::groups::Machines;
 use super::message::{MAILBOX_MESSAGES_MAX, ShardMessage};
 use super::opening::{Places, open};
@@ -33,6 +34,7 @@ pub(crate) struct ShardStart {
     pub(crate) client_listeners: Vec<std::net::TcpListener>,
     pub(crate) peer_listener: std::net::TcpListener,
     pub(crate) machines: Machines,
+    pub(crate) fronts: Fronts,
     pub(crate) fatal: FatalHook,
     /// Gets one message: the shard has recovered, or has failed to.
     pub(crate) ready: mpsc::Sender<Result<(u16, MailboxSender<ShardMessage>), StartError>>,
@@ -67,7 +69,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         Shard::new(
             now(),
             start.settings,
-            start.machines,
+            (start.machines, &start.fronts),
             opened,
             wake,
             pause,

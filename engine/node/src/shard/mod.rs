@@ -3,11 +3,11 @@
 //! | part | owns | may call |
 //! |---|---|---|
 //! | [`front`] | the clients' connections, from bytes to requests and from answers to replies | |
-//! | [`log`] | the log of all groups | |
-//! | [`peers`] | links to other nodes, heartbeats, the agreed time | log |
-//! | [`groups`] | replicas and the requests that wait for them | log, peers |
-//! | [`store`] | checkpoints, the block cache, snapshot transfers | log, peers, groups |
-//! | [`cluster`] | bootstrap, changes of membership, the feature level | log, peers, groups |
+//! | `log` | the log of all groups | |
+//! | `peers` | links to other nodes, heartbeats, the agreed time | log |
+//! | `groups` | replicas and the requests that wait for them | log, peers |
+//! | `store` | checkpoints, the block cache, snapshot transfers | log, peers, groups |
+//! | `cluster` | bootstrap, changes of membership, the feature level | log, peers, groups |
 //!
 //! A part is handed the parts that it may call. What goes the other way is an output, which this file routes.
 //! A turn never awaits: time, network and the results of the disk come in as values.
@@ -58,7 +58,7 @@ use admission::Deferred;
 use background::{Background, Job};
 use calls::Calls;
 use cluster::ClusterDriver;
-use front::{Front, Host, StoreRequest};
+use front::{Front, Fronts, Host, StoreRequest};
 use groups::{Applier, Groups, Incoming, Intake, Machines, Output, Placer, Replica};
 use log::{LogJob, ShardLog};
 use message::ShardMessage;
@@ -102,7 +102,7 @@ impl<D: Disk> Shard<D> {
     pub(crate) fn new(
         now: Time,
         settings: ShardSettings,
-        machines: Machines,
+        (machines, fronts): (Machines, &Fronts),
         opened: Opened<D>,
         wake: Rc<dyn Fn()>,
         pause: Pause,
@@ -115,7 +115,7 @@ impl<D: Disk> Shard<D> {
         let background = Background::new(wake);
         let log = ShardLog::new(now, log, disk.clone(), background.spawner().map(Finished::Log));
         let mut shard = Shard {
-            front: (turn.settings.fronts)(&turn.settings),
+            front: fronts(&turn.settings),
             peers: Peers::new(&turn.settings, wall_ms),
             groups: Groups::new(&turn.settings, machines, groups),
             store: Store::new(&turn, &log, (disk, loader), &background.spawner().map(Finished::Store)),

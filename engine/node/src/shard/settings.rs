@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use raft::{EntryId, GroupId, NodeId};
 
-use super::front::Fronts;
 use crate::app::Valid;
 use crate::base::level::Level;
 use crate::data_dir::{ClusterId, DataDir, DataDirError, MachineId};
@@ -54,7 +53,6 @@ pub struct ShardSettings {
     pub(crate) snapshots_dir: PathBuf,
     /// What the node's shards know together.
     pub directory: Arc<Directory>,
-    pub(crate) fronts: Fronts,
     pub(crate) tls: Tls,
     pub(crate) data_dir: Arc<SharedDataDir>,
     /// The seed for elections and back-offs. It differs at every start.

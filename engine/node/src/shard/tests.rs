@@ -60,8 +60,16 @@ impl Alone {
         };
         let now = Time(1_000_000);
         let clock = Rc::new(move || now);
-        let shard =
-            Shard::new(now, settings, machines(), opened, Rc::new(|| {}), pause, (clock, Rc::new(|| 0)));
+        let fronts = (super::front::Protocol::default().fronts)(&settings.directory);
+        let shard = Shard::new(
+            now,
+            settings,
+            (machines(), &fronts),
+            opened,
+            Rc::new(|| {}),
+            pause,
+            (clock, Rc::new(|| 0)),
+        );
         let mut alone =
             Alone { now, disk, shard, background: Vec::new(), is_background_held: false, _dir: dir };
         alone.pass(Duration::from_secs(2));

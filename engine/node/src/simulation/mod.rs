@@ -33,6 +33,7 @@ use crate::data_dir::{DataDir, Random};
 use crate::directory::Directory;
 use crate::members::level_needed;
 use crate::shard::Shard;
+use crate::shard::front::Fronts;
 use crate::shard::groups::Machines;
 use crate::shard::message::ShardMessage;
 use crate::start::{Config, Prepared, places};
@@ -83,6 +84,7 @@ const MAIL_MAX: usize = 1024;
 /// One node of a simulated cluster, from its start to its end. Dropping it is `kill -9`.
 pub struct Node<D: Disk> {
     machines: Machines,
+    fronts: Fronts,
     directory: Arc<Directory>,
     shards: Vec<Slot<D>>,
     senders: Vec<MailboxSender<ShardMessage>>,
@@ -128,6 +130,7 @@ impl<D: Disk> Node<D> {
                 apps: Arc::new(move |group| factory(group).into_app()),
                 setup: builder.protocol.setup.clone(),
             },
+            fronts: Arc::clone(&prepared.fronts),
             directory: Arc::clone(&prepared.directory),
         };
         for shard in 0..prepared.shards {
@@ -223,7 +226,7 @@ impl<D: Disk> Node<D> {
         let clocks = (Rc::clone(&self.now), Rc::clone(&self.wall_ms));
         let slot = &mut self.shards[usize::from(shard)];
         slot.again.set(false);
-        slot.go_on_opening(&self.machines, now, self.unit, clocks)?;
+        slot.go_on_opening((&self.machines, &self.fronts), now, self.unit, clocks)?;
         if self.shards.iter().all(|slot| matches!(slot.stage, Stage::Running(_))) && !self.meshed {
             self.meshed = true;
             for sender in &self.senders {

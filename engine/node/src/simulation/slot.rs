@@ -16,6 +16,7 @@ use crate::base::error::StartError;
 use crate::base::fatal::Fatal;
 use crate::base::io::{Action, Input};
 use crate::shard::Shard;
+use crate::shard::front::Fronts;
 use crate::shard::groups::Machines;
 use crate::shard::message::ShardMessage;
 use crate::shard::opening::{Opened, Places, open};
@@ -64,7 +65,7 @@ pub(super) async fn open_on<D: Disk>(
 impl<D: Disk> Slot<D> {
     pub(super) fn go_on_opening(
         &mut self,
-        machines: &Machines,
+        (machines, fronts): (&Machines, &Fronts),
         now: Time,
         unit: Duration,
         (clock, wall_ms): (VisitStart, Rc<Cell<u64>>),
@@ -90,7 +91,8 @@ impl<D: Disk> Slot<D> {
         // A task on a slow processor looks at the clock at each step.
         let units_per_look = if unit.is_zero() { settings.units_per_look } else { 1 };
         let settings = ShardSettings { units_per_look, ..ShardSettings::clone(settings) };
-        let shard = Shard::new(now, settings, machines.clone(), opened, wake, pause, (clock, wall_ms));
+        let shard =
+            Shard::new(now, settings, (machines.clone(), fronts), opened, wake, pause, (clock, wall_ms));
         self.stage = Stage::Running(Box::new(shard));
         self.again.set(true);
         Ok(())

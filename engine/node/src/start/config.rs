@@ -15,7 +15,7 @@ use crate::data_dir::{Identity, MachineId, shards_of};
 use crate::directory::Directory;
 use crate::options::budget::Budget;
 use crate::options::{BUILDER, Given, Options};
-use crate::shard::front::{Fronts, Protocol};
+use crate::shard::front::Protocol;
 use crate::shard::settings::{ShardSettings, SharedDataDir};
 use crate::shard::store::ServingLimits;
 use crate::tls::Tls;
@@ -109,7 +109,7 @@ impl Config {
         &self,
         shard: u16,
         identity: &Identity,
-        (directory, fronts): (Arc<Directory>, &Fronts),
+        directory: Arc<Directory>,
         data_dir: Arc<SharedDataDir>,
         randomness: [u8; 24],
     ) -> ShardSettings {
@@ -131,7 +131,6 @@ impl Config {
             store: identity.store,
             snapshots_dir: data_dir.shard_dir(u32::from(shard)).join("snapshots"),
             directory,
-            fronts: Arc::clone(fronts),
             tls: Tls::default(),
             data_dir,
             seed: u64::from_le_bytes(*seed),

@@ -32,7 +32,7 @@ pub struct Prepared {
     pub(crate) shards: u16,
     peer: SocketAddr,
     tls: Tls,
-    fronts: Fronts,
+    pub(crate) fronts: Fronts,
 }
 
 impl Prepared {
@@ -69,8 +69,7 @@ impl Prepared {
     /// The settings of `shard`.
     pub fn settings(&self, shard: u16, config: &Config, randomness: [u8; 24]) -> ShardSettings {
         let (directory, data_dir) = (Arc::clone(&self.directory), Arc::clone(&self.data_dir));
-        let settings =
-            config.shard_settings(shard, &self.identity, (directory, &self.fronts), data_dir, randomness);
+        let settings = config.shard_settings(shard, &self.identity, directory, data_dir, randomness);
         ShardSettings { tls: self.tls.clone(), ..settings }
     }
 }

@@ -85,6 +85,7 @@ impl Running {
                 client_listeners: listen_for_clients(&clients, shard)?,
                 peer_listener: listen(peer, shard, "peers")?,
                 machines: machines.clone(),
+                fronts: Arc::clone(&prepared.fronts),
                 fatal: Arc::clone(&config.fatal),
                 ready: ready.clone(),
                 settings,

@@ -1,6 +1,6 @@
 //! TLS between the ring and the shard. Clients may use TLS at the plain RESP ports; peers with a secret always use it.
 //!
-//! The shard is unaware of TLS. [`Sockets`] sits between the shard's driver and the ring: it decrypts incoming bytes,
+//! The shard is unaware of TLS. `Sockets` sits between the shard's driver and the ring: it decrypts incoming bytes,
 //! encrypts outgoing bytes, and reports a peer as connected once the peer has proved that it knows the secret.
 
 #[cfg(feature = "tls")]

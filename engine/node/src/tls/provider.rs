@@ -8,10 +8,19 @@ use super::clients::ClientTls;
 use super::peers::PeerTls;
 use crate::options::{Options, Secrets};
 
+#[cfg(not(feature = "aws-lc-rs"))]
+pub(super) use ring as crypto;
 #[cfg(feature = "aws-lc-rs")]
 pub(super) use {aws_lc_rs as crypto, rustls::crypto::aws_lc_rs::default_provider};
+
 #[cfg(not(feature = "aws-lc-rs"))]
-pub(super) use {ring as crypto, rustls::crypto::ring::default_provider};
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, and a program that chooses it accepts that"
+)]
+pub(super) fn default_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// Hashes a clear-text password. A build without a provider returns `None`.
 pub(crate) fn password_of(clear: &[u8]) -> Option<Password> {

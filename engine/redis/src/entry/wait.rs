@@ -42,7 +42,7 @@ pub enum WaiterAction<'a> {
     Attempt(u64, Call<'a>),
     /// It gives up its place.
     Leave,
-    /// It asks for [`News::Fenced`], as the outcome of its attempt is unknown.
+    /// It asks for `News::Fenced`, as the outcome of its attempt is unknown.
     Fence,
 }
 

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_go_to_who_has_subscribed() {
+    fn messages_go_to_the_subscribers() {
         let mut channels = Channels::default();
         channels.change(1, change(Sort::Channel, "news", true));
         channels.change(2, change(Sort::Pattern, "n*", true));

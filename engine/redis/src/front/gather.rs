@@ -441,7 +441,7 @@ mod tests {
 
     /// Seed 109837 of the node simulator: a DEL of two keys was refused for one and done for the other.
     #[test]
-    fn who_applied_a_part_does_not_say_that_nothing_was_applied() {
+    fn a_partly_applied_command_does_not_say_that_nothing_was_applied() {
         for merge in [Gather::sum, Gather::ok] {
             for other in [&b":1\r\n"[..], b"+OK\r\n", b"-TIMEOUT perhaps\r\n"] {
                 for refusal in [&b"-CLUSTERDOWN no\r\n"[..], b"-NOSPACE no\r\n"] {

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn malformed_requests_for_files_are_refused() {
         for (line, reason) in [
             ("RINGRAFT FILES 0", "a number from 1 to 4"),
             ("RINGRAFT FILES 5", "a number from 1 to 4"),

@@ -390,6 +390,16 @@ impl Clients {
             Plan::Wait { replicas, timeout } => {
                 self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
             }
+            Plan::ResetStatistics | Plan::TakeSnapshots | Plan::Files(_) | Plan::Status(_) => {
+                self.carry_out_on_node(command.client, plan)
+            }
+        }
+    }
+
+    /// Carries out a plan that concerns the node itself, and no group.
+    fn carry_out_on_node(&mut self, client: usize, plan: Plan<'_>) {
+        let client = &mut self.connections[client];
+        match plan {
             Plan::ResetStatistics => {
                 for (shard, facts) in (0..).zip(self.directory.shards.iter()) {
                     *self.shared.call_statistics(shard) = Default::default();
@@ -420,6 +430,7 @@ impl Clients {
                 net::resp::reply::bulk(&mut self.scratch, status.as_bytes());
                 client.replies.push(&self.scratch, &mut client.out);
             }
+            _ => unreachable!("the other plans make requests or suspend"),
         }
     }
 
