@@ -216,7 +216,7 @@ impl Replica {
 
     /// Gives the writer of an entry the reply that stands in the arena from `start` on, or the decided one. If the
     /// group has stopped here the outcome is unknown, because other replicas may have applied the entry.
-    #[inline]
+    #[inline(always)]
     fn answer_writer(
         &mut self,
         id: EntryId,
