@@ -23,6 +23,15 @@ jobs:
       # As root it installs what the tests need, and they can break disks and networks.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
 
+  oldest-compiler:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+          rustup toolchain install --profile minimal "$version"
+          cargo "+$version" check --locked --workspace --exclude ringraft-benches --all-targets
+
   dependencies:
     runs-on: ubuntu-24.04
     steps:

@@ -41,7 +41,8 @@ fn the_first_lookup_waits_for_all_indexes_at_once_and_for_no_filters() {
 fn a_walk_loads_from_all_files_at_once_and_more_the_longer_it_is() {
     for descending in [false, true] {
         let (group, _) = cold(&[8000, 1000, 400], u64::MAX);
-        let ends = (Excluded(&key(19_999)[..]), Unbounded);
+        let first = key(19_999);
+        let ends = (Excluded(&first[..]), Unbounded);
         let (count, rounds) = group
             .serve(|store| store.range(ends, descending).try_fold(0, |count, item| item.map(|_| count + 1)));
         assert_eq!((count, &shape(&rounds)[1]), (7050, &vec![(None, 1); 3]));

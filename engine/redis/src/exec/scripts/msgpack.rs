@@ -61,10 +61,10 @@ fn put_len(
     of_16: u8,
     of_32: u8,
 ) {
-    match (u8::try_from(len), u16::try_from(len)) {
-        (Ok(len), _) if len <= short_max => out.push(short | len),
-        (Ok(len), _) if let Some(of_8) = of_8 => out.extend([of_8, len]),
-        (_, Ok(len)) => put(out, of_16, len.to_le_bytes()),
+    match (u8::try_from(len), u16::try_from(len), of_8) {
+        (Ok(len), _, _) if len <= short_max => out.push(short | len),
+        (Ok(len), _, Some(of_8)) => out.extend([of_8, len]),
+        (_, Ok(len), _) => put(out, of_16, len.to_le_bytes()),
         _ => put(out, of_32, u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes()),
     }
 }
