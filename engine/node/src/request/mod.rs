@@ -2,6 +2,7 @@
 
 pub mod calls;
 pub mod control;
+pub mod files;
 
 use std::time::Duration;
 

@@ -14,11 +14,11 @@ use super::message::ShardMessage;
 use super::peers::Peers;
 use super::settings::ShardSettings;
 pub use super::stopping::StopAction;
-pub use super::store::{FilesAnswer, FilesRequest};
 use super::turn::Turn;
 use crate::app::{Events, SharedSetup, Valid};
 use crate::base::io::{Action, Input};
 use crate::directory::Directory;
+use crate::request::files::FilesRequest;
 use crate::request::{Offer, Outcome, ReplyTo};
 
 /// Makes the front of each shard of one node.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use raft::{GroupId, Time};
 use runtime::{MailboxSender, SocketId};
 
-use super::store::FilesRequest;
 use crate::base::completion::Completer;
 use crate::members::Members;
+use crate::request::files::FilesRequest;
 use crate::request::{CallAnswer, Kind, Outcome, RequestHead};
 
 /// The capacity of a shard's mailbox: a few turns' worth, so that a burst fits and a stuck shard soon causes

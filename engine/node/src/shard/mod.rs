@@ -53,6 +53,7 @@ use crate::base::io::{Action, Dialer, Input};
 use crate::base::level::Level;
 use crate::base::wire::Beat;
 use crate::members::Members;
+use crate::request::files::FilesRequest;
 use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, offers};
 use admission::Deferred;
 use background::{Background, Job};
@@ -67,7 +68,7 @@ use pacer::Pacer;
 use peers::{LinkEvent, Peers, WallClock};
 use settings::ShardSettings;
 use stopping::{PlannedStop, StopAction};
-use store::{FilesRequest, Store, StoreJob};
+use store::{Store, StoreJob};
 use turn::{Clock, Turn};
 
 /// The time between two heartbeats. They fall on its multiples, so that an idle shard wakes once for everything.

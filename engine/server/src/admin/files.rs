@@ -5,7 +5,7 @@ use raft::GroupId;
 use redis::{Ask, ClusterView, FilesAsk, Plan, READ_BYTES_MAX, refuse};
 use snapshot::{Manifest, Stage};
 
-use node::shard::front::FilesAnswer;
+use node::request::files::FilesAnswer;
 
 pub(super) fn save<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     match &ask.args[2..] {

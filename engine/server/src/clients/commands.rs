@@ -14,8 +14,9 @@ use super::input::{Arrival, ArrivedBytes};
 use super::requests::{RequestBody, Requests};
 use super::{Clients, limits, setup};
 use node::base::io::ClientData;
+use node::request::files::FilesRequest;
 use node::request::{ReplyTo, RequestHead};
-use node::shard::front::{FilesRequest, StoreRequest};
+use node::shard::front::StoreRequest;
 use redis::Command;
 use redis::{Asked, Login, Plan, Request, Way, plan};
 

@@ -43,12 +43,12 @@ use super::peers::Peers;
 use super::turn::Turn;
 use crate::base::fatal::Fatal;
 use crate::base::io::Input;
+use crate::request::files::FilesRequest;
 use blocks::{Blocks, BlocksLoaded};
 use checkpoints::{Checkpoints, FlushDone};
 use files::Files;
 pub(crate) use restore::{ServingLimits, open_snapshots};
 use transfers::{Context, TransferJob, Transfers};
-pub use transfers::{FilesAnswer, FilesRequest};
 
 /// The store of one shard.
 pub(super) struct Store<D: Disk> {

@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use raft::{GroupId, Time};
+use raft::Time;
 use runtime::{Buffer, Disk, File, SocketId};
 use snapshot::transfer::FilesAsk;
-use snapshot::{FileReference, Guard, Manifest, Refused, SnapshotName, Use};
+use snapshot::{FileReference, Guard, Refused, SnapshotName, Use};
 
-use crate::request::{Outcome, ReplyTo};
+use crate::request::Outcome;
+use crate::request::files::{ClientId, FilesAnswer, FilesRequest};
 use crate::shard::background::Spawner;
 use crate::shard::groups::Groups;
 use crate::shard::pacer::Transfer;
@@ -31,9 +32,6 @@ const READS_RUNNING_MAX: usize = 2;
 /// The most queued reads: four for each client whose files are kept. Further ones are refused.
 const READS_WAITING_MAX: usize = 16;
 
-/// A client: the shard that serves it, and its connection there.
-pub(crate) type ClientId = (u16, SocketId);
-
 /// The files of a group that are kept for a client.
 struct Held<D: Disk> {
     client: ClientId,
@@ -48,43 +46,10 @@ struct HeldFile<D: Disk> {
     file: Option<D::File>,
 }
 
-/// A client's request about the files of a group.
-#[derive(Clone, Copy)]
-pub struct FilesRequest {
-    /// What it asks.
-    pub ask: FilesAsk,
-    /// The client, for which files are kept.
-    pub client: ClientId,
-    /// Where the answer goes.
-    pub reply_to: ReplyTo,
-    /// Writes the answer in the client's protocol.
-    pub encode: fn(FilesAnswer<'_>, &mut Vec<u8>),
-}
-
 impl FilesRequest {
     fn answer(&self, turn: &mut Turn, answer: FilesAnswer<'_>) {
         turn.answers.push(self.reply_to, Outcome::Done, |out| (self.encode)(answer, out));
     }
-}
-
-/// The answer to a [`FilesRequest`].
-pub enum FilesAnswer<'a> {
-    /// A checkpoint will be taken.
-    Requested,
-    /// The files of the group's checkpoint, which are kept now.
-    Listed(&'a Manifest),
-    /// Bytes of a file.
-    Read(&'a [u8]),
-    /// The group has no checkpoint yet.
-    NoCheckpoint(GroupId),
-    /// The file was not listed for this client.
-    NotKept(SnapshotName),
-    /// The file was released while the read waited.
-    Released(SnapshotName),
-    /// A refusal that passes, with its reason.
-    Later(String),
-    /// Any other failure, with its reason.
-    Failed(String),
 }
 
 /// A request for a part of a file.

@@ -22,13 +22,13 @@ use runtime::{Disk, SocketId};
 
 use super::checkpoints::Checkpoints;
 use crate::base::io::{Action, Input};
+use crate::request::files::FilesRequest;
 use crate::shard::background::Spawner;
 use crate::shard::groups::Groups;
 #[cfg(feature = "simulation")]
 use crate::shard::inspection::{Bound, Leftovers};
 use crate::shard::turn::Turn;
 use backups::{Backups, ReadEnd};
-pub use backups::{FilesAnswer, FilesRequest};
 pub(super) use context::Context;
 use context::Numbers;
 use receives::{ReceiveEnd, Receives};
