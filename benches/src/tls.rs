@@ -91,7 +91,7 @@ fn measure(dir: &Path, device: &Device, settings: Settings) -> anyhow::Result<Re
         cluster.wait_leaders(LEADERS_TIME).map_err(anyhow::Error::msg)?;
         Ok(cluster)
     };
-    let plain = start("plain", Vec::new(), Share::Core)?;
+    let plain = start("plain", Vec::new(), Share::HalfCore)?;
     let secret = secret.to_string_lossy().into_owned();
     let args = ["--tls-cert", &cert, "--tls-key", &key, "--secret-file", &secret].map(str::to_owned).to_vec();
     let secured = start("secured", args, Share::Beside)?;

@@ -61,7 +61,7 @@ impl Default for Options {
             redirect: Redirect::Proxy,
             args: vec![],
             places: vec![],
-            share: Share::Core,
+            share: Share::HalfCore,
             dir: None,
         }
     }
