@@ -148,9 +148,12 @@ fn members(group: &GroupStatus) -> String {
 /// The leader's followers, each with the entries that it lacks, or its state if that is not `replicate`: `2 3(-120)
 /// 4(snapshot)`.
 fn followers(group: &GroupStatus) -> String {
+    // The followers' figures are up to a second older than `committed`. What was committed then had reached a voter.
+    let voters = group.followers.iter().filter(|follower| !follower.learner);
+    let committed = voters.map(|voter| voter.matched).max().unwrap_or(u64::MAX).min(group.committed);
     let word = |follower: &FollowerStatus| {
         let FollowerStatus { node, state, matched, .. } = follower;
-        match group.committed.saturating_sub(*matched) {
+        match committed.saturating_sub(*matched) {
             _ if state != "replicate" => format!("{node}({state})"),
             0 => node.to_string(),
             lacks => format!("{node}(-{})", grouped(lacks)),
@@ -207,6 +210,11 @@ mod tests {
         assert!(shown.contains("\nnode 4 is joining: 1 of 2 groups are done\n"), "{shown}");
         assert!(shown.contains("1 2 -> 1 2 3 +4"), "{shown}");
         assert!(shown.contains("2 3(-100) 4(snapshot)"), "{shown}");
+        status.groups[0].committed += 1000;
+        assert!(
+            tables(&status).contains("2 3(-100) 4(snapshot)"),
+            "entries after the followers' figures are no lag"
+        );
     }
 
     #[test]
