@@ -37,7 +37,7 @@ pub use exit::{Exit, ExitContext, Failure};
 #[derive(Debug, Parser)]
 #[command(name = "ringraft", version = version(), arg_required_else_help = true, max_term_width = 110)]
 pub struct Cli {
-    /// What is logged to standard error: a level, also by its name in Redis, or a list such as `info,ringraft::kv=debug`
+    /// What is logged to standard error: a level, also by its name in Redis, or a list such as `info,ringraft::shard=debug`
     #[arg(long, global = true, env = "RINGRAFT_LOG", default_value = "info", value_name = "FILTER")]
     pub log: String,
 

@@ -18,7 +18,7 @@ const QUEUE_LINES: usize = 4096;
 /// How long the end of the process waits for a reader of the logs.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-const FORM: &str = "write error, warn, info, debug, trace or off, a level of Redis, or a list such as info,ringraft::kv=debug";
+const FORM: &str = "write error, warn, info, debug, trace or off, a level of Redis, or a list such as info,ringraft::shard=debug";
 
 /// The crates of this program, whose names select their lines.
 const PARTS: [&str; 7] = ["ringraft", "raft", "raftlog", "redis", "runtime", "snapshot", "net"];
@@ -42,7 +42,7 @@ const MOVED: [(&str, &[&str]); 10] = [
 
 static QUEUE: OnceLock<Queue> = OnceLock::new();
 
-/// Starts logging what `filter` lets through (a level, also by its name in Redis, or `info,ringraft::kv=debug`).
+/// Starts logging what `filter` lets through (a level, also by its name in Redis, or `info,ringraft::shard=debug`).
 ///
 /// # Errors
 /// [`Exit::Usage`](tool::terminal::exit::Exit::Usage): the filter makes no sense.
@@ -245,12 +245,12 @@ mod tests {
     fn a_module_of_ringraft_selects_its_lines_in_every_crate() {
         let written = Written::default();
         let out = written.clone();
-        let filter = EnvFilter::new(with_crates("warn,ringraft::kv=debug,ringraft::cli=info"));
+        let filter = EnvFilter::new(with_crates("warn,ringraft::shard=debug,ringraft::cli=info"));
         let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || out.clone());
         tracing::subscriber::with_default(logs.finish(), || {
-            tracing::debug!(target: "ringraft_server::kv::app", "first");
+            tracing::debug!(target: "ringraft_server::clients::front", "first");
             tracing::info!(target: "ringraft_tool::connection", "second");
-            tracing::info!(target: "ringraft_node::shard", "third");
+            tracing::info!(target: "ringraft_node::start", "third");
         });
         assert_eq!(
             ["first", "second", "third"].map(|line| written.text().contains(line)),

@@ -25,8 +25,8 @@ pub use builder::Builder;
 pub use local::LocalCluster;
 pub use ready::{ReadyError, Waiting};
 
-/// One node of a cluster, running in this process. Dropping it stops it without handing leaderships over;
-/// [`Engine::shutdown`] does that first.
+/// One node of a cluster, running in this process. Dropping it stops it as [`Engine::shutdown`] does, and logs
+/// an error that `shutdown` would return.
 pub struct Engine {
     running: Running,
 }
