@@ -106,7 +106,8 @@ fn a_restart_finds_what_was_written_before_beside_and_after_every_image() {
     // One each of three groups, and more of the one that was written to.
     while saved().len() < 4 {
         assert!(Instant::now() < deadline, "what changed is not saved beside what did not");
-        std::thread::park_timeout(Duration::from_millis(5));
+        // A late flush takes the last writes together with the earlier ones. Only further writes cause another.
+        expect(&mut socket, &[(vec![b"SET", b"key:0", &value(0, rounds)], ok())]);
     }
     // The files rot while nobody reads them. What is to be merged with one is saved whole in its place.
     let mut rotten = saved();
