@@ -8,14 +8,17 @@ use std::time::{Duration, Instant};
 use testkit::client::{Client, Value, encode};
 use testkit::needs;
 use testkit::poll;
-use testkit::process::{Cluster, Options};
+use testkit::process::{Cluster, Options, Share};
 
 /// Within this everything here is answered, on a busy machine too.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn cluster(nodes: u16, shards: u16) -> Cluster {
-    let cluster = Cluster::start(&Options { nodes, shards, ..Options::default() });
-    let cluster = cluster.unwrap_or_else(|error| panic!("{error}"));
+    started(&Options { nodes, shards, ..Options::default() })
+}
+
+fn started(options: &Options) -> Cluster {
+    let cluster = Cluster::start(options).unwrap_or_else(|error| panic!("{error}"));
     cluster.wait_leaders(PATIENCE).unwrap_or_else(|error| panic!("{error}"));
     cluster
 }
@@ -45,7 +48,8 @@ fn count(address: SocketAddr, key: &str) -> i64 {
 
 #[test]
 fn a_planned_stop_answers_whatever_was_applied() {
-    let mut cluster = cluster(3, 2);
+    // A stop waits only for a moment, so the syncs of other clusters would leave writes with an unknown outcome.
+    let mut cluster = started(&Options { nodes: 3, shards: 2, share: Share::Machine, ..Options::default() });
     for round in 0..4_u16 {
         let (stopped, other) = (1 + round % 3, 1 + (round + 1) % 3);
         let keys: Vec<String> = (0..12).map(|client| format!("n{round}-{client}")).collect();
