@@ -17,7 +17,9 @@ use snapshot::Lookups;
 use testkit::disk::{SimDisk, block_on};
 
 use super::background::{Background, Job};
-use super::groups::{Applier, Groups, Intake, Machines};
+use super::groups::applier::Applier;
+use super::groups::intake::Intake;
+use super::groups::{Groups, Machines};
 use super::log::{LogJob, ShardLog};
 use super::pacer::Pacer;
 use super::peers::Peers;

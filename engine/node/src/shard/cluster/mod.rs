@@ -31,7 +31,8 @@ use net::forming::{Cluster, Forming};
 use raft::{NodeId, Time};
 use runtime::Disk;
 
-use super::groups::{Groups, Intake};
+use super::groups::Groups;
+use super::groups::intake::Intake;
 use super::log::ShardLog;
 use super::message::ShardMessage;
 use super::peers::Peers;

@@ -2,20 +2,20 @@
 //!
 //! | worker | does |
 //! |---|---|
-//! | [`Intake`] | takes requests to their leader, and there into the log |
-//! | [`Applier`] | applies committed entries, and answers writes and reads |
-//! | [`Placer`] | moves leaderships to the nodes that should have them |
+//! | `Intake` | takes requests to their leader, and there into the log |
+//! | `Applier` | applies committed entries, and answers writes and reads |
+//! | `Placer` | moves leaderships to the nodes that should have them |
 //!
 //! A replica is named by its number on this shard. A turn visits only the *dirty* replicas, those with input,
 //! so groups at rest cost nothing. What other parts must do for a replica is an [`Output`].
 
-mod applier;
+pub(super) mod applier;
 mod backlog;
 mod healing;
 #[cfg(feature = "simulation")]
 mod inspection;
-mod intake;
-mod placer;
+pub(super) mod intake;
+pub(super) mod placer;
 mod replica;
 pub(crate) mod starting;
 #[cfg(test)]
@@ -39,10 +39,7 @@ use crate::app::Events;
 use crate::base::placement::Placement;
 use crate::members::Members;
 use crate::request::Outcome;
-pub(crate) use applier::Applier;
 use backlog::Backlog;
-pub(crate) use intake::Intake;
-pub(crate) use placer::Placer;
 use placer::demand::Demand;
 use placer::preferences::Preferences;
 pub(crate) use replica::Replica;

@@ -2,31 +2,8 @@
 
 use runtime::Disk;
 
-use super::Applier;
-use crate::app::{Conditions, Counts, Dataset, KeyCount, Setup, Status};
-use crate::metrics::ShardMetrics;
-use crate::shard::turn::Turn;
-
-/// The facts of this node that its applications go by. `setup` is the one in force on the shard.
-pub(super) fn conditions<'s>(turn: &Turn, setup: &'s dyn Setup) -> Conditions<'s> {
-    let directory = &turn.directory;
-    let any_shard = |has: fn(&ShardMetrics) -> bool| directory.shards.iter().any(|shard| has(&shard.metrics));
-    // After a start the limit may be out of date.
-    let has_limit = turn.has_dataset_limit && directory.access.is_settled();
-    // Another shard may raise the level at any time, and the limits must be those of the level.
-    let (level, memory_bytes) = (directory.level(), turn.settings.memory_bytes);
-    Conditions {
-        now: turn.now,
-        level,
-        setup,
-        memory_bytes,
-        shards: directory.placement.shards,
-        reply_bytes: crate::options::budget::reply_bytes_max(memory_bytes, level),
-        dataset_bytes: if has_limit { directory.shards.dataset_bytes() } else { 0 },
-        some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),
-        tells_changes: any_shard(|metrics| metrics.tracking_clients.get() > 0),
-    }
-}
+use super::{Applier, conditions};
+use crate::app::{Conditions, Counts, Dataset, KeyCount, Status};
 
 impl<D: Disk> Applier<'_, D> {
     /// Brings the node's sums up to date with a replica's share.

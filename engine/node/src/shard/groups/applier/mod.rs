@@ -16,12 +16,12 @@ use snapshot::Maintenance;
 
 use super::replica::applying::Applying;
 use super::{Groups, Output, Replica};
-use crate::app::Status;
+use crate::app::{Conditions, Setup, Status};
 use crate::base::health::Doing;
+use crate::metrics::ShardMetrics;
 use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
-use dataset::conditions;
 
 /// A leader publishes the progress of its followers at this interval.
 const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(1);
@@ -210,5 +210,26 @@ impl<D: Disk> Applier<'_, D> {
                 self.turn.has_more = true;
             }
         }
+    }
+}
+
+/// The facts of this node that its applications go by. `setup` is the one in force on the shard.
+fn conditions<'s>(turn: &Turn, setup: &'s dyn Setup) -> Conditions<'s> {
+    let directory = &turn.directory;
+    let any_shard = |has: fn(&ShardMetrics) -> bool| directory.shards.iter().any(|shard| has(&shard.metrics));
+    // After a start the limit may be out of date.
+    let has_limit = turn.has_dataset_limit && directory.access.is_settled();
+    // Another shard may raise the level at any time, and the limits must be those of the level.
+    let (level, memory_bytes) = (directory.level(), turn.settings.memory_bytes);
+    Conditions {
+        now: turn.now,
+        level,
+        setup,
+        memory_bytes,
+        shards: directory.placement.shards,
+        reply_bytes: crate::options::budget::reply_bytes_max(memory_bytes, level),
+        dataset_bytes: if has_limit { directory.shards.dataset_bytes() } else { 0 },
+        some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),
+        tells_changes: any_shard(|metrics| metrics.tracking_clients.get() > 0),
     }
 }
