@@ -31,7 +31,7 @@ macro_rules! serve_args {
                 vec![$((stringify!($name), self.$name.clone())),*]
             }
 
-            #[cfg(feature = "clap")]
+            #[cfg(any(test, feature = "clap"))]
             pub(crate) fn set(&mut self, matches: &clap::ArgMatches) {
                 $( if let Some(text) = matches.get_one::<String>(stringify!($name)) {
                     self.$name = Some(text.clone());

@@ -8,7 +8,7 @@
 mod args;
 pub mod budget;
 mod client_certificates;
-#[cfg(feature = "clap")]
+#[cfg(any(test, feature = "clap"))]
 mod flags;
 mod layers;
 mod log_level;
