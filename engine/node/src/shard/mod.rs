@@ -84,7 +84,7 @@ pub(crate) struct Shard<D: Disk> {
     pub(crate) groups: Groups,
     pub(crate) log: ShardLog<D>,
     store: Store<D>,
-    members: ClusterDriver,
+    cluster: ClusterDriver,
 
     turn: Turn,
     calls: Calls,
@@ -124,7 +124,7 @@ impl<D: Disk> Shard<D> {
             groups: Groups::new(&turn.settings, machines, groups),
             store: Store::new(&turn, &log, (disk, loader), &background.spawner().map(Finished::Store)),
             log,
-            members: ClusterDriver::new(&turn),
+            cluster: ClusterDriver::new(&turn),
             turn,
             calls: Calls::default(),
             deferred: Deferred::default(),
@@ -133,7 +133,7 @@ impl<D: Disk> Shard<D> {
             stop: None,
             is_stopped: false,
         };
-        shard.members.start(&mut shard.turn, &mut shard.log, &mut shard.peers, &mut shard.groups);
+        shard.cluster.start(&mut shard.turn, &mut shard.log, &mut shard.peers, &mut shard.groups);
         shard
     }
 
@@ -235,7 +235,7 @@ impl<D: Disk> Shard<D> {
     fn receive(&mut self, inputs: &mut Vec<Input>) -> bool {
         let now = self.turn.now;
         let is_admitting = self.turn.pacer.admits_clients(now);
-        let admits_clients = is_admitting && !self.members.awaits_level(&self.turn);
+        let admits_clients = is_admitting && !self.cluster.awaits_level(&self.turn);
         if is_admitting {
             self.dispatch_deferred();
         }
@@ -287,13 +287,13 @@ impl<D: Disk> Shard<D> {
         let (peer, mut link) = self.peers.take_out(number);
         let mut is_sound = link
             .identity()
-            .is_none_or(|peer| self.members.prepare_for(&self.turn, Level(peer.format_version)));
+            .is_none_or(|peer| self.cluster.prepare_for(&self.turn, Level(peer.format_version)));
         while is_sound && let Some(received) = link.next(now) {
             self.peers.confirm_link(number);
             match received {
                 Received::Frame(frame) => is_sound = self.handle_frame(number, peer, frame.body, frame.tail),
                 Received::Forming(message) => {
-                    self.members.handle_forming(now, &self.peers, peer.node, message)
+                    self.cluster.handle_forming(now, &self.peers, peer.node, message)
                 }
             }
         }
@@ -360,7 +360,7 @@ impl<D: Disk> Shard<D> {
     /// Turns the links' outputs into socket actions, and routes their events.
     fn follow_links(&mut self) {
         loop {
-            self.members.form(&mut self.turn, &mut self.log, &mut self.peers, &mut self.groups);
+            self.cluster.form(&mut self.turn, &mut self.log, &mut self.peers, &mut self.groups);
             let events = self.peers.carry_out(self.turn.now, &mut self.turn.actions);
             if events.is_empty() {
                 return;
@@ -370,7 +370,7 @@ impl<D: Disk> Shard<D> {
     }
 
     fn route_link_event(&mut self, event: LinkEvent) {
-        let Shard { turn, peers, store, members, .. } = self;
+        let Shard { turn, peers, store, cluster, .. } = self;
         match event {
             LinkEvent::Up { link, has_restarted } => {
                 self.link_is_up(link);
@@ -383,18 +383,18 @@ impl<D: Disk> Shard<D> {
                 self.handle_unanswered(unanswered);
                 self.groups.for_link(&self.peers, link, |raft| raft.unreachable(peer.node));
                 if peer.shard == 0 {
-                    self.members.disconnected(peer.node);
+                    self.cluster.disconnected(peer.node);
                 }
             }
             LinkEvent::Read { link } => self.read_link(link),
             LinkEvent::Snapshot(greeted)
-                if members.prepare_for(turn, Level(greeted.hello.caller.format_version)) =>
+                if cluster.prepare_for(turn, Level(greeted.hello.caller.format_version)) =>
             {
                 store.accept_sender(turn, *greeted, peers.local())
             }
             LinkEvent::Snapshot(greeted) => turn.actions.push(Action::Close { socket: greeted.socket }),
             LinkEvent::NoMember { reason } => cluster::end_membership(turn, reason),
-            LinkEvent::Forming { node, incarnation } => members.connected(turn.now, node, incarnation),
+            LinkEvent::Forming { node, incarnation } => cluster.connected(turn.now, node, incarnation),
         }
     }
 
@@ -470,7 +470,7 @@ impl<D: Disk> Shard<D> {
 
     /// Routes a message of another thread. A request for a group is returned.
     fn handle_message(&mut self, message: ShardMessage) -> Option<Request> {
-        let Shard { turn, log, peers, groups, store, members, .. } = self;
+        let Shard { turn, log, peers, groups, store, cluster, .. } = self;
         match message {
             ShardMessage::Request { head, bytes } => return Some(Request { head, bytes }),
             ShardMessage::Call { group, kind, deadline, bytes, completer } => {
@@ -493,9 +493,9 @@ impl<D: Disk> Shard<D> {
             ShardMessage::TakeSnapshots => store.checkpoint_all(turn, log, groups),
             ShardMessage::Mesh(shards) => {
                 turn.mesh.connect(shards);
-                members.sync_shards(turn, log, peers, groups);
+                cluster.sync_shards(turn, log, peers, groups);
             }
-            ShardMessage::Formed(record) => members.handle_formed(turn, log, peers, groups, &record),
+            ShardMessage::Formed(record) => cluster.handle_formed(turn, log, peers, groups, &record),
             ShardMessage::Members(new) => self.adopt_members(new),
             ShardMessage::Shutdown => self.begin_stop(),
             ShardMessage::Connection(connection) => drop(connection), // the driver takes these
@@ -525,11 +525,11 @@ impl<D: Disk> Shard<D> {
 
     /// Lets time pass for every part whose deadline has come.
     fn tick(&mut self) {
-        let Shard { turn, log, peers, groups, members, .. } = self;
+        let Shard { turn, log, peers, groups, cluster, .. } = self;
         let now = turn.now;
         groups.tick(now, log);
         peers.tick(now);
-        members.tick(turn, log, peers, groups);
+        cluster.tick(turn, log, peers, groups);
         self.route_outputs();
         if self.next_heartbeat <= now {
             self.next_heartbeat = Time((now.0 / HEARTBEAT_INTERVAL_US + 1) * HEARTBEAT_INTERVAL_US);
@@ -539,7 +539,7 @@ impl<D: Disk> Shard<D> {
             self.advance_stop();
             self.route_outputs();
         }
-        self.peers.compare_clocks(&self.turn, self.members.current());
+        self.peers.compare_clocks(&self.turn, self.cluster.current());
         self.log.tick(now);
     }
 
@@ -575,13 +575,13 @@ impl<D: Disk> Shard<D> {
 
     /// The decisions that are made ten times a second: checkpoints, leaders, members, eviction, expiry.
     fn review(&mut self) {
-        let Shard { turn, log, peers, groups, store, members, .. } = self;
+        let Shard { turn, log, peers, groups, store, cluster, .. } = self;
         groups.review_room(turn, peers, log.is_disk_full());
         store.review(turn, log, groups);
         let mut placer = Placer { turn, peers, groups };
         placer.review_backlog();
-        placer.place_leaders(log.is_disk_full(), || members.leader_candidates(peers));
-        members.review(turn, log, peers, groups);
+        placer.place_leaders(log.is_disk_full(), || cluster.leader_candidates(peers));
+        cluster.review(turn, log, peers, groups);
         turn.metrics().record_log(&log.stats());
         self.applier().measure();
         self.with_front(|front, host| front.review(host));
@@ -626,7 +626,7 @@ impl<D: Disk> Shard<D> {
         let applied_bytes = self.applier().apply(held_replica, are_memtables_full);
         self.store.count_applied(applied_bytes);
         self.route_outputs();
-        if let Some(members) = self.members.publish(&mut self.turn, &self.groups) {
+        if let Some(members) = self.cluster.publish(&mut self.turn, &self.groups) {
             self.adopt_members(members);
         }
         self.applier().check_leases();
@@ -635,7 +635,7 @@ impl<D: Disk> Shard<D> {
 
     /// Puts a new version of group 0 in force: its members, users and settings.
     fn adopt_members(&mut self, new: Arc<Members>) {
-        if self.members.adopt(&mut self.turn, &mut self.peers, &mut self.groups, new) {
+        if self.cluster.adopt(&mut self.turn, &mut self.peers, &mut self.groups, new) {
             let had_limit = self.turn.has_dataset_limit;
             self.turn.adopt_setup();
             self.with_front(|front, host| front.adopt_setup(host));
@@ -675,7 +675,7 @@ impl<D: Disk> Shard<D> {
 
     /// Delivers the turn's answers, and sends what peers and clients are owed.
     fn send(&mut self) {
-        let Shard { turn, front, log, peers, groups, members, calls, .. } = self;
+        let Shard { turn, front, log, peers, groups, cluster, calls, .. } = self;
         let Turn { answers, mesh, now, .. } = turn;
         answers.drain(|to, outcome, bytes| match to {
             ReplyTo::Client { socket, reply, part } => {
@@ -690,7 +690,7 @@ impl<D: Disk> Shard<D> {
             }
             ReplyTo::Clock { node, asked } => {
                 if let (Outcome::Done, Ok(unix_ms)) = (outcome, bytes[..].try_into()) {
-                    peers.handle_clock(*now, members.current(), (node, u64::from_le_bytes(unix_ms), asked));
+                    peers.handle_clock(*now, cluster.current(), (node, u64::from_le_bytes(unix_ms), asked));
                 }
             }
             ReplyTo::Front { .. } | ReplyTo::Nobody => {}
@@ -776,9 +776,9 @@ impl<D: Disk> Shard<D> {
 
     /// When the next turn is due even if nothing arrives.
     pub(crate) fn deadline(&self) -> Time {
-        let Shard { turn, log, peers, groups, store, members, .. } = self;
+        let Shard { turn, log, peers, groups, store, cluster, .. } = self;
         let parts =
-            [log.deadline(), peers.deadline(), groups.deadline(), store.deadline(turn), members.deadline()];
+            [log.deadline(), peers.deadline(), groups.deadline(), store.deadline(turn), cluster.deadline()];
         parts
             .into_iter()
             .fold(self.next_heartbeat.min(turn.wake_at).min(turn.pacer.deadline(turn.now)), Time::min)
