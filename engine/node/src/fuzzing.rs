@@ -58,7 +58,13 @@ pub fn body_of(messages: Vec<Message>, calls: &[u32], replies: &[u32]) -> Vec<u8
         messages,
         calls: calls.iter().map(call).collect(),
         replies: replies.iter().map(reply).collect(),
-        beat: Some(Beat { boot: 3, is_healthy: true, is_unfit: false, is_disk_full: false }),
+        beat: Some(Beat {
+            boot: 3,
+            is_healthy: true,
+            is_unfit: false,
+            is_disk_full: false,
+            is_behind: false,
+        }),
     };
     body.encode()
 }

@@ -30,6 +30,8 @@ pub(crate) struct Beat {
     pub(crate) is_unfit: bool,
     /// Its disk is full. Older releases have padding here, which they write as zero and do not read.
     pub(crate) is_disk_full: bool,
+    /// Some replica of its node does not keep up with its group. Older releases have padding here too.
+    pub(crate) is_behind: bool,
 }
 
 /// A request passed on to the node that leads its group, at most once.

@@ -554,6 +554,7 @@ impl<D: Disk> Shard<D> {
             is_healthy: log.is_healthy(turn.now),
             is_unfit,
             is_disk_full: log.is_disk_full(),
+            is_behind: false,
         });
         if store.is_making_room(turn.now) && !log.is_disk_full() {
             self.applier().wait_for_flush();

@@ -115,7 +115,7 @@ mod tests {
     }
 
     fn beat(boot: u64, is_healthy: bool) -> Beat {
-        Beat { boot, is_healthy, is_unfit: false, is_disk_full: false }
+        Beat { boot, is_healthy, is_unfit: false, is_disk_full: false, is_behind: false }
     }
 
     fn silent(heartbeats: &mut Heartbeats, millis: u64) -> Vec<usize> {

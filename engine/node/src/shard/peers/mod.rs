@@ -111,7 +111,13 @@ impl Peers {
             incarnations: Vec::new(),
             builder: FrameBuilder::default(),
             heartbeats: Heartbeats::new(ELECTION_TIMEOUT_MIN),
-            heartbeat: Beat { boot: settings.boot, is_healthy: true, is_unfit: false, is_disk_full: false },
+            heartbeat: Beat {
+                boot: settings.boot,
+                is_healthy: true,
+                is_unfit: false,
+                is_disk_full: false,
+                is_behind: true,
+            },
             // A scan of the port or a foreign cluster must not fill the disk with log lines.
             log_budget: LogBudget::new(10, Duration::from_secs(10)),
             seed: settings.seed,

@@ -127,7 +127,7 @@ fn a_silent_peer_is_given_up_and_only_its_reads_may_be_sent_again() {
     peers.handle_heartbeat(
         LINK,
         later,
-        Beat { boot: 1, is_healthy: true, is_unfit: false, is_disk_full: false },
+        Beat { boot: 1, is_healthy: true, is_unfit: false, is_disk_full: false, is_behind: false },
     );
     assert!(peers.is_up(LINK));
 }
