@@ -1,11 +1,15 @@
 //! The published status of this node's replicas. The shard that owns a group writes the group's line, and all shards
 //! read it without a lock.
 
-use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use raft::{Config, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term, Time};
+use raft::{
+    Body, Config, EntryId, FollowerStatus, GroupId, Index, Message, NodeId, Role, Standing, Term, Time,
+};
+
+use super::lag::{Lag, Pace, Progress};
 
 /// The status of one group's replica on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +58,7 @@ struct GroupLine {
     members: RwLock<Arc<GroupMembers>>,
     /// The time at which this node stopped leading the group; 0: never.
     led_until: AtomicU64,
+    lag: Lag,
 }
 
 /// The lines of all groups.
@@ -64,12 +69,20 @@ pub struct GroupTable {
     common: RwLock<Arc<GroupMembers>>,
     /// Counts the changes of leaders.
     pub(super) epoch: AtomicU64,
+    /// The number of replicas whose pace is [`Pace::Current`].
+    current: AtomicUsize,
 }
 
 impl GroupTable {
     pub(super) fn new(node: NodeId, groups: u32) -> GroupTable {
         let lines = (0..=groups).map(|_| GroupLine::default()).collect();
-        GroupTable { node, lines, common: RwLock::default(), epoch: AtomicU64::new(0) }
+        GroupTable {
+            node,
+            lines,
+            common: RwLock::default(),
+            epoch: AtomicU64::new(0),
+            current: AtomicUsize::new(0),
+        }
     }
 
     fn line(&self, group: GroupId) -> Option<&GroupLine> {
@@ -99,6 +112,15 @@ impl GroupTable {
             let (config, committed) = (raft.config(), raft.is_config_committed());
             self.change_members(line, |members| (members.config, members.committed) = (config, committed));
         }
+        let progress = Progress {
+            has_leader: raft.leader().is_some(),
+            leads: raft.is_leader(),
+            is_normal: standing == 0,
+            committed: raft.committed(),
+            applied: raft.applied_index(),
+        };
+        let is_in_term = || raft.term_at(progress.applied) == Some(raft.term());
+        self.set_pace(line, line.lag.measure(now, progress, is_in_term));
         let before = line.leaders.load(Ordering::Relaxed);
         let leader = raft.leader().map_or(0, |node| u32::from(node.0));
         let last = if leader == 0 { before >> 16 } else { leader };
@@ -111,6 +133,61 @@ impl GroupTable {
             line.leaders.store(leaders, Ordering::Relaxed);
             self.epoch.fetch_add(1, Ordering::Release);
         }
+    }
+
+    /// Notes what a leader's message tells of the data that this node lacks. Called by the owner of the message's group only.
+    #[inline]
+    pub(crate) fn hear(&self, message: &Message) {
+        let is_current = |line: &&GroupLine| message.term.0 >= line.term.load(Ordering::Relaxed);
+        let line = || self.line(message.group).filter(is_current);
+        match message.body {
+            Body::Append { commit, .. }
+            | Body::Beat { commit, .. }
+            | Body::Quiesce { last: EntryId { index: commit, .. }, .. } => {
+                if let Some(line) = line() {
+                    line.lag.hear(commit);
+                }
+            }
+            Body::SnapshotOffer { id } => {
+                if let Some(line) = line().filter(|line| id.index.0 > line.committed.load(Ordering::Relaxed))
+                {
+                    line.lag.await_snapshot(id.index);
+                    self.set_pace(line, Pace::Behind);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    #[inline]
+    fn set_pace(&self, line: &GroupLine, pace: Pace) {
+        match (line.lag.set(pace) == Pace::Current, pace == Pace::Current) {
+            (false, true) => _ = self.current.fetch_add(1, Ordering::Relaxed),
+            (true, false) => _ = self.current.fetch_sub(1, Ordering::Relaxed),
+            _ => {}
+        }
+    }
+
+    /// Whether all replicas of this node keep up with their groups. Its heartbeats tell the other nodes.
+    pub(crate) fn are_current(&self) -> bool {
+        self.current.load(Ordering::Relaxed) == self.lines.len()
+    }
+
+    /// Whether this node's replica of `group` lacks data, or has stopped applying it.
+    pub(crate) fn is_behind(&self, group: GroupId) -> bool {
+        self.line(group)
+            .is_some_and(|line| line.lag.pace() == Pace::Behind || line.members().stopped.is_some())
+    }
+
+    /// Whether `group` has had no leader for longer than a change of leader takes.
+    pub(crate) fn lacks_leader(&self, now: Time, group: GroupId) -> bool {
+        self.line(group).is_some_and(|line| line.lag.lacks_leader(now))
+    }
+
+    /// The newest entry of `group` that this node has or has heard of.
+    pub(crate) fn newest(&self, group: GroupId) -> Index {
+        self.line(group)
+            .map_or(Index::ZERO, |line| line.lag.heard().max(Index(line.last.load(Ordering::Relaxed))))
     }
 
     /// Whether this node has led `group` lately.

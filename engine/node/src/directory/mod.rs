@@ -1,6 +1,8 @@
 //! The state that a node's shards share. Each table has a file; this file has the cluster's level and members.
 
+mod beats;
 mod groups;
+mod lag;
 pub mod missing;
 mod nodes;
 mod shards;

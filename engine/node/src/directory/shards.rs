@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::beats::Beats;
 use super::transfers::TransferFacts;
 use crate::app::KeyCount;
 use crate::metrics::ShardMetrics;
@@ -17,6 +18,7 @@ pub struct ShardFacts {
     pub(crate) health: Arc<crate::base::health::Health>,
     pub metrics: ShardMetrics,
     pub(crate) transfers: TransferFacts,
+    pub(crate) beats: Beats,
     /// The bytes that the shard has flushed since it last deleted files. That much disk space will be freed.
     pub(crate) flushed_bytes: AtomicU64,
     key_counts: Mutex<Vec<KeyCount>>,
