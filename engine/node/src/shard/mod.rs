@@ -314,6 +314,9 @@ impl<D: Disk> Shard<D> {
             return false;
         };
         let (now, was_lost) = (self.turn.now, self.peers.is_lost(link));
+        if let Some(beat) = frame.beat {
+            self.turn.directory.shard(self.turn.shard).beats.record(now, (peer.node, peer.shard), beat);
+        }
         if frame.beat.is_some_and(|beat| self.peers.handle_heartbeat(link, now, beat)) {
             self.peer_is_lost(link);
         }
@@ -322,6 +325,7 @@ impl<D: Disk> Shard<D> {
             self.link_is_up(link);
         }
         for (message, range, configs) in frame.messages {
+            self.turn.directory.groups.hear(&message);
             let incoming =
                 Incoming { from: peer.node, message, entries: &tail[range], configs, is_sender_lost };
             self.groups.step(now, &mut self.log, incoming, |log| self.store.lag(log).is_crowded);
@@ -549,13 +553,15 @@ impl<D: Disk> Shard<D> {
         // A replica's fault looks like a restart to the peers. Starts are far fewer than 2^48.
         let boot = turn.settings.boot ^ (groups.faults() << 48);
         let is_unfit = groups.has_large_backlog() || log.is_disk_full() || turn.is_stopping;
-        peers.queue_heartbeat(Beat {
+        let beat = Beat {
             boot,
             is_healthy: log.is_healthy(turn.now),
             is_unfit,
             is_disk_full: log.is_disk_full(),
-            is_behind: false,
-        });
+            is_behind: !turn.directory.groups.are_current(),
+        };
+        turn.directory.shard(turn.shard).beats.record(turn.now, (turn.node(), turn.shard), beat);
+        peers.queue_heartbeat(beat);
         if store.is_making_room(turn.now) && !log.is_disk_full() {
             self.applier().wait_for_flush();
         }
