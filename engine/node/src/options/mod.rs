@@ -139,7 +139,7 @@ options! {
     client: Option<Address>, "HOST:PORT", Is("127.0.0.1:6101");
     /// Where clients are told to connect, if not to --client: another host, or another port, too (shard k: PORT + k)
     advertise: Option<String>, "HOST[:PORT]", Found("");
-    /// Where pages about this node are served: / for people, /metrics, /healthz, /readyz
+    /// Where pages about this node are served: / for people, /metrics, /healthz, /readyz, /stopz
     http: Option<Address>, "HOST:PORT", Found("nowhere");
     /// Shards, fixed at the first start
     shards: Option<u32>, "N", Found("the cores that the process may use, by its affinity and its quota"), 1..=SHARDS_MAX as u64;
