@@ -43,7 +43,9 @@ fn a_node_serves_its_pages_as_long_as_it_lives() {
 
     let two = start(2).start_kv().unwrap();
     one.ready_blocking(SOON).unwrap();
-    assert!(get(http, "/readyz").ends_with("\r\n\r\nready\n"));
+    assert!(until(Instant::now() + SOON, || get(http, "/readyz").ends_with("\r\n\r\nready\n")));
+    let needed = get(http, "/stopz");
+    assert!(needed.starts_with("HTTP/1.1 503 ") && needed.contains("of 2 voters and needs 2"), "{needed}");
     assert!(
         exchange(client, "SET a 1\r\nGET a\r\nGET b\r\nMGET a b\r\nQUIT\r\n")
             .contains("$1\r\n1\r\n$-1\r\n*2\r\n")

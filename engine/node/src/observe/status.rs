@@ -8,6 +8,8 @@ use std::fmt::Write;
 use net::slot::SlotMap;
 use raft::{Config, FollowerState, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term};
 
+use super::readiness::{self, Quorums};
+use crate::base::clock::now;
 use crate::base::level::Level;
 use crate::directory::Directory;
 use crate::directory::missing::{Missing, MissingNode};
@@ -49,6 +51,8 @@ pub struct EngineStatus {
     pub missing: Vec<MissingNode>,
     /// A sentence for operators about the missing nodes and their effect. `None`: no node is missing.
     pub waiting: Option<String>,
+    /// A sentence for operators about the data that this node lacks. `None`: it has caught up in every group.
+    pub behind: Option<String>,
 }
 
 /// One group, as one node's replica knows it.
@@ -111,6 +115,7 @@ impl EngineStatus {
             links_damaged: sum(directory, |metrics| &metrics.links_damaged_total),
             waiting: missing.sentence(),
             missing: missing.nodes,
+            behind: readiness::behind(directory),
         }
     }
 }
@@ -204,7 +209,16 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     }
     out.push_str("],\"waiting\":");
     write_text(out, status.waiting.as_deref())?;
-    out.push_str(",\"metrics\":{");
+    out.push_str(",\"behind\":");
+    write_text(out, status.behind.as_deref())?;
+    out.push_str(",\"stops\":[");
+    let quorums = Quorums::of(directory, now());
+    for (place, node) in directory.nodes.all().iter().enumerate() {
+        write!(out, "{}{{\"node\":{},\"refusal\":", if place > 0 { "," } else { "" }, node.node)?;
+        write_text(out, quorums.need(node.node).as_deref())?;
+        out.push('}');
+    }
+    out.push_str("],\"metrics\":{");
     for (place, (name, value)) in crate::observe::metrics::all(directory).into_iter().enumerate() {
         write!(out, "{}\"{name}\":{value}", if place > 0 { "," } else { "" })?;
     }

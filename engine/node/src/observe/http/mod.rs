@@ -1,4 +1,4 @@
-//! Pages for operators and their tools: `/`, `/metrics`, `/healthz`, `/readyz` and `/status`.
+//! Pages for operators and their tools: `/`, `/metrics`, `/healthz`, `/readyz`, `/stopz` and `/status`.
 //!
 //! Separate threads serve the pages from data that the shards publish. So no shard waits for a page, and the pages
 //! answer even when a shard hangs.
@@ -17,8 +17,8 @@ use base64::{Engine as _, prelude::BASE64_STANDARD as STANDARD};
 use crate::app::Admission;
 use crate::base::clock::now;
 use crate::directory::Directory;
-use crate::directory::missing::Missing;
 use crate::observe::metrics::Format;
+use crate::observe::readiness::{Quorums, unready};
 use crate::observe::status;
 use request::{Request, Waiting};
 
@@ -137,7 +137,7 @@ fn serve(stream: TcpStream, request: &Request, directory: &Directory) -> io::Res
 
 /// Whether `path` is a health probe. Probes need no password, as they reveal only the node's health.
 fn is_open(path: &str) -> bool {
-    matches!(path, "/healthz" | "/readyz")
+    matches!(path, "/healthz" | "/readyz" | "/stopz")
 }
 
 /// Checks a request's Basic login, which browsers and Prometheus send. Pages need a password if clients do.
@@ -186,6 +186,14 @@ fn login_first() -> Answer {
     answer(UNKNOWN, "log in as default, with the password of the cluster\n".to_owned())
 }
 
+/// The answer to a probe: `yes`, or the reason against it.
+fn verdict(yes: &str, objection: Option<String>) -> Answer {
+    match objection {
+        None => answer("200 OK", format!("{yes}\n")),
+        Some(reason) => answer("503 Service Unavailable", format!("{reason}\n")),
+    }
+}
+
 fn page(request: &Request, directory: &Directory) -> Answer {
     let of = |kind: &'static str, body: String| Answer { status: "200 OK", kind, body };
     match request.path.as_str() {
@@ -202,23 +210,11 @@ fn page(request: &Request, directory: &Directory) -> Answer {
             answer("503 Service Unavailable", "a shard hangs: the log says where\n".to_owned())
         }
         "/healthz" => of(TEXT, "ok\n".to_owned()),
-        "/readyz" => match waits_for(directory) {
-            None => of(TEXT, "ready\n".to_owned()),
-            Some(reason) => answer("503 Service Unavailable", format!("{reason}\n")),
-        },
-        _ => answer("404 Not Found", "there are /, /metrics, /healthz, /readyz and /status\n".to_owned()),
-    }
-}
-
-/// The reason why this node cannot serve all keys, if there is one.
-fn waits_for(directory: &Directory) -> Option<String> {
-    let missing = Missing::of(directory);
-    let (leaderless, all) = missing.leaderless;
-    if directory.is_dead() {
-        Some("the engine has ended".to_owned())
-    } else if leaderless > 0 || !missing.is_formed {
-        Some(missing.sentence().unwrap_or_else(|| format!("{leaderless} of {all} groups have no leader")))
-    } else {
-        None
+        "/readyz" => verdict("ready", unready(directory, now())),
+        "/stopz" => verdict("may stop", Quorums::of(directory, now()).need(directory.node)),
+        _ => answer(
+            "404 Not Found",
+            "there are /, /metrics, /healthz, /readyz, /stopz and /status\n".to_owned(),
+        ),
     }
 }

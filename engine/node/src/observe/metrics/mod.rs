@@ -30,6 +30,8 @@ fn of_node(directory: &Directory) -> Section {
     let rows = rows! {
         "ringraft_groups_led": Gauge = groups().skip(1).filter(|group| group.role == Role::Leader).count() as u64,
             "groups that this node leads";
+        "ringraft_groups_behind": Gauge = super::readiness::groups_behind(directory).count() as u64,
+            "replicas that have not caught up with their leaders, so that the node is not ready: `ringraft status` says what the first one lacks";
         "ringraft_groups_recovering": Gauge = that_are(Standing::Recovering),
             "replicas that lack what they had acknowledged: they neither vote nor lead until they have it again. For long: look whether these groups have leaders";
         "ringraft_groups_faulted": Gauge = that_are(Standing::Faulted),

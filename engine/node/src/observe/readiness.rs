@@ -1,0 +1,148 @@
+//! The two questions of a rolling restart: is this node ready, and may a node be stopped now?
+
+use std::collections::BTreeMap;
+
+use raft::{Config, GroupId, NodeId, Standing, Time};
+
+use crate::base::placement::Placement;
+use crate::directory::missing::Missing;
+use crate::directory::transfers::{Direction, TransferStatus};
+use crate::directory::{Directory, NodeFacts};
+
+/// The reason why clients should go to another node, if there is one. A change of leader is none.
+pub(super) fn unready(directory: &Directory, now: Time) -> Option<String> {
+    let missing = Missing::of(directory);
+    let (leaderless, all) = missing.leaderless;
+    if directory.is_dead() {
+        Some("the engine has ended".to_owned())
+    } else if !missing.is_formed || groups(directory).any(|group| directory.groups.lacks_leader(now, group)) {
+        Some(missing.sentence().unwrap_or_else(|| format!("{leaderless} of {all} groups have no leader")))
+    } else {
+        behind(directory)
+    }
+}
+
+fn groups(directory: &Directory) -> impl Iterator<Item = GroupId> + use<> {
+    (0..=directory.placement.groups).map(GroupId)
+}
+
+/// The groups whose replica on this node lacks data.
+pub(super) fn groups_behind(directory: &Directory) -> impl Iterator<Item = GroupId> {
+    groups(directory).filter(|group| directory.groups.is_behind(*group))
+}
+
+/// A sentence about the data that this node lacks. `None`: it has caught up.
+pub(super) fn behind(directory: &Directory) -> Option<String> {
+    let mut behind = groups_behind(directory);
+    let group = behind.next()?;
+    let (count, all) = (1 + behind.count(), directory.placement.groups + 1);
+    let facts = directory.groups.get(group)?;
+    let transfers = directory.shard(directory.placement.shard_of(group)).transfers.get();
+    let arrives = |transfer: &&TransferStatus| {
+        transfer.group == group && matches!(transfer.direction, Direction::From(_))
+    };
+    let state = match (facts.standing, transfers.iter().find(arrives)) {
+        (Standing::Faulted, _) => "is faulted".to_owned(),
+        _ if directory.groups.members(group).stopped.is_some() => "has stopped".to_owned(),
+        (_, Some(snapshot)) => {
+            format!("has {} of {} bytes of a snapshot", snapshot.bytes_done, snapshot.bytes)
+        }
+        (Standing::Joining, _) => "is joining".to_owned(),
+        (Standing::Recovering, _) => "is recovering".to_owned(),
+        _ if facts.leader.is_none() => "has no leader".to_owned(),
+        _ => format!("has applied entry {} of {}", facts.applied, directory.groups.newest(group)),
+    };
+    Some(format!("this node has not caught up in {count} of {all} groups: group {group} {state}"))
+}
+
+/// What decides whether a node may stop: the voters of the groups, and which nodes a quorum can rely on.
+pub(super) struct Quorums {
+    /// Each different configuration, with the first group that has it.
+    configs: Vec<(GroupId, Config)>,
+    /// Each known node, with the reason why it does not count.
+    doubts: BTreeMap<NodeId, Option<&'static str>>,
+}
+
+const UNREACHABLE: &str = "is not reachable";
+
+impl Quorums {
+    pub(super) fn of(directory: &Directory, now: Time) -> Quorums {
+        let mut configs: Vec<(GroupId, Config)> = Vec::new();
+        for group in groups(directory) {
+            let members = directory.groups.members(group);
+            if configs.iter().all(|(_, known)| *known != members.config) {
+                configs.push((group, members.config.clone()));
+            }
+        }
+        let doubts =
+            directory.nodes.all().iter().map(|node| (node.node, doubt(directory, now, node))).collect();
+        Quorums { configs, doubts }
+    }
+
+    /// The reason why `node` must not stop now. `None`: every group keeps a quorum of caught-up voters without it.
+    pub(super) fn need(&self, node: NodeId) -> Option<String> {
+        self.configs.iter().find_map(|(group, config)| {
+            if config.voters.is_empty() {
+                return Some(format!("the voters of group {group} are not known here yet"));
+            }
+            // During a change of members, the former voters need a quorum too.
+            let mut sets = [&config.voters, &config.outgoing].into_iter().filter(|voters| !voters.is_empty());
+            sets.find_map(|voters| self.need_among(*group, voters, node))
+        })
+    }
+
+    fn need_among(&self, group: GroupId, voters: &[NodeId], node: NodeId) -> Option<String> {
+        let others = voters.iter().filter(|voter| **voter != node);
+        let doubt = |voter: &NodeId| {
+            let doubt = self.doubts.get(voter).copied().unwrap_or(Some(UNREACHABLE))?;
+            Some(format!("; node {voter} {doubt}"))
+        };
+        let doubts: Vec<String> = others.clone().filter_map(doubt).collect();
+        let (left, quorum) = (others.count() - doubts.len(), voters.len() / 2 + 1);
+        (left < quorum).then(|| {
+            let (all, doubts) = (voters.len(), doubts.concat());
+            format!(
+                "without node {node}, group {group} keeps {left} of {all} voters and needs {quorum}{doubts}"
+            )
+        })
+    }
+}
+
+/// The reason why a quorum cannot rely on `node`, by the heartbeats of its shards that have groups.
+fn doubt(directory: &Directory, now: Time, node: &NodeFacts) -> Option<&'static str> {
+    if !directory.nodes.is_reachable(node.node) {
+        return Some(UNREACHABLE);
+    }
+    let (here, boot) = (directory.placement, directory.nodes.boot(node.node));
+    let there = Placement { shards: node.shards.max(1), ..here };
+    // The pairs of shards repeat after this many groups.
+    let period = usize::from(here.shards) * usize::from(there.shards);
+    groups(directory).take(1 + period).find_map(|group| {
+        directory.shard(here.shard_of(group)).beats.doubt(now, (node.node, there.shard_of(group)), boot)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The nodes from 1 to 5 that may stop, if only those in `well` count.
+    fn may_stop(voters: &[u16], outgoing: &[u16], well: &[u16]) -> Vec<u16> {
+        let ids = |ids: &[u16]| ids.iter().copied().map(NodeId).collect();
+        let config = Config { voters: ids(voters), outgoing: ids(outgoing), ..Config::default() };
+        let doubts = well.iter().map(|node| (NodeId(*node), None)).collect();
+        let quorums = Quorums { configs: vec![(GroupId(1), config)], doubts };
+        (1..=5).filter(|node| quorums.need(NodeId(*node)).is_none()).collect()
+    }
+
+    #[test]
+    fn a_node_may_stop_if_the_other_voters_that_count_are_a_quorum() {
+        assert_eq!(may_stop(&[1, 2, 3], &[], &[1, 2, 3]), [1, 2, 3, 4, 5]);
+        assert_eq!(may_stop(&[1, 2, 3], &[], &[1, 2, 4]), [3, 4, 5], "a node without a vote is no help");
+        assert_eq!(may_stop(&[1, 2, 3, 4, 5], &[], &[1, 2, 3, 4]), [1, 2, 3, 4, 5]);
+        assert_eq!(may_stop(&[1, 2, 3, 4], &[], &[1, 2, 3]), [4, 5]);
+        assert_eq!(may_stop(&[1], &[], &[1]), [2, 3, 4, 5]);
+        assert_eq!(may_stop(&[1, 2, 4], &[1, 2, 3], &[1, 2, 4]), [3, 4, 5], "the former voters count too");
+        assert!(may_stop(&[1, 2, 3], &[], &[1]).is_empty() && may_stop(&[], &[], &[1, 2, 3]).is_empty());
+    }
+}
