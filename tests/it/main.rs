@@ -31,6 +31,7 @@ mod pauses;
 mod power;
 mod programs;
 mod raftlog;
+mod readiness;
 mod readme;
 mod released;
 mod replies;

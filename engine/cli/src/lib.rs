@@ -88,9 +88,14 @@ pub enum Command {
     Import(import::ImportArgs),
 }
 
+/// All commands and flags. [`Cli`] lacks those that would add a field to a released struct.
+fn command_line() -> clap::Command {
+    Cli::command().mut_subcommand("status", status::Question::add_flags)
+}
+
 /// Runs the command given on the command line to its end.
 pub fn main() -> ExitCode {
-    let root = Cli::command();
+    let root = command_line();
     let args = spellings::respell(&root, std::env::args_os().skip(1).collect());
     hidden::hide_secrets(&args);
     let matches = root.try_get_matches_from(std::env::args_os().take(1).chain(args));
@@ -157,7 +162,7 @@ fn run(Cli { log, access, command }: Cli, matches: &ArgMatches) -> Result<(), Fa
         Command::Bench(args) => bench::run(&args),
         Command::Demo(args) => demo::run(&args),
         Command::Dev(args) => dev::run(&args),
-        Command::Status(args) => status::run(&args),
+        Command::Status(args) => status::answer(&args, status::Question::of(matches)),
         Command::Member(args) => member::run(&args),
         Command::Transfer(args) => member::run_transfer(&args),
         Command::Upgrade(args) => upgrade::run(&args),
@@ -176,7 +181,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        command_line().debug_assert();
     }
 
     #[test]

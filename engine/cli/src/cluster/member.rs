@@ -225,7 +225,7 @@ fn ask_any<T>(
 }
 
 /// Whether a refusal is transient.
-fn passes(text: &str) -> bool {
+pub(super) fn passes(text: &str) -> bool {
     ["LOADING", "CLUSTERDOWN", "TIMEOUT", "TRYAGAIN", "NOSPACE"].iter().any(|word| text.starts_with(word))
 }
 

@@ -21,6 +21,7 @@ const STATUS_TIME: Duration = Duration::from_secs(2);
 struct Node {
     client: SocketAddr,
     peer: SocketAddr,
+    pages: Option<SocketAddr>,
     spec: Spec,
     process: Option<Process>,
     paused: bool,
@@ -77,10 +78,12 @@ impl Cluster {
             let list: Vec<&str> = members.iter().take(founders).chain(own).map(String::as_str).collect();
             let belongs = id <= options.nodes;
             let list = if belongs { &list[..founders] } else { &list };
-            let args = serve_args(options, id, &dir, *client, &list.join(","));
+            let mut args = serve_args(options, id, &dir, *client, &list.join(","));
+            let pages = options.pages_address(id);
+            args.extend(pages.iter().flat_map(|pages| ["--http".into(), pages.to_string().into()]));
             let (name, log) = (format!("node {id}"), dir.join(format!("node-{id}.log")));
             let spec = Spec { name, program: binary.clone(), args, log }.behind(&options.place(id).before);
-            Node { client: *client, peer: *peer, spec, process: None, paused: false, belongs }
+            Node { client: *client, peer: *peer, pages, spec, process: None, paused: false, belongs }
         };
         let nodes = ports.iter().zip(1..).map(node).collect();
         Ok(Cluster { nodes, shards: options.shards, dir, binary, _temporary: temporary, _turn: turn })
@@ -122,6 +125,15 @@ impl Cluster {
     /// Where a node's shard 0 listens for its peers. Shard k listens k ports above it.
     pub fn peer_address(&self, id: u16) -> SocketAddr {
         self.node(id).peer
+    }
+
+    /// Where a node serves its pages.
+    ///
+    /// # Panics
+    ///
+    /// If the cluster has no [pages](Options::pages).
+    pub fn pages_address(&self, id: u16) -> SocketAddr {
+        self.node(id).pages.expect("the cluster was started with pages")
     }
 
     /// Where a node's shards listen for clients.

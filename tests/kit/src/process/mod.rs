@@ -8,6 +8,7 @@ mod child;
 mod cluster;
 mod operator;
 mod options;
+mod pages;
 mod ports;
 mod redis;
 mod status;

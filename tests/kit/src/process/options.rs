@@ -9,6 +9,7 @@ use super::{Share, free_ports};
 /// The ports of nodes that have an address of their own.
 const CLIENT_PORT: u16 = 6100;
 const PEER_PORT: u16 = 7100;
+const PAGES_PORT: u16 = 9100;
 
 /// What a node does with keys that another one leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +42,8 @@ pub struct Options {
     pub groups: Option<u32>,
     /// What happens to keys led elsewhere.
     pub redirect: Redirect,
+    /// Whether the nodes serve their HTTP pages.
+    pub pages: bool,
     /// More arguments for every node's `serve`.
     pub args: Vec<String>,
     /// Where the nodes run, by their order, spare ones included; those not listed run on loopback.
@@ -59,6 +62,7 @@ impl Default for Options {
             shards: 1,
             groups: None,
             redirect: Redirect::Proxy,
+            pages: false,
             args: vec![],
             places: vec![],
             share: Share::HalfCore,
@@ -79,6 +83,14 @@ impl Options {
             Some(address) => ((address, CLIENT_PORT).into(), (address, PEER_PORT).into()),
             None => (loopback(), loopback()),
         }
+    }
+
+    /// Where a node serves its pages, if it does.
+    pub(super) fn pages_address(&self, id: u16) -> Option<SocketAddr> {
+        self.pages.then(|| match self.place(id).address {
+            Some(address) => (address, PAGES_PORT).into(),
+            None => (Ipv4Addr::LOCALHOST, free_ports(1)).into(),
+        })
     }
 }
 

@@ -1,6 +1,7 @@
-//! Asking for a [`Status`], once or until every group has a leader.
+//! Asking for a [`Status`], once or until the answer to a [`Question`] is yes.
 
-use super::{Status, show};
+use super::question::{Question, Verdict};
+use super::{Report, Status, show};
 use crate::arguments::settings::Address;
 use clap::Args;
 use std::net::SocketAddr;
@@ -25,7 +26,8 @@ pub struct StatusArgs {
     /// Print JSON
     #[arg(long)]
     pub json: bool,
-    /// Wait until every group has a leader; exit code 4 if that takes longer
+    /// Wait until every group has a leader and the node has caught up, or until --check or --may-stop passes; exit code 4
+    /// if that takes longer
     #[arg(long, value_name = "TIME", value_parser = quantity::parse_duration)]
     pub wait: Option<Duration>,
 }
@@ -35,23 +37,25 @@ pub struct StatusArgs {
 /// # Errors
 /// [`Exit::Unavailable`]: no node answered. [`Exit::Timeout`]: `--wait` ran out; what is known is printed.
 pub fn run(args: &StatusArgs) -> Result<(), Failure> {
+    answer(args, None)
+}
+
+/// Runs `ringraft status`, whose exit code answers `question`. Without one, `--wait` asks whether the node is ready.
+pub(crate) fn answer(args: &StatusArgs, question: Option<Question>) -> Result<(), Failure> {
     let targets = resolve(&args.target)?;
-    let (status, waited) = match args.wait {
-        None => (fetch(&targets)?, Ok(())),
-        Some(wait) => match wait_for_leaders(&targets, wait, || false) {
-            Ok(status) => (status, Ok(())),
-            Err(failure) if failure.exit == Exit::Timeout => {
-                (fetch(&targets).map_err(|_| failure)?, Err(wait))
-            }
-            Err(failure) => return Err(failure),
-        },
+    let (report, verdict) = match args.wait {
+        None => look(&targets, question.unwrap_or(Question::Answers))?,
+        Some(wait) => wait_for(&targets, question.unwrap_or(Question::Ready), wait, || false)?,
     };
-    if args.json {
-        output::print_json(&status)?;
-    } else {
-        output::print(show::tables(&status))?;
+    match question {
+        _ if args.json => output::print_json(&report)?,
+        Some(Question::MayStop(node)) if verdict.is_ok() => {
+            output::print(format!("node {node} may be stopped"))?
+        }
+        Some(Question::MayStop(_)) => {}
+        _ => output::print(show::tables(&report.status, report.behind.as_deref()))?,
     }
-    waited.map_err(|wait| Failure::timeout(leaderless(&status, wait)))
+    verdict
 }
 
 /// Resolves the addresses of a command's targets.
@@ -67,10 +71,22 @@ pub(crate) fn resolve(targets: &[Address]) -> Result<Vec<SocketAddr>, Failure> {
 /// # Errors
 /// [`Exit::Unavailable`] with what each target said.
 pub fn fetch(targets: &[SocketAddr]) -> Result<Status, Failure> {
-    let mut reasons = Vec::new();
+    look(targets, Question::Answers).map(|(report, _)| report.status)
+}
+
+/// A node's report, and the answer to a question: yes, or the reason for a no.
+type Answer = (Report, Result<(), Failure>);
+
+/// Asks the targets in turn until one decides `question`. If none does, the first report counts.
+fn look(targets: &[SocketAddr], question: Question) -> Result<Answer, Failure> {
+    let (mut reasons, mut doubted) = (Vec::new(), None);
     for target in targets {
         match ask(*target) {
-            Ok(status) => return Ok(status),
+            Ok(report) => match question.judge(*target, &report) {
+                Verdict::Yes => return Ok((report, Ok(()))),
+                Verdict::No(failure) => return Ok((report, Err(failure))),
+                Verdict::Doubt(failure) => doubted = doubted.or(Some((report, Err(failure)))),
+            },
             Err(error @ ClientError::Link { .. }) => reasons.push(error.to_string()),
             Err(ClientError::Refused(text)) if text.starts_with("LOADING") => {
                 reasons.push(format!("{target}: {text}"));
@@ -80,10 +96,10 @@ pub fn fetch(targets: &[SocketAddr]) -> Result<Status, Failure> {
             }
         }
     }
-    Err(Failure::unavailable(format!("no status: {}", reasons.join("; "))))
+    doubted.ok_or_else(|| Failure::unavailable(format!("no status: {}", reasons.join("; "))))
 }
 
-fn ask(target: SocketAddr) -> Result<Status, ClientError> {
+fn ask(target: SocketAddr) -> Result<Report, ClientError> {
     Client::connect(target, ANSWER_TIMEOUT)?.ask(&[b"RINGRAFT", b"STATUS"], |reply| match reply {
         Reply::Bulk(json) => serde_json::from_slice(json).map_err(|error| format!("odd status: {error}")),
         other => Err(format!("a status was expected, not {other:?}")),
@@ -99,27 +115,29 @@ pub fn wait_for_leaders(
     wait: Duration,
     stop: impl Fn() -> bool,
 ) -> Result<Status, Failure> {
+    let (report, verdict) = wait_for(targets, Question::Led, wait, stop)?;
+    verdict.map(|()| report.status)
+}
+
+/// Asks again and again until the answer to `question` is yes, `wait` has passed, or `stop` says so.
+fn wait_for(
+    targets: &[SocketAddr],
+    question: Question,
+    wait: Duration,
+    stop: impl Fn() -> bool,
+) -> Result<Answer, Failure> {
     let deadline = Instant::now() + wait;
+    let late = |failure: Failure| Failure::timeout(format!("after {wait:?}: {}", failure.error));
     loop {
-        let outcome = fetch(targets);
-        let why = match outcome {
-            Ok(status) if status.all_led() => return Ok(status),
-            Ok(status) => leaderless(&status, wait),
-            Err(failure) if failure.exit == Exit::Unavailable => failure.error.to_string(),
+        let answer = match look(targets, question) {
+            Ok((report, Ok(()))) => return Ok((report, Ok(()))),
+            Ok((report, Err(failure))) => Ok((report, Err(late(failure)))),
+            Err(failure) if failure.exit == Exit::Unavailable => Err(late(failure)),
             Err(failure) => return Err(failure),
         };
         if stop() || Instant::now() >= deadline {
-            return Err(Failure::timeout(why));
+            return answer;
         }
         std::thread::sleep(ASK_INTERVAL.min(deadline.saturating_duration_since(Instant::now())));
-    }
-}
-
-fn leaderless(status: &Status, wait: Duration) -> String {
-    let missing = status.groups.iter().filter(|group| group.leader.is_none()).count();
-    let all = status.groups.len();
-    match all {
-        0 => format!("the cluster had not formed after {wait:?}"),
-        _ => format!("{missing} of {all} groups had no leader after {wait:?}"),
     }
 }

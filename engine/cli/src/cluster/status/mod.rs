@@ -4,10 +4,12 @@
 //! prints the same. Fields are only ever added, and readers skip what they do not know.
 
 mod command;
+mod question;
 mod show;
 
-pub(crate) use command::resolve;
 pub use command::{StatusArgs, fetch, run, wait_for_leaders};
+pub(crate) use command::{answer, resolve};
+pub(crate) use question::Question;
 pub(crate) use show::levels;
 
 use node::base::level::Level;
@@ -65,6 +67,27 @@ pub struct Status {
     /// The node's metrics, by the names of docs/METRICS.md.
     #[serde(default)]
     pub metrics: BTreeMap<String, u64>,
+}
+
+/// All that a node says. [`Status`] is a released struct, so later fields stand here.
+#[derive(Debug, Serialize, Deserialize)]
+struct Report {
+    #[serde(flatten)]
+    status: Status,
+    /// A sentence about the data that the node lacks.
+    #[serde(default)]
+    behind: Option<String>,
+    /// Which nodes may be stopped now. Releases before 0.3 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stops: Option<Vec<StopStatus>>,
+}
+
+/// Whether a node may be stopped now.
+#[derive(Debug, Serialize, Deserialize)]
+struct StopStatus {
+    node: u16,
+    /// The reason why it must keep running.
+    refusal: Option<String>,
 }
 
 /// A node that the answering one does not reach.
@@ -313,6 +336,17 @@ mod tests {
             "missing": [], "waiting": null, "metrics": {},
         });
         assert_eq!(serde_json::to_value(&status).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_report_is_a_status_with_more_fields_that_older_releases_lack() {
+        let mut json = serde_json::to_value(example(&[Some(1)])).unwrap();
+        let old: Report = serde_json::from_value(json.clone()).unwrap();
+        assert!(old.status == example(&[Some(1)]) && old.behind.is_none() && old.stops.is_none());
+        json["behind"] = "why".into();
+        json["stops"] = serde_json::json!([{"node": 1, "refusal": null}, {"node": 2, "refusal": "why"}]);
+        let new: Report = serde_json::from_value(json.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&new).unwrap(), json);
     }
 
     #[test]

@@ -4,16 +4,17 @@ use super::{FollowerStatus, GroupStatus, Role, Status, TransferStatus};
 use tool::terminal::output;
 use tool::terminal::quantity::grouped;
 
-/// A heading, the members, the groups.
-pub(super) fn tables(status: &Status) -> String {
+/// A heading, the members, the groups. `behind` is the sentence about the data that the node lacks.
+pub(super) fn tables(status: &Status, behind: Option<&str>) -> String {
     let cluster = status.cluster.as_deref().unwrap_or("not formed");
     let Status { node, version, shards, .. } = status;
     let led = status.groups.iter().filter(|group| group.leader.is_some()).count();
     format!(
-        "node {node} of cluster {cluster}, ringraft {version}, {shards} shards, {led} of {} groups led\n{}{}{}{}{}{}\n{}",
+        "node {node} of cluster {cluster}, ringraft {version}, {shards} shards, {led} of {} groups led\n{}{}{}{}{}{}{}\n{}",
         status.groups.len(),
         levels(status),
         status.waiting.as_ref().map(|waiting| format!("{waiting}\n")).unwrap_or_default(),
+        behind.map(|behind| format!("{behind}\n")).unwrap_or_default(),
         stopped(status),
         change(status),
         transfers(status),
@@ -178,6 +179,10 @@ fn role(role: Role) -> &'static str {
 mod tests {
     use super::super::{MemberStatus, SupportStatus, example};
     use super::*;
+
+    fn tables(status: &Status) -> String {
+        super::tables(status, None)
+    }
 
     #[test]
     fn a_change_of_members_is_shown_with_its_progress() {
