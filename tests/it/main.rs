@@ -12,6 +12,7 @@ mod core_sim;
 mod crowds;
 mod data_dir;
 mod every_command;
+mod failovers;
 mod founding;
 mod functions;
 mod harness;

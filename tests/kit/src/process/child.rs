@@ -111,6 +111,11 @@ impl Process {
         }
     }
 
+    /// The lines of standard output that have come since the last look.
+    pub fn take_lines(&self) -> impl Iterator<Item = String> {
+        self.lines.try_iter()
+    }
+
     /// Its number.
     pub fn id(&self) -> u32 {
         self.child.id()

@@ -1,0 +1,70 @@
+//! Real programs outlive real events. Every [program](programs::PROGRAMS) runs twice, with Sentinel settings and behind HAProxy,
+//! while a cluster goes through all [events](events::EVENTS).
+//!
+//! No process ends, no job or acknowledged write is lost, and no transaction is half applied. The test prints each program's
+//! longest pause and its errors in each event. `RINGRAFT_FAILOVERS` may name the programs, ways and events to run.
+
+mod events;
+mod journal;
+mod programs;
+mod site;
+
+use std::collections::BTreeMap;
+
+use testkit::needs;
+
+use events::{EVENTS, Event};
+use journal::now_ms;
+use programs::{PROGRAMS, Way};
+use site::Site;
+
+/// The rows of a table that `RINGRAFT_FAILOVERS` names. `None`: it names none of them.
+fn named<T>(table: &'static [T], name: impl Fn(&T) -> &str) -> Option<Vec<&'static T>> {
+    let words = std::env::var("RINGRAFT_FAILOVERS").ok()?;
+    let rows: Vec<&T> =
+        table.iter().filter(|row| words.split_whitespace().any(|word| word == name(row))).collect();
+    (!rows.is_empty()).then_some(rows)
+}
+
+#[test]
+fn real_programs_outlive_failovers() {
+    let programs = named(PROGRAMS, |program| program.name).unwrap_or_else(|| PROGRAMS.iter().collect());
+    let ways = named(&Way::ALL, |way| way.name()).unwrap_or_else(|| Way::ALL.iter().collect());
+    let usual = || EVENTS.iter().filter(|event| event.is_short || needs::is_long()).collect();
+    let events = named(EVENTS, |event| event.name).unwrap_or_else(usual);
+    let Some(mut site) = Site::start(&programs, &ways) else { return };
+    for event in events {
+        let began = now_ms();
+        site.during = event.name;
+        (event.happen)(&mut site);
+        site.settle();
+        judge(&mut site, event, began);
+    }
+    assert!(site.faults.is_empty(), "{}", site.faults.join("\n"));
+}
+
+/// Prints what each program has seen of an event, and notes the promises that were broken.
+fn judge(site: &mut Site, event: &Event, began: u64) {
+    println!("{} ({} ms)", event.name, now_ms() - began);
+    for run in &site.runs {
+        let mut errors: BTreeMap<String, usize> = BTreeMap::new();
+        for error in run.journal.errors(began) {
+            *errors.entry(error.chars().take(120).collect()).or_default() += 1;
+        }
+        let (pause, count) = (run.journal.longest_pause(began, now_ms()), errors.values().sum::<usize>());
+        let (repeated, missed) = (run.journal.repeated(began), run.journal.missing(began, u64::MAX).len());
+        println!(
+            "  {:<20} longest pause {pause:>6} ms, {count:>3} errors, {repeated} repeated, {missed} missed or under way",
+            run.name
+        );
+        errors.iter().for_each(|(error, count)| println!("    {count:>5} x {error}"));
+        let mut faults = run.faults(&site.cluster, began, event.is_invisible);
+        if event.is_invisible && (count, repeated, run.journal.closings(began)) != (0, 0, 0) {
+            faults.push(format!(
+                "noticed it: {repeated} repeated, {} closed, errors {errors:?}",
+                run.journal.closings(began)
+            ));
+        }
+        site.faults.extend(faults.iter().map(|fault| format!("{}: {} {fault}", event.name, run.name)));
+    }
+}

@@ -1,0 +1,195 @@
+//! The programs, and the promises that hold for each. They stand in `tests/it/programs/failovers`.
+//!
+//! A program sends rising numbers for ever, as jobs, messages or writes, and prints [reports](super::journal). Its settings are
+//! these variables:
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `WAY`, `ADDRESSES` | `sentinel` and all nodes, or `haproxy` and its address |
+//! | `NAME`, `DATABASE` | the name for its keys, queues and channels, and their database |
+//! | `PAUSE_MS` | the pause between two numbers |
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use testkit::client::Value;
+use testkit::needs;
+use testkit::process::{Cluster, Process};
+
+use super::journal::Journal;
+use super::site::spawn;
+use crate::programs::setting;
+use crate::service::PATIENCE;
+
+/// A row of [`PROGRAMS`].
+pub struct Program {
+    pub name: &'static str,
+    /// The command of each process. `python` and `node` have the tests' packages, and `./` is the programs' folder.
+    commands: &'static [&'static str],
+    pause_ms: u32,
+    promise: Promise,
+}
+
+/// What becomes of the numbers that the server has acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Promise {
+    /// Each job runs.
+    Jobs,
+    /// Each job runs, except for one that the worker is popping when a node crashes. Such a worker loses it with any server,
+    /// because the reply is the only copy.
+    PoppedJobs,
+    /// Each message arrives while the subscriber's connection lives.
+    Messages,
+    /// Each is in the list `NAME:plain`, and by one transaction in `NAME:first` and `NAME:second`.
+    Writes,
+}
+
+pub const PROGRAMS: &[Program] = &[
+    program("celery", &["python ./celery_jobs.py", "python ./celery_jobs.py work"], 100, Promise::PoppedJobs),
+    program("rq", &["python ./rq_jobs.py", "python ./rq_jobs.py work"], 400, Promise::PoppedJobs),
+    program(
+        "sidekiq",
+        &["ruby ./sidekiq_jobs.rb", "sidekiq -c 1 -r ./sidekiq_jobs.rb"],
+        100,
+        Promise::PoppedJobs,
+    ),
+    program("bullmq", &["node ./bullmq.mjs"], 400, Promise::Jobs),
+    program("socket.io", &["node ./socket.io.mjs"], 50, Promise::Messages),
+    program("redis-py", &["python ./redis_py.py"], 50, Promise::Writes),
+    program("ioredis", &["node ./ioredis.mjs"], 50, Promise::Writes),
+    program("node-redis", &["node ./node-redis.mjs"], 50, Promise::Writes),
+];
+
+const fn program(
+    name: &'static str,
+    commands: &'static [&'static str],
+    pause_ms: u32,
+    promise: Promise,
+) -> Program {
+    Program { name, commands, pause_ms, promise }
+}
+
+/// How a program finds a node. Its number is the database of its programs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Way {
+    Sentinel,
+    Haproxy,
+}
+
+impl Way {
+    pub const ALL: [Way; 2] = [Way::Sentinel, Way::Haproxy];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Way::Sentinel => "sentinel",
+            Way::Haproxy => "haproxy",
+        }
+    }
+}
+
+/// The words of a command. `None`: its interpreter or its packages are missing.
+fn words(command: &str) -> Option<Vec<OsString>> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("it/programs/failovers");
+    let in_folder = |word: &str| word.strip_prefix("./").map_or(word.into(), |file| folder.join(file).into());
+    let mut words: Vec<OsString> = command.split(' ').map(in_folder).collect();
+    match command.split(' ').next()? {
+        "python" => words[0] = setting("python-packages", "RINGRAFT_PYTHON")?.into(),
+        "node" => words.push(setting("node-packages", "RINGRAFT_NODE_PACKAGES")?.into()),
+        other => words[0] = needs::program(other)?.into(),
+    }
+    Some(words)
+}
+
+/// A running program.
+pub struct Run {
+    pub name: String,
+    way: Way,
+    promise: Promise,
+    pub processes: Vec<Process>,
+    pub journal: Journal,
+}
+
+impl Run {
+    /// Starts a program, with its logs in `dir`. `None`: it is not installed.
+    pub fn start(program: &Program, way: Way, addresses: &[SocketAddr], dir: &Path) -> Option<Run> {
+        let commands: Vec<_> =
+            program.commands.iter().map(|command| words(command)).collect::<Option<_>>()?;
+        let name = format!("{}-{}", program.name, way.name());
+        let addresses = addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
+        let settings = format!(
+            "env PYTHONDONTWRITEBYTECODE=1 WAY={} ADDRESSES={addresses} NAME={name} DATABASE={} PAUSE_MS={}",
+            way.name(),
+            way as u8,
+            program.pause_ms
+        );
+        let start = |(words, number): (Vec<OsString>, u8)| {
+            spawn(&format!("{name}-{number}"), settings.split(' ').map(OsString::from).chain(words), dir)
+        };
+        let processes = commands.into_iter().zip(1..).map(start).collect();
+        Some(Run { name, way, promise: program.promise, processes, journal: Journal::default() })
+    }
+
+    /// Reads the new reports.
+    pub fn listen(&mut self) {
+        self.processes.iter().flat_map(Process::take_lines).for_each(|line| self.journal.add(&line));
+    }
+
+    /// The jobs that were acknowledged up to `time` and must still run.
+    pub fn jobs_owed(&self, crashes: &[u64], time: u64) -> Vec<u64> {
+        match self.promise {
+            Promise::Jobs => self.journal.missing(0, time),
+            Promise::PoppedJobs => self.journal.missing_despite(crashes, time),
+            Promise::Messages | Promise::Writes => Vec::new(),
+        }
+    }
+
+    /// The wrong results, skipped messages, lost writes and half transactions since `began`. With `is_strict`, writes that were
+    /// applied twice count too.
+    pub fn faults(&self, cluster: &Cluster, began: u64, is_strict: bool) -> Vec<String> {
+        let mut faults: Vec<String> =
+            self.journal.faults(began).map(|fault| format!("found that {fault}")).collect();
+        let mut note = |what: &str, numbers: Vec<u64>| {
+            faults.extend((!numbers.is_empty()).then(|| format!("{what} {numbers:?}")));
+        };
+        if self.promise == Promise::Messages {
+            note("has not heard the messages", self.journal.skipped(began));
+        }
+        if self.promise == Promise::Writes {
+            let lists = self.lists(cluster);
+            let counts = |number: &u64| {
+                lists.each_ref().map(|list| list.iter().filter(|item| *item == number).count())
+            };
+            let acked = || self.journal.acked(began, u64::MAX);
+            let newest_before = self.journal.acked(0, began).max().unwrap_or(0);
+            let stored: BTreeSet<u64> =
+                lists.iter().flatten().copied().filter(|number| *number > newest_before).collect();
+            let is_half = |number: &u64| matches!(counts(number), [_, first, second] if first != second);
+            note("has lost the writes", acked().filter(|number| counts(number).contains(&0)).collect());
+            note("has half of the transactions", stored.into_iter().filter(is_half).collect());
+            note(
+                "has twice the writes",
+                acked().filter(|number| is_strict && counts(number).iter().any(|count| *count > 1)).collect(),
+            );
+        }
+        faults
+    }
+
+    /// The three lists of [`Promise::Writes`], as of one moment.
+    fn lists(&self, cluster: &Cluster) -> [Vec<u64>; 3] {
+        let mut client =
+            testkit::client::Client::connect(cluster.address(1), 5 * PATIENCE).expect("a connection");
+        let reads = ["plain", "first", "second"].map(|list| format!("LRANGE {}:{list} 0 -1", self.name));
+        for line in [format!("SELECT {}", self.way as u8), "MULTI".to_owned()].iter().chain(&reads) {
+            client.line(line).expect("a reply");
+        }
+        let reply = client.line("EXEC").expect("a reply");
+        let numbers = |list: &Value| {
+            list.items()?.iter().map(|item| item.text()?.parse().ok()).collect::<Option<Vec<u64>>>()
+        };
+        [0, 1, 2].map(|place| {
+            reply.items().and_then(|lists| numbers(&lists[place])).unwrap_or_else(|| panic!("{reply:?}"))
+        })
+    }
+}

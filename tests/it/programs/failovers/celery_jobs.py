@@ -1,0 +1,26 @@
+"""Celery: with the argument `work` its worker, else a producer."""
+
+import logging
+import sys
+
+from celery import Celery
+from common import ADDRESSES, DATABASE, NAME, USES_SENTINELS, Errors, produce, report
+
+scheme = "sentinel" if USES_SENTINELS else "redis"
+app = Celery(broker=";".join(f"{scheme}://{host}:{port}/{DATABASE}" for host, port in ADDRESSES))
+app.conf.task_default_queue = NAME
+app.conf.worker_hijack_root_logger = False
+if USES_SENTINELS:
+    app.conf.broker_transport_options = {"master_name": "mymaster", "sentinel_kwargs": {"socket_timeout": 1, "retry": None}}
+
+
+@app.task(name="job")
+def job(number: int) -> None:
+    report("done", number)
+
+
+if sys.argv[1:] == ["work"]:
+    logging.getLogger("celery").addHandler(Errors(logging.WARNING))
+    app.worker_main(["--quiet", "worker", "--concurrency=1", "--without-mingle", f"--hostname={NAME}"])
+else:
+    produce(job.delay)

@@ -1,0 +1,44 @@
+"""What the Python programs share: their settings and their reports. tests/it/failovers/programs.rs describes both."""
+
+import itertools
+import logging
+import os
+import time
+from collections.abc import Callable
+from typing import Any
+
+import redis
+
+NAME = os.environ["NAME"]
+DATABASE = int(os.environ["DATABASE"])
+USES_SENTINELS = os.environ["WAY"] == "sentinel"
+ADDRESSES = [(host, int(port)) for host, port in (address.split(":") for address in os.environ["ADDRESSES"].split(","))]
+
+
+def report(kind: str, what: object) -> None:
+    os.write(1, f"@ {time.time_ns() // 1_000_000} {kind} {' '.join(str(what).split())}\n".encode())
+
+
+class Errors(logging.Handler):
+    """Reports what a worker logs."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        report("error", repr(record.exc_info[1]) if record.exc_info else record.getMessage())
+
+
+def connect(**settings: Any) -> redis.Redis:
+    if USES_SENTINELS:
+        sentinels = redis.Sentinel(ADDRESSES, sentinel_kwargs={"socket_timeout": 1, "retry": None})
+        return sentinels.master_for("mymaster", db=DATABASE, **settings)
+    return redis.Redis(*ADDRESSES[0], db=DATABASE, **settings)
+
+
+def produce(send: Callable[[int], object]) -> None:
+    """Sends one number after the other, for ever."""
+    for number in itertools.count(1):
+        try:
+            send(number)
+            report("acked", number)
+        except Exception as error:
+            report("error", repr(error))
+        time.sleep(int(os.environ["PAUSE_MS"]) / 1000)
