@@ -108,6 +108,13 @@ fn update(release: Release, groups: Option<u32>) {
             replace(&mut cluster, id, program, &mut rng);
             wait_serves(&cluster, &[1, 2, 3], ALL_SERVE, &format!("node {id} was {way}"));
             work();
+            if way == "updated" && done < 2 {
+                // The next node runs the old release, so the second target answers for it.
+                let next = ids[done + 1];
+                let flags = ["status", "--wait", "60s", "--may-stop", &next.to_string()];
+                let output = ringraft(&cluster, &[next, id], &flags);
+                assert!(output.status.success(), "{output:?}");
+            }
             if way == "updated again" && done < 2 {
                 assert_raise_is_refused(&cluster, id, release);
             }
