@@ -45,7 +45,11 @@ impl Raft {
 
     pub(crate) fn reset_election_deadline(&mut self) {
         let (min, max) = (self.settings.election_timeout_min, self.settings.election_timeout_max);
-        let (min, max) = if self.is_aside { (max, max * 2 - min) } else { (min, max) };
+        let (min, max) = match self.haste {
+            _ if self.is_aside => (max, max * 2 - min),
+            Some(haste) => (haste.wait(), haste.wait() * 2),
+            None => (min, max),
+        };
         self.election_deadline = self.random.deadline(self.now, min, max);
     }
 
@@ -104,6 +108,7 @@ impl Raft {
         } else {
             self.set_leader(None);
         }
+        self.slow_down();
     }
 
     /// The own slot, if the configuration in force has one, and the voters to ask.
@@ -183,6 +188,7 @@ impl Raft {
             self.owed = Owed::default();
             self.set_leader(None);
             self.forget_floor();
+            self.wait_for_vote();
             mutant!(LeaseForgottenByTerm => self.leader_heard = crate::Time(0));
         }
     }

@@ -4,7 +4,7 @@
 //! The lease counts from when a round was opened, which is before it was sent, to followers that promised. It is void
 //! for the rest of the term once the leader has told another to campaign, for that one's voters do not wait. A voter
 //! keeps its promise across restarts by waiting as long before it votes or campaigns, and across changes of term because
-//! it remembers when it last heard a leader, not which. The promise lasts an election timeout, longer than the lease by
+//! it remembers when it last heard a leader, not which. The promise lasts at least a second, longer than the lease by
 //! what clocks may drift apart: the leader's may be the slowest and the voter's the fastest.
 
 use core::time::Duration;

@@ -70,7 +70,8 @@ mod election;
 pub mod entry;
 mod event;
 mod following;
-pub mod id;
+pub mod haste;
+mod id;
 mod leading;
 mod lease;
 mod membership;
@@ -109,5 +110,5 @@ pub use event::{
 pub use id::{EntryId, GroupId, Index, NodeId, Term, Time};
 pub use message::{Accepted, AppendPlan, Body, Message, TermRun, TermRuns};
 pub use replica::Raft;
-pub use settings::{HardState, Restored, Settings, Standing};
+pub use settings::{HardState, PROMISE_MIN, Restored, Settings, Standing};
 pub use write::Write;

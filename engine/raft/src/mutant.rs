@@ -100,6 +100,8 @@ mutants! {
     RestsTooEarly,
     /// Rests on although its leader's shard is gone.
     LostLeaderIgnored,
+    /// Takes a refused connection for the end of its leader's lease.
+    RefusalEndsLease,
 }
 
 thread_local! {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use crate::config::Config;
 use crate::event::{Event, Fault, Problem, ReadId};
 use crate::following::{Append, Owed};
+use crate::haste::Haste;
 use crate::id::{EntryId, GroupId, Index, NodeId, Term, Time, micros};
 use crate::leading::Leading;
 use crate::membership::Configurations;
@@ -53,6 +54,8 @@ pub struct Raft {
     pub(crate) durability: Durability,
     pub(crate) configs: Configurations,
     pub(crate) election_deadline: Time,
+    /// The least time between two campaigns while the leader seems dead: see [`Raft::peer_refuses`].
+    pub(crate) haste: Option<Haste>,
     pub(crate) owed: Owed,
     pub(crate) last_read: ReadId,
     pub(crate) standing: Standing,
@@ -315,6 +318,7 @@ impl Raft {
     pub(crate) fn set_leader(&mut self, leader: Option<NodeId>) {
         if self.leader != leader {
             self.leader = leader;
+            self.haste.take_if(|_| leader.is_some());
             self.report(Event::LeaderChanged { leader });
         }
     }

@@ -51,6 +51,7 @@ impl Raft {
             durability: Durability::restored((settings.node, group), hard_state, last.index),
             configs: configs.unwrap_or_default(),
             election_deadline: Time::NEVER,
+            haste: None,
             owed: Owed::default(),
             last_read: ReadId(0),
             standing: hard_state.standing,

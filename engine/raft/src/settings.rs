@@ -7,7 +7,10 @@ use crate::id::{EntryId, Index, NodeId, Term};
 use crate::message::TermRun;
 use crate::progress::Window;
 
-/// How replicas behave. Shared by all groups of a shard, and the same on all nodes but for `node` and `seed`.
+/// A voter's promise to a lease lasts at least this long, whatever its election timeout. Nodes may differ in their timeouts.
+pub const PROMISE_MIN: Duration = Duration::from_secs(1);
+
+/// How replicas behave. Shared by all groups of a shard, and usually the same on all nodes but for `node` and `seed`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// This node.
@@ -33,16 +36,16 @@ pub struct Settings {
     /// never. Only for a shard that watches its peers' shards.
     pub quiesce_after: Option<Duration>,
     /// Reads by lease (thesis 6.4.1): a leader serves reads without asking for this long after it sent what a quorum
-    /// has acknowledged. Must be shorter than `election_timeout_min` by more than clocks may drift apart in that
-    /// time. A voter that runs with it neither votes nor campaigns for `election_timeout_min` after its start. `None`:
-    /// reads ask.
+    /// has acknowledged. Must be shorter than [`PROMISE_MIN`] by more than clocks may drift apart in that
+    /// time. A voter that runs with it neither votes nor campaigns for that long after its start, or for
+    /// `election_timeout_min` if that is longer. `None`: reads ask.
     pub lease: Option<Duration>,
 }
 
 impl Settings {
     /// For how long a voter elects nobody else after it heard a leader that may read by lease.
     pub(crate) fn promise(&self) -> Option<Duration> {
-        self.lease.map(|_| self.election_timeout_min)
+        self.lease.map(|_| self.election_timeout_min.max(PROMISE_MIN))
     }
 
     pub(crate) fn window(&self) -> Window {

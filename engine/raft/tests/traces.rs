@@ -15,6 +15,7 @@
 //! | `transfer n m`        | n is asked to hand leadership to m                                      |
 //! | `change n [k=m ..]`   | n is asked to change the members: `voter=`, `learner=`, `remove=`       |
 //! | `lost n m`            | n's shard finds that m's shard is not there any more                    |
+//! | `refused n m`         | n's connections to m are refused                                        |
 //! | `recover n`           | n may have lost entries that it acknowledged                            |
 //! | `lease n`             | shows whether n holds a lease                                           |
 //! | `timers`              | shows when the nodes wake by themselves                                 |
@@ -158,6 +159,7 @@ fn command(stage: &mut Stage, line: &str) {
         "read" => stage.read(node()),
         "transfer" => stage.transfer(node(), node_id(words[1])),
         "change" => stage.change(node(), &changes(&words[1..])),
+        "refused" => stage.node(node()).raft.peer_refuses(now, node_id(words[1])),
         "lost" => stage.node(node()).raft.peer_lost(now, node_id(words[1])),
         "recover" => stage.node(node()).raft.recover(now),
         "lease" => stage.lease(node()),

@@ -44,7 +44,7 @@ impl World {
 
     fn rare(&mut self, at: usize, other: usize) {
         let peer = self.machines[other].id;
-        match self.random.u8(..22) {
+        match self.random.u8(..23) {
             0..3 => drop(self.act(at, Input::Campaign)),
             3..6 => drop(self.act(at, Input::Transfer(peer))),
             6..8 => drop(self.act(at, Input::Unreachable(peer))),
@@ -55,7 +55,17 @@ impl World {
             17 => drop(self.act(at, Input::Decline)),
             18 => self.mishandle_disk(at),
             19 => drop(self.act(at, Input::PeerLost(peer))),
+            20 => self.refuse_connections(other),
             _ => self.operate(),
+        }
+    }
+
+    /// All nodes find their connections to one refused: to the leader, if there is one.
+    fn refuse_connections(&mut self, other: usize) {
+        let refusing = self.some_leader().unwrap_or(other);
+        let peer = self.machines[refusing].id;
+        for at in (0..self.nodes()).filter(|at| *at != refusing) {
+            self.act(at, Input::PeerRefuses(peer));
         }
     }
 

@@ -82,6 +82,8 @@ pub enum Input {
     Unreachable(NodeId),
     /// The shard of a node is silent, or has another boot number.
     PeerLost(NodeId),
+    /// Connections to a node are refused, whether it lives or not.
+    PeerRefuses(NodeId),
     /// The disk may have lost acknowledged entries.
     Recover,
     /// The link to a node has room.

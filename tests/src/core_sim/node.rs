@@ -151,6 +151,7 @@ impl Node {
             }
             Input::SnapshotSent { to, id, ok } => self.raft.snapshot_sent(now, *to, *id, *ok),
             Input::Unreachable(peer) => self.raft.unreachable(*peer),
+            Input::PeerRefuses(peer) => self.raft.peer_refuses(now, *peer),
             Input::PeerLost(peer) => self.raft.peer_lost(now, *peer),
             Input::Recover => self.raft.recover(now),
             Input::Send { to, entries_max } => self.send(now, *to, *entries_max, ground, outcome),

@@ -147,8 +147,10 @@ options! {
     groups: Option<u32>, "N", Found("1; with --redirect moved 16, and at least nodes x shards"), 1..=GROUPS_MAX as u64;
     /// Keys led elsewhere are passed on (proxy) or answered with -MOVED (moved)
     redirect: Redirect, "HOW", Is("proxy");
-    /// How long a request may be held, over an election for instance
+    /// How long a request may wait while its group has no leader or makes no progress
     deadline: Duration, "TIME", Is("2s"), 10..=60000;
+    /// A leader that is silent for 1 to 1.5 times this long is replaced; one whose process has ended is replaced at once
+    election_timeout: Duration, "TIME", Is("1s"), 300..=30000;
     /// A shard saves its groups' states after this amount of log: less for quicker restarts, more for fewer writes
     snapshot_after_mib: Option<Mib>, "MIB", Found("256, or less where the process may use little memory"), 1..=2048;
     /// While clients are served, a shard saves no faster than this, or than twice what its log writes: less for steadier

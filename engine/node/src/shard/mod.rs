@@ -386,6 +386,10 @@ impl<D: Disk> Shard<D> {
                     self.cluster.disconnected(peer.node);
                 }
             }
+            LinkEvent::Refuses { link } => {
+                let (node, now) = (peers.peer(link).node, turn.now);
+                self.groups.for_link(peers, link, |raft| raft.peer_refuses(now, node));
+            }
             LinkEvent::Read { link } => self.read_link(link),
             LinkEvent::Snapshot(greeted)
                 if cluster.prepare_for(turn, Level(greeted.hello.caller.format_version)) =>
@@ -551,7 +555,7 @@ impl<D: Disk> Shard<D> {
         let is_unfit = groups.has_large_backlog() || log.is_disk_full() || turn.is_stopping;
         peers.queue_heartbeat(Beat {
             boot,
-            is_healthy: log.is_healthy(turn.now),
+            is_healthy: log.is_healthy(turn.now, turn.settings.options.election_timeout),
             is_unfit,
             is_disk_full: log.is_disk_full(),
         });

@@ -13,15 +13,11 @@ use crate::directory::Directory;
 use crate::options::Options;
 use crate::tls::Tls;
 
-/// A follower may campaign after this long without a message from its leader.
-/// So a peer's shard is given up for all groups after this long without a healthy heartbeat.
-pub(crate) const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(1000);
-
 /// With lease reads, a leader answers reads alone for this long after a quorum has answered it. Those nodes
-/// elect no other leader for the shortest election timeout, even across restarts. The lease is four fifths of
+/// elect no other leader for [`raft::PROMISE_MIN`], even across restarts. The lease is four fifths of
 /// that, so clocks may drift by a fifth.
 pub(crate) const LEASE: Duration = Duration::from_millis(800);
-const _: () = assert!(LEASE.as_millis() * 5 == ELECTION_TIMEOUT_MIN.as_millis() * 4);
+const _: () = assert!(LEASE.as_millis() * 5 == raft::PROMISE_MIN.as_millis() * 4);
 
 /// A group becomes quiescent after this long without a request.
 const QUIESCE_AFTER: Duration = Duration::from_secs(2);
@@ -74,8 +70,8 @@ impl ShardSettings {
     pub(crate) fn raft(&self) -> raft::Settings {
         raft::Settings {
             node: self.node,
-            election_timeout_min: ELECTION_TIMEOUT_MIN,
-            election_timeout_max: Duration::from_millis(1500),
+            election_timeout_min: self.options.election_timeout,
+            election_timeout_max: self.options.election_timeout * 3 / 2,
             beat_interval: Duration::from_millis(100),
             // One frame a turn, and a few frames in flight. More would only hide a slow follower.
             inflight_appends_max: 64,

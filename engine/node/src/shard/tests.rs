@@ -14,7 +14,6 @@ use super::background::Job;
 use super::fixtures::{empty_log, machines, settings};
 use super::message::ShardMessage;
 use super::opening::Opened;
-use super::settings::ELECTION_TIMEOUT_MIN;
 use super::store::{ServingLimits, open_snapshots};
 use crate::base::completion::{Completion, completion};
 use crate::request::CallAnswer;
@@ -22,6 +21,8 @@ use crate::request::{Kind, Outcome};
 
 /// A turn at least this often, as a shard that is awake has.
 const STEP: Duration = Duration::from_millis(10);
+/// The default of the option.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Alone {
     now: Time,
@@ -116,7 +117,7 @@ impl Alone {
     }
 
     fn is_healthy(&self) -> bool {
-        self.shard.log.is_healthy(self.now)
+        self.shard.log.is_healthy(self.now, ELECTION_TIMEOUT)
     }
 }
 
@@ -130,12 +131,12 @@ fn a_leader_whose_disk_hangs_steps_down_and_its_shard_is_unhealthy() {
 
     alone.disk.hold(true);
     let second = alone.increment();
-    alone.pass(ELECTION_TIMEOUT_MIN / 2 - STEP * 2);
+    alone.pass(ELECTION_TIMEOUT / 2 - STEP * 2);
     assert!(alone.leads() && alone.is_healthy(), "a slow write is no hung disk");
     alone.pass(STEP * 3);
     assert!(alone.leads() && !alone.is_healthy());
     // The core looks at each of its beats.
-    alone.pass(ELECTION_TIMEOUT_MIN / 2 + Duration::from_millis(200));
+    alone.pass(ELECTION_TIMEOUT / 2 + Duration::from_millis(200));
     assert!(!alone.leads(), "who cannot write makes room for another");
     alone.pass(Duration::from_secs(2));
     assert!(!alone.leads() && !alone.is_healthy());

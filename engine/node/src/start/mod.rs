@@ -18,7 +18,7 @@ use crate::data_dir::{DataDir, Identity, Random, Wanted};
 use crate::directory::{Directory, NodeFacts};
 use crate::shard::front::Fronts;
 use crate::shard::opening::Places;
-use crate::shard::settings::{ELECTION_TIMEOUT_MIN, ShardSettings, SharedDataDir};
+use crate::shard::settings::{ShardSettings, SharedDataDir};
 use crate::tls::Tls;
 
 pub use config::Config;
@@ -120,7 +120,7 @@ fn keep_lease_promise(
     }
     if data_dir.has_promised_leases() {
         tracing::info!("lease reads are off: waiting until leases of before have ended");
-        std::thread::sleep(ELECTION_TIMEOUT_MIN);
+        std::thread::sleep(raft::PROMISE_MIN);
         data_dir.forget_leases()?;
     }
     Ok(())

@@ -104,7 +104,8 @@ impl Caller {
             }
             14 | 23 => self.raft.campaign(now),
             15 => self.raft.unreachable(node),
-            16 => self.raft.peer_lost(now, node),
+            16 if self.random.bool() => self.raft.peer_lost(now, node),
+            16 => self.raft.peer_refuses(now, node),
             17 => self.writes.extend(self.raft.take_write()),
             18 | 19 => {
                 if let Some(write) = self.writes.pop_front() {

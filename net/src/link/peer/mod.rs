@@ -346,7 +346,7 @@ impl<S: Copy + Eq + Debug> Link<S> {
                 tracing::warn!(%node, shard, suppressed, "closing the link: {lost}");
             }
         }
-        let mut wait = None;
+        let (mut wait, mut asks_at_once) = (None, false);
         match &self.phase {
             Phase::Waiting { .. } => return,
             Phase::Dialing { .. } | Phase::Greeting { .. } => {
@@ -361,12 +361,18 @@ impl<S: Copy + Eq + Debug> Link<S> {
                 self.counters.replaced += u64::from(lost == Lost::Replaced);
                 if now.saturating_sub(up.since) >= SETTLED {
                     self.backoff.reset();
+                    asks_at_once = lost == Lost::Closed && self.role != Role::Stopped;
                 }
                 if lost == Lost::Regreeted {
                     wait = Some(Duration::ZERO);
                 }
                 self.outputs.push_back(Output::Lost(lost));
             }
+        }
+        // Either end dials at once, because a refusal tells it that the peer's process has ended.
+        if asks_at_once && self.settings.kind == Kind::Raft {
+            self.phase = Phase::Waiting { dial_at: now };
+            return;
         }
         let wait = wait.unwrap_or_else(|| self.backoff.next_wait());
         self.wait(now, wait);

@@ -175,6 +175,9 @@ impl Replica {
             Input::Propose(values) if seen.outcome.appended.is_some() => self.propose(values),
             Input::Campaign => self.campaign_if_told(now, seen),
             Input::PeerLost(peer) => self.lost |= self.resting.is_some() && self.leader == Some(*peer),
+            Input::PeerRefuses(peer) if self.role != Role::Leader && self.leader == Some(*peer) => {
+                (self.leader, self.resting) = (None, None);
+            }
             Input::Recover => self.recover(),
             Input::Submit if seen.outcome.done => self.submit(now),
             Input::Persist if seen.outcome.done => self.persisted(now),

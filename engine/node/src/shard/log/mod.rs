@@ -9,6 +9,7 @@ mod loads;
 mod tests;
 
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
 use raft::{GroupId, Index, Time};
 use raftlog::{BatchSeq, Log, PreparedSegment, ReadError, Relocation, Scrubbed};
@@ -16,7 +17,6 @@ use runtime::Disk;
 
 use super::background::Spawner;
 use super::pacer::Chore;
-use super::settings::ELECTION_TIMEOUT_MIN;
 use super::turn::Turn;
 use crate::base::fatal::Fatal;
 use batches::{BatchClock, Gathering};
@@ -79,8 +79,8 @@ impl<D: Disk> ShardLog<D> {
     }
 
     /// Whether the disk answers: no batch has been under way for half an election timeout.
-    pub(super) fn is_healthy(&self, now: Time) -> bool {
-        self.batches.is_healthy(now, ELECTION_TIMEOUT_MIN / 2)
+    pub(super) fn is_healthy(&self, now: Time, election_timeout: Duration) -> bool {
+        self.batches.is_healthy(now, election_timeout / 2)
     }
 
     /// Writes the turn's batch. A small one waits for more entries while `expects_more` says so.

@@ -40,11 +40,12 @@ fn a_batch_is_durable_once_the_disk_answers_and_the_log_is_unhealthy_while_that_
     let batch = log.building();
     log.end_turn(at(0), |_| false);
     assert!(!log.poll_durable(0).unwrap() && log.durable() < batch);
-    assert!(log.is_healthy(at(499)) && !log.is_healthy(at(500)));
+    let timeout = std::time::Duration::from_secs(1);
+    assert!(log.is_healthy(at(499), timeout) && !log.is_healthy(at(500), timeout));
     disk.hold(false);
     disk.release_all();
     assert!(log.poll_durable(0).unwrap());
-    assert!(log.durable() == batch && log.is_healthy(at(500)));
+    assert!(log.durable() == batch && log.is_healthy(at(500), timeout));
 }
 
 #[test]

@@ -55,6 +55,8 @@ pub(super) struct PeerLink {
     /// Entries read back from disk for this peer, with their replica.
     pub(super) loaded: VecDeque<(usize, Buffer)>,
     pub(super) up: bool,
+    /// It has been up since a dial was last refused.
+    pub(super) was_up: bool,
 }
 
 impl PeerLink {

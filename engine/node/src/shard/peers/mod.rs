@@ -26,7 +26,7 @@ use net::link::{Greeted, Incoming, Link, Local, LogBudget, Lost, Output, PeerSha
 use raft::{GroupId, NodeId, Time};
 use runtime::{BufferMut, SocketId};
 
-use super::settings::{ELECTION_TIMEOUT_MIN, ShardSettings};
+use super::settings::ShardSettings;
 use crate::base::io::{Action, Dialer};
 use crate::base::level::{LONG_REPLIES, Level};
 use crate::base::wire::Beat;
@@ -51,6 +51,8 @@ pub(super) enum LinkEvent {
     Read { link: usize },
     /// The link is down.
     Down { link: usize },
+    /// The peer refuses or resets new connections: its process has probably ended.
+    Refuses { link: usize },
     /// A peer has connected to send a snapshot.
     Snapshot(Box<Greeted<SocketId>>),
     /// A peer with a newer list of members says that this node was removed.
@@ -110,7 +112,7 @@ impl Peers {
             incoming: Vec::new(),
             incarnations: Vec::new(),
             builder: FrameBuilder::default(),
-            heartbeats: Heartbeats::new(ELECTION_TIMEOUT_MIN),
+            heartbeats: Heartbeats::new(settings.options.election_timeout),
             heartbeat: Beat { boot: settings.boot, is_healthy: true, is_unfit: false, is_disk_full: false },
             // A scan of the port or a foreign cluster must not fill the disk with log lines.
             log_budget: LogBudget::new(10, Duration::from_secs(10)),
@@ -397,7 +399,7 @@ impl Peers {
                 let state = &mut self.links[link];
                 tracing::info!(node = %peer.node, shard = peer.shard, "peer is connected");
                 self.directory.nodes.learn_client(identity.node, &identity.client_address);
-                state.up = true;
+                (state.up, state.was_up) = (true, true);
                 self.note_member_greeting(link, now, &identity);
                 self.directory.nodes.set_connected(peer.node, (peer.shard, self.shard), true);
                 self.directory.nodes.set_boot(peer.node, identity.boot);
@@ -415,6 +417,9 @@ impl Peers {
                 }
             }
             Output::Unreached(lost) => {
+                if lost == Lost::Closed && std::mem::take(&mut state.was_up) {
+                    events.push(LinkEvent::Refuses { link });
+                }
                 let reason = match (lost, state.error.take()) {
                     (Lost::Closed, Some(error)) => error,
                     (Lost::Silent, _) => "no answer".to_owned(),

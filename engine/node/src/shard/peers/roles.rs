@@ -100,6 +100,7 @@ impl Peers {
             is_pending: Vec::new(),
             loaded: VecDeque::new(),
             up: false,
+            was_up: false,
         }
     }
 
