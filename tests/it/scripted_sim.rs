@@ -6,7 +6,9 @@ use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
-use ringraft_tests::node_sim::{clock_scripts, limit_scripts, redis_scripts, scripts, storage_scripts};
+use ringraft_tests::node_sim::{
+    clock_scripts, failover_scripts, limit_scripts, redis_scripts, scripts, storage_scripts,
+};
 use testkit::needs::size;
 
 /// Plays a script on some seeds; `RINGRAFT_SCRIPT_SEEDS` sets their number.
@@ -309,8 +311,33 @@ fn a_segment_cannot_be_made() {
 }
 
 #[test]
-fn entries_are_replaced_while_their_writers_wait() {
-    on_many_seeds(storage_scripts::entries_are_replaced_while_their_writers_wait);
+fn a_change_of_leader_is_no_event() {
+    on_many_seeds(failover_scripts::a_change_of_leader_is_no_event);
+}
+
+#[test]
+fn a_dead_leader_is_replaced_at_once() {
+    on_many_seeds(failover_scripts::a_dead_leader_is_replaced_at_once);
+}
+
+#[test]
+fn lost_entries_are_proposed_again() {
+    on_many_seeds(failover_scripts::lost_entries_are_proposed_again);
+}
+
+#[test]
+fn a_late_write_is_not_taken() {
+    on_many_seeds(failover_scripts::a_late_write_is_not_taken);
+}
+
+#[test]
+fn a_long_pipeline_outlasts_its_deadline() {
+    on_many_seeds(failover_scripts::a_long_pipeline_outlasts_its_deadline);
+}
+
+#[test]
+fn watches_move_with_the_leadership() {
+    on_many_seeds(failover_scripts::watches_move_with_the_leadership);
 }
 
 #[test]

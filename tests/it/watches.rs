@@ -57,6 +57,9 @@ fn every_watch_holds_until_exec() {
         assert!(!is_applied(client, "WATCH b; MULTI; SET a 90; EXEC"), "{leaders:?}");
     }
     assert_eq!(lines(other, "GET a").text().as_deref(), Some("5"));
+    lines(client, "WATCH a");
+    [2, 3, 1].into_iter().for_each(|node| lead(&cluster, node));
+    assert!(is_applied(client, "MULTI; SET a 90; EXEC"), "a planned move keeps a watch");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! - [`checkers`]: whether what they saw is allowed.
 //! - [`core_sim`], [`node_sim`]: the Raft core alone, and whole nodes, in a simulated world.
 //! - [`costs`]: the instructions and allocations of a request.
+//! - [`failover`]: what the clients of the other nodes see when a real leader goes.
 //! - [`probes`]: how long groups of a real cluster are silent.
 //! - [`fuse_disk`]: a real file system on a disk that loses power, tears, fails and stalls on demand.
 //! - [`power`]: power cuts under load, and what must be there after each.
@@ -17,6 +18,7 @@
 pub mod checkers;
 pub mod core_sim;
 pub mod costs;
+pub mod failover;
 pub mod fuse_disk;
 pub mod history;
 pub mod node_sim;

@@ -16,8 +16,8 @@ pub enum ProposeError {
     /// not applied: await some of them, and ask again.
     #[error("not applied: {OVERLOADED}")]
     Overloaded,
-    /// The leader was lost, or the deadline passed, after the command was appended. It may or may not be
-    /// applied; only a command that may be applied twice may be repeated blindly.
+    /// The group lost its quorum, or made no progress until the deadline, after the command was sent to its leader. It may or
+    /// may not be applied; only a command that may be applied twice may be repeated blindly.
     #[error("outcome unknown: the command may or may not have been applied")]
     Unknown,
     /// The disk of the group's leader is full, or its log is at its cap. Surely not applied; queries are still answered,

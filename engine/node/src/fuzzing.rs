@@ -52,13 +52,20 @@ pub fn body_again(body: &[u8]) -> Option<Vec<u8>> {
 
 /// A frame's body: messages, calls and answers of given lengths, and a heartbeat.
 pub fn body_of(messages: Vec<Message>, calls: &[u32], replies: &[u32]) -> Vec<u8> {
-    let call = |&bytes: &u32| Call { group: GroupId(1), sequence: 7, kind: 0, time_left_us: 9, bytes };
+    let call =
+        |&bytes: &u32| Call { group: GroupId(1), term_tag: 0, sequence: 7, kind: 0, time_left_us: 9, bytes };
     let reply = |&bytes: &u32| Reply { sequence: 7, outcome: 0, bytes };
     let body = Body {
         messages,
         calls: calls.iter().map(call).collect(),
         replies: replies.iter().map(reply).collect(),
-        beat: Some(Beat { boot: 3, is_healthy: true, is_unfit: false, is_disk_full: false }),
+        beat: Some(Beat {
+            boot: 3,
+            is_healthy: true,
+            is_unfit: false,
+            is_disk_full: false,
+            setup_version: 0,
+        }),
     };
     body.encode()
 }

@@ -50,7 +50,8 @@ impl Raft {
     /// This replica's place in the order in which the other voters campaign. The order differs by group, which spreads the leaders.
     fn rank_without(&self, gone: NodeId) -> Option<u32> {
         let membership = &self.configs.membership;
-        let voters = || membership.nodes().iter().filter(|node| **node != gone && membership.is_voter(**node));
+        let voters =
+            || membership.nodes().iter().filter(|node| **node != gone && membership.is_voter(**node));
         let place = voters().position(|node| *node == self.settings.node)?;
         u32::try_from((place + self.group.0 as usize) % voters().count()).ok()
     }

@@ -101,7 +101,8 @@ mod write;
 pub use config::{Change, Config, ConfigError, MEMBERS_MAX};
 pub use entry::{
     COMMAND_BYTES_MAX, Check, ENTRY_ALIGN, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, EntryKind,
-    EntrySpec, decode_entry, encode_entry, encode_unsummed, entries, entry_bytes, sum_entry,
+    EntrySpec, annexed_bytes, decode_entry, encode_annexed, encode_entry, encode_unsummed, entries,
+    entry_bytes, sum_entry,
 };
 pub use event::{
     ChangeError, Event, Fault, FollowerState, FollowerStatus, Problem, ProposeError, ReadError, ReadId, Role,

@@ -32,6 +32,19 @@ impl Raft {
         matches!(self.state, State::Leader(_))
     }
 
+    /// The node that this leader is handing over to.
+    #[must_use]
+    #[inline]
+    pub fn transfer_target(&self) -> Option<NodeId> {
+        if let State::Leader(leading) = &self.state { leading.transferring_to() } else { None }
+    }
+
+    /// The node of this replica.
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.settings.node
+    }
+
     /// The group.
     #[inline]
     #[must_use]

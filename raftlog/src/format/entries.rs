@@ -1,6 +1,6 @@
 //! The entries of one record: what is looked at before they are written, and after they are read.
 
-use raft::{Check, Entry, EntryError, EntryKind, decode_entry, entries, sum_entry};
+use raft::{Check, Entry, EntryError, EntryKind, annexed_bytes, decode_entry, entries, sum_entry};
 
 use super::{Invalid, RecordHeader};
 
@@ -73,7 +73,8 @@ pub(super) fn seal_entries(record: &RecordHeader, body: &mut [u8]) -> Result<boo
     let mut rest = body;
     while !rest.is_empty() {
         let entry = decode_entry(rest, Check::Shape).map_err(unsound)?;
-        let (entry_bytes, command_bytes) = (entry.bytes.len(), entry.command.len());
+        let (entry_bytes, command_bytes) =
+            (entry.bytes.len(), annexed_bytes(entry.command.len(), entry.annex.len()));
         walk.see(&entry)?;
         // One whose sum is zero gets it again.
         if entry.bytes.starts_with(&[0; size_of::<u32>()]) {

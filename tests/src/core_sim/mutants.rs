@@ -68,7 +68,11 @@ pub const BUGS: [Bug; 26] = [
     ),
     injected(12, "quorum of one half, or with learners", &["OutgoingIgnored", "LearnersCount"]),
     injected(13, "amnesia: votes after the disk was lost", &["RecoveringVotes", "RecoversTooEarly"]),
-    injected(14, "the promise to a lease is broken", &["LeaseForgottenAtRestart", "LeaseForgottenByTerm", "RefusalEndsLease"]),
+    injected(
+        14,
+        "the promise to a lease is broken",
+        &["LeaseForgottenAtRestart", "LeaseForgottenByTerm", "RefusalEndsLease"],
+    ),
     injected(15, "a new leader reads before its no-op is committed", &["ReadsBeforeNoop"]),
     injected(16, "PreVote deadlock: older terms get no answer", &["OldTermsUnanswered"]),
     injected(17, "a leader without a quorum leads on", &["LeadsWithoutQuorum"]),

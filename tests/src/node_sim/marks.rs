@@ -21,9 +21,8 @@ const HEADERS: &str = "tests/it/raftlog/marks.rs: blocks that are gone reach it"
 /// Needs rot in entries that are read after it: a few seeds in thousands have that.
 const ENTRIES: &str = "tests/it/rotten.rs: clusters of real processes do that";
 
-/// Needs a leader that leads again before it is known which of its entries count.
-const WAITERS: &str =
-    "engine/node/src/shard/groups/replica/waiters.rs has tests: one seed in thousands reaches it";
+/// Needs a change of leader within milliseconds of a rare request.
+const FAILOVERS: &str = "tests/it/scripted_sim.rs plays the scripts of failover_scripts.rs";
 
 /// Every mark, where it stands, and who reaches it.
 pub const MARKS: &[(&str, Reached)] = &[
@@ -107,7 +106,14 @@ pub const MARKS: &[(&str, Reached)] = &[
         Elsewhere("needs an install and the log to meet within a turn: a few seeds in thousands do"),
     ),
     ("read.left_behind", BySeeds),
-    ("write.waits_among_older", Elsewhere(WAITERS)),
+    ("write.lost_and_retried", BySeeds),
+    ("request.claimed", BySeeds),
+    ("request.claimed_read", BySeeds),
+    ("request.claimed_decided_read", Elsewhere(FAILOVERS)),
+    ("request.sent_again", BySeeds),
+    ("request.fenced", BySeeds),
+    ("watch.inherited", Elsewhere(FAILOVERS)),
+    ("setup.awaited_by_leader", Elsewhere(FAILOVERS)),
     ("save.holds_applying", BySeeds),
     ("group.stopped", BySeeds),
     (

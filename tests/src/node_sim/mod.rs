@@ -17,6 +17,7 @@ pub mod clock_scripts;
 mod disks;
 mod embedder;
 mod expiring;
+pub mod failover_scripts;
 pub mod founding;
 pub mod full_disks;
 mod home;

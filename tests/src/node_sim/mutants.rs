@@ -6,7 +6,10 @@
 //! does harm: `save.ahead_of_log`). A backup that trusts a replaced leader is too rare for random runs;
 //! `cli/backup/leaders.rs` has tests for it.
 
-use super::{clock_scripts, full_disks, limit_scripts, long_work, redis_scripts, scripts, storage_scripts};
+use super::{
+    clock_scripts, failover_scripts, full_disks, limit_scripts, long_work, redis_scripts, scripts,
+    storage_scripts,
+};
 use crate::core_sim::trace::Trace;
 
 /// One bug: its name where it bites, and what it does.
@@ -91,7 +94,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("time.stands_still", "a group's time waits for clocks that were set back"),
     ("time.jumps_with_clocks", "a group's time jumps ahead when clocks that were behind are put right"),
     ("decide.before_all_is_applied", "a script runs on a state that lacks writes before it"),
-    ("write.wrong_entry_answers", "a writer whose entry was replaced is told that it was applied"),
+    ("write.lost_is_refused", "a former leader refuses the writes whose entries were replaced"),
     ("write.hard_state_forgotten", "terms and votes are not written"),
     ("snapshot.block_unverified", "a block of a snapshot is taken without a look at its checksum"),
     ("write.vote_forgotten", "terms are written without the votes in them"),
@@ -103,6 +106,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("level.not_awaited", "the first clients of a slow cluster are served before it has its feature level"),
     ("request.write_repeated", "a write whose outcome is unknown is asked again"),
+    ("request.entry_overlooked", "a node does not know the entry of its own request, and sends that again"),
+    ("request.fence_not_awaited", "a write in doubt is sent again before the log up to the fence is applied"),
+    ("request.led_in_any_term", "a leader takes a traced write of an earlier term"),
+    ("request.repeated_late", "a request is sent again after a later one of its connection has taken effect"),
+    ("request.traced_over_snapshot", "a write in doubt is sent again though a snapshot may hold its entry"),
+    ("queue.counts_against_deadline", "requests fail while they wait behind others that are served"),
+    ("watch.stays_with_leader", "a leader that hands over keeps its watches to itself"),
+    ("setup.stale_at_leader", "a leader serves without the newest settings"),
     ("request.keeps_its_place", "an answered request stays in the list of those that wait for answers"),
     ("request.return_forgotten", "a way to a leader never becomes free again"),
     ("scripts.text_stays_behind", "a node does not give the text of a script to a new leader"),
@@ -150,7 +161,13 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("snapshot.block_unverified", storage_scripts::a_block_rots),
     ("save.ahead_of_log", storage_scripts::saves_overtake_the_log),
     ("log.full_for_ever", storage_scripts::a_segment_cannot_be_made),
-    ("write.wrong_entry_answers", storage_scripts::entries_are_replaced_while_their_writers_wait),
+    ("write.lost_is_refused", failover_scripts::lost_entries_are_proposed_again),
+    ("request.write_repeated", failover_scripts::a_change_of_leader_is_no_event),
+    ("request.entry_overlooked", failover_scripts::a_change_of_leader_is_no_event),
+    ("request.fence_not_awaited", failover_scripts::a_change_of_leader_is_no_event),
+    ("request.led_in_any_term", failover_scripts::a_late_write_is_not_taken),
+    ("queue.counts_against_deadline", failover_scripts::a_long_pipeline_outlasts_its_deadline),
+    ("watch.stays_with_leader", failover_scripts::watches_move_with_the_leadership),
     ("address.first_only", scripts::snapshot_for_a_node_that_moved),
 ];
 

@@ -129,6 +129,14 @@ impl Script {
         self.world.caller_asks(format!("{}\r\n", lines.join("\r\n")).into_bytes());
     }
 
+    /// Sends more commands on that connection once it has `count` replies, which are returned.
+    pub fn send_more(&mut self, count: usize, lines: &[String]) -> Vec<Value> {
+        self.world.run_while(self.world.now_us + WAIT_US, |world| world.caller.replies.len() < count);
+        let replies = std::mem::take(&mut self.world.caller.replies);
+        self.world.caller_asks(format!("{}\r\n", lines.join("\r\n")).into_bytes());
+        replies
+    }
+
     /// Whether that connection has had a reply.
     pub fn has_reply(&self) -> bool {
         !self.world.caller.replies.is_empty()
@@ -353,6 +361,14 @@ impl Script {
         }
     }
 
+    /// Asks the leader to hand over to a machine, and does not wait for that.
+    pub fn begin_transfer(&mut self, leader: usize, machine: usize) {
+        let line = format!("RINGRAFT TRANSFER {GROUP} {}", self.world.machines[machine].node);
+        let own = std::mem::take(&mut self.world.caller);
+        self.world.caller_leaves_asked(super::machine::client_address(leader, 0), &line);
+        self.world.caller = own;
+    }
+
     /// A node leaves the cluster: done when it has ended and the directory has forgotten it.
     pub fn remove(&mut self, machine: usize) {
         let node = self.world.machines[machine].node;
@@ -383,6 +399,16 @@ impl Script {
         self.world.kill(machine);
         self.world.plan(1_000, Happening::Start { machine });
         self.wait(&format!("machine {machine} to be up"), |script| script.world.machines[machine].listens());
+    }
+
+    /// `kill -9`. The node stays down until it is restarted, or the script ends.
+    pub fn kill(&mut self, machine: usize) {
+        self.world.kill(machine);
+    }
+
+    /// The connections between a machine and the others are reset.
+    pub fn reset_links(&mut self, machine: usize) {
+        self.world.reset_links(machine);
     }
 
     /// A machine loses its power. It stays down until it is restarted, or the script ends.

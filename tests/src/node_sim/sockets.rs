@@ -101,6 +101,16 @@ impl World {
         }
     }
 
+    /// Resets the connections between a machine and the others.
+    pub fn reset_links(&mut self, machine: usize) {
+        for connection in 0..self.connections.len() {
+            if matches!(self.machines_of(connection, 0), (Some(one), Some(other)) if machine == one || machine == other)
+            {
+                self.reset(connection);
+            }
+        }
+    }
+
     fn read(&mut self, machine: usize, shard: u16, socket: SocketId, reading: Reading) {
         let slot = &mut self.machines[machine].slots[usize::from(shard)];
         let Some((connection, side)) = slot.find(socket) else { return };

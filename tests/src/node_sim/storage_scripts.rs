@@ -146,18 +146,3 @@ pub fn a_segment_cannot_be_made(random: Rng, trace: Trace) {
     }
     script.end();
 }
-
-/// A leader is cut off with writes in its log, and hears of the entries that replace them before their deadline.
-pub fn entries_are_replaced_while_their_writers_wait(random: Rng, trace: Trace) {
-    let (mut script, leader) = three(random, trace, |_| {});
-    let other = (leader + 1) % 3;
-    script.cut(&[leader]);
-    script.pass(600_000);
-    script.send(leader, &vec!["INCR n".to_owned(); 3]);
-    script.put(other, "k", "v");
-    script.heal();
-    let replies = script.replies(3);
-    let is_own = |reply: &Value| reply.error_code().is_some() || matches!(reply, Value::Integer(_));
-    script.claim(replies.iter().all(is_own), &format!("INCR is answered with {replies:?}"));
-    script.end();
-}

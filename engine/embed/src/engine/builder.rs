@@ -255,7 +255,7 @@ impl Builder {
         self
     }
 
-    /// How long a request may wait for an answer. Default 2 s: over one election.
+    /// How long a request may wait while its group has no leader or makes no progress. Default 2 s: over one election.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Builder {
         self.config.options.deadline = deadline;

@@ -178,6 +178,9 @@ pub enum Matter<'m, 'c> {
     Due(Option<&'c [u8]>),
     /// The clocks have stepped. One write records that the group's time is this many milliseconds ahead of them.
     Shift(u64),
+    /// The leader hands over, and its whole log is applied. The next leader runs the queries of these reads on the same state,
+    /// and so gets what this one has in its memory only.
+    Handover,
 }
 
 /// What a leader's machine made of a command that it has decided. Its messages go to the clients of all nodes once the
@@ -186,7 +189,7 @@ pub enum Matter<'m, 'c> {
 pub enum Decided {
     /// The log is to have a command. The caller gets its reply, once it is applied.
     Write {
-        /// What is applied.
+        /// What is applied. It is at least 16 bytes shorter than [`raft::COMMAND_BYTES_MAX`], which leaves room for its origin.
         command: Vec<u8>,
         /// The reply for the caller.
         reply: Vec<u8>,

@@ -28,3 +28,10 @@ pub(crate) const DEAD_BYTES: Feature = Feature { what: "dead bytes in a manifest
 /// The entry, and the field of a checkpoint, that hold how far a group's time is ahead of the wall clock.
 pub(crate) const SHIFTS: Feature =
     Feature { what: "time that runs on after clocks were set back", needs: Level(3) };
+
+/// Requests that name their leader's term, and entries that name their [origin](crate::request::origin).
+pub(crate) const TRACING: Feature = Feature { what: "a write that outlives its leader", needs: Level(3) };
+
+/// The message with which a leader that hands over passes on its memory.
+pub(crate) const HANDOVER: Feature =
+    Feature { what: "watches that outlive a move of leadership", needs: Level(3) };

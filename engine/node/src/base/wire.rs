@@ -30,12 +30,17 @@ pub(crate) struct Beat {
     pub(crate) is_unfit: bool,
     /// Its disk is full. Older releases have padding here, which they write as zero and do not read.
     pub(crate) is_disk_full: bool,
+    /// The version of the users and settings that are in force on the shard. Older releases have padding here too.
+    pub(crate) setup_version: u32,
 }
 
-/// A request passed on to the node that leads its group, at most once.
+/// A request passed on to the node that leads its group.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) group: GroupId,
+    /// The [tag](crate::request::origin::tag) of the term in which a traced request may be led, else 0. Older releases have
+    /// padding here, which they write as zero and do not read.
+    pub(crate) term_tag: u32,
     /// The sender's number for the request. Together with the sender's boot number it is unique for ever.
     pub(crate) sequence: u64,
     /// [`crate::request::Kind`] as a byte.
@@ -49,7 +54,7 @@ pub(crate) struct Call {
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reply {
     pub(crate) sequence: u64,
-    /// [`crate::request::Outcome`] as a byte. After `NotLeader` the bytes are the request's own.
+    /// [`crate::request::Outcome`] as a byte. After `NotLeader` the bytes are those of a request that is not traced.
     pub(crate) outcome: u8,
     pub(crate) bytes: u32,
 }

@@ -6,12 +6,13 @@
 //! | raise the feature level (group 0) | `[version 1][2][level 2]` | the reason of a refusal |
 //! | does it serve requests? | `[version 1][3]` | |
 //! | wait for replicas | `[version 1][4][wanted 2][milliseconds 4]` | their number, 2 bytes |
+//! | fence | `[version 1][5]` | the leader's last index, 8 bytes |
 //!
 //! A release that does not know a request answers [`ControlAnswer::NotUnderstood`].
 
 use std::time::Duration;
 
-use raft::{NodeId, Time};
+use raft::{Index, NodeId, Time};
 
 use crate::base::level::Level;
 
@@ -20,6 +21,9 @@ const TRANSFER: u8 = 1;
 const RAISE: u8 = 2;
 const SERVES: u8 = 3;
 const REPLICAS: u8 = 4;
+
+/// Asks a group's leader where its log ends. The sender's earlier requests have their entries up to there, or never get any.
+pub(crate) const FENCE_REQUEST: [u8; 2] = [VERSION, 5];
 
 /// The limit for a wait for replicas, also one without a timeout. No idle connection lasts longer.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(3600);
@@ -102,6 +106,16 @@ pub fn replicas_in_answer(answer: &[u8], known: u16) -> u16 {
         [code] if code == ControlAnswer::NotUnderstood as u8 => known,
         _ => 0,
     }
+}
+
+/// The answer to [`FENCE_REQUEST`].
+pub(crate) fn fence_answer(last: Index) -> Vec<u8> {
+    [&[ControlAnswer::Begun as u8][..], &last.0.to_le_bytes()].concat()
+}
+
+pub(crate) fn fence_in_answer(answer: &[u8]) -> Option<Index> {
+    let index = answer.strip_prefix(&[ControlAnswer::Begun as u8])?;
+    Some(Index(u64::from_le_bytes(index.try_into().ok()?)))
 }
 
 pub(crate) fn transfer_target(bytes: &[u8]) -> Option<NodeId> {

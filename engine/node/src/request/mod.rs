@@ -3,11 +3,13 @@
 pub mod calls;
 pub mod control;
 pub mod files;
+pub(crate) mod handover;
+pub(crate) mod origin;
 
 use std::time::Duration;
 
 use net::link::PeerShard;
-use raft::{GroupId, NodeId, Time};
+use raft::{GroupId, NodeId, Term, Time};
 use runtime::SocketId;
 use smallvec::SmallVec;
 
@@ -21,8 +23,8 @@ pub enum ReplyTo {
     Client { socket: SocketId, reply: u64, part: u32 },
     /// A reply, by its number, of a client's connection on another shard of this node.
     Mesh { shard: u16, socket: SocketId, reply: u64, part: u32 },
-    /// Request `sequence` of another node's shard, which passed it on to this one.
-    Peer { node: NodeId, shard: u16, sequence: u64 },
+    /// Request `sequence` of another node's shard, which passed it on to this one. It is traced if `term_tag` is not 0.
+    Peer { node: NodeId, shard: u16, sequence: u64, term_tag: u32 },
     /// A call through the library, by its number on this shard.
     Handle { call: u64 },
     /// This shard's comparison of clocks.
@@ -67,6 +69,27 @@ impl ReplyTo {
         }
     }
 
+    /// The node and number of a [traced](origin) request.
+    #[inline]
+    pub(crate) fn origin(self) -> Option<(NodeId, u64)> {
+        if let ReplyTo::Peer { node, sequence, term_tag: 1.., .. } = self {
+            Some((node, sequence))
+        } else {
+            None
+        }
+    }
+
+    /// Whether the request is traced, and may be led only in another term than this.
+    #[inline]
+    pub(crate) fn is_stale_in(self, term: Term) -> bool {
+        matches!(self, ReplyTo::Peer { term_tag: tag @ 1.., .. } if tag != origin::tag(term))
+    }
+
+    /// The outcome of a request that was not applied and whose bytes are gone. The origin of a traced one has them, and tries again.
+    pub(crate) fn unapplied(self, otherwise: Outcome) -> Outcome {
+        if self.origin().is_some() { Outcome::NotLeader } else { otherwise }
+    }
+
     /// If the request is a speculative read, which wants a short answer or [`Outcome::TooLong`]: its connection or link.
     #[inline]
     pub fn speculative_source(self) -> Option<ReplyTo> {
@@ -77,8 +100,8 @@ impl ReplyTo {
             ReplyTo::Mesh { shard, socket, part, .. } if ReplyTo::is_speculative_part(part) => {
                 Some(ReplyTo::Mesh { shard, socket, reply: 0, part: 0 })
             }
-            ReplyTo::Peer { node, shard, sequence } if sequence >= ReplyTo::SPECULATIVE_SEQUENCE => {
-                Some(ReplyTo::Peer { node, shard, sequence: 0 })
+            ReplyTo::Peer { node, shard, sequence, .. } if sequence >= ReplyTo::SPECULATIVE_SEQUENCE => {
+                Some(ReplyTo::Peer { node, shard, sequence: 0, term_tag: 0 })
             }
             _ => None,
         }
@@ -130,11 +153,25 @@ pub struct RequestHead {
     pub proxied: bool,
 }
 
-/// A request that was passed on to another node and surely not applied, with its number on that link.
-pub(crate) type Unapplied = (u64, Request);
+/// A request that was passed on to another node and will get no answer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unanswered {
+    /// Its number on the link.
+    pub(crate) sequence: u64,
+    pub(crate) head: RequestHead,
+    pub(crate) silence: Silence,
+}
 
-/// A request that was passed on and will get no answer. It comes back whole if it surely was not applied.
-pub(crate) type Unanswered = (RequestHead, Option<Unapplied>);
+/// Why a passed-on request gets no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Silence {
+    /// Its link was lost before it was sent.
+    Unsent,
+    /// Its link was lost after that.
+    Lost,
+    /// Its deadline is long past.
+    Overdue,
+}
 
 impl RequestHead {
     /// The head of a write that the shard proposes itself.
@@ -145,7 +182,8 @@ impl RequestHead {
     /// The head of a request that a shard of another node has passed on.
     pub(crate) fn proxied(call: Call, from: PeerShard, now: Time) -> RequestHead {
         let kind = Kind::from_wire(call.kind).expect("checked when the frame was opened");
-        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence: call.sequence };
+        let Call { sequence, term_tag, .. } = call;
+        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, term_tag };
         let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
         RequestHead { group: call.group, kind, reply_to, deadline, proxied: true }
     }

@@ -201,6 +201,12 @@ impl Answers {
         }
     }
 
+    /// Sends a request back to the node that passed it on.
+    pub(crate) fn send_back(&mut self, to: ReplyTo, bytes: &[u8]) {
+        let bytes = if to.origin().is_some() { &[] } else { bytes };
+        self.push(to, Outcome::NotLeader, |out| out.extend_from_slice(bytes));
+    }
+
     /// Delivers all answers in the order in which they were added, and empties the list.
     pub(crate) fn drain(&mut self, mut deliver: impl FnMut(ReplyTo, Outcome, Cow<'_, [u8]>)) {
         let mut long = self.long.drain(..);
@@ -243,7 +249,7 @@ mod tests {
     fn speculative_reads_behind_a_long_one_do_not_run() {
         let mut answers = Answers::default();
         let mut ask = |node, sequence, bytes: Option<usize>| {
-            let to = ReplyTo::Peer { node: raft::NodeId(node), shard: 0, sequence };
+            let to = ReplyTo::Peer { node: raft::NodeId(node), shard: 0, sequence, term_tag: 0 };
             if !answers.refuses_unasked(to) {
                 answers.push_read(to, &mut vec![0; bytes.expect("it does not run")]);
             }

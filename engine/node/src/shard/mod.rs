@@ -77,6 +77,9 @@ use turn::{Clock, Turn};
 /// The time between two heartbeats. They fall on its multiples, so that an idle shard wakes once for everything.
 const HEARTBEAT_INTERVAL_US: u64 = 100_000;
 
+/// A shard that lacks its peers' setup at more heartbeats in a row than this gives up its leaderships.
+const BEATS_BEHIND_MAX: u8 = 5;
+
 /// One shard of one node.
 pub(crate) struct Shard<D: Disk> {
     front: Box<dyn Front>,
@@ -91,6 +94,8 @@ pub(crate) struct Shard<D: Disk> {
     deferred: Deferred,
     background: Background<Finished<D>>,
     next_heartbeat: Time,
+    /// The heartbeats in a row at which a peer had a newer setup.
+    beats_behind: u8,
     stop: Option<PlannedStop>,
     is_stopped: bool,
 }
@@ -130,6 +135,7 @@ impl<D: Disk> Shard<D> {
             deferred: Deferred::default(),
             background,
             next_heartbeat: now,
+            beats_behind: 0,
             stop: None,
             is_stopped: false,
         };
@@ -344,6 +350,8 @@ impl<D: Disk> Shard<D> {
                 requests.push((head, bytes));
             } else if let Some(group) = self.peers.handle_busy(&mut self.turn, head.reply_to, bytes) {
                 self.applier().handle_busy_leader(group);
+            } else if let Some(handover) = Peers::handle_handover(&mut self.turn, head.reply_to, bytes) {
+                self.groups.inherit(handover);
             } else if let Some(question) = self.peers.answer_question(&mut self.turn, head.reply_to, bytes)
                 && !self.with_front(|front, host| front.handle_question(host, question, head.reply_to))
             {
@@ -420,7 +428,7 @@ impl<D: Disk> Shard<D> {
 
     fn handle_unanswered(&mut self, requests: Vec<Unanswered>) {
         for request in requests {
-            if !self.end_question(&request.0, Outcome::Unknown, &[]) {
+            if !self.end_question(&request.head, Outcome::Unknown, &[]) {
                 self.intake().handle_unanswered(request);
             }
         }
@@ -552,13 +560,20 @@ impl<D: Disk> Shard<D> {
         let Shard { turn, log, peers, groups, store, .. } = self;
         // A replica's fault looks like a restart to the peers. Starts are far fewer than 2^48.
         let boot = turn.settings.boot ^ (groups.faults() << 48);
-        let is_unfit = groups.has_large_backlog() || log.is_disk_full() || turn.is_stopping;
+        self.beats_behind = if peers.has_newer_setup(turn) { self.beats_behind.saturating_add(1) } else { 0 };
+        let lacks_setup = self.beats_behind > BEATS_BEHIND_MAX;
+        let is_unfit = groups.has_large_backlog() || log.is_disk_full() || turn.is_stopping || lacks_setup;
         peers.queue_heartbeat(Beat {
             boot,
             is_healthy: log.is_healthy(turn.now, turn.settings.options.election_timeout),
             is_unfit,
             is_disk_full: log.is_disk_full(),
+            setup_version: turn.setup_version(),
         });
+        if lacks_setup {
+            Placer { turn, peers, groups }
+                .transfer_all("this node lacks the newest users and settings", false);
+        }
         if store.is_making_room(turn.now) && !log.is_disk_full() {
             self.applier().wait_for_flush();
         }
@@ -571,7 +586,7 @@ impl<D: Disk> Shard<D> {
     /// Ends the requests and connections whose time is up.
     fn expire(&mut self) {
         self.groups.expire(&mut self.turn, self.log.is_full());
-        let overdue = self.peers.take_overdue(self.turn.now);
+        let overdue = self.peers.take_overdue(self.turn.now, |group| self.groups.patience(group));
         self.handle_unanswered(overdue);
         self.groups.expire_unstarted(&mut self.turn);
         self.front.tick(&mut self.turn.actions);
@@ -642,6 +657,8 @@ impl<D: Disk> Shard<D> {
         if self.cluster.adopt(&mut self.turn, &mut self.peers, &mut self.groups, new) {
             let had_limit = self.turn.has_dataset_limit;
             self.turn.adopt_setup();
+            self.peers.tell_setup(&self.turn);
+            self.turn.has_more = true; // a leader may have held requests for it
             self.with_front(|front, host| front.adopt_setup(host));
             if had_limit || self.turn.has_dataset_limit {
                 self.applier().retune();
@@ -685,7 +702,7 @@ impl<D: Disk> Shard<D> {
             ReplyTo::Client { socket, reply, part } => {
                 front.handle_answer(socket, reply, part, outcome, bytes)
             }
-            ReplyTo::Peer { node, shard, sequence } => peers.reply(node, shard, sequence, outcome, bytes),
+            ReplyTo::Peer { node, shard, sequence, .. } => peers.reply(node, shard, sequence, outcome, bytes),
             ReplyTo::Handle { call } => calls.complete(call, outcome, bytes),
             ReplyTo::Mesh { shard, socket, reply, part } => mesh
                 .send(shard, ShardMessage::Reply { socket, reply, part, outcome, bytes: bytes.into_owned() }),

@@ -97,6 +97,11 @@ impl Turn {
         self.has_dataset_limit = self.setup.setup.dataset_bytes_max() > 0;
     }
 
+    /// The version of that setup, as heartbeats tell it.
+    pub(super) fn setup_version(&self) -> u32 {
+        u32::try_from(self.setup.version).unwrap_or(u32::MAX)
+    }
+
     /// The present time, which is later than [`Turn::now`] by the work done since.
     pub(super) fn read_clock(&self) -> Time {
         (self.clock)()

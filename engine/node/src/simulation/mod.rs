@@ -331,7 +331,12 @@ impl<D: Disk> Node<D> {
                     needs: match entry.kind {
                         EntryKind::Command if group == GroupId(0) => level_needed(entry.command),
                         _ => Level::FIRST,
-                    },
+                    }
+                    .max(if entry.annex.is_empty() {
+                        Level::FIRST
+                    } else {
+                        crate::base::level::TRACING.needs
+                    }),
                 });
             }
             first = reached.next();

@@ -52,6 +52,10 @@ impl App for Kv {
         match matter {
             Matter::Commands(commands) => self.decide_commands(unix_ms, commands),
             Matter::Due(request) => self.due_before(unix_ms, request).into_iter().map(Decided::own).collect(),
+            Matter::Handover => {
+                let as_read = |query| Decided::Read { query, published: Vec::new() };
+                self.watches.borrow().as_queries().into_iter().map(as_read).collect()
+            }
             Matter::Shift(ahead_ms) => vec![Decided::own(Command::Shift { ms: unix_ms, ahead_ms }.to_vec())],
         }
     }

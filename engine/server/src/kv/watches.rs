@@ -2,10 +2,11 @@
 //!
 //! A watch goes by the token of its newest WATCH, and a later WATCH names the token that it continues. So a token is
 //! intact only if this replica has seen every WATCH of its chain and no change since. Any other token makes EXEC answer nil.
+//! A leader that hands over gives its intact watches to the next one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use redis::Watched;
+use redis::{Command, List, Watched};
 
 /// The memory of a group's watches, at most. Beyond it the oldest are dropped, which breaks them.
 const BYTES_MAX: usize = 16 << 20;
@@ -129,6 +130,28 @@ impl Watches {
     pub(super) fn keys(&self, is_wanted: impl Fn(u8) -> bool) -> BTreeSet<(u8, Vec<u8>)> {
         let all = self.all.values().flat_map(|watch| watch.keys.iter().flatten());
         all.filter(|watched| is_wanted(watched.db)).map(|watched| (watched.db, watched.key.clone())).collect()
+    }
+
+    /// The queries that make the intact watches on another replica with the same state. A watch gets its token with its last
+    /// database, so that it is never intact with only some of its keys.
+    pub(super) fn as_queries(&self) -> Vec<Vec<u8>> {
+        let mut queries = Vec::new();
+        for Watch { token, keys, .. } in self.all.values() {
+            let (token, mut by_database) = (*token, BTreeMap::<u8, Vec<&[u8]>>::new());
+            keys.iter()
+                .flatten()
+                .for_each(|watched| by_database.entry(watched.db).or_default().push(&watched.key));
+            for (place, (&db, keys)) in (1..).zip(&by_database) {
+                let keys = List::slice(keys);
+                let query = match by_database.len() {
+                    1 => Command::Watch { token, db, keys },
+                    count if place < count => Command::Watch { token: !token, db, keys },
+                    _ => Command::WatchMore { previous: !token, token, db, keys },
+                };
+                queries.push(query.to_vec());
+            }
+        }
+        queries
     }
 
     fn break_watch(&mut self, id: Id) {

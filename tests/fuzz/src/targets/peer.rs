@@ -104,17 +104,22 @@ pub fn entries(data: &[u8]) {
     if repaired && let Ok(first) = raft::decode_entry(&bytes, Check::Shape) {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&first.bytes[4..raft::ENTRY_HEADER_BYTES]);
-        hasher.update(first.command);
+        let length = raft::annexed_bytes(first.command.len(), first.annex.len());
+        hasher.update(&first.bytes[raft::ENTRY_HEADER_BYTES..][..length]);
         let sum = hasher.finalize();
         bytes[..4].copy_from_slice(&sum.to_le_bytes());
     }
     let mut taken = 0;
     for entry in entries_of(&bytes, Check::Checksum) {
         let Ok(entry) = entry else { break };
-        let mut again = vec![0; entry_bytes(entry.command.len())];
-        let raft::Entry { group, incarnation, id, kind, command, .. } = entry;
-        let spec = EntrySpec { group, incarnation, id, kind };
-        encode_entry(&mut again, spec, command.len(), |place| place.copy_from_slice(command));
+        let raft::Entry { group, incarnation, id, kind, command, annex, .. } = entry;
+        let (spec, length) =
+            (EntrySpec { group, incarnation, id, kind }, raft::annexed_bytes(command.len(), annex.len()));
+        let mut again = vec![0; entry_bytes(length)];
+        raft::encode_annexed(&mut again, spec, (command.len(), annex), |place| {
+            place.copy_from_slice(command)
+        });
+        raft::sum_entry(&mut again, length);
         assert_eq!(again, entry.bytes, "an entry written again");
         taken += entry.bytes.len();
         if let Some(config) = Config::decode(command) {

@@ -39,6 +39,7 @@ use crate::app::Events;
 use crate::base::placement::Placement;
 use crate::members::Members;
 use crate::request::Outcome;
+use crate::request::handover::Handover;
 use backlog::Backlog;
 use placer::demand::Demand;
 use placer::preferences::Preferences;
@@ -210,6 +211,13 @@ impl Groups {
         self.outputs.pop_front()
     }
 
+    /// Keeps the handover of a leader for the replica that is to succeed it.
+    pub(super) fn inherit(&mut self, handover: Handover) {
+        if let Some(number) = self.number_of(handover.group) {
+            self.replicas[number].inherited = Some(Box::new(handover));
+        }
+    }
+
     /// Whether a replica became leader or committed a configuration since the last call.
     pub(super) fn take_new_config(&mut self) -> bool {
         std::mem::take(&mut self.has_new_config)
@@ -259,7 +267,7 @@ impl Groups {
             }
             Event::SteppedDown { term } => {
                 tracing::info!(group = %replica.group, %term, "stepped down");
-                replica.stepped_down();
+                replica.stepped_down(log);
             }
             Event::LeaderChanged { .. } => {}
             Event::ConfigAppended { id, config } => {
@@ -360,22 +368,29 @@ impl Groups {
         }
     }
 
-    /// The same for requests that wait for the cluster to form.
+    /// No request for `group` fails before this time, whatever its deadline.
+    pub(super) fn patience(&self, group: GroupId) -> Time {
+        self.number_of(group).map_or(Time(0), |number| self.replicas[number].patience())
+    }
+
+    /// Fails the overdue requests that wait for the cluster to form.
     pub(super) fn expire_unstarted(&mut self, turn: &mut Turn) {
-        self.unstarted.expire(turn.now, |head| turn.answers.fail(head.reply_to, Outcome::Refused));
+        self.unstarted.expire(turn.now, &mut turn.answers, |_| Outcome::Refused);
     }
 
     /// Fails all open requests, at the end of a planned stop.
     pub(super) fn fail_all(&mut self, turn: &mut Turn) {
         for replica in &mut self.replicas {
-            replica.route.expire(Time::NEVER, |head| turn.answers.fail(head.reply_to, Outcome::Stopping));
+            replica
+                .route
+                .expire(Time::NEVER, &mut turn.answers, |head| head.reply_to.unapplied(Outcome::Stopping));
             replica.expire(Time::NEVER, false, &mut turn.answers);
         }
-        self.unstarted.expire(Time::NEVER, |head| turn.answers.fail(head.reply_to, Outcome::Stopping));
+        self.unstarted.expire(Time::NEVER, &mut turn.answers, |_| Outcome::Stopping);
     }
 
     pub(super) fn owes_answers(&self) -> bool {
-        let owes = |replica: &Replica| replica.has_waiting() || replica.route.has_outstanding();
+        let owes = |replica: &Replica| replica.has_waiting() || !replica.route.passed.is_empty();
         self.unstarted.has_held() || self.iter().any(owes)
     }
 

@@ -15,6 +15,8 @@ use crate::base::wire::Beat;
 pub(super) struct Heartbeats {
     silence_max: Duration,
     peers: Vec<Peer>,
+    /// The newest version of the setup that any peer has told of.
+    pub(super) setup_version: u32,
 }
 
 /// One peer's shard.
@@ -36,7 +38,7 @@ const UNKNOWN: Peer = Peer { boot: 0, healthy_at: Time(0), lost: true, is_unfit:
 impl Heartbeats {
     /// A peer is lost after `silence_max` without a healthy heartbeat.
     pub(super) fn new(silence_max: Duration) -> Heartbeats {
-        Heartbeats { silence_max, peers: Vec::new() }
+        Heartbeats { silence_max, peers: Vec::new(), setup_version: 0 }
     }
 
     fn peer(&mut self, link: usize) -> &mut Peer {
@@ -59,6 +61,7 @@ impl Heartbeats {
 
     /// Takes a heartbeat. True: the peer's node has restarted.
     pub(super) fn record(&mut self, link: usize, now: Time, beat: Beat) -> bool {
+        self.setup_version = self.setup_version.max(beat.setup_version);
         let peer = self.peer(link);
         if beat.is_healthy {
             (peer.healthy_at, peer.lost) = (now, false);
@@ -115,7 +118,7 @@ mod tests {
     }
 
     fn beat(boot: u64, is_healthy: bool) -> Beat {
-        Beat { boot, is_healthy, is_unfit: false, is_disk_full: false }
+        Beat { boot, is_healthy, is_unfit: false, is_disk_full: false, setup_version: 0 }
     }
 
     fn silent(heartbeats: &mut Heartbeats, millis: u64) -> Vec<usize> {

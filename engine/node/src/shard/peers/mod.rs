@@ -27,6 +27,7 @@ use raft::{GroupId, NodeId, Time};
 use runtime::{BufferMut, SocketId};
 
 use super::settings::ShardSettings;
+use super::turn::Turn;
 use crate::base::io::{Action, Dialer};
 use crate::base::level::{LONG_REPLIES, Level};
 use crate::base::wire::Beat;
@@ -113,7 +114,13 @@ impl Peers {
             incarnations: Vec::new(),
             builder: FrameBuilder::default(),
             heartbeats: Heartbeats::new(settings.options.election_timeout),
-            heartbeat: Beat { boot: settings.boot, is_healthy: true, is_unfit: false, is_disk_full: false },
+            heartbeat: Beat {
+                boot: settings.boot,
+                is_healthy: true,
+                is_unfit: false,
+                is_disk_full: false,
+                setup_version: 0,
+            },
             // A scan of the port or a foreign cluster must not fill the disk with log lines.
             log_budget: LogBudget::new(10, Duration::from_secs(10)),
             seed: settings.seed,
@@ -174,6 +181,18 @@ impl Peers {
         self.heartbeats.is_disk_full(link)
     }
 
+    /// Whether a peer has newer users and settings in force than this shard. They may have been acknowledged without it.
+    #[inline]
+    pub(super) fn has_newer_setup(&self, turn: &Turn) -> bool {
+        u64::from(self.heartbeats.setup_version) > turn.setup.version
+            && !runtime::mutant!("setup.stale_at_leader")
+    }
+
+    /// Tells the peers of the setup in force with this turn's frames, so before any vote that this shard gives.
+    pub(super) fn tell_setup(&mut self, turn: &Turn) {
+        self.queue_heartbeat(Beat { setup_version: turn.setup_version(), ..self.heartbeat });
+    }
+
     pub(super) fn is_any_disk_full(&self) -> bool {
         self.heartbeats.is_any_disk_full()
     }
@@ -223,9 +242,15 @@ impl Peers {
         self.links[link].up && !self.heartbeats.is_lost(link)
     }
 
-    /// Queues a request for the peer. False: the link is down or full, or its peer is lost.
-    pub(super) fn pass_on(&mut self, link: usize, head: RequestHead, body: &dyn Encode) -> bool {
-        self.is_up(link) && self.links[link].outbox.pass_on(head, body)
+    /// Queues a request for the peer, as [`outbox::Outbox::pass_on`] does. `None`: the link is down or full, or its peer is lost.
+    pub(super) fn pass_on(
+        &mut self,
+        link: usize,
+        head: RequestHead,
+        term_tag: u32,
+        body: &dyn Encode,
+    ) -> Option<(u64, &[u8])> {
+        self.is_up(link).then(|| self.links[link].outbox.pass_on(head, term_tag, body)).flatten()
     }
 
     /// The number of links, retired ones included.
@@ -399,7 +424,7 @@ impl Peers {
                 let state = &mut self.links[link];
                 tracing::info!(node = %peer.node, shard = peer.shard, "peer is connected");
                 self.directory.nodes.learn_client(identity.node, &identity.client_address);
-                (state.up, state.was_up) = (true, true);
+                (state.up, state.was_up, state.heartbeat_due) = (true, true, true);
                 self.note_member_greeting(link, now, &identity);
                 self.directory.nodes.set_connected(peer.node, (peer.shard, self.shard), true);
                 self.directory.nodes.set_boot(peer.node, identity.boot);

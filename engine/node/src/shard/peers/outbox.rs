@@ -1,20 +1,18 @@
 //! The outbox of a link: requests passed on to the peer, and answers to the peer's requests.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use net::frame::TAIL_BYTES_MAX;
-use raft::Time;
-use smallvec::SmallVec;
+use raft::{GroupId, Time};
 
 use super::long_answers::{Arriving, Leaving, PIECE_BYTES};
 use crate::base::wire::{Body, Call, Reply};
-use crate::request::{Encode, Outcome, ReplyTo, Request, RequestHead, Unapplied};
+use crate::request::{Encode, Outcome, ReplyTo, RequestHead, Silence, Unanswered};
 use crate::shard::answers::LONG_ANSWER_BYTES;
 
 /// The most unanswered requests on a link: enough for 64 connections with 128 pipelined requests each.
-/// It bounds the number of unknown outcomes when the link is lost.
 const CALLS_MAX: usize = 16_384;
 
 /// The most bytes of requests that wait for a frame. Further requests wait with their group.
@@ -37,14 +35,6 @@ const DELIVERY_TIME: Duration = Duration::from_millis(500);
 
 /// Commands in a frame's tail are aligned like entries.
 const ALIGN: usize = raft::ENTRY_ALIGN;
-
-/// A request sent to another node, until its answer comes.
-struct Sent {
-    head: RequestHead,
-    /// The request's bytes, to send it again if the link breaks.
-    /// `None` for a write, which may have been applied.
-    query: Option<SmallVec<[u8; 64]>>,
-}
 
 /// A passed-on request with its answer.
 pub(crate) struct Answered<'a> {
@@ -76,10 +66,8 @@ pub(crate) struct Outbox {
     /// Many bytes of answers may be on their way to the peer until then.
     delivered_at: Time,
     /// Unanswered requests by sequence number, from `sent_first` on. Those in `calls` are the last ones.
-    sent: VecDeque<Option<Sent>>,
+    sent: VecDeque<Option<RequestHead>>,
     sent_first: u64,
-    /// Writes that were answered before an earlier request, with their sequence numbers.
-    early_writes: VecDeque<(u64, RequestHead)>,
 }
 
 impl Outbox {
@@ -100,33 +88,41 @@ impl Outbox {
             delivered_at: Time(0),
             sent: VecDeque::new(),
             sent_first,
-            early_writes: VecDeque::new(),
         }
     }
 
-    /// Queues a request. False: the outbox is full.
-    pub(crate) fn pass_on(&mut self, head: RequestHead, body: &dyn Encode) -> bool {
+    /// Queues a request, which is traced unless `term_tag` is 0. Returns its number and its bytes. `None`: the outbox is full.
+    pub(crate) fn pass_on(
+        &mut self,
+        head: RequestHead,
+        term_tag: u32,
+        body: &dyn Encode,
+    ) -> Option<(u64, &[u8])> {
         let bytes = body.encoded_bytes();
         let waiting = self.call_bytes.len() - self.framed_bytes;
         let full = self.sent.len() >= CALLS_MAX || waiting + bytes > CALL_BYTES_MAX;
         if full && !self.sent.is_empty() {
-            return false;
+            return None;
         }
-        let Ok(call_bytes) = u32::try_from(bytes) else { return false };
+        let call_bytes = u32::try_from(bytes).ok()?;
         let flag =
             if head.reply_to.speculative_source().is_some() { ReplyTo::SPECULATIVE_SEQUENCE } else { 0 };
-        let sequence = (self.sent_first + self.sent.len() as u64) | flag;
-        let is_write = head.kind.may_write() && !runtime::mutant!("request.write_repeated");
-        let kind = head.kind as u8;
-        let call = Call { group: head.group, sequence, kind, time_left_us: 0, bytes: call_bytes };
+        let (number, kind) = (self.sent_first + self.sent.len() as u64, head.kind as u8);
+        let call = Call {
+            group: head.group,
+            term_tag,
+            sequence: number | flag,
+            kind,
+            time_left_us: 0,
+            bytes: call_bytes,
+        };
         let start = self.call_bytes.len();
         self.call_bytes.resize(start + bytes, 0);
         let place = &mut self.call_bytes[start..];
         body.encode(place);
-        let query = (!is_write).then(|| SmallVec::from_slice(place));
         self.calls.push_back((call, head.deadline));
-        self.sent.push_back(Some(Sent { head, query }));
-        true
+        self.sent.push_back(Some(head));
+        Some((number, place))
     }
 
     /// Queues the answer to a request of the peer. `takes_pieces`: the peer knows long answers.
@@ -249,7 +245,7 @@ impl Outbox {
     pub(crate) fn unanswered(&self) -> usize {
         let not_forgotten = self.sent.iter().take_while(|sent| sent.is_none()).count();
         not_forgotten
-            + self.sent.iter().flatten().filter(|sent| sent.head.kind != crate::request::Kind::Node).count()
+            + self.sent.iter().flatten().filter(|head| head.kind != crate::request::Kind::Node).count()
     }
 
     /// Whether an answer waits for a frame, or may not have reached the peer yet.
@@ -299,15 +295,9 @@ impl Outbox {
     fn answered(&mut self, sequence: u64) -> Option<RequestHead> {
         let place = usize::try_from(sequence.checked_sub(self.sent_first)?).ok()?;
         let framed = self.sent.len() - self.calls.len();
-        let sent = self.sent.get_mut(place).filter(|_| place < framed)?.take()?;
-        if place > 0 && sent.query.is_none() {
-            while self.early_writes.front().is_some_and(|(earlier, _)| *earlier < self.sent_first) {
-                self.early_writes.pop_front();
-            }
-            self.early_writes.push_back((sequence, sent.head));
-        }
+        let head = self.sent.get_mut(place).filter(|_| place < framed)?.take()?;
         self.forget_answered();
-        Some(sent.head)
+        Some(head)
     }
 
     fn forget_answered(&mut self) {
@@ -317,26 +307,25 @@ impl Outbox {
         }
     }
 
-    /// Takes out the oldest requests whose answers are overdue.
+    /// Takes out the oldest requests whose answers are overdue. Those of a group have until its `patience` at least.
     /// A leader answers by the deadline, so one that is silent well past it has lost the request.
-    pub(crate) fn overdue(&mut self, now: Time) -> Vec<RequestHead> {
+    pub(crate) fn overdue(&mut self, now: Time, patience: impl Fn(GroupId) -> Time) -> Vec<Unanswered> {
         let framed = self.sent.len() - self.calls.len();
         let mut overdue = Vec::new();
-        for place in 0..framed {
-            match &self.sent[place] {
-                Some(sent) if (sent.head.deadline + ANSWER_GRACE).max(self.crowded_until) <= now => {
-                    overdue.extend(self.sent[place].take().map(|sent| sent.head))
-                }
-                Some(_) => break,
-                None => {}
+        for (sequence, place) in (self.sent_first..).zip(self.sent.range_mut(..framed)) {
+            let Some(head) = *place else { continue };
+            if now < (head.deadline.max(patience(head.group)) + ANSWER_GRACE).max(self.crowded_until) {
+                break;
             }
+            *place = None;
+            overdue.push(Unanswered { sequence, head, silence: Silence::Overdue });
         }
         self.forget_answered();
         overdue
     }
 
     /// Drops the queued answers of a link that is down, and [gives up](Outbox::give_up) its requests.
-    pub(crate) fn lost(&mut self) -> Vec<(RequestHead, Option<Unapplied>)> {
+    pub(crate) fn lost(&mut self) -> Vec<Unanswered> {
         self.replies.clear();
         (self.reply_bytes, self.framed_reply_bytes) = (Vec::new(), 0);
         (self.leaving, self.arriving) = Default::default();
@@ -344,48 +333,22 @@ impl Outbox {
     }
 
     /// Takes out all unanswered requests, oldest first. Later answers to them are ignored.
-    /// A request comes with its bytes if it can be repeated: one that was never sent, or a read that no write of its
-    /// connection followed to its group. The repetition of such a read could see that write.
-    pub(crate) fn give_up(&mut self) -> Vec<(RequestHead, Option<Unapplied>)> {
-        let unsent_from = self.sent.len() - self.calls.len();
-        let stream_of = |head: &RequestHead| Some((head.reply_to.connection()?, head.group));
-        let open = (self.sent_first..).zip(self.sent.range(..unsent_from));
-        let open_writes = open.filter_map(|(sequence, sent)| {
-            Some((sequence, sent.as_ref().filter(|it| it.query.is_none())?.head))
-        });
-        let mut last_writes = HashMap::new();
-        for (sequence, head) in open_writes.chain(self.early_writes.drain(..)) {
-            if let Some(stream) = stream_of(&head) {
-                let last = last_writes.entry(stream).or_insert(sequence);
-                *last = sequence.max(*last);
-            }
-        }
-        let mut lost = Vec::new();
-        for (place, sent) in std::mem::take(&mut self.sent).into_iter().enumerate() {
-            let sequence = self.sent_first;
-            self.sent_first += 1;
-            let unsent = (place >= unsent_from).then(|| {
-                let (call, _) = self.calls.pop_front().expect("as many as counted");
-                let start = self.framed_bytes;
-                self.framed_bytes += call.bytes as usize;
-                self.call_bytes[start..self.framed_bytes].to_vec()
-            });
-            let Some(sent) = sent else { continue };
-            let last_write = stream_of(&sent.head).and_then(|stream| last_writes.get(&stream));
-            let is_last = last_write.is_none_or(|write| *write < sequence);
-            let bytes = unsent.or_else(|| sent.query.filter(|_| is_last).map(SmallVec::into_vec));
-            lost.push((sent.head, bytes.map(|bytes| (sequence, Request { head: sent.head, bytes }))));
-        }
+    pub(crate) fn give_up(&mut self) -> Vec<Unanswered> {
+        let (first, next) = (self.sent_first, self.sent_first + self.sent.len() as u64);
+        let unsent_from = next - self.calls.len() as u64;
+        self.calls.clear();
         self.call_bytes.clear();
-        self.framed_bytes = 0;
-        lost
+        (self.sent_first, self.framed_bytes) = (next, 0);
+        let unanswered = |(sequence, head): (u64, Option<RequestHead>)| {
+            let silence = if sequence < unsent_from { Silence::Lost } else { Silence::Unsent };
+            Some(Unanswered { sequence, head: head?, silence })
+        };
+        (first..).zip(self.sent.drain(..)).filter_map(unanswered).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use raft::GroupId;
-
     use super::*;
     use crate::request::Kind;
 
@@ -395,77 +358,54 @@ mod tests {
     }
 
     #[test]
-    fn a_read_is_not_repeated_after_a_later_write_of_its_connection_was_sent() {
-        let (read, write) = (Kind::Read, Kind::Write);
-        let mut outbox = Outbox::new(0, 64 << 20);
-        let pass_on = |outbox: &mut Outbox, (shard, kind)| {
-            let reply_to =
-                ReplyTo::Mesh { shard, socket: runtime::SocketId::simulated(1, 1), reply: 0, part: 0 };
-            assert!(outbox.pass_on(RequestHead { reply_to, ..head(0, kind) }, &b"c".to_vec()));
-        };
-        for request in [(1, read), (2, read), (3, read), (1, write), (2, write), (1, read)] {
-            pass_on(&mut outbox, request);
-        }
-        frames(&mut outbox, 0);
-        pass_on(&mut outbox, (3, write));
-        assert!(outbox.answered(4).is_some());
-        let repeated = outbox.give_up().into_iter().map(|(_, request)| request.is_some());
-        assert_eq!(repeated.collect::<Vec<_>>(), [false, false, true, false, true, true]);
-    }
-
-    #[test]
     fn an_answer_to_a_request_that_was_not_sent_is_ignored() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), &b"w1".to_vec()));
+        assert!(outbox.pass_on(head(1, Kind::Write), 0, &b"w1".to_vec()).is_some());
         assert!(outbox.answered(0).is_none());
-        assert!(outbox.overdue(Time(9_000_000)).is_empty());
-        assert!(matches!(outbox.give_up()[..], [(_, Some(_))]), "it was surely not applied");
+        assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty());
+        assert!(
+            matches!(outbox.give_up()[..], [Unanswered { silence: Silence::Unsent, .. }]),
+            "it was surely not applied"
+        );
     }
 
     #[test]
-    fn a_lost_link_returns_reads_and_unsent_writes_but_not_sent_writes() {
+    fn a_lost_link_tells_its_sent_requests_from_its_unsent_ones() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), &b"w1".to_vec()));
-        assert!(outbox.pass_on(head(2, Kind::Read), &b"r2".to_vec()));
-        assert!(outbox.pass_on(head(3, Kind::Write), &b"w3".to_vec()));
+        assert!(outbox.pass_on(head(1, Kind::Write), 0, &b"w1".to_vec()).is_some());
+        assert!(outbox.pass_on(head(2, Kind::Read), 0, &b"r2".to_vec()).is_some());
+        assert!(outbox.pass_on(head(3, Kind::Write), 0, &b"w3".to_vec()).is_some());
         let (mut body, mut tail) = (Body::default(), Vec::new());
         outbox.fill(&mut body, &mut tail, 0, Time(500_000));
         assert_eq!(body.calls.len(), 3);
         assert_eq!(body.calls[0].time_left_us, 1_500_000);
         assert_eq!(tail.len(), 48, "each command starts on 16 bytes");
-        assert!(outbox.pass_on(head(4, Kind::Write), &b"w4".to_vec()));
+        assert!(outbox.pass_on(head(4, Kind::Write), 0, &b"w4".to_vec()).is_some());
         assert_eq!(outbox.answered(0).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 1 }));
         assert!(outbox.answered(0).is_none(), "an answer comes once");
-        let lost = outbox.lost();
-        let seen: Vec<_> = lost
-            .iter()
-            .map(|(head, back)| (head.reply_to, back.as_ref().map(|(_, back)| back.bytes.clone())))
-            .collect();
-        assert_eq!(
-            seen,
-            [
-                (ReplyTo::Handle { call: 2 }, Some(b"r2".to_vec())),
-                (ReplyTo::Handle { call: 3 }, None),
-                (ReplyTo::Handle { call: 4 }, Some(b"w4".to_vec())),
-            ]
-        );
-        assert!(outbox.overdue(Time(9_000_000)).is_empty(), "nothing is waited for");
-        assert!(outbox.pass_on(head(5, Kind::Write), &b"w5".to_vec()));
-        assert!(outbox.overdue(Time(9_000_000)).is_empty(), "not even sent");
+        let seen: Vec<_> = outbox.lost().iter().map(|lost| (lost.sequence, lost.silence)).collect();
+        assert_eq!(seen, [(1, Silence::Lost), (2, Silence::Lost), (3, Silence::Unsent)]);
+        assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty(), "nothing is waited for");
+        assert!(outbox.pass_on(head(5, Kind::Write), 0, &b"w5".to_vec()).is_some());
+        assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty(), "not even sent");
         assert!(outbox.answered(3).is_none(), "sequences never repeat");
         outbox.fill(&mut body, &mut tail, 0, Time(600_000));
-        assert!(outbox.overdue(Time(2_500_000)).is_empty(), "its deadline has passed, the grace has not");
+        assert!(
+            outbox.overdue(Time(2_500_000), |_| Time(0)).is_empty(),
+            "its deadline has passed, the grace has not"
+        );
         assert_eq!(outbox.answered(4).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 5 }));
-        assert!(outbox.pass_on(head(6, Kind::Write), &b"w6".to_vec()));
+        assert!(outbox.pass_on(head(6, Kind::Write), 0, &b"w6".to_vec()).is_some());
         outbox.fill(&mut body, &mut tail, 0, Time(600_000));
-        assert_eq!(outbox.overdue(Time(3_000_000)).len(), 1);
+        assert!(outbox.overdue(Time(3_000_000), |_| Time(2_000_001)).is_empty(), "its group makes progress");
+        assert_eq!(outbox.overdue(Time(3_000_000), |_| Time(0)).len(), 1);
         assert!(outbox.answered(5).is_none(), "too late");
     }
 
     #[test]
     fn giving_up_drops_requests_and_keeps_answers() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), &b"w1".to_vec()));
+        assert!(outbox.pass_on(head(1, Kind::Write), 0, &b"w1".to_vec()).is_some());
         let (mut body, mut tail) = (Body::default(), Vec::new());
         outbox.fill(&mut body, &mut tail, 0, Time(0));
         outbox.reply(7, Outcome::Done, Cow::Borrowed(b"+OK"), false);
@@ -498,7 +438,7 @@ mod tests {
     #[test]
     fn large_requests_and_answers_get_their_own_frames() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), &vec![0; 20 << 20]));
+        assert!(outbox.pass_on(head(1, Kind::Write), 0, &vec![0; 20 << 20]).is_some());
         outbox.reply(1, Outcome::Done, vec![0; 20 << 20].into(), false);
         assert!(!outbox.wants_frame_without(1 << 20));
         assert!(outbox.wants_frame_without(20 << 20));
@@ -508,7 +448,7 @@ mod tests {
     #[test]
     fn short_answers_pass_a_long_one_which_is_not_overdue_while_it_comes() {
         let (mut leader, mut follower) = (Outbox::new(0, 64 << 20), Outbox::new(0, 64 << 20));
-        assert!((0..2).all(|call| follower.pass_on(head(call, Kind::Write), &b"w".to_vec())));
+        assert!((0..2).all(|call| follower.pass_on(head(call, Kind::Write), 0, &b"w".to_vec()).is_some()));
         frames(&mut follower, 0);
         let long: Vec<u8> = (0..=250).cycle().take(80 * PIECE_BYTES).collect();
         leader.reply(0, Outcome::Done, Cow::Borrowed(&long), true);
@@ -516,7 +456,7 @@ mod tests {
         let (mut now, mut answers) = (Time(0), Vec::new());
         while leader.is_pending() {
             now = now + ANSWER_GRACE / 2;
-            assert!(follower.overdue(now).is_empty());
+            assert!(follower.overdue(now, |_| Time(0)).is_empty());
             let (mut body, mut tail) = (Body::default(), Vec::new());
             leader.fill(&mut body, &mut tail, 0, now);
             assert!(tail.len() < 1 << 20);

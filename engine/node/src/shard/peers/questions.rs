@@ -5,6 +5,7 @@
 //! | its wall clock | `[version 1][1]` | milliseconds since 1970, 8 bytes |
 //! | one for its front | `[version 1][2]`, the question | that of the front |
 //! | patience, as a leader does long work | `[version 1][3]`, the group in 4 bytes | nothing |
+//! | a leader hands over to it | `[version 1][4]`, the [`Handover`] | nothing |
 
 use std::time::Duration;
 
@@ -13,14 +14,16 @@ use raft::{GroupId, NodeId, Time};
 use super::{Answered, Peers, clocks};
 use crate::base::level::{Level, QUESTIONS};
 use crate::members::Members;
+use crate::request::handover::Handover;
 use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Unanswered};
 use crate::shard::turn::Turn;
 
 const READ_CLOCK: [u8; 2] = [1, 1];
 const FOR_FRONT: [u8; 2] = [1, 2];
 const BUSY: [u8; 2] = [1, 3];
-/// The time in which the news of long work must reach a node.
-const BUSY_TIME: Duration = Duration::from_secs(1);
+const HANDS_OVER: [u8; 2] = [1, 4];
+/// The time in which news must reach a node.
+const NEWS_TIME: Duration = Duration::from_secs(1);
 
 impl Peers {
     /// Handles an answer from `link`, or without `outcome` a piece of one. Returns the answer once it is whole.
@@ -39,29 +42,53 @@ impl Peers {
         self.links[link].outbox.note_answers(now, bytes);
     }
 
-    /// Takes out the requests whose answers are overdue.
-    pub(in crate::shard) fn take_overdue(&mut self, now: Time) -> Vec<Unanswered> {
+    /// Takes out the requests whose answers are overdue. Those of a group have until its `patience` at least.
+    pub(in crate::shard) fn take_overdue(
+        &mut self,
+        now: Time,
+        patience: impl Fn(GroupId) -> Time,
+    ) -> Vec<Unanswered> {
         if now < self.patient_until {
             return Vec::new();
         }
-        self.links.iter_mut().flat_map(|state| state.outbox.overdue(now)).map(|head| (head, None)).collect()
+        self.links.iter_mut().flat_map(|state| state.outbox.overdue(now, &patience)).collect()
     }
 
     /// Tells `nodes` that the leader of `group` does long work, so that their requests wait.
     pub(in crate::shard) fn tell_busy(&mut self, now: Time, group: GroupId, nodes: &[NodeId]) {
-        let (reply_to, deadline) = (ReplyTo::Nobody, now + BUSY_TIME);
-        let head = RequestHead { group: GroupId(0), kind: Kind::Node, reply_to, deadline, proxied: false };
-        let question = [&BUSY[..], &group.0.to_le_bytes()].concat();
-        for node in nodes {
-            if let Some(link) =
-                self.for_group(*node, group).filter(|_| self.directory.allows(&QUESTIONS).is_ok())
-            {
-                self.pass_on(link, head, &question);
-            }
+        if self.directory.allows(&QUESTIONS).is_ok() {
+            let news = [&BUSY[..], &group.0.to_le_bytes()].concat();
+            nodes.iter().for_each(|node| self.tell(now, (*node, group), &news));
         }
     }
 
-    /// Takes such a message, and returns its group. `None`: the question is another one.
+    /// Gives the next leader of a group what this one passes on.
+    pub(in crate::shard) fn hand_over(&mut self, now: Time, to: NodeId, handover: &Handover) {
+        let mut news = HANDS_OVER.to_vec();
+        handover.encode(&mut news);
+        self.tell(now, (to, handover.group), &news);
+    }
+
+    /// Takes a handover. `None`: the question is another one.
+    pub(in crate::shard) fn handle_handover(
+        turn: &mut Turn,
+        to: ReplyTo,
+        question: &[u8],
+    ) -> Option<Handover> {
+        let handover = Handover::decode(question.strip_prefix(&HANDS_OVER)?)?;
+        turn.answers.fail(to, Outcome::Done);
+        Some(handover)
+    }
+
+    /// Sends news to the shard that has a group on another node, if its link has room.
+    fn tell(&mut self, now: Time, (node, group): (NodeId, GroupId), news: &[u8]) {
+        let head = RequestHead { kind: Kind::Node, ..RequestHead::own(GroupId(0), now + NEWS_TIME) };
+        if let Some(link) = self.for_group(node, group) {
+            self.pass_on(link, head, 0, &news);
+        }
+    }
+
+    /// Takes the news of long work, and returns its group. `None`: the question is another one.
     pub(in crate::shard) fn handle_busy(
         &mut self,
         turn: &mut Turn,
@@ -70,7 +97,7 @@ impl Peers {
     ) -> Option<GroupId> {
         let group = GroupId(u32::from_le_bytes(question.strip_prefix(&BUSY)?.try_into().ok()?));
         let deadline = Time(turn.now.0.saturating_add(turn.settings.deadline_us));
-        self.patient_until = deadline + BUSY_TIME;
+        self.patient_until = deadline + NEWS_TIME;
         turn.answers.fail(to, Outcome::Done);
         Some(group)
     }
@@ -132,7 +159,7 @@ impl Peers {
                 proxied: false,
             };
             let is_first = (0..link).all(|other| self.peer(other).node != node);
-            asked += usize::from(is_first && self.pass_on(link, head, &question));
+            asked += usize::from(is_first && self.pass_on(link, head, 0, &question).is_some());
         }
         asked
     }

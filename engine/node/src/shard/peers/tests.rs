@@ -41,7 +41,7 @@ fn connected() -> [End; 2] {
         peers.set_cluster(cluster.record.cluster_id);
         peers.set_members(&cluster.roster);
         peers.connect(START, PeerShard { node: NodeId(other), shard: 0 }, 1);
-        assert!(!peers.pass_on(LINK, head(Kind::Read, 0), &Vec::new()), "the link is not up yet");
+        assert!(peers.pass_on(LINK, head(Kind::Read, 0), 0, &Vec::new()).is_none(), "the link is not up yet");
     }
     exchange(&mut ends);
     assert!(ends.iter().all(|end| end.parts.peers.is_up(LINK)));
@@ -99,10 +99,10 @@ fn head(kind: Kind, call: u64) -> RequestHead {
 #[test]
 fn a_request_crosses_the_link_and_its_answer_finds_it() {
     let mut ends = connected();
-    assert!(ends[0].parts.peers.pass_on(LINK, head(Kind::Write, 7), &b"command".to_vec()));
+    assert!(ends[0].parts.peers.pass_on(LINK, head(Kind::Write, 7), 5, &b"command".to_vec()).is_some());
     exchange(&mut ends);
     let (call, range) = ends[1].frames.pop().expect("a frame").calls.remove(0);
-    assert_eq!((range.len(), call.time_left_us), (7, 2_000_000));
+    assert_eq!((range.len(), call.time_left_us, call.term_tag), (7, 2_000_000, 5));
     ends[1].parts.peers.reply(NodeId(1), 0, call.sequence, Outcome::Done, b"+OK"[..].into());
     exchange(&mut ends);
     let (sequence, outcome, _) = ends[0].frames.pop().expect("a frame").replies.remove(0);
@@ -113,21 +113,19 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
 }
 
 #[test]
-fn a_silent_peer_is_given_up_and_only_its_reads_may_be_sent_again() {
+fn a_silent_peer_is_given_up_with_its_requests() {
     let mut ends = connected();
     for (kind, call) in [(Kind::Write, 1), (Kind::Read, 2)] {
-        assert!(ends[0].parts.peers.pass_on(LINK, head(kind, call), &Vec::new()));
+        assert!(ends[0].parts.peers.pass_on(LINK, head(kind, call), 0, &Vec::new()).is_some());
     }
     exchange(&mut ends);
     let (peers, later) = (&mut ends[0].parts.peers, START + Duration::from_secs(1));
     assert_eq!([peers.take_silent(START), peers.take_silent(later)], [None, Some(LINK)]);
-    let may_repeat: Vec<bool> =
-        peers.give_up(LINK).iter().map(|(_, unapplied)| unapplied.is_some()).collect();
-    assert_eq!((may_repeat, peers.is_up(LINK)), (vec![false, true], false));
+    assert_eq!((peers.give_up(LINK).len(), peers.is_up(LINK)), (2, false));
     peers.handle_heartbeat(
         LINK,
         later,
-        Beat { boot: 1, is_healthy: true, is_unfit: false, is_disk_full: false },
+        Beat { boot: 1, is_healthy: true, is_unfit: false, is_disk_full: false, setup_version: 0 },
     );
     assert!(peers.is_up(LINK));
 }

@@ -15,9 +15,10 @@ use runtime::Disk;
 use snapshot::Maintenance;
 
 use super::replica::applying::Applying;
-use super::{Groups, Output, Replica};
+use super::{Groups, Output};
 use crate::app::{Conditions, Setup, Status};
 use crate::base::health::Doing;
+use crate::base::level::HANDOVER;
 use crate::metrics::ShardMetrics;
 use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
@@ -93,6 +94,11 @@ impl<D: Disk> Applier<'_, D> {
                 self.log.load_to_apply(number, replica.group, first, replica.raft.committed());
             }
         }
+        // A leader that turns this node's requests away serves only others.
+        let is_served = |leader| !replica.route.is_turned_away_by(leader);
+        if replica.raft.applied_index() >= next && replica.raft.leader().is_some_and(is_served) {
+            replica.note_progress(self.turn);
+        }
         let bytes = began.map_or(0, |began| {
             replica.unflushed.add_work(self.turn.read_clock().saturating_sub(began));
             replica.measure_memtable() - before
@@ -112,6 +118,15 @@ impl<D: Disk> Applier<'_, D> {
         let replica = &mut self.groups.replicas[number];
         if let Some(events) = replica.machine.change(|machine| machine.take_events()).flatten() {
             self.groups.outputs.push_back(Output::Events(replica.group, events));
+        }
+        // The requests behind one that this turn has claimed may go on, too.
+        let was_closed = std::mem::replace(&mut replica.route.has_claimed, false);
+        self.turn.has_more |=
+            (replica.settle_route(&mut self.turn.answers) || was_closed) && replica.route.has_held();
+        if let Some((to, handover)) = replica.take_handover()
+            && self.turn.directory.allows(&HANDOVER).is_ok()
+        {
+            self.peers.hand_over(self.turn.now, to, &handover);
         }
         replica.answer_replicas_waiters(self.turn.now, &mut self.turn.answers);
         self.follow_stop(number);
@@ -147,9 +162,12 @@ impl<D: Disk> Applier<'_, D> {
         let timeout_us = self.turn.settings.deadline_us;
         let took = |deadline: Time| Duration::from_micros((now.0 + timeout_us).saturating_sub(deadline.0));
         for number in replicas {
-            let Replica { waiters, reads, .. } = &mut self.groups.replicas[*number];
-            waiters.take_answered().for_each(|deadline| metrics.commit.add(took(deadline)));
-            reads.take_answered().for_each(|deadline| metrics.read.add(took(deadline)));
+            let replica = &mut self.groups.replicas[*number];
+            replica.waiters.take_answered().for_each(|deadline| metrics.commit.add(took(deadline)));
+            if replica.reads.take_answered().inspect(|deadline| metrics.read.add(took(*deadline))).count() > 0
+            {
+                replica.note_progress(self.turn);
+            }
         }
         metrics.apply.add(Duration::from_micros(now.0.saturating_sub(began.0)));
     }
@@ -172,6 +190,11 @@ impl<D: Disk> Applier<'_, D> {
     /// Publishes the messages of decided commands, and lets waiting ones go on.
     fn follow_decisions(&mut self, number: usize) {
         let replica = &mut self.groups.replicas[number];
+        // Only the answers of reads that still wait can be lost with this leader.
+        let unlogged = &mut replica.decisions.unlogged;
+        if unlogged.len() > replica.reads.len() {
+            unlogged.drain(..unlogged.len() - replica.reads.len());
+        }
         self.groups.outputs.extend(replica.decisions.published.drain(..).map(Output::Published));
         if replica.decisions.is_awaited && (!replica.raft.is_leader() || replica.has_applied_all()) {
             replica.decisions.is_awaited = false;

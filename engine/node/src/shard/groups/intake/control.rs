@@ -9,7 +9,8 @@ use super::Intake;
 use crate::base::level::Level;
 use crate::members::Command;
 use crate::request::control::{
-    ControlAnswer, raise_target, replicas_wanted, serves_request, transfer_target,
+    ControlAnswer, FENCE_REQUEST, fence_answer, raise_target, replicas_wanted, serves_request,
+    transfer_target,
 };
 use crate::request::{Offer, Outcome, RequestHead, encoded};
 use crate::shard::groups::replica::ReplicasWaiter;
@@ -43,6 +44,13 @@ impl<D: Disk> Intake<'_, D> {
             return replica.replicas_waiters.push(ReplicasWaiter { to, index, wanted, until });
         }
         let raft = &mut self.groups.replicas[replica].raft;
+        if bytes == FENCE_REQUEST {
+            return self.turn.answers.push_bytes(
+                head.reply_to,
+                Outcome::Done,
+                fence_answer(raft.last()).into(),
+            );
+        }
         // Until it has applied an entry of its own term, its state may lack acknowledged writes.
         if bytes == serves_request() && raft.term_at(raft.applied_index()) != Some(raft.term()) {
             return self.turn.answers.fail(head.reply_to, Outcome::Refused);

@@ -15,6 +15,7 @@ use crate::app::{Decided, Matter};
 use crate::base::health::Doing;
 use crate::request::{Kind, Offer, Outcome, RequestHead, encoded, offers};
 use crate::shard::answers::WALK_BLOCKS;
+use crate::shard::groups::replica::annexes::Unlogged;
 use crate::shard::groups::replica::decisions::Answer;
 use crate::shard::groups::replica::leading::{Led, Writes};
 use crate::shard::groups::replica::task::{Decision, Ended};
@@ -91,11 +92,18 @@ impl<D: Disk> Intake<'_, D> {
         let (count, term) = (decided.len(), replica.raft.term());
         let (mut commands, mut answers, mut published) = (Vec::new(), Vec::new(), Vec::new());
         let (mut index, mut only_read) = (replica.raft.last(), Vec::new());
+        let unlogged_before = replica.decisions.unlogged.len();
         for ((head, body), decided) in requests.iter().zip(decided) {
+            let (Decided::Write { reply: answer, .. } | Decided::Read { query: answer, .. }) = &decided;
+            replica
+                .decisions
+                .unlogged
+                .extend(head.reply_to.origin().map(|origin| Unlogged::new(origin, answer)));
             let (kind, command) = match decided {
                 Decided::Write { command, reply, published } => {
                     index = Index(index.0 + 1);
-                    answers.push(Answer { entry: EntryId { term, index }, reply, published });
+                    let asked = if head.proxied { Vec::new() } else { encoded(*body) };
+                    answers.push(Answer { entry: EntryId { term, index }, reply, published, command: asked });
                     (Kind::Write, command)
                 }
                 Decided::Read { query, published: more } => {
@@ -109,6 +117,7 @@ impl<D: Disk> Intake<'_, D> {
         if replica.lead(self.turn.now, Some(unix_ms), self.log, Writes::Logged, &offers(&commands))
             != Led::All
         {
+            replica.decisions.unlogged.truncate(unlogged_before);
             return self.no_room(number).into();
         }
         replica.reads.note_commands(only_read);

@@ -1,6 +1,6 @@
 //! The requests of a replica that leads: which are refused, which wait, and which entry goes in front of them.
 
-use raft::{FollowerState, FollowerStatus};
+use raft::{FollowerState, FollowerStatus, GroupId};
 use runtime::Disk;
 
 use super::Intake;
@@ -14,7 +14,12 @@ impl<D: Disk> Intake<'_, D> {
         if self.groups[number].has_stopped() {
             return self.lead_stopped(number, requests);
         }
-        if self.groups[number].is_busy() {
+        if self.groups[number].is_busy() || self.groups[number].handed.is_some() {
+            return 0;
+        }
+        if self.peers.has_newer_setup(self.turn) && self.groups[number].group != GroupId(0) {
+            runtime::mark!("setup.awaited_by_leader");
+            self.groups.lacked_room = true;
             return 0;
         }
         if !self.keep_time(number) && requests.iter().any(|(head, _)| head.kind != Kind::Control) {

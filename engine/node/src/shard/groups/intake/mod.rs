@@ -15,11 +15,15 @@ mod screening;
 mod time;
 
 use net::slot::Redirect;
-use raft::NodeId;
+use raft::{NodeId, Time};
 use runtime::Disk;
 
 use super::Groups;
-use crate::request::{Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, encoded};
+use super::replica::passed::Target;
+use crate::request::control::{FENCE_REQUEST, fence_in_answer};
+use crate::request::{
+    Kind, Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, encoded, origin,
+};
 use crate::shard::log::ShardLog;
 use crate::shard::peers::{Answered, Peers};
 use crate::shard::turn::Turn;
@@ -49,7 +53,7 @@ impl<D: Disk> Intake<'_, D> {
             match self.groups.number_of(head.group) {
                 Some(number) => buckets.add(number, place),
                 None if !self.groups.hosts(head.group) => send_to_owner(self.turn, (head, body)),
-                None if head.proxied => self.turn.answers.fail(head.reply_to, Outcome::Refused),
+                None if head.proxied => self.turn.answers.send_back(head.reply_to, &encoded(body)),
                 None => self.groups.unstarted.hold(Request { head: *head, bytes: encoded(body) }),
             }
         }
@@ -85,10 +89,8 @@ impl<D: Disk> Intake<'_, D> {
         for &(head, body) in &requests[sent..] {
             let bytes = encoded(body);
             // Only a request's first node knows where to send it next.
-            if head.proxied && (!replica.raft.is_leader() || replica.route.is_full()) {
-                self.turn
-                    .answers
-                    .push(head.reply_to, Outcome::NotLeader, |out| out.extend_from_slice(&bytes));
+            if head.proxied && (!replica.may_lead(head) || replica.route.is_full()) {
+                self.turn.answers.send_back(head.reply_to, &bytes);
             } else {
                 replica.route.hold(Request { head: *head, bytes });
             }
@@ -100,20 +102,20 @@ impl<D: Disk> Intake<'_, D> {
         self.groups.mark_dirty(number);
         self.groups.follow_core(self.log, number);
         let (me, replica) = (self.turn.node(), &mut self.groups[number]);
-        let leader = replica
-            .leader(me)
-            .filter(|leader| !replica.route.has_held() && replica.route.is_open_to(*leader));
-        replica.route.is_crowded &= leader.is_none();
-        match leader {
-            Some(leader) if leader == me => {
-                let led = self.lead(number, requests);
+        let target =
+            replica.target(self.turn).filter(|to| !replica.route.has_held() && replica.route.is_open_to(*to));
+        replica.route.is_crowded &= target.is_none();
+        match target {
+            Some(target) if target.node == me => {
+                let current = requests.iter().take_while(|(head, _)| replica.may_lead(head)).count();
+                let led = self.lead(number, &requests[..current]);
                 // Clients that follow redirections come to the leader, so they attract no group.
                 if self.turn.settings.options.redirect != Redirect::Moved {
                     self.count_demand(number, &requests[..led]);
                 }
                 led
             }
-            Some(leader) => self.pass_on(number, leader, requests),
+            Some(target) => self.pass_on(number, target, requests),
             None => 0,
         }
     }
@@ -129,19 +131,43 @@ impl<D: Disk> Intake<'_, D> {
     }
 
     /// Passes requests on to the leader's node, up to the first that was passed on to this one.
-    fn pass_on(&mut self, number: usize, leader: NodeId, requests: &[Offer<'_>]) -> usize {
+    fn pass_on(&mut self, number: usize, target: Target, requests: &[Offer<'_>]) -> usize {
         let replica = &mut self.groups.replicas[number];
-        let Some(link) = self.peers.for_group(leader, replica.group) else { return 0 };
+        let Some(link) = self.peers.for_group(target.node, replica.group) else { return 0 };
+        let (unix_ms, patience) =
+            (replica.unix_ms(self.peers, self.turn.now).unwrap_or(0), replica.patience());
         let mut count = 0;
         for &(head, body) in requests.iter().take_while(|(head, _)| !head.proxied) {
-            if !self.peers.pass_on(link, *head, body) {
-                (self.groups.lacked_room, replica.route.is_crowded) = (true, self.peers.is_up(link));
+            let term = target.term.filter(|_| body.encoded_bytes() <= origin::REQUEST_BYTES_MAX);
+            let (target, deadline) = (Target { term, ..target }, head.deadline.max(patience));
+            if !replica.route.is_open_to(target) {
                 break;
             }
-            replica.route.passed_on(leader);
+            let term_tag = term.map_or(0, origin::tag);
+            let Some(sent) = self.peers.pass_on(link, RequestHead { deadline, ..*head }, term_tag, body)
+            else {
+                (self.groups.lacked_room, replica.route.is_crowded) = (true, self.peers.is_up(link));
+                break;
+            };
+            replica.route.passed.push(target, sent, *head, unix_ms);
             count += 1;
         }
         count
+    }
+
+    /// Asks a leader for a fence, if it still leads and its link has lost writes.
+    fn ask_for_fence(&mut self, number: usize, target: Target) {
+        let (replica, now) = (&mut self.groups.replicas[number], self.turn.now);
+        let deadline = Time(now.0 + self.turn.settings.deadline_us);
+        let head = RequestHead { kind: Kind::Control, ..RequestHead::own(replica.group, deadline) };
+        if replica.route.passed.wants_fence(target)
+            && !replica.route.is_backing_off(target.node, now)
+            && let Some(link) = self.peers.for_group(target.node, replica.group)
+            && let Some((sequence, _)) =
+                self.peers.pass_on(link, head, target.term.map_or(0, origin::tag), &FENCE_REQUEST)
+        {
+            replica.route.passed.fence_is_asked(sequence);
+        }
     }
 
     /// Handles the answer of the node `from` to a request that was passed on.
@@ -151,51 +177,53 @@ impl<D: Disk> Intake<'_, D> {
         Answered { sequence, head, outcome, bytes }: Answered<'_>,
     ) {
         let Some(number) = self.groups.number_of(head.group) else { return };
-        let route = &mut self.groups[number].route;
-        if outcome == Outcome::NotLeader {
-            route.sent_back_by(from, self.turn.now);
-            route.returned(Some((sequence, Request { head, bytes: bytes.into_owned() })));
-        } else {
+        let replica = &mut self.groups.replicas[number];
+        match outcome {
+            Outcome::NotLeader => replica.route.sent_back_by(from, self.turn.now),
+            Outcome::Done => {
+                replica.route.was_served();
+                replica.note_progress(self.turn);
+            }
+            _ => {}
+        }
+        let passed = &mut replica.route.passed;
+        if !passed.handle_fence(sequence, || fence_in_answer(&bytes))
+            && passed.handle_answer(sequence, outcome)
+        {
             self.turn.answers.push_bytes(head.reply_to, outcome, bytes);
-            route.returned(None);
         }
         self.groups.mark_dirty(number);
     }
 
-    /// Handles a passed-on request that got no answer. It is sent again only if it surely was not applied.
-    pub(crate) fn handle_unanswered(&mut self, (head, unapplied): Unanswered) {
+    /// Handles a passed-on request that gets no answer.
+    pub(crate) fn handle_unanswered(&mut self, Unanswered { sequence, head, silence }: Unanswered) {
         let Some(number) = self.groups.number_of(head.group) else { return };
-        if unapplied.is_none() {
+        let passed = &mut self.groups[number].route.passed;
+        if !passed.handle_fence(sequence, || None) && passed.handle_silence(sequence, silence) {
             self.turn.answers.fail(head.reply_to, Outcome::Unknown);
         }
-        self.groups[number].route.returned(unapplied);
         self.groups.mark_dirty(number);
     }
 
     /// Offers a replica's held requests again, while its leader takes them.
     pub(crate) fn retry_held(&mut self, number: usize) {
-        while self.groups[number].route.has_held() {
-            let (replica, now) = (&mut self.groups[number], self.turn.now);
-            let (leads, leader, route) =
-                (replica.raft.is_leader(), replica.leader(self.turn.node()), &mut replica.route);
-            if !leader.is_some_and(|leader| route.is_open_to(leader) && !route.is_backing_off(leader, now)) {
-                return;
+        self.groups.replicas[number].settle_route(&mut self.turn.answers);
+        while self.groups[number].route.has_held() || self.groups[number].route.passed.is_stalled() {
+            let (replica, now) = (&mut self.groups.replicas[number], self.turn.now);
+            let Some(target) = replica.target(self.turn) else { return };
+            if !replica.route.is_open_to(target) || replica.route.is_backing_off(target.node, now) {
+                return self.ask_for_fence(number, target);
             }
-            let (mut some, rest) = route.take_portion();
-            if some.is_empty() {
-                return;
-            }
+            let (mut some, rest) = replica.route.take_portion();
             let sent = self.send_to_leader(number, &some.iter().map(Request::offer).collect::<Offers<'_>>());
-            some.drain(..sent);
-            let goes_back = some.first().is_some_and(|request| request.head.proxied) && !leads;
-            if goes_back {
-                let Request { head, bytes } = some.remove(0);
-                self.turn
-                    .answers
-                    .push(head.reply_to, Outcome::NotLeader, |out| out.extend_from_slice(&bytes));
-            }
-            let has_room = some.is_empty() || goes_back;
-            self.groups[number].route.put_back(some, rest);
+            let replica = &mut self.groups.replicas[number];
+            let goes_back = |request: &&Request| request.head.proxied && !replica.may_lead(&request.head);
+            let back = some[sent..].iter().take_while(goes_back).count();
+            some.drain(..sent + back)
+                .skip(sent)
+                .for_each(|it| self.turn.answers.send_back(it.head.reply_to, &it.bytes));
+            let has_room = some.is_empty() || back > 0;
+            replica.route.put_back(some, rest);
             if !has_room {
                 return;
             }

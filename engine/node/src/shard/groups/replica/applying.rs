@@ -116,6 +116,12 @@ impl Replica {
                 break;
             }
             assert_eq!(entry.id.index.0, applied.0 + 1, "{}: entries apply in order", self.group);
+            if entry.kind == EntryKind::Noop {
+                self.retry_lost(entry.id.term, answers);
+                self.inherit(entry.id);
+            } else if !entry.annex.is_empty() && !self.route.passed.is_empty() {
+                self.claim(&entry, answers);
+            }
             let is_own_term = entry.id.term == self.raft.term();
             if !self.serve_reads(Proof::Before(entry.id), answers)
                 || is_own_term && !self.serve_reads(Proof::NextCommits, answers)
@@ -242,7 +248,7 @@ impl Replica {
     /// The writer of a committed entry. Those whose entries it has replaced are refused.
     #[inline]
     fn take_waiter(&mut self, id: EntryId, answers: &mut Answers) -> ReplyTo {
-        self.waiters.take(id, |lost| answers.fail(lost, Outcome::Refused))
+        self.waiters.take(id, |lost| answers.fail(lost, lost.unapplied(Outcome::Refused)))
     }
 
     #[inline]

@@ -3,8 +3,9 @@
 
 use std::collections::VecDeque;
 
-use raft::EntryId;
+use raft::{EntryId, Term};
 
+use super::annexes::Unlogged;
 use super::task::Decision;
 
 /// The answer of a decided command, and the command's entry.
@@ -13,12 +14,23 @@ pub(crate) struct Answer {
     pub(crate) reply: Vec<u8>,
     /// Messages to publish once it is applied.
     pub(crate) published: Vec<Vec<u8>>,
+    /// The command that was decided. The next leader gets it if the entry is lost.
+    pub(crate) command: Vec<u8>,
+}
+
+impl Answer {
+    /// The answer that a committed entry has brought for this node.
+    pub(crate) fn claimed(entry: EntryId, reply: &[u8]) -> Answer {
+        Answer { entry, reply: reply.to_vec(), published: Vec::new(), command: Vec::new() }
+    }
 }
 
 /// The decided commands of one replica.
 #[derive(Default)]
 pub(crate) struct Decisions {
     pub(crate) answers: VecDeque<Answer>,
+    /// The answers to traced requests that no entry has yet, oldest first.
+    pub(crate) unlogged: Vec<Unlogged>,
     /// Messages that are ready to be published.
     pub(crate) published: Vec<Vec<u8>>,
     /// A request waits until the whole log is applied.
@@ -34,9 +46,15 @@ impl Decisions {
         if self.answers.is_empty() { None } else { self.take_front(id) }
     }
 
+    /// Takes out the answers for entries of the terms before `term`.
+    pub(crate) fn take_before(&mut self, term: Term) -> Vec<Answer> {
+        let count = self.answers.partition_point(|answer| answer.entry.term < term);
+        self.answers.drain(..count).collect()
+    }
+
     fn take_front(&mut self, id: EntryId) -> Option<Vec<u8>> {
-        // Answers at lower indexes belong to entries that were overwritten.
-        while self.answers.front().is_some_and(|first| first.entry.index < id.index) {
+        // Earlier answers belong to entries that a snapshot has replaced.
+        while self.answers.front().is_some_and(|first| first.entry < id) {
             self.answers.pop_front();
         }
         self.answers.front().filter(|first| first.entry == id)?;

@@ -4,47 +4,56 @@
 //! read that is retried there could see them. So the read waits here, for the entry after its position:
 //! - If that entry is of the read's term, the read is answered just before it is applied. The state then has
 //!   every write that was acknowledged before the read arrived, because those precede the entry in the log.
-//! - If it is of another term, the writes are lost, and the read is refused with them.
+//! - If it is of another term, the writes are lost, and the read is retried with them (`deposed.rs`).
 //!
-//! Reads that precede no write are retried at the new leader.
+//! Reads that precede no write are retried at the new leader. A follower defers the reads that it takes over from a lost leader
+//! in the same way (`claiming.rs`).
 
 use std::collections::VecDeque;
 
-use raft::{EntryId, Index, Time};
+use raft::{EntryId, Index, Term, Time};
 
+use super::reads::Unserved;
 use crate::request::{ReplyTo, Request};
 
 /// The deferred reads of one group, by log position and then in order of arrival.
 #[derive(Default)]
-pub(crate) struct DeferredReads(VecDeque<(EntryId, Request)>);
-
-pub(crate) fn precedes_write(at: EntryId, newest: Option<EntryId>) -> bool {
-    newest.is_some_and(|newest| newest.term == at.term && newest.index > at.index)
-}
+pub(crate) struct DeferredReads(VecDeque<Unserved>);
 
 impl DeferredReads {
-    /// Keeps the reads that precede a write of their term, and returns the others. Each read comes with the
-    /// term and last index at its arrival. `newest` is the newest entry that a writer waits for.
-    pub(crate) fn keep(&mut self, reads: Vec<(EntryId, Request)>, newest: Option<EntryId>) -> Vec<Request> {
+    /// Keeps the reads that precede a write of their term, and returns the others. `newest` is the newest entry that a writer
+    /// waits for.
+    pub(crate) fn keep(&mut self, reads: Vec<Unserved>, newest: Option<EntryId>) -> Vec<Request> {
         let mut rest = Vec::new();
-        for (at, request) in reads {
-            if precedes_write(at, newest) && !runtime::mutant!("read.behind_later_writes") {
+        for read in reads {
+            let precedes_write =
+                newest.is_some_and(|newest| newest.term == read.at.term && newest.index > read.at.index);
+            if precedes_write && !runtime::mutant!("read.behind_later_writes") {
                 runtime::mark!("read.left_behind");
-                // Reads of an earlier term may wait at indexes that were reused since.
-                let place = self.0.partition_point(|(other, _)| other.index <= at.index);
-                self.0.insert(place, (at, request));
+                self.0.push_back(read);
             } else {
-                rest.push(request);
+                rest.push(read.into_request());
             }
         }
         rest
     }
 
+    /// Adds a read for the state at `at`, the last applied entry.
+    pub(crate) fn add(&mut self, at: EntryId, request: Request) {
+        self.0.push_back(Unserved { at, request, command: None });
+    }
+
+    /// Takes out the reads of the terms before `term`, as requests for the next leader.
+    pub(crate) fn take_before(&mut self, term: Term) -> impl Iterator<Item = (EntryId, Request)> {
+        let count = self.0.partition_point(|read| read.at.term < term);
+        self.0.drain(..count).map(|read| (read.at, read.into_request()))
+    }
+
     /// Hands out the reads that precede the entry `next`: to be answered (`true`) or refused (`false`). Stops
     /// and returns false when `answer` does.
     pub(crate) fn settle(&mut self, next: EntryId, mut answer: impl FnMut(&Request, bool) -> bool) -> bool {
-        while let Some((at, request)) = self.0.front().filter(|(at, _)| at.index < next.index) {
-            if !answer(request, at.term == next.term) {
+        while let Some(read) = self.0.front().filter(|read| read.at.index < next.index) {
+            if !answer(&read.request, read.at.term == next.term) {
                 return false;
             }
             self.0.pop_front();
@@ -54,16 +63,16 @@ impl DeferredReads {
 
     /// Drops the reads before `to`, where a snapshot was installed. The states that they need were skipped.
     pub(crate) fn drop_before(&mut self, to: Index, mut dropped: impl FnMut(ReplyTo)) {
-        while self.0.front().is_some_and(|(at, _)| at.index < to)
-            && let Some((_, request)) = self.0.pop_front()
+        while self.0.front().is_some_and(|read| read.at.index < to)
+            && let Some(read) = self.0.pop_front()
         {
-            dropped(request.head.reply_to);
+            dropped(read.request.head.reply_to);
         }
     }
 
     /// Removes the reads whose deadline has passed, and passes each to `expired`.
     pub(crate) fn expire(&mut self, now: Time, mut expired: impl FnMut(ReplyTo)) {
-        self.0.retain(|(_, request)| {
+        self.0.retain(|Unserved { request, .. }| {
             let is_expired = request.head.deadline <= now;
             if is_expired {
                 expired(request.head.reply_to);
@@ -79,7 +88,7 @@ impl DeferredReads {
 
 #[cfg(test)]
 mod tests {
-    use raft::{GroupId, Term};
+    use raft::GroupId;
 
     use super::*;
     use crate::request::{Kind, RequestHead};
@@ -89,14 +98,18 @@ mod tests {
     }
 
     /// Reads that arrived at these positions, numbered in order.
-    fn reads(places: &[EntryId]) -> Vec<(EntryId, Request)> {
+    fn reads(places: &[EntryId]) -> Vec<Unserved> {
         let request = |call: usize| {
             let (reply_to, deadline) = (ReplyTo::Handle { call: call as u64 }, Time(call as u64));
             let head =
                 RequestHead { group: GroupId(1), kind: Kind::Read, reply_to, deadline, proxied: false };
             Request { head, bytes: Vec::new() }
         };
-        places.iter().enumerate().map(|(call, at)| (*at, request(call))).collect()
+        places
+            .iter()
+            .enumerate()
+            .map(|(call, at)| Unserved { at: *at, request: request(call), command: None })
+            .collect()
     }
 
     fn call(to: ReplyTo) -> u64 {
@@ -131,16 +144,6 @@ mod tests {
         assert_eq!(deferred.keep(reads(&[id(2, 5)]), Some(id(1, 9))).len(), 1);
         assert_eq!(deferred.keep(reads(&[id(2, 5)]), None).len(), 1);
         assert!(deferred.is_empty());
-    }
-
-    #[test]
-    fn reads_of_two_terms_are_settled_separately() {
-        let mut deferred = DeferredReads::default();
-        let _ = deferred.keep(reads(&[id(3, 48)]), Some(id(3, 49)));
-        let _ = deferred.keep(reads(&[id(5, 46), id(5, 47)]), Some(id(5, 48)));
-        assert_eq!(settled(&mut deferred, id(5, 47)), [(0, true)], "it came later and stands before");
-        assert_eq!(settled(&mut deferred, id(5, 48)), [(1, true)]);
-        assert_eq!(settled(&mut deferred, id(5, 49)), [(0, false)]);
     }
 
     #[test]

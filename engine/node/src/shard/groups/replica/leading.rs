@@ -6,6 +6,7 @@ use raft::{EntryId, EntryKind, EntrySpec, Index, ProposeError, Time};
 use raftlog::Log;
 use runtime::Disk;
 
+use super::annexes::Annexes;
 use super::waiters::Waiter;
 use super::{Replica, record_bytes_max};
 use crate::app::{Cost, Intake, Matter, Verdict};
@@ -126,36 +127,40 @@ impl Replica {
     ) -> Led {
         let commands =
             requests.iter().filter(|(head, _)| head.kind == Kind::Write && writes == Writes::Logged);
-        let (mut count, mut bytes) = (0_u64, 0_usize);
-        for (_, body) in commands {
+        let (mut count, mut bytes, mut annexes) = (0, 0, Annexes::default());
+        for &(head, body) in commands {
+            annexes.add(count, (head, body), &self.decisions.unlogged);
+            bytes += entry_bytes(body.encoded_bytes(), annexes.of(count));
             count += 1;
-            bytes += raft::entry_bytes(body.encoded_bytes());
         }
         let leased = self.raft.lease_holds(now);
         let mut next = Index(self.raft.last().0 + 1);
         let mut space: &mut [u8] = &mut [];
         let term = self.raft.term();
         if count > 0 {
-            let first = match self.raft.propose(count, bytes as u64) {
+            let first = match self.raft.propose(count as u64, bytes as u64) {
                 Ok(first) => first,
                 Err(ProposeError::NotLeader { .. }) => return Led::NotLeader,
                 Err(ProposeError::Full | ProposeError::Transferring) => return Led::Full,
             };
             next = first.index;
+            annexes.remove_logged(&mut self.decisions.unlogged);
             self.growth.append(self.raft.applied_index(), next.previous(), bytes as u64);
         }
+        let mut written = 0;
         for (at, &(head, body)) in requests.iter().enumerate() {
             let machine = &self.machine;
             match head.kind {
                 Kind::Write if writes == Writes::Logged => {
                     let id = EntryId { term, index: next };
-                    let command_bytes = body.encoded_bytes();
+                    let (command_bytes, annex) = (body.encoded_bytes(), annexes.of(written));
                     if space.is_empty() {
-                        let (count, bytes) = next_record_size(&requests[at..], record_bytes_max(log));
+                        let (count, bytes) =
+                            next_record_size(&requests[at..], (&annexes, written), record_bytes_max(log));
                         space = log.entries_space(self.group, self.incarnation, id, count, bytes);
                     }
                     let (place, rest) =
-                        std::mem::take(&mut space).split_at_mut(raft::entry_bytes(command_bytes));
+                        std::mem::take(&mut space).split_at_mut(entry_bytes(command_bytes, annex));
                     space = rest;
                     let spec = EntrySpec {
                         group: self.group,
@@ -163,7 +168,7 @@ impl Replica {
                         id,
                         kind: EntryKind::Command,
                     };
-                    raft::encode_unsummed(place, spec, command_bytes, |out| {
+                    raft::encode_annexed(place, spec, (command_bytes, annex), |out| {
                         body.encode(out);
                         if let Some(unix_ms) = unix_ms.filter(|_| body.may_need_time()) {
                             machine.inspect(|machine| machine.stamp(out, unix_ms));
@@ -172,7 +177,7 @@ impl Replica {
                     if head.reply_to != ReplyTo::Nobody {
                         self.waiters.add(Waiter { id, to: head.reply_to, deadline: head.deadline });
                     }
-                    next = Index(next.0 + 1);
+                    (next, written) = (next.next(), written + 1);
                 }
                 Kind::Control | Kind::Node | Kind::Decide => {}
                 Kind::Read | Kind::Write => {
@@ -194,12 +199,21 @@ impl Replica {
     }
 }
 
+#[inline]
+fn entry_bytes(command_bytes: usize, annex: &[u8]) -> usize {
+    raft::entry_bytes(raft::annexed_bytes(command_bytes, annex.len()))
+}
+
 /// The count and bytes of the writes at the front of `requests` that go into one record. A turn's writes may
-/// exceed a segment.
-fn next_record_size(requests: &[Offer<'_>], bytes_max: usize) -> (u32, usize) {
+/// exceed a segment. `written` is the number of the first among the annexes.
+fn next_record_size(
+    requests: &[Offer<'_>],
+    (annexes, written): (&Annexes, usize),
+    bytes_max: usize,
+) -> (u32, usize) {
     let (mut count, mut bytes) = (0, 0);
     for (_, body) in requests.iter().filter(|(head, _)| head.kind == Kind::Write) {
-        let entry_bytes = raft::entry_bytes(body.encoded_bytes());
+        let entry_bytes = entry_bytes(body.encoded_bytes(), annexes.of(written + count as usize));
         if count > 0 && bytes + entry_bytes > bytes_max {
             break;
         }

@@ -16,7 +16,7 @@ impl Replica {
         let read_id = self.raft.read(now);
         self.reads.retry_tentative(*read_id.as_ref().unwrap_or(&ReadId(0)), |place| answers.cancel(place));
         if read_id.is_err() {
-            self.stepped_down();
+            self.defer_reads();
         }
         false
     }

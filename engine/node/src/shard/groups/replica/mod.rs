@@ -1,14 +1,19 @@
 //! One replica: a Raft core, an application with its store, and the requests that wait for them. This file has its state and
 //! its steps in Raft. `leading.rs` appends a leader's requests, and `applying.rs` takes committed entries from the log.
 
+pub(crate) mod annexes;
 pub(crate) mod applying;
+mod claiming;
 pub(crate) mod decisions;
 mod deferred_reads;
+mod deposed;
 mod group_clock;
 mod growth;
+mod handing_over;
 pub(crate) mod leading;
 mod leases;
 pub(crate) mod machine;
+pub(crate) mod passed;
 mod reading;
 mod reads;
 pub(crate) mod room;
@@ -33,16 +38,20 @@ use snapshot::{Attempts, Lookups};
 
 use crate::app::{Counts, Dataset, LoggedTime};
 use crate::base::health::Doing;
+use crate::base::level::TRACING;
 use crate::request::control::ControlAnswer;
-use crate::request::{Outcome, ReplyTo};
+use crate::request::handover::Handover;
+use crate::request::{Outcome, ReplyTo, RequestHead, origin};
 use crate::shard::answers::Answers;
 use crate::shard::peers::Sender;
 use crate::shard::turn::Turn;
 use decisions::Decisions;
-use deferred_reads::{DeferredReads, precedes_write};
+use deferred_reads::DeferredReads;
 use group_clock::GroupClock;
 use growth::Growth;
+use handing_over::Handed;
 use machine::Machine;
+use passed::Target;
 use reads::ReadQueue;
 use routing::Route;
 use skips::Skips;
@@ -64,6 +73,8 @@ pub(crate) struct Replica {
     pub(crate) reply: Vec<u8>,
     /// Its requests do not fail before this time, because its group has done long work.
     pub(crate) patient_until: Time,
+    /// Nor before this time, because its group has made progress.
+    pub(crate) flowing_until: Time,
     /// The numbers for metrics, and the memory of its state, as of the last review.
     pub(crate) measured: (Counts, u64),
     pub(crate) skips: Skips,
@@ -78,11 +89,17 @@ pub(crate) struct Replica {
     pub(crate) route: Route,
     /// The writes that wait for their entries to be applied.
     pub(crate) waiters: Waiters,
+    /// Their entries, once this replica has stepped down.
+    kept: Vec<Buffer>,
     pub(crate) decisions: Decisions,
     pub(crate) growth: Growth,
     pub(crate) reads: ReadQueue,
     /// Reads from an earlier leadership that precede waiting writes.
     pub(crate) deferred_reads: DeferredReads,
+    /// It has made its handover to the next leader, and takes no more requests.
+    pub(crate) handed: Option<Handed>,
+    /// The handover of a leader that this replica is to succeed.
+    pub(crate) inherited: Option<Box<Handover>>,
     /// Its last index at the start. Entries up to it may have been applied and answered before the restart.
     last_at_start: Index,
     /// The core's writes that are in a batch and not yet durable.
@@ -180,6 +197,7 @@ impl Replica {
             has_resumed: false,
             reply: Vec::new(),
             patient_until: Time(0),
+            flowing_until: Time(0),
             measured: Default::default(),
             skips: Skips::default(),
             is_stop_reported: false,
@@ -188,10 +206,13 @@ impl Replica {
             disks: Vec::new(),
             route: Route::default(),
             waiters: Waiters::default(),
+            kept: Vec::new(),
             decisions: Decisions::default(),
             growth: Growth::default(),
             reads: ReadQueue::default(),
             deferred_reads: DeferredReads::default(),
+            handed: None,
+            inherited: None,
             writes: VecDeque::new(),
             is_dirty: false,
             is_listed_waiting: false,
@@ -212,9 +233,41 @@ impl Replica {
         }
     }
 
-    /// The node that leads, as far as this replica on node `me` knows.
-    pub(crate) fn leader(&self, me: NodeId) -> Option<NodeId> {
-        if self.raft.is_leader() { Some(me) } else { self.raft.leader() }
+    /// Where requests go: to the node that leads, as far as this replica knows. A stopped replica cannot trace them.
+    pub(crate) fn target(&self, turn: &Turn) -> Option<Target> {
+        if self.raft.is_leader() {
+            return Some(Target { node: turn.node(), term: None });
+        }
+        let (node, term) = (self.raft.leader()?, self.raft.term());
+        let is_traced =
+            TRACING.needs <= turn.directory.level() && !self.has_stopped() && origin::tag(term) != 0;
+        Some(Target { node, term: is_traced.then_some(term) })
+    }
+
+    /// Whether this replica leads, and in the term that a traced request names.
+    #[inline]
+    pub(crate) fn may_lead(&self, head: &RequestHead) -> bool {
+        let is_stale =
+            head.reply_to.is_stale_in(self.raft.term()) && !runtime::mutant!("request.led_in_any_term");
+        self.raft.is_leader() && !is_stale
+    }
+
+    /// Opens the route again once the applied log leaves no request in doubt. Returns whether it did.
+    #[inline]
+    pub(crate) fn settle_route(&mut self, answers: &mut Answers) -> bool {
+        let has_settled_own =
+            self.route.awaits_own && self.waiters.is_empty() && self.deferred_reads.is_empty();
+        if has_settled_own {
+            (self.route.awaits_own, self.kept) = (false, Vec::new());
+        }
+        if self.route.passed.is_empty() {
+            return has_settled_own;
+        }
+        let index = self.raft.applied_index();
+        let applied = EntryId::new(self.raft.term_at(index).unwrap_or_default(), index);
+        let again = self.route.passed.settle(applied, |head| answers.fail(head.reply_to, Outcome::Refused));
+        self.route.hold_in_front(again);
+        self.route.passed.is_empty()
     }
 
     /// Whether the group has stopped on this node.
@@ -265,6 +318,18 @@ impl Replica {
         }
     }
 
+    /// Notes that its group serves requests. The deadline of a request does not run while it waits behind those.
+    pub(crate) fn note_progress(&mut self, turn: &Turn) {
+        if !runtime::mutant!("queue.counts_against_deadline") {
+            self.flowing_until = Time(turn.now.0.saturating_add(turn.settings.deadline_us));
+        }
+    }
+
+    /// No request fails before this time, whatever its deadline.
+    pub(crate) fn patience(&self) -> Time {
+        self.patient_until.max(self.flowing_until)
+    }
+
     /// Whether the whole log is applied and ends in the current term, so that no other leader's write is
     /// missing.
     pub(crate) fn has_applied_all(&self) -> bool {
@@ -306,7 +371,11 @@ impl Replica {
         entries: &[u8],
         configs: &[(Index, Config)],
     ) {
+        let has_led = self.raft.is_leader();
         if let Some(accepted) = self.raft.step(now, from, message, configs) {
+            if has_led {
+                self.keep_entries(log);
+            }
             log.enter_term(self.group, self.raft.term(), self.raft.standing());
             write_accepted(log, self.group, self.incarnation, accepted, entries);
         }
@@ -339,17 +408,6 @@ impl Replica {
     /// Whether a write of the core is not yet durable.
     pub(crate) fn has_writes(&self) -> bool {
         !self.writes.is_empty()
-    }
-
-    /// Handles the loss of leadership. Writes keep waiting, because their entries may still commit. Reads
-    /// that precede them wait too. The other reads are retried at the new leader.
-    pub(crate) fn stepped_down(&mut self) {
-        self.disks.clear();
-        self.time.index = Index::ZERO; // that entry may never be applied
-        let newest = self.waiters.newest();
-        self.reads.restore_commands(|at| precedes_write(at, newest));
-        let reads = self.deferred_reads.keep(self.reads.take_all(), newest);
-        self.route.hold_in_front(reads);
     }
 
     /// Answers each WAIT that has enough replicas or has timed out.
@@ -389,23 +447,22 @@ impl Replica {
         self.loaded.clear();
         self.unflushed = Unflushed::default();
         self.waiters.drop_to(to, |waiter| answers.fail(waiter, Outcome::Unknown));
-        self.deferred_reads.drop_before(to, |to| answers.fail(to, Outcome::Refused));
+        self.deferred_reads.drop_before(to, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
+        self.route.passed.lose_track(|head| answers.fail(head.reply_to, Outcome::Unknown));
     }
 
     /// Fails the requests whose deadline has passed: appended writes as unknown, the others as not applied.
     /// `is_full`: the log has no room for entries, which explains the writes that a leader holds.
     pub(crate) fn expire(&mut self, now: Time, is_full: bool, answers: &mut Answers) {
-        if now < self.patient_until {
+        if now < self.patience() {
             return;
         }
         let leads = self.raft.is_leader();
         self.waiters.expire(now, |to| answers.fail(to, Outcome::Unknown));
-        self.deferred_reads.expire(now, |to| answers.fail(to, Outcome::Refused));
-        self.reads.expire(now, |to| answers.fail(to, Outcome::Refused));
+        self.deferred_reads.expire(now, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
+        self.reads.expire(now, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
         let is_crowded = self.route.is_crowded;
-        self.route.expire(now, |head| {
-            answers.fail(head.reply_to, head.refusal(leads && is_full, is_crowded));
-        });
+        self.route.expire(now, answers, |head| head.refusal(leads && is_full, is_crowded));
     }
 
     /// Whether the log has damaged entries that no checkpoint covers yet.
@@ -420,6 +477,7 @@ impl Replica {
             || !self.deferred_reads.is_empty()
             || !self.replicas_waiters.is_empty()
             || self.route.has_held()
+            || self.route.passed.is_stalled()
     }
 }
 

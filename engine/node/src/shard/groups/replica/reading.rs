@@ -150,7 +150,7 @@ fn serve_deferred(
 ) -> bool {
     reads.settle(next, |request, is_same_term| {
         if !is_same_term {
-            answers.fail(request.head.reply_to, Outcome::Refused);
+            answers.fail(request.head.reply_to, request.head.reply_to.unapplied(Outcome::Refused));
         }
         !is_same_term || answer(answers, request.head.reply_to, &request.bytes).is_some()
     })

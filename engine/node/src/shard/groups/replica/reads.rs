@@ -47,6 +47,23 @@ struct WaitingRead {
     command: Option<Box<[u8]>>,
 }
 
+/// A read that its leader has not answered before it stepped down.
+pub(crate) struct Unserved {
+    /// The term and last index at its arrival.
+    pub(crate) at: EntryId,
+    pub(crate) request: Request,
+    /// The decided command that its query answers, if any.
+    pub(crate) command: Option<Box<[u8]>>,
+}
+
+impl Unserved {
+    /// The request for the next leader. A decided read becomes its command again, because that leader would confirm a stale answer.
+    pub(crate) fn into_request(self) -> Request {
+        let head = RequestHead { kind: Kind::Decide, ..self.request.head };
+        self.command.map_or(self.request, |command| Request { head, bytes: command.into() })
+    }
+}
+
 impl ReadQueue {
     /// Adds a read that arrived after `at` was proposed, in the same term. `fill` appends the encoded query.
     pub(crate) fn push(
@@ -73,17 +90,6 @@ impl ReadQueue {
     pub(crate) fn note_commands(&mut self, commands: Vec<Vec<u8>>) {
         for (read, command) in self.queue.iter_mut().rev().zip(commands.into_iter().rev()) {
             read.command = Some(command.into());
-        }
-    }
-
-    /// Turns decided reads back into their commands, except those for which `stays` holds. Another leader
-    /// would confirm a stale answer.
-    pub(crate) fn restore_commands(&mut self, stays: impl Fn(EntryId) -> bool) {
-        for read in self.queue.iter_mut().filter(|read| !stays(read.at)) {
-            let Some(command) = read.command.take() else { continue };
-            (read.head.kind, read.start) = (Kind::Decide, self.bytes.len());
-            self.bytes.extend_from_slice(&command);
-            read.end = self.bytes.len();
         }
     }
 
@@ -169,14 +175,14 @@ impl ReadQueue {
         }
     }
 
-    /// Takes out all waiting reads, each with the term and last index at its arrival.
-    pub(crate) fn take_all(&mut self) -> Vec<(EntryId, Request)> {
-        let bytes = &self.bytes;
-        let all = self
-            .queue
-            .drain(..)
-            .map(|read| (read.at, Request { head: read.head, bytes: bytes[read.start..read.end].to_vec() }));
-        let all = all.collect();
+    /// Takes out all waiting reads.
+    pub(crate) fn take_all(&mut self) -> Vec<Unserved> {
+        let unserved = |WaitingRead { head, at, start, end, command, .. }| Unserved {
+            at,
+            request: Request { head, bytes: self.bytes[start..end].to_vec() },
+            command,
+        };
+        let all = self.queue.drain(..).map(unserved).collect();
         self.bytes.clear();
         (self.confirmed, self.prefetched) = (None, 0);
         all
@@ -188,6 +194,10 @@ impl ReadQueue {
             let read = self.pop_front();
             expired(read.head.reply_to);
         }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.queue.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -240,10 +250,9 @@ mod tests {
                 out.extend(query.bytes())
             });
         }
-        reads.note_commands(vec!["script 1".into(), "script 2".into()]);
-        reads.restore_commands(|at| at.index == Index(1));
-        let all: Vec<_> =
-            reads.take_all().into_iter().map(|(_, read)| (read.head.kind, read.bytes)).collect();
+        reads.note_commands(vec!["script 2".into()]);
+        let all = reads.take_all().into_iter().map(Unserved::into_request);
+        let all: Vec<_> = all.map(|read| (read.head.kind, read.bytes)).collect();
         assert_eq!(all, [(Kind::Read, "answer 1".into()), (Kind::Decide, "script 2".into())]);
     }
 

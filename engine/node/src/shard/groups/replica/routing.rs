@@ -2,14 +2,16 @@
 //! they are held until one is known or their deadline passes.
 //!
 //! Order: one connection's requests for one group take effect in the order sent. So nothing overtakes a held
-//! request, and a route changes only after everything sent along the old one has been answered.
+//! request, and a route changes only after everything sent along the old one has its outcome.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use raft::{NodeId, Time};
 
-use crate::request::{Request, RequestHead, Unapplied};
+use super::passed::{Passed, Target};
+use crate::request::{Outcome, Request, RequestHead};
+use crate::shard::answers::Answers;
 
 /// A leader that holds this many requests sends those of other nodes back, to be retried. Requests of its own
 /// clients and library calls are bounded on arrival, and never refused here.
@@ -30,12 +32,11 @@ const BACKOFF: Duration = Duration::from_millis(20);
 pub(crate) struct Route {
     held: VecDeque<Request>,
     held_bytes: usize,
-    /// The node that requests are passed on to, and how many of them are unanswered.
-    target: Option<NodeId>,
-    outstanding: usize,
-    /// Requests that came back unapplied. They go before the held ones once none is outstanding, which keeps
-    /// their order.
-    refused: Vec<Unapplied>,
+    pub(crate) passed: Passed,
+    /// Writes of this replica's own leadership are in doubt. They may have to be retried before the held requests.
+    pub(crate) awaits_own: bool,
+    /// The replica has answered passed-on requests itself in this turn.
+    pub(crate) has_claimed: bool,
     /// The leader is known, and had no room for a request.
     pub(crate) is_crowded: bool,
     /// The node that last sent a request back, and the end of the pause for it.
@@ -43,36 +44,24 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Whether a request may go to `leader`, which may be this node. It may not while older requests are
-    /// outstanding at another node, or have come back and wait for the outstanding ones.
-    pub(crate) fn is_open_to(&self, leader: NodeId) -> bool {
-        self.outstanding == 0 || (self.target == Some(leader) && self.refused.is_empty())
-    }
-
-    /// Notes that a request was passed on to `leader`.
-    pub(crate) fn passed_on(&mut self, leader: NodeId) {
-        assert!(self.is_open_to(leader), "a route changes only when it is empty");
-        self.target = Some(leader);
-        self.outstanding += 1;
-    }
-
-    /// Notes that a passed-on request was answered, or its link is lost. `unapplied` is the request, if it
-    /// surely was not applied and may be retried.
-    pub(crate) fn returned(&mut self, unapplied: Option<Unapplied>) {
-        assert!(self.outstanding > 0, "more answers than requests");
-        self.outstanding -= usize::from(!runtime::mutant!("request.return_forgotten"));
-        self.refused.extend(unapplied);
-        if self.outstanding == 0 {
-            // A former leader sends new requests back at once, and those that it held later.
-            let mut refused = std::mem::take(&mut self.refused);
-            refused.sort_unstable_by_key(|(sequence, _)| *sequence);
-            self.hold_in_front(refused.into_iter().map(|(_, request)| request).collect());
-        }
+    /// Whether a request may go to `target`, which may be this node. It may not while an older one may have to be sent again.
+    pub(crate) fn is_open_to(&self, target: Target) -> bool {
+        !self.awaits_own && self.passed.is_open_to(target)
     }
 
     /// Notes that `node` sent a request back unapplied. If it still leads, the retry waits for [`BACKOFF`].
     pub(crate) fn sent_back_by(&mut self, node: NodeId, now: Time) {
         self.backoff = Some((node, now + BACKOFF));
+    }
+
+    /// Notes that the leader has served a request.
+    pub(crate) fn was_served(&mut self) {
+        self.backoff = None;
+    }
+
+    /// Whether `leader` has sent a request back, and served none since.
+    pub(crate) fn is_turned_away_by(&self, leader: NodeId) -> bool {
+        self.backoff.is_some_and(|(node, _)| node == leader)
     }
 
     /// Whether retries at `leader` must still wait.
@@ -132,32 +121,29 @@ impl Route {
 
     /// Whether a new request would have to queue after older ones.
     pub(crate) fn has_held(&self) -> bool {
-        !self.held.is_empty() || !self.refused.is_empty()
+        !self.held.is_empty()
     }
 
     /// How many requests it holds, and their bytes.
     #[cfg(feature = "simulation")]
     pub(crate) fn held(&self) -> (usize, usize) {
-        (self.held.len() + self.refused.len(), self.held_bytes)
+        (self.held.len(), self.held_bytes)
     }
 
-    /// Whether a request that was passed on is unanswered.
-    pub(crate) fn has_outstanding(&self) -> bool {
-        self.outstanding > 0
-    }
-
-    /// How many passed-on requests are unanswered.
-    #[cfg(feature = "simulation")]
-    pub(crate) fn outstanding(&self) -> usize {
-        self.outstanding
-    }
-
-    /// Removes the held requests whose deadline has passed, and passes each to `expired`.
-    pub(crate) fn expire(&mut self, now: Time, mut expired: impl FnMut(RequestHead)) {
+    /// Fails the requests whose deadline has passed: writes in doubt as unknown, and the others with their `refusal`.
+    pub(crate) fn expire(
+        &mut self,
+        now: Time,
+        answers: &mut Answers,
+        refusal: impl Fn(&RequestHead) -> Outcome,
+    ) {
+        self.passed.expire(now, |head, is_in_doubt| {
+            answers.fail(head.reply_to, if is_in_doubt { Outcome::Unknown } else { refusal(&head) });
+        });
         while self.held.front().is_some_and(|request| request.head.deadline <= now) {
             let request = self.held.pop_front().expect("just seen");
             self.held_bytes -= request.bytes.len();
-            expired(request.head);
+            answers.fail(request.head.reply_to, refusal(&request.head));
         }
     }
 }
@@ -218,21 +204,9 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_come_back_out_of_order_are_retried_in_order() {
-        let mut route = Route::default();
-        (0..3).for_each(|_| route.passed_on(NodeId(2)));
-        route.hold(request(3, 1));
-        [2, 0, 1].into_iter().for_each(|number| route.returned(Some((number, request(number, 1)))));
-        assert!(route.take_held().iter().map(|request| request.head.deadline.0).eq(0..4));
-    }
-
-    #[test]
     fn a_leader_that_sent_a_request_back_is_asked_again_later_and_another_at_once() {
         let mut route = Route::default();
-        route.passed_on(NodeId(2));
-        route.returned(Some((1, request(1, 1))));
         route.sent_back_by(NodeId(2), Time(1000));
-        assert!(route.is_open_to(NodeId(2)) && route.has_held());
         assert!(route.is_backing_off(NodeId(2), Time(1000)) && !route.is_backing_off(NodeId(3), Time(1000)));
         assert!(!route.is_backing_off(NodeId(2), Time(1000) + BACKOFF));
     }

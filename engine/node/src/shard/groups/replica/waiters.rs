@@ -1,11 +1,11 @@
 //! Writers that wait for the entries of this replica's proposals to be applied.
 //!
-//! A replica that steps down does not know which of its entries will commit. If it leads again, its new
-//! entries may reuse their indexes. So the waiters are ordered by index, not by arrival.
+//! A replica that steps down takes no further request until it knows which of its entries have committed. So the
+//! waiters are in the order of their indexes.
 
 use std::collections::VecDeque;
 
-use raft::{EntryId, Index, Time};
+use raft::{EntryId, Index, Term, Time};
 
 use crate::request::ReplyTo;
 
@@ -19,25 +19,16 @@ pub(crate) struct Waiter {
 /// The waiters of one group.
 #[derive(Default)]
 pub(crate) struct Waiters {
-    /// Ordered by index, then by term.
     list: VecDeque<Waiter>,
-    /// The list may be out of deadline order.
-    is_unordered: bool,
     /// The deadlines of answered writes, until the latency metrics take them.
     answered: Vec<Time>,
 }
 
 impl Waiters {
-    /// Adds a waiter for an entry of the newest term.
+    /// Adds the waiter for the newest entry.
     pub(crate) fn add(&mut self, waiter: Waiter) {
-        let in_order = |last: &Waiter| last.id.index < waiter.id.index;
-        if self.list.back().is_none_or(in_order) {
-            return self.list.push_back(waiter);
-        }
-        runtime::mark!("write.waits_among_older");
-        self.is_unordered = true;
-        let place = self.list.partition_point(|other| other.id.index <= waiter.id.index);
-        self.list.insert(place, waiter);
+        debug_assert!(self.list.back().is_none_or(|last| last.id.index < waiter.id.index));
+        self.list.push_back(waiter);
     }
 
     /// Takes the deadlines of the writes that were answered since the last call.
@@ -53,9 +44,7 @@ impl Waiters {
         while self.list.front().is_some_and(|front| front.id.index <= id.index)
             && let Some(waiter) = self.list.pop_front()
         {
-            let is_match = waiter.id == id
-                || waiter.id.index == id.index && runtime::mutant!("write.wrong_entry_answers");
-            if is_match && found == ReplyTo::Nobody {
+            if waiter.id == id {
                 found = waiter.to;
                 self.answered.push(waiter.deadline);
             } else {
@@ -77,16 +66,6 @@ impl Waiters {
     /// Removes the waiters whose deadline has passed. Their entries may still commit.
     pub(crate) fn expire(&mut self, now: Time, mut expired: impl FnMut(ReplyTo)) {
         let is_expired = |waiter: &Waiter| waiter.deadline <= now;
-        if self.is_unordered {
-            self.list.retain(|waiter| {
-                if is_expired(waiter) {
-                    expired(waiter.to);
-                }
-                !is_expired(waiter)
-            });
-            self.is_unordered = !self.list.is_empty();
-            return;
-        }
         while self.list.front().is_some_and(is_expired)
             && let Some(waiter) = self.list.pop_front()
         {
@@ -96,7 +75,18 @@ impl Waiters {
 
     /// The newest entry that has a waiter.
     pub(crate) fn newest(&self) -> Option<EntryId> {
-        self.list.iter().map(|waiter| waiter.id).max()
+        self.list.back().map(|waiter| waiter.id)
+    }
+
+    /// The oldest one.
+    pub(crate) fn oldest(&self) -> Option<EntryId> {
+        self.list.front().map(|waiter| waiter.id)
+    }
+
+    /// Takes out the waiters for entries of the terms before `term`.
+    pub(crate) fn take_before(&mut self, term: Term) -> impl Iterator<Item = Waiter> {
+        let count = self.list.partition_point(|waiter| waiter.id.term < term);
+        self.list.drain(..count)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -111,8 +101,6 @@ impl Waiters {
 
 #[cfg(test)]
 mod tests {
-    use raft::Term;
-
     use super::*;
 
     fn waiters(of: &[(u64, u64)]) -> Waiters {
@@ -147,25 +135,11 @@ mod tests {
     }
 
     #[test]
-    fn waiters_of_two_terms_at_one_index_are_distinguished() {
-        // Two entries of term 3 are undecided when term 5 begins at the index of the first.
-        let mut waiters = waiters(&[(3, 48), (3, 49), (5, 48), (5, 49), (5, 50)]);
-        assert_eq!(waiters.newest(), Some(EntryId::new(Term(5), Index(50))));
-        assert_eq!(
-            taken(&mut waiters, 5, 48),
-            (Some(2), vec![0]),
-            "the waiter of the newer term is not lost"
-        );
-        assert_eq!(taken(&mut waiters, 5, 49), (Some(3), vec![1]));
-        assert_eq!(taken(&mut waiters, 5, 50), (Some(4), vec![]));
-    }
-
-    #[test]
     fn deadlines_and_snapshots_remove_only_their_waiters() {
-        let mut waiters = waiters(&[(3, 48), (3, 49), (5, 48), (5, 50)]);
+        let mut waiters = waiters(&[(3, 47), (3, 48), (3, 49), (3, 50)]);
         let mut expired = Vec::new();
         waiters.expire(Time(1), |to| expired.push(call(to)));
-        assert_eq!(expired, [0, 1], "though 2 stands before 1");
+        assert_eq!(expired, [0, 1]);
         let mut dropped = Vec::new();
         waiters.drop_to(Index(49), |to| dropped.push(call(to)));
         assert_eq!(dropped, [2]);

@@ -1,0 +1,127 @@
+//! The origin of an entry: the node that passed its request on, and the request's number there.
+//!
+//! A *traced* request names the term in which it may be led, and its entry names its origin in an annex. So the origin learns the
+//! outcome from its own replica if the leader never answers: it meets the entry, or a later term without it.
+//!
+//! | bytes of an annex | hold |
+//! |---|---|
+//! | 2, 8 | the node, and the request's number |
+//! | 1 | 1 if the leader has decided the command, so that applying it does not give its reply |
+//! | 8, 4, n, repeated | the number, length and bytes of an answer that only the leader has |
+//!
+//! The answer to the entry's own request is its reply. That to an earlier one, which was decided and changed nothing, is a query.
+
+use raft::{NodeId, Term};
+
+/// The most bytes of answers in one annex. A longer reply is lost with its leader.
+pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// The bytes of an annex without answers.
+const HEAD_BYTES: usize = 11;
+
+/// The bytes in front of each answer.
+const ANSWER_HEAD_BYTES: usize = 12;
+
+/// The largest request that is traced. It leaves room for an annex, and for what screening adds.
+pub(crate) const REQUEST_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX - 1024;
+
+/// A term as a request names it: its lower 32 bits. In a term whose tag is 0 no request is traced.
+pub(crate) fn tag(term: Term) -> u32 {
+    u32::try_from(term.0 & u64::from(u32::MAX)).expect("masked")
+}
+
+/// The annex of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Origin<'a> {
+    pub(crate) node: NodeId,
+    pub(crate) sequence: u64,
+    pub(crate) is_decided: bool,
+    answers: &'a [u8],
+}
+
+impl<'a> Origin<'a> {
+    /// Appends the annex for a command of `command_bytes`. It gets those of the `answers` that fit, the last one first.
+    pub(crate) fn write(
+        (node, sequence, is_decided): (NodeId, u64, bool),
+        answers: impl DoubleEndedIterator<Item = (u64, &'a [u8])>,
+        command_bytes: usize,
+        out: &mut Vec<u8>,
+    ) {
+        out.extend(node.0.to_le_bytes());
+        out.extend(sequence.to_le_bytes());
+        out.push(is_decided.into());
+        let in_entry = raft::COMMAND_BYTES_MAX.saturating_sub(raft::annexed_bytes(command_bytes, HEAD_BYTES));
+        let mut room = in_entry.min(ANSWER_BYTES_MAX);
+        for (sequence, answer) in answers.rev() {
+            let Some(left) = room.checked_sub(ANSWER_HEAD_BYTES + answer.len()) else { continue };
+            room = left;
+            out.extend(sequence.to_le_bytes());
+            out.extend(u32::try_from(answer.len()).expect("it fits the room").to_le_bytes());
+            out.extend_from_slice(answer);
+        }
+    }
+
+    /// Reads an annex. `None`: it is too short.
+    #[inline]
+    pub(crate) fn read(annex: &'a [u8]) -> Option<Origin<'a>> {
+        let (node, rest) = annex.split_first_chunk()?;
+        let (sequence, rest) = rest.split_first_chunk()?;
+        let (is_decided, answers) = rest.split_first()?;
+        let (node, sequence) = (NodeId(u16::from_le_bytes(*node)), u64::from_le_bytes(*sequence));
+        Some(Origin { node, sequence, is_decided: *is_decided != 0, answers })
+    }
+
+    /// The answers, each with the number of its request.
+    pub(crate) fn answers(self) -> impl Iterator<Item = (u64, &'a [u8])> {
+        let mut rest = self.answers;
+        std::iter::from_fn(move || {
+            let (sequence, after) = rest.split_first_chunk()?;
+            let (length, after) = after.split_first_chunk()?;
+            let answer;
+            (answer, rest) = after.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)?;
+            Some((u64::from_le_bytes(*sequence), answer))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn annex(answers: &[(u64, &[u8])], command_bytes: usize) -> Vec<u8> {
+        let mut annex = Vec::new();
+        Origin::write((NodeId(2), 9, true), answers.iter().copied(), command_bytes, &mut annex);
+        annex
+    }
+
+    fn numbers(annex: &[u8]) -> Vec<u64> {
+        Origin::read(annex).unwrap().answers().map(|(sequence, _)| sequence).collect()
+    }
+
+    #[test]
+    fn the_bytes_of_an_annex_stay_as_they_are_in_logs() {
+        let annex = annex(&[(9, b":1")], 5);
+        assert_eq!(annex, b"\x02\0\x09\0\0\0\0\0\0\0\x01\x09\0\0\0\0\0\0\0\x02\0\0\0:1");
+        let origin = Origin::read(&annex).unwrap();
+        assert_eq!((origin.node, origin.sequence, origin.is_decided), (NodeId(2), 9, true));
+        assert!(origin.answers().eq([(9, &b":1"[..])]));
+        for cut in 0..annex.len() {
+            assert_eq!(
+                Origin::read(&annex[..cut]).map(|origin| origin.answers().count()),
+                (cut >= HEAD_BYTES).then_some(0)
+            );
+        }
+    }
+
+    #[test]
+    fn answers_beyond_the_room_are_left_out_and_the_own_reply_comes_first() {
+        let half = vec![0; ANSWER_BYTES_MAX / 2];
+        assert_eq!(numbers(&annex(&[(6, b"short"), (7, &half), (9, &half)], 5)), [9, 6]);
+        let largest = raft::COMMAND_BYTES_MAX - 20;
+        let annex = annex(&[(9, b":1")], largest);
+        assert!(
+            numbers(&annex).is_empty()
+                && raft::annexed_bytes(largest, annex.len()) <= raft::COMMAND_BYTES_MAX
+        );
+    }
+}

@@ -1,0 +1,82 @@
+//! The annexes that a leader gives the entries of [traced](crate::request::origin) requests.
+
+use raft::NodeId;
+
+use crate::request::Offer;
+use crate::request::origin::{ANSWER_BYTES_MAX, Origin};
+
+/// The answer to a traced request, which the next entry of the same origin carries.
+pub(crate) struct Unlogged {
+    node: NodeId,
+    sequence: u64,
+    /// `None`: it is too long for an annex.
+    bytes: Option<Vec<u8>>,
+}
+
+impl Unlogged {
+    pub(crate) fn new((node, sequence): (NodeId, u64), bytes: &[u8]) -> Unlogged {
+        Unlogged { node, sequence, bytes: (bytes.len() <= ANSWER_BYTES_MAX).then(|| bytes.to_vec()) }
+    }
+}
+
+/// The annexes for the entries of some writes. It takes no memory if none of them is traced.
+#[derive(Default)]
+pub(crate) struct Annexes {
+    bytes: Vec<u8>,
+    /// Where each write's annex ends, up to the last that has one.
+    ends: Vec<usize>,
+    /// For each origin, how far the unlogged answers have been looked through.
+    taken: Vec<(NodeId, usize)>,
+}
+
+impl Annexes {
+    /// Adds the annex for write number `write`, if that is traced.
+    #[inline]
+    pub(crate) fn add(&mut self, write: usize, (head, body): Offer<'_>, unlogged: &[Unlogged]) {
+        if let Some(origin) = head.reply_to.origin() {
+            self.add_traced(write, origin, body.encoded_bytes(), unlogged);
+        }
+    }
+
+    fn add_traced(
+        &mut self,
+        write: usize,
+        (node, sequence): (NodeId, u64),
+        command_bytes: usize,
+        unlogged: &[Unlogged],
+    ) {
+        let mut due = &unlogged[..0];
+        if !unlogged.is_empty() {
+            let from = self.taken(node);
+            let is_later = |answer: &Unlogged| answer.node == node && answer.sequence > sequence;
+            due = &unlogged
+                [from..unlogged[from..].iter().position(is_later).map_or(unlogged.len(), |at| from + at)];
+            self.taken.retain(|(other, _)| *other != node);
+            self.taken.push((node, from + due.len()));
+        }
+        let own = || due.iter().filter(|answer| answer.node == node);
+        let is_decided = own().any(|answer| answer.sequence == sequence);
+        let answers = own().filter_map(|answer| Some((answer.sequence, answer.bytes.as_deref()?)));
+        self.ends.resize(write, self.bytes.len());
+        Origin::write((node, sequence, is_decided), answers, command_bytes, &mut self.bytes);
+        self.ends.push(self.bytes.len());
+    }
+
+    fn taken(&self, node: NodeId) -> usize {
+        self.taken.iter().find(|(other, _)| *other == node).map_or(0, |(_, taken)| *taken)
+    }
+
+    /// The annex of write number `write`, which may be empty.
+    #[inline]
+    pub(crate) fn of(&self, write: usize) -> &[u8] {
+        let Some(end) = self.ends.get(write) else { return &[] };
+        &self.bytes[write.checked_sub(1).map_or(0, |before| self.ends[before])..*end]
+    }
+
+    /// Removes the answers that these annexes carry.
+    #[inline]
+    pub(crate) fn remove_logged(&self, unlogged: &mut Vec<Unlogged>) {
+        let mut places = 0..;
+        unlogged.retain(|answer| places.next() >= Some(self.taken(answer.node)));
+    }
+}

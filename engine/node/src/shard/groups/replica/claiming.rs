@@ -1,0 +1,81 @@
+//! A replica meets the entry of a request that it has passed on, and answers that request if the leader has not yet.
+
+use raft::{Entry, EntryId};
+
+use super::Replica;
+use super::decisions::Answer;
+use super::waiters::Waiter;
+use crate::app::{Intake, Verdict};
+use crate::request::origin::Origin;
+use crate::request::{Kind, Outcome, Request};
+use crate::shard::answers::Answers;
+
+impl Replica {
+    /// Takes over the requests that the next entry answers. They wait like those of a leader's own clients then.
+    pub(super) fn claim(&mut self, entry: &Entry<'_>, answers: &mut Answers) {
+        let Some(origin) = Origin::read(entry.annex).filter(|origin| origin.node == self.raft.node()) else {
+            return;
+        };
+        if self.route.passed.term() != Some(entry.id.term) || runtime::mutant!("request.entry_overlooked") {
+            return;
+        }
+        let (before, mut reply) = (EntryId::new(entry.id.term, entry.id.index.previous()), None);
+        for (sequence, answer) in origin.answers() {
+            if sequence == origin.sequence {
+                reply = Some(answer);
+            } else if let Some(place) = self.route.passed.find(sequence)
+                && let Some(head) = self.route.passed.open_head(place)
+            {
+                runtime::mark!("request.claimed_decided_read");
+                self.route.passed.claim(place);
+                self.deferred_reads.add(before, Request { head, bytes: answer.to_vec() });
+            }
+        }
+        if let Some(place) = self.route.passed.find(origin.sequence) {
+            // A leader that goes on answers the reads itself.
+            if self.route.passed.is_stalled() || entry.id.term < self.raft.term() {
+                self.claim_predecessors(place, before);
+            }
+            let passed = &mut self.route.passed;
+            match passed.open_head(place) {
+                None => {}
+                Some(head) if origin.is_decided && reply.is_none() => {
+                    if !passed.await_reply(place) {
+                        answers.fail(head.reply_to, Outcome::Unknown);
+                    }
+                }
+                Some(head) => {
+                    runtime::mark!("request.claimed");
+                    passed.claim(place);
+                    self.waiters.add(Waiter { id: entry.id, to: head.reply_to, deadline: head.deadline });
+                    self.decisions.answers.extend(reply.map(|reply| Answer::claimed(entry.id, reply)));
+                }
+            }
+        }
+        self.route.passed.forget_ended();
+        self.route.has_claimed = true;
+    }
+
+    /// Takes over the reads and no-ops that a write follows on its connection. Sent again, they would see that write.
+    ///
+    /// The state `before` the write has all that was acknowledged when they were sent, because its entry was appended later.
+    fn claim_predecessors(&mut self, place: usize, before: EntryId) {
+        for place in self.route.passed.predecessors(place) {
+            if self.route.passed.open_head(place).is_none() {
+                continue;
+            }
+            let (mut request, unix_ms) = self.route.passed.request(place);
+            let as_no_op = Intake { allows_no_op: true, ..Intake::default() };
+            match request.head.kind {
+                Kind::Read => {
+                    drop(self.machine.inspect(|machine| machine.stamp(&mut request.bytes, unix_ms)))
+                }
+                Kind::Write if self.machine.prepare(&request.bytes, as_no_op) == Verdict::NoOp => {}
+                _ => continue,
+            }
+            runtime::mark!("request.claimed_read");
+            self.route.passed.claim(place);
+            self.deferred_reads.add(before, request);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The requests of a leader that has stepped down. Its writes keep waiting, because their entries may still commit. The first entry
+//! of a later term tells which never will, and those go to the new leader.
+
+use raft::{Check, EntryId, Index, Term};
+use raftlog::{Cached, Log};
+use runtime::Disk;
+
+use super::Replica;
+use crate::request::{Kind, Outcome, ReplyTo, Request, RequestHead};
+use crate::shard::answers::Answers;
+
+impl Replica {
+    /// Handles the loss of leadership.
+    pub(crate) fn stepped_down<D: Disk>(&mut self, log: &Log<D>) {
+        self.disks.clear();
+        self.time.index = Index::ZERO; // that entry may never be applied
+        self.decisions.unlogged.clear();
+        self.keep_entries(log);
+        self.defer_reads();
+    }
+
+    /// Has the reads that precede waiting writes wait too. The other reads are retried at the new leader, behind the writes that
+    /// turn out to be lost.
+    pub(super) fn defer_reads(&mut self) {
+        let reads = self.deferred_reads.keep(self.reads.take_all(), self.waiters.newest());
+        self.route.hold_in_front(reads);
+        self.route.awaits_own = !self.waiters.is_empty() || !self.deferred_reads.is_empty();
+    }
+
+    /// Keeps the entries that writers wait for, before those of another leader replace them in the log.
+    pub(super) fn keep_entries<D: Disk>(&mut self, log: &Log<D>) {
+        let (Some(oldest), Some(newest)) = (self.waiters.oldest(), self.waiters.newest()) else { return };
+        if self.kept.is_empty() {
+            let _: Cached = log.cached(self.group, oldest.index, newest.index, usize::MAX, &mut self.kept);
+        }
+    }
+
+    /// Retries the requests that wait for entries of the terms before `term`, whose first entry is applied next.
+    pub(super) fn retry_lost(&mut self, term: Term, answers: &mut Answers) {
+        let is_own_term = self.waiters.oldest().is_some_and(|oldest| oldest.term >= term);
+        if !self.route.awaits_own || is_own_term || runtime::mutant!("write.lost_is_refused") {
+            return;
+        }
+        let kept = std::mem::take(&mut self.kept);
+        let entries = kept.iter().flat_map(|bytes| raft::entries(bytes, Check::Shape)).flatten();
+        let mut entries = entries.peekable();
+        let (mut again, mut decided) = (Vec::new(), self.decisions.take_before(term).into_iter().peekable());
+        for waiter in self.waiters.take_before(term) {
+            while entries.next_if(|entry| entry.id.index < waiter.id.index).is_some() {}
+            while decided.next_if(|answer| answer.entry.index < waiter.id.index).is_some() {}
+            let (kind, bytes) = match decided.next_if(|answer| answer.entry == waiter.id) {
+                Some(answer) => (Kind::Decide, Some(answer.command)),
+                None => (
+                    Kind::Write,
+                    entries.next_if(|entry| entry.id == waiter.id).map(|entry| entry.command.to_vec()),
+                ),
+            };
+            let proxied = matches!(waiter.to, ReplyTo::Peer { .. });
+            let head = RequestHead {
+                group: self.group,
+                kind,
+                reply_to: waiter.to,
+                deadline: waiter.deadline,
+                proxied,
+            };
+            match bytes.filter(|_| !proxied) {
+                Some(bytes) => again.push((waiter.id, Request { head, bytes })),
+                // An entry that never left the open batch was not kept.
+                None => answers.fail(waiter.to, waiter.to.unapplied(Outcome::Refused)),
+            }
+        }
+        runtime::mark!("write.lost_and_retried", !again.is_empty());
+        for (at, request) in self.deferred_reads.take_before(term) {
+            let to = request.head.reply_to;
+            if request.head.proxied {
+                answers.fail(to, to.unapplied(Outcome::Refused))
+            } else {
+                again.push((at, request))
+            }
+        }
+        // A read stands behind the write of its index.
+        again.sort_by_key(|(at, _): &(EntryId, Request)| at.index);
+        self.route.hold_in_front(again.into_iter().map(|(_, request)| request).collect());
+    }
+}

@@ -1,0 +1,177 @@
+//! Scripts about changes of leader, which a client of a living node must not notice.
+
+use fastrand::Rng;
+use testkit::client::Value;
+
+use super::script::Script;
+use crate::core_sim::trace::Trace;
+
+/// Three nodes at the newest level, on links that take at most 1 ms and lose nothing.
+fn three(random: &mut Rng, trace: Trace) -> Script {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        let links = &mut profile.links;
+        (links.delay_us, links.jitter_us, links.lost_per_mille) =
+            (links.delay_us / 4, links.jitter_us / 12, 0);
+        (profile.timing.write_us, profile.timing.sync_us) = (200, 500);
+    });
+    (0..3).for_each(|machine| script.until_done(machine, "SADD set member"));
+    script
+}
+
+/// Waits until all nodes have been connected for a while, and returns the leader.
+fn calm_leader(script: &mut Script) -> usize {
+    (0..3).for_each(|machine| _ = script.wait_has_all(machine));
+    script.pass(3_000_000);
+    script.until_done(0, "SET awake 1");
+    script.leader().expect("the group has just taken a write")
+}
+
+fn lines(lines: &[&str]) -> Vec<String> {
+    lines.iter().map(|line| (*line).to_owned()).collect()
+}
+
+/// A pipeline that counts under `key`, and the only replies that one Redis could give.
+fn counting(random: &mut Rng, key: &str, has_scripts: bool) -> (Vec<String>, Vec<Value>) {
+    let (mut count, mut pipeline) = (1, vec![(format!("INCR {key}"), Value::Integer(1))]);
+    for _ in 0..30 {
+        let seen = Value::Bulk(count.to_string().into());
+        let (before, write) = match random.u8(..if has_scripts { 4 } else { 2 }) {
+            0 => (None, format!("INCR {key}")),
+            1 => (Some((format!("GET {key}"), seen)), format!("INCR {key}")),
+            2 => (Some(("SADD set member".to_owned(), Value::Integer(0))), format!("INCR {key}")),
+            _ => (
+                Some((format!("EVAL return(redis.call('get',KEYS[1])) 1 {key}"), seen)),
+                format!("EVAL return(redis.call('incr',KEYS[1])) 1 {key}"),
+            ),
+        };
+        count += 1;
+        pipeline.extend(before.into_iter().chain([(write, Value::Integer(count))]));
+    }
+    pipeline.into_iter().unzip()
+}
+
+fn claim_replies(script: &mut Script, (asked, expected): &(Vec<String>, Vec<Value>), what: &str) {
+    let replies = script.replies(asked.len());
+    let wrong = (0..asked.len()).find(|at| replies.get(*at) != expected.get(*at));
+    let told = wrong.map(|at| format!("after {what} {} (number {at}) gets {:?}", asked[at], replies.get(at)));
+    script.claim(told.is_none(), &told.unwrap_or_default());
+}
+
+/// Whatever befalls the leader amid a pipeline, each command of it takes effect once and in its order, and gets its reply.
+pub fn a_change_of_leader_is_no_event(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for round in 0..10 {
+        let leader = calm_leader(&mut script);
+        let (through, third) = if random.bool() {
+            ((leader + 1) % 3, (leader + 2) % 3)
+        } else {
+            ((leader + 2) % 3, (leader + 1) % 3)
+        };
+        let has_scripts = random.bool();
+        let pipeline = counting(&mut random, &format!("n{round}"), has_scripts);
+        let event = random.u8(..6);
+        script.send(if event == 5 { leader } else { through }, &pipeline.0);
+        script.pass(random.u64(..if has_scripts { 12_000 } else { 3_000 }));
+        match event {
+            0 | 1 => script.kill(leader),
+            2 => script.reset_links(through),
+            3 => script.reset_links(leader),
+            _ => script.begin_transfer(leader, third),
+        }
+        claim_replies(&mut script, &pipeline, &format!("event {event}"));
+        if event < 2 {
+            script.restart(leader);
+        }
+    }
+    script.end();
+}
+
+/// A write through another node is answered within 0.15 s of the death of its leader, also in a group at rest.
+pub fn a_dead_leader_is_replaced_at_once(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for rest_us in [0, 4_000_000] {
+        let leader = calm_leader(&mut script);
+        script.pass(rest_us);
+        // A rest may end with the move to the preferred leader.
+        let (leader, began_us) = (script.leader().unwrap_or(leader), script.now_us());
+        script.kill(leader);
+        let reply = script.ask_at_once((leader + random.usize(1..3)) % 3, "SET k v");
+        let took_us = script.now_us() - began_us;
+        script.claim(
+            reply == Some(Value::Simple("OK".into())) && took_us < 150_000,
+            &format!("{reply:?} after {took_us} us"),
+        );
+        script.restart(leader);
+    }
+    script.end();
+}
+
+/// A leader is cut off with its own clients' writes in its log. They go to the next leader when it hears of that one.
+pub fn lost_entries_are_proposed_again(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for has_scripts in [false, true] {
+        let leader = calm_leader(&mut script);
+        let pipeline = counting(&mut random, &format!("n{has_scripts}"), has_scripts);
+        script.cut(&[leader]);
+        script.pass(700_000);
+        script.send(leader, &pipeline.0);
+        script.put((leader + 1) % 3, "k", "v");
+        script.heal();
+        claim_replies(&mut script, &pipeline, "a cut");
+    }
+    script.end();
+}
+
+/// A write reaches its leader after that has lost and regained its leadership, and after its origin has sent it again.
+pub fn a_late_write_is_not_taken(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let leader = calm_leader(&mut script);
+    let (through, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    script.hear_late(leader, third, 700_000);
+    script.send(through, &lines(&["INCR n"]));
+    script.pass(20_000);
+    script.begin_transfer(leader, third);
+    let reply = script.replies(1);
+    script.begin_transfer(third, leader);
+    script.pass(1_500_000);
+    script.heal();
+    let count = script.get(through, "n");
+    script.claim(
+        reply == [Value::Integer(1)] && count == Some(Some("1".into())),
+        &format!("{reply:?}, then {count:?}"),
+    );
+    script.end();
+}
+
+/// A pipeline that takes many deadlines is served whole, as each of its scripts waits for a slow disk.
+pub fn a_long_pipeline_outlasts_its_deadline(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| profile.timing.sync_us = 200_000);
+    let pair = |count: i64| {
+        let script = ("EVAL return(redis.call('incr',KEYS[1])) 1 n".to_owned(), Value::Integer(count));
+        [script, ("GET n".to_owned(), Value::Bulk(count.to_string().into()))]
+    };
+    script.until_done(0, "SADD set member");
+    let pipeline = (1..=32).flat_map(pair).unzip::<_, _, Vec<_>, _>();
+    script.send(random.usize(..3), &pipeline.0);
+    claim_replies(&mut script, &pipeline, "a long wait");
+    script.end();
+}
+
+/// A watch outlives a planned move, and still notices a change.
+pub fn watches_move_with_the_leadership(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for is_changed in [false, true] {
+        let leader = calm_leader(&mut script);
+        script.send(random.usize(..3), &lines(&["SELECT 1", "WATCH a", "SELECT 0", "WATCH b", "GET b"]));
+        script.send_more(5, &lines(&["PING"]));
+        script.lead((leader + random.usize(1..3)) % 3);
+        if is_changed {
+            script.put(leader, "b", "other");
+        }
+        script.send_more(1, &lines(&["MULTI", "INCR n", "EXEC"]));
+        let expected = if is_changed { Value::Null } else { Value::Array(vec![Value::Integer(1)]) };
+        let replies = script.replies(3);
+        script.claim(replies.last() == Some(&expected), &format!("EXEC answers {replies:?}"));
+    }
+    script.end();
+}
