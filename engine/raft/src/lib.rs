@@ -70,7 +70,8 @@ mod election;
 pub mod entry;
 mod event;
 mod following;
-pub mod id;
+pub mod haste;
+mod id;
 mod leading;
 mod lease;
 mod membership;
@@ -100,7 +101,8 @@ mod write;
 pub use config::{Change, Config, ConfigError, MEMBERS_MAX};
 pub use entry::{
     COMMAND_BYTES_MAX, Check, ENTRY_ALIGN, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, EntryKind,
-    EntrySpec, decode_entry, encode_entry, encode_unsummed, entries, entry_bytes, sum_entry,
+    EntrySpec, annexed_bytes, decode_entry, encode_annexed, encode_entry, encode_unsummed, entries,
+    entry_bytes, sum_entry,
 };
 pub use event::{
     ChangeError, Event, Fault, FollowerState, FollowerStatus, Problem, ProposeError, ReadError, ReadId, Role,
@@ -109,5 +111,5 @@ pub use event::{
 pub use id::{EntryId, GroupId, Index, NodeId, Term, Time};
 pub use message::{Accepted, AppendPlan, Body, Message, TermRun, TermRuns};
 pub use replica::Raft;
-pub use settings::{HardState, Restored, Settings, Standing};
+pub use settings::{HardState, PROMISE_MIN, Restored, Settings, Standing};
 pub use write::Write;

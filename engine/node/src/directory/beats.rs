@@ -53,7 +53,7 @@ impl Heard {
             (!self.beat.is_healthy, "has a disk that does not answer"),
             (self.beat.is_disk_full, "has a full disk"),
             (self.beat.is_behind || boot.is_some_and(|boot| boot != self.beat.boot), "has not caught up"),
-            (self.beat.is_unfit, "is stopping or applies a long log"),
+            (self.beat.is_unfit, "is stopping or not fit to lead"),
         ];
         complaints.into_iter().find_map(|(holds, words)| holds.then_some(words))
     }
@@ -64,8 +64,14 @@ mod tests {
     use super::*;
 
     const PEER: (NodeId, u16) = (NodeId(2), 0);
-    const WELL: Beat =
-        Beat { boot: 7, is_healthy: true, is_unfit: false, is_disk_full: false, is_behind: false };
+    const WELL: Beat = Beat {
+        boot: 7,
+        is_healthy: true,
+        is_unfit: false,
+        is_disk_full: false,
+        is_behind: false,
+        setup_version: 0,
+    };
 
     #[test]
     fn a_shard_counts_after_a_second_of_heartbeats_without_a_complaint() {
