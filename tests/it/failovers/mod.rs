@@ -37,24 +37,25 @@ fn real_programs_outlive_failovers() {
         let began = now_ms();
         site.during = event.name;
         (event.happen)(&mut site);
+        let ended = now_ms();
         site.settle();
-        judge(&mut site, event, began);
+        judge(&mut site, event, began, ended);
     }
     assert!(site.faults.is_empty(), "{}", site.faults.join("\n"));
 }
 
 /// Prints what each program has seen of an event, and notes the promises that were broken.
-fn judge(site: &mut Site, event: &Event, began: u64) {
-    println!("{} ({} ms)", event.name, now_ms() - began);
+fn judge(site: &mut Site, event: &Event, began: u64, ended: u64) {
+    println!("{} ({} ms)", event.name, ended - began);
     for run in &site.runs {
         let mut errors: BTreeMap<String, usize> = BTreeMap::new();
         for error in run.journal.errors(began) {
             *errors.entry(error.chars().take(120).collect()).or_default() += 1;
         }
         let (pause, count) = (run.journal.longest_pause(began, now_ms()), errors.values().sum::<usize>());
-        let (repeated, missed) = (run.journal.repeated(began), run.journal.missing(began, u64::MAX).len());
+        let (repeated, missed) = (run.journal.repeated(began), run.journal.missing(began, ended).len());
         println!(
-            "  {:<20} longest pause {pause:>6} ms, {count:>3} errors, {repeated} repeated, {missed} missed or under way",
+            "  {:<20} longest pause {pause:>6} ms, {count:>3} errors, {repeated} repeated, {missed} missed",
             run.name
         );
         errors.iter().for_each(|(error, count)| println!("    {count:>5} x {error}"));

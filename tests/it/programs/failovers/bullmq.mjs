@@ -1,8 +1,9 @@
 // BullMQ: flows of a parent and two children, each added in one transaction, and a worker.
 
+import { waitFor } from '../harness.mjs'
 import { NAME, ioredisOptions, load, produce, report, reportError } from './common.mjs'
 
-const { FlowProducer, Worker } = await load('bullmq')
+const { FlowProducer, Queue, Worker } = await load('bullmq')
 const options = { connection: ioredisOptions }
 // A job whose worker has lost its connection returns after seconds, in place of a minute.
 const stalls = { lockDuration: 4000, stalledInterval: 1000, maxStalledCount: 100 }
@@ -14,8 +15,10 @@ new Worker(NAME, async job => {
   else report('fault', `flow ${job.data.number} has ${children} of 2 children`)
 }, { ...options, ...stalls }).on('error', reportError).on('failed', (_, error) => reportError(error))
 
-const flows = new FlowProducer(options).on('error', reportError)
-await produce(number => {
+const [flows, queue] = [new FlowProducer(options), new Queue(NAME, options)].map(client => client.on('error', reportError))
+await produce(async number => {
+  // A busy machine would never clear a backlog.
+  await waitFor(async () => await queue.getWaitingCount() < 6)
   const job = (name, id) => ({ name, queueName: NAME, data: { number }, opts: { jobId: `${id}-${number}`, attempts: 100 } })
   return flows.add({ ...job('parent', 'parent'), children: [job('child', 'left'), job('child', 'right')] })
 })

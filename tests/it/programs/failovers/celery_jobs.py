@@ -4,7 +4,7 @@ import logging
 import sys
 
 from celery import Celery
-from common import ADDRESSES, DATABASE, NAME, USES_SENTINELS, Errors, produce, report
+from common import ADDRESSES, DATABASE, NAME, USES_SENTINELS, Errors, connect, produce, report
 
 scheme = "sentinel" if USES_SENTINELS else "redis"
 app = Celery(broker=";".join(f"{scheme}://{host}:{port}/{DATABASE}" for host, port in ADDRESSES))
@@ -23,4 +23,5 @@ if sys.argv[1:] == ["work"]:
     logging.getLogger("celery").addHandler(Errors(logging.WARNING))
     app.worker_main(["--quiet", "worker", "--concurrency=1", "--without-mingle", f"--hostname={NAME}"])
 else:
-    produce(job.delay)
+    client = connect()
+    produce(job.delay, lambda: client.llen(NAME))

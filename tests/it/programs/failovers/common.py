@@ -33,12 +33,13 @@ def connect(**settings: Any) -> redis.Redis:
     return redis.Redis(*ADDRESSES[0], db=DATABASE, **settings)
 
 
-def produce(send: Callable[[int], object]) -> None:
-    """Sends one number after the other, for ever."""
+def produce(send: Callable[[int], object], backlog: Callable[[], int] = lambda: 0) -> None:
+    """Sends one number after the other, for ever. It waits for a worker with a backlog, which a busy machine would never clear."""
     for number in itertools.count(1):
         try:
-            send(number)
-            report("acked", number)
+            if backlog() < 3:
+                send(number)
+                report("acked", number)
         except Exception as error:
             report("error", repr(error))
         time.sleep(int(os.environ["PAUSE_MS"]) / 1000)

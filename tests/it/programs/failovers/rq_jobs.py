@@ -15,4 +15,4 @@ if sys.argv[1:] == ["work"]:
     Worker([queue], connection=queue.connection).work(logging_level="WARNING")
 else:
     queue = Queue(NAME, connection=connect())
-    produce(lambda number: queue.enqueue("common.report", "done", number))
+    produce(lambda number: queue.enqueue("common.report", "done", number), lambda: len(queue))
