@@ -50,7 +50,9 @@ fn judge(site: &mut Site, event: &Event, began: u64, ended: u64) {
     for run in &site.runs {
         let mut errors: BTreeMap<String, usize> = BTreeMap::new();
         for error in run.journal.errors(began) {
-            *errors.entry(error.chars().take(120).collect()).or_default() += 1;
+            // Errors that differ only in a number are of one kind.
+            let kind = error.split(|letter: char| letter.is_ascii_digit()).filter(|words| !words.is_empty());
+            *errors.entry(kind.collect::<Vec<_>>().join("#").chars().take(120).collect()).or_default() += 1;
         }
         let (pause, count) = (run.journal.longest_pause(began, now_ms()), errors.values().sum::<usize>());
         let (repeated, missed) = (run.journal.repeated(began), run.journal.missing(began, ended).len());
