@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use testkit::client::{Client, Value, encode};
 use testkit::needs;
-use testkit::process::{Cluster, Options};
+use testkit::process::{Cluster, Options, Share};
 
 use crate::backups::start;
 use crate::import::{call, connect};
@@ -12,9 +12,9 @@ use crate::import::{call, connect};
 /// Keys of the first and of the second group.
 const KEYS: [&[u8]; 2] = [b"b", b"a"];
 
-fn two_groups_on_two_shards() -> Cluster {
+fn two_groups_on_two_shards(share: Share) -> Cluster {
     let args = vec!["--deadline".to_owned(), "20s".to_owned()];
-    start(Options { shards: 2, groups: Some(2), args, ..Options::default() })
+    start(Options { shards: 2, groups: Some(2), args, share, ..Options::default() })
 }
 
 /// A connection to the second shard of a node, whose small replies have opened its window wide.
@@ -41,7 +41,7 @@ fn expect_bulk(client: &mut Client, expected: &[u8]) {
 #[test]
 fn a_pipeline_gets_every_large_reply_whatever_its_earlier_replies_were() {
     const BYTES: usize = 200_000;
-    let (cluster, count) = (two_groups_on_two_shards(), needs::size(400, 1000));
+    let (cluster, count) = (two_groups_on_two_shards(Share::HalfCore), needs::size(400, 1000));
     let leader = cluster.status(1).expect("it is up").groups[1].leader.expect("there is one");
     let leader = u16::try_from(leader).expect("a node's id");
     for node in [leader, leader % 3 + 1] {
@@ -78,7 +78,7 @@ fn peak_mib(cluster: &Cluster, node: u16) -> u64 {
 
 #[test]
 fn a_slow_reader_is_held_back_in_bounded_memory_and_stops_no_other_client() {
-    let (cluster, large) = (two_groups_on_two_shards(), value(1, 256 << 10));
+    let (cluster, large) = (two_groups_on_two_shards(Share::HalfCore), value(1, 256 << 10));
     call(&mut connect(cluster.address(1)), &[b"SET", KEYS[0], &large]);
     let mut slow: Vec<Client> = cluster.ids().map(|node| pooled(&cluster, node)).collect();
     let before = cluster.ids().map(|node| peak_mib(&cluster, node)).max().expect("three nodes");
@@ -99,7 +99,8 @@ fn a_slow_reader_is_held_back_in_bounded_memory_and_stops_no_other_client() {
 #[test]
 fn a_reply_longer_than_a_frame_comes_through_every_node_in_both_protocols() {
     const BYTES: usize = 4 << 20;
-    let (cluster, count) = (two_groups_on_two_shards(), needs::size(10, 120));
+    let cluster = two_groups_on_two_shards(needs::size(Share::HalfCore, Share::Machine));
+    let count = needs::size(10, 120);
     let terms = || cluster.status(1).expect("it is up").groups.iter().map(|group| group.term).sum::<u64>();
     for (number, key) in KEYS.into_iter().enumerate() {
         call(&mut connect(cluster.address(1)), &[b"SET", key, &value(number, BYTES)]);

@@ -336,6 +336,21 @@ fn a_long_pipeline_outlasts_its_deadline() {
 }
 
 #[test]
+fn a_read_is_not_repeated_behind_its_write() {
+    on_many_seeds(failover_scripts::a_read_is_not_repeated_behind_its_write);
+}
+
+#[test]
+fn a_write_behind_a_snapshot_is_not_repeated() {
+    on_many_seeds(failover_scripts::a_write_behind_a_snapshot_is_not_repeated);
+}
+
+#[test]
+fn a_new_leader_has_the_newest_settings() {
+    on_many_seeds(failover_scripts::a_new_leader_has_the_newest_settings);
+}
+
+#[test]
 fn watches_move_with_the_leadership() {
     on_many_seeds(failover_scripts::watches_move_with_the_leadership);
 }

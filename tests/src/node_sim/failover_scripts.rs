@@ -40,8 +40,8 @@ fn counting(random: &mut Rng, key: &str, has_scripts: bool) -> (Vec<String>, Vec
             1 => (Some((format!("GET {key}"), seen)), format!("INCR {key}")),
             2 => (Some(("SADD set member".to_owned(), Value::Integer(0))), format!("INCR {key}")),
             _ => (
-                Some((format!("EVAL return(redis.call('get',KEYS[1])) 1 {key}"), seen)),
-                format!("EVAL return(redis.call('incr',KEYS[1])) 1 {key}"),
+                Some((format!("EVAL \"return(redis.call('get',KEYS[1]))\" 1 {key}"), seen)),
+                format!("EVAL \"return(redis.call('incr',KEYS[1]))\" 1 {key}"),
             ),
         };
         count += 1;
@@ -145,9 +145,11 @@ pub fn a_late_write_is_not_taken(mut random: Rng, trace: Trace) {
 
 /// A pipeline that takes many deadlines is served whole, as each of its scripts waits for a slow disk.
 pub fn a_long_pipeline_outlasts_its_deadline(mut random: Rng, trace: Trace) {
-    let mut script = Script::begin(random.fork(), trace, 3, |profile| profile.timing.sync_us = 200_000);
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.timing.write_us, profile.timing.sync_us) = (200_000, 200_000);
+    });
     let pair = |count: i64| {
-        let script = ("EVAL return(redis.call('incr',KEYS[1])) 1 n".to_owned(), Value::Integer(count));
+        let script = ("EVAL \"return(redis.call('incr',KEYS[1]))\" 1 n".to_owned(), Value::Integer(count));
         [script, ("GET n".to_owned(), Value::Bulk(count.to_string().into()))]
     };
     script.until_done(0, "SADD set member");
@@ -172,6 +174,68 @@ pub fn watches_move_with_the_leadership(mut random: Rng, trace: Trace) {
         let expected = if is_changed { Value::Null } else { Value::Array(vec![Value::Integer(1)]) };
         let replies = script.replies(3);
         script.claim(replies.last() == Some(&expected), &format!("EXEC answers {replies:?}"));
+    }
+    script.end();
+}
+
+/// Below level 3 a write whose answer is lost stays unknown. The read before it on its connection must not see it.
+pub fn a_read_is_not_repeated_behind_its_write(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| profile.older = 3);
+    let leader = calm_leader(&mut script);
+    let through = (leader + 1) % 3;
+    script.hear_late(through, through, 200_000);
+    script.send(through, &lines(&["GET k", "SET k new"]));
+    script.pass(100_000);
+    script.heal();
+    script.reset_links(through);
+    let replies = script.replies(2);
+    script.claim(
+        replies.len() == 2 && replies[0] != Value::Bulk("new".into()),
+        &format!("the replies are {replies:?}"),
+    );
+    script.end();
+}
+
+/// A node gets a snapshot in the place of its own write's entry. It cannot learn the outcome, and must not send the write again.
+pub fn a_write_behind_a_snapshot_is_not_repeated(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 3, |profile| profile.deadline_us = 20_000_000);
+    (0..3).for_each(|machine| script.until_done(machine, "SADD set member"));
+    let leader = calm_leader(&mut script);
+    let through = (leader + 1) % 3;
+    script.deafen(through);
+    let (_, had) = script.log(through);
+    script.send(through, &lines(&["INCR n"]));
+    script.wait_holds(leader, "n", Some("1"));
+    script.wait("the leader to compact what the other lacks", |script| {
+        script.save(leader);
+        script.log(leader).0 > had
+    });
+    script.reset_links(through);
+    script.heal();
+    let reply = script.replies(1);
+    script.wait_has_all(through);
+    let count = script.get(leader, "n");
+    script.claim(count == Some(Some("1".into())), &format!("{reply:?}, then {count:?}"));
+    script.end();
+}
+
+/// A node hears group 0 so late that a setting is acknowledged without it. It serves no request by its old setting.
+pub fn a_new_leader_has_the_newest_settings(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let late = random.usize(..3);
+    for through in [(late + 1) % 3, (late + 2) % 3] {
+        calm_leader(&mut script);
+        script.lead(through);
+        script.hear_late(late, through, 2_500_000);
+        script.until_done(through, "CONFIG SET maxmemory 1 maxmemory-policy allkeys-random");
+        script.begin_transfer(through, late);
+        script.pass(50_000);
+        script.put(through, "k", "v");
+        script.pass(200_000);
+        let value = script.get(through, "k").flatten();
+        script.claim(value.is_none(), "a key beyond the limit is evicted");
+        script.heal();
+        script.until_done(through, "CONFIG SET maxmemory 0");
     }
     script.end();
 }

@@ -243,7 +243,7 @@ pub fn builder(profile: &Profile, machine: usize, node: u16, dir: PathBuf) -> Bu
         .unsaved_bytes_max(profile.unsaved_bytes_max)
         .serving_bytes(profile.mapped_bytes_max, profile.checked_at_start_bytes)
         .scrub_every(SCRUB_EVERY)
-        .deadline(Duration::from_secs(2))
+        .deadline(Duration::from_micros(profile.deadline_us))
         .lease_reads(profile.lease_reads)
         .redirect(profile.redirect)
 }

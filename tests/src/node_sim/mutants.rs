@@ -168,6 +168,9 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("request.led_in_any_term", failover_scripts::a_late_write_is_not_taken),
     ("queue.counts_against_deadline", failover_scripts::a_long_pipeline_outlasts_its_deadline),
     ("watch.stays_with_leader", failover_scripts::watches_move_with_the_leadership),
+    ("request.repeated_late", failover_scripts::a_read_is_not_repeated_behind_its_write),
+    ("request.traced_over_snapshot", failover_scripts::a_write_behind_a_snapshot_is_not_repeated),
+    ("setup.stale_at_leader", failover_scripts::a_new_leader_has_the_newest_settings),
     ("address.first_only", scripts::snapshot_for_a_node_that_moved),
 ];
 

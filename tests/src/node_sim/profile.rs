@@ -115,6 +115,8 @@ pub struct Profile {
     pub checked_at_start_bytes: u64,
     /// Whether leases are on.
     pub lease_reads: bool,
+    /// How long a request may wait without progress.
+    pub deadline_us: u64,
     /// How clients are led to leaders.
     pub redirect: Redirect,
     /// By how much clocks run wrong, at most, in parts per million.
@@ -152,6 +154,8 @@ const SLOW: Timing = Timing { read_us: 4_000, write_us: 5_000, sync_us: 10_000 }
 
 /// How long a client waits for an answer that it really wants: well over the server's own deadline.
 pub const PATIENCE_US: u64 = 6_000_000;
+/// The default of `--deadline`.
+const DEADLINE_US: u64 = 2_000_000;
 
 /// Sets apart the chance of what came later.
 const LATER: u64 = 0x6c61_7465_7221_0001;
@@ -198,6 +202,7 @@ impl Profile {
             mapped_bytes_max: u64::MAX,
             checked_at_start_bytes: u64::MAX,
             lease_reads: random.u8(..3) == 0,
+            deadline_us: DEADLINE_US,
             redirect: if random.u8(..4) == 0 { Redirect::Moved } else { Redirect::Proxy },
             work_unit_us: 0,
             drift_ppm: pick(random, &[0, 500, 50_000]),
@@ -326,6 +331,7 @@ impl Profile {
             mapped_bytes_max: u64::MAX,
             checked_at_start_bytes: u64::MAX,
             lease_reads: false,
+            deadline_us: DEADLINE_US,
             redirect: Redirect::Proxy,
             drift_ppm: 0,
             work_unit_us: 0,

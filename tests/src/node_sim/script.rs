@@ -344,6 +344,11 @@ impl Script {
         self.world.weather.cut(|from, to| apart.contains(&from) != apart.contains(&to));
     }
 
+    /// A machine hears none of the others, which still hear it.
+    pub fn deafen(&mut self, machine: usize) {
+        self.world.weather.cut(|_, to| to == machine);
+    }
+
     /// Ends all cuts.
     pub fn heal(&mut self) {
         self.world.weather.clear();

@@ -68,7 +68,7 @@ impl Replica {
             let as_no_op = Intake { allows_no_op: true, ..Intake::default() };
             match request.head.kind {
                 Kind::Read => {
-                    drop(self.machine.inspect(|machine| machine.stamp(&mut request.bytes, unix_ms)))
+                    _ = self.machine.inspect(|machine| machine.stamp(&mut request.bytes, unix_ms));
                 }
                 Kind::Write if self.machine.prepare(&request.bytes, as_no_op) == Verdict::NoOp => {}
                 _ => continue,
