@@ -52,8 +52,15 @@ pub fn body_again(body: &[u8]) -> Option<Vec<u8>> {
 
 /// A frame's body: messages, calls and answers of given lengths, and a heartbeat.
 pub fn body_of(messages: Vec<Message>, calls: &[u32], replies: &[u32]) -> Vec<u8> {
-    let call =
-        |&bytes: &u32| Call { group: GroupId(1), term_tag: 0, sequence: 7, kind: 0, time_left_us: 9, bytes };
+    let call = |&bytes: &u32| Call {
+        group: GroupId(1),
+        term_tag: 0,
+        sequence: 7,
+        kind: 0,
+        is_first: false,
+        time_left_us: 9,
+        bytes,
+    };
     let reply = |&bytes: &u32| Reply { sequence: 7, outcome: 0, bytes };
     let body = Body {
         messages,

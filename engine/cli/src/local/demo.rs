@@ -22,8 +22,8 @@ pub struct DemoArgs {
     /// Nodes, each a process
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     pub nodes: u16,
-    /// Shards of each node
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    /// Shards of each node; by default one for every four cores, and at most four
+    #[arg(long, default_value_t = default_shards(), value_parser = clap::value_parser!(u16).range(1..=100))]
     pub shards: u16,
     /// Groups
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=16384))]
@@ -46,6 +46,12 @@ pub struct DemoArgs {
     /// Run this executable's `serve` instead of the own one: another build, another version
     #[arg(long, value_name = "FILE", hide = true)]
     pub executable: Option<PathBuf>,
+}
+
+/// Shares the cores among three nodes and the load client.
+fn default_shards() -> u16 {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    u16::try_from((cores / 4).clamp(1, 4)).expect("at most four")
 }
 
 /// Runs `ringraft demo`.

@@ -38,13 +38,14 @@ pub(crate) struct Beat {
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) group: GroupId,
-    /// The [tag](crate::request::origin::tag) of the term in which a traced request may be led, else 0. Older releases have
-    /// padding here, which they write as zero and do not read.
+    /// With `is_first`, its [`crate::request::Trace`]. Older releases have padding in both places, which they write as zero and
+    /// do not read.
     pub(crate) term_tag: u32,
     /// The sender's number for the request. Together with the sender's boot number it is unique for ever.
     pub(crate) sequence: u64,
     /// [`crate::request::Kind`] as a byte.
     pub(crate) kind: u8,
+    pub(crate) is_first: bool,
     /// What is left of its deadline, in microseconds.
     pub(crate) time_left_us: u32,
     pub(crate) bytes: u32,

@@ -9,11 +9,12 @@ pub(crate) mod origin;
 use std::time::Duration;
 
 use net::link::PeerShard;
-use raft::{GroupId, NodeId, Term, Time};
+use raft::{GroupId, NodeId, Time};
 use runtime::SocketId;
 use smallvec::SmallVec;
 
 use crate::base::wire::Call;
+pub use origin::Trace;
 
 /// Where an answer goes. It is a plain value, so that it can cross the mesh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +24,8 @@ pub enum ReplyTo {
     Client { socket: SocketId, reply: u64, part: u32 },
     /// A reply, by its number, of a client's connection on another shard of this node.
     Mesh { shard: u16, socket: SocketId, reply: u64, part: u32 },
-    /// Request `sequence` of another node's shard, which passed it on to this one. It is traced if `term_tag` is not 0.
-    Peer { node: NodeId, shard: u16, sequence: u64, term_tag: u32 },
+    /// Request `sequence` of another node's shard, which passed it on to this one.
+    Peer { node: NodeId, shard: u16, sequence: u64, trace: Trace },
     /// A call through the library, by its number on this shard.
     Handle { call: u64 },
     /// This shard's comparison of clocks.
@@ -69,20 +70,19 @@ impl ReplyTo {
         }
     }
 
-    /// The node and number of a [traced](origin) request.
+    /// The node and number of a traced request.
     #[inline]
     pub(crate) fn origin(self) -> Option<(NodeId, u64)> {
-        if let ReplyTo::Peer { node, sequence, term_tag: 1.., .. } = self {
-            Some((node, sequence))
-        } else {
-            None
+        match self {
+            ReplyTo::Peer { node, sequence, trace, .. } if trace.is_traced() => Some((node, sequence)),
+            _ => None,
         }
     }
 
-    /// Whether the request is traced, and may be led only in another term than this.
+    /// The trace of a request of another node.
     #[inline]
-    pub(crate) fn is_stale_in(self, term: Term) -> bool {
-        matches!(self, ReplyTo::Peer { term_tag: tag @ 1.., .. } if tag != origin::tag(term))
+    pub(crate) fn trace(self) -> Trace {
+        if let ReplyTo::Peer { trace, .. } = self { trace } else { Trace::default() }
     }
 
     /// The outcome of a request that was not applied and whose bytes are gone. The origin of a traced one has them, and tries again.
@@ -101,7 +101,7 @@ impl ReplyTo {
                 Some(ReplyTo::Mesh { shard, socket, reply: 0, part: 0 })
             }
             ReplyTo::Peer { node, shard, sequence, .. } if sequence >= ReplyTo::SPECULATIVE_SEQUENCE => {
-                Some(ReplyTo::Peer { node, shard, sequence: 0, term_tag: 0 })
+                Some(ReplyTo::Peer { node, shard, sequence: 0, trace: Trace::default() })
             }
             _ => None,
         }
@@ -182,8 +182,8 @@ impl RequestHead {
     /// The head of a request that a shard of another node has passed on.
     pub(crate) fn proxied(call: Call, from: PeerShard, now: Time) -> RequestHead {
         let kind = Kind::from_wire(call.kind).expect("checked when the frame was opened");
-        let Call { sequence, term_tag, .. } = call;
-        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, term_tag };
+        let (sequence, trace) = (call.sequence, Trace { term_tag: call.term_tag, is_first: call.is_first });
+        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, trace };
         let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
         RequestHead { group: call.group, kind, reply_to, deadline, proxied: true }
     }

@@ -25,9 +25,32 @@ const ANSWER_HEAD_BYTES: usize = 12;
 /// The largest request that is traced. It leaves room for an annex, and for what screening adds.
 pub(crate) const REQUEST_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX - 1024;
 
-/// A term as a request names it: its lower 32 bits. In a term whose tag is 0 no request is traced.
-pub(crate) fn tag(term: Term) -> u32 {
-    u32::try_from(term.0 & u64::from(u32::MAX)).expect("masked")
+/// What a request says of itself if it is traced. The default is that of any other request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Trace {
+    /// The lower 32 bits of the term in which it may be led. In a term that has 0 there, no request is traced.
+    pub(crate) term_tag: u32,
+    /// Its origin awaits no earlier answer from this group.
+    pub(crate) is_first: bool,
+}
+
+impl Trace {
+    /// The trace of a request for `term`, or none.
+    pub(crate) fn new(term: Option<Term>, is_first: bool) -> Trace {
+        let tag = |term: Term| u32::try_from(term.0 & u64::from(u32::MAX)).expect("masked");
+        term.map_or(Trace::default(), |term| Trace { term_tag: tag(term), is_first })
+    }
+
+    #[inline]
+    pub(crate) fn is_traced(self) -> bool {
+        self.term_tag != 0
+    }
+
+    /// Whether the request is traced, and may be led only in another term than this.
+    #[inline]
+    pub(crate) fn is_stale_in(self, term: Term) -> bool {
+        self.is_traced() && self.term_tag != Trace::new(Some(term), false).term_tag
+    }
 }
 
 /// The annex of an entry.

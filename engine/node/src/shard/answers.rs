@@ -249,7 +249,12 @@ mod tests {
     fn speculative_reads_behind_a_long_one_do_not_run() {
         let mut answers = Answers::default();
         let mut ask = |node, sequence, bytes: Option<usize>| {
-            let to = ReplyTo::Peer { node: raft::NodeId(node), shard: 0, sequence, term_tag: 0 };
+            let to = ReplyTo::Peer {
+                node: raft::NodeId(node),
+                shard: 0,
+                sequence,
+                trace: crate::request::Trace::default(),
+            };
             if !answers.refuses_unasked(to) {
                 answers.push_read(to, &mut vec![0; bytes.expect("it does not run")]);
             }

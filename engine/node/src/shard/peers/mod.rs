@@ -32,7 +32,7 @@ use crate::base::io::{Action, Dialer};
 use crate::base::level::{LONG_REPLIES, Level};
 use crate::base::wire::Beat;
 use crate::directory::Directory;
-use crate::request::{Encode, Outcome, RequestHead};
+use crate::request::{Encode, Outcome, RequestHead, Trace};
 use clocks::Clocks;
 pub(super) use clocks::{WallClock, WallTime};
 pub(crate) use frames::open_frame;
@@ -247,10 +247,10 @@ impl Peers {
         &mut self,
         link: usize,
         head: RequestHead,
-        term_tag: u32,
+        trace: Trace,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
-        self.is_up(link).then(|| self.links[link].outbox.pass_on(head, term_tag, body)).flatten()
+        self.is_up(link).then(|| self.links[link].outbox.pass_on(head, trace, body)).flatten()
     }
 
     /// The number of links, retired ones included.

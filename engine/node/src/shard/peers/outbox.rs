@@ -9,7 +9,7 @@ use raft::{GroupId, Time};
 
 use super::long_answers::{Arriving, Leaving, PIECE_BYTES};
 use crate::base::wire::{Body, Call, Reply};
-use crate::request::{Encode, Outcome, ReplyTo, RequestHead, Silence, Unanswered};
+use crate::request::{Encode, Outcome, ReplyTo, RequestHead, Silence, Trace, Unanswered};
 use crate::shard::answers::LONG_ANSWER_BYTES;
 
 /// The most unanswered requests on a link: enough for 64 connections with 128 pipelined requests each.
@@ -91,11 +91,11 @@ impl Outbox {
         }
     }
 
-    /// Queues a request, which is traced unless `term_tag` is 0. Returns its number and its bytes. `None`: the outbox is full.
+    /// Queues a request. Returns its number and its bytes. `None`: the outbox is full.
     pub(crate) fn pass_on(
         &mut self,
         head: RequestHead,
-        term_tag: u32,
+        Trace { term_tag, is_first }: Trace,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
         let bytes = body.encoded_bytes();
@@ -113,6 +113,7 @@ impl Outbox {
             term_tag,
             sequence: number | flag,
             kind,
+            is_first,
             time_left_us: 0,
             bytes: call_bytes,
         };
@@ -360,7 +361,7 @@ mod tests {
     #[test]
     fn an_answer_to_a_request_that_was_not_sent_is_ignored() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), 0, &b"w1".to_vec()).is_some());
+        assert!(outbox.pass_on(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
         assert!(outbox.answered(0).is_none());
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty());
         assert!(
@@ -372,21 +373,21 @@ mod tests {
     #[test]
     fn a_lost_link_tells_its_sent_requests_from_its_unsent_ones() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), 0, &b"w1".to_vec()).is_some());
-        assert!(outbox.pass_on(head(2, Kind::Read), 0, &b"r2".to_vec()).is_some());
-        assert!(outbox.pass_on(head(3, Kind::Write), 0, &b"w3".to_vec()).is_some());
+        assert!(outbox.pass_on(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
+        assert!(outbox.pass_on(head(2, Kind::Read), Trace::default(), &b"r2".to_vec()).is_some());
+        assert!(outbox.pass_on(head(3, Kind::Write), Trace::default(), &b"w3".to_vec()).is_some());
         let (mut body, mut tail) = (Body::default(), Vec::new());
         outbox.fill(&mut body, &mut tail, 0, Time(500_000));
         assert_eq!(body.calls.len(), 3);
         assert_eq!(body.calls[0].time_left_us, 1_500_000);
         assert_eq!(tail.len(), 48, "each command starts on 16 bytes");
-        assert!(outbox.pass_on(head(4, Kind::Write), 0, &b"w4".to_vec()).is_some());
+        assert!(outbox.pass_on(head(4, Kind::Write), Trace::default(), &b"w4".to_vec()).is_some());
         assert_eq!(outbox.answered(0).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 1 }));
         assert!(outbox.answered(0).is_none(), "an answer comes once");
         let seen: Vec<_> = outbox.lost().iter().map(|lost| (lost.sequence, lost.silence)).collect();
         assert_eq!(seen, [(1, Silence::Lost), (2, Silence::Lost), (3, Silence::Unsent)]);
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty(), "nothing is waited for");
-        assert!(outbox.pass_on(head(5, Kind::Write), 0, &b"w5".to_vec()).is_some());
+        assert!(outbox.pass_on(head(5, Kind::Write), Trace::default(), &b"w5".to_vec()).is_some());
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty(), "not even sent");
         assert!(outbox.answered(3).is_none(), "sequences never repeat");
         outbox.fill(&mut body, &mut tail, 0, Time(600_000));
@@ -395,7 +396,7 @@ mod tests {
             "its deadline has passed, the grace has not"
         );
         assert_eq!(outbox.answered(4).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 5 }));
-        assert!(outbox.pass_on(head(6, Kind::Write), 0, &b"w6".to_vec()).is_some());
+        assert!(outbox.pass_on(head(6, Kind::Write), Trace::default(), &b"w6".to_vec()).is_some());
         outbox.fill(&mut body, &mut tail, 0, Time(600_000));
         assert!(outbox.overdue(Time(3_000_000), |_| Time(2_000_001)).is_empty(), "its group makes progress");
         assert_eq!(outbox.overdue(Time(3_000_000), |_| Time(0)).len(), 1);
@@ -405,7 +406,7 @@ mod tests {
     #[test]
     fn giving_up_drops_requests_and_keeps_answers() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), 0, &b"w1".to_vec()).is_some());
+        assert!(outbox.pass_on(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
         let (mut body, mut tail) = (Body::default(), Vec::new());
         outbox.fill(&mut body, &mut tail, 0, Time(0));
         outbox.reply(7, Outcome::Done, Cow::Borrowed(b"+OK"), false);
@@ -438,7 +439,7 @@ mod tests {
     #[test]
     fn large_requests_and_answers_get_their_own_frames() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), 0, &vec![0; 20 << 20]).is_some());
+        assert!(outbox.pass_on(head(1, Kind::Write), Trace::default(), &vec![0; 20 << 20]).is_some());
         outbox.reply(1, Outcome::Done, vec![0; 20 << 20].into(), false);
         assert!(!outbox.wants_frame_without(1 << 20));
         assert!(outbox.wants_frame_without(20 << 20));
@@ -448,7 +449,9 @@ mod tests {
     #[test]
     fn short_answers_pass_a_long_one_which_is_not_overdue_while_it_comes() {
         let (mut leader, mut follower) = (Outbox::new(0, 64 << 20), Outbox::new(0, 64 << 20));
-        assert!((0..2).all(|call| follower.pass_on(head(call, Kind::Write), 0, &b"w".to_vec()).is_some()));
+        assert!((0..2).all(|call| {
+            follower.pass_on(head(call, Kind::Write), Trace::default(), &b"w".to_vec()).is_some()
+        }));
         frames(&mut follower, 0);
         let long: Vec<u8> = (0..=250).cycle().take(80 * PIECE_BYTES).collect();
         leader.reply(0, Outcome::Done, Cow::Borrowed(&long), true);

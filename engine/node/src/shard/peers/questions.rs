@@ -15,7 +15,7 @@ use super::{Answered, Peers, clocks};
 use crate::base::level::{Level, QUESTIONS};
 use crate::members::Members;
 use crate::request::handover::Handover;
-use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Unanswered};
+use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Trace, Unanswered};
 use crate::shard::turn::Turn;
 
 const READ_CLOCK: [u8; 2] = [1, 1];
@@ -84,7 +84,7 @@ impl Peers {
     fn tell(&mut self, now: Time, (node, group): (NodeId, GroupId), news: &[u8]) {
         let head = RequestHead { kind: Kind::Node, ..RequestHead::own(GroupId(0), now + NEWS_TIME) };
         if let Some(link) = self.for_group(node, group) {
-            self.pass_on(link, head, 0, &news);
+            self.pass_on(link, head, Trace::default(), &news);
         }
     }
 
@@ -159,7 +159,7 @@ impl Peers {
                 proxied: false,
             };
             let is_first = (0..link).all(|other| self.peer(other).node != node);
-            asked += usize::from(is_first && self.pass_on(link, head, 0, &question).is_some());
+            asked += usize::from(is_first && self.pass_on(link, head, Trace::default(), &question).is_some());
         }
         asked
     }

@@ -9,7 +9,7 @@ use runtime::{BufferMut, SocketId};
 use super::frames::{ParsedFrame, open_frame};
 use crate::base::io::Action;
 use crate::base::wire::Beat;
-use crate::request::{Kind, Outcome, ReplyTo, RequestHead};
+use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Trace};
 use crate::shard::fixtures::{Parts, START, cluster};
 
 /// Each node has one link, and one socket.
@@ -41,7 +41,10 @@ fn connected() -> [End; 2] {
         peers.set_cluster(cluster.record.cluster_id);
         peers.set_members(&cluster.roster);
         peers.connect(START, PeerShard { node: NodeId(other), shard: 0 }, 1);
-        assert!(peers.pass_on(LINK, head(Kind::Read, 0), 0, &Vec::new()).is_none(), "the link is not up yet");
+        assert!(
+            peers.pass_on(LINK, head(Kind::Read, 0), Trace::default(), &Vec::new()).is_none(),
+            "the link is not up yet"
+        );
     }
     exchange(&mut ends);
     assert!(ends.iter().all(|end| end.parts.peers.is_up(LINK)));
@@ -99,10 +102,16 @@ fn head(kind: Kind, call: u64) -> RequestHead {
 #[test]
 fn a_request_crosses_the_link_and_its_answer_finds_it() {
     let mut ends = connected();
-    assert!(ends[0].parts.peers.pass_on(LINK, head(Kind::Write, 7), 5, &b"command".to_vec()).is_some());
+    assert!(
+        ends[0]
+            .parts
+            .peers
+            .pass_on(LINK, head(Kind::Write, 7), Trace { term_tag: 5, is_first: true }, &b"command".to_vec())
+            .is_some()
+    );
     exchange(&mut ends);
     let (call, range) = ends[1].frames.pop().expect("a frame").calls.remove(0);
-    assert_eq!((range.len(), call.time_left_us, call.term_tag), (7, 2_000_000, 5));
+    assert_eq!((range.len(), call.time_left_us, call.term_tag, call.is_first), (7, 2_000_000, 5, true));
     ends[1].parts.peers.reply(NodeId(1), 0, call.sequence, Outcome::Done, b"+OK"[..].into());
     exchange(&mut ends);
     let (sequence, outcome, _) = ends[0].frames.pop().expect("a frame").replies.remove(0);
@@ -116,7 +125,7 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
 fn a_silent_peer_is_given_up_with_its_requests() {
     let mut ends = connected();
     for (kind, call) in [(Kind::Write, 1), (Kind::Read, 2)] {
-        assert!(ends[0].parts.peers.pass_on(LINK, head(kind, call), 0, &Vec::new()).is_some());
+        assert!(ends[0].parts.peers.pass_on(LINK, head(kind, call), Trace::default(), &Vec::new()).is_some());
     }
     exchange(&mut ends);
     let (peers, later) = (&mut ends[0].parts.peers, START + Duration::from_secs(1));

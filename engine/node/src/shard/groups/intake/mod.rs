@@ -22,7 +22,7 @@ use super::Groups;
 use super::replica::passed::Target;
 use crate::request::control::{FENCE_REQUEST, fence_in_answer};
 use crate::request::{
-    Kind, Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, encoded, origin,
+    Kind, Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Trace, Unanswered, encoded, origin,
 };
 use crate::shard::log::ShardLog;
 use crate::shard::peers::{Answered, Peers};
@@ -84,12 +84,25 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Has a replica lead requests or pass them on, and holds the rest.
     fn offer(&mut self, number: usize, requests: &[Offer<'_>]) {
+        let route = &mut self.groups.replicas[number].route;
+        let admitted: Vec<Offer<'_>>;
+        let requests = if route.turned_away.is_empty() {
+            requests
+        } else {
+            let back: Vec<Offer<'_>>;
+            (back, admitted) = requests.iter().partition(|(head, _)| route.turns_away(head.reply_to));
+            back.iter().for_each(|(head, _)| self.turn.answers.fail(head.reply_to, Outcome::NotLeader));
+            &admitted
+        };
         let sent = self.send_to_leader(number, requests);
         let replica = &mut self.groups[number];
         for &(head, body) in &requests[sent..] {
             let bytes = encoded(body);
             // Only a request's first node knows where to send it next.
             if head.proxied && (!replica.may_lead(head) || replica.route.is_full()) {
+                if replica.may_lead(head) {
+                    replica.route.turn_away(head.reply_to);
+                }
                 self.turn.answers.send_back(head.reply_to, &bytes);
             } else {
                 replica.route.hold(Request { head: *head, bytes });
@@ -143,9 +156,8 @@ impl<D: Disk> Intake<'_, D> {
             if !replica.route.is_open_to(target) {
                 break;
             }
-            let term_tag = term.map_or(0, origin::tag);
-            let Some(sent) = self.peers.pass_on(link, RequestHead { deadline, ..*head }, term_tag, body)
-            else {
+            let trace = Trace::new(term, replica.route.passed.is_empty());
+            let Some(sent) = self.peers.pass_on(link, RequestHead { deadline, ..*head }, trace, body) else {
                 (self.groups.lacked_room, replica.route.is_crowded) = (true, self.peers.is_up(link));
                 break;
             };
@@ -164,7 +176,7 @@ impl<D: Disk> Intake<'_, D> {
             && !replica.route.is_backing_off(target.node, now)
             && let Some(link) = self.peers.for_group(target.node, replica.group)
             && let Some((sequence, _)) =
-                self.peers.pass_on(link, head, target.term.map_or(0, origin::tag), &FENCE_REQUEST)
+                self.peers.pass_on(link, head, Trace::new(target.term, true), &FENCE_REQUEST)
         {
             replica.route.passed.fence_is_asked(sequence);
         }

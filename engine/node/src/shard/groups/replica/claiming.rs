@@ -40,7 +40,8 @@ impl Replica {
             match passed.open_head(place) {
                 None => {}
                 Some(head) if origin.is_decided && reply.is_none() => {
-                    if !passed.await_reply(place) {
+                    let may_come = passed.await_reply(place);
+                    if !may_come {
                         answers.fail(head.reply_to, Outcome::Unknown);
                     }
                 }

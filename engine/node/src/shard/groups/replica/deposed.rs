@@ -15,6 +15,7 @@ impl Replica {
         self.disks.clear();
         self.time.index = Index::ZERO; // that entry may never be applied
         self.decisions.unlogged.clear();
+        self.route.turned_away.clear();
         self.keep_entries(log);
         self.defer_reads();
     }

@@ -127,12 +127,8 @@ impl Replica {
     ) -> Led {
         let commands =
             requests.iter().filter(|(head, _)| head.kind == Kind::Write && writes == Writes::Logged);
-        let (mut count, mut bytes, mut annexes) = (0, 0, Annexes::default());
-        for &(head, body) in commands {
-            annexes.add(count, (head, body), &self.decisions.unlogged);
-            bytes += entry_bytes(body.encoded_bytes(), annexes.of(count));
-            count += 1;
-        }
+        let mut annexes = Annexes::default();
+        let (count, bytes) = self.measure(commands, &mut annexes);
         let leased = self.raft.lease_holds(now);
         let mut next = Index(self.raft.last().0 + 1);
         let mut space: &mut [u8] = &mut [];
@@ -196,6 +192,19 @@ impl Replica {
             }
         }
         Led::All
+    }
+
+    /// Makes the annexes of some writes, and returns the count and bytes of their entries.
+    #[inline]
+    fn measure<'a>(
+        &self,
+        writes: impl Iterator<Item = &'a Offer<'a>>,
+        annexes: &mut Annexes,
+    ) -> (usize, usize) {
+        writes.fold((0, 0), |(count, bytes), &(head, body)| {
+            annexes.add(count, (head, body), &self.decisions.unlogged);
+            (count + 1, bytes + entry_bytes(body.encoded_bytes(), annexes.of(count)))
+        })
     }
 }
 

@@ -41,7 +41,7 @@ use crate::base::health::Doing;
 use crate::base::level::TRACING;
 use crate::request::control::ControlAnswer;
 use crate::request::handover::Handover;
-use crate::request::{Outcome, ReplyTo, RequestHead, origin};
+use crate::request::{Outcome, ReplyTo, RequestHead, Trace};
 use crate::shard::answers::Answers;
 use crate::shard::peers::Sender;
 use crate::shard::turn::Turn;
@@ -239,16 +239,17 @@ impl Replica {
             return Some(Target { node: turn.node(), term: None });
         }
         let (node, term) = (self.raft.leader()?, self.raft.term());
-        let is_traced =
-            TRACING.needs <= turn.directory.level() && !self.has_stopped() && origin::tag(term) != 0;
+        let is_traced = TRACING.needs <= turn.directory.level()
+            && !self.has_stopped()
+            && Trace::new(Some(term), false).is_traced();
         Some(Target { node, term: is_traced.then_some(term) })
     }
 
     /// Whether this replica leads, and in the term that a traced request names.
     #[inline]
     pub(crate) fn may_lead(&self, head: &RequestHead) -> bool {
-        let is_stale =
-            head.reply_to.is_stale_in(self.raft.term()) && !runtime::mutant!("request.led_in_any_term");
+        let is_stale = head.reply_to.trace().is_stale_in(self.raft.term())
+            && !runtime::mutant!("request.led_in_any_term");
         self.raft.is_leader() && !is_stale
     }
 

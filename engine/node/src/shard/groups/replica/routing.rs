@@ -10,7 +10,7 @@ use std::time::Duration;
 use raft::{NodeId, Time};
 
 use super::passed::{Passed, Target};
-use crate::request::{Outcome, Request, RequestHead};
+use crate::request::{Outcome, ReplyTo, Request, RequestHead};
 use crate::shard::answers::Answers;
 
 /// A leader that holds this many requests sends those of other nodes back, to be retried. Requests of its own
@@ -39,6 +39,8 @@ pub(crate) struct Route {
     pub(crate) has_claimed: bool,
     /// The leader is known, and had no room for a request.
     pub(crate) is_crowded: bool,
+    /// The origins of which this leader has sent a traced request back for lack of room.
+    pub(crate) turned_away: Vec<NodeId>,
     /// The node that last sent a request back, and the end of the pause for it.
     backoff: Option<(NodeId, Time)>,
 }
@@ -78,6 +80,19 @@ impl Route {
     /// Whether requests of other nodes are to be sent back.
     pub(crate) fn is_full(&self) -> bool {
         self.held.len() >= HELD_REQUESTS_MAX || self.held_bytes >= HELD_BYTES_MAX
+    }
+
+    /// Whether a request is sent back because an earlier one of its origin was, which it must not overtake.
+    pub(crate) fn turns_away(&mut self, to: ReplyTo) -> bool {
+        let Some((node, _)) = to.origin() else { return false };
+        self.turned_away.retain(|other| *other != node || !to.trace().is_first);
+        self.turned_away.contains(&node)
+    }
+
+    /// Notes that a request is sent back for lack of room.
+    pub(crate) fn turn_away(&mut self, to: ReplyTo) {
+        let node = to.origin().map(|(node, _)| node).filter(|node| !self.turned_away.contains(node));
+        self.turned_away.extend(node);
     }
 
     /// Holds requests that are older than all held ones, in their order.
@@ -172,7 +187,7 @@ mod tests {
     use raft::GroupId;
 
     use super::*;
-    use crate::request::{Kind, ReplyTo};
+    use crate::request::{Kind, Trace};
 
     fn request(number: u64, bytes: usize) -> Request {
         let reply_to = ReplyTo::Handle { call: number };
@@ -201,6 +216,21 @@ mod tests {
             assert_eq!((route.held.len(), route.held_bytes), (left, bytes));
         }
         assert_eq!((seen, route.held_bytes), (5004, 0));
+    }
+
+    #[test]
+    fn an_origin_that_was_turned_away_is_served_again_from_its_first_request_on() {
+        let to = |node, is_first| ReplyTo::Peer {
+            node: NodeId(node),
+            shard: 0,
+            sequence: 0,
+            trace: Trace { term_tag: 1, is_first },
+        };
+        let mut route = Route::default();
+        route.turn_away(to(2, false));
+        let turned = [to(2, false), to(3, false), to(3, true), to(2, false), to(2, true), to(2, false)]
+            .map(|to| route.turns_away(to));
+        assert_eq!(turned, [true, false, false, true, false, false]);
     }
 
     #[test]
