@@ -57,7 +57,7 @@ pub fn body_of(messages: Vec<Message>, calls: &[u32], replies: &[u32]) -> Vec<u8
         term_tag: 0,
         sequence: 7,
         kind: 0,
-        is_first: false,
+        awaited: 0,
         time_left_us: 9,
         bytes,
     };

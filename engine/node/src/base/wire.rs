@@ -38,14 +38,14 @@ pub(crate) struct Beat {
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) group: GroupId,
-    /// With `is_first`, its [`crate::request::Trace`]. Older releases have padding in both places, which they write as zero and
+    /// With `awaited`, its [`crate::request::Trace`]. Older releases have padding in both places, which they write as zero and
     /// do not read.
     pub(crate) term_tag: u32,
     /// The sender's number for the request. Together with the sender's boot number it is unique for ever.
     pub(crate) sequence: u64,
     /// [`crate::request::Kind`] as a byte.
     pub(crate) kind: u8,
-    pub(crate) is_first: bool,
+    pub(crate) awaited: u16,
     /// What is left of its deadline, in microseconds.
     pub(crate) time_left_us: u32,
     pub(crate) bytes: u32,

@@ -182,7 +182,7 @@ impl RequestHead {
     /// The head of a request that a shard of another node has passed on.
     pub(crate) fn proxied(call: Call, from: PeerShard, now: Time) -> RequestHead {
         let kind = Kind::from_wire(call.kind).expect("checked when the frame was opened");
-        let (sequence, trace) = (call.sequence, Trace { term_tag: call.term_tag, is_first: call.is_first });
+        let (sequence, trace) = (call.sequence, Trace { term_tag: call.term_tag, awaited: call.awaited });
         let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, trace };
         let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
         RequestHead { group: call.group, kind, reply_to, deadline, proxied: true }

@@ -30,15 +30,15 @@ pub(crate) const REQUEST_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX - 1024;
 pub struct Trace {
     /// The lower 32 bits of the term in which it may be led. In a term that has 0 there, no request is traced.
     pub(crate) term_tag: u32,
-    /// Its origin awaits no earlier answer from this group.
-    pub(crate) is_first: bool,
+    /// How far its number is beyond that of the oldest request to its group whose answer its origin awaits. It is 0 without one.
+    pub(crate) awaited: u16,
 }
 
 impl Trace {
     /// The trace of a request for `term`, or none.
-    pub(crate) fn new(term: Option<Term>, is_first: bool) -> Trace {
+    pub(crate) fn new(term: Option<Term>, awaited: u16) -> Trace {
         let tag = |term: Term| u32::try_from(term.0 & u64::from(u32::MAX)).expect("masked");
-        term.map_or(Trace::default(), |term| Trace { term_tag: tag(term), is_first })
+        term.map_or(Trace::default(), |term| Trace { term_tag: tag(term), awaited })
     }
 
     #[inline]
@@ -46,10 +46,15 @@ impl Trace {
         self.term_tag != 0
     }
 
+    /// The number of the oldest request whose answer the origin of request `sequence` awaits.
+    pub(crate) fn oldest_awaited(self, sequence: u64) -> u64 {
+        sequence.saturating_sub(self.awaited.into())
+    }
+
     /// Whether the request is traced, and may be led only in another term than this.
     #[inline]
     pub(crate) fn is_stale_in(self, term: Term) -> bool {
-        self.is_traced() && self.term_tag != Trace::new(Some(term), false).term_tag
+        self.is_traced() && self.term_tag != Trace::new(Some(term), 0).term_tag
     }
 }
 

@@ -253,6 +253,11 @@ impl Peers {
         self.is_up(link).then(|| self.links[link].outbox.pass_on(head, trace, body)).flatten()
     }
 
+    /// The number that the next request on `link` gets.
+    pub(super) fn next_sequence(&self, link: usize) -> u64 {
+        self.links[link].outbox.next_sequence()
+    }
+
     /// The number of links, retired ones included.
     pub(super) fn len(&self) -> usize {
         self.links.len()

@@ -91,11 +91,16 @@ impl Outbox {
         }
     }
 
+    /// The number that the next request gets.
+    pub(crate) fn next_sequence(&self) -> u64 {
+        self.sent_first + self.sent.len() as u64
+    }
+
     /// Queues a request. Returns its number and its bytes. `None`: the outbox is full.
     pub(crate) fn pass_on(
         &mut self,
         head: RequestHead,
-        Trace { term_tag, is_first }: Trace,
+        Trace { term_tag, awaited }: Trace,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
         let bytes = body.encoded_bytes();
@@ -107,13 +112,13 @@ impl Outbox {
         let call_bytes = u32::try_from(bytes).ok()?;
         let flag =
             if head.reply_to.speculative_source().is_some() { ReplyTo::SPECULATIVE_SEQUENCE } else { 0 };
-        let (number, kind) = (self.sent_first + self.sent.len() as u64, head.kind as u8);
+        let (number, kind) = (self.next_sequence(), head.kind as u8);
         let call = Call {
             group: head.group,
             term_tag,
             sequence: number | flag,
             kind,
-            is_first,
+            awaited,
             time_left_us: 0,
             bytes: call_bytes,
         };
@@ -335,7 +340,7 @@ impl Outbox {
 
     /// Takes out all unanswered requests, oldest first. Later answers to them are ignored.
     pub(crate) fn give_up(&mut self) -> Vec<Unanswered> {
-        let (first, next) = (self.sent_first, self.sent_first + self.sent.len() as u64);
+        let (first, next) = (self.sent_first, self.next_sequence());
         let unsent_from = next - self.calls.len() as u64;
         self.calls.clear();
         self.call_bytes.clear();

@@ -106,12 +106,12 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
         ends[0]
             .parts
             .peers
-            .pass_on(LINK, head(Kind::Write, 7), Trace { term_tag: 5, is_first: true }, &b"command".to_vec())
+            .pass_on(LINK, head(Kind::Write, 7), Trace { term_tag: 5, awaited: 3 }, &b"command".to_vec())
             .is_some()
     );
     exchange(&mut ends);
     let (call, range) = ends[1].frames.pop().expect("a frame").calls.remove(0);
-    assert_eq!((range.len(), call.time_left_us, call.term_tag, call.is_first), (7, 2_000_000, 5, true));
+    assert_eq!((range.len(), call.time_left_us, call.term_tag, call.awaited), (7, 2_000_000, 5, 3));
     ends[1].parts.peers.reply(NodeId(1), 0, call.sequence, Outcome::Done, b"+OK"[..].into());
     exchange(&mut ends);
     let (sequence, outcome, _) = ends[0].frames.pop().expect("a frame").replies.remove(0);

@@ -190,11 +190,6 @@ impl<D: Disk> Applier<'_, D> {
     /// Publishes the messages of decided commands, and lets waiting ones go on.
     fn follow_decisions(&mut self, number: usize) {
         let replica = &mut self.groups.replicas[number];
-        // Only the answers of reads that still wait can be lost with this leader.
-        let unlogged = &mut replica.decisions.unlogged;
-        if unlogged.len() > replica.reads.len() {
-            unlogged.drain(..unlogged.len() - replica.reads.len());
-        }
         self.groups.outputs.extend(replica.decisions.published.drain(..).map(Output::Published));
         if replica.decisions.is_awaited && (!replica.raft.is_leader() || replica.has_applied_all()) {
             replica.decisions.is_awaited = false;

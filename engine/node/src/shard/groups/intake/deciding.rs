@@ -15,7 +15,7 @@ use crate::app::{Decided, Matter};
 use crate::base::health::Doing;
 use crate::request::{Kind, Offer, Outcome, RequestHead, encoded, offers};
 use crate::shard::answers::WALK_BLOCKS;
-use crate::shard::groups::replica::annexes::Unlogged;
+use crate::shard::groups::replica::annexes::{self, Unlogged};
 use crate::shard::groups::replica::decisions::Answer;
 use crate::shard::groups::replica::leading::{Led, Writes};
 use crate::shard::groups::replica::task::{Decision, Ended};
@@ -92,6 +92,7 @@ impl<D: Disk> Intake<'_, D> {
         let (count, term) = (decided.len(), replica.raft.term());
         let (mut commands, mut answers, mut published) = (Vec::new(), Vec::new(), Vec::new());
         let (mut index, mut only_read) = (replica.raft.last(), Vec::new());
+        annexes::prune(&mut replica.decisions.unlogged, requests);
         let unlogged_before = replica.decisions.unlogged.len();
         for ((head, body), decided) in requests.iter().zip(decided) {
             let (Decided::Write { reply: answer, .. } | Decided::Read { query: answer, .. }) = &decided;

@@ -156,7 +156,7 @@ impl<D: Disk> Intake<'_, D> {
             if !replica.route.is_open_to(target) {
                 break;
             }
-            let trace = Trace::new(term, replica.route.passed.is_empty());
+            let trace = Trace::new(term, replica.route.passed.awaited(self.peers.next_sequence(link)));
             let Some(sent) = self.peers.pass_on(link, RequestHead { deadline, ..*head }, trace, body) else {
                 (self.groups.lacked_room, replica.route.is_crowded) = (true, self.peers.is_up(link));
                 break;
@@ -176,7 +176,7 @@ impl<D: Disk> Intake<'_, D> {
             && !replica.route.is_backing_off(target.node, now)
             && let Some(link) = self.peers.for_group(target.node, replica.group)
             && let Some((sequence, _)) =
-                self.peers.pass_on(link, head, Trace::new(target.term, true), &FENCE_REQUEST)
+                self.peers.pass_on(link, head, Trace::new(target.term, 0), &FENCE_REQUEST)
         {
             replica.route.passed.fence_is_asked(sequence);
         }

@@ -2,10 +2,13 @@
 
 use raft::NodeId;
 
-use crate::request::Offer;
 use crate::request::origin::{ANSWER_BYTES_MAX, Origin};
+use crate::request::{Offer, Trace};
 
-/// The answer to a traced request, which the next entry of the same origin carries.
+/// The most bytes of earlier answers that a leader keeps for annexes.
+const UNLOGGED_BYTES_MAX: usize = 4 << 20;
+
+/// The answer to a traced request. The next entry of the same origin carries it, unless the origin has it by then.
 pub(crate) struct Unlogged {
     node: NodeId,
     sequence: u64,
@@ -17,6 +20,25 @@ impl Unlogged {
     pub(crate) fn new((node, sequence): (NodeId, u64), bytes: &[u8]) -> Unlogged {
         Unlogged { node, sequence, bytes: (bytes.len() <= ANSWER_BYTES_MAX).then(|| bytes.to_vec()) }
     }
+}
+
+/// Drops the answers that the origins of `requests` do not await, and the oldest beyond the limit.
+pub(crate) fn prune(unlogged: &mut Vec<Unlogged>, requests: &[Offer<'_>]) {
+    let mut pruned = Vec::new();
+    for (head, _) in requests {
+        if let Some((node, sequence)) = head.reply_to.origin().filter(|(node, _)| !pruned.contains(node)) {
+            // Higher numbers are of an earlier start of that node.
+            let awaited = head.reply_to.trace().oldest_awaited(sequence)..sequence;
+            unlogged.retain(|answer| answer.node != node || awaited.contains(&answer.sequence));
+            pruned.push(node);
+        }
+    }
+    let mut bytes = 0;
+    let is_beyond = |answer: &Unlogged| {
+        bytes += size_of::<Unlogged>() + answer.bytes.as_ref().map_or(0, Vec::len);
+        bytes > UNLOGGED_BYTES_MAX
+    };
+    unlogged.drain(..unlogged.iter().rposition(is_beyond).map_or(0, |at| at + 1));
 }
 
 /// The annexes for the entries of some writes. It takes no memory if none of them is traced.
@@ -34,14 +56,14 @@ impl Annexes {
     #[inline]
     pub(crate) fn add(&mut self, write: usize, (head, body): Offer<'_>, unlogged: &[Unlogged]) {
         if let Some(origin) = head.reply_to.origin() {
-            self.add_traced(write, origin, body.encoded_bytes(), unlogged);
+            self.add_traced(write, (origin, head.reply_to.trace()), body.encoded_bytes(), unlogged);
         }
     }
 
     fn add_traced(
         &mut self,
         write: usize,
-        (node, sequence): (NodeId, u64),
+        ((node, sequence), trace): ((NodeId, u64), Trace),
         command_bytes: usize,
         unlogged: &[Unlogged],
     ) {
@@ -54,7 +76,10 @@ impl Annexes {
             self.taken.retain(|(other, _)| *other != node);
             self.taken.push((node, from + due.len()));
         }
-        let own = || due.iter().filter(|answer| answer.node == node);
+        let own = || {
+            due.iter()
+                .filter(|answer| answer.node == node && answer.sequence >= trace.oldest_awaited(sequence))
+        };
         let is_decided = own().any(|answer| answer.sequence == sequence);
         let answers = own().filter_map(|answer| Some((answer.sequence, answer.bytes.as_deref()?)));
         self.ends.resize(write, self.bytes.len());
@@ -76,7 +101,9 @@ impl Annexes {
     /// Removes the answers that these annexes carry.
     #[inline]
     pub(crate) fn remove_logged(&self, unlogged: &mut Vec<Unlogged>) {
-        let mut places = 0..;
-        unlogged.retain(|answer| places.next() >= Some(self.taken(answer.node)));
+        if !self.taken.is_empty() {
+            let mut places = 0..;
+            unlogged.retain(|answer| places.next() >= Some(self.taken(answer.node)));
+        }
     }
 }

@@ -241,7 +241,7 @@ impl Replica {
         let (node, term) = (self.raft.leader()?, self.raft.term());
         let is_traced = TRACING.needs <= turn.directory.level()
             && !self.has_stopped()
-            && Trace::new(Some(term), false).is_traced();
+            && Trace::new(Some(term), 0).is_traced();
         Some(Target { node, term: is_traced.then_some(term) })
     }
 

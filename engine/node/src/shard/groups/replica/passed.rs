@@ -102,6 +102,13 @@ impl Passed {
         self.is_empty() || self.target == Some(target) && !self.is_stalled()
     }
 
+    /// [`Trace::awaited`](crate::request::Trace) for a request that gets the number `sequence`.
+    pub(crate) fn awaited(&self, sequence: u64) -> u16 {
+        self.list
+            .front()
+            .map_or(0, |oldest| u16::try_from(sequence.wrapping_sub(oldest.sequence)).unwrap_or(u16::MAX))
+    }
+
     /// Keeps a request that has been passed on.
     pub(crate) fn push(
         &mut self,

@@ -85,7 +85,7 @@ impl Route {
     /// Whether a request is sent back because an earlier one of its origin was, which it must not overtake.
     pub(crate) fn turns_away(&mut self, to: ReplyTo) -> bool {
         let Some((node, _)) = to.origin() else { return false };
-        self.turned_away.retain(|other| *other != node || !to.trace().is_first);
+        self.turned_away.retain(|other| *other != node || to.trace().awaited > 0);
         self.turned_away.contains(&node)
     }
 
@@ -220,16 +220,16 @@ mod tests {
 
     #[test]
     fn an_origin_that_was_turned_away_is_served_again_from_its_first_request_on() {
-        let to = |node, is_first| ReplyTo::Peer {
+        let to = |node, awaited| ReplyTo::Peer {
             node: NodeId(node),
             shard: 0,
             sequence: 0,
-            trace: Trace { term_tag: 1, is_first },
+            trace: Trace { term_tag: 1, awaited },
         };
         let mut route = Route::default();
-        route.turn_away(to(2, false));
-        let turned = [to(2, false), to(3, false), to(3, true), to(2, false), to(2, true), to(2, false)]
-            .map(|to| route.turns_away(to));
+        route.turn_away(to(2, 1));
+        let turned =
+            [to(2, 1), to(3, 1), to(3, 0), to(2, 1), to(2, 0), to(2, 1)].map(|to| route.turns_away(to));
         assert_eq!(turned, [true, false, false, true, false, false]);
     }
 
