@@ -40,7 +40,8 @@ impl Replica {
             match passed.open_head(place) {
                 None => {}
                 Some(head) if origin.is_decided && reply.is_none() => {
-                    if !passed.await_reply(place) {
+                    let may_come = passed.await_reply(place);
+                    if !may_come {
                         answers.fail(head.reply_to, Outcome::Unknown);
                     }
                 }
@@ -68,7 +69,7 @@ impl Replica {
             let as_no_op = Intake { allows_no_op: true, ..Intake::default() };
             match request.head.kind {
                 Kind::Read => {
-                    drop(self.machine.inspect(|machine| machine.stamp(&mut request.bytes, unix_ms)))
+                    _ = self.machine.inspect(|machine| machine.stamp(&mut request.bytes, unix_ms));
                 }
                 Kind::Write if self.machine.prepare(&request.bytes, as_no_op) == Verdict::NoOp => {}
                 _ => continue,
