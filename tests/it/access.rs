@@ -232,7 +232,8 @@ fn nodes_prove_that_they_belong_together() {
             let log = cluster.log(1) + &cluster.log(2);
             if log.contains(is_told) { Ok(()) } else { Err(log) }
         });
-        starts_with(three, &[], "GET a", "CLUSTERDOWN").unwrap();
+        let answer = connect(three).line("GET a");
+        assert!(answer.is_err(), "a node without a quorum closes the connection: {answer:?}");
     }
     cluster.stop(3).unwrap();
     cluster.start_node(3).unwrap();

@@ -7,6 +7,7 @@ mod bad_disk;
 mod bad_input;
 mod blocking;
 mod clients;
+mod closing;
 mod containers;
 mod core_sim;
 mod crowds;

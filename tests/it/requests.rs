@@ -31,16 +31,13 @@ fn ok() -> Value {
     Value::Simple("OK".into())
 }
 
-/// Adds to a counter until it is told an error or that the connection ends: how often it was acknowledged.
+/// Adds to a counter until the connection ends: how often it was acknowledged.
 fn count(address: SocketAddr, key: &str) -> i64 {
     let (mut client, mut acknowledged) = (connect(address), 0);
     loop {
         match client.line(&format!("INCR {key}")) {
             Ok(Value::Integer(_)) => acknowledged += 1,
-            Ok(refused) => {
-                assert_eq!(refused.error_code(), Some("CLUSTERDOWN"), "{refused:?}");
-                return acknowledged;
-            }
+            Ok(other) => panic!("{other:?}"),
             Err(_) => return acknowledged,
         }
     }

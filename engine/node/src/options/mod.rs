@@ -147,6 +147,8 @@ options! {
     groups: Option<u32>, "N", Found("1; with --redirect moved 16, and at least nodes x shards"), 1..=GROUPS_MAX as u64;
     /// Keys led elsewhere are passed on (proxy) or answered with -MOVED (moved)
     redirect: Redirect, "HOW", Is("proxy");
+    /// A node that stops, or reaches no quorum, closes its clients' connections; false: it answers -CLUSTERDOWN
+    close_connections: Option<bool>, "BOOL", Found("true; false with --redirect moved, and in a cluster with a node that release 0.2 or older set up");
     /// How long a request may be held, over an election for instance
     deadline: Duration, "TIME", Is("2s"), 10..=60000;
     /// A shard saves its groups' states after this amount of log: less for quicker restarts, more for fewer writes

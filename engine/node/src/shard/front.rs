@@ -6,6 +6,7 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use net::slot::Redirect;
 use raft::{GroupId, Time};
 use runtime::SocketId;
 
@@ -17,9 +18,13 @@ pub use super::stopping::StopAction;
 use super::turn::Turn;
 use crate::app::{Events, SharedSetup, Valid};
 use crate::base::io::{Action, Input};
+use crate::base::level::Level;
 use crate::directory::Directory;
 use crate::request::files::FilesRequest;
 use crate::request::{Offer, Outcome, ReplyTo};
+
+/// Clusters that began at this level or later close connections by default.
+const CLOSES_FROM: Level = Level(3);
 
 /// Makes the front of each shard of one node.
 pub(crate) type Fronts = Arc<dyn Fn(&ShardSettings) -> Box<dyn Front> + Send + Sync>;
@@ -164,6 +169,17 @@ impl Host<'_> {
     /// The users and settings that are in force on this shard.
     pub fn setup(&self) -> &Valid {
         &self.turn.setup
+    }
+
+    /// Whether this node closes its clients' connections when it cannot serve them, or refuses their commands.
+    pub fn closes_connections(&self) -> bool {
+        let ShardSettings { options, directory, born, .. } = &self.turn.settings;
+        options.close_connections.unwrap_or_else(|| {
+            let members = directory.members();
+            let others = members.nodes.iter().filter_map(|node| members.release(node, None));
+            let mut levels = others.map(|release| release.born).chain([*born, directory.level()]);
+            options.redirect == Redirect::Proxy && levels.all(|level| level >= CLOSES_FROM)
+        })
     }
 
     /// The work at the sockets, which the driver does after the turn.

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use raft::Time;
 
-/// How long a stop waits for leadership transfers and for answers.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(1500);
+/// How long clients are still served while leaderships are transferred.
+const HAND_OVER_WITHIN: Duration = Duration::from_millis(500);
+/// How long after its beginning a stop waits for leadership transfers and for answers.
+const ANSWERS_WITHIN: Duration = Duration::from_millis(2000);
 /// How long it waits for a transfer to an unfit node. All nodes of a cluster may be stopping together.
 const TRANSFER_TO_UNFIT_WITHIN: Duration = Duration::from_millis(300);
 /// How long after its beginning it waits for clients to take their replies.
-const REPLIES_WITHIN: Duration = Duration::from_millis(3000);
+const REPLIES_WITHIN: Duration = Duration::from_millis(3500);
 /// How long clients have to hang up, and the last answers have to reach other nodes. TCP sends a lost packet again
 /// after 200 ms.
 const CLOSE_WITHIN: Duration = Duration::from_millis(300);
@@ -24,7 +26,9 @@ pub(super) struct PlannedStop {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Leaderships are transferred and open requests answered.
+    /// Leaderships are transferred, and clients are served.
+    HandingOver,
+    /// Open requests are answered.
     Draining,
     /// The replies are on their way.
     Replying,
@@ -35,8 +39,10 @@ enum Stage {
 /// What a shard that stops does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopAction {
-    /// Refuse new connections and commands.
+    /// Send away the clients that only wait for news. The others are still served.
     Begin,
+    /// Take no further command.
+    Drain,
     /// Nothing.
     Wait,
     /// Fail the requests that groups and peers still have.
@@ -51,7 +57,11 @@ pub enum StopAction {
 
 impl PlannedStop {
     pub(super) fn new(now: Time) -> PlannedStop {
-        PlannedStop { since: now, stage: Stage::Draining }
+        PlannedStop { since: now, stage: Stage::HandingOver }
+    }
+
+    pub(super) fn is_handing_over(self) -> bool {
+        self.stage == Stage::HandingOver
     }
 
     pub(super) fn is_draining(self) -> bool {
@@ -63,17 +73,21 @@ impl PlannedStop {
         now.saturating_sub(self.since) < TRANSFER_TO_UNFIT_WITHIN
     }
 
-    pub(super) fn next(&mut self, now: Time, is_drained: bool, owes_replies: bool) -> StopAction {
+    /// The next step. `is_done`: the hand-over or the draining, whichever is under way, has nothing left to wait for.
+    pub(super) fn next(&mut self, now: Time, is_done: bool, owes_replies: bool) -> StopAction {
         let waited = now.saturating_sub(self.since);
         let (stage, step) = match self.stage {
-            Stage::Draining if is_drained => (Stage::Closing(now), StopAction::FinishClients),
+            Stage::HandingOver if is_done || waited >= HAND_OVER_WITHIN => {
+                (Stage::Draining, StopAction::Drain)
+            }
+            Stage::Draining if is_done => (Stage::Closing(now), StopAction::FinishClients),
             Stage::Draining if waited >= ANSWERS_WITHIN => (Stage::Replying, StopAction::FailRequests),
             Stage::Replying if owes_replies && waited < REPLIES_WITHIN => {
                 (self.stage, StopAction::FailReplies)
             }
             Stage::Replying => (Stage::Closing(now), StopAction::FinishClients),
             Stage::Closing(at) if now.saturating_sub(at) >= CLOSE_WITHIN => (self.stage, StopAction::Close),
-            Stage::Draining | Stage::Closing(_) => (self.stage, StopAction::Wait),
+            Stage::HandingOver | Stage::Draining | Stage::Closing(_) => (self.stage, StopAction::Wait),
         };
         self.stage = stage;
         step
@@ -88,8 +102,10 @@ mod tests {
     #[test]
     fn a_stop_that_never_drains_ends_in_bounded_time() {
         let mut stop = PlannedStop::new(Time(0));
-        let steps = [1499, 1500, 2999, 3000, 3299, 3300].map(|ms| stop.next(Time(ms * 1000), false, true));
-        assert_eq!(steps, [Wait, FailRequests, FailReplies, FinishClients, Wait, Close]);
-        assert_eq!(PlannedStop::new(Time(0)).next(Time(1), true, false), FinishClients);
+        let steps =
+            [499, 500, 1999, 2000, 3499, 3500, 3799, 3800].map(|ms| stop.next(Time(ms * 1000), false, true));
+        assert_eq!(steps, [Wait, Drain, Wait, FailRequests, FailReplies, FinishClients, Wait, Close]);
+        let mut idle = PlannedStop::new(Time(0));
+        assert_eq!([1, 1].map(|us| idle.next(Time(us), true, false)), [Drain, FinishClients]);
     }
 }

@@ -176,6 +176,11 @@ impl Session {
         if flags.is_empty() { "N".to_owned() } else { flags }
     }
 
+    /// Whether it has a subscription.
+    pub fn is_subscriber(&self) -> bool {
+        !self.subscriptions.is_empty()
+    }
+
     /// Whether it gets messages in the place of replies.
     pub(crate) fn only_listens(&self) -> bool {
         self.proto == Proto::Resp2 && !self.subscriptions.is_empty()

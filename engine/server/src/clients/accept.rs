@@ -56,8 +56,8 @@ impl Clients {
 
     /// The error for a new connection that is not served.
     fn rejection(&self, login: Login, address: SocketAddr) -> Option<&'static [u8]> {
-        if self.connections.is_stopping {
-            Some(STOPPING)
+        if self.connections.service.is_draining {
+            Some(if self.connections.service.closes { b"" } else { STOPPING })
         } else if login != Login::Missing && !self.directory.access.welcomes_without_login(address.ip()) {
             Some(PROTECTED)
         } else {

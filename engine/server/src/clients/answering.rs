@@ -46,6 +46,9 @@ impl Clients {
             && matches!(part, 0 | ReplyTo::WHOLE | ReplyTo::LOOKUP)
             && client.replies.is_open(reply)
         {
+            if part != 0 && self.withhold_refusal(index, reply, &bytes) {
+                return;
+            }
             self.connections.record_error(index, reply, &bytes);
         }
         if part == ReplyTo::LOOKUP && outcome == Outcome::Done {
@@ -66,6 +69,7 @@ impl Clients {
 
     /// Adds one part to a gathered reply, and fills the reply with its last part.
     fn on_part(&mut self, index: usize, reply: u64, part: u32, mut bytes: Vec<u8>) {
+        let service = self.connections.service;
         let client = &mut self.connections[index];
         let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply) else { return };
         let (gather, bytes_max) = (&mut client.gathering[at].1, self.reply_limits.gathered_bytes);
@@ -78,11 +82,28 @@ impl Clients {
         let (proto, (_, gather)) = (client.session.proto, client.gathering.swap_remove(at));
         let (found, missed) = gather.lookups();
         self.directory.metrics(self.shard).count_lookups(found, missed);
-        if gather.bytes() < LONG_ANSWER_BYTES {
-            client.fill(reply, |out| gather.finish(proto, out));
-        } else {
+        if gather.bytes() >= LONG_ANSWER_BYTES {
             client.fill_long(reply, gather.into_long(proto));
+        } else if service.withholds_from(client) {
+            let mut whole = Vec::new();
+            gather.finish(proto, &mut whole);
+            if !self.withhold_refusal(index, reply, &whole) {
+                self.connections[index].fill(reply, |out| out.append(&mut whole));
+            }
+        } else {
+            client.fill(reply, |out| gather.finish(proto, out));
         }
+    }
+
+    /// Withholds a reply if it is a refusal that the client is not to see, and returns whether it has.
+    #[cold]
+    fn withhold_refusal(&mut self, index: usize, reply: u64, bytes: &[u8]) -> bool {
+        let is_withheld =
+            errors::is_refusal(bytes) && self.connections.service.withholds_from(&self.connections[index]);
+        if is_withheld {
+            self.connections[index].withhold(reply);
+        }
+        is_withheld
     }
 
     /// Asks the groups again for speculative reads, as firm requests.

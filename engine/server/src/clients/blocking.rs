@@ -84,7 +84,7 @@ impl Blocking {
             blocked.ends_at.is_some_and(|at| at < now) || client.ended && blocked.command.is_queued();
         let ending = blocked
             .ending
-            .or(connections.is_stopping.then_some(STOPPING))
+            .or(client.is_dismissed.then_some(STOPPING))
             .or(is_over.then_some(Blocked::TIMED_OUT));
         match (&mut blocked.phase, ending) {
             (Phase::Parked, Some(reply)) => self.abandon(connections, number, reply),
@@ -95,7 +95,9 @@ impl Blocking {
                 connections.ask_group(group, Kind::Write, reply_to, attempt);
             }
             (Phase::Uncertain { until, .. }, _) if *until <= now || blocked.has_missed_news => {
-                self.abandon(connections, number, UNKNOWN)
+                // A refusal stands in for the error, and is withheld.
+                let reply = if connections.service.withholds_from(client) { STOPPING } else { UNKNOWN };
+                self.abandon(connections, number, reply)
             }
             (Phase::Uncertain { fence_at, .. }, _) if *fence_at <= now => {
                 *fence_at = Time(now.0 + FENCE_US);

@@ -59,8 +59,8 @@ impl Clients {
             _ => self.on_broadcast(what),
         };
         let broadcasts = &mut self.open_broadcasts;
-        let (number, deadline, mut missing) = (broadcasts.next, self.connections.now + BROADCAST_TIME, 0);
-        broadcasts.next += 1;
+        let (number, deadline, mut missing) =
+            (broadcasts.take_number(), self.connections.now + BROADCAST_TIME, 0);
         if let Broadcast::AwaitSetup(version) = **what
             && host.setup().version < version
             && !runtime::mutant!("setup.answered_early")
@@ -77,13 +77,21 @@ impl Clients {
             missing += 1;
         }
         if reach.nodes && self.shard == 0 {
-            missing += host.ask_nodes(number, &what.encode(), deadline);
+            let is_message = matches!(**what, Broadcast::Publish { .. });
+            let question = if is_message { self.stamped(what.encode()) } else { what.encode() };
+            missing += host.ask_nodes(number, &question, deadline);
         }
-        broadcasts.keep(host, number, Open { reply_to, counts, missing });
+        self.open_broadcasts.keep(host, number, Open { reply_to, counts, missing });
     }
 }
 
 impl Broadcasts {
+    /// The number for a new question.
+    pub(super) fn take_number(&mut self) -> u64 {
+        self.next += 1;
+        self.next - 1
+    }
+
     /// Answers a broadcast that has all its parts, and keeps any other.
     fn keep(&mut self, host: &mut Host<'_>, number: u64, open: Open) {
         if open.missing == 0 {

@@ -307,13 +307,15 @@ impl Clients {
         let changes = client.session.take_subscription_changes();
         changes.into_iter().for_each(|change| self.channels.change(client.socket, change));
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
-        if let Some(error) = limits::refusal(&plan, command.bytes, self.connections.is_stopping) {
+        if self.connections.service.is_interrupted && self.turn_away(command.client, &mut plan) {
+            return;
+        }
+        if let Some(error) = limits::refusal(&plan, command.bytes) {
             error.clone_into(&mut self.scratch);
             plan = Plan::Done;
         }
         begin_own_broadcast(&mut self.connections[command.client]);
         self.record_planned(command.client, words, &plan, is_wanted);
-        let client = &mut self.connections[command.client];
         if !is_wanted && matches!(plan, Plan::Done) {
             return;
         }
@@ -322,12 +324,7 @@ impl Clients {
             Plan::ChangeSetup(change) => {
                 setup::begin_change(&mut self.connections, command.client, command.end, change)
             }
-            Plan::Migrate(migration) => {
-                client.suspend(Suspension::Migrating(None), command.end);
-                client.watches.end(migration.watch(), &client.replies);
-                let step = migration.start();
-                self.migrations.advance(&mut self.connections, command.client, migration, step);
-            }
+            Plan::Migrate(migration) => self.begin_migration(command, migration),
             plan => self.carry_out(command, plan, is_speculative, deadline, requests),
         }
         if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
@@ -433,6 +430,14 @@ impl Clients {
             }
             _ => unreachable!("the other plans make requests or suspend"),
         }
+    }
+
+    fn begin_migration(&mut self, command: &ParsedCommand, migration: Box<redis::rdb::migrate::Migration>) {
+        let client = &mut self.connections[command.client];
+        client.suspend(Suspension::Migrating(None), command.end);
+        client.watches.end(migration.watch(), &client.replies);
+        let step = migration.start();
+        self.migrations.advance(&mut self.connections, command.client, migration, step);
     }
 
     fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {

@@ -6,6 +6,7 @@ use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::{Part, SocketId};
 
+use super::errors::REFUSED;
 use super::input::InputBuffer;
 use super::replies::ReplyQueue;
 use super::speculative::{Repetition, SpeculativeReads};
@@ -181,7 +182,7 @@ pub(super) struct Connection {
     /// Its next command waits for the end of CLIENT PAUSE.
     pub(super) is_paused: bool,
     pub(super) timings: Timings,
-    connected_at: Time,
+    pub(super) connected_at: Time,
     pub(super) socket: SocketId,
     pub(super) session: Session,
     pub(super) parser: net::resp::Parser,
@@ -226,6 +227,8 @@ pub(super) struct Connection {
     is_stalled: bool,
     /// It closes once all replies are sent: after QUIT or a fatal error.
     pub(super) closing: bool,
+    /// It closes because this node cannot serve it: see `closing.rs`.
+    pub(super) is_dismissed: bool,
     /// Its input is not valid RESP. The error is sent after the earlier replies.
     pub(super) protocol_error: Option<net::resp::ProtocolError>,
     /// It is still read while it closes: see [`LINGER_US`].
@@ -274,6 +277,7 @@ impl Connection {
             reading: true,
             is_stalled: false,
             closing: false,
+            is_dismissed: false,
             protocol_error: None,
             lingers: false,
             finished: None,
@@ -369,6 +373,30 @@ impl Connection {
         self.input = InputBuffer::default();
     }
 
+    /// Takes no further command, and closes after the replies to the earlier ones.
+    pub(super) fn dismiss(&mut self) {
+        (self.is_dismissed, self.closing, self.lingers) = (true, true, true);
+        self.input = InputBuffer::default();
+    }
+
+    /// Withholds the refusal that would fill `reply`, and dismisses the client.
+    pub(super) fn withhold(&mut self, reply: u64) {
+        self.replies.withhold(reply, if self.unwanted.contains(&reply) { b"" } else { REFUSED });
+        self.dismiss();
+    }
+
+    /// Ends the replies at the withheld refusals, once all requests are answered. Broadcasts and reads behind a refusal
+    /// may be waiting for it to leave, so they are refused too.
+    #[cold]
+    pub(super) fn drop_withheld(&mut self) {
+        let Some(first) = self.replies.first_withheld() else { return };
+        let waiting = self.broadcasts.iter().map(|(reply, _)| *reply).chain(self.speculative.replies());
+        let behind: Vec<u64> = waiting.filter(|reply| *reply > first).collect();
+        behind.into_iter().for_each(|reply| self.withhold(reply));
+        self.broadcasts.retain(|(reply, _)| *reply < first);
+        self.replies.drop_withheld(&mut self.out);
+    }
+
     /// Bytes of replies that are queued, ready or being sent.
     pub(super) fn unread_bytes(&self) -> usize {
         let sending = self.sending.as_ref().map_or(0, |sending| sending.bytes);
@@ -451,14 +479,27 @@ impl Connection {
         self.broadcasts.push_back((reply, broadcast));
     }
 
-    /// Takes the next broadcast, if all commands before it are answered.
-    pub(super) fn next_broadcast(&mut self) -> Option<(u64, Broadcast)> {
-        let first = self.replies.first();
-        if self.broadcasts.front()?.0 <= first { self.broadcasts.pop_front() } else { None }
+    /// Takes the next broadcast, if all commands before it are answered. With `holds_messages` a PUBLISH waits, or is
+    /// refused if the client is dismissed.
+    pub(super) fn next_broadcast(&mut self, holds_messages: bool) -> Option<(u64, Broadcast)> {
+        let (reply, broadcast) = self.broadcasts.front()?;
+        let is_held = holds_messages && matches!(broadcast, Broadcast::Publish { .. });
+        if *reply > self.replies.first() || is_held && !self.is_dismissed {
+            return None;
+        }
+        let (reply, broadcast) = self.broadcasts.pop_front()?;
+        if is_held {
+            self.withhold(reply);
+            return None;
+        }
+        Some((reply, broadcast))
     }
 
     /// Queues a message that no command asked for, after all pending replies.
     pub(super) fn push_message(&mut self, message: &[u8]) {
+        if self.is_dismissed {
+            return;
+        }
         self.message_bytes = self.message_bytes.min(self.unread_bytes());
         self.has_message_overflow |= self.message_bytes > UNREAD_MESSAGES_MAX;
         if !self.has_message_overflow {

@@ -7,7 +7,9 @@ use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::SocketId;
 
+use super::closing::Service;
 use super::connection::Connection;
+use super::errors::is_refusal;
 use super::requests::{RequestBody, Requests};
 use super::shared::Shared;
 use node::directory::Directory;
@@ -26,8 +28,7 @@ pub(super) struct Connections {
     pub(super) now: Time,
     /// How long a request may take.
     pub(super) deadline_us: u64,
-    /// The node is stopping: new commands for groups are refused.
-    pub(super) is_stopping: bool,
+    pub(super) service: Service,
     /// Indexed by [`SocketId::slot`], which is dense.
     table: Vec<Option<Box<Connection>>>,
     count: u64,
@@ -47,7 +48,7 @@ impl Connections {
             shared,
             now: Time(0),
             deadline_us: settings.deadline_us,
-            is_stopping: false,
+            service: Service::default(),
             table: Vec::new(),
             count: 0,
             touched: Vec::new(),
@@ -181,9 +182,14 @@ impl Connections {
 
     /// Ends the command of a suspended client with `reply`, so that its next commands can run.
     pub(super) fn resume(&mut self, index: usize, reply: &[u8]) {
+        let service = self.service;
         let Some(client) = self.get_mut(index) else { return };
         let Some((number, _)) = client.suspended.take() else { return };
         let proto = client.session.proto;
+        if is_refusal(reply) && service.withholds_from(client) {
+            client.withhold(number);
+            return self.touch(index);
+        }
         if reply.len() < LONG_ANSWER_BYTES {
             client.fill(number, |out| to_proto(reply, proto, out));
         } else {

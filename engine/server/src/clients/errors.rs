@@ -17,8 +17,13 @@ pub(super) fn for_outcome(outcome: Outcome) -> Option<&'static [u8]> {
     }
 }
 
+/// Whether a reply says that nothing was applied because this node stops or has found no leader.
+pub(super) fn is_refusal(reply: &[u8]) -> bool {
+    reply == REFUSED || reply == STOPPING
+}
+
 /// Not applied. CLUSTERDOWN is Redis Cluster's code for a missing leader, which clients retry.
-const REFUSED: &[u8] =
+pub(super) const REFUSED: &[u8] =
     b"-CLUSTERDOWN no leader for this slot was found in time; nothing was applied, try again\r\n";
 
 /// Not applied. It has its own code, because no election helps: an operator must make room.

@@ -12,6 +12,7 @@ use runtime::SocketId;
 use super::Clients;
 use super::broadcasts::Reach;
 use super::messages::concerns;
+use super::relay::Stamp;
 use super::requests::Requests;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
@@ -39,6 +40,8 @@ pub(super) enum Message {
     Broadcast(Arc<Broadcast>, Reach, ReplyTo),
     /// The notices of a replica on the sender's shard.
     Notices(GroupId, Arc<[Notice]>),
+    /// This node has missed a message that was published at this time.
+    Missed(Time),
 }
 
 impl Clients {
@@ -81,16 +84,26 @@ impl Front for Clients {
             Message::Ask(ask, reply_to) => self.answer_ask(host, &ask, reply_to),
             Message::Broadcast(what, reach, reply_to) => self.broadcast(host, &what, reach, reply_to),
             Message::Notices(group, notices) => self.on_notices(group, &notices),
+            Message::Missed(published_at) => self.on_missed(published_at),
         }
     }
 
-    fn handle_question(&mut self, host: &mut Host<'_>, question: &[u8], reply_to: ReplyTo) -> bool {
+    fn handle_question(&mut self, host: &mut Host<'_>, mut question: &[u8], reply_to: ReplyTo) -> bool {
+        if let Some((stamp, message)) = Stamp::split(question) {
+            self.on_stamp(host, stamp, !message.is_empty());
+            if message.is_empty() {
+                host.answer(reply_to, b"+");
+                return true;
+            }
+            question = message;
+        }
         let Some(what) = Broadcast::decode(question) else { return false };
         self.broadcast(host, &Arc::new(what), Reach { shards: true, nodes: false }, reply_to);
         true
     }
 
     fn handle_part(&mut self, host: &mut Host<'_>, number: u64, answer: &[u8]) {
+        self.relay.on_answer(number, answer);
         self.open_broadcasts.add(host, number, answer);
     }
 
@@ -140,6 +153,8 @@ impl Front for Clients {
 
     fn review(&mut self, host: &mut Host<'_>) {
         self.measure(self.connections.now);
+        self.review_service(host);
+        self.probe(host);
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }
 
@@ -192,6 +207,7 @@ impl Front for Clients {
     fn stop(&mut self, action: StopAction, actions: &mut Vec<Action>) -> bool {
         match action {
             StopAction::Begin => self.begin_stop(),
+            StopAction::Drain => self.drain(),
             StopAction::Wait | StopAction::FailRequests => {}
             StopAction::FailReplies => self.fail_unanswered(),
             StopAction::FinishClients => self.finish_all(self.connections.now, actions),

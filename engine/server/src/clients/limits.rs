@@ -2,7 +2,7 @@
 //! single connection is in `connection.rs`.
 
 use super::connection::{Connection, Room, Usage};
-use super::errors::{STEP_TOO_LARGE, STOPPING, TOO_LARGE, too_much_input};
+use super::errors::{STEP_TOO_LARGE, TOO_LARGE, too_much_input};
 use node::base::level::Level;
 use node::options::budget;
 use redis::{Plan, Request};
@@ -83,22 +83,8 @@ impl ReplyLimits {
     }
 }
 
-/// The error for a command of `bytes` bytes that is not carried out: the node is stopping, or the command
-/// does not fit in an entry of the log.
-pub(super) fn refusal(plan: &Plan<'_>, bytes: usize, is_stopping: bool) -> Option<&'static [u8]> {
-    let needs_group = matches!(
-        plan,
-        Plan::One(_)
-            | Plan::Scatter(..)
-            | Plan::Ask(..)
-            | Plan::ChangeSetup(_)
-            | Plan::Files(_)
-            | Plan::Block(_)
-            | Plan::Migrate(_)
-    );
-    if is_stopping && needs_group {
-        return Some(STOPPING);
-    }
+/// The error for a command of `bytes` bytes that does not fit in an entry of the log.
+pub(super) fn refusal(plan: &Plan<'_>, bytes: usize) -> Option<&'static [u8]> {
     // A step adds some numbers to its command.
     if matches!(plan, Plan::Block(_) | Plan::Migrate(_)) && bytes > raft::COMMAND_BYTES_MAX / 8 {
         return Some(STEP_TOO_LARGE);

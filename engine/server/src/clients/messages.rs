@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use raft::GroupId;
 use redis::channels::Sort;
+use redis::events::Events;
 use redis::notice::Notice;
 use runtime::SocketId;
 
@@ -21,6 +22,9 @@ impl Clients {
                 Notice::Restored => {
                     self.blocking.on_restored(&mut self.connections, group);
                     self.caches.invalidate_all(&mut self.connections, &self.view);
+                    if self.view.setup().settings.events != Events::default() {
+                        self.on_missed(self.connections.now); // the skipped entries had events
+                    }
                 }
                 Notice::Changed(key) => changed.extend([&key[..]]),
                 Notice::AllChanged => self.caches.invalidate_all(&mut self.connections, &self.view),
@@ -86,9 +90,8 @@ pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bo
         Notice::Waiter(waiter, _) => {
             (waiter.home.node, waiter.home.shard) == (directory.node.0.into(), shard)
         }
-        Notice::Restored => metrics.blocking_commands.get() + metrics.tracking_clients.get() > 0,
         Notice::Changed(_) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
-        Notice::Event { .. } | Notice::Scripts(_) => true,
+        Notice::Event { .. } | Notice::Scripts(_) | Notice::Restored => true,
         Notice::Calls(_) => false,
     }
 }

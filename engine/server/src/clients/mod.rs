@@ -11,6 +11,7 @@ mod answering;
 mod blocking;
 mod broadcasts;
 mod caches;
+mod closing;
 mod commands;
 mod connection;
 mod connections;
@@ -23,12 +24,12 @@ mod messages;
 mod migrating;
 mod monitors;
 mod pausing;
+mod relay;
 mod replies;
 mod requests;
 mod setup;
 mod shared;
 mod speculative;
-mod stopping;
 #[cfg(test)]
 mod tests;
 mod timings;
@@ -55,6 +56,7 @@ use limits::{InputLimits, ReplyLimits};
 use migrating::Migrations;
 use monitors::Monitors;
 use pausing::Pause;
+use relay::Relay;
 use shared::Shared;
 use unauthenticated::Unauthenticated;
 use view::View;
@@ -104,6 +106,7 @@ struct Clients {
     pause: Pause,
     rates: Rates,
     open_broadcasts: Broadcasts,
+    relay: Relay,
     // Outputs, until the shard takes them.
     store_requests: VecDeque<StoreRequest>,
     broadcasts: Vec<(Broadcast, ReplyTo)>,
@@ -142,6 +145,7 @@ impl Clients {
             pause: Pause::default(),
             rates: Rates::default(),
             open_broadcasts: Broadcasts::default(),
+            relay: Relay::new(settings.directory.node, settings.seed),
             store_requests: VecDeque::new(),
             shared,
             broadcasts: Vec::new(),
@@ -188,18 +192,22 @@ impl Clients {
     /// it if it is done.
     pub(crate) fn send_replies(&mut self, now: Time, actions: &mut Vec<Action>) {
         let touched = self.connections.take_touched();
+        let holds_messages = self.connections.service.holds_messages();
         for index in touched.iter().copied() {
             let Some(mut client) = self.connections.get_mut(index) else { continue };
             client.touched = false;
             self.input_limits.enforce(client, self.usage);
             let socket = client.socket;
-            while let Some((reply, broadcast)) = client.next_broadcast() {
+            while let Some((reply, broadcast)) = client.next_broadcast(holds_messages) {
                 self.broadcasts.push((broadcast, ReplyTo::Client { socket, reply, part: 0 }));
             }
             client.take_slice();
             if client.watches.has_ended() || client.speculative.has_reads() {
                 self.ask_for_client(index);
                 client = &mut self.connections[index];
+            }
+            if client.is_dismissed {
+                client.drop_withheld();
             }
             client.flush(now, actions);
             let usage = client.usage();
@@ -296,7 +304,10 @@ impl Clients {
                 client.end_with(errors::NO_LOGIN);
                 self.connections.touch(index);
             } else if let Some(why) = client.disconnect_reason(now) {
-                tracing::warn!(address = %client.session.address, "closing the connection of a client: {why}");
+                // An idle client of a pool notices a dismissal only at its next command.
+                if !client.is_dismissed {
+                    tracing::warn!(address = %client.session.address, "closing the connection of a client: {why}");
+                }
                 self.close(index, actions);
             } else if client.tick(now, actions) {
                 self.connections.touch(index);

@@ -35,7 +35,7 @@ impl Pause {
     pub(super) fn end_if_due(&mut self, connections: &mut Connections) {
         let Some(terms) = self.0 else { return };
         let paused_clients = &connections.metrics().paused_clients;
-        if connections.now < terms.until && !connections.is_stopping {
+        if connections.now < terms.until && !connections.service.is_draining {
             return paused_clients.set(connections.iter().filter(|client| client.is_paused).count() as u64);
         }
         paused_clients.set(0);

@@ -16,6 +16,10 @@ enum Pending {
     Open,
     /// Answered, and waiting for an earlier reply.
     Ready(Waiting),
+    /// Made by this node and waiting likewise. No group has done anything for it.
+    Local(Waiting),
+    /// Refused. The error is sent only if an answer follows it.
+    Withheld(&'static [u8]),
     /// Answered, and leaving in slices once it is the front reply.
     Long(Box<LongReply>),
 }
@@ -66,7 +70,7 @@ impl ReplyQueue {
             out.extend_from_slice(reply);
         } else {
             self.waiting_bytes += reply.len();
-            self.pending.push_back(Pending::Ready(Waiting::from_slice(reply)));
+            self.pending.push_back(Pending::Local(Waiting::from_slice(reply)));
         }
     }
 
@@ -91,7 +95,7 @@ impl ReplyQueue {
                 self.first += 1;
                 self.release(out);
             }
-            Some(Pending::Ready(_) | Pending::Long(_)) | None => {}
+            _ => {}
         }
     }
 
@@ -128,7 +132,7 @@ impl ReplyQueue {
         let bytes = match pending {
             Pending::Open => 0,
             Pending::Ready(reply) if !reply.is_empty() => reply.len(),
-            Pending::Ready(_) | Pending::Long(_) => return false,
+            _ => return false,
         };
         *pending = Pending::Open;
         self.waiting_bytes -= bytes;
@@ -146,8 +150,45 @@ impl ReplyQueue {
         self.release(out);
     }
 
+    /// Withholds the `error` that would fill an open reply.
+    pub(super) fn withhold(&mut self, number: u64, error: &'static [u8]) {
+        if let Some(open @ Pending::Open) = self.find(number) {
+            *open = Pending::Withheld(error);
+        }
+    }
+
+    /// The number of the oldest withheld reply.
+    pub(super) fn first_withheld(&self) -> Option<u64> {
+        let at = self.pending.iter().position(|pending| matches!(pending, Pending::Withheld(_)))?;
+        Some(self.first + at as u64)
+    }
+
+    /// Once no reply is open, releases the replies up to the last answer, and drops all from the next withheld one on. The
+    /// client may then send every unanswered command again.
+    pub(super) fn drop_withheld(&mut self, out: &mut Vec<u8>) {
+        if self.pending.iter().any(|pending| matches!(pending, Pending::Open)) {
+            return;
+        }
+        let last =
+            self.pending.iter().rposition(|pending| matches!(pending, Pending::Ready(_) | Pending::Long(_)));
+        let mut is_dropping = false;
+        for (at, pending) in self.pending.iter_mut().enumerate() {
+            match pending {
+                Pending::Withheld(error) => {
+                    is_dropping = last.is_none_or(|last| last < at);
+                    let error = if is_dropping { &[] } else { *error };
+                    self.waiting_bytes += error.len();
+                    *pending = Pending::Ready(Waiting::from_slice(error));
+                }
+                Pending::Local(reply) if is_dropping => self.waiting_bytes -= std::mem::take(reply).len(),
+                _ => {}
+            }
+        }
+        self.release(out);
+    }
+
     fn release(&mut self, out: &mut Vec<u8>) {
-        while let Some(Pending::Ready(reply)) = self.pending.front() {
+        while let Some(Pending::Ready(reply) | Pending::Local(reply)) = self.pending.front() {
             out.extend_from_slice(reply);
             self.waiting_bytes -= reply.len();
             self.pending.pop_front();

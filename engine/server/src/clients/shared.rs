@@ -6,7 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use redis::ScriptTexts;
 use redis::activity::{CallStatistics, Journal};
 
+use super::relay::Heard;
+
 pub(super) struct Shared {
+    heard: Mutex<Heard>,
     journal: Mutex<Journal>,
     script_texts: Mutex<ScriptTexts>,
     shards: Box<[OfShard]>,
@@ -27,7 +30,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Shared {
     pub(super) fn new(shards: u16) -> Shared {
         let shards = (0..shards).map(|_| OfShard::default()).collect();
-        Shared { journal: Mutex::default(), script_texts: Mutex::default(), shards }
+        Shared { heard: Mutex::default(), journal: Mutex::default(), script_texts: Mutex::default(), shards }
+    }
+
+    pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {
+        lock(&self.heard)
     }
 
     pub(super) fn journal(&self) -> MutexGuard<'_, Journal> {

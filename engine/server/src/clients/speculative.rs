@@ -60,6 +60,11 @@ impl SpeculativeReads {
         !self.reads.is_empty()
     }
 
+    /// The numbers of the replies that may still be asked for again.
+    pub(super) fn replies(&self) -> impl Iterator<Item = u64> {
+        self.reads.iter().map(|read| read.reply)
+    }
+
     pub(super) fn is_repeating(&self) -> bool {
         self.repeats_from.is_some()
     }

@@ -10,11 +10,12 @@ use runtime::SocketId;
 
 use super::Clients;
 use super::connection::INITIAL_WINDOW;
-use super::errors::{STOPPING, UNKNOWN};
+use super::errors::{REFUSED, STOPPING, UNKNOWN};
 use super::replies::SLICE_BYTES;
 use super::shared::Shared;
 use node::base::address::Peer;
 use node::base::io::{Action, ClientData};
+use node::directory::Contact;
 use node::options::Options;
 use node::request::{Kind, Outcome, ReplyTo, RequestHead};
 use node::shard::front::{Front, StopAction};
@@ -231,7 +232,7 @@ fn a_blocked_client_times_out_and_leaves_its_queue() {
 fn a_stopping_node_refuses_new_requests_and_answers_the_earlier_ones() {
     let mut fixture = Fixture::new();
     let set = fixture.receive(b"SET k v\r\n")[0];
-    fixture.clients.begin_stop();
+    fixture.clients.drain();
     assert!(fixture.receive(b"SET k w\r\nPING\r\n").is_empty());
     fixture.answer(&set, Outcome::Done, b"+OK\r\n");
     assert_eq!(fixture.flush(), [send(&[b"+OK\r\n", STOPPING, b"+PONG\r\n"].concat())]);
@@ -259,7 +260,7 @@ fn a_paused_command_counts_once() {
 #[test]
 fn a_command_that_a_limit_refuses_counts_as_failed() {
     let mut fixture = Fixture::new();
-    fixture.clients.begin_stop();
+    fixture.clients.drain();
     assert!(fixture.receive(b"SET k v\r\n").is_empty());
     assert_eq!(fixture.flush(), [send(STOPPING)]);
     fixture.complete_send();
@@ -273,14 +274,97 @@ fn a_command_that_a_limit_refuses_counts_as_failed() {
 fn a_stopping_node_ends_blocking_commands_and_rejects_new_connections() {
     let mut fixture = Fixture::new();
     fixture.block(b"BLPOP list 0\r\n");
-    fixture.clients.begin_stop();
-    assert_eq!(fixture.flush(), [send(STOPPING)]);
+    fixture.clients.drain();
+    assert_eq!(fixture.flush(), [Did::Finish], "a blocked command gets no error");
     let late = SocketId::simulated(2, 1);
     fixture.accept(late);
     assert_eq!(fixture.flush(), [send(STOPPING)]);
     fixture.clients.on_sent(late, Vec::new());
     assert_eq!(fixture.flush(), [Did::Close]);
     assert!(!fixture.clients.has_socket(late));
+}
+
+/// A node that closes connections, with this contact.
+fn closing(contact: Contact) -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.clients.connections.service.closes = true;
+    fixture.clients.follow_contact(contact);
+    fixture
+}
+
+#[test]
+fn a_closing_node_serves_while_it_hands_over_and_then_answers_only_what_it_took() {
+    let mut fixture = closing(Contact::Steady);
+    fixture.clients.begin_stop();
+    let [done, doubtful, refused] = fixture.receive(&b"SET k v\r\n".repeat(3))[..] else {
+        panic!("all three")
+    };
+    fixture.clients.drain();
+    assert!(fixture.receive(b"SET k w\r\nPING\r\n").is_empty());
+    fixture.answer(&done, Outcome::Done, b"+OK\r\n");
+    fixture.answer(&refused, Outcome::Stopping, b"");
+    fixture.answer(&doubtful, Outcome::Unknown, b"");
+    assert_eq!(fixture.flush(), [send(&[b"+OK\r\n", UNKNOWN].concat())]);
+    fixture.complete_send();
+    assert_eq!(fixture.flush(), [Did::Finish]);
+}
+
+#[test]
+fn a_refusal_without_contact_is_sent_only_if_an_answer_follows_it() {
+    let mut fixture = closing(Contact::Lost);
+    let requests = fixture.receive(b"INCR a\r\nINCR b\r\nEVAL x 0\r\nPING\r\nPUBLISH c m\r\nMGET a b\r\n");
+    assert_eq!(requests.len(), 4);
+    [0, 2, 3].iter().for_each(|at| fixture.answer(&requests[*at], Outcome::Refused, b""));
+    assert_eq!(fixture.flush(), [], "the second may still be applied");
+    fixture.answer(&requests[1], Outcome::Done, b":1\r\n");
+    assert_eq!(fixture.flush(), [send(&[REFUSED, b":1\r\n"].concat())]);
+    fixture.complete_send();
+    assert_eq!(fixture.flush(), [Did::Finish]);
+    assert!(fixture.clients.broadcasts.is_empty() && fixture.clients.usage.unread_bytes == 0);
+}
+
+#[test]
+fn a_group_without_a_leader_fails_only_its_requests() {
+    let mut fixture = closing(Contact::Steady);
+    let set = fixture.receive(b"SET k v\r\n")[0];
+    fixture.answer(&set, Outcome::Refused, b"");
+    assert_eq!(fixture.flush(), [send(REFUSED)]);
+    assert_eq!(fixture.receive(b"SET k v\r\n").len(), 1);
+}
+
+#[test]
+fn a_blocking_command_in_doubt_gets_no_error_without_contact() {
+    let mut fixture = closing(Contact::Lost);
+    let attempt = fixture.receive(b"BLPOP list 0\r\n")[0];
+    fixture.answer(&attempt, Outcome::Unknown, b"");
+    fixture.clients.begin_turn(fixture.now + Duration::from_secs(2));
+    fixture.clients.tick(&mut fixture.actions);
+    assert_eq!(fixture.flush(), [Did::Finish]);
+}
+
+#[test]
+fn a_message_waits_for_contact() {
+    for (contact, sent) in [(Contact::Regained, 1), (Contact::Alone, 0)] {
+        let mut fixture = closing(Contact::Lost);
+        fixture.receive(b"PUBLISH c m\r\n");
+        assert!(fixture.flush().is_empty() && fixture.clients.broadcasts.is_empty());
+        fixture.clients.follow_contact(contact);
+        assert_eq!(fixture.flush().contains(&Did::Finish), sent == 0);
+        assert_eq!(fixture.clients.broadcasts.len(), sent);
+    }
+}
+
+#[test]
+fn a_missed_message_ends_only_the_subscribers_of_its_time() {
+    let mut fixture = Fixture::new();
+    fixture.clients.on_missed(fixture.now);
+    fixture.receive(b"SUBSCRIBE c\r\n");
+    assert_eq!(fixture.flush().len(), 1);
+    fixture.complete_send();
+    fixture.clients.on_missed(Time(fixture.now.0 - 1));
+    assert_eq!(fixture.flush(), []);
+    fixture.clients.on_missed(fixture.now);
+    assert_eq!(fixture.flush(), [Did::Finish]);
 }
 
 fn is_speculative(request: &RequestHead) -> bool {
