@@ -1,5 +1,6 @@
 //! The state that a node's shards share. Each table has a file; this file has the cluster's level and members.
 
+mod alone;
 mod groups;
 pub mod missing;
 mod nodes;
@@ -18,6 +19,7 @@ use crate::base::level::{Feature, Level, TooLow};
 use crate::base::placement::Placement;
 use crate::members::Members;
 use crate::metrics::ShardMetrics;
+pub use alone::Contact;
 use groups::GroupTable;
 pub use nodes::NodeFacts;
 use nodes::NodeTable;
@@ -37,6 +39,7 @@ pub struct Directory {
     /// The health and the metrics of each shard.
     pub shards: ShardTable,
     pub(crate) stops: Stops,
+    streak: alone::Streak,
     /// The addresses of the other nodes.
     pub(crate) address_book: Arc<AddressBook>,
     /// The users and rules of the client ports.
@@ -67,6 +70,7 @@ impl Directory {
             nodes: NodeTable::new(node),
             shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
             stops: Stops::default(),
+            streak: alone::Streak::default(),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
             clients_max: AtomicU64::new(CLIENTS_MAX),

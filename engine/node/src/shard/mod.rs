@@ -576,6 +576,12 @@ impl<D: Disk> Shard<D> {
     /// The decisions that are made ten times a second: checkpoints, leaders, members, eviction, expiry.
     fn review(&mut self) {
         let Shard { turn, log, peers, groups, store, cluster, .. } = self;
+        if turn.shard == 0 {
+            let link = |node| peers.for_group(node, raft::GroupId(0));
+            turn.directory.review_contact(|node| {
+                link(node).is_some_and(|link| peers.is_up(link) && !peers.is_lost(link))
+            });
+        }
         groups.review_room(turn, peers, log.is_disk_full());
         store.review(turn, log, groups);
         let mut placer = Placer { turn, peers, groups };
@@ -713,11 +719,14 @@ impl<D: Disk> Shard<D> {
 
     fn advance_stop(&mut self) {
         let Some(mut stop) = self.stop else { return };
-        let is_drained = stop.is_draining() && self.is_drained(stop);
-        let action = stop.next(self.turn.now, is_drained, self.front.owes_answers());
+        let is_done = stop.is_handing_over() && !self.is_transferring(stop)
+            || stop.is_draining() && self.is_drained(stop);
+        let action = stop.next(self.turn.now, is_done, self.front.owes_answers());
+        self.stop = Some(stop);
         let has_connections = self.front.stop(action, &mut self.turn.actions);
         match action {
             StopAction::Begin | StopAction::Wait | StopAction::FailReplies => {}
+            StopAction::Drain => self.advance_stop(),
             StopAction::FailRequests => {
                 for link in 0..self.peers.len() {
                     let unanswered = self.peers.give_up(link);
@@ -728,15 +737,20 @@ impl<D: Disk> Shard<D> {
             StopAction::FinishClients => self.is_stopped = !has_connections && !self.peers.is_any_up(),
             StopAction::Close => self.is_stopped = true,
         }
-        self.stop = Some(stop);
+    }
+
+    /// Whether a leadership is left that can still go to another node.
+    fn is_transferring(&mut self, stop: PlannedStop) -> bool {
+        // Other nodes that stop may have transferred leaderships to this one meanwhile.
+        let has_targets = self.placer().transfer_all("this node stops", false);
+        let leads = self.groups.iter().any(|replica| replica.raft.is_leader());
+        leads && (has_targets || stop.waits_for_unfit(self.turn.now))
     }
 
     /// Whether all leaderships have gone that can go, all writes are durable, and no shard owes an answer.
     fn is_drained(&mut self, stop: PlannedStop) -> bool {
-        // Other nodes that stop may have transferred leaderships to this one meanwhile.
-        let has_targets = self.placer().transfer_all("this node stops", false);
+        let is_transferring = self.is_transferring(stop);
         let Shard { turn, front, peers, groups, calls, .. } = self;
-        let leads = groups.iter().any(|replica| replica.raft.is_leader());
         let owes = front.owes_answers()
             || !calls.is_empty()
             || groups.owes_answers()
@@ -744,7 +758,6 @@ impl<D: Disk> Shard<D> {
         let owes =
             (owes || !self.deferred.requests.is_empty()) && !runtime::mutant!("stop.leaves_unanswered");
         turn.directory.shard(turn.shard).owes_nothing.store(!owes, std::sync::atomic::Ordering::SeqCst);
-        let is_transferring = leads && (has_targets || stop.waits_for_unfit(turn.now));
         !is_transferring && !groups.iter().any(Replica::has_writes) && turn.directory.shards.owe_nothing()
     }
 }

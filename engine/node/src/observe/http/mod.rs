@@ -218,6 +218,8 @@ fn waits_for(directory: &Directory) -> Option<String> {
         Some("the engine has ended".to_owned())
     } else if leaderless > 0 || !missing.is_formed {
         Some(missing.sentence().unwrap_or_else(|| format!("{leaderless} of {all} groups have no leader")))
+    } else if directory.is_alone() {
+        Some("this node reaches no quorum".to_owned())
     } else {
         None
     }
