@@ -92,7 +92,8 @@ fn a_node_that_is_alone_closes_connections_and_serves_its_operator() {
     assert_closed_without_a_word(lines.map(|line| sent(address, line)));
 
     assert_eq!(tool.line("RINGRAFT STATUS").unwrap().error_code(), None);
-    client(address, &["HELLO 3", "INFO", "CLIENT LIST", "RINGRAFT STATUS"]);
+    let info = client(address, &["CLIENT LIST", "RINGRAFT STATUS"]).line("INFO replication").unwrap();
+    assert!(info.text().unwrap().contains("role:alone"), "{info:?}");
     for (path, status) in [("healthz", "HTTP/1.1 200"), ("readyz", "HTTP/1.1 503")] {
         let page = sent(pages, &format!("GET /{path} HTTP/1.1\r\n")).receive_to_end().unwrap();
         assert!(page.starts_with(status.as_bytes()), "{}", page.escape_ascii());

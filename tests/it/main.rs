@@ -42,6 +42,7 @@ mod room;
 mod rotten;
 mod scripted_sim;
 mod scripts;
+mod sentinel;
 mod served;
 mod service;
 mod snapshot_life;

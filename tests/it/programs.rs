@@ -15,7 +15,7 @@ use testkit::process::{Cluster, Options, free_ports};
 const FILE_SECONDS: &str = "600";
 
 /// The path in an environment variable, or a notice.
-fn setting(need: &str, variable: &str) -> Option<PathBuf> {
+pub fn setting(need: &str, variable: &str) -> Option<PathBuf> {
     let path = std::env::var_os(variable).map(PathBuf::from);
     if path.is_none() {
         needs::skip(need, format_args!("{variable} is not set (see docs/TESTING.md)"));

@@ -139,6 +139,10 @@ options! {
     client: Option<Address>, "HOST:PORT", Is("127.0.0.1:6101");
     /// Where clients are told to connect, if not to --client: another host, or another port, too (shard k: PORT + k)
     advertise: Option<String>, "HOST[:PORT]", Found("");
+    /// Where Sentinel clients without a password learn the addresses of the nodes; --client answers them too, after a login
+    sentinel: Option<Address>, "HOST:PORT", Found("nowhere");
+    /// The names of the master that SENTINEL MASTERS lists, for clients that look theirs up there, as redis-py does
+    sentinel_masters: Vec<String>, "NAME,...", Is("mymaster");
     /// Where pages about this node are served: / for people, /metrics, /healthz, /readyz
     http: Option<Address>, "HOST:PORT", Found("nowhere");
     /// Shards, fixed at the first start

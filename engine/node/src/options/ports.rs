@@ -1,5 +1,7 @@
 //! The check that a node's addresses fit together, shared by `ringraft serve` and programs that embed the engine.
 
+use net::slot::Redirect;
+
 use super::Options;
 use crate::base::address::Address;
 use crate::data_dir::NODES_MAX;
@@ -63,7 +65,22 @@ impl Given<'_> {
                 "client {client} is a wildcard address, which clients cannot be told: give {advertise}"
             ));
         }
-        self.check_ports()
+        self.check_ports()?;
+        self.check_sentinel()
+    }
+
+    /// A connection's port tells whether it is a Sentinel client's, so the port differs from the client ports on any host.
+    fn check_sentinel(&self) -> Result<(), String> {
+        let Some(sentinel) = &self.options.sentinel else { return Ok(()) };
+        let is_among =
+            |first: u16| sentinel.port.checked_sub(first).is_some_and(|shard| u32::from(shard) < self.shards);
+        match &self.options.client {
+            Some(client) if is_among(client.port) => {
+                Err(format!("sentinel {sentinel} needs another port than client {client}"))
+            }
+            Some(_) if self.options.redirect == Redirect::Proxy => Ok(()),
+            _ => Err(format!("sentinel {sentinel} needs an address for clients, and redirect proxy")),
+        }
     }
 
     fn check_members(&self) -> Result<(), String> {
@@ -100,7 +117,7 @@ impl Given<'_> {
     /// Checks that the port ranges on one host do not overlap. Other nodes count as one shard, as theirs are unknown.
     fn check_ports(&self) -> Result<(), String> {
         let Given { options, names, shards, .. } = self;
-        let Options { node, cluster, peer_listen, client, http, .. } = options;
+        let Options { node, cluster, peer_listen, client, sentinel, http, .. } = options;
         let mut all: Vec<Ports<'_>> = Vec::new();
         for member in cluster {
             let (name, is_own) = (format!("{} {member}", names.member), member.node == *node);
@@ -111,7 +128,12 @@ impl Given<'_> {
             };
             all.push(Ports { name, address: &member.address, count, is_own });
         }
-        let own = [("peer_listen", peer_listen, *shards), ("client", client, *shards), ("http", http, 1)];
+        let own = [
+            ("peer_listen", peer_listen, *shards),
+            ("client", client, *shards),
+            ("sentinel", sentinel, 1),
+            ("http", http, 1),
+        ];
         for (name, address, count) in own {
             let Some(address) = address else { continue };
             all.push(Ports { name: format!("{name} {address}"), address, count, is_own: true });
@@ -208,6 +230,19 @@ mod tests {
         {
             assert_eq!(check(&given(&others), false), Ok(()), "another node has perhaps one shard");
         }
+    }
+
+    #[test]
+    fn a_sentinel_port_is_no_client_port_and_needs_the_proxy() {
+        let with = |address: &str, redirect| {
+            check(
+                &Options { sentinel: address.parse().ok(), redirect, ..given(&[(1, "127.0.0.1:7101")]) },
+                false,
+            )
+        };
+        assert_eq!(with("127.0.0.1:6103", Redirect::Proxy), Ok(()));
+        assert!(with("10.0.0.1:6102", Redirect::Proxy).unwrap_err().contains("another port than client"));
+        assert!(with("127.0.0.1:6103", Redirect::Moved).unwrap_err().contains("redirect proxy"));
     }
 
     #[test]

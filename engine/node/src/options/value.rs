@@ -76,6 +76,11 @@ plain! {
         _ => Err("say proxy or moved".into()),
     };
     ClientCertificates: Text, |text, _setting| text.parse();
+    Vec<String>: List, |text, _setting| {
+        let names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
+        let is_name = |name: &String| !name.is_empty() && !name.contains(char::is_whitespace);
+        if names.iter().all(is_name) { Ok(names) } else { Err("give names without spaces, separated by commas".into()) }
+    };
     Vec<Peer>: List, |text, _setting| {
         let mut members = parse_members(text)?;
         members.sort_by_key(|member| member.node);

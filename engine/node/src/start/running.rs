@@ -65,6 +65,7 @@ impl Running {
         let pages = resolved("http", config.options.http.as_ref())?.first().copied();
         let pages = pages.map(|address| serve_pages(address, &prepared.directory)).transpose()?;
         let clients = resolved("client", config.options.client.as_ref())?;
+        let sentinels = resolved("sentinel", config.options.sentinel.as_ref())?;
         let (shards, peer, cpus) = (prepared.shards, prepared.peer, runtime::allowed_cpus());
         let listed = config.listed()?.into_iter().map(|(node, _)| node).collect();
         config.fit(shards);
@@ -80,9 +81,13 @@ impl Running {
             let settings = prepared.settings(shard, &config, randomness);
             let places = places(&config, &prepared.identity, &settings, shards);
             watched.push((places.log_dir.clone(), places.log_options.progress.clone()));
+            let mut client_listeners = listen_for_clients(&clients, shard, "clients")?;
+            if shard == 0 {
+                client_listeners.extend(listen_for_clients(&sentinels, 0, "Sentinel clients")?);
+            }
             let start = ShardStart {
                 places,
-                client_listeners: listen_for_clients(&clients, shard)?,
+                client_listeners,
                 peer_listener: listen(peer, shard, "peers")?,
                 machines: machines.clone(),
                 fronts: Arc::clone(&prepared.fronts),
@@ -201,14 +206,18 @@ fn serve_pages(address: SocketAddr, directory: &Arc<Directory>) -> Result<Pages,
 }
 
 /// Binds a shard's client addresses. The first must succeed; the others are optional.
-fn listen_for_clients(addresses: &[SocketAddr], shard: u16) -> Result<Vec<TcpListener>, StartError> {
+fn listen_for_clients(
+    addresses: &[SocketAddr],
+    shard: u16,
+    purpose: &'static str,
+) -> Result<Vec<TcpListener>, StartError> {
     let mut listeners = Vec::new();
     for base in addresses {
-        match listen(*base, shard, "clients") {
+        match listen(*base, shard, purpose) {
             Ok(listener) => listeners.push(listener),
             Err(error) if listeners.is_empty() => return Err(error),
             Err(error) => {
-                tracing::info!("{error}: clients are served at {} only", addresses[0])
+                tracing::info!("{error}: {purpose} are served at {} only", addresses[0])
             }
         }
     }

@@ -79,7 +79,7 @@ fn strings(out: &mut Vec<u8>, strings: impl IntoIterator<Item = impl AsRef<[u8]>
 
 fn auth<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let (name, password) = match ask.args[1..] {
-        [_] if !ask.view.setup().needs_login() => {
+        [_] if !ask.view.setup().needs_login() && !ask.session.is_sentinel => {
             return refuse(
                 ask.out,
                 format_args!(
@@ -104,6 +104,10 @@ pub(super) fn log_in(
     name: &[u8],
     password: &[u8],
 ) -> Result<(), &'static str> {
+    // Clients may have a password for their former Sentinels. It is not checked, and gives no rights.
+    if session.is_sentinel {
+        return Ok(());
+    }
     let Some(user) = view.setup().user(name).filter(|user| user.accepts(password)) else {
         view.note_wrong_password(session);
         view.note_denial(session, crate::exec::users::Denied::new("auth", "toplevel", b"AUTH", name));

@@ -1,9 +1,10 @@
 //! CLUSTER: the shape of the cluster as Redis Cluster clients want it. Every shard of every node is a master with
-//! the slots it leads; nobody is a replica.
+//! the slots it leads. Without `--redirect moved`, a node that leads nothing is a [replica](replicas), so that clients keep its
+//! address: they learn their nodes from the masters with slots and from their replicas.
 
 use crate::front::plan::{Ask, Plan, Request, container, refuse};
 use crate::front::table::{Front, Row};
-use crate::front::view::{ClusterView, Node, Place, node_id};
+use crate::front::view::{ClusterView, Node, Place, Redirect, node_id};
 use crate::{Command, NOT_AN_INTEGER, SLOT_COUNT, key_slot};
 use net::resp::{Proto, parse_integer, reply};
 use std::fmt::Write;
@@ -121,28 +122,48 @@ fn places(view: &dyn ClusterView) -> impl Iterator<Item = (&Node, Place)> {
     view.nodes().iter().flat_map(move |node| of_node(node).map(move |place| (node, place)))
 }
 
+/// The shared ports of the nodes that lead nothing, if `master` is their master: the leader of the first range.
+fn replicas<'v>(view: &'v dyn ClusterView, led: &[Led], master: Place) -> Vec<(&'v Node, Place)> {
+    let has_replicas =
+        view.redirect() == Redirect::Proxy && led.first().is_some_and(|range| range.place == master);
+    let follows =
+        |node: &&Node| has_replicas && node.port != 0 && led.iter().all(|range| range.place.node != node.id);
+    view.nodes().iter().filter(follows).map(|node| (node, Place { node: node.id, shard: 0 })).collect()
+}
+
+/// The master of a shard that is listed as a replica.
+fn master_of(view: &dyn ClusterView, led: &[Led], place: Place) -> Option<Place> {
+    let master = led.first()?.place;
+    replicas(view, led, master).iter().any(|(_, replica)| *replica == place).then_some(master)
+}
+
 fn slots(view: &dyn ClusterView, proto: Proto, out: &mut Vec<u8>) {
-    let known = |place: Place| view.nodes().iter().find(|node| node.id == place.node);
-    let ranges: Vec<(Led, &Node)> =
-        led(view).into_iter().filter_map(|range| known(range.place).map(|node| (range, node))).collect();
+    let (led, known) = (led(view), |place: Place| view.nodes().iter().find(|node| node.id == place.node));
+    let ranges: Vec<(&Led, &Node)> =
+        led.iter().filter_map(|range| known(range.place).map(|node| (range, node))).collect();
     reply::array_header(out, ranges.len());
     for (range, node) in ranges {
-        reply::array_header(out, 3);
+        let mut replicas = replicas(view, &led, range.place);
+        replicas.retain(|(node, _)| node.reachable);
+        reply::array_header(out, 3 + replicas.len());
         reply::integer(out, range.first.into());
         reply::integer(out, range.last.into());
-        reply::array_header(out, 4);
-        reply::bulk(out, node.host.as_bytes());
-        reply::integer(out, node.shard_port(range.place.shard).into());
-        reply::bulk(out, node_id(view.cluster_id(), range.place).as_bytes());
-        reply::map_header(out, 0, proto);
+        for (node, place) in [(node, range.place)].into_iter().chain(replicas) {
+            reply::array_header(out, 4);
+            reply::bulk(out, node.host.as_bytes());
+            reply::integer(out, node.shard_port(place.shard).into());
+            reply::bulk(out, node_id(view.cluster_id(), place).as_bytes());
+            reply::map_header(out, 0, proto);
+        }
     }
 }
 
 fn shards(view: &dyn ClusterView, proto: Proto, out: &mut Vec<u8>) {
     let led = led(view);
-    reply::array_header(out, places(view).count());
-    for (node, place) in places(view) {
-        let ranges = || led.iter().filter(|range| range.place == place);
+    let masters: Vec<_> = places(view).filter(|(_, place)| master_of(view, &led, *place).is_none()).collect();
+    reply::array_header(out, masters.len());
+    for (node, master) in masters {
+        let ranges = || led.iter().filter(|range| range.place == master);
         reply::map_header(out, 2, proto);
         reply::bulk(out, b"slots");
         reply::array_header(out, 2 * ranges().count());
@@ -151,21 +172,24 @@ fn shards(view: &dyn ClusterView, proto: Proto, out: &mut Vec<u8>) {
             reply::integer(out, range.last.into());
         }
         reply::bulk(out, b"nodes");
-        reply::array_header(out, 1);
-        reply::map_header(out, 7, proto);
-        reply::bulk(out, b"id");
-        reply::bulk(out, node_id(view.cluster_id(), place).as_bytes());
-        reply::bulk(out, b"port");
-        reply::integer(out, node.shard_port(place.shard).into());
-        let health = if node.reachable { "online" } else { "fail" };
-        for (name, value) in [("ip", node.host.as_str()), ("endpoint", &node.host), ("role", "master")] {
-            reply::bulk(out, name.as_bytes());
-            reply::bulk(out, value.as_bytes());
+        let replicas = replicas(view, &led, master);
+        reply::array_header(out, 1 + replicas.len());
+        for (node, place) in [(node, master)].into_iter().chain(replicas) {
+            reply::map_header(out, 7, proto);
+            reply::bulk(out, b"id");
+            reply::bulk(out, node_id(view.cluster_id(), place).as_bytes());
+            reply::bulk(out, b"port");
+            reply::integer(out, node.shard_port(place.shard).into());
+            let role = if place == master { "master" } else { "replica" };
+            for (name, value) in [("ip", node.host.as_str()), ("endpoint", &node.host), ("role", role)] {
+                reply::bulk(out, name.as_bytes());
+                reply::bulk(out, value.as_bytes());
+            }
+            reply::bulk(out, b"replication-offset");
+            reply::integer(out, 0);
+            reply::bulk(out, b"health");
+            reply::bulk(out, if node.reachable { b"online" } else { b"fail" });
         }
-        reply::bulk(out, b"replication-offset");
-        reply::integer(out, 0);
-        reply::bulk(out, b"health");
-        reply::bulk(out, health.as_bytes());
     }
 }
 
@@ -177,14 +201,18 @@ fn nodes(view: &dyn ClusterView) -> String {
         let port = node.shard_port(place.shard);
         // The bus of Redis Cluster does not exist here; clients only want the number to be there.
         let bus_port = port.checked_add(10_000).unwrap_or(port);
+        let (role, master) = match master_of(view, &led, place) {
+            Some(master) => ("slave", node_id(view.cluster_id(), master)),
+            None => ("master", "-".to_owned()),
+        };
         let flags = match node.reachable {
-            _ if place == view.own() => "myself,master",
-            true => "master",
-            false => "master,fail",
+            _ if place == view.own() => format!("myself,{role}"),
+            true => role.to_owned(),
+            false => format!("{role},fail"),
         };
         let link = if node.reachable { "connected" } else { "disconnected" };
         let id = node_id(view.cluster_id(), place);
-        write!(text, "{id} {}:{port}@{bus_port} {flags} - 0 0 {} {link}", node.host, view.epoch())
+        write!(text, "{id} {}:{port}@{bus_port} {flags} {master} 0 0 {} {link}", node.host, view.epoch())
             .expect("writing to memory cannot fail");
         for range in led.iter().filter(|range| range.place == place) {
             let written = if range.first == range.last {

@@ -10,7 +10,7 @@ use crate::base::errors::Stop;
 use crate::data::keyspace::Keyspace;
 use crate::exec::deciding::{Caller, NOT_ALLOWED};
 use crate::front::plan::{Ask, Plan, refuse, refuse_bytes, syntax_error, wrong_arity};
-use crate::front::session::Login;
+use crate::front::sentinel::replicas;
 use crate::front::table::{InMulti, Row};
 use crate::front::view::Redirect;
 use crate::spec::Mark;
@@ -86,16 +86,11 @@ pub(super) const ROWS: &[Row] = &[
     .mark(Mark::ForSubscribers)
     .in_multi(InMulti::AtOnce)
     .since("6.2.0", "Makes the connection as good as new"),
-    Row::new("role", 1, |ask| {
-        reply::array_header(ask.out, 3);
-        reply::bulk(ask.out, b"master");
-        reply::integer(ask.out, 0);
-        reply::array_header(ask.out, 0);
-        Plan::Done
-    })
-    .flags("noscript loading stale fast")
-    .hints("@admin @dangerous", "")
-    .about("server", "2.8.12", "Always a master"),
+    Row::new("role", 1, role).flags("noscript loading stale fast").hints("@admin @dangerous", "").about(
+        "server",
+        "2.8.12",
+        "Always a master, with the other nodes as its replicas",
+    ),
     row("select", 2, select)
         .flags("loading stale fast")
         .short()
@@ -131,6 +126,26 @@ fn echo_in_script(_: &mut Caller<'_, '_, '_>, args: &[&[u8]], out: &mut Vec<u8>)
         _ => return Err(NOT_ALLOWED),
     }
     Ok(())
+}
+
+fn role<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let Ask { session, view, out, .. } = ask;
+    if session.is_sentinel {
+        reply::array_header(out, 2);
+        reply::bulk(out, b"sentinel");
+        reply::array_header(out, view.master_names().len());
+        view.master_names().iter().for_each(|name| reply::bulk(out, name.as_bytes()));
+        return Plan::Done;
+    }
+    reply::array_header(out, 3);
+    reply::bulk(out, b"master");
+    reply::integer(out, 0);
+    reply::array_header(out, replicas(view).count());
+    for node in replicas(view) {
+        reply::array_header(out, 3);
+        [&node.host, &node.port.to_string(), "0"].iter().for_each(|word| reply::bulk(out, word.as_bytes()));
+    }
+    Plan::Done
 }
 
 fn time(now: Duration, out: &mut Vec<u8>) {
@@ -169,7 +184,7 @@ fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
             _ => return refuse_bytes(out, &[b"ERR Syntax error in HELLO option '", option, b"'"]),
         };
     }
-    if session.login == Login::Missing && view.setup().needs_login() {
+    if session.lacks_login(view.setup()) {
         return refuse(
             out,
             format_args!(
@@ -180,7 +195,11 @@ fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     }
     session.proto = proto;
     reply::map_header(out, 7, proto);
-    let mode = if view.redirect() == Redirect::Moved { "cluster" } else { "standalone" };
+    let mode = match view.redirect() {
+        _ if session.is_sentinel => "sentinel",
+        Redirect::Moved => "cluster",
+        Redirect::Proxy => "standalone",
+    };
     for (key, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
         reply::bulk(out, key.as_bytes());
         reply::bulk(out, value.as_bytes());

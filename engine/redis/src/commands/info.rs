@@ -3,6 +3,7 @@
 use crate::base::settings::{Settings, policy_name};
 use crate::exec::calls::CallStatistics;
 use crate::front::plan::{Ask, Plan};
+use crate::front::sentinel::replicas;
 use crate::front::table::Row;
 use crate::front::view::{ClusterView, Redirect, Statistics};
 use crate::{DATABASES, REDIS_VERSION};
@@ -36,6 +37,11 @@ const SECTIONS: [&str; 13] = [
 /// INFO answers at once, from what this node knows; DBSIZE asks every group.
 fn info<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let Ask { args, view, session, out, .. } = ask;
+    if session.is_sentinel {
+        let text = format!("# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\n");
+        reply::verbatim(out, *b"txt", text.as_bytes(), session.proto);
+        return Plan::Done;
+    }
     let asked = |section: &str| {
         let is_default = !matches!(section, "commandstats" | "latencystats");
         let all = [section, "all", "everything", if is_default { "default" } else { section }];
@@ -55,6 +61,10 @@ fn info<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
             write!(text, "{name}:{value}\r\n").expect("writing to memory cannot fail");
         }
         text.extend(call_lines(section, &calls));
+        for (at, node) in replicas(view).enumerate().filter(|_| section == "replication") {
+            write!(text, "slave{at}:ip={},port={},state=online,offset=0,lag=0\r\n", node.host, node.port)
+                .expect("writing to memory cannot fail");
+        }
     }
     reply::verbatim(out, *b"txt", text.as_bytes(), session.proto);
     Plan::Done
@@ -184,8 +194,9 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
         ],
         "stats" => stats(statistics),
         "replication" => vec![
-            ("role", "master".into()),
-            ("connected_slaves", "0".into()),
+            // Load balancers look for `role:master`.
+            ("role", if view.turns_clients_away() { "alone" } else { "master" }.into()),
+            ("connected_slaves", replicas(view).count().to_string()),
             ("master_failover_state", "no-failover".into()),
             ("master_replid", format!("{:040x}", u128::from_le_bytes(view.cluster_id()).swap_bytes())),
             ("master_repl_offset", "0".into()),

@@ -27,6 +27,7 @@ mod pubsub;
 mod replay;
 mod sampling;
 mod scripting;
+mod sentinel;
 mod sets;
 mod sort;
 mod sorted_sets;
@@ -67,6 +68,7 @@ pub(crate) const FILES: &[&[Row]] = &[
     numbers::ROWS,
     pubsub::ROWS,
     scripting::ROWS,
+    sentinel::ROWS,
     sets::ROWS,
     sort::ROWS,
     sorted_sets::ROWS,

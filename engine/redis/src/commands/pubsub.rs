@@ -6,6 +6,7 @@ use crate::exec::broadcast::{Broadcast, Sort};
 use crate::front::channels::{SubscriberCounts, push_header};
 use crate::front::gather::Gather;
 use crate::front::plan::{Ask, Plan, refuse};
+use crate::front::sentinel;
 use crate::front::table::{Front, Row};
 use crate::spec::{Keys, Mark, Touches};
 
@@ -77,15 +78,16 @@ pub(super) const ROWS: &[Row] = &[
 const SUBSCRIPTIONS_MAX: usize = 100_000;
 
 fn subscribe<'a>(ask: Ask<'a, '_>, sort: Sort) -> Plan<'a> {
-    if ask.session.subscriptions.count(sort) + ask.args[1..].len() > SUBSCRIPTIONS_MAX {
-        return refuse(
-            ask.out,
-            format_args!("ERR one connection has at most {SUBSCRIPTIONS_MAX} subscriptions"),
-        );
+    let most = if ask.session.is_sentinel { sentinel::SUBSCRIPTIONS_MAX } else { SUBSCRIPTIONS_MAX };
+    if ask.session.subscriptions.count(sort) + ask.args[1..].len() > most {
+        return refuse(ask.out, format_args!("ERR one connection has at most {most} subscriptions"));
     }
     for name in &ask.args[1..] {
         ask.session.subscriptions.change(sort, name, true);
         told(ask.session, sort, 1, Some(name), ask.out);
+    }
+    if ask.session.is_sentinel {
+        ask.session.subscriptions.take_changes(); // the shard's channels carry the applications' messages
     }
     Plan::Push
 }

@@ -7,6 +7,7 @@ pub(crate) mod clients;
 pub(crate) mod gather;
 pub(crate) mod migrate;
 pub(crate) mod plan;
+pub(crate) mod sentinel;
 pub(crate) mod session;
 pub(crate) mod setup;
 pub(crate) mod table;

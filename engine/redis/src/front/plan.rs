@@ -18,6 +18,7 @@ use crate::exec::waiting::Blocked;
 use crate::exec::work::check_at;
 use crate::front::clients::ClientsAsk;
 use crate::front::gather::Gather;
+use crate::front::sentinel;
 use crate::front::session::{Login, Session};
 use crate::front::setup::{SetupChange, USERS_BYTES_MAX};
 use crate::front::table::{self, Row};
@@ -213,8 +214,8 @@ fn admit(
     if !row.takes(args.len()) {
         return Err(format!("ERR wrong number of arguments for '{name}' command"));
     }
-    if session.login == Login::Missing && !row.has(Flag::NoAuth) && view.setup().needs_login() {
-        return Err("NOAUTH Authentication required.".into());
+    if session.login == Login::Missing {
+        admit_without_login(session, row, view)?;
     }
     if !session.user.has_all_rights() {
         let context = if session.transaction.is_some() { "multi" } else { "toplevel" };
@@ -230,6 +231,17 @@ fn admit(
         return Err(format!(
             "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
         ));
+    }
+    Ok(())
+}
+
+#[cold]
+fn admit_without_login(session: &Session, row: &Row, view: &dyn ClusterView) -> Result<(), String> {
+    if session.is_sentinel && !sentinel::has_command(row.full_name) {
+        return Err(format!("ERR unknown command '{}' at the Sentinel port", row.full_name));
+    }
+    if !row.has(Flag::NoAuth) && session.lacks_login(view.setup()) {
+        return Err("NOAUTH Authentication required.".into());
     }
     Ok(())
 }
@@ -271,7 +283,7 @@ pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, hold
     let may_write = |row: &Row| {
         row.writes() || row.is_decided() && !row.has(Flag::ReadOnly) || row.is(Mark::PausedAsWrite)
     };
-    row.filter(|row| row.takes(args.len())).is_some_and(|row| match holds_reads {
+    row.filter(|row| row.takes(args.len()) && !session.is_sentinel).is_some_and(|row| match holds_reads {
         true => !row.is(Mark::EndsPause) && !row.has(Flag::NoAuth),
         false => transaction::runs_any(session, row, may_write),
     })

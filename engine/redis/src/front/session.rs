@@ -32,6 +32,8 @@ pub struct Session {
     pub login: Login,
     /// Its user.
     pub(crate) user: Arc<User>,
+    /// It came to the Sentinel port. Its login stays missing.
+    pub is_sentinel: bool,
     /// Set by MONITOR.
     pub is_monitor: bool,
     /// Whether it waits in a blocking command or a pause. Its shard says so for CLIENT LIST.
@@ -85,6 +87,7 @@ impl Session {
             id,
             login: Login::NotNeeded,
             user: Arc::clone(User::first()),
+            is_sentinel: false,
             is_monitor: false,
             is_blocked: false,
             planned: None,
@@ -112,13 +115,24 @@ impl Session {
 
     /// Gives it the user `default`, for which it may have to log in.
     pub fn begin(&mut self, setup: &Setup) {
+        if self.is_sentinel {
+            return self.login = Login::Missing;
+        }
         self.user = Arc::clone(setup.default_user());
         self.login = if setup.needs_login() { Login::Missing } else { Login::NotNeeded };
+    }
+
+    /// Whether it must log in before it may send commands.
+    pub(crate) fn lacks_login(&self, setup: &Setup) -> bool {
+        self.login == Login::Missing && !self.is_sentinel && setup.needs_login()
     }
 
     /// Adopts its user's new rights. False: it must end, as the user is gone or may not keep its
     /// subscriptions.
     pub fn follow(&mut self, setup: &Setup) -> bool {
+        if self.is_sentinel {
+            return true;
+        }
         let Some(user) = setup.user(&self.user.name).filter(|user| user.since == self.user.since) else {
             return false;
         };

@@ -125,6 +125,27 @@ pub trait ClusterView {
     fn own_commands(&self) -> &'static [Row] {
         &[]
     }
+    /// Whether this node reaches a quorum and does not stop. It names itself to Sentinel clients then.
+    fn serves(&self) -> bool {
+        true
+    }
+    /// Whether this node is alone and turns its clients away.
+    fn turns_clients_away(&self) -> bool {
+        false
+    }
+    /// The names of the master that SENTINEL MASTERS lists.
+    fn master_names(&self) -> &[String] {
+        &[]
+    }
+    /// A Sentinel client was given this node as the master of `name`.
+    fn note_master_name(&self, name: &[u8]) {
+        let _ = name;
+    }
+    /// The Sentinel port of another node, if it has one.
+    fn sentinel_port(&self, node: NodeId) -> Option<u16> {
+        let _ = node;
+        None
+    }
     /// Grows whenever a leader or the nodes change.
     fn epoch(&self) -> u64;
     /// Bytes of commands that may wait on one connection.

@@ -29,6 +29,7 @@ impl Clients {
         let id = self.accepted * shards + u64::from(self.shard);
         let mut session = Session::new(id, address, local_address, self.view.unix_time());
         self.shared.client_ids(id).insert(id);
+        session.is_sentinel = self.view.own_sentinel_port() == Some(local_address.port());
         session.begin(self.view.setup());
         let (login, clients_max) = (session.login, self.directory.clients_max());
         self.unauthenticated.prune(&self.connections, clients_max);
@@ -36,7 +37,7 @@ impl Clients {
             self.close(oldest, actions);
         }
         let mut client = Box::new(Connection::new(now, socket, session));
-        let rejection = self.rejection(login, address);
+        let rejection = self.rejection(address);
         match rejection {
             None => actions.push(Action::Receive { socket }),
             Some(error) => {
@@ -55,10 +56,12 @@ impl Clients {
     }
 
     /// The error for a new connection that is not served.
-    fn rejection(&self, login: Login, address: SocketAddr) -> Option<&'static [u8]> {
+    fn rejection(&self, address: SocketAddr) -> Option<&'static [u8]> {
         if self.connections.service.is_draining {
             Some(if self.connections.service.closes { b"" } else { STOPPING })
-        } else if login != Login::Missing && !self.directory.access.welcomes_without_login(address.ip()) {
+        } else if !self.view.setup().needs_login()
+            && !self.directory.access.welcomes_without_login(address.ip())
+        {
             Some(PROTECTED)
         } else {
             (self.connections.count() >= self.directory.clients_max()).then_some(TOO_MANY_CLIENTS)

@@ -93,8 +93,11 @@ impl Clients {
         let (before, closes) = (std::mem::replace(&mut service.contact, contact), service.closes);
         service.is_interrupted = service.is_draining || closes && contact == Contact::Alone;
         if contact == Contact::Alone {
-            let begins = closes && before != contact;
-            self.dismiss(|client| waits(client) || begins && !is_tool(client));
+            let begins = before != contact;
+            if begins {
+                self.switch_master();
+            }
+            self.dismiss(|client| waits(client) || begins && closes && !is_tool(client));
         }
         if before == Contact::Lost && contact != before {
             self.connections.indexes().for_each(|index| self.connections.touch(index)); // their messages have waited
@@ -137,6 +140,7 @@ impl Clients {
     /// The first step of a planned stop. Clients that listen leave at once, and listen at another node meanwhile.
     pub(super) fn begin_stop(&mut self) {
         self.connections.service.is_stopping = true;
+        self.switch_master();
         self.dismiss(listens);
     }
 

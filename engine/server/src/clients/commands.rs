@@ -222,7 +222,7 @@ impl Clients {
             return self.reply_protocol_errors();
         }
         requests.reserve(parsed.commands.len());
-        self.view.refresh(now);
+        self.view.refresh(now, self.connections.service);
         self.monitors.begin_lines(&self.directory);
         let deadline = Time(now.0 + self.connections.deadline_us);
         let mut commands = 0;

@@ -597,6 +597,7 @@ impl Connection {
     /// Whether it is still unauthenticated after [`LOGIN_US`].
     pub(super) fn is_login_overdue(&self, now: Time) -> bool {
         self.session.login == Login::Missing
+            && !self.session.is_sentinel
             && !self.closing
             && now.0.saturating_sub(self.connected_at.0) > LOGIN_US
     }

@@ -27,6 +27,7 @@ mod pausing;
 mod relay;
 mod replies;
 mod requests;
+mod sentinel;
 mod setup;
 mod shared;
 mod speculative;
@@ -145,7 +146,7 @@ impl Clients {
             pause: Pause::default(),
             rates: Rates::default(),
             open_broadcasts: Broadcasts::default(),
-            relay: Relay::new(settings.directory.node, settings.seed),
+            relay: Relay::new(settings),
             store_requests: VecDeque::new(),
             shared,
             broadcasts: Vec::new(),

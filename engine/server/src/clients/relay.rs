@@ -2,7 +2,8 @@
 //! another's count dismisses the subscribers that may have missed one.
 //!
 //! From feature level 3 on, shard 0 puts a [`Stamp`] in front of each message to other nodes. It also sends the stamp alone, as
-//! a *probe*, until all nodes have confirmed it: the last message may be the lost one.
+//! a *probe*, until all nodes have confirmed it: the last message may be the lost one. A probe also tells the nodes the
+//! sender's Sentinel port.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use raft::{NodeId, Time};
 use super::Clients;
 use super::front::Message;
 use node::shard::front::Host;
+use node::shard::settings::ShardSettings;
 
 const STAMPS: Feature = Feature { what: "counting the messages between nodes", needs: Level(3) };
 
@@ -31,20 +33,23 @@ pub(super) struct Stamp {
     pub(super) published: u64,
     /// The age of the newest of them.
     pub(super) age_us: u64,
+    /// 0 without one.
+    pub(super) sentinel_port: u64,
 }
 
 impl Stamp {
     fn encode(self, message: &[u8]) -> Vec<u8> {
-        let fields = [self.node, self.start, self.published, self.age_us].map(u64::to_le_bytes);
+        let fields =
+            [self.node, self.start, self.published, self.age_us, self.sentinel_port].map(u64::to_le_bytes);
         [&[TAG], fields.as_flattened(), message].concat()
     }
 
     /// Splits a question into its stamp and its message, which a probe lacks.
     pub(super) fn split(question: &[u8]) -> Option<(Stamp, &[u8])> {
-        let (fields, message) = question.strip_prefix(&[TAG])?.split_first_chunk::<32>()?;
-        let [node, start, published, age_us] =
+        let (fields, message) = question.strip_prefix(&[TAG])?.split_first_chunk::<40>()?;
+        let [node, start, published, age_us, sentinel_port] =
             std::array::from_fn(|at| u64::from_le_bytes(fields.as_chunks().0[at]));
-        Some((Stamp { node, start, published, age_us }, message))
+        Some((Stamp { node, start, published, age_us, sentinel_port }, message))
     }
 }
 
@@ -53,6 +58,10 @@ impl Stamp {
 pub(super) struct Heard(BTreeMap<NodeId, Stamp>);
 
 impl Heard {
+    pub(super) fn sentinel_port(&self, node: NodeId) -> Option<u16> {
+        u16::try_from(self.0.get(&node)?.sentinel_port).ok().filter(|port| *port != 0)
+    }
+
     /// Records a stamp. Returns whether messages before it are missing.
     pub(super) fn add(&mut self, stamp: Stamp, has_message: bool) -> bool {
         let Ok(node) = u16::try_from(stamp.node) else { return false };
@@ -75,16 +84,18 @@ pub(super) struct Relay {
 struct Probe {
     /// The number of its question.
     number: Option<u64>,
-    /// The count that it told.
-    published: u64,
+    /// The count that it told, and the directory's epoch if it told a port: a node that restarts forgets the port.
+    told: (u64, u64),
     /// The nodes that have not confirmed it.
     missing: usize,
     repeat_at: Time,
 }
 
 impl Relay {
-    pub(super) fn new(node: NodeId, start: u64) -> Relay {
-        Relay { own: Stamp { node: node.0.into(), start, ..Stamp::default() }, ..Relay::default() }
+    pub(super) fn new(settings: &ShardSettings) -> Relay {
+        let (node, start) = (settings.directory.node.0.into(), settings.seed);
+        let sentinel_port = settings.options.sentinel.as_ref().map_or(0, |address| address.port.into());
+        Relay { own: Stamp { node, start, sentinel_port, ..Stamp::default() }, ..Relay::default() }
     }
 
     fn stamp(&self, now: Time) -> Stamp {
@@ -114,13 +125,15 @@ impl Clients {
     /// Sends a probe, if one is due.
     pub(super) fn probe(&mut self, host: &mut Host<'_>) {
         let (relay, now) = (&mut self.relay, self.connections.now);
-        let is_confirmed = relay.probe.missing == 0 && relay.probe.published == relay.own.published;
-        if is_confirmed || now < relay.probe.repeat_at {
+        let told =
+            (relay.own.published, if relay.own.sentinel_port == 0 { 0 } else { self.directory.epoch() });
+        let is_due = (relay.probe.missing > 0 || relay.probe.told != told) && relay.probe.repeat_at <= now;
+        if !is_due || self.shard != 0 || self.directory.allows(&STAMPS).is_err() {
             return;
         }
         let (number, repeat_at) = (self.open_broadcasts.take_number(), now + PROBE_INTERVAL);
         let missing = self.directory.nodes.all().len().saturating_sub(1);
-        relay.probe = Probe { number: Some(number), published: relay.own.published, missing, repeat_at };
+        relay.probe = Probe { number: Some(number), told, missing, repeat_at };
         host.ask_nodes(number, &relay.stamp(now).encode(&[]), repeat_at);
     }
 

@@ -7,9 +7,11 @@ use redis::ScriptTexts;
 use redis::activity::{CallStatistics, Journal};
 
 use super::relay::Heard;
+use super::sentinel::MasterNames;
 
 pub(super) struct Shared {
     heard: Mutex<Heard>,
+    master_names: Mutex<MasterNames>,
     journal: Mutex<Journal>,
     script_texts: Mutex<ScriptTexts>,
     shards: Box<[OfShard]>,
@@ -30,11 +32,21 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Shared {
     pub(super) fn new(shards: u16) -> Shared {
         let shards = (0..shards).map(|_| OfShard::default()).collect();
-        Shared { heard: Mutex::default(), journal: Mutex::default(), script_texts: Mutex::default(), shards }
+        Shared {
+            heard: Mutex::default(),
+            master_names: Mutex::default(),
+            journal: Mutex::default(),
+            script_texts: Mutex::default(),
+            shards,
+        }
     }
 
     pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {
         lock(&self.heard)
+    }
+
+    pub(super) fn master_names(&self) -> MutexGuard<'_, MasterNames> {
+        lock(&self.master_names)
     }
 
     pub(super) fn journal(&self) -> MutexGuard<'_, Journal> {

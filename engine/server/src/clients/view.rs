@@ -7,15 +7,16 @@ use raft::{GroupId, NodeId, Time};
 use redis::Setup;
 use redis::activity::{CallStatistics, Journal};
 
+use super::closing::Service;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
 use net::slot::SlotMap;
 use node::app::{KeyCount, Valid};
 use node::base::level::Level;
 use node::base::placement::Placement;
-use node::directory::{Directory, NodeFacts};
+use node::directory::{Contact, Directory, NodeFacts};
 use node::observe::metrics;
-use node::options::LogLevel;
+use node::options::{LogLevel, Options};
 use node::shard::settings::ShardSettings;
 use redis::{ClusterView, Leader, Node, Place, Redirect, Session, Statistics};
 
@@ -39,6 +40,9 @@ pub(super) struct View {
     /// The users and settings that are in force on this shard.
     setup: Arc<Setup>,
     is_out_of_memory: bool,
+    options: Arc<Options>,
+    /// As of the last [`View::refresh`].
+    service: Service,
 }
 
 impl View {
@@ -58,6 +62,8 @@ impl View {
             setup: setup_of(&settings.directory.access.valid()),
             shared,
             is_out_of_memory: false,
+            options: Arc::clone(&settings.options),
+            service: Service::default(),
         }
     }
 
@@ -66,8 +72,8 @@ impl View {
     }
 
     /// Brings the node table up to date; called before a turn's commands are planned.
-    pub(super) fn refresh(&mut self, now: Time) {
-        self.now = now;
+    pub(super) fn refresh(&mut self, now: Time, service: Service) {
+        (self.now, self.service) = (now, service);
         let settings = &self.setup.settings;
         let some_expire = || self.directory.shards.iter().any(|shard| shard.metrics.expiring_keys.get() > 0);
         self.is_out_of_memory = settings.dataset_bytes_max > 0
@@ -82,6 +88,11 @@ impl View {
                 .map(|facts| node(facts, self.directory.nodes.is_reachable(facts.node)))
                 .collect();
         }
+    }
+
+    /// This node's Sentinel port, if it has one.
+    pub(super) fn own_sentinel_port(&self) -> Option<u16> {
+        self.options.sentinel.as_ref().map(|address| address.port)
     }
 
     /// Which shard of `node` has `group`.
@@ -186,6 +197,26 @@ impl ClusterView for View {
 
     fn own_commands(&self) -> &'static [redis::table::Row] {
         &crate::admin::COMMANDS
+    }
+
+    fn serves(&self) -> bool {
+        !self.service.is_stopping && matches!(self.directory.contact(), Contact::Regained | Contact::Steady)
+    }
+
+    fn turns_clients_away(&self) -> bool {
+        self.service.is_interrupted && self.service.closes
+    }
+
+    fn master_names(&self) -> &[String] {
+        &self.options.sentinel_masters
+    }
+
+    fn note_master_name(&self, name: &[u8]) {
+        self.shared.master_names().add(name);
+    }
+
+    fn sentinel_port(&self, node: NodeId) -> Option<u16> {
+        self.shared.heard().sentinel_port(node)
     }
 
     fn epoch(&self) -> u64 {

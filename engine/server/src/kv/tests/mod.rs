@@ -310,6 +310,26 @@ fn the_shape_of_the_cluster_in_all_its_forms() {
 }
 
 #[test]
+fn nodes_that_lead_nothing_are_replicas_unless_clients_are_redirected() {
+    let mut cluster = FakeCluster::new(1, Redirect::Proxy);
+    cluster.view.nodes[2].reachable = false;
+    let (slots, master) = (cluster.line("CLUSTER SLOTS"), node_id(*b"cluster-identity", place(1, 0)));
+    assert!(
+        slots.starts_with("*1\r\n*4\r\n") && slots.contains(":6200\r\n") && !slots.contains(":6300"),
+        "{slots}"
+    );
+    let nodes = cluster.line("CLUSTER NODES");
+    for replica in [":6200@16200 slave", ":6300@16300 slave,fail"] {
+        assert!(nodes.contains(&format!("{replica} {master} ")), "{nodes}");
+    }
+    let shards = cluster.line("CLUSTER SHARDS");
+    assert!(shards.starts_with("*4\r\n") && shards.matches("\r\nreplica\r\n").count() == 2, "{shards}");
+    cluster.view.redirect = Redirect::Moved;
+    assert!(cluster.line("CLUSTER SLOTS").starts_with("*1\r\n*3\r\n"));
+    assert!(cluster.line("SENTINEL MASTERS").contains("--redirect moved"));
+}
+
+#[test]
 fn slots_can_be_looked_into() {
     let mut cluster = FakeCluster::new(7, Redirect::Moved);
     cluster.view.redirect = Redirect::Proxy;

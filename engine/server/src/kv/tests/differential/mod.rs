@@ -154,6 +154,7 @@ fn connections_are_answered_as_redis_does() {
         panic!("CLIENT ID is an integer")
     };
     ours.session.id = id.unsigned_abs();
+    ours.view.nodes[1..].iter_mut().for_each(|node| node.reachable = false); // that Redis has no replicas
     let mut differences = Vec::new();
     let script = include_str!("connection.txt");
     for line in script.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -186,8 +187,8 @@ fn commands_are_described_as_redis_does() {
     for hello in [&[&b"HELLO"[..], b"3"][..], &[b"HELLO", b"2"]] {
         redis.run(hello);
         ours.run(hello);
-        let rows: Vec<_> =
-            redis::table::all(&ours.view).filter(|row| !row.name.starts_with("ringraft")).collect();
+        let is_of_redis = |name: &str| !name.starts_with("ringraft") && name != "sentinel";
+        let rows: Vec<_> = redis::table::all(&ours.view).filter(|row| is_of_redis(row.name)).collect();
         for spec in rows {
             let described = |reply: &[u8]| match parsed(reply) {
                 Reply::Array(mut rows) => match rows.pop() {

@@ -1,0 +1,168 @@
+//! SENTINEL: each node names itself as the master of any name, and the other nodes as its replicas and Sentinels.
+//!
+//! A node that does not [serve](ClusterView::serves) answers each question in the way that makes clients ask their next Sentinel.
+
+use net::resp::{Proto, reply};
+
+use crate::front::plan::{Ask, Plan, container, refuse};
+use crate::front::sentinel::other_nodes;
+use crate::front::table::{Front, Row};
+use crate::front::view::{ClusterView, Node, Place, Redirect, node_id};
+
+const fn row(full_name: &'static str, arity: i8, front: Front) -> Row {
+    super::sub(full_name, arity, "noscript loading stale", front).hints("@connection", super::RANDOM)
+}
+
+pub(super) const ROWS: &[Row] = &[Row::new("sentinel", -2, container)
+    .about("server", "2.8.4", "Commands with which clients find a node")
+    .with(&[
+        row("sentinel|ckquorum", 3, |ask| {
+            if !ask.view.serves() {
+                return refuse(ask.out, format_args!("NOQUORUM {NOT_SERVING}"));
+            }
+            reply::simple(ask.out, "OK This node reaches a quorum");
+            Plan::Done
+        })
+        .since("2.8.4", "Whether this node reaches a quorum"),
+        row("sentinel|get-master-addr-by-name", 3, master_address).since("2.8.4", "The address of this node"),
+        super::help("sentinel|help", "6.2.0"),
+        row("sentinel|master", 3, master).since("2.8.4", "This node as the master of a name"),
+        row("sentinel|masters", 2, masters).since("2.8.4", "This node as the master of each of its names"),
+        row("sentinel|myid", 2, |ask| {
+            reply::bulk(ask.out, run_id(ask.view, ask.view.own().node).as_bytes());
+            Plan::Done
+        })
+        .since("6.2.0", "The identity of this node"),
+        row("sentinel|replicas", 3, replicas).since("5.0.0", "The other nodes"),
+        row("sentinel|sentinels", 3, sentinels).since("2.8.4", "The other nodes as Sentinels"),
+        row("sentinel|slaves", 3, replicas).since("2.8.0", "The other nodes"),
+    ])];
+
+const NOT_SERVING: &str = "this node stops, or reaches no quorum: ask another node";
+const CLUSTERED: &str = "ERR this node runs with --redirect moved, which needs a cluster client";
+
+type Fields = Vec<(&'static str, Vec<u8>)>;
+
+fn run_id(view: &dyn ClusterView, node: raft::NodeId) -> String {
+    node_id(view.cluster_id(), Place { node, shard: 0 })
+}
+
+/// The fields that masters, replicas and Sentinels share, and `more`.
+fn instance(
+    name: &[u8],
+    (host, port): (&str, u16),
+    id: String,
+    flags: String,
+    more: &[(&'static str, &str)],
+) -> Fields {
+    let shared = [("ip", host.into()), ("port", port.to_string()), ("runid", id), ("flags", flags)];
+    let rest = shared.into_iter().chain(more.iter().map(|(field, value)| (*field, (*value).into())));
+    std::iter::once(("name", name.to_vec()))
+        .chain(rest.map(|(field, value)| (field, value.into_bytes())))
+        .collect()
+}
+
+fn flags(kind: &str, is_up: bool) -> String {
+    if is_up { kind.to_owned() } else { format!("s_down,{kind},disconnected") }
+}
+
+fn write(fields: &Fields, proto: Proto, out: &mut Vec<u8>) {
+    reply::map_header(out, fields.len(), proto);
+    for (name, value) in fields {
+        reply::bulk(out, name.as_bytes());
+        reply::bulk(out, value);
+    }
+}
+
+fn list<'a>(ask: Ask<'a, '_>, all: &[Fields]) -> Plan<'a> {
+    if ask.view.redirect() == Redirect::Moved {
+        return refuse(ask.out, format_args!("{CLUSTERED}"));
+    }
+    reply::array_header(ask.out, all.len());
+    all.iter().for_each(|fields| write(fields, ask.session.proto, ask.out));
+    Plan::Done
+}
+
+/// This node as the master of `name`.
+fn as_master(ask: &Ask<'_, '_>, name: &[u8]) -> Option<Fields> {
+    let (view, (host, port)) = (ask.view, ask.session.master_address(ask.view)?);
+    let (others, quorum) = (other_nodes(view).count().to_string(), (view.nodes().len() / 2 + 1).to_string());
+    let more = [
+        ("role-reported", "master"),
+        ("config-epoch", "0"),
+        ("num-slaves", &others),
+        ("num-other-sentinels", &others),
+        ("quorum", &quorum),
+    ];
+    Some(instance(name, (&host, port), run_id(view, view.own().node), flags("master", view.serves()), &more))
+}
+
+fn master_address<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    if ask.view.redirect() == Redirect::Moved {
+        return refuse(ask.out, format_args!("{CLUSTERED}"));
+    }
+    match ask.session.master_address(ask.view).filter(|_| ask.view.serves()) {
+        Some((host, port)) => {
+            ask.view.note_master_name(ask.args[2]);
+            reply::array_header(ask.out, 2);
+            reply::bulk(ask.out, host.as_bytes());
+            reply::bulk(ask.out, port.to_string().as_bytes());
+        }
+        None => crate::to_proto(b"*-1\r\n", ask.session.proto, ask.out),
+    }
+    Plan::Done
+}
+
+/// A master that is flagged as down would have node-redis ask the same Sentinel for ever, so the reply is an error then.
+fn master<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    if ask.view.redirect() == Redirect::Moved {
+        return refuse(ask.out, format_args!("{CLUSTERED}"));
+    }
+    let Some(fields) = as_master(&ask, ask.args[2]).filter(|_| ask.view.serves()) else {
+        return refuse(ask.out, format_args!("ERR {NOT_SERVING}"));
+    };
+    ask.view.note_master_name(ask.args[2]);
+    write(&fields, ask.session.proto, ask.out);
+    Plan::Done
+}
+
+fn masters<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let all: Vec<Fields> =
+        ask.view.master_names().iter().filter_map(|name| as_master(&ask, name.as_bytes())).collect();
+    list(ask, &all)
+}
+
+fn replicas<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let (view, (host, port)) = (ask.view, ask.session.master_address(ask.view).unwrap_or_default());
+    let port = port.to_string();
+    let replica = |node: &Node| {
+        let more = [
+            ("role-reported", "slave"),
+            ("master-link-status", if node.reachable { "ok" } else { "err" }),
+            ("master-host", &host),
+            ("master-port", &port),
+            ("slave-priority", "100"),
+            ("slave-repl-offset", "0"),
+        ];
+        let name = format!("{}:{}", node.host, node.port);
+        instance(
+            name.as_bytes(),
+            (&node.host, node.port),
+            run_id(view, node.id),
+            flags("slave", node.reachable),
+            &more,
+        )
+    };
+    list(ask, &other_nodes(view).map(replica).collect::<Vec<_>>())
+}
+
+/// A client of the Sentinel port has no password, so it is told only the Sentinel ports of the other nodes.
+fn sentinels<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let (view, is_sentinel) = (ask.view, ask.session.is_sentinel);
+    let sentinel = |node: &Node| {
+        let (port, id) =
+            (if is_sentinel { view.sentinel_port(node.id)? } else { node.port }, run_id(view, node.id));
+        Some(instance(id.as_bytes(), (&node.host, port), id.clone(), flags("sentinel", node.reachable), &[]))
+    };
+    list(ask, &other_nodes(view).filter_map(sentinel).collect::<Vec<_>>())
+}
