@@ -6,6 +6,7 @@ use raft::{GroupId, Time};
 use redis::waiting::{Blocked, Home, News, Waiter, WaiterAction};
 use runtime::SocketId;
 
+use super::connection::Connection;
 use super::connections::Connections;
 use super::errors::{STOPPING, UNKNOWN};
 use node::request::{Kind, Outcome};
@@ -123,6 +124,7 @@ impl Blocking {
         let Some(blocked) = self.waiters.get_mut(&number) else { return };
         let was_queued = blocked.command.is_queued();
         blocked.phase = Phase::Parked;
+        connections.touch(blocked.index); // messages may have waited for this answer
         match outcome {
             Outcome::Done if blocked.command.waits_on(reply) => {
                 let gauge = &connections.metrics().blocked_clients;
@@ -165,6 +167,18 @@ impl Blocking {
             (blocked.is_due, blocked.has_missed_news) = (true, true);
         }
         self.advance_all(connections);
+    }
+
+    /// Lets the messages for a client pass its blocking command, if that is parked and the earlier replies have left. An
+    /// attempt under way is waited for, so that its reply precedes the invalidations that it causes.
+    #[cold]
+    pub(super) fn pass_messages(&self, client: &mut Connection) {
+        let is_parked =
+            |number| self.waiters.get(&number).is_some_and(|blocked| blocked.phase == Phase::Parked);
+        let is_front = client.suspended.as_ref().is_some_and(|(reply, _)| *reply == client.replies.first());
+        if is_front && client.waiter().is_some_and(is_parked) {
+            client.replies.pass_front(&mut client.out);
+        }
     }
 
     pub(super) fn advance_all(&mut self, connections: &mut Connections) {

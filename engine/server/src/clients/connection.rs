@@ -495,7 +495,7 @@ impl Connection {
         Some((reply, broadcast))
     }
 
-    /// Queues a message that no command asked for, after all pending replies.
+    /// Queues a message that no command asked for, after all pending replies but that of a parked command.
     pub(super) fn push_message(&mut self, message: &[u8]) {
         if self.is_dismissed {
             return;

@@ -207,6 +207,9 @@ impl Clients {
                 self.ask_for_client(index);
                 client = &mut self.connections[index];
             }
+            if client.suspended.is_some() {
+                self.blocking.pass_messages(client);
+            }
             if client.is_dismissed {
                 client.drop_withheld();
             }

@@ -150,6 +150,19 @@ impl ReplyQueue {
         self.release(out);
     }
 
+    /// Moves the messages behind the open front reply to `out`. No command may follow that reply.
+    pub(super) fn pass_front(&mut self, out: &mut Vec<u8>) {
+        if !matches!(self.pending.front(), Some(Pending::Open)) {
+            return;
+        }
+        for pending in self.pending.drain(1..) {
+            if let Pending::Local(message) = pending {
+                out.extend_from_slice(&message);
+                self.waiting_bytes -= message.len();
+            }
+        }
+    }
+
     /// Withholds the `error` that would fill an open reply.
     pub(super) fn withhold(&mut self, number: u64, error: &'static [u8]) {
         if let Some(open @ Pending::Open) = self.find(number) {

@@ -214,6 +214,25 @@ fn a_blocked_client_tries_again_in_its_turn_and_then_goes_on() {
 }
 
 #[test]
+fn a_message_passes_a_parked_command_and_waits_for_an_attempt() {
+    let mut fixture = Fixture::new();
+    let [get, attempt] = fixture.receive(b"GET k\r\nBLPOP list 0\r\n")[..] else { panic!("two requests") };
+    let index = fixture.clients.connections.find(fixture.socket).unwrap();
+    fixture.clients.connections.push_message(index, b">first");
+    fixture.answer(&attempt, Outcome::Done, WAITS);
+    assert_eq!(fixture.flush(), [], "the read is under way");
+    fixture.answer(&get, Outcome::Done, b"+v\r\n");
+    assert_eq!(fixture.flush(), [send(b"+v\r\n>first")]);
+    fixture.complete_send();
+    fixture.clients.on_notices(GroupId(1), &[Notice::Waiter(fixture.waiter, News::Turn)]);
+    let attempt = fixture.plan()[0];
+    fixture.clients.connections.push_message(index, b">second");
+    assert_eq!(fixture.flush(), []);
+    fixture.answer(&attempt, Outcome::Done, b"+x\r\n");
+    assert_eq!(fixture.flush(), [send(b"+x\r\n>second")]);
+}
+
+#[test]
 fn a_blocked_client_times_out_and_leaves_its_queue() {
     let mut fixture = Fixture::new();
     fixture.block(b"BLPOP list 1\r\n");
