@@ -8,6 +8,7 @@ mod bad_input;
 mod blocking;
 mod clients;
 mod closing;
+mod connections;
 mod containers;
 mod core_sim;
 mod crowds;

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::time::Duration;
 
 use redis::{Password, SetupChange};
 
@@ -65,6 +66,10 @@ impl Setup for RedisSetup {
 
     fn dataset_bytes_max(&self) -> u64 {
         self.0.settings.dataset_bytes_max
+    }
+
+    fn keepalive(&self) -> Duration {
+        Duration::from_secs(self.0.settings.keepalive_seconds)
     }
 }
 

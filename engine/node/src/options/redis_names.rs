@@ -25,8 +25,17 @@ const PLACES: &[(&[&str], &str)] = &[
 ];
 
 /// The prefixes of the settings that CONFIG SET changes for the whole cluster.
-const OF_CLUSTER: [&str; 6] =
-    ["maxmemory", "lfu-", "slowlog-", "notify-keyspace", "latency-monitor", "acllog-"];
+const OF_CLUSTER: [&str; 9] = [
+    "maxmemory",
+    "lfu-",
+    "slowlog-",
+    "notify-keyspace",
+    "latency-monitor",
+    "acllog-",
+    "maxclients",
+    "timeout",
+    "tcp-keepalive",
+];
 
 /// Advice about `name`, if it is a setting of Redis that a node does not have.
 pub fn instead_of(name: &str) -> Option<String> {

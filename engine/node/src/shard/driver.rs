@@ -253,6 +253,10 @@ impl Driver {
 
     fn accept(&mut self, socket: SocketId) -> Input {
         self.sockets.accept_client(socket);
+        let keepalive = self.shard.turn.setup.setup.keepalive();
+        if keepalive != runtime::KEEPALIVE {
+            self.ring.set_keepalive(socket, keepalive);
+        }
         let unknown = || SocketAddr::from(([0, 0, 0, 0], 0));
         let address = self.ring.peer_address(socket).unwrap_or_else(unknown);
         let local_address = self.ring.local_address(socket).unwrap_or_else(unknown);

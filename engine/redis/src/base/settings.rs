@@ -73,6 +73,9 @@ macro_rules! settings {
     };
 }
 
+/// The longest time of keepalive that Linux takes, in seconds.
+const KEEPALIVE_MAX: i64 = 32_767;
+
 /// The longest SLOWLOG and ACL LOG.
 const LOG_LEN_MAX: i64 = 100_000;
 
@@ -82,12 +85,15 @@ settings! {
     spike_ms: u64 = 0, "latency-monitor-threshold", within(0..=i64::MAX), u64::to_string;
     decay_minutes: u32 = 1, "lfu-decay-time", within(0..=i32::MAX.into()), u32::to_string;
     log_factor: u64 = 10, "lfu-log-factor", within(0..=i32::MAX.into()), u64::to_string;
+    clients_max: u32 = 0, "maxclients", within(0..=u32::MAX.into()), u32::to_string;
     dataset_bytes_max: u64 = 0, "maxmemory", parse_bytes, u64::to_string;
     policy: Option<Policy> = None, "maxmemory-policy", parse_policy, policy_name;
     samples: usize = 5, "maxmemory-samples", within(1..=64), usize::to_string;
     events: Events = Events(0), "notify-keyspace-events", parse_events, Events::to_string;
     slow_us: i64 = 10_000, "slowlog-log-slower-than", within(-1..=i64::MAX), i64::to_string;
     slow_commands_max: usize = 128, "slowlog-max-len", within(0..=LOG_LEN_MAX), usize::to_string;
+    keepalive_seconds: u64 = runtime::KEEPALIVE.as_secs(), "tcp-keepalive", within(0..=KEEPALIVE_MAX), u64::to_string;
+    idle_seconds: u64 = 0, "timeout", within(0..=i32::MAX.into()), u64::to_string;
 }
 
 fn within<N: TryFrom<i64>>(range: RangeInclusive<i64>) -> impl Fn(&str) -> Result<N, String> {

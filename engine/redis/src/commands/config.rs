@@ -9,12 +9,12 @@ use crate::front::setup::{Edit, SetupChange};
 use crate::front::table::{Front, Row};
 use crate::front::view::{ClusterView, Redirect};
 use crate::{DATABASES, VALUE_BYTES_MAX};
-use net::level::Level;
+use net::level::{Feature, Level};
 use net::resp::{Proto, reply};
 use std::borrow::Cow;
 
 /// Settings that are as they are: what tools decide on, answered truthfully.
-const FIXED: [(&str, &str); 13] = [
+const FIXED: [(&str, &str); 12] = [
     ("appendfsync", "always"),
     ("appendonly", "yes"),
     ("bind", ""),
@@ -26,7 +26,6 @@ const FIXED: [(&str, &str); 13] = [
     ("protected-mode", "yes"),
     ("replica-read-only", "yes"),
     ("save", ""),
-    ("timeout", "0"),
     ("unixsocket", ""),
 ];
 
@@ -40,6 +39,12 @@ const HIDDEN: &str = "(hidden)";
 
 /// The time of scripts, and its older name. Below level 3 setting it is accepted and changes nothing, as in release 0.2.
 const SCRIPT_TIME: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
+
+/// CONFIG GET shows the limit that is in force. The setting's own value is 0 until it is set.
+const CLIENTS_MAX: &str = "maxclients";
+/// The settings about connections, which release 0.2 cannot store.
+const OF_CONNECTIONS: [&str; 3] = [CLIENTS_MAX, "tcp-keepalive", "timeout"];
+const CONNECTION_SETTINGS: Feature = Feature { what: "this setting", needs: Level(3) };
 
 /// Settings of things that are not there, with Redis's values. Setting them is accepted and changes nothing.
 const HARMLESS: [(&str, &str); 28] = [
@@ -130,14 +135,19 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         ("cluster-enabled", Cow::Borrowed(cluster)),
         (SCRIPT_TIME[1], view.setup().settings.script_ms.to_string().into()),
         (LOG_LEVEL, view.log_level().into()),
-        ("maxclients", view.statistics().clients_max.to_string().into()),
+        (CLIENTS_MAX, view.statistics().clients_max.to_string().into()),
         ("port", port.to_string().into()),
-        ("tcp-keepalive", runtime::KEEPALIVE.as_secs().to_string().into()),
         // Servers know digests only.
         (PASSWORD, if view.setup().default_user().passwords().is_empty() { "" } else { HIDDEN }.into()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string().into()),
     ];
-    let replicated = view.setup().settings.all().into_iter().map(|(name, value)| (name, value.into()));
+    let replicated = view
+        .setup()
+        .settings
+        .all()
+        .into_iter()
+        .filter(|(name, _)| *name != CLIENTS_MAX)
+        .map(|(name, value)| (name, value.into()));
     fixed.chain(variable).chain(replicated).collect()
 }
 
@@ -185,6 +195,14 @@ fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, S
         let name = if SCRIPT_TIME.contains(name) { &SCRIPT_TIME[0] } else { name };
         if *name == SCRIPT_TIME[0] && view.level() < Level(3) {
             continue;
+        }
+        if OF_CONNECTIONS.contains(name)
+            && let Err(too_low) = CONNECTION_SETTINGS.allowed_at(view.level())
+        {
+            if is_current {
+                continue;
+            }
+            return Err(format!("LEVEL {too_low}"));
         }
         if *name == PASSWORD && *value == HIDDEN.as_bytes() {
             continue; // a tool writes back what it has read

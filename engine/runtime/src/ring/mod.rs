@@ -65,6 +65,11 @@ impl Ring {
         self.core.with(|state| state.peer_address(socket))
     }
 
+    /// Replaces [`KEEPALIVE`] for an accepted connection. Zero turns the probes off.
+    pub fn set_keepalive(&self, socket: SocketId, silence: Duration) {
+        self.core.with(|state| state.set_keepalive(socket, silence));
+    }
+
     /// The address of this side; `None` for a stale id.
     pub fn local_address(&self, socket: SocketId) -> Option<SocketAddr> {
         self.core.with(|state| state.local_address(socket))

@@ -90,7 +90,7 @@ impl State {
         }
         if let Some(descriptor) = completion.accepted {
             set_nodelay(&descriptor);
-            keep_alive(&descriptor);
+            keep_alive(&descriptor, KEEPALIVE);
             let socket = self.adopt(descriptor);
             self.events.push(Event::Accepted { listener: id, socket });
         }
@@ -153,6 +153,12 @@ impl State {
     pub(super) fn peer_address(&mut self, id: SocketId) -> Option<SocketAddr> {
         let socket = self.sockets.get_mut(id.key())?;
         rustix::net::getpeername(&socket.descriptor).ok()??.try_into().ok()
+    }
+
+    pub(super) fn set_keepalive(&mut self, id: SocketId, silence: Duration) {
+        if let Some(socket) = self.sockets.get_mut(id.key()) {
+            keep_alive(&socket.descriptor, silence);
+        }
     }
 
     pub(super) fn local_address(&mut self, id: SocketId) -> Option<SocketAddr> {
@@ -351,10 +357,11 @@ impl State {
 pub const KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// Has the kernel end a connection whose other side is gone without a word.
-fn keep_alive(descriptor: &OwnedFd) {
-    let set = sockopt::set_socket_keepalive(descriptor, true)
-        .and_then(|()| sockopt::set_tcp_keepidle(descriptor, KEEPALIVE))
-        .and_then(|()| sockopt::set_tcp_keepintvl(descriptor, KEEPALIVE / 3))
+fn keep_alive(descriptor: &OwnedFd, silence: Duration) {
+    let least = Duration::from_secs(1);
+    let set = sockopt::set_socket_keepalive(descriptor, !silence.is_zero())
+        .and_then(|()| sockopt::set_tcp_keepidle(descriptor, silence.max(least)))
+        .and_then(|()| sockopt::set_tcp_keepintvl(descriptor, (silence / 3).max(least)))
         .and_then(|()| sockopt::set_tcp_keepcnt(descriptor, 3));
     if let Err(error) = set {
         tracing::debug!(%error, "a connection is not asked whether it lives");

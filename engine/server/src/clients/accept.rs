@@ -31,7 +31,7 @@ impl Clients {
         self.shared.client_ids(id).insert(id);
         session.is_sentinel = self.view.own_sentinel_port() == Some(local_address.port());
         session.begin(self.view.setup());
-        let (login, clients_max) = (session.login, self.directory.clients_max());
+        let (login, clients_max) = (session.login, self.clients_max());
         self.unauthenticated.prune(&self.connections, clients_max);
         while let Some(oldest) = self.unauthenticated.next_to_close(&self.connections, login, clients_max) {
             self.close(oldest, actions);
@@ -55,6 +55,14 @@ impl Clients {
         }
     }
 
+    /// The most connections that this shard may have now.
+    fn clients_max(&self) -> u64 {
+        let (of_shard, of_node) = self.view.clients_max();
+        let all = self.directory.shards.iter().map(|shard| shard.metrics.clients.get());
+        let of_others = || all.sum::<u64>().saturating_sub(self.connections.count());
+        of_node.map_or(of_shard, |of_node| of_node.saturating_sub(of_others()).min(of_shard))
+    }
+
     /// The error for a new connection that is not served.
     fn rejection(&self, address: SocketAddr) -> Option<&'static [u8]> {
         if self.connections.service.is_draining {
@@ -64,7 +72,7 @@ impl Clients {
         {
             Some(PROTECTED)
         } else {
-            (self.connections.count() >= self.directory.clients_max()).then_some(TOO_MANY_CLIENTS)
+            (self.connections.count() >= self.clients_max()).then_some(TOO_MANY_CLIENTS)
         }
     }
 

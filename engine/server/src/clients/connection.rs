@@ -183,6 +183,8 @@ pub(super) struct Connection {
     pub(super) is_paused: bool,
     pub(super) timings: Timings,
     pub(super) connected_at: Time,
+    /// The number of its next reply and the bytes of its input, and the tick since which they are so.
+    activity: ((u64, usize), Time),
     pub(super) socket: SocketId,
     pub(super) session: Session,
     pub(super) parser: net::resp::Parser,
@@ -249,6 +251,7 @@ impl Connection {
             is_paused: false,
             timings: Timings::default(),
             connected_at: now,
+            activity: ((0, 0), now),
             socket,
             session,
             parser: net::resp::Parser::new(),
@@ -600,6 +603,17 @@ impl Connection {
             && !self.session.is_sentinel
             && !self.closing
             && now.0.saturating_sub(self.connected_at.0) > LOGIN_US
+    }
+
+    /// For how long the client has neither sent anything nor waited for anything. Each tick calls it.
+    pub(super) fn idle_time(&mut self, now: Time) -> std::time::Duration {
+        let state = (self.replies.next(), self.input.len());
+        let waits =
+            !self.has_sent_all() || self.is_paused || self.session.is_subscriber() || self.session.is_monitor;
+        if waits || state != self.activity.0 {
+            self.activity = (state, now);
+        }
+        now.saturating_sub(self.activity.1)
     }
 
     /// Shuts down the sending side, once. Reading goes on until the client leaves.

@@ -70,7 +70,7 @@ use node::metrics::Rates;
 use node::request::{Outcome, ReplyTo};
 use node::shard::front::StoreRequest;
 use node::shard::settings::ShardSettings;
-use redis::{Broadcast, Channels, ClientsAsk};
+use redis::{Broadcast, Channels, ClientsAsk, ClusterView};
 
 /// All clients of a shard.
 struct Clients {
@@ -302,9 +302,12 @@ impl Clients {
         self.migrations.advance_finished(&mut self.connections);
         self.pause.end_if_due(&mut self.connections);
         let needs_login = self.directory.access.needs_login();
+        let idle_seconds = self.view.setup().settings.idle_seconds;
         for index in self.connections.indexes() {
             let Some(client) = self.connections.get_mut(index) else { continue };
-            if needs_login && client.is_login_overdue(now) {
+            if client.idle_time(now).as_secs() >= idle_seconds && idle_seconds > 0 {
+                self.close(index, actions);
+            } else if needs_login && client.is_login_overdue(now) {
                 client.end_with(errors::NO_LOGIN);
                 self.connections.touch(index);
             } else if let Some(why) = client.disconnect_reason(now) {

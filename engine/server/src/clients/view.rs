@@ -23,6 +23,9 @@ use redis::{ClusterView, Leader, Node, Place, Redirect, Session, Statistics};
 /// A `maxmemory` below this has room for no key.
 const SMALLEST_KEY_BYTES: u64 = 32;
 
+/// The connections of a shard while `maxclients` is not set: what Redis allows by default.
+const SHARD_CLIENTS_MAX: u64 = 10_000;
+
 /// What the planner asks about the cluster.
 pub(super) struct View {
     directory: Arc<Directory>,
@@ -87,6 +90,14 @@ impl View {
                 .iter()
                 .map(|facts| node(facts, self.directory.nodes.is_reachable(facts.node)))
                 .collect();
+        }
+    }
+
+    /// The most connections of a shard and, if `maxclients` is set, of the node.
+    pub(super) fn clients_max(&self) -> (u64, Option<u64>) {
+        match self.setup.settings.clients_max {
+            0 => (self.directory.clients_max().min(SHARD_CLIENTS_MAX), None),
+            of_node => (self.directory.clients_max(), Some(of_node.into())),
         }
     }
 
@@ -246,7 +257,12 @@ impl ClusterView for View {
             uptime: runtime::now().saturating_sub(self.started),
             clients: of("ringraft_clients"),
             blocked_clients: of("ringraft_blocked_clients") + of("ringraft_paused_clients"),
-            clients_max: self.directory.clients_max(),
+            clients_max: match self.clients_max() {
+                (of_shard, None) => of_shard,
+                (of_shard, Some(of_node)) => {
+                    of_node.min(of_shard.saturating_mul(self.directory.placement.shards.into()))
+                }
+            },
             connections_total: of("ringraft_connections_total"),
             rejected_total: of("ringraft_rejected_total"),
             commands_total: of("ringraft_commands_total"),

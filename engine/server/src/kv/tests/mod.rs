@@ -494,6 +494,10 @@ fn settings_tell_the_truth_and_only_harmless_ones_change() {
     );
     assert_eq!(cluster.line("CONFIG SET hash-max-listpack-entries 5 hz 20"), "+OK\r\n");
     assert_eq!(cluster.line("CONFIG SET appendonly yes"), "+OK\r\n");
+    cluster.view.level = node::base::level::Level(2);
+    assert_eq!(cluster.line("CONFIG SET timeout 0 maxclients 10000 tcp-keepalive 300"), "+OK\r\n");
+    assert!(cluster.line("CONFIG SET timeout 5").starts_with("-LEVEL "));
+    assert_eq!(cluster.view.setup.encode(), b"", "release 0.2 can read it");
     assert_eq!(
         cluster.line("CONFIG SET appendonly no"),
         "-ERR CONFIG SET failed (possibly related to argument 'appendonly') - can't set immutable config\r\n"
