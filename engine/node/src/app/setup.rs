@@ -34,6 +34,11 @@ pub trait Setup: Any + Debug + Send + Sync {
     fn dataset_bytes_max(&self) -> u64 {
         0
     }
+
+    /// The silence after which the system probes a new client's connection. Zero: never.
+    fn keepalive(&self) -> std::time::Duration {
+        runtime::KEEPALIVE
+    }
 }
 
 /// The outcome of a login to the pages.

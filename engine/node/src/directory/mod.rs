@@ -47,14 +47,11 @@ pub struct Directory {
     members: RwLock<Arc<Members>>,
     /// The cluster's feature level.
     level: AtomicU16,
-    /// The most clients that each shard accepts.
+    /// The most clients of each shard that the host has descriptors for.
     clients_max: AtomicU64,
     /// True once a shard cannot go on: every shard falls silent.
     dead: AtomicBool,
 }
-
-/// Open client connections that a shard takes at most: what Redis allows by default.
-const CLIENTS_MAX: u64 = 10_000;
 
 impl Directory {
     pub(crate) fn new(
@@ -73,7 +70,7 @@ impl Directory {
             streak: alone::Streak::default(),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
-            clients_max: AtomicU64::new(CLIENTS_MAX),
+            clients_max: AtomicU64::new(u64::MAX),
             dead: AtomicBool::new(false),
             address_book,
             access,
@@ -100,10 +97,10 @@ impl Directory {
 
     /// Limits each shard to `count` clients, the most that the host has descriptors for.
     pub(crate) fn limit_clients(&self, count: u64) {
-        self.clients_max.store(count.min(CLIENTS_MAX), Ordering::Relaxed);
+        self.clients_max.store(count, Ordering::Relaxed);
     }
 
-    /// The most clients that each shard accepts.
+    /// The most clients of each shard that the host has descriptors for.
     pub fn clients_max(&self) -> u64 {
         self.clients_max.load(Ordering::Relaxed)
     }
