@@ -121,7 +121,11 @@ fn strangers_keep_nobody_out_who_knows_the_password() {
     soon(|| starts_with(address, &["let me in"], "SET a 1", "OK"));
     let mut known = connect(address);
     known.call(&[b"AUTH", b"let me in"]).unwrap();
-    let mut strangers: Vec<Client> = (0..STRANGERS_MAX).map(|_| connect(address)).collect();
+    let is_the_only =
+        |known: &mut Client| shown(known.line("INFO clients").unwrap()).contains("connected_clients:1\r");
+    assert!(poll::until(Instant::now() + PATIENCE, || is_the_only(&mut known)));
+    assert_eq!(shown(known.line("CONFIG SET maxclients 9").unwrap()), "OK");
+    let mut strangers: Vec<Client> = (0..8).map(|_| connect(address)).collect();
     let mut first = strangers.swap_remove(0);
     let mut last = connect(address);
     assert_eq!(shown(last.line("GET a").unwrap()), "NOAUTH Authentication required.");
@@ -132,20 +136,16 @@ fn strangers_keep_nobody_out_who_knows_the_password() {
 }
 
 #[test]
-fn a_client_that_is_slow_to_log_in_stays_while_others_log_in() {
+fn a_wave_of_clients_connects_and_then_logs_in() {
     let args = vec!["--password".into(), "secret".into()];
     let cluster = Cluster::start(&Options { nodes: 1, args, ..Options::default() }).unwrap();
     let address = cluster.address(1);
     soon(|| starts_with(address, &["secret"], "SET a 1", "OK"));
-    let mut slow = connect(address);
-    for _ in 0..=STRANGERS_MAX {
-        assert_eq!(shown(connect(address).line("AUTH secret").unwrap()), "OK");
-    }
-    assert_eq!(shown(slow.line("AUTH secret").expect("it is still connected")), "OK");
+    let size = crate::crowds::affordable(testkit::needs::size(2_000, 10_000));
+    let mut wave: Vec<Client> = (0..size).map(|_| connect(address)).collect();
+    wave.iter_mut().for_each(|client| client.send(b"AUTH secret\r\n").unwrap());
+    assert!(wave.iter_mut().all(|client| shown(client.receive().expect("it is still connected")) == "OK"));
 }
-
-/// Connections without a login that a shard keeps.
-const STRANGERS_MAX: usize = 1024;
 
 #[test]
 fn clients_speak_tls_at_the_same_port() {

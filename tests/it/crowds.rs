@@ -21,7 +21,7 @@ const OWN_DESCRIPTORS: u64 = 500;
 const BRIEF: Duration = Duration::from_secs(5);
 
 /// How many connections this process may have, up to `wanted`.
-fn affordable(wanted: usize) -> usize {
+pub fn affordable(wanted: usize) -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     let _ = setrlimit(Resource::Nofile, limit);

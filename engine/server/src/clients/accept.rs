@@ -32,8 +32,7 @@ impl Clients {
         session.is_sentinel = self.view.own_sentinel_port() == Some(local_address.port());
         session.begin(self.view.setup());
         let (login, clients_max) = (session.login, self.clients_max());
-        self.unauthenticated.prune(&self.connections, clients_max);
-        while let Some(oldest) = self.unauthenticated.next_to_close(&self.connections, login, clients_max) {
+        while let Some(oldest) = self.unauthenticated.next_to_close(&self.connections, clients_max) {
             self.close(oldest, actions);
         }
         let mut client = Box::new(Connection::new(now, socket, session));

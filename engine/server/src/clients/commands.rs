@@ -23,6 +23,9 @@ use redis::{Asked, Login, Plan, Request, Way, plan};
 /// The most words and commands that a turn makes room for before it parses.
 const EXPECTED_MAX: usize = 4096;
 
+/// The limits at the Sentinel port. Its connections last without a login, and keep their names and subscriptions.
+const SENTINEL_LIMITS: Limits = Limits { inline_bytes_max: 512, bulk_bytes_max: 512, ..Limits::STRANGERS };
+
 /// The commands found in a turn's arrivals, before they are planned.
 #[derive(Default)]
 pub(super) struct Parsed<'t> {
@@ -153,7 +156,8 @@ impl Clients {
         let mut limits = &self.parser_limits;
         if client.session.login == Login::Missing {
             // One command at a time: it may log in, which changes the limits for the next.
-            (room.requests, limits) = (room.requests.min(1), &Limits::STRANGERS);
+            room.requests = room.requests.min(1);
+            limits = if client.session.is_sentinel { &SENTINEL_LIMITS } else { &Limits::STRANGERS };
         }
         let (mut used, mut need) = (0, 0);
         while room.is_left() && shard_room.is_left() && used < input.len() {

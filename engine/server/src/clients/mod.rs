@@ -298,6 +298,10 @@ impl Clients {
     /// of connections.
     pub(crate) fn expire(&mut self, now: Time, actions: &mut Vec<Action>) {
         self.unauthenticated.settle(&mut self.connections, &self.directory.access);
+        self.unauthenticated
+            .review(&self.connections)
+            .into_iter()
+            .for_each(|index| self.close(index, actions));
         self.blocking.advance_all(&mut self.connections);
         self.migrations.advance_finished(&mut self.connections);
         self.pause.end_if_due(&mut self.connections);

@@ -386,6 +386,25 @@ fn a_missed_message_ends_only_the_subscribers_of_its_time() {
     assert_eq!(fixture.flush(), [Did::Finish]);
 }
 
+#[test]
+fn clients_without_a_login_are_closed_for_their_bytes_and_not_for_their_number() {
+    let mut fixture = Fixture::new();
+    let sockets: Vec<SocketId> = (2..10_001).map(|slot| SocketId::simulated(slot, 1)).collect();
+    let mut valid = fixture.clients.directory.access.valid();
+    valid.setup = valid.setup.with_passwords(vec![redis::password_of(b"p")]);
+    fixture.clients.put_in_force(&valid, &mut fixture.actions);
+    let half_a_command = [&b"*2\r\n$4\r\nAUTH\r\n$16384\r\n"[..], &[b'x'; 16_000]].concat();
+    for (at, socket) in sockets.iter().enumerate() {
+        fixture.socket = *socket;
+        fixture.accept(*socket);
+        fixture.receive(if at < 5000 { &half_a_command } else { b"AUTH " });
+    }
+    fixture.clients.tick(&mut fixture.actions);
+    let open =
+        |sockets: &[SocketId]| sockets.iter().filter(|socket| fixture.clients.has_socket(**socket)).count();
+    assert_eq!([open(&sockets[..5000]), open(&sockets[5000..])], [(64 << 20) / half_a_command.len(), 4999]);
+}
+
 fn is_speculative(request: &RequestHead) -> bool {
     request.reply_to.speculative_source().is_some()
 }

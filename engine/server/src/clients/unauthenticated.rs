@@ -1,4 +1,4 @@
-//! Unauthenticated connections. The oldest is closed to make room for a new connection, so that they cannot
+//! Unauthenticated connections. A full shard closes the oldest to make room for a new connection, so that they cannot
 //! lock out a client that knows the password.
 
 use std::collections::VecDeque;
@@ -9,8 +9,10 @@ use super::connections::Connections;
 use node::access::Access;
 use redis::Login;
 
-/// Unauthenticated connections of one shard, at most.
-const UNAUTHENTICATED_MAX: usize = 1024;
+/// The unparsed input and unread replies of a shard's unauthenticated connections, at most.
+const BYTES_MAX: usize = 64 << 20;
+/// A connection that holds no more than this is never closed for that limit: it may be logging in.
+const LOGIN_BYTES: usize = 1024;
 
 #[derive(Default)]
 pub(super) struct Unauthenticated {
@@ -25,24 +27,23 @@ impl Unauthenticated {
         self.sockets.push_back(socket);
     }
 
-    /// Forgets the connections that have logged in or closed, once they would count against the limit.
-    pub(super) fn prune(&mut self, connections: &Connections, clients_max: u64) {
-        if self.sockets.len() >= sockets_max(clients_max) {
-            self.sockets.retain(|socket| find_unauthenticated(connections, *socket).is_some());
-        }
+    /// Forgets the connections that have logged in or closed. Returns those to close for the bytes that they hold.
+    pub(super) fn review(&mut self, connections: &Connections) -> Vec<usize> {
+        let (mut total_bytes, mut excess) = (0, Vec::new());
+        self.sockets.retain(|socket| {
+            let Some(index) = find_unauthenticated(connections, *socket) else { return false };
+            let bytes = connections[index].input.len() + connections[index].unread_bytes();
+            total_bytes += bytes;
+            excess.extend((total_bytes > BYTES_MAX && bytes > LOGIN_BYTES).then_some(index));
+            true
+        });
+        excess
     }
 
-    /// The next connection to close to make room for a new one with `login`. `None` if there is room, or if
-    /// no unauthenticated connection is left.
-    pub(super) fn next_to_close(
-        &mut self,
-        connections: &Connections,
-        login: Login,
-        clients_max: u64,
-    ) -> Option<usize> {
-        while connections.count() >= clients_max
-            || login == Login::Missing && self.sockets.len() >= sockets_max(clients_max)
-        {
+    /// The next connection to close to make room for a new one. `None` if there is room, or if no unauthenticated
+    /// connection is left.
+    pub(super) fn next_to_close(&mut self, connections: &Connections, clients_max: u64) -> Option<usize> {
+        while connections.count() >= clients_max {
             if let Some(index) = find_unauthenticated(connections, self.sockets.pop_front()?) {
                 return Some(index);
             }
@@ -64,11 +65,6 @@ impl Unauthenticated {
             }
         }
     }
-}
-
-/// How many unauthenticated connections a shard keeps.
-fn sockets_max(clients_max: u64) -> usize {
-    usize::try_from(clients_max / 2).unwrap_or(usize::MAX).clamp(1, UNAUTHENTICATED_MAX)
 }
 
 /// The index of a connection that is open and has still to log in.
