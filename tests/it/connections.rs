@@ -58,3 +58,47 @@ fn settings_of_the_cluster_limit_the_connections_of_each_node() {
         [&mut subscriber, &mut blocked].iter_mut().all(|client| client.receive().unwrap().items().is_some())
     );
 }
+
+fn id_of(client: &mut Client) -> i64 {
+    let Value::Integer(id) = client.line("CLIENT ID").unwrap() else { panic!("an id is a number") };
+    id
+}
+
+#[test]
+fn commands_about_connections_cover_all_nodes() {
+    let mut cluster = start();
+    let mut operator = client(cluster.address(1), &["ACL SETUSER app on nopass +@all ~* &*"]);
+    let of_app = |address| client(address, &["AUTH app x", "CLIENT SETNAME worker"]);
+    let mut workers: Vec<Client> = cluster.addresses().into_iter().map(of_app).collect();
+    let ids: std::collections::BTreeSet<i64> = workers.iter_mut().map(id_of).collect();
+    let mut listed = |what| operator.line("CLIENT LIST").unwrap().text().unwrap().matches(what).count();
+    assert_eq!((ids.len(), listed(" name=worker ")), (6, 6));
+
+    let blocked = id_of(&mut workers[5]);
+    workers[5].send(b"BRPOP jobs 0\r\n").unwrap();
+    soon("a blocked client", || listed(" flags=b ") == 1);
+    assert_eq!(operator.line(&format!("CLIENT UNBLOCK {blocked} ERROR")).unwrap(), Value::Integer(1));
+    assert_eq!(workers[5].receive().unwrap().error_code(), Some("UNBLOCKED"));
+
+    // A node that is gone is left out.
+    cluster.kill(2);
+    assert_eq!(operator.line("CLIENT KILL USER app").unwrap(), Value::Integer(4));
+    assert!(workers.iter_mut().all(|worker| worker.line("PING").is_err()));
+    assert_eq!(operator.line("CLIENT KILL 127.0.0.1:1").unwrap(), Value::Error("ERR No such client".into()));
+}
+
+#[test]
+fn invalidations_are_redirected_to_another_node_and_pass_a_blocked_command() {
+    let cluster = start();
+    let mut cache = client(cluster.address(3), &["HELLO 3"]);
+    let id = id_of(&mut cache);
+    cache.send(b"BRPOP jobs 0\r\n").unwrap();
+    let tracking = format!("CLIENT TRACKING on REDIRECT {id}");
+    let mut reader = client(cluster.address(2), &["HELLO 3", &tracking, "GET first", "GET second"]);
+    let mut writer = client(cluster.address(1), &["SET first 1"]);
+    assert!(cache.receive_until(b"first\r\n").unwrap().starts_with(b">2\r\n$10\r\ninvalidate\r\n"));
+    assert_eq!(writer.line(&format!("CLIENT KILL ID {id}")).unwrap(), Value::Integer(1));
+    writer.line("SET second 1").unwrap();
+    let broken = format!("tracking-redir-broken\r\n:{id}\r\n");
+    assert!(reader.receive_until(broken.as_bytes()).unwrap().ends_with(broken.as_bytes()));
+}

@@ -64,7 +64,7 @@ pub use front::session::{Login, Session};
 pub use front::setup::{Setup, SetupChange, USERS_BYTES_MAX};
 pub use front::view::{ClusterView, Leader, Node, Place, Redirect, Statistics, moved, node_id};
 pub use front::{tracking::Tracking, transaction::Watch};
-pub use registry::help;
+pub use registry::{clients_ask, help};
 pub use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
 /// What a node remembers of its clients' commands, for INFO, SLOWLOG, LATENCY, ACL LOG and MONITOR.

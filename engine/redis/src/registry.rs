@@ -4,7 +4,7 @@
 //! it implements for [`Registry`].
 
 use crate::commands::FILES;
-pub use crate::commands::docs::help;
+pub use crate::commands::{client::clients_ask, docs::help};
 use crate::exec::operation::{Operation, Operations};
 use crate::front::table::{Row, Rows};
 use crate::spec::{Registry, Spec, Specs};

@@ -3,6 +3,7 @@
 use super::tracking;
 use crate::base::args::is;
 use crate::exec::broadcast::Broadcast;
+use crate::front::channels::SubscriberCounts;
 use crate::front::clients::{ClientFilter, ClientsAsk, line};
 use crate::front::gather::Gather;
 use crate::front::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error};
@@ -57,10 +58,10 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         })
         .hints("@connection", "nondeterministic_output")
         .since("6.2.0", "A line about this connection"),
-        row("client|kill", -3, kill)
+        row("client|kill", -3, about_clients)
             .flags("admin noscript loading stale")
             .since("2.4.0", "Ends connections, by their address, number, age or kind"),
-        row("client|list", -2, |ask| list(&ask.args[2..], ask.out))
+        row("client|list", -2, about_clients)
             .flags("admin noscript loading stale")
             .hints("@connection", "nondeterministic_output")
             .since("2.4.0", "A line about each connection asked for"),
@@ -99,7 +100,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         row("client|tracking", -3, tracking::switch)
             .since("6.0.0", "Whether the connection hears of keys that change"),
         row("client|trackinginfo", 2, tracking::describe).since("6.2.0", "How the connection tracks keys"),
-        row("client|unblock", -3, unblock)
+        row("client|unblock", -3, about_clients)
             .flags("admin noscript loading stale")
             .since("5.0.0", "Ends the blocking command of a connection"),
         row("client|unpause", 2, |_| pause_all(0, false))
@@ -131,18 +132,50 @@ fn pause_all<'a>(ms: u64, holds_reads: bool) -> Plan<'a> {
     Plan::Broadcast(Broadcast::Pause { ms, holds_reads }, gather)
 }
 
-fn unblock<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let reply = match ask.args[3..] {
+/// CLIENT LIST, KILL and UNBLOCK: for the connections of all nodes, or else of this one.
+fn about_clients<'a>(Ask { args, session, view, out, .. }: Ask<'a, '_>) -> Plan<'a> {
+    let plan = on_node(session.id, args, out);
+    let Plan::Clients(asked, _) = &plan else { return plan };
+    let gather = match asked {
+        ClientsAsk::Kill(ClientFilter { user: Some(user), .. }) if view.setup().user(user).is_none() => {
+            return refuse_bytes(out, &[b"ERR No such user '", user, b"'"]);
+        }
+        _ if !view.shares_clients() => return plan,
+        ClientsAsk::List(_) => Gather::listed(),
+        ClientsAsk::Kill(_) if args.len() == 3 => Gather::words(SubscriberCounts::one_client),
+        _ => Gather::words(SubscriberCounts::total),
+    };
+    let words = args.iter().map(|word| word.to_vec()).collect();
+    Plan::Broadcast(Broadcast::Clients { asker: session.id, words }, gather)
+}
+
+fn on_node<'a>(asker: u64, args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
+    match args {
+        [_, name, rest @ ..] if is(name, "LIST") => list(rest, out),
+        [_, name, rest @ ..] if is(name, "KILL") => kill(asker, rest, out),
+        [_, _, id, rest @ ..] => unblock(id, rest, out),
+        _ => syntax_error(out),
+    }
+}
+
+/// What the words of a [`Broadcast::Clients`] ask of a shard.
+pub fn clients_ask(asker: u64, words: &[Vec<u8>]) -> Option<ClientsAsk> {
+    let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    if let Plan::Clients(ask, _) = on_node(asker, &args, &mut Vec::new()) { Some(ask) } else { None }
+}
+
+fn unblock<'a>(id: &[u8], args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
+    let reply = match *args {
         [] => crate::exec::waiting::Blocked::TIMED_OUT,
         [how] if is(how, "TIMEOUT") => crate::exec::waiting::Blocked::TIMED_OUT,
         [how] if is(how, "ERROR") => b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n",
-        _ => return refuse(ask.out, format_args!("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+        _ => return refuse(out, format_args!("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
     };
-    match parse_integer(ask.args[2]) {
+    match parse_integer(id) {
         Some(id) => {
             Plan::Clients(ClientsAsk::Unblock(ClientFilter::of(id.cast_unsigned()), reply), Gather::sum)
         }
-        None => refuse(ask.out, format_args!("{}", crate::NOT_AN_INTEGER)),
+        None => refuse(out, format_args!("{}", crate::NOT_AN_INTEGER)),
     }
 }
 
@@ -195,8 +228,7 @@ fn list<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
 }
 
 /// CLIENT KILL: by its old form one connection by its address, and OK; else all that the filters take, and their number.
-fn kill<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let (own, args, out) = (ask.session.id, &ask.args[2..], ask.out);
+fn kill<'a>(own: u64, args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
     if let [address] = *args {
         let address = Some(String::from_utf8_lossy(address).into_owned());
         return Plan::Clients(
@@ -222,9 +254,6 @@ fn kill<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
                 if let Err(error) = filter.of_kind(value) {
                     return refuse_bytes(out, &[&error]);
                 }
-            }
-            b"USER" if ask.view.setup().user(value).is_none() => {
-                return refuse_bytes(out, &[b"ERR No such user '", value, b"'"]);
             }
             b"USER" => filter.user = Some(value.to_vec()),
             b"MAXAGE" => match parse_integer(value).and_then(|age| u64::try_from(age).ok()) {

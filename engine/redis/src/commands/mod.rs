@@ -4,7 +4,7 @@ mod acl;
 mod activity;
 mod bitfields;
 mod bits;
-mod client;
+pub(crate) mod client;
 mod cluster;
 mod config;
 mod connection;

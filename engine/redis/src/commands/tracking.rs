@@ -6,6 +6,7 @@ use crate::SYNTAX;
 use crate::base::answer::field;
 use crate::base::args::{Options, integer, is, text};
 use crate::base::errors::Stop;
+use crate::exec::broadcast::Broadcast;
 use crate::front::plan::{Ask, Plan, refuse};
 use crate::front::session::Session;
 use crate::front::tracking::{Mode, Tracking};
@@ -19,7 +20,7 @@ impl Tracking {
             if let Some([id]) = options.take("REDIRECT") {
                 let id = u64::try_from(integer(id)?)
                     .ok()
-                    .filter(|id| view.has_client(*id))
+                    .filter(|id| view.has_client(*id) || view.is_remote_client(*id))
                     .ok_or("ERR The client ID you want redirect to does not exist")?;
                 if asked.redirect.replace(id).is_some() {
                     return Err("ERR A client can only redirect to a single other client".into());
@@ -100,6 +101,10 @@ pub(super) fn switch<'a>(Ask { args, session, view, out, .. }: Ask<'a, '_>) -> P
         off if is(off, "OFF") => Ok(None),
         _ => Err(SYNTAX.into()),
     });
+    let redirect = asked.as_ref().ok().and_then(|asked| asked.as_ref()?.redirect);
+    if let Some(to) = redirect.filter(|to| view.is_remote_client(*to)) {
+        session.broadcast = Some(Box::new(Broadcast::Invalidate { to, keys: Some(Vec::new()) }));
+    }
     done(asked.map(|asked| session.tracking = asked), out)
 }
 

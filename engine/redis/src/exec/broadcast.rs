@@ -74,6 +74,22 @@ pub enum Broadcast {
     },
     /// SCRIPT KILL and FUNCTION KILL; the answer is how many scripts end.
     KillScripts,
+    /// CLIENT LIST, KILL or UNBLOCK. The answer has the lines of the list, or the number of connections.
+    Clients {
+        /// The id of the connection that asks.
+        asker: u64,
+        /// The words of the command.
+        words: Vec<Vec<u8>>,
+    },
+    /// An invalidation that CLIENT TRACKING redirects to a connection of another node.
+    Invalidate {
+        /// The id of that connection.
+        to: u64,
+        /// `None`: all keys. Without keys it only announces the redirection.
+        keys: Option<Vec<Vec<u8>>>,
+    },
+    /// The connection of this id, to which invalidations are redirected, does not exist.
+    RedirectLost(u64),
 }
 
 impl Broadcast {
@@ -98,6 +114,23 @@ impl Broadcast {
             }
             Broadcast::Denied(denied) => (6, Sort::Channel, denied.0.iter().map(Vec::as_slice).collect()),
             Broadcast::KillScripts => (7, Sort::Channel, Vec::new()),
+            Broadcast::Clients { asker, words } => {
+                number = asker.to_le_bytes();
+                (
+                    10,
+                    Sort::Channel,
+                    [&number[..]].into_iter().chain(words.iter().map(Vec::as_slice)).collect(),
+                )
+            }
+            Broadcast::Invalidate { to, keys } => {
+                number = to.to_le_bytes();
+                let strings = [&number[..]].into_iter().chain(keys.iter().flatten().map(Vec::as_slice));
+                (11 + u8::from(keys.is_none()), Sort::Channel, strings.collect())
+            }
+            Broadcast::RedirectLost(id) => {
+                number = id.to_le_bytes();
+                (13, Sort::Channel, vec![&number])
+            }
         };
         let mut out = vec![what, sort as u8];
         crate::entry::codec::put_strings(&mut out, &strings);
@@ -125,6 +158,12 @@ impl Broadcast {
             (9, 1) => Broadcast::FlushScripts { from: number(&strings[0])? },
             (6, _) => Broadcast::Denied(Denied(strings.try_into().ok()?)),
             (7, 0) => Broadcast::KillScripts,
+            (10, 1..) => Broadcast::Clients { asker: number(&strings.remove(0))?, words: strings },
+            (11 | 12, 1..) => Broadcast::Invalidate {
+                to: number(&strings.remove(0))?,
+                keys: (*what == 11).then_some(strings),
+            },
+            (13, 1) => Broadcast::RedirectLost(number(&strings[0])?),
             _ => return None,
         })
     }

@@ -161,6 +161,11 @@ impl SubscriberCounts {
         SubscriberCounts(vec![(Vec::new(), count)])
     }
 
+    /// The lines of CLIENT LIST about a shard's connections, and their number.
+    pub fn listed(lines: Vec<u8>, count: u64) -> SubscriberCounts {
+        SubscriberCounts(vec![(lines, count)])
+    }
+
     /// Adds the counts of other shards.
     pub fn add(&mut self, other: SubscriberCounts) {
         let mut places: HashMap<Vec<u8>, usize> =
@@ -204,6 +209,27 @@ impl SubscriberCounts {
     pub(crate) fn total(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let total: u64 = SubscriberCounts::decode(bytes)?.0.iter().map(|(_, count)| count).sum();
         reply::integer(out, i64::try_from(total).ok()?);
+        Some(())
+    }
+
+    /// The text of CLIENT LIST, from [`SubscriberCounts::listed`].
+    pub(crate) fn lines(bytes: &[u8]) -> Option<Vec<u8>> {
+        Some(
+            SubscriberCounts::decode(bytes)?
+                .0
+                .into_iter()
+                .map(|(lines, _)| lines)
+                .collect::<Vec<_>>()
+                .concat(),
+        )
+    }
+
+    /// CLIENT KILL with an address.
+    pub(crate) fn one_client(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+        match SubscriberCounts::decode(bytes)?.0.iter().any(|(_, count)| *count > 0) {
+            true => reply::ok(out),
+            false => reply::error(out, format_args!("ERR No such client")),
+        }
         Some(())
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::channels::SubscriberCounts;
 use crate::base::proto::{self, LongReply};
 use net::resp::{Proto, reply};
 
@@ -45,6 +46,8 @@ enum Merge {
     AnyKey(u64),
     /// Texts end to end.
     Lines,
+    /// The texts in the answer to a broadcast, end to end.
+    Listed,
     /// The common reply of all parts. Of arrays of 0 and 1, an element is 1 where it is 1 in all.
     Alike,
     /// Such arrays, which are also 1 where this node knows the script.
@@ -93,6 +96,10 @@ impl Gather {
 
     pub(crate) fn lines(parts: usize) -> Self {
         Self::new(Merge::Lines, parts)
+    }
+
+    pub(crate) fn listed() -> Self {
+        Self::new(Merge::Listed, 1)
     }
 
     /// What all parts answer alike; of truth values what is true of all.
@@ -261,6 +268,9 @@ impl Gather {
                 let texts: Vec<&[u8]> =
                     replies.iter().map(|reply| proto::bulk(reply)).collect::<Option<_>>()?;
                 reply::verbatim(out, *b"txt", &texts.concat(), proto);
+            }
+            Merge::Listed => {
+                reply::verbatim(out, *b"txt", &SubscriberCounts::lines(replies.first()?)?, proto)
             }
             Merge::Alike => {
                 // Where they differ they differ in their digits, and 0 comes before 1.

@@ -92,6 +92,15 @@ pub trait ClusterView {
         let _ = id;
         true
     }
+    /// Whether the commands about connections cover all nodes.
+    fn shares_clients(&self) -> bool {
+        false
+    }
+    /// Whether this id may be that of a connection to another node that this one reaches.
+    fn is_remote_client(&self, id: u64) -> bool {
+        let _ = id;
+        false
+    }
     /// Whether the keys take more than `maxmemory`, and none can be evicted.
     fn is_out_of_memory(&self) -> bool {
         false

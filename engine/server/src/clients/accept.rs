@@ -9,6 +9,7 @@ use runtime::SocketId;
 use super::Clients;
 use super::connection::{Connection, Suspension};
 use super::errors::{PROTECTED, STOPPING, TOO_MANY_CLIENTS};
+use super::ids::client_id;
 use node::app::Valid;
 use node::base::io::Action;
 use redis::{ClusterView, Login, Session};
@@ -25,8 +26,7 @@ impl Clients {
     ) {
         self.connections.metrics().connections_total.add(1);
         self.accepted += 1;
-        let shards = u64::from(self.directory.placement.shards);
-        let id = self.accepted * shards + u64::from(self.shard);
+        let id = client_id(&self.directory, self.shard, self.accepted);
         let mut session = Session::new(id, address, local_address, self.view.unix_time());
         self.shared.client_ids(id).insert(id);
         session.is_sentinel = self.view.own_sentinel_port() == Some(local_address.port());

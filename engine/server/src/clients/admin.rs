@@ -3,23 +3,23 @@
 
 use std::time::Duration;
 
-use net::resp::reply;
-
 use super::Clients;
 use super::caches::send_invalidation;
 use super::connection::Connection;
+use super::ids::is_of_shard;
 use node::base::io::Action;
 use node::request::ReplyTo;
-use redis::{ClientsAsk, ClusterView};
+use redis::{Broadcast, ClientsAsk, ClusterView};
 
 impl Clients {
-    /// Applies `ask` to the connections of this shard that its filter selects. Returns the answer as RESP.
+    /// Applies `ask` to the connections of this shard that its filter selects. Returns the lines of a list, and the
+    /// number of connections.
     pub(super) fn on_clients_ask(
         &mut self,
         ask: &ClientsAsk,
         asker: ReplyTo,
         actions: &mut Vec<Action>,
-    ) -> Vec<u8> {
+    ) -> (Vec<u8>, u64) {
         let now = self.view.unix_time();
         let connections = &mut self.connections;
         let filter = match ask {
@@ -29,14 +29,14 @@ impl Clients {
             | ClientsAsk::Invalidate(filter, _) => filter,
             ClientsAsk::Monitor(lines) => {
                 self.monitors.send_lines(connections, lines);
-                return Vec::new();
+                return (Vec::new(), 0);
             }
         };
         let is_selected = |client: &Connection| !client.closing && filter.takes(&client.session, now);
         let mut selected: Vec<usize> =
             connections.indexes().filter(|index| connections.get(*index).is_some_and(is_selected)).collect();
         match ask {
-            ClientsAsk::List(_) => return self.list(&selected, now),
+            ClientsAsk::List(_) => return (self.list(&selected, now), selected.len() as u64),
             ClientsAsk::Kill(_) => selected.iter().for_each(|index| self.kill(*index, asker, actions)),
             ClientsAsk::Unblock(_, reply) => {
                 selected.retain(|index| self.blocking.unblock(connections, *index, reply))
@@ -46,21 +46,34 @@ impl Clients {
             }
             ClientsAsk::Monitor(_) => {}
         }
-        let mut answer = Vec::new();
-        reply::integer(&mut answer, i64::try_from(selected.len()).unwrap_or(i64::MAX));
-        answer
+        (Vec::new(), selected.len() as u64)
     }
 
-    /// The lines of CLIENT LIST for these connections, as a bulk string.
+    /// The lines of CLIENT LIST for these connections.
     fn list(&mut self, indexes: &[usize], now: Duration) -> Vec<u8> {
         for client in self.connections.iter_mut() {
             client.session.is_blocked = client.is_paused || client.waiter().is_some();
         }
         let lines: String =
             indexes.iter().map(|index| redis::client_line(&self.connections[*index].session, now)).collect();
-        let mut answer = Vec::new();
-        reply::bulk(&mut answer, lines.as_bytes());
-        answer
+        lines.into_bytes()
+    }
+
+    /// Delivers an invalidation from another node, if its connection belongs to this shard. Empty keys only announce
+    /// the redirection.
+    pub(super) fn on_redirected(&mut self, to: u64, keys: Option<&[Vec<u8>]>) {
+        if !is_of_shard(&self.directory, self.shard, to) {
+            return;
+        }
+        let is_target =
+            |index: &usize| self.connections.get(*index).is_some_and(|client| client.session.id == to);
+        let Some(index) = self.connections.indexes().find(is_target) else {
+            return self.connections.for_nodes.push(Broadcast::RedirectLost(to));
+        };
+        self.connections[index].is_redirect_target = true;
+        if keys != Some(&[]) {
+            send_invalidation(&mut self.connections, index, keys);
+        }
     }
 
     fn kill(&mut self, index: usize, asker: ReplyTo, actions: &mut Vec<Action>) {

@@ -56,6 +56,11 @@ impl Clients {
     ) {
         let counts = match **what {
             Broadcast::KillScripts => SubscriberCounts::received(host.kill_scripts()),
+            Broadcast::Clients { asker, ref words } => {
+                let answer = redis::clients_ask(asker, words)
+                    .map(|ask| self.on_clients_ask(&ask, reply_to, host.actions()));
+                answer.map(|(lines, count)| SubscriberCounts::listed(lines, count)).unwrap_or_default()
+            }
             _ => self.on_broadcast(what),
         };
         let broadcasts = &mut self.open_broadcasts;
@@ -77,7 +82,7 @@ impl Clients {
             missing += 1;
         }
         if reach.nodes && self.shard == 0 {
-            let is_message = matches!(**what, Broadcast::Publish { .. });
+            let is_message = matches!(**what, Broadcast::Publish { .. } | Broadcast::Invalidate { .. });
             let question = if is_message { self.stamped(what.encode()) } else { what.encode() };
             missing += host.ask_nodes(number, &question, deadline);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redis::{ClientFilter, ClientsAsk, ClusterView};
+use redis::{Broadcast, ClientFilter, ClientsAsk, ClusterView};
 
 use super::connections::Connections;
 use crate::clients::view::View;
@@ -82,6 +82,17 @@ impl Caches {
         self.indexes.keys().for_each(|id| self.invalidate(connections, view, *id, None));
     }
 
+    /// Tells the clients that redirect to connection `to` of another node that it is gone.
+    pub(super) fn lose_redirect(&self, connections: &mut Connections, to: u64) {
+        for &index in self.indexes.values() {
+            if connections.get(index).and_then(|client| client.session.tracking.as_ref()?.redirect)
+                == Some(to)
+            {
+                tell_of_lost_redirect(connections, index);
+            }
+        }
+    }
+
     fn invalidate_readers(&mut self, connections: &mut Connections, view: &View, key: &[u8]) {
         let readers: Vec<_> =
             self.read.range((key.to_vec(), 0)..).take_while(|(read, _)| read == key).cloned().collect();
@@ -96,14 +107,19 @@ impl Caches {
     fn invalidate(&self, connections: &mut Connections, view: &View, id: u64, keys: Option<Vec<Vec<u8>>>) {
         let Some(&index) = self.indexes.get(&id) else { return };
         match connections.get(index).and_then(|client| client.session.tracking.as_ref()?.redirect) {
-            Some(to) if !view.has_client(to) => {
-                let message = connections[index].session.lose_redirect();
-                connections.push_message(index, &message);
+            Some(to) if view.is_remote_client(to) => {
+                connections.for_nodes.push(Broadcast::Invalidate { to, keys })
             }
+            Some(to) if !view.has_client(to) => tell_of_lost_redirect(connections, index),
             Some(to) => connections.forward(ClientsAsk::Invalidate(ClientFilter::of(to), keys)),
             None => send_invalidation(connections, index, keys.as_deref()),
         }
     }
+}
+
+fn tell_of_lost_redirect(connections: &mut Connections, index: usize) {
+    let message = connections[index].session.lose_redirect();
+    connections.push_message(index, &message);
 }
 
 /// Sends an invalidation on a connection, if its session can take one. `None` means all keys.

@@ -52,7 +52,7 @@ fn is_tool(client: &Connection) -> bool {
 
 /// Whether the client waits for messages or invalidations, and would not notice that none come.
 fn listens(client: &Connection) -> bool {
-    client.session.is_subscriber() || client.session.tracking.is_some()
+    client.hears_nodes() || client.session.tracking.is_some()
 }
 
 fn waits(client: &Connection) -> bool {

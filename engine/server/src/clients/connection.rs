@@ -179,6 +179,8 @@ pub(super) struct Connection {
     pub(super) suspended: Option<(u64, Suspension)>,
     /// The offset in this turn's arrival from which the input is parsed again in a later turn.
     pub(super) resumes_at: Option<usize>,
+    /// A connection of another node redirects its invalidations to this one.
+    pub(super) is_redirect_target: bool,
     /// Its next command waits for the end of CLIENT PAUSE.
     pub(super) is_paused: bool,
     pub(super) timings: Timings,
@@ -248,6 +250,7 @@ impl Connection {
         Connection {
             suspended: None,
             resumes_at: None,
+            is_redirect_target: false,
             is_paused: false,
             timings: Timings::default(),
             connected_at: now,
@@ -356,6 +359,11 @@ impl Connection {
             reply: *reply,
             part: 0,
         })
+    }
+
+    /// Whether it waits for messages from other nodes.
+    pub(super) fn hears_nodes(&self) -> bool {
+        self.session.is_subscriber() || self.is_redirect_target
     }
 
     /// Its number as a waiter, while it is in a blocking command.
@@ -608,8 +616,7 @@ impl Connection {
     /// For how long the client has neither sent anything nor waited for anything. Each tick calls it.
     pub(super) fn idle_time(&mut self, now: Time) -> std::time::Duration {
         let state = (self.replies.next(), self.input.len());
-        let waits =
-            !self.has_sent_all() || self.is_paused || self.session.is_subscriber() || self.session.is_monitor;
+        let waits = !self.has_sent_all() || self.is_paused || self.hears_nodes() || self.session.is_monitor;
         if waits || state != self.activity.0 {
             self.activity = (state, now);
         }

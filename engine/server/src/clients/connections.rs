@@ -17,7 +17,7 @@ use node::metrics::ShardMetrics;
 use node::request::{Kind, ReplyTo, Request, RequestHead};
 use node::shard::answers::LONG_ANSWER_BYTES;
 use node::shard::settings::ShardSettings;
-use redis::{ClientsAsk, Way, to_proto};
+use redis::{Broadcast, ClientsAsk, Way, to_proto};
 
 /// The connections of a shard. Each has an index, which is reused after it closes.
 pub(super) struct Connections {
@@ -38,6 +38,8 @@ pub(super) struct Connections {
     steps: Vec<Request>,
     /// Invalidations and MONITOR lines, for connections that may be on any shard.
     forwarded: Vec<ClientsAsk>,
+    /// Invalidations for connections of other nodes, and the news that such a connection is gone.
+    pub(super) for_nodes: Vec<Broadcast>,
 }
 
 impl Connections {
@@ -54,6 +56,7 @@ impl Connections {
             touched: Vec::new(),
             steps: Vec::new(),
             forwarded: Vec::new(),
+            for_nodes: Vec::new(),
         }
     }
 
@@ -221,7 +224,7 @@ impl Connections {
 
     /// Whether steps or forwarded messages wait to be taken.
     pub(super) fn has_output(&self) -> bool {
-        !self.steps.is_empty() || !self.forwarded.is_empty()
+        !self.steps.is_empty() || !self.forwarded.is_empty() || !self.for_nodes.is_empty()
     }
 }
 

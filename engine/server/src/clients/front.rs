@@ -4,6 +4,7 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use net::resp::reply;
 use raft::{GroupId, Time};
 use redis::notice::Notice;
 use redis::{Broadcast, ClientsAsk};
@@ -46,7 +47,12 @@ pub(super) enum Message {
 
 impl Clients {
     fn answer_ask(&mut self, host: &mut Host<'_>, ask: &ClientsAsk, reply_to: ReplyTo) {
-        let answer = self.on_clients_ask(ask, reply_to, host.actions());
+        let (lines, count) = self.on_clients_ask(ask, reply_to, host.actions());
+        let mut answer = Vec::new();
+        match ask {
+            ClientsAsk::List(_) => reply::bulk(&mut answer, &lines),
+            _ => reply::integer(&mut answer, count.cast_signed()),
+        }
         host.answer(reply_to, &answer);
     }
 }
@@ -142,6 +148,7 @@ impl Front for Clients {
                 }
             }
         }
+        self.broadcasts.extend(self.connections.for_nodes.drain(..).map(|what| (what, ReplyTo::Nobody)));
         for (what, reply_to) in std::mem::take(&mut self.broadcasts) {
             self.broadcast(host, &Arc::new(what), Reach::EVERYWHERE, reply_to);
         }

@@ -54,6 +54,8 @@ impl Clients {
             {
                 self.shared.script_texts().flush();
             }
+            Broadcast::Invalidate { to, keys } => self.on_redirected(*to, keys.as_deref()),
+            Broadcast::RedirectLost(to) => self.caches.lose_redirect(&mut self.connections, *to),
             Broadcast::Denied(denied) if self.shard == 0 => {
                 self.shared.journal().note_denial(
                     &self.view.setup().settings,

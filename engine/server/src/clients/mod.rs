@@ -17,6 +17,7 @@ mod connection;
 mod connections;
 mod errors;
 mod front;
+mod ids;
 mod input;
 mod inspection;
 mod limits;

@@ -148,7 +148,7 @@ impl Clients {
 
     /// Dismisses the subscribers that were connected when a missing message was published.
     pub(super) fn on_missed(&mut self, published_at: Time) {
-        self.dismiss(|client| client.session.is_subscriber() && client.connected_at <= published_at);
+        self.dismiss(|client| client.hears_nodes() && client.connected_at <= published_at);
     }
 }
 

@@ -61,7 +61,7 @@ impl Shared {
         lock(&self.shards[usize::from(shard)].call_statistics)
     }
 
-    /// The ids of the open connections of the shard that gives out this one.
+    /// The part of the ids of the open connections that has this one, if it is open.
     pub(super) fn client_ids(&self, id: u64) -> MutexGuard<'_, BTreeSet<u64>> {
         let shard = usize::try_from(id % self.shards.len() as u64).expect("it is below the shards");
         lock(&self.shards[shard].client_ids)

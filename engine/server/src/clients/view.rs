@@ -8,8 +8,10 @@ use redis::Setup;
 use redis::activity::{CallStatistics, Journal};
 
 use super::closing::Service;
+use super::ids::node_of;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
+use net::level::Feature;
 use net::slot::SlotMap;
 use node::app::{KeyCount, Valid};
 use node::base::level::Level;
@@ -25,6 +27,9 @@ const SMALLEST_KEY_BYTES: u64 = 32;
 
 /// The connections of a shard while `maxclients` is not set: what Redis allows by default.
 const SHARD_CLIENTS_MAX: u64 = 10_000;
+
+const SHARED_CLIENTS: Feature =
+    Feature { what: "a command about another node's connections", needs: Level(3) };
 
 /// What the planner asks about the cluster.
 pub(super) struct View {
@@ -178,6 +183,18 @@ impl ClusterView for View {
 
     fn has_client(&self, id: u64) -> bool {
         self.shared.client_ids(id).contains(&id)
+    }
+
+    /// Cluster clients ask each node themselves.
+    fn shares_clients(&self) -> bool {
+        self.redirect == Redirect::Proxy && self.directory.allows(&SHARED_CLIENTS).is_ok()
+    }
+
+    fn is_remote_client(&self, id: u64) -> bool {
+        let node = u16::try_from(node_of(id)).map(NodeId);
+        node.is_ok_and(|node| {
+            node != self.directory.node && self.shares_clients() && self.directory.nodes.is_reachable(node)
+        })
     }
 
     fn is_out_of_memory(&self) -> bool {
