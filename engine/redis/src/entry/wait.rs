@@ -33,6 +33,8 @@ pub struct Wait<'a> {
     pub epoch: u64,
     /// What it does.
     pub step: WaiterAction<'a>,
+    /// An attempt's place shares the bytes of its keys with other such places. It needs feature level 3.
+    pub shares_keys: bool,
 }
 
 /// What a waiter does.
@@ -49,6 +51,6 @@ pub enum WaiterAction<'a> {
 impl WaiterAction<'_> {
     /// The entry for this action of a waiter.
     pub fn entry(self, waiter: Waiter, epoch: u64) -> Vec<u8> {
-        Command::Wait(Box::new(Wait { time_ms: 0, waiter, epoch, step: self })).to_vec()
+        Command::Wait(Box::new(Wait { time_ms: 0, waiter, epoch, step: self, shares_keys: false })).to_vec()
     }
 }

@@ -320,11 +320,15 @@ pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
     }
 }
 
+const SHARED_KEYS: Feature = Feature { what: "waiters that share their keys", needs: Level(3) };
+
 /// The plan of a command that can block, from its plan as one that cannot.
 fn blocking<'a>(plan: Plan<'a>, ask: &Ask<'a, '_>) -> Plan<'a> {
     match (&plan, ask.row.blocks.and_then(|blocks| blocks(ask.args).ok()?)) {
         (Plan::One(Request { group, command: Command::Call(call), .. }), Some(wants)) => {
-            Plan::Block(Box::new(Blocked::new(*group, call, wants.timeout)))
+            let mut blocked = Box::new(Blocked::new(*group, call, wants.timeout));
+            blocked.shares_keys = SHARED_KEYS.allowed_at(ask.view.level()).is_ok();
+            Plan::Block(blocked)
         }
         _ => plan,
     }

@@ -364,7 +364,7 @@ trait Write {
         command.write(self);
     }
 
-    fn wait(&mut self, Wait { time_ms, waiter, epoch, step }: &Wait<'_>) {
+    fn wait(&mut self, Wait { time_ms, waiter, epoch, step, shares_keys }: &Wait<'_>) {
         let Home { node, shard, start } = waiter.home;
         self.put(&[op::WAIT]);
         for number in [*time_ms, node, shard.into(), start, waiter.number, *epoch] {
@@ -372,7 +372,7 @@ trait Write {
         }
         match step {
             WaiterAction::Attempt(ticket, call) => {
-                self.put(&[0]);
+                self.put(&[if *shares_keys { 3 } else { 0 }]);
                 self.put(&ticket.to_le_bytes());
                 self.call(call);
             }
@@ -496,13 +496,14 @@ impl<'a> Reader<'a> {
         let time_ms = self.number()?;
         let home = Home { node: self.number()?, shard: self.number()?, start: self.number()? };
         let (waiter, epoch) = (Waiter { home, number: self.number()? }, self.number()?);
-        let step = match self.byte()? {
-            0 => WaiterAction::Attempt(self.number()?, self.call(true)?),
+        let action = self.byte()?;
+        let step = match action {
+            0 | 3 => WaiterAction::Attempt(self.number()?, self.call(true)?),
             1 => WaiterAction::Leave,
             2 => WaiterAction::Fence,
             _ => return Err(self.malformed()),
         };
-        Ok(Wait { time_ms, waiter, epoch, step })
+        Ok(Wait { time_ms, waiter, epoch, step, shares_keys: action == 3 })
     }
 
     /// One call.

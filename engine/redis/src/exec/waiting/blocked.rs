@@ -7,8 +7,8 @@ use raft::GroupId;
 use super::WAITS;
 use crate::base::pack::Pack;
 use crate::data::types::StreamId;
-use crate::entry::command::{Call, List};
-use crate::entry::wait::{Waiter, WaiterAction};
+use crate::entry::command::{Call, Command, List};
+use crate::entry::wait::{Wait, Waiter, WaiterAction};
 
 /// A command that may have to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct Blocked {
     pub group: GroupId,
     /// `None`: it waits for ever.
     pub timeout: Option<Duration>,
+    /// See [`Wait::shares_keys`].
+    pub(crate) shares_keys: bool,
     db: u8,
     number: u16,
     args: Vec<Vec<u8>>,
@@ -30,7 +32,7 @@ impl Blocked {
     /// A command that has made no attempt yet.
     pub fn new(group: GroupId, call: &Call<'_>, timeout: Option<Duration>) -> Blocked {
         let args = call.args.iter().map(<[u8]>::to_vec).collect();
-        Blocked { group, timeout, db: call.db, number: call.number, args, ticket: 0 }
+        Blocked { group, timeout, shares_keys: false, db: call.db, number: call.number, args, ticket: 0 }
     }
 
     /// Whether it has a place in the queues.
@@ -43,7 +45,9 @@ impl Blocked {
         let args: Vec<&[u8]> = self.args.iter().map(Vec::as_slice).collect();
         let call =
             Call { time_ms: 0, writes: true, db: self.db, number: self.number, args: List::slice(&args) };
-        WaiterAction::Attempt(self.ticket, call).entry(waiter, epoch)
+        let step = WaiterAction::Attempt(self.ticket, call);
+        Command::Wait(Box::new(Wait { time_ms: 0, waiter, epoch, step, shares_keys: self.shares_keys }))
+            .to_vec()
     }
 
     /// Reads the reply to an attempt. False: the command has ended, and the reply is the client's.

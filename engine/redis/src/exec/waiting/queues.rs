@@ -21,6 +21,10 @@ const TURNS_MAX: usize = 64;
 
 /// The most bytes of the encoded queues, which stand in the head of each checkpoint.
 const BYTES_MAX: usize = 4 << 20;
+/// The most bytes of keys in all places. In memory each place has its own copies.
+const KEY_BYTES_MAX: usize = 64 << 20;
+/// Added to the database of an encoded place that shares its keys.
+const SHARES_KEYS: u8 = 64;
 const TOO_MANY: &str = "ERR the blocked clients of a group take more than 4 MiB with their keys";
 
 type Ticket = u64;
@@ -33,6 +37,8 @@ struct OfKey {
     all: ByWant,
     /// The waiters whose turn has not come. Only they are looked at after an entry, so waking all of them is linear.
     uncalled: ByWant,
+    /// How often places that share their keys name this one.
+    sharers: usize,
 }
 
 /// What the current entry has changed of a key.
@@ -58,6 +64,8 @@ struct Place {
     wants: Vec<(Vec<u8>, Want)>,
     /// When its turn lapses; 0: it is not its turn.
     lapses_ms: u64,
+    /// In a checkpoint it names a key by its number, if an earlier such place has the key.
+    shares_keys: bool,
 }
 
 /// The queues of all keys. Only entries of the log change them.
@@ -70,6 +78,7 @@ pub struct Queues {
     queues: BTreeMap<u8, BTreeMap<Vec<u8>, OfKey>>,
     turns: BTreeSet<(u64, Ticket)>,
     bytes: usize,
+    key_bytes: usize,
     /// Keys whose value or queue the current entry has changed.
     touched: BTreeMap<Key, Touched>,
     news: Vec<(Waiter, News)>,
@@ -103,7 +112,7 @@ impl Queues {
 
     /// Applies an entry about a waiter. False: this version does not know its command, and nothing was done.
     pub fn apply(&mut self, keys: &mut dyn Keyspace, wait: &Wait<'_>, out: &mut Vec<u8>) -> bool {
-        let Wait { time_ms, waiter, epoch, ref step } = *wait;
+        let Wait { time_ms, waiter, epoch, ref step, shares_keys } = *wait;
         let wants = match step {
             WaiterAction::Attempt(_, call) => wants_of(call),
             WaiterAction::Leave | WaiterAction::Fence => Some(Vec::new()),
@@ -117,7 +126,8 @@ impl Queues {
                 self.news.push((waiter, News::Turn));
             }
             WaiterAction::Attempt(ticket, call) => {
-                self.attempt(keys, Place { waiter, db: call.db, wants, lapses_ms: 0 }, *ticket, call, out);
+                let place = Place { waiter, db: call.db, wants, lapses_ms: 0, shares_keys };
+                self.attempt(keys, place, *ticket, call, out);
             }
             WaiterAction::Leave => {
                 self.remove(waiter);
@@ -165,7 +175,7 @@ impl Queues {
         });
         if matches!(&out[start..], b"*-1\r\n" | b"$-1\r\n") {
             out.truncate(start);
-            if self.bytes + place.bytes() <= BYTES_MAX {
+            if self.has_room_for(&place) {
                 let ticket = ticket.unwrap_or_else(|| keys.draw());
                 let ticket = if runtime::mutant!("waiting.last_is_first") { !ticket } else { ticket };
                 return self.enqueue(keys, ticket, place, out);
@@ -173,6 +183,16 @@ impl Queues {
             reply::error(out, format_args!("{TOO_MANY}"));
         }
         self.news.push((place.waiter, News::Served(out[start..].to_vec())));
+    }
+
+    fn has_room_for(&self, place: &Place) -> bool {
+        let of_key = |key: &Vec<u8>| self.queues.get(&place.db)?.get(key);
+        let is_new =
+            |key: &&Vec<u8>| place.shares_keys && of_key(key).is_none_or(|of_key| of_key.sharers == 0);
+        let new_bytes: usize =
+            place.wants.iter().map(|(key, _)| key).filter(is_new).map(|key| shared_bytes(key)).sum();
+        self.bytes + place.bytes() + new_bytes <= BYTES_MAX
+            && self.key_bytes + place.key_bytes() <= KEY_BYTES_MAX
     }
 
     /// For each key of an attempt: whether the command passes it over.
@@ -214,6 +234,10 @@ impl Queues {
         for (key, want) in &place.wants {
             let of_key = self.queues.entry(place.db).or_default().entry(key.clone()).or_default();
             of_key.all.entry(want.clone()).or_default().insert(ticket);
+            if place.shares_keys {
+                self.bytes += if of_key.sharers == 0 { shared_bytes(key) } else { 0 };
+                of_key.sharers += 1;
+            }
             if place.lapses_ms == 0 {
                 of_key.uncalled.entry(want.clone()).or_default().insert(ticket);
             }
@@ -221,6 +245,7 @@ impl Queues {
         self.turns.extend((place.lapses_ms > 0).then_some((place.lapses_ms, ticket)));
         self.tickets.insert(place.waiter, ticket);
         self.bytes += place.bytes();
+        self.key_bytes += place.key_bytes();
         self.places.insert(ticket, place);
     }
 
@@ -229,11 +254,18 @@ impl Queues {
         let place = self.places.remove(&ticket)?;
         self.turns.remove(&(place.lapses_ms, ticket));
         self.bytes -= place.bytes();
+        self.key_bytes -= place.key_bytes();
         let of_db = self.queues.entry(place.db).or_default();
         for (key, want) in &place.wants {
             let Some(of_key) = of_db.get_mut(key) else { continue };
             dequeue(&mut of_key.all, want, ticket);
             dequeue(&mut of_key.uncalled, want, ticket);
+            if place.shares_keys {
+                of_key.sharers -= 1;
+                // A place that names a key twice empties its queue at the first.
+                self.bytes -=
+                    if of_key.sharers == 0 || of_key.all.is_empty() { shared_bytes(key) } else { 0 };
+            }
             if of_key.all.is_empty() {
                 of_db.remove(key);
             } else {
@@ -294,7 +326,7 @@ impl Queues {
         touched: &Touched,
         called: &mut BTreeSet<Ticket>,
     ) {
-        let Some(OfKey { all, uncalled }) = self.queues.get(&at.0).and_then(|keys| keys.get(at.1)) else {
+        let Some(OfKey { all, uncalled, .. }) = self.queues.get(&at.0).and_then(|keys| keys.get(at.1)) else {
             return;
         };
         let home = |ticket: &Ticket| self.places[ticket].waiter.home;
@@ -332,9 +364,10 @@ impl Queues {
         let mut out = Vec::new();
         put_number(&mut out, self.epochs.len() as u64);
         self.epochs.iter().for_each(|(home, epoch)| Waiter { home: *home, number: *epoch }.put(&mut out));
+        let mut shared = BTreeMap::new();
         for (ticket, place) in &self.places {
             put_number(&mut out, *ticket);
-            place.put(&mut out);
+            place.put(&mut shared, &mut out);
         }
         out
     }
@@ -346,9 +379,11 @@ impl Queues {
             let Waiter { home, number: epoch } = Waiter::take(&mut pack)?;
             queues.epochs.insert(home, epoch);
         }
+        let mut shared = Vec::new();
         while !pack.0.is_empty() {
-            let (ticket, place) = (pack.number()?, Place::take(&mut pack)?);
-            if queues.places.contains_key(&ticket) || queues.tickets.contains_key(&place.waiter) {
+            let (ticket, place) = (pack.number()?, Place::take(&mut shared, &mut pack)?);
+            let is_known = queues.places.contains_key(&ticket) || queues.tickets.contains_key(&place.waiter);
+            if is_known || queues.key_bytes + place.key_bytes() > KEY_BYTES_MAX {
                 return None;
             }
             queues.insert(ticket, place);
@@ -369,24 +404,46 @@ impl Waiter {
     }
 }
 
+/// The bytes of a shared key in a checkpoint, beyond the 4 that each place counts for it.
+fn shared_bytes(key: &[u8]) -> usize {
+    1 + key.len()
+}
+
 impl Place {
-    /// No less than its encoded form takes.
+    fn key_bytes(&self) -> usize {
+        self.wants.iter().map(|(key, _)| key.len()).sum()
+    }
+
+    /// No less than its encoded form takes, without the keys that it shares.
     fn bytes(&self) -> usize {
         let bytes = |want: &Want| match want {
             Want::Element | Want::Member => 0,
             Want::EntryBehind(_) => 20,
             Want::EntryFor(name) => 4 + name.len(),
         };
-        60 + self.wants.iter().map(|(key, want)| 4 + key.len() + bytes(want)).sum::<usize>()
+        let own_keys = if self.shares_keys { 0 } else { self.key_bytes() };
+        60 + own_keys + self.wants.iter().map(|(_, want)| 4 + bytes(want)).sum::<usize>()
     }
 
-    fn put(&self, out: &mut Vec<u8>) {
+    /// A shared key is its number among the `shared` ones, from 1, or 0 and its bytes if it is a new one.
+    fn put<'p>(&'p self, shared: &mut BTreeMap<&'p [u8], u64>, out: &mut Vec<u8>) {
         self.waiter.put(out);
-        [self.db.into(), self.lapses_ms, self.wants.len() as u64]
-            .into_iter()
-            .for_each(|number| put_number(out, number));
+        [
+            (self.db + if self.shares_keys { SHARES_KEYS } else { 0 }).into(),
+            self.lapses_ms,
+            self.wants.len() as u64,
+        ]
+        .into_iter()
+        .for_each(|number| put_number(out, number));
         for (key, want) in &self.wants {
-            pack::put(out, key);
+            let number = self.shares_keys.then(|| shared.get(&key[..]).copied().unwrap_or(0));
+            number.into_iter().for_each(|number| put_number(out, number));
+            if number == Some(0) {
+                shared.insert(key, shared.len() as u64 + 1);
+            }
+            if number.is_none_or(|number| number == 0) {
+                pack::put(out, key);
+            }
             match want {
                 Want::Element => out.push(0),
                 Want::Member => out.push(1),
@@ -402,11 +459,19 @@ impl Place {
         }
     }
 
-    fn take(pack: &mut Pack<'_>) -> Option<Place> {
-        let (waiter, db) = (Waiter::take(pack)?, pack.number().filter(|db| *db < DATABASES)?);
-        let mut place = Place { waiter, db, lapses_ms: pack.number()?, wants: Vec::new() };
+    fn take<'b>(shared: &mut Vec<&'b [u8]>, pack: &mut Pack<'b>) -> Option<Place> {
+        let (waiter, marked) = (Waiter::take(pack)?, pack.number::<u8>()?);
+        let (db, shares_keys) =
+            (Some(marked & !SHARES_KEYS).filter(|db| *db < DATABASES)?, marked >= SHARES_KEYS);
+        let mut place = Place { waiter, db, lapses_ms: pack.number()?, wants: Vec::new(), shares_keys };
+        let mut key_bytes = 0;
         for _ in 0..pack.number::<usize>()? {
-            let key = pack.next()?.to_vec();
+            let key = match if shares_keys { pack.number::<usize>()? } else { 0 } {
+                0 => pack.next().inspect(|key| shared.extend(shares_keys.then_some(*key)))?,
+                number => *shared.get(number - 1)?,
+            };
+            key_bytes += key.len();
+            let key = (key_bytes <= KEY_BYTES_MAX).then(|| key.to_vec())?;
             let want = match pack.number::<u8>()? {
                 0 => Want::Element,
                 1 => Want::Member,

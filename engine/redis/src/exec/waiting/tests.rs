@@ -20,10 +20,9 @@ fn client(node: u64, number: u64, line: &str) -> Client {
     let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let (command, _) = crate::front::table::find(args[0]).unwrap().work.unwrap();
     let call = Call { time_ms: 0, writes: true, db: 0, number: command, args: Args::slice(&args[1..]) };
-    Client(
-        Waiter { home: Home { node, ..Home::default() }, number },
-        Blocked::new(raft::GroupId(1), &call, None),
-    )
+    let mut blocked = Blocked::new(raft::GroupId(1), &call, None);
+    blocked.shares_keys = number % 4 != 3; // the others came before the cluster had level 3
+    Client(Waiter { home: Home { node, ..Home::default() }, number }, blocked)
 }
 
 impl Group {
@@ -166,4 +165,29 @@ fn ten_thousand_readers_of_one_stream_are_served() {
         all.iter_mut().for_each(|client| assert_eq!(group.attempt(client), "new"));
         assert!(group.queues.is_empty());
     }
+}
+
+#[test]
+fn ten_thousand_workers_on_forty_queues_fit_into_a_checkpoint_and_leave_nothing() {
+    let mut group = Group { is_crowded: true, ..Group::default() };
+    let worker = |number: u64| {
+        let queues: Vec<String> =
+            (number..=number + 40).map(|queue| format!("queue:{:022}", queue % 40)).collect();
+        client(1, 4 * number, &format!("brpop {} 0", queues.join(" ")))
+    };
+    let mut all: Vec<Client> = (0..10_000).map(worker).collect();
+    all.iter_mut().for_each(|client| assert_eq!(group.attempt(client), "waits"));
+    let encoded = group.queues.encode();
+    assert!(encoded.len() < 2 << 20 && Queues::decode(&encoded).as_ref() == Some(&group.queues));
+    assert_eq!(group.run(&format!("rpush queue:{:022} job", 7)), [0]);
+    all.iter().for_each(|client| drop(group.apply(&WaiterAction::Leave.entry(client.0, 0))));
+    assert!(group.queues.is_empty() && Queues::decode(&group.queues.encode()) == Some(group.queues));
+}
+
+#[test]
+fn shared_keys_are_bounded_in_memory_too() {
+    let mut group = Group { is_crowded: true, ..Group::default() };
+    let line = format!("brpop {} 0", "k".repeat(64 << 10));
+    let waiting = (0..1100).filter(|number| group.attempt(&mut client(1, 4 * number, &line)) == "waits");
+    assert_eq!(waiting.count(), 1024);
 }
