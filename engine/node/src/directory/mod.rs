@@ -1,5 +1,6 @@
 //! The state that a node's shards share. Each table has a file; this file has the cluster's level and members.
 
+mod alone;
 mod beats;
 mod groups;
 mod lag;
@@ -20,6 +21,7 @@ use crate::base::level::{Feature, Level, TooLow};
 use crate::base::placement::Placement;
 use crate::members::Members;
 use crate::metrics::ShardMetrics;
+pub use alone::Contact;
 use groups::GroupTable;
 pub use nodes::NodeFacts;
 use nodes::NodeTable;
@@ -39,6 +41,7 @@ pub struct Directory {
     /// The health and the metrics of each shard.
     pub shards: ShardTable,
     pub(crate) stops: Stops,
+    streak: alone::Streak,
     /// The addresses of the other nodes.
     pub(crate) address_book: Arc<AddressBook>,
     /// The users and rules of the client ports.
@@ -46,14 +49,11 @@ pub struct Directory {
     members: RwLock<Arc<Members>>,
     /// The cluster's feature level.
     level: AtomicU16,
-    /// The most clients that each shard accepts.
+    /// The most clients of each shard that the host has descriptors for.
     clients_max: AtomicU64,
     /// True once a shard cannot go on: every shard falls silent.
     dead: AtomicBool,
 }
-
-/// Open client connections that a shard takes at most: what Redis allows by default.
-const CLIENTS_MAX: u64 = 10_000;
 
 impl Directory {
     pub(crate) fn new(
@@ -69,9 +69,10 @@ impl Directory {
             nodes: NodeTable::new(node),
             shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
             stops: Stops::default(),
+            streak: alone::Streak::default(),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
-            clients_max: AtomicU64::new(CLIENTS_MAX),
+            clients_max: AtomicU64::new(u64::MAX),
             dead: AtomicBool::new(false),
             address_book,
             access,
@@ -98,10 +99,10 @@ impl Directory {
 
     /// Limits each shard to `count` clients, the most that the host has descriptors for.
     pub(crate) fn limit_clients(&self, count: u64) {
-        self.clients_max.store(count.min(CLIENTS_MAX), Ordering::Relaxed);
+        self.clients_max.store(count, Ordering::Relaxed);
     }
 
-    /// The most clients that each shard accepts.
+    /// The most clients of each shard that the host has descriptors for.
     pub fn clients_max(&self) -> u64 {
         self.clients_max.load(Ordering::Relaxed)
     }

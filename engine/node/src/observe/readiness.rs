@@ -17,6 +17,8 @@ pub(super) fn unready(directory: &Directory, now: Time) -> Option<String> {
         Some("the engine has ended".to_owned())
     } else if !missing.is_formed || groups(directory).any(|group| directory.groups.lacks_leader(now, group)) {
         Some(missing.sentence().unwrap_or_else(|| format!("{leaderless} of {all} groups have no leader")))
+    } else if directory.is_alone() {
+        Some("this node reaches no quorum".to_owned())
     } else {
         behind(directory)
     }

@@ -139,6 +139,10 @@ options! {
     client: Option<Address>, "HOST:PORT", Is("127.0.0.1:6101");
     /// Where clients are told to connect, if not to --client: another host, or another port, too (shard k: PORT + k)
     advertise: Option<String>, "HOST[:PORT]", Found("");
+    /// Where Sentinel clients without a password learn the addresses of the nodes; --client answers them too, after a login
+    sentinel: Option<Address>, "HOST:PORT", Found("nowhere");
+    /// The names of the master that SENTINEL MASTERS lists, for clients that look theirs up there, as redis-py does
+    sentinel_masters: Vec<String>, "NAME,...", Is("mymaster");
     /// Where pages about this node are served: / for people, /metrics, /healthz, /readyz, /stopz
     http: Option<Address>, "HOST:PORT", Found("nowhere");
     /// Shards, fixed at the first start
@@ -147,6 +151,8 @@ options! {
     groups: Option<u32>, "N", Found("1; with --redirect moved 16, and at least nodes x shards"), 1..=GROUPS_MAX as u64;
     /// Keys led elsewhere are passed on (proxy) or answered with -MOVED (moved)
     redirect: Redirect, "HOW", Is("proxy");
+    /// A node that stops, or reaches no quorum, closes its clients' connections; false: it answers -CLUSTERDOWN
+    close_connections: Option<bool>, "BOOL", Found("true; false with --redirect moved, and in a cluster with a node that release 0.2 or older set up");
     /// How long a request may wait while its group has no leader or makes no progress
     deadline: Duration, "TIME", Is("2s"), 10..=60000;
     /// A leader that is silent for 1 to 1.5 times this long is replaced; one whose process has ended is replaced at once

@@ -92,6 +92,15 @@ pub trait ClusterView {
         let _ = id;
         true
     }
+    /// Whether the commands about connections cover all nodes.
+    fn shares_clients(&self) -> bool {
+        false
+    }
+    /// Whether this id may be that of a connection to another node that this one reaches.
+    fn is_remote_client(&self, id: u64) -> bool {
+        let _ = id;
+        false
+    }
     /// Whether the keys take more than `maxmemory`, and none can be evicted.
     fn is_out_of_memory(&self) -> bool {
         false
@@ -124,6 +133,27 @@ pub trait ClusterView {
     /// Commands that the server has beside those of the table.
     fn own_commands(&self) -> &'static [Row] {
         &[]
+    }
+    /// Whether this node reaches a quorum and does not stop. It names itself to Sentinel clients then.
+    fn serves(&self) -> bool {
+        true
+    }
+    /// Whether this node is alone and turns its clients away.
+    fn turns_clients_away(&self) -> bool {
+        false
+    }
+    /// The names of the master that SENTINEL MASTERS lists.
+    fn master_names(&self) -> &[String] {
+        &[]
+    }
+    /// A Sentinel client was given this node as the master of `name`.
+    fn note_master_name(&self, name: &[u8]) {
+        let _ = name;
+    }
+    /// The Sentinel port of another node, if it has one.
+    fn sentinel_port(&self, node: NodeId) -> Option<u16> {
+        let _ = node;
+        None
     }
     /// Grows whenever a leader or the nodes change.
     fn epoch(&self) -> u64;

@@ -9,6 +9,7 @@ use runtime::SocketId;
 use super::Clients;
 use super::connection::{Connection, Suspension};
 use super::errors::{PROTECTED, STOPPING, TOO_MANY_CLIENTS};
+use super::ids::client_id;
 use node::app::Valid;
 use node::base::io::Action;
 use redis::{ClusterView, Login, Session};
@@ -25,18 +26,17 @@ impl Clients {
     ) {
         self.connections.metrics().connections_total.add(1);
         self.accepted += 1;
-        let shards = u64::from(self.directory.placement.shards);
-        let id = self.accepted * shards + u64::from(self.shard);
+        let id = client_id(&self.directory, self.shard, self.accepted);
         let mut session = Session::new(id, address, local_address, self.view.unix_time());
         self.shared.client_ids(id).insert(id);
+        session.is_sentinel = self.view.own_sentinel_port() == Some(local_address.port());
         session.begin(self.view.setup());
-        let (login, clients_max) = (session.login, self.directory.clients_max());
-        self.unauthenticated.prune(&self.connections, clients_max);
-        while let Some(oldest) = self.unauthenticated.next_to_close(&self.connections, login, clients_max) {
+        let (login, clients_max) = (session.login, self.clients_max());
+        while let Some(oldest) = self.unauthenticated.next_to_close(&self.connections, clients_max) {
             self.close(oldest, actions);
         }
         let mut client = Box::new(Connection::new(now, socket, session));
-        let rejection = self.rejection(login, address);
+        let rejection = self.rejection(address);
         match rejection {
             None => actions.push(Action::Receive { socket }),
             Some(error) => {
@@ -54,14 +54,24 @@ impl Clients {
         }
     }
 
+    /// The most connections that this shard may have now.
+    fn clients_max(&self) -> u64 {
+        let (of_shard, of_node) = self.view.clients_max();
+        let all = self.directory.shards.iter().map(|shard| shard.metrics.clients.get());
+        let of_others = || all.sum::<u64>().saturating_sub(self.connections.count());
+        of_node.map_or(of_shard, |of_node| of_node.saturating_sub(of_others()).min(of_shard))
+    }
+
     /// The error for a new connection that is not served.
-    fn rejection(&self, login: Login, address: SocketAddr) -> Option<&'static [u8]> {
-        if self.connections.is_stopping {
-            Some(STOPPING)
-        } else if login != Login::Missing && !self.directory.access.welcomes_without_login(address.ip()) {
+    fn rejection(&self, address: SocketAddr) -> Option<&'static [u8]> {
+        if self.connections.service.is_draining {
+            Some(if self.connections.service.closes { b"" } else { STOPPING })
+        } else if !self.view.setup().needs_login()
+            && !self.directory.access.welcomes_without_login(address.ip())
+        {
             Some(PROTECTED)
         } else {
-            (self.connections.count() >= self.directory.clients_max()).then_some(TOO_MANY_CLIENTS)
+            (self.connections.count() >= self.clients_max()).then_some(TOO_MANY_CLIENTS)
         }
     }
 

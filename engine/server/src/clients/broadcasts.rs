@@ -56,11 +56,16 @@ impl Clients {
     ) {
         let counts = match **what {
             Broadcast::KillScripts => SubscriberCounts::received(host.kill_scripts()),
+            Broadcast::Clients { asker, ref words } => {
+                let answer = redis::clients_ask(asker, words)
+                    .map(|ask| self.on_clients_ask(&ask, reply_to, host.actions()));
+                answer.map(|(lines, count)| SubscriberCounts::listed(lines, count)).unwrap_or_default()
+            }
             _ => self.on_broadcast(what),
         };
         let broadcasts = &mut self.open_broadcasts;
-        let (number, deadline, mut missing) = (broadcasts.next, self.connections.now + BROADCAST_TIME, 0);
-        broadcasts.next += 1;
+        let (number, deadline, mut missing) =
+            (broadcasts.take_number(), self.connections.now + BROADCAST_TIME, 0);
         if let Broadcast::AwaitSetup(version) = **what
             && host.setup().version < version
             && !runtime::mutant!("setup.answered_early")
@@ -77,13 +82,21 @@ impl Clients {
             missing += 1;
         }
         if reach.nodes && self.shard == 0 {
-            missing += host.ask_nodes(number, &what.encode(), deadline);
+            let is_message = matches!(**what, Broadcast::Publish { .. } | Broadcast::Invalidate { .. });
+            let question = if is_message { self.stamped(what.encode()) } else { what.encode() };
+            missing += host.ask_nodes(number, &question, deadline);
         }
-        broadcasts.keep(host, number, Open { reply_to, counts, missing });
+        self.open_broadcasts.keep(host, number, Open { reply_to, counts, missing });
     }
 }
 
 impl Broadcasts {
+    /// The number for a new question.
+    pub(super) fn take_number(&mut self) -> u64 {
+        self.next += 1;
+        self.next - 1
+    }
+
     /// Answers a broadcast that has all its parts, and keeps any other.
     fn keep(&mut self, host: &mut Host<'_>, number: u64, open: Open) {
         if open.missing == 0 {

@@ -23,6 +23,9 @@ use redis::{Asked, Login, Plan, Request, Way, plan};
 /// The most words and commands that a turn makes room for before it parses.
 const EXPECTED_MAX: usize = 4096;
 
+/// The limits at the Sentinel port. Its connections last without a login, and keep their names and subscriptions.
+const SENTINEL_LIMITS: Limits = Limits { inline_bytes_max: 512, bulk_bytes_max: 512, ..Limits::STRANGERS };
+
 /// The commands found in a turn's arrivals, before they are planned.
 #[derive(Default)]
 pub(super) struct Parsed<'t> {
@@ -153,7 +156,8 @@ impl Clients {
         let mut limits = &self.parser_limits;
         if client.session.login == Login::Missing {
             // One command at a time: it may log in, which changes the limits for the next.
-            (room.requests, limits) = (room.requests.min(1), &Limits::STRANGERS);
+            room.requests = room.requests.min(1);
+            limits = if client.session.is_sentinel { &SENTINEL_LIMITS } else { &Limits::STRANGERS };
         }
         let (mut used, mut need) = (0, 0);
         while room.is_left() && shard_room.is_left() && used < input.len() {
@@ -222,7 +226,7 @@ impl Clients {
             return self.reply_protocol_errors();
         }
         requests.reserve(parsed.commands.len());
-        self.view.refresh(now);
+        self.view.refresh(now, self.connections.service);
         self.monitors.begin_lines(&self.directory);
         let deadline = Time(now.0 + self.connections.deadline_us);
         let mut commands = 0;
@@ -307,13 +311,15 @@ impl Clients {
         let changes = client.session.take_subscription_changes();
         changes.into_iter().for_each(|change| self.channels.change(client.socket, change));
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
-        if let Some(error) = limits::refusal(&plan, command.bytes, self.connections.is_stopping) {
+        if self.connections.service.is_interrupted && self.turn_away(command.client, &mut plan) {
+            return;
+        }
+        if let Some(error) = limits::refusal(&plan, command.bytes) {
             error.clone_into(&mut self.scratch);
             plan = Plan::Done;
         }
         begin_own_broadcast(&mut self.connections[command.client]);
         self.record_planned(command.client, words, &plan, is_wanted);
-        let client = &mut self.connections[command.client];
         if !is_wanted && matches!(plan, Plan::Done) {
             return;
         }
@@ -322,12 +328,7 @@ impl Clients {
             Plan::ChangeSetup(change) => {
                 setup::begin_change(&mut self.connections, command.client, command.end, change)
             }
-            Plan::Migrate(migration) => {
-                client.suspend(Suspension::Migrating(None), command.end);
-                client.watches.end(migration.watch(), &client.replies);
-                let step = migration.start();
-                self.migrations.advance(&mut self.connections, command.client, migration, step);
-            }
+            Plan::Migrate(migration) => self.begin_migration(command, migration),
             plan => self.carry_out(command, plan, is_speculative, deadline, requests),
         }
         if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
@@ -433,6 +434,14 @@ impl Clients {
             }
             _ => unreachable!("the other plans make requests or suspend"),
         }
+    }
+
+    fn begin_migration(&mut self, command: &ParsedCommand, migration: Box<redis::rdb::migrate::Migration>) {
+        let client = &mut self.connections[command.client];
+        client.suspend(Suspension::Migrating(None), command.end);
+        client.watches.end(migration.watch(), &client.replies);
+        let step = migration.start();
+        self.migrations.advance(&mut self.connections, command.client, migration, step);
     }
 
     fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {

@@ -6,6 +6,7 @@ use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::{Part, SocketId};
 
+use super::errors::REFUSED;
 use super::input::InputBuffer;
 use super::replies::ReplyQueue;
 use super::speculative::{Repetition, SpeculativeReads};
@@ -178,10 +179,14 @@ pub(super) struct Connection {
     pub(super) suspended: Option<(u64, Suspension)>,
     /// The offset in this turn's arrival from which the input is parsed again in a later turn.
     pub(super) resumes_at: Option<usize>,
+    /// A connection of another node redirects its invalidations to this one.
+    pub(super) is_redirect_target: bool,
     /// Its next command waits for the end of CLIENT PAUSE.
     pub(super) is_paused: bool,
     pub(super) timings: Timings,
-    connected_at: Time,
+    pub(super) connected_at: Time,
+    /// The number of its next reply and the bytes of its input, and the tick since which they are so.
+    activity: ((u64, usize), Time),
     pub(super) socket: SocketId,
     pub(super) session: Session,
     pub(super) parser: net::resp::Parser,
@@ -226,6 +231,8 @@ pub(super) struct Connection {
     is_stalled: bool,
     /// It closes once all replies are sent: after QUIT or a fatal error.
     pub(super) closing: bool,
+    /// It closes because this node cannot serve it: see `closing.rs`.
+    pub(super) is_dismissed: bool,
     /// Its input is not valid RESP. The error is sent after the earlier replies.
     pub(super) protocol_error: Option<net::resp::ProtocolError>,
     /// It is still read while it closes: see [`LINGER_US`].
@@ -243,9 +250,11 @@ impl Connection {
         Connection {
             suspended: None,
             resumes_at: None,
+            is_redirect_target: false,
             is_paused: false,
             timings: Timings::default(),
             connected_at: now,
+            activity: ((0, 0), now),
             socket,
             session,
             parser: net::resp::Parser::new(),
@@ -274,6 +283,7 @@ impl Connection {
             reading: true,
             is_stalled: false,
             closing: false,
+            is_dismissed: false,
             protocol_error: None,
             lingers: false,
             finished: None,
@@ -351,6 +361,11 @@ impl Connection {
         })
     }
 
+    /// Whether it waits for messages from other nodes.
+    pub(super) fn hears_nodes(&self) -> bool {
+        self.session.is_subscriber() || self.is_redirect_target
+    }
+
     /// Its number as a waiter, while it is in a blocking command.
     pub(super) fn waiter(&self) -> Option<u64> {
         if let Some((_, Suspension::Blocked(number))) = self.suspended { Some(number) } else { None }
@@ -367,6 +382,30 @@ impl Connection {
         self.replies.push(error, &mut self.out);
         (self.closing, self.lingers) = (true, true);
         self.input = InputBuffer::default();
+    }
+
+    /// Takes no further command, and closes after the replies to the earlier ones.
+    pub(super) fn dismiss(&mut self) {
+        (self.is_dismissed, self.closing, self.lingers) = (true, true, true);
+        self.input = InputBuffer::default();
+    }
+
+    /// Withholds the refusal that would fill `reply`, and dismisses the client.
+    pub(super) fn withhold(&mut self, reply: u64) {
+        self.replies.withhold(reply, if self.unwanted.contains(&reply) { b"" } else { REFUSED });
+        self.dismiss();
+    }
+
+    /// Ends the replies at the withheld refusals, once all requests are answered. Broadcasts and reads behind a refusal
+    /// may be waiting for it to leave, so they are refused too.
+    #[cold]
+    pub(super) fn drop_withheld(&mut self) {
+        let Some(first) = self.replies.first_withheld() else { return };
+        let waiting = self.broadcasts.iter().map(|(reply, _)| *reply).chain(self.speculative.replies());
+        let behind: Vec<u64> = waiting.filter(|reply| *reply > first).collect();
+        behind.into_iter().for_each(|reply| self.withhold(reply));
+        self.broadcasts.retain(|(reply, _)| *reply < first);
+        self.replies.drop_withheld(&mut self.out);
     }
 
     /// Bytes of replies that are queued, ready or being sent.
@@ -451,14 +490,27 @@ impl Connection {
         self.broadcasts.push_back((reply, broadcast));
     }
 
-    /// Takes the next broadcast, if all commands before it are answered.
-    pub(super) fn next_broadcast(&mut self) -> Option<(u64, Broadcast)> {
-        let first = self.replies.first();
-        if self.broadcasts.front()?.0 <= first { self.broadcasts.pop_front() } else { None }
+    /// Takes the next broadcast, if all commands before it are answered. With `holds_messages` a PUBLISH waits, or is
+    /// refused if the client is dismissed.
+    pub(super) fn next_broadcast(&mut self, holds_messages: bool) -> Option<(u64, Broadcast)> {
+        let (reply, broadcast) = self.broadcasts.front()?;
+        let is_held = holds_messages && matches!(broadcast, Broadcast::Publish { .. });
+        if *reply > self.replies.first() || is_held && !self.is_dismissed {
+            return None;
+        }
+        let (reply, broadcast) = self.broadcasts.pop_front()?;
+        if is_held {
+            self.withhold(reply);
+            return None;
+        }
+        Some((reply, broadcast))
     }
 
-    /// Queues a message that no command asked for, after all pending replies.
+    /// Queues a message that no command asked for, after all pending replies but that of a parked command.
     pub(super) fn push_message(&mut self, message: &[u8]) {
+        if self.is_dismissed {
+            return;
+        }
         self.message_bytes = self.message_bytes.min(self.unread_bytes());
         self.has_message_overflow |= self.message_bytes > UNREAD_MESSAGES_MAX;
         if !self.has_message_overflow {
@@ -556,8 +608,19 @@ impl Connection {
     /// Whether it is still unauthenticated after [`LOGIN_US`].
     pub(super) fn is_login_overdue(&self, now: Time) -> bool {
         self.session.login == Login::Missing
+            && !self.session.is_sentinel
             && !self.closing
             && now.0.saturating_sub(self.connected_at.0) > LOGIN_US
+    }
+
+    /// For how long the client has neither sent anything nor waited for anything. Each tick calls it.
+    pub(super) fn idle_time(&mut self, now: Time) -> std::time::Duration {
+        let state = (self.replies.next(), self.input.len());
+        let waits = !self.has_sent_all() || self.is_paused || self.hears_nodes() || self.session.is_monitor;
+        if waits || state != self.activity.0 {
+            self.activity = (state, now);
+        }
+        now.saturating_sub(self.activity.1)
     }
 
     /// Shuts down the sending side, once. Reading goes on until the client leaves.

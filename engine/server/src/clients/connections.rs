@@ -7,7 +7,9 @@ use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::SocketId;
 
+use super::closing::Service;
 use super::connection::Connection;
+use super::errors::is_refusal;
 use super::requests::{RequestBody, Requests};
 use super::shared::Shared;
 use node::directory::Directory;
@@ -15,7 +17,7 @@ use node::metrics::ShardMetrics;
 use node::request::{Kind, ReplyTo, Request, RequestHead};
 use node::shard::answers::LONG_ANSWER_BYTES;
 use node::shard::settings::ShardSettings;
-use redis::{ClientsAsk, Way, to_proto};
+use redis::{Broadcast, ClientsAsk, Way, to_proto};
 
 /// The connections of a shard. Each has an index, which is reused after it closes.
 pub(super) struct Connections {
@@ -26,8 +28,7 @@ pub(super) struct Connections {
     pub(super) now: Time,
     /// How long a request may take.
     pub(super) deadline_us: u64,
-    /// The node is stopping: new commands for groups are refused.
-    pub(super) is_stopping: bool,
+    pub(super) service: Service,
     /// Indexed by [`SocketId::slot`], which is dense.
     table: Vec<Option<Box<Connection>>>,
     count: u64,
@@ -37,6 +38,8 @@ pub(super) struct Connections {
     steps: Vec<Request>,
     /// Invalidations and MONITOR lines, for connections that may be on any shard.
     forwarded: Vec<ClientsAsk>,
+    /// Invalidations for connections of other nodes, and the news that such a connection is gone.
+    pub(super) for_nodes: Vec<Broadcast>,
 }
 
 impl Connections {
@@ -47,12 +50,13 @@ impl Connections {
             shared,
             now: Time(0),
             deadline_us: settings.deadline_us,
-            is_stopping: false,
+            service: Service::default(),
             table: Vec::new(),
             count: 0,
             touched: Vec::new(),
             steps: Vec::new(),
             forwarded: Vec::new(),
+            for_nodes: Vec::new(),
         }
     }
 
@@ -181,9 +185,14 @@ impl Connections {
 
     /// Ends the command of a suspended client with `reply`, so that its next commands can run.
     pub(super) fn resume(&mut self, index: usize, reply: &[u8]) {
+        let service = self.service;
         let Some(client) = self.get_mut(index) else { return };
         let Some((number, _)) = client.suspended.take() else { return };
         let proto = client.session.proto;
+        if is_refusal(reply) && service.withholds_from(client) {
+            client.withhold(number);
+            return self.touch(index);
+        }
         if reply.len() < LONG_ANSWER_BYTES {
             client.fill(number, |out| to_proto(reply, proto, out));
         } else {
@@ -215,7 +224,7 @@ impl Connections {
 
     /// Whether steps or forwarded messages wait to be taken.
     pub(super) fn has_output(&self) -> bool {
-        !self.steps.is_empty() || !self.forwarded.is_empty()
+        !self.steps.is_empty() || !self.forwarded.is_empty() || !self.for_nodes.is_empty()
     }
 }
 

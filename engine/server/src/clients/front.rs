@@ -4,6 +4,7 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use net::resp::reply;
 use raft::{GroupId, Time};
 use redis::notice::Notice;
 use redis::{Broadcast, ClientsAsk};
@@ -12,6 +13,7 @@ use runtime::SocketId;
 use super::Clients;
 use super::broadcasts::Reach;
 use super::messages::concerns;
+use super::relay::Stamp;
 use super::requests::Requests;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
@@ -39,11 +41,18 @@ pub(super) enum Message {
     Broadcast(Arc<Broadcast>, Reach, ReplyTo),
     /// The notices of a replica on the sender's shard.
     Notices(GroupId, Arc<[Notice]>),
+    /// This node has missed a message that was published at this time.
+    Missed(Time),
 }
 
 impl Clients {
     fn answer_ask(&mut self, host: &mut Host<'_>, ask: &ClientsAsk, reply_to: ReplyTo) {
-        let answer = self.on_clients_ask(ask, reply_to, host.actions());
+        let (lines, count) = self.on_clients_ask(ask, reply_to, host.actions());
+        let mut answer = Vec::new();
+        match ask {
+            ClientsAsk::List(_) => reply::bulk(&mut answer, &lines),
+            _ => reply::integer(&mut answer, count.cast_signed()),
+        }
         host.answer(reply_to, &answer);
     }
 }
@@ -81,16 +90,26 @@ impl Front for Clients {
             Message::Ask(ask, reply_to) => self.answer_ask(host, &ask, reply_to),
             Message::Broadcast(what, reach, reply_to) => self.broadcast(host, &what, reach, reply_to),
             Message::Notices(group, notices) => self.on_notices(group, &notices),
+            Message::Missed(published_at) => self.on_missed(published_at),
         }
     }
 
-    fn handle_question(&mut self, host: &mut Host<'_>, question: &[u8], reply_to: ReplyTo) -> bool {
+    fn handle_question(&mut self, host: &mut Host<'_>, mut question: &[u8], reply_to: ReplyTo) -> bool {
+        if let Some((stamp, message)) = Stamp::split(question) {
+            self.on_stamp(host, stamp, !message.is_empty());
+            if message.is_empty() {
+                host.answer(reply_to, b"+");
+                return true;
+            }
+            question = message;
+        }
         let Some(what) = Broadcast::decode(question) else { return false };
         self.broadcast(host, &Arc::new(what), Reach { shards: true, nodes: false }, reply_to);
         true
     }
 
     fn handle_part(&mut self, host: &mut Host<'_>, number: u64, answer: &[u8]) {
+        self.relay.on_answer(number, answer);
         self.open_broadcasts.add(host, number, answer);
     }
 
@@ -129,6 +148,7 @@ impl Front for Clients {
                 }
             }
         }
+        self.broadcasts.extend(self.connections.for_nodes.drain(..).map(|what| (what, ReplyTo::Nobody)));
         for (what, reply_to) in std::mem::take(&mut self.broadcasts) {
             self.broadcast(host, &Arc::new(what), Reach::EVERYWHERE, reply_to);
         }
@@ -140,6 +160,8 @@ impl Front for Clients {
 
     fn review(&mut self, host: &mut Host<'_>) {
         self.measure(self.connections.now);
+        self.review_service(host);
+        self.probe(host);
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }
 
@@ -192,6 +214,7 @@ impl Front for Clients {
     fn stop(&mut self, action: StopAction, actions: &mut Vec<Action>) -> bool {
         match action {
             StopAction::Begin => self.begin_stop(),
+            StopAction::Drain => self.drain(),
             StopAction::Wait | StopAction::FailRequests => {}
             StopAction::FailReplies => self.fail_unanswered(),
             StopAction::FinishClients => self.finish_all(self.connections.now, actions),

@@ -11,11 +11,13 @@ mod answering;
 mod blocking;
 mod broadcasts;
 mod caches;
+mod closing;
 mod commands;
 mod connection;
 mod connections;
 mod errors;
 mod front;
+mod ids;
 mod input;
 mod inspection;
 mod limits;
@@ -23,12 +25,13 @@ mod messages;
 mod migrating;
 mod monitors;
 mod pausing;
+mod relay;
 mod replies;
 mod requests;
+mod sentinel;
 mod setup;
 mod shared;
 mod speculative;
-mod stopping;
 #[cfg(test)]
 mod tests;
 mod timings;
@@ -55,6 +58,7 @@ use limits::{InputLimits, ReplyLimits};
 use migrating::Migrations;
 use monitors::Monitors;
 use pausing::Pause;
+use relay::Relay;
 use shared::Shared;
 use unauthenticated::Unauthenticated;
 use view::View;
@@ -67,7 +71,7 @@ use node::metrics::Rates;
 use node::request::{Outcome, ReplyTo};
 use node::shard::front::StoreRequest;
 use node::shard::settings::ShardSettings;
-use redis::{Broadcast, Channels, ClientsAsk};
+use redis::{Broadcast, Channels, ClientsAsk, ClusterView};
 
 /// All clients of a shard.
 struct Clients {
@@ -104,6 +108,7 @@ struct Clients {
     pause: Pause,
     rates: Rates,
     open_broadcasts: Broadcasts,
+    relay: Relay,
     // Outputs, until the shard takes them.
     store_requests: VecDeque<StoreRequest>,
     broadcasts: Vec<(Broadcast, ReplyTo)>,
@@ -142,6 +147,7 @@ impl Clients {
             pause: Pause::default(),
             rates: Rates::default(),
             open_broadcasts: Broadcasts::default(),
+            relay: Relay::new(settings),
             store_requests: VecDeque::new(),
             shared,
             broadcasts: Vec::new(),
@@ -188,18 +194,25 @@ impl Clients {
     /// it if it is done.
     pub(crate) fn send_replies(&mut self, now: Time, actions: &mut Vec<Action>) {
         let touched = self.connections.take_touched();
+        let holds_messages = self.connections.service.holds_messages();
         for index in touched.iter().copied() {
             let Some(mut client) = self.connections.get_mut(index) else { continue };
             client.touched = false;
             self.input_limits.enforce(client, self.usage);
             let socket = client.socket;
-            while let Some((reply, broadcast)) = client.next_broadcast() {
+            while let Some((reply, broadcast)) = client.next_broadcast(holds_messages) {
                 self.broadcasts.push((broadcast, ReplyTo::Client { socket, reply, part: 0 }));
             }
             client.take_slice();
             if client.watches.has_ended() || client.speculative.has_reads() {
                 self.ask_for_client(index);
                 client = &mut self.connections[index];
+            }
+            if client.suspended.is_some() {
+                self.blocking.pass_messages(client);
+            }
+            if client.is_dismissed {
+                client.drop_withheld();
             }
             client.flush(now, actions);
             let usage = client.usage();
@@ -286,17 +299,27 @@ impl Clients {
     /// of connections.
     pub(crate) fn expire(&mut self, now: Time, actions: &mut Vec<Action>) {
         self.unauthenticated.settle(&mut self.connections, &self.directory.access);
+        self.unauthenticated
+            .review(&self.connections)
+            .into_iter()
+            .for_each(|index| self.close(index, actions));
         self.blocking.advance_all(&mut self.connections);
         self.migrations.advance_finished(&mut self.connections);
         self.pause.end_if_due(&mut self.connections);
         let needs_login = self.directory.access.needs_login();
+        let idle_seconds = self.view.setup().settings.idle_seconds;
         for index in self.connections.indexes() {
             let Some(client) = self.connections.get_mut(index) else { continue };
-            if needs_login && client.is_login_overdue(now) {
+            if client.idle_time(now).as_secs() >= idle_seconds && idle_seconds > 0 {
+                self.close(index, actions);
+            } else if needs_login && client.is_login_overdue(now) {
                 client.end_with(errors::NO_LOGIN);
                 self.connections.touch(index);
             } else if let Some(why) = client.disconnect_reason(now) {
-                tracing::warn!(address = %client.session.address, "closing the connection of a client: {why}");
+                // An idle client of a pool notices a dismissal only at its next command.
+                if !client.is_dismissed {
+                    tracing::warn!(address = %client.session.address, "closing the connection of a client: {why}");
+                }
                 self.close(index, actions);
             } else if client.tick(now, actions) {
                 self.connections.touch(index);

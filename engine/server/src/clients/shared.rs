@@ -6,7 +6,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use redis::ScriptTexts;
 use redis::activity::{CallStatistics, Journal};
 
+use super::relay::Heard;
+use super::sentinel::MasterNames;
+
 pub(super) struct Shared {
+    heard: Mutex<Heard>,
+    master_names: Mutex<MasterNames>,
     journal: Mutex<Journal>,
     script_texts: Mutex<ScriptTexts>,
     shards: Box<[OfShard]>,
@@ -27,7 +32,21 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Shared {
     pub(super) fn new(shards: u16) -> Shared {
         let shards = (0..shards).map(|_| OfShard::default()).collect();
-        Shared { journal: Mutex::default(), script_texts: Mutex::default(), shards }
+        Shared {
+            heard: Mutex::default(),
+            master_names: Mutex::default(),
+            journal: Mutex::default(),
+            script_texts: Mutex::default(),
+            shards,
+        }
+    }
+
+    pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {
+        lock(&self.heard)
+    }
+
+    pub(super) fn master_names(&self) -> MutexGuard<'_, MasterNames> {
+        lock(&self.master_names)
     }
 
     pub(super) fn journal(&self) -> MutexGuard<'_, Journal> {
@@ -42,7 +61,7 @@ impl Shared {
         lock(&self.shards[usize::from(shard)].call_statistics)
     }
 
-    /// The ids of the open connections of the shard that gives out this one.
+    /// The part of the ids of the open connections that has this one, if it is open.
     pub(super) fn client_ids(&self, id: u64) -> MutexGuard<'_, BTreeSet<u64>> {
         let shard = usize::try_from(id % self.shards.len() as u64).expect("it is below the shards");
         lock(&self.shards[shard].client_ids)

@@ -7,20 +7,29 @@ use raft::{GroupId, NodeId, Time};
 use redis::Setup;
 use redis::activity::{CallStatistics, Journal};
 
+use super::closing::Service;
+use super::ids::node_of;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
+use net::level::Feature;
 use net::slot::SlotMap;
 use node::app::{KeyCount, Valid};
 use node::base::level::Level;
 use node::base::placement::Placement;
-use node::directory::{Directory, NodeFacts};
+use node::directory::{Contact, Directory, NodeFacts};
 use node::observe::metrics;
-use node::options::LogLevel;
+use node::options::{LogLevel, Options};
 use node::shard::settings::ShardSettings;
 use redis::{ClusterView, Leader, Node, Place, Redirect, Session, Statistics};
 
 /// A `maxmemory` below this has room for no key.
 const SMALLEST_KEY_BYTES: u64 = 32;
+
+/// The connections of a shard while `maxclients` is not set: what Redis allows by default.
+const SHARD_CLIENTS_MAX: u64 = 10_000;
+
+const SHARED_CLIENTS: Feature =
+    Feature { what: "a command about another node's connections", needs: Level(3) };
 
 /// What the planner asks about the cluster.
 pub(super) struct View {
@@ -39,6 +48,9 @@ pub(super) struct View {
     /// The users and settings that are in force on this shard.
     setup: Arc<Setup>,
     is_out_of_memory: bool,
+    options: Arc<Options>,
+    /// As of the last [`View::refresh`].
+    service: Service,
 }
 
 impl View {
@@ -58,6 +70,8 @@ impl View {
             setup: setup_of(&settings.directory.access.valid()),
             shared,
             is_out_of_memory: false,
+            options: Arc::clone(&settings.options),
+            service: Service::default(),
         }
     }
 
@@ -66,8 +80,8 @@ impl View {
     }
 
     /// Brings the node table up to date; called before a turn's commands are planned.
-    pub(super) fn refresh(&mut self, now: Time) {
-        self.now = now;
+    pub(super) fn refresh(&mut self, now: Time, service: Service) {
+        (self.now, self.service) = (now, service);
         let settings = &self.setup.settings;
         let some_expire = || self.directory.shards.iter().any(|shard| shard.metrics.expiring_keys.get() > 0);
         self.is_out_of_memory = settings.dataset_bytes_max > 0
@@ -82,6 +96,19 @@ impl View {
                 .map(|facts| node(facts, self.directory.nodes.is_reachable(facts.node)))
                 .collect();
         }
+    }
+
+    /// The most connections of a shard and, if `maxclients` is set, of the node.
+    pub(super) fn clients_max(&self) -> (u64, Option<u64>) {
+        match self.setup.settings.clients_max {
+            0 => (self.directory.clients_max().min(SHARD_CLIENTS_MAX), None),
+            of_node => (self.directory.clients_max(), Some(of_node.into())),
+        }
+    }
+
+    /// This node's Sentinel port, if it has one.
+    pub(super) fn own_sentinel_port(&self) -> Option<u16> {
+        self.options.sentinel.as_ref().map(|address| address.port)
     }
 
     /// Which shard of `node` has `group`.
@@ -158,6 +185,18 @@ impl ClusterView for View {
         self.shared.client_ids(id).contains(&id)
     }
 
+    /// Cluster clients ask each node themselves.
+    fn shares_clients(&self) -> bool {
+        self.redirect == Redirect::Proxy && self.directory.allows(&SHARED_CLIENTS).is_ok()
+    }
+
+    fn is_remote_client(&self, id: u64) -> bool {
+        let node = u16::try_from(node_of(id)).map(NodeId);
+        node.is_ok_and(|node| {
+            node != self.directory.node && self.shares_clients() && self.directory.nodes.is_reachable(node)
+        })
+    }
+
     fn is_out_of_memory(&self) -> bool {
         self.is_out_of_memory
     }
@@ -188,6 +227,26 @@ impl ClusterView for View {
         &crate::admin::COMMANDS
     }
 
+    fn serves(&self) -> bool {
+        !self.service.is_stopping && matches!(self.directory.contact(), Contact::Regained | Contact::Steady)
+    }
+
+    fn turns_clients_away(&self) -> bool {
+        self.service.is_interrupted && self.service.closes
+    }
+
+    fn master_names(&self) -> &[String] {
+        &self.options.sentinel_masters
+    }
+
+    fn note_master_name(&self, name: &[u8]) {
+        self.shared.master_names().add(name);
+    }
+
+    fn sentinel_port(&self, node: NodeId) -> Option<u16> {
+        self.shared.heard().sentinel_port(node)
+    }
+
     fn epoch(&self) -> u64 {
         self.directory.epoch()
     }
@@ -215,7 +274,12 @@ impl ClusterView for View {
             uptime: runtime::now().saturating_sub(self.started),
             clients: of("ringraft_clients"),
             blocked_clients: of("ringraft_blocked_clients") + of("ringraft_paused_clients"),
-            clients_max: self.directory.clients_max(),
+            clients_max: match self.clients_max() {
+                (of_shard, None) => of_shard,
+                (of_shard, Some(of_node)) => {
+                    of_node.min(of_shard.saturating_mul(self.directory.placement.shards.into()))
+                }
+            },
             connections_total: of("ringraft_connections_total"),
             rejected_total: of("ringraft_rejected_total"),
             commands_total: of("ringraft_commands_total"),

@@ -310,6 +310,26 @@ fn the_shape_of_the_cluster_in_all_its_forms() {
 }
 
 #[test]
+fn nodes_that_lead_nothing_are_replicas_unless_clients_are_redirected() {
+    let mut cluster = FakeCluster::new(1, Redirect::Proxy);
+    cluster.view.nodes[2].reachable = false;
+    let (slots, master) = (cluster.line("CLUSTER SLOTS"), node_id(*b"cluster-identity", place(1, 0)));
+    assert!(
+        slots.starts_with("*1\r\n*4\r\n") && slots.contains(":6200\r\n") && !slots.contains(":6300"),
+        "{slots}"
+    );
+    let nodes = cluster.line("CLUSTER NODES");
+    for replica in [":6200@16200 slave", ":6300@16300 slave,fail"] {
+        assert!(nodes.contains(&format!("{replica} {master} ")), "{nodes}");
+    }
+    let shards = cluster.line("CLUSTER SHARDS");
+    assert!(shards.starts_with("*4\r\n") && shards.matches("\r\nreplica\r\n").count() == 2, "{shards}");
+    cluster.view.redirect = Redirect::Moved;
+    assert!(cluster.line("CLUSTER SLOTS").starts_with("*1\r\n*3\r\n"));
+    assert!(cluster.line("SENTINEL MASTERS").contains("--redirect moved"));
+}
+
+#[test]
 fn slots_can_be_looked_into() {
     let mut cluster = FakeCluster::new(7, Redirect::Moved);
     cluster.view.redirect = Redirect::Proxy;
@@ -474,6 +494,10 @@ fn settings_tell_the_truth_and_only_harmless_ones_change() {
     );
     assert_eq!(cluster.line("CONFIG SET hash-max-listpack-entries 5 hz 20"), "+OK\r\n");
     assert_eq!(cluster.line("CONFIG SET appendonly yes"), "+OK\r\n");
+    cluster.view.level = node::base::level::Level(2);
+    assert_eq!(cluster.line("CONFIG SET timeout 0 maxclients 10000 tcp-keepalive 300"), "+OK\r\n");
+    assert!(cluster.line("CONFIG SET timeout 5").starts_with("-LEVEL "));
+    assert_eq!(cluster.view.setup.encode(), b"", "release 0.2 can read it");
     assert_eq!(
         cluster.line("CONFIG SET appendonly no"),
         "-ERR CONFIG SET failed (possibly related to argument 'appendonly') - can't set immutable config\r\n"

@@ -1,0 +1,104 @@
+//! Connections belong to the cluster: its settings limit them, and its commands reach them at any node.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
+
+use testkit::client::{Client, Value};
+use testkit::process::{Cluster, Options};
+
+use crate::closing::{PATIENCE, client, soon};
+use crate::service::wait_serves;
+
+fn start() -> Cluster {
+    let cluster = Cluster::start(&Options { shards: 2, groups: Some(2), ..Options::default() }).unwrap();
+    wait_serves(&cluster, &[1, 2, 3], PATIENCE, "the start");
+    cluster
+}
+
+/// The hundredths of a second until the kernel probes a client's connection from the node's side.
+fn keepalive(client: &mut Client) -> Option<u64> {
+    let info = client.line("CLIENT INFO").unwrap().text().unwrap();
+    let port = |field| info.split(field).nth(1).unwrap().split(' ').next().unwrap().parse::<u16>().unwrap();
+    let ends = format!(":{:04X} 0100007F:{:04X} ", port(" laddr=127.0.0.1:"), port(" addr=127.0.0.1:"));
+    let mut timer = String::new();
+    // The timer of retransmission, 01, hides that of keepalive, 02.
+    soon("an acknowledged reply", || {
+        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        timer = table.split(&ends).nth(1).and_then(|rest| rest.split(' ').nth(2)).unwrap_or("01").to_owned();
+        !timer.starts_with("01")
+    });
+    timer.strip_prefix("02:").map(|ticks| u64::from_str_radix(ticks, 16).unwrap())
+}
+
+#[test]
+fn settings_of_the_cluster_limit_the_connections_of_each_node() {
+    let cluster = start();
+    let (mut operator, address) =
+        (client(cluster.address(1), &["CONFIG SET tcp-keepalive 60"]), cluster.address(2));
+    assert!(keepalive(&mut client(address, &[])).is_some_and(|left| left <= 6000));
+    operator.line("CONFIG SET tcp-keepalive 0").unwrap();
+    assert_eq!(keepalive(&mut client(address, &[])), None);
+
+    let mut idle = client(address, &[]);
+    soon("one client", || {
+        idle.line("INFO clients").unwrap().text().unwrap().contains("connected_clients:1\r")
+    });
+    operator.line("CONFIG SET maxclients 3").unwrap();
+    let (mut subscriber, mut blocked) = (client(address, &["SUBSCRIBE news"]), client(address, &["PING"]));
+    assert_eq!(
+        client(address, &[]).receive().unwrap(),
+        Value::Error("ERR max number of clients reached".into())
+    );
+
+    blocked.send(b"BRPOP jobs 0\r\n").unwrap();
+    operator.line("CONFIG SET timeout 1").unwrap();
+    assert_eq!(idle.receive_to_end().unwrap(), b"");
+    let mut writer = client(cluster.address(1), &["CONFIG SET timeout 0", "RPUSH jobs a"]);
+    assert_eq!(writer.line("PUBLISH news m").unwrap(), Value::Integer(1));
+    assert!(
+        [&mut subscriber, &mut blocked].iter_mut().all(|client| client.receive().unwrap().items().is_some())
+    );
+}
+
+fn id_of(client: &mut Client) -> i64 {
+    let Value::Integer(id) = client.line("CLIENT ID").unwrap() else { panic!("an id is a number") };
+    id
+}
+
+#[test]
+fn commands_about_connections_cover_all_nodes() {
+    let mut cluster = start();
+    let mut operator = client(cluster.address(1), &["ACL SETUSER app on nopass +@all ~* &*"]);
+    let of_app = |address| client(address, &["AUTH app x", "CLIENT SETNAME worker"]);
+    let mut workers: Vec<Client> = cluster.addresses().into_iter().map(of_app).collect();
+    let ids: std::collections::BTreeSet<i64> = workers.iter_mut().map(id_of).collect();
+    let mut listed = |what| operator.line("CLIENT LIST").unwrap().text().unwrap().matches(what).count();
+    assert_eq!((ids.len(), listed(" name=worker ")), (6, 6));
+
+    let blocked = id_of(&mut workers[5]);
+    workers[5].send(b"BRPOP jobs 0\r\n").unwrap();
+    soon("a blocked client", || listed(" flags=b ") == 1);
+    assert_eq!(operator.line(&format!("CLIENT UNBLOCK {blocked} ERROR")).unwrap(), Value::Integer(1));
+    assert_eq!(workers[5].receive().unwrap().error_code(), Some("UNBLOCKED"));
+
+    // A node that is gone is left out.
+    cluster.kill(2);
+    assert_eq!(operator.line("CLIENT KILL USER app").unwrap(), Value::Integer(4));
+    assert!(workers.iter_mut().all(|worker| worker.line("PING").is_err()));
+    assert_eq!(operator.line("CLIENT KILL 127.0.0.1:1").unwrap(), Value::Error("ERR No such client".into()));
+}
+
+#[test]
+fn invalidations_are_redirected_to_another_node_and_pass_a_blocked_command() {
+    let cluster = start();
+    let mut cache = client(cluster.address(3), &["HELLO 3"]);
+    let id = id_of(&mut cache);
+    cache.send(b"BRPOP jobs 0\r\n").unwrap();
+    let tracking = format!("CLIENT TRACKING on REDIRECT {id}");
+    let mut reader = client(cluster.address(2), &["HELLO 3", &tracking, "GET first", "GET second"]);
+    let mut writer = client(cluster.address(1), &["SET first 1"]);
+    assert!(cache.receive_until(b"first\r\n").unwrap().starts_with(b">2\r\n$10\r\ninvalidate\r\n"));
+    assert_eq!(writer.line(&format!("CLIENT KILL ID {id}")).unwrap(), Value::Integer(1));
+    writer.line("SET second 1").unwrap();
+    let broken = format!("tracking-redir-broken\r\n:{id}\r\n");
+    assert!(reader.receive_until(broken.as_bytes()).unwrap().ends_with(broken.as_bytes()));
+}
