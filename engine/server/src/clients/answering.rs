@@ -25,7 +25,9 @@ impl Clients {
         outcome: Outcome,
         bytes: Cow<'_, [u8]>,
     ) {
-        let Some(index) = self.connections.find(socket) else { return };
+        let Some(index) = self.connections.find(socket) else {
+            return self.blocking.on_unwanted_answer(reply);
+        };
         let bytes = errors::for_outcome(outcome).map_or(bytes, Cow::Borrowed);
         if self.connections[index].suspended.as_ref().is_some_and(|(of, _)| *of == reply) {
             return self.on_step_answer(index, outcome, &bytes);
@@ -71,7 +73,9 @@ impl Clients {
     fn on_part(&mut self, index: usize, reply: u64, part: u32, mut bytes: Vec<u8>) {
         let service = self.connections.service;
         let client = &mut self.connections[index];
-        let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply) else { return };
+        let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply) else {
+            return self.blocking.on_unwanted_answer(reply);
+        };
         let (gather, bytes_max) = (&mut client.gathering[at].1, self.reply_limits.gathered_bytes);
         if gather.is_scattered_read() && gather.bytes() + bytes.len() > bytes_max {
             bytes = errors::too_long_gathered(bytes_max);

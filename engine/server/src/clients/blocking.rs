@@ -1,4 +1,8 @@
 //! Clients in a [blocking command](redis::waiting): when each tries again, and how its command ends.
+//!
+//! An element is offered to the oldest waiter, which among thousands is always about to time out. So a waiter whose turn has
+//! come tries once more even after its time, and time-outs wait until the earlier ones have left the group's queues. Else
+//! each turn would go to a waiter that has already left.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +13,13 @@ use runtime::SocketId;
 use super::connection::Connection;
 use super::connections::Connections;
 use super::errors::{STOPPING, UNKNOWN};
-use node::request::{Kind, Outcome};
+use node::request::{Kind, Outcome, ReplyTo};
 
 /// A fence is sent again after this long: it can be lost like the attempt before it.
 const FENCE_US: u64 = 500_000;
+
+/// The entry by which a waiter leaves after its time-out has this reply number, plus its group.
+const LEAVES: u64 = 1 << 63;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -37,6 +44,8 @@ struct BlockedClient {
     ending: Option<&'static [u8]>,
     /// Another attempt is due.
     is_due: bool,
+    /// Its turn has come since its last attempt.
+    has_turn: bool,
     /// The replica has skipped entries since the last attempt, so it cannot report an unknown outcome.
     has_missed_news: bool,
 }
@@ -48,11 +57,13 @@ pub(super) struct Blocking {
     last_number: u64,
     /// Rises with every unknown outcome.
     epoch: u64,
+    /// For each group: the turn of the last time-outs, and how many of their waiters are still in its queues.
+    leaving: BTreeMap<GroupId, (Time, usize)>,
 }
 
 impl Blocking {
     pub(super) fn new(home: Home) -> Blocking {
-        Blocking { home, waiters: BTreeMap::new(), last_number: 0, epoch: 0 }
+        Blocking { home, waiters: BTreeMap::new(), last_number: 0, epoch: 0, leaving: BTreeMap::new() }
     }
 
     /// Adds a client's blocking command and returns its waiter's number.
@@ -67,6 +78,7 @@ impl Blocking {
             ends_at,
             ending: None,
             is_due: true,
+            has_turn: false,
             has_missed_news: false,
         };
         self.last_number += 1;
@@ -81,16 +93,21 @@ impl Blocking {
         let Some(blocked) = self.waiters.get_mut(&number) else { return };
         let (index, group) = (blocked.index, blocked.command.group);
         let Some(client) = connections.get(index) else { return };
-        let is_over =
-            blocked.ends_at.is_some_and(|at| at < now) || client.ended && blocked.command.is_queued();
+        let is_held = |(at, _): &(Time, usize)| *at < now && now.0 < at.0 + connections.deadline_us;
+        let is_over = blocked.ends_at.is_some_and(|at| at < now)
+            && !blocked.has_turn
+            && !self.leaving.get(&group).is_some_and(is_held);
+        let has_left = client.ended && blocked.command.is_queued();
         let ending = blocked
             .ending
             .or(client.is_dismissed.then_some(STOPPING))
-            .or(is_over.then_some(Blocked::TIMED_OUT));
+            .or(has_left.then_some(Blocked::TIMED_OUT));
         match (&mut blocked.phase, ending) {
             (Phase::Parked, Some(reply)) => self.abandon(connections, number, reply),
+            (Phase::Parked, None) if is_over => self.time_out(connections, waiter),
             (Phase::Parked, None) if blocked.is_due => {
                 (blocked.phase, blocked.is_due, blocked.has_missed_news) = (Phase::Attempting, false, false);
+                blocked.has_turn = false;
                 let (reply_to, attempt) =
                     (client.suspended_reply_to(), blocked.command.attempt(waiter, epoch));
                 connections.ask_group(group, Kind::Write, reply_to, attempt);
@@ -152,7 +169,7 @@ impl Blocking {
         };
         match (news, blocked.phase) {
             (News::Served(reply), _) => return self.end(connections, waiter.number, reply),
-            (News::Turn, _) => blocked.is_due = true,
+            (News::Turn, _) => (blocked.is_due, blocked.has_turn) = (true, true),
             (News::Fenced(fenced), Phase::Uncertain { epoch, .. }) if *fenced >= epoch => {
                 (blocked.phase, blocked.is_due) = (Phase::Parked, true);
             }
@@ -197,6 +214,28 @@ impl Blocking {
         self.waiters.entry(number).and_modify(|blocked| blocked.ending = Some(reply));
         self.advance(connections, number);
         true
+    }
+
+    fn time_out(&mut self, connections: &mut Connections, waiter: Waiter) {
+        let (blocked, now) = (&self.waiters[&waiter.number], connections.now);
+        let group = blocked.command.group;
+        let earlier = self.leaving.get(&group).filter(|(at, _)| *at == now).map_or(0, |(_, count)| *count);
+        self.leaving.insert(group, (now, earlier + 1));
+        let reply_to =
+            ReplyTo::Client { socket: blocked.socket, reply: LEAVES + u64::from(group.0), part: 0 };
+        connections.ask_group(group, Kind::Write, reply_to, WaiterAction::Leave.entry(waiter, self.epoch));
+        self.end(connections, waiter.number, Blocked::TIMED_OUT);
+    }
+
+    /// Handles an answer for which no connection waits. It may be that of a waiter which has timed out.
+    #[cold]
+    pub(super) fn on_unwanted_answer(&mut self, reply: u64) {
+        let Some(group) = reply.checked_sub(LEAVES).and_then(|group| u32::try_from(group).ok()) else {
+            return;
+        };
+        if let Some((at, count @ 2..)) = self.leaving.remove(&GroupId(group)) {
+            self.leaving.insert(GroupId(group), (at, count - 1));
+        }
     }
 
     /// Ends a waiter that was not served, and removes it from the group's queues.

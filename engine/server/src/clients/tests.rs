@@ -248,6 +248,36 @@ fn a_blocked_client_times_out_and_leaves_its_queue() {
 }
 
 #[test]
+fn a_time_out_waits_for_the_earlier_ones_and_yields_to_a_turn() {
+    let mut fixture = Fixture::new();
+    let tick = |fixture: &mut Fixture| {
+        fixture.now = fixture.now + Duration::from_millis(1001);
+        fixture.clients.begin_turn(fixture.now);
+        fixture.clients.tick(&mut fixture.actions);
+        fixture.flush()
+    };
+    fixture.block(b"BLPOP list 1\r\n");
+    for slot in [2, 3] {
+        fixture.socket = SocketId::simulated(slot, 1);
+        fixture.accept(fixture.socket);
+        fixture.flush();
+        fixture.block(b"BLPOP list 2\r\n");
+    }
+    assert_eq!(tick(&mut fixture), [send(b"*-1\r\n")]);
+    fixture.clients.on_sent(SocketId::simulated(1, 1), Vec::new());
+    let leave = fixture.plan()[0];
+    assert_eq!(tick(&mut fixture), [], "the first has not left its queue yet");
+    fixture.answer(&leave, Outcome::Done, b"+OK\r\n");
+    fixture
+        .clients
+        .on_notices(GroupId(1), &[Notice::Waiter(Waiter { number: 2, ..fixture.waiter }, News::Turn)]);
+    let attempt = fixture.plan()[0];
+    fixture.answer(&attempt, Outcome::Done, b"+job\r\n");
+    fixture.clients.tick(&mut fixture.actions);
+    assert_eq!(fixture.flush(), [send(b"+job\r\n"), send(b"*-1\r\n")]);
+}
+
+#[test]
 fn a_stopping_node_refuses_new_requests_and_answers_the_earlier_ones() {
     let mut fixture = Fixture::new();
     let set = fixture.receive(b"SET k v\r\n")[0];
