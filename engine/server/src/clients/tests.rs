@@ -264,6 +264,7 @@ fn a_time_out_waits_for_the_earlier_ones_and_yields_to_a_turn() {
         fixture.block(b"BLPOP list 2\r\n");
     }
     assert_eq!(tick(&mut fixture), [send(b"*-1\r\n")]);
+    fixture.clients.on_sent(SocketId::simulated(1, 1), Vec::new());
     let leave = fixture.plan()[0];
     assert_eq!(tick(&mut fixture), [], "the first has not left its queue yet");
     fixture.answer(&leave, Outcome::Done, b"+OK\r\n");
