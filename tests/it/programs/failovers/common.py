@@ -19,11 +19,15 @@ def report(kind: str, what: object) -> None:
     os.write(1, f"@ {time.time_ns() // 1_000_000} {kind} {' '.join(str(what).split())}\n".encode())
 
 
+def describe(error: BaseException | None) -> str:
+    return f"{type(error).__name__}: {error}"
+
+
 class Errors(logging.Handler):
     """Reports what a worker logs."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        report("error", repr(record.exc_info[1]) if record.exc_info else record.getMessage())
+        report("error", describe(record.exc_info[1]) if record.exc_info else record.getMessage())
 
 
 def connect(**settings: Any) -> redis.Redis:
@@ -41,5 +45,5 @@ def produce(send: Callable[[int], object], backlog: Callable[[], int] = lambda: 
                 send(number)
                 report("acked", number)
         except Exception as error:
-            report("error", repr(error))
+            report("error", describe(error))
         time.sleep(int(os.environ["PAUSE_MS"]) / 1000)
