@@ -248,7 +248,8 @@ def fields(item: Json, path: str, shape: Json) -> str:
     kind, it = split(shape)
     numbers = (it["fields"] if isinstance(it, dict) else it) or []
     has_private = it["has_stripped_fields"] if isinstance(it, dict) else None in numbers
-    is_open = has_private or "non_exhaustive" in item["attrs"]
+    has_settings = item["name"] in ("Options", "ServeArgs")  # each new setting is a field of these
+    is_open = has_private or has_settings or "non_exhaustive" in item["attrs"]
     found = children(item, numbers)
     parts = [f"{field['name']}: a{n}" for n, field in enumerate(found)]
     if is_open or isinstance(it, dict):

@@ -5,18 +5,10 @@
 
 use raft::{EntryId, NodeId, Time};
 
-use super::Replica;
+use super::{Handed, Replica};
 use crate::app::{Decided, Matter};
 use crate::request::handover::Handover;
 use crate::request::{Kind, Request, RequestHead};
-
-/// A handover that has been made.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Handed {
-    to: NodeId,
-    /// No read was waiting. Else the handover is made again after them.
-    is_final: bool,
-}
 
 impl Replica {
     /// The handover that is due, with its receiver.

@@ -49,7 +49,6 @@ use decisions::Decisions;
 use deferred_reads::DeferredReads;
 use group_clock::GroupClock;
 use growth::Growth;
-use handing_over::Handed;
 use machine::Machine;
 use passed::Target;
 use reads::ReadQueue;
@@ -554,6 +553,14 @@ pub(crate) struct TimeEntry {
     /// Its index until it is applied, then zero.
     pub(crate) index: Index,
     pub(crate) proposed_at: Time,
+}
+
+/// A handover that has been made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Handed {
+    to: NodeId,
+    /// No read was waiting. Else the handover is made again after them.
+    is_final: bool,
 }
 
 /// A WAIT: it ends when `wanted` other nodes have the log up to `index`.
