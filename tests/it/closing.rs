@@ -149,3 +149,15 @@ fn only_subscribers_that_have_missed_a_message_are_closed() {
     let next = |client: &mut Client| client.receive().unwrap().items().unwrap()[2].text().unwrap();
     assert_eq!([next(&mut served), next(&mut served), next(&mut again)], ["second", "third", "third"]);
 }
+
+#[test]
+fn a_message_that_reaches_no_quorum_is_not_acknowledged() {
+    let mut cluster = started(&Options { shards: 2, groups: Some(2), ..Options::default() });
+    // Several connections, so that both shards are likely to have one.
+    let mut publishers: Vec<Client> =
+        (0..6).map(|_| client(cluster.address(1), &["PUBLISH news heard"])).collect();
+    cluster.pause(2);
+    cluster.pause(3);
+    publishers.iter_mut().for_each(|client| client.send(b"PUBLISH news unheard\r\n").unwrap());
+    assert_closed_without_a_word(publishers);
+}

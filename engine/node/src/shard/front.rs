@@ -18,7 +18,7 @@ pub use super::stopping::StopAction;
 use super::turn::Turn;
 use crate::app::{Events, SharedSetup, Valid};
 use crate::base::io::{Action, Input};
-use crate::base::level::Level;
+use crate::base::level::{Level, QUESTIONS};
 use crate::directory::Directory;
 use crate::request::files::FilesRequest;
 use crate::request::{Offer, Outcome, ReplyTo};
@@ -207,6 +207,14 @@ impl Host<'_> {
     /// surely has a link to every node.
     pub fn ask_nodes(&mut self, number: u64, question: &[u8], deadline: Time) -> usize {
         self.peers.ask_fronts(number, question, deadline)
+    }
+
+    /// The number of other nodes that make a quorum of group 0 with this one; 0 at a level without questions.
+    pub fn others_in_quorum(&self) -> usize {
+        let directory = &self.turn.settings.directory;
+        directory
+            .allows(&QUESTIONS)
+            .map_or(0, |_| directory.groups.members(GroupId(0)).config.voters.len() / 2)
     }
 
     /// Ends the scripts that run on this shard, and counts them.

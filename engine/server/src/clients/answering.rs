@@ -76,6 +76,10 @@ impl Clients {
         let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply) else {
             return self.blocking.on_unwanted_answer(reply);
         };
+        if bytes == errors::UNCONFIRMED {
+            client.gathering.swap_remove(at);
+            return client.withhold_error(reply, errors::UNCONFIRMED);
+        }
         let (gather, bytes_max) = (&mut client.gathering[at].1, self.reply_limits.gathered_bytes);
         if gather.is_scattered_read() && gather.bytes() + bytes.len() > bytes_max {
             bytes = errors::too_long_gathered(bytes_max);

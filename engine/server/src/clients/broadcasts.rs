@@ -9,6 +9,7 @@ use raft::Time;
 use redis::{Broadcast, SubscriberCounts};
 
 use super::Clients;
+use super::errors::UNCONFIRMED;
 use super::front::Message;
 use node::request::ReplyTo;
 use node::shard::front::Host;
@@ -43,6 +44,8 @@ struct Open {
     counts: SubscriberCounts,
     /// The parts that are still to come.
     missing: usize,
+    /// The parts with counts that a PUBLISH still needs: those of this node's shards, and of a quorum of nodes.
+    needed: usize,
 }
 
 impl Clients {
@@ -81,12 +84,15 @@ impl Clients {
             );
             missing += 1;
         }
+        let needs_quorum = reach.nodes && matches!(**what, Broadcast::Publish { .. });
+        let mut needed = if needs_quorum { missing } else { 0 };
         if reach.nodes && self.shard == 0 {
+            needed += if needs_quorum { host.others_in_quorum() } else { 0 };
             let is_message = matches!(**what, Broadcast::Publish { .. } | Broadcast::Invalidate { .. });
             let question = if is_message { self.stamped(what.encode()) } else { what.encode() };
             missing += host.ask_nodes(number, &question, deadline);
         }
-        self.open_broadcasts.keep(host, number, Open { reply_to, counts, missing });
+        self.open_broadcasts.keep(host, number, Open { reply_to, counts, missing, needed });
     }
 }
 
@@ -99,17 +105,22 @@ impl Broadcasts {
 
     /// Answers a broadcast that has all its parts, and keeps any other.
     fn keep(&mut self, host: &mut Host<'_>, number: u64, open: Open) {
-        if open.missing == 0 {
-            host.answer(open.reply_to, &open.counts.encode());
-        } else {
+        if open.missing > 0 {
             self.open.insert(number, open);
+        } else if open.needed > 0 && host.closes_connections() {
+            host.answer(open.reply_to, UNCONFIRMED);
+        } else {
+            host.answer(open.reply_to, &open.counts.encode());
         }
     }
 
     /// Adds the part of a shard or a node. Empty bytes stand for a missing answer.
     pub(super) fn add(&mut self, host: &mut Host<'_>, number: u64, bytes: &[u8]) {
         let Some(mut open) = self.open.remove(&number) else { return };
-        open.counts.add(SubscriberCounts::decode(bytes).unwrap_or_default());
+        if let Some(counts) = SubscriberCounts::decode(bytes) {
+            open.counts.add(counts);
+            open.needed = open.needed.saturating_sub(1);
+        }
         open.missing -= 1;
         self.keep(host, number, open);
     }

@@ -392,7 +392,12 @@ impl Connection {
 
     /// Withholds the refusal that would fill `reply`, and dismisses the client.
     pub(super) fn withhold(&mut self, reply: u64) {
-        self.replies.withhold(reply, if self.unwanted.contains(&reply) { b"" } else { REFUSED });
+        self.withhold_error(reply, REFUSED);
+    }
+
+    /// The same for any error. The client sees it only if a later command has an answer.
+    pub(super) fn withhold_error(&mut self, reply: u64, error: &'static [u8]) {
+        self.replies.withhold(reply, if self.unwanted.contains(&reply) { b"" } else { error });
         self.dismiss();
     }
 

@@ -54,6 +54,10 @@ pub(super) const STOPPING: &[u8] =
 pub(super) const UNKNOWN: &[u8] =
     b"-TIMEOUT outcome unknown: the command may or may not have been applied\r\n";
 
+/// Perhaps delivered: the subscribers of this node have the message, and those of the others may lack it.
+pub(super) const UNCONFIRMED: &[u8] =
+    b"-TIMEOUT no quorum of nodes has confirmed the message: subscribers may have missed it\r\n";
+
 /// Protected mode. It begins with Redis's words, which clients look for.
 pub(super) const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode because no password is set for the default user: only connections \
 from this machine are accepted. Set a password from there, with CONFIG SET requirepass or --password, or start the node with \
