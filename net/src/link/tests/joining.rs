@@ -48,6 +48,7 @@ fn of_two_calls_at_once_that_of_the_lower_id_stays() {
         let [one, two] = [0, 1].map(|end| world.ends[end].link.socket().expect("up"));
         assert_eq!(one ^ 1, two, "both have the same connection");
         world.pass(2 * SECOND);
+        world.unreachable = true;
         world.break_cables();
         world.settle();
     }
@@ -70,7 +71,7 @@ fn who_moved_is_found_by_its_own_call() {
         // And again after the connection broke, each time.
         for _ in 0..10 {
             world.break_cables();
-            world.pass(4 * SECOND);
+            world.pass(Duration::from_millis(2500)); // these ends send no heartbeats, and 3 s of silence end a link
             assert!(world.ends[0].link.is_up() && world.ends[1].link.is_up(), "silent: {silent}");
         }
     }

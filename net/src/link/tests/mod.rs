@@ -193,14 +193,23 @@ fn a_peer_that_does_not_read_is_given_up() {
 }
 
 #[test]
+fn both_ends_learn_at_once_that_the_peer_refuses_calls() {
+    let mut world = World::new();
+    world.pass(2 * SECOND);
+    world.unreachable = true;
+    world.break_cables();
+    world.settle();
+    world.ends.iter().for_each(|end| assert_eq!(end.unreached, [Lost::Closed]));
+}
+
+#[test]
 fn a_broken_cable_is_mended_at_once() {
     let mut world = World::new();
     world.settle();
     world.pass(2 * SECOND);
     world.break_cables();
     world.settle();
-    assert_eq!(world.ends[0].seen, ["established", "lost: the connection broke"]);
-    world.pass(Duration::from_millis(100));
+    assert_eq!(world.ends[0].seen, ["established", "lost: the connection broke", "established"]);
     assert!(world.ends[0].link.is_up() && world.ends[1].link.is_up());
     world.send(0, b"again", &[]);
     world.settle();
