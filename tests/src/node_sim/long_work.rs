@@ -63,7 +63,8 @@ fn three_with_small_memtables(random: &mut Rng, trace: Trace) -> Script {
     script
 }
 
-/// Writes that wait for a slow flush of the leader's full memtables get their answers, at the leader and at a follower.
+/// Writes that wait for a slow flush of the leader's full memtables get their answers. A follower answers from its own
+/// replica, so its writes need not wait.
 pub fn writes_wait_for_a_slow_flush(mut random: Rng, trace: Trace) {
     let mut script = three_with_small_memtables(&mut random, trace);
     for through in 0..2 {
@@ -76,12 +77,13 @@ pub fn writes_wait_for_a_slow_flush(mut random: Rng, trace: Trace) {
             let replies = script.pipeline((leader + through) % 3, &[set]);
             script.claim(replies == [Value::Simple("OK".into())], &format!("a write gets {replies:?}"));
         }
-        script.claim(script.now_us() > until_us, "the writes are meant to wait for the flush");
+        let has_waited = script.now_us() > until_us;
+        script.claim(has_waited == (through == 0), "only the leader's clients wait for its flush");
     }
     script.end();
 }
 
-/// A write that waits for a flush that hangs is applied once. It gets `TIMEOUT` after a minute, or when its leader is lost.
+/// A write that waits for a flush that hangs is applied once. It gets `TIMEOUT` after a minute, or when its node is cut off.
 pub fn a_flush_that_hangs_holds_no_write_for_ever(mut random: Rng, trace: Trace) {
     const HANG_US: u64 = 80_000_000;
     let mut script = three_with_small_memtables(&mut random, trace);
@@ -93,7 +95,7 @@ pub fn a_flush_that_hangs_holds_no_write_for_ever(mut random: Rng, trace: Trace)
         let mut sent = 0;
         let waits = |script: &mut Script| {
             sent += 1;
-            script.send(follower, &[format!("APPEND {key} {}", "v".repeat(8000))]);
+            script.send(leader, &[format!("APPEND {key} {}", "v".repeat(8000))]);
             script.pass(LONG_US / 8);
             !script.has_reply()
         };
