@@ -264,8 +264,11 @@ fn a_server_is_followed_through_a_broken_link_and_a_killed_node() {
         &["WRONGPASS"],
     );
     let mut import = follow(&cluster, &format!("redis://mover:p%40ss@{}", redis.address()), dir.path());
-    lines(source, "MSET a 1 b 2 c 3; DEL a b; SPOP set 3; XREADGROUP GROUP g eve COUNT 2 STREAMS stream >; XGROUP DESTROY bare g;
-        SET session 1 EX 500; PUBLISH news 1; FUNCTION FLUSH; SWAPDB 0 5; SELECT 5");
+    lines(
+        source,
+        "MSET a 1 b 2 c 3; DEL a b; SPOP set 3; XGROUP DESTROY bare g;
+        SET session 1 EX 500; PUBLISH news 1; FUNCTION FLUSH; SWAPDB 0 5; SELECT 5",
+    );
     for round in 0..30 {
         lines(
             source,
@@ -279,6 +282,8 @@ fn a_server_is_followed_through_a_broken_link_and_a_killed_node() {
     }
     // The first deadline passes before the import hears of it.
     import.pause();
+    // XCLAIM takes no time of delivery that is ahead of the node's clock, so this one must have aged by a millisecond.
+    lines(source, "XREADGROUP GROUP g eve COUNT 2 STREAMS stream >");
     lines(source, "MULTI; SET renewed 1 PX 300; SET brief 1 PX 300; EXPIRE renewed 900; EXEC");
     assert!(poll::until(Instant::now() + PATIENCE, || lines(source, "GET brief") == Value::Null));
     import.resume();

@@ -35,9 +35,10 @@ fn a_dead_node_is_called_dead_and_a_live_one_alive() {
         let nodes = text(client, "CLUSTER NODES");
         nodes.lines().find(|line| line.contains(&port)).expect("it is a member").to_owned()
     };
-    assert!(line(&mut client).contains(" master - "), "{}", line(&mut client));
+    assert!(!line(&mut client).contains("fail"), "{}", line(&mut client));
     cluster.kill(2);
-    let is_dead = |line: String| line.contains(" master,fail - ") && line.ends_with(" disconnected");
+    // The node is listed as a replica once its groups have other leaders.
+    let is_dead = |line: String| line.contains(",fail ") && line.ends_with(" disconnected");
     assert!(poll::until(Instant::now() + PATIENCE, || is_dead(line(&mut client))), "{}", line(&mut client));
     let shards = format!("{:?}", client.line("CLUSTER SHARDS").expect("an answer"));
     let fail = format!("{:?}", b"fail".as_slice());
