@@ -314,17 +314,16 @@ impl<'a> Command<'a> {
 trait Write {
     fn put(&mut self, bytes: &[u8]);
 
+    #[inline]
     fn length(&mut self, mut value: usize) {
-        loop {
-            let low = u8::try_from(value & 0x7f).expect("7 bits");
+        while value >= 0x80 {
+            self.put(&[value.to_le_bytes()[0] | 0x80]);
             value >>= 7;
-            if value == 0 {
-                return self.put(&[low]);
-            }
-            self.put(&[low | 0x80]);
         }
+        self.put(&[value.to_le_bytes()[0]]);
     }
 
+    #[inline]
     fn strings(&mut self, strings: &[&[u8]]) {
         for string in strings {
             self.length(string.len());
@@ -332,6 +331,7 @@ trait Write {
         }
     }
 
+    #[inline]
     fn op_strings(&mut self, op: u8, strings: &[&[u8]]) {
         self.put(&[op]);
         self.strings(strings);
@@ -464,9 +464,13 @@ impl<'a> Reader<'a> {
     /// A length: at most 32 bits, in its shortest form.
     #[inline]
     fn length(&mut self) -> Result<usize, DecodeError> {
-        let [short @ ..0x80, rest @ ..] = self.rest else { return self.long_length() };
-        self.rest = rest;
-        Ok((*short).into())
+        let length;
+        (length, self.rest) = match self.rest {
+            [short @ ..0x80, rest @ ..] => (usize::from(*short), rest),
+            [low, high @ 1..0x80, rest @ ..] => (usize::from(low & 0x7f) | usize::from(*high) << 7, rest),
+            _ => return self.long_length(),
+        };
+        Ok(length)
     }
 
     fn long_length(&mut self) -> Result<usize, DecodeError> {
@@ -524,7 +528,7 @@ impl<'a> Reader<'a> {
         Ok(Batch { time_ms, len, bytes: &start[..start.len() - self.rest.len()] })
     }
 
-    #[inline]
+    #[inline(always)] // its result would travel through memory
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.length()?;
         let (bytes, rest) = self.rest.split_at_checked(len).ok_or_else(|| self.malformed())?;

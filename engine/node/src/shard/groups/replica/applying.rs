@@ -133,8 +133,8 @@ impl Replica {
                 return false;
             }
             if prefetched == 0 {
-                let later = entries.clone().map_while(Result::ok);
-                prefetched = self.prefetch_entries(iter::once(entry).chain(later));
+                self.prefetch_entries(entry, entries.clone().map_while(Result::ok));
+                prefetched = PREFETCHED_MAX;
             }
             prefetched -= 1;
             if fate == EntryFate::Apply && entry.kind == EntryKind::Command {
@@ -281,16 +281,15 @@ impl Replica {
         self.machine.inspect(|machine| machine.memtable_bytes()).unwrap_or(0)
     }
 
-    /// Has the machine prefetch for the next entries, if there are several. Returns how many that covers.
-    fn prefetch_entries<'a>(&self, next: impl Iterator<Item = Entry<'a>>) -> usize {
-        let mut next = next.take(PREFETCHED_MAX);
-        let (Some(first), Some(second)) = (next.next(), next.next()) else { return 1 };
-        let mut count = 2;
-        let next = [first, second].into_iter().chain(next.inspect(|_| count += 1));
-        let commands = next.filter(|entry| entry.kind == EntryKind::Command);
-        self.machine
-            .inspect(|machine| machine.look_ahead(Ahead::Caches(&mut commands.map(|entry| entry.command))));
-        count
+    /// Has the machine prefetch for `first` and the entries behind it, if there are any.
+    fn prefetch_entries<'a>(&self, first: Entry<'a>, later: impl Iterator<Item = Entry<'a>>) {
+        let mut later = later.peekable();
+        if later.peek().is_some() {
+            let next = iter::once(first).chain(later).take(PREFETCHED_MAX);
+            let commands =
+                &mut next.filter(|entry| entry.kind == EntryKind::Command).map(|entry| entry.command);
+            self.machine.inspect(|machine| machine.look_ahead(Ahead::Caches(commands)));
+        }
     }
 
     /// Whether requests wait for the replay of its log, and that replay is reading entries from disk.
