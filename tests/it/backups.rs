@@ -373,6 +373,9 @@ fn all_types_and_libraries_are_restored_from_a_backup_and_from_a_stopped_node() 
 /// What the commands behind a backup refuse, and that files are kept for who asked for them.
 #[test]
 fn files_are_read_by_who_asked_for_them_and_kept_until_then() {
+    if testkit::needs::is_left_to_long_run() {
+        return;
+    }
     let cluster = start(Options { nodes: 1, shards: 2, groups: Some(2), ..Options::default() });
     fill(&cluster);
     let mut client = cluster.client(1).expect("a ready node takes clients");

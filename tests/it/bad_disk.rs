@@ -331,6 +331,9 @@ fn a_kernel_that_refuses_rings_is_named() {
 /// A cluster whose nodes' rings are refused an entry again and again, each with another error that passes.
 #[test]
 fn rings_that_fail_for_a_moment_cost_nothing() {
+    if needs::is_left_to_long_run() {
+        return;
+    }
     if needs::program("strace").is_none() {
         return;
     }

@@ -52,6 +52,9 @@ impl Drop for Limited {
 
 #[test]
 fn a_node_lives_and_starts_again_within_the_memory_of_its_container() {
+    if needs::is_left_to_long_run() {
+        return;
+    }
     let Some(limited) = Limited::new(LIMIT_BYTES) else { return };
     let options = Options { nodes: 1, groups: Some(4), places: vec![limited.place()], ..Options::default() };
     let mut cluster = Cluster::start(&options).expect("a node starts");

@@ -352,7 +352,7 @@ fn every_command_answers_as_redis_does_and_disturbs_no_other_client() {
 
 #[test]
 fn no_command_ends_a_node_that_has_little_memory() {
-    if !needs::is_long() {
+    if needs::is_left_to_long_run() {
         return;
     }
     let Some(limits) = (0..3).map(|_| Limited::new(400 << 20)).collect::<Option<Vec<_>>>() else { return };

@@ -109,6 +109,9 @@ fn snapshot(dir: &Path) -> PathBuf {
 
 #[test]
 fn what_a_disk_cannot_read_any_more_ends_a_node_by_name_and_comes_again_from_the_others() {
+    if needs::is_left_to_long_run() {
+        return;
+    }
     let args = ["--state-memory-mib", "1", "--mapped-memory-mib", "64", "--check-at-start-mib", "1"];
     let args = args.map(ToString::to_string).to_vec();
     let options = Options { nodes: 3, groups: Some(1), args, ..Options::default() };

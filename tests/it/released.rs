@@ -87,10 +87,16 @@ fn the_archives_of_the_repository_open_whole() {
 
 #[test]
 fn the_large_archives_of_the_first_release_open_whole() {
+    if needs::is_left_to_long_run() {
+        return;
+    }
     check(&FIRST.large_archives().unwrap_or_default());
 }
 
 #[test]
 fn the_large_archives_of_the_second_release_open_whole() {
+    if needs::is_left_to_long_run() {
+        return;
+    }
     check(&SECOND.large_archives().unwrap_or_default());
 }

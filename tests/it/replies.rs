@@ -41,7 +41,7 @@ fn expect_bulk(client: &mut Client, expected: &[u8]) {
 #[test]
 fn a_pipeline_gets_every_large_reply_whatever_its_earlier_replies_were() {
     const BYTES: usize = 200_000;
-    let (cluster, count) = (two_groups_on_two_shards(Share::HalfCore), needs::size(400, 1000));
+    let (cluster, count) = (two_groups_on_two_shards(Share::HalfCore), needs::size(200, 1000));
     let leader = cluster.status(1).expect("it is up").groups[1].leader.expect("there is one");
     let leader = u16::try_from(leader).expect("a node's id");
     for node in [leader, leader % 3 + 1] {

@@ -105,6 +105,9 @@ fn a_snapshot_whose_sender_dies_midway_arrives_from_another() {
 
 #[test]
 fn a_snapshot_whose_receiver_dies_midway_arrives_after_all() {
+    if testkit::needs::is_left_to_long_run() {
+        return;
+    }
     let mut cluster = start();
     cluster.start_node(4).unwrap();
     add(&cluster, 4);
@@ -123,6 +126,9 @@ const LOSS_TIME: Duration = Duration::from_secs(20);
 
 #[test]
 fn a_member_that_is_removed_wiped_and_added_again_and_again_is_back_each_time() {
+    if testkit::needs::is_left_to_long_run() {
+        return;
+    }
     let mut cluster = Cluster::start(&Options { shards: 2, groups: Some(8), ..Options::default() }).unwrap();
     cluster.wait_leaders(SOON).unwrap();
     let seed = fastrand::u64(..);

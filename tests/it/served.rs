@@ -172,6 +172,9 @@ fn a_node_with_little_memory_answers_from_its_files_without_waiting_for_their_pa
 
 #[test]
 fn what_a_start_did_not_read_is_brought_when_it_is_asked_for_and_nobody_waits_for_its_pages() {
+    if testkit::needs::is_left_to_long_run() {
+        return;
+    }
     let cluster = answers_without_waiting("1");
     let mut client = cluster.client(1).expect("a ready node");
     assert!(number(&mut client, "ringraft_blocks_brought_total") > 300);

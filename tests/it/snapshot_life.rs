@@ -143,6 +143,9 @@ fn transfers(cluster: &Cluster, node: u16) -> Vec<serde_json::Value> {
 
 #[test]
 fn status_shows_how_far_a_transfer_is() {
+    if testkit::needs::is_left_to_long_run() {
+        return;
+    }
     let options = Options { nodes: 3, groups: Some(1), ..Options::default() };
     let mut cluster = Cluster::start(&options).expect("a cluster starts");
     cluster.wait_leaders(PATIENCE).expect("it finds its leaders");

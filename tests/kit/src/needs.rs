@@ -16,6 +16,14 @@ pub fn is_long() -> bool {
     std::env::var_os("RINGRAFT_LONG").is_some()
 }
 
+/// Whether the running test, which is one of the longest, is left to `.ci/run long`. If so, it prints that.
+pub fn is_left_to_long_run() -> bool {
+    if !is_long() {
+        skip("long", "it runs only with RINGRAFT_LONG=1");
+    }
+    !is_long()
+}
+
 /// `short`, or `long` in the large form.
 pub fn size<T>(short: T, long: T) -> T {
     if is_long() { long } else { short }
