@@ -164,8 +164,8 @@ fn a_lost_disk_is_replaced_and_cannot_vote_before() {
     cluster.kill(3);
     let refused = poll::until(Instant::now() + SOON, || {
         let mut client = cluster.client(1).unwrap();
-        let answer = client.line("SET alone x").unwrap();
-        answer.error_code().is_some()
+        // A node that is alone closes the connection in place of a refusal.
+        !client.line("SET alone x").is_ok_and(|answer| answer.error_code().is_none())
     });
     assert!(refused, "an amnesiac node has voted");
     cluster.start_node(3).unwrap();

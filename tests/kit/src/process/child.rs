@@ -142,9 +142,21 @@ impl Process {
         self.signal(Signal::TERM);
     }
 
-    /// Freezes it where it stands (SIGSTOP).
+    /// SIGSTOP. It waits for all threads to stand, because they run on until one of them has taken the signal.
     pub fn pause(&mut self) {
         self.signal(Signal::STOP);
+        let threads = format!("/proc/{}/task", self.child.id());
+        let stands = |thread: std::fs::DirEntry| {
+            let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+            !stat.rsplit(") ").next().is_some_and(|fields| fields.starts_with(['R', 'S']))
+        };
+        // The kernel's workers for io_uring may sleep on.
+        let is_own = |thread: &std::fs::DirEntry| {
+            !std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.starts_with("iou-"))
+        };
+        poll::until(Instant::now() + Duration::from_secs(2), || {
+            std::fs::read_dir(&threads).into_iter().flatten().flatten().filter(is_own).all(stands)
+        });
     }
 
     /// Lets it go on (SIGCONT).
