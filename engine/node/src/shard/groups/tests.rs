@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::intake::leading::UNAPPLIED_MAX;
 use crate::request::Kind::{Read, Write};
 use crate::request::Outcome::{Done, Refused, Unknown};
 use crate::shard::fixtures::Parts;
@@ -21,6 +22,27 @@ fn a_write_is_answered_once_it_is_durable_and_reads_keep_their_places() {
     parts.pass(MOMENT);
     assert_eq!(parts.answers(), [(1, Done, Some(1)), (2, Done, Some(1)), (3, Done, Some(2))]);
     assert!(!parts.groups.owes_answers());
+}
+
+#[test]
+fn a_leader_whose_store_lags_holds_further_writes() {
+    let mut parts = Parts::leading();
+    let number = parts.groups.number_of(raft::GroupId(1)).unwrap();
+    parts.groups[number].needs_blocks = true;
+    for call in 1..=UNAPPLIED_MAX {
+        parts.request(Write, call);
+        if call % 1024 == 0 {
+            parts.pass(MOMENT);
+        }
+    }
+    let last = parts.groups[number].raft.last();
+    parts.request(Write, 0);
+    parts.pass(MOMENT);
+    assert_eq!((parts.groups[number].raft.last(), parts.answers().len()), (last, 0));
+    parts.groups[number].needs_blocks = false;
+    parts.groups.mark_dirty(number);
+    parts.pass(4 * MOMENT);
+    assert_eq!(parts.answers().last(), Some(&(0, Done, Some(UNAPPLIED_MAX + 1))));
 }
 
 #[test]

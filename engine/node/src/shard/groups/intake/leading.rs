@@ -8,6 +8,10 @@ use crate::request::{Kind, Offer, Offers, Outcome, encoded};
 use crate::shard::groups::replica::TimeEntry;
 use crate::shard::groups::replica::leading::{Led, Writes};
 
+/// A leader takes no write while this many committed entries wait for its own store. Followers answer their clients from their own
+/// replicas, so nothing else slows those clients.
+pub(in crate::shard::groups) const UNAPPLIED_MAX: u64 = 65_536;
+
 impl<D: Disk> Intake<'_, D> {
     /// Leads requests as far as there is room, and returns how many.
     pub(super) fn lead(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
@@ -85,7 +89,8 @@ impl<D: Disk> Intake<'_, D> {
         let unix_ms = replica.unix_ms(self.peers, now);
         // Right after a start the time may be unknown.
         let is_early = unix_ms.is_none() && led.iter().any(|(head, body)| replica.needs_time(head, *body));
-        if !has_room || is_early {
+        let lags = replica.raft.committed().0.saturating_sub(replica.raft.applied_index().0) >= UNAPPLIED_MAX;
+        if !has_room || is_early || lags && has_writes() {
             return self.no_room(number);
         }
         let commands = led.iter().map(|(_, body)| Some(encoded(*body)));

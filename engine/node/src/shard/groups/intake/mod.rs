@@ -10,7 +10,7 @@
 
 mod control;
 mod deciding;
-mod leading;
+pub(super) mod leading;
 mod screening;
 mod time;
 
