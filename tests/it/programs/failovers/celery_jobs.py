@@ -10,6 +10,8 @@ scheme = "sentinel" if USES_SENTINELS else "redis"
 app = Celery(broker=";".join(f"{scheme}://{host}:{port}/{DATABASE}" for host, port in ADDRESSES))
 app.conf.task_default_queue = NAME
 app.conf.worker_hijack_root_logger = False
+# A write that is in doubt when the quorum is lost gets -TIMEOUT. Without this setting any error reply ends the worker.
+app.conf.broker_channel_error_retry = True
 if USES_SENTINELS:
     app.conf.broker_transport_options = {"master_name": "mymaster", "sentinel_kwargs": {"socket_timeout": 1, "retry": None}}
 
