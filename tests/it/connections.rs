@@ -102,3 +102,75 @@ fn invalidations_are_redirected_to_another_node_and_pass_a_blocked_command() {
     let broken = format!("tracking-redir-broken\r\n:{id}\r\n");
     assert!(reader.receive_until(broken.as_bytes()).unwrap().ends_with(broken.as_bytes()));
 }
+
+#[test]
+fn messages_of_scripts_and_transactions_keep_their_order_and_count_their_receivers() {
+    let mut cluster = start();
+    let mut subscribers = [(1, "SUBSCRIBE news"), (2, "SUBSCRIBE news"), (2, "PSUBSCRIBE n*")]
+        .map(|(id, line)| client(cluster.address(id), &[line]));
+    let script = |channel: &str, message: usize| {
+        format!(
+            "EVAL \"redis.call('incr',KEYS[1]);return(redis.call('publish','{channel}',{message}))\" 1 k{message}\r\n"
+        )
+    };
+    let mut publisher = client(cluster.address(3), &[]);
+    let mut pipeline = String::new();
+    for number in (0..900).step_by(3) {
+        pipeline += &format!("PUBLISH news {number}\r\n{}", script("news", number + 1));
+        pipeline += &format!("MULTI\r\nINCR t{number}\r\nPUBLISH news {}\r\nEXEC\r\n", number + 2);
+    }
+    let counts = |publisher: &mut Client, count| {
+        (0..4).all(|key| {
+            publisher.send(script("none", key).as_bytes()).unwrap();
+            publisher.receive().unwrap() == Value::Integer(count)
+        })
+    };
+    let mut late = client(cluster.address(2), &["SUBSCRIBE none"]);
+    soon("the counts at all leaders", || counts(&mut publisher, 2));
+    assert_eq!(late.line("UNSUBSCRIBE").unwrap().error_code(), None);
+    publisher.send(pipeline.as_bytes()).unwrap();
+    for _ in 0..300 {
+        let replies = [(); 6].map(|()| publisher.receive().unwrap());
+        assert_eq!(replies[..2], [Value::Integer(3), Value::Integer(3)]);
+        assert_eq!(replies[5], Value::Array(vec![Value::Integer(1), Value::Integer(3)]));
+    }
+    for subscriber in &mut subscribers {
+        let next = || match subscriber.receive().unwrap() {
+            Value::Array(words) => words[words.len() - 2..].iter().map(|word| word.text().unwrap()).collect(),
+            other => panic!("{other:?}"),
+        };
+        let news =
+            std::iter::repeat_with::<Vec<String>, _>(next).filter(|words| words[0] == "news").take(900);
+        assert!(news.map(|words| words[1].clone()).eq((0..900).map(|number| number.to_string())));
+    }
+
+    // A node that starts again learns the counts, and the subscribers of a dead node do not count.
+    cluster.kill(1);
+    cluster.start_node(1).unwrap();
+    wait_serves(&cluster, &[1, 2, 3], PATIENCE, "the restart");
+    soon("the counts after a restart", || counts(&mut publisher, 1));
+    cluster.kill(2);
+    soon("the counts without that node", || counts(&mut publisher, 0));
+}
+
+#[test]
+fn a_client_with_noloop_hears_only_of_the_writes_of_others() {
+    let cluster = start();
+    for (id, mode) in [1, 2, 3].into_iter().flat_map(|id| [(id, "OPTOUT"), (id, "BCAST")]) {
+        let tracking = format!("CLIENT TRACKING on NOLOOP {mode}");
+        let (own, other) = (format!("{{{id}{mode}}}own"), format!("{{{id}{mode}}}other"));
+        let mut cache = client(cluster.address(id), &["HELLO 3", &tracking, &format!("MGET {own} {other}")]);
+        let script = format!("EVAL \"return(redis.call('incr',KEYS[1]))\" 1 {own}");
+        cache
+            .send(
+                format!("SET {own} 1\r\n{script}\r\nMULTI\r\nINCR {own}\r\nEXEC\r\nGET {own}\r\n").as_bytes(),
+            )
+            .unwrap();
+        let mut heard = cache.receive_until(b"$1\r\n3\r\n").unwrap();
+        let mut writer = client(cluster.address(id), &[&format!("SET {other} 1")]);
+        heard.extend(cache.receive_until(format!("{other}\r\n").as_bytes()).unwrap());
+        assert!(!String::from_utf8_lossy(&heard).contains(&own), "{}", heard.escape_ascii());
+        writer.line(&format!("SET {own} 4")).unwrap();
+        cache.receive_until(format!("{own}\r\n").as_bytes()).unwrap();
+    }
+}

@@ -311,6 +311,11 @@ fn a_segment_cannot_be_made() {
 }
 
 #[test]
+fn messages_keep_their_order() {
+    on_many_seeds(failover_scripts::messages_keep_their_order);
+}
+
+#[test]
 fn a_change_of_leader_is_no_event() {
     on_many_seeds(failover_scripts::a_change_of_leader_is_no_event);
 }

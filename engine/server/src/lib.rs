@@ -4,6 +4,7 @@
 //! through the crate `ringraft`.
 
 mod admin;
+mod audience;
 mod clients;
 pub mod kv;
 mod setup;

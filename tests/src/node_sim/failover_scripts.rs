@@ -86,6 +86,51 @@ pub fn a_change_of_leader_is_no_event(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// Whatever befalls the leader, the messages of one connection arrive once and in their order, also those of scripts and
+/// transactions. The publisher is its own subscriber, and every PUBLISH counts it.
+pub fn messages_keep_their_order(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for _ in 0..6 {
+        let leader = calm_leader(&mut script);
+        let mut pipeline = Vec::new();
+        for number in 0..20 {
+            let (plain, called) =
+                (format!("PUBLISH news {number}"), format!("return(redis.call('publish','news',{number}))"));
+            match random.u8(..4) {
+                0 => pipeline.push(plain),
+                1 => pipeline.push(format!("EVAL \"{called}\" 1 n")),
+                2 => pipeline.push(format!("EVAL \"redis.call('incr','n');{called}\" 1 n")),
+                _ => pipeline.extend(["MULTI".to_owned(), "INCR n".to_owned(), plain, "EXEC".to_owned()]),
+            }
+        }
+        script.send((leader + 1) % 3, &lines(&["HELLO 3", "SUBSCRIBE news", "DEL n"]));
+        script.send_more(3, &pipeline);
+        script.pass(random.u64(..12_000));
+        let is_killed = random.bool();
+        if is_killed {
+            script.kill(leader)
+        } else {
+            script.begin_transfer(leader, (leader + 2) % 3)
+        }
+        let (mut messages, mut counts) = (Vec::new(), Vec::new());
+        for reply in script.replies(pipeline.len() + 20) {
+            match reply {
+                Value::Array(words) if words.len() == 3 => messages.extend(words[2].text()),
+                Value::Array(mut replies) => counts.extend(replies.pop()),
+                Value::Simple(_) => {}
+                count => counts.push(count),
+            }
+        }
+        let is_in_order = messages.iter().cloned().eq((0..20).map(|number| number.to_string()));
+        script.claim(is_in_order, &format!("the messages are {messages:?}"));
+        script.claim(counts == vec![Value::Integer(1); 20], &format!("the counts are {counts:?}"));
+        if is_killed {
+            script.restart(leader);
+        }
+    }
+    script.end();
+}
+
 /// A write through another node is answered within 0.15 s of the death of its leader, also in a group at rest.
 pub fn a_dead_leader_is_replaced_at_once(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace);

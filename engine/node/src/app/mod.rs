@@ -240,7 +240,12 @@ pub struct Conditions<'c> {
     pub some_can_spare: bool,
     /// Some client wants to know which keys change.
     pub tells_changes: bool,
+    /// What the node's fronts tell it, if anything.
+    pub front: Option<&'c FrontFacts>,
 }
+
+/// Facts that the fronts of a node keep up to date. Only the application of their protocol reads them.
+pub type FrontFacts = Arc<dyn Any + Send + Sync>;
 
 /// What to read ahead.
 pub enum Ahead<'a, 'r> {
@@ -258,7 +263,12 @@ pub struct Pass<'p> {
     pub level: Level,
     /// The block cache, and how often the entry has missed blocks. `None`: reads wait for the disk.
     pub blocks: Option<(&'p Lookups, &'p mut Attempts)>,
+    /// The client of this node that has sent the command, while [`Conditions::tells_changes`] holds. Only events may depend on it.
+    pub writer: Option<Writer>,
 }
+
+/// A client's connection: its shard and its socket.
+pub type Writer = (u16, runtime::SocketId);
 
 impl Pass<'_> {
     /// Whether the blocks that `look` reads are resident. If not, they are requested. A panic of `look` is dropped.

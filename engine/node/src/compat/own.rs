@@ -46,7 +46,7 @@ impl<A: App> StateMachine for A {
     }
 
     fn apply(&mut self, entry: EntryId, command: &[u8], reply: &mut Vec<u8>) -> Applied {
-        let mut pass = Pass { in_task: true, level: Level::FIRST, blocks: None };
+        let mut pass = Pass { in_task: true, level: Level::FIRST, blocks: None, writer: None };
         if App::apply(self, entry, command, &mut pass, reply) == Ran::Done {
             Applied::Done
         } else {

@@ -10,13 +10,15 @@ mod shards;
 mod stops;
 pub mod transfers;
 
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use raft::{Config, GroupId, NodeId};
 
 use crate::access::Access;
 use crate::address_book::AddressBook;
+use crate::app::FrontFacts;
 use crate::base::level::{Feature, Level, TooLow};
 use crate::base::placement::Placement;
 use crate::members::Members;
@@ -46,6 +48,8 @@ pub struct Directory {
     pub(crate) address_book: Arc<AddressBook>,
     /// The users and rules of the client ports.
     pub access: Access,
+    /// What the node's fronts tell its applications. The wrapper keeps the released handles unwind safe.
+    pub for_apps: AssertUnwindSafe<OnceLock<FrontFacts>>,
     members: RwLock<Arc<Members>>,
     /// The cluster's feature level.
     level: AtomicU16,
@@ -70,6 +74,7 @@ impl Directory {
             shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
             stops: Stops::default(),
             streak: alone::Streak::default(),
+            for_apps: AssertUnwindSafe::default(),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
             clients_max: AtomicU64::new(u64::MAX),
@@ -144,9 +149,14 @@ impl Directory {
         &self.shard(shard).metrics
     }
 
+    /// Whether some client of this node wants to know which keys change.
+    pub(crate) fn has_tracking_clients(&self) -> bool {
+        self.shards.iter().any(|shard| shard.metrics.tracking_clients.get() > 0)
+    }
+
     /// Grows with every change of a leader or of the node table: cached views compare it.
     pub fn epoch(&self) -> u64 {
-        1 + self.groups.epoch.load(Ordering::Acquire) + self.nodes.epoch.load(Ordering::Acquire)
+        1 + self.groups.epoch.load(Ordering::Acquire) + self.nodes.epoch()
     }
 
     pub(crate) fn set_dead(&self) {

@@ -45,7 +45,7 @@ pub struct NodeTable {
     /// The newest start of each node that this one was connected with.
     boots: RwLock<BTreeMap<NodeId, u64>>,
     /// Counts the changes of the table, and of what is reachable.
-    pub(super) epoch: AtomicU64,
+    epoch: AtomicU64,
 }
 
 impl NodeTable {
@@ -128,13 +128,18 @@ impl NodeTable {
         node == self.node || connected.range((node, (0, 0))..=(node, (u16::MAX, u16::MAX))).next().is_some()
     }
 
+    /// Grows with every change of the table, and whenever a node becomes reachable or unreachable.
+    pub fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Acquire)
+    }
+
     /// Records the number of the start in which a node greeted.
     pub(crate) fn set_boot(&self, node: NodeId, boot: u64) {
         self.boots.write().unwrap_or_else(PoisonError::into_inner).insert(node, boot);
     }
 
     /// The newest start of `node` that this one knows.
-    pub(crate) fn boot(&self, node: NodeId) -> Option<u64> {
+    pub fn boot(&self, node: NodeId) -> Option<u64> {
         self.boots.read().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
     }
 

@@ -14,7 +14,7 @@ use crate::front::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, check_r
 use crate::front::session::Session;
 use crate::front::table::{Front, InMulti, Row, find};
 use crate::front::transaction::{Transaction, Watch};
-use crate::spec::{Keys, Mark};
+use crate::spec::{Flag, Keys, Mark};
 
 const fn row(name: &'static str, arity: i8, front: Front) -> Row {
     Row::new(name, arity, front)
@@ -141,9 +141,9 @@ fn plan_queued<'a>(
             answered.push(error(&words));
             continue;
         }
-        // A command on no key is on all: then there must be no other group.
+        // A command on no key is on all: then there must be no other group. Any group can send a message.
         let mut places = row.keys.places(&args).map(|at| map.group(key_slot(args[at]))).peekable();
-        if places.peek().is_none() && map.groups() > 1
+        if places.peek().is_none() && map.groups() > 1 && !row.has(Flag::PubSub)
             || places.any(|other| *group.get_or_insert(other) != other)
         {
             return refuse(out, format_args!("EXECABORT {CROSSED}: nothing was applied"));

@@ -16,7 +16,8 @@ pub enum Sort {
 }
 
 impl Sort {
-    fn from_byte(byte: u8) -> Option<Sort> {
+    /// The sort of this number.
+    pub fn from_byte(byte: u8) -> Option<Sort> {
         [Sort::Channel, Sort::Pattern, Sort::Shard].into_iter().find(|sort| *sort as u8 == byte)
     }
 
@@ -28,6 +29,12 @@ impl Sort {
             Sort::Shard => ["smessage", "ssubscribe", "sunsubscribe"],
         }
     }
+}
+
+/// The subscribers of all nodes, as a leader knows them.
+pub trait Receivers: std::fmt::Debug {
+    /// How many subscribers get a message of this channel.
+    fn count(&self, sort: Sort, channel: &[u8]) -> u64;
 }
 
 /// What all shards of all nodes are told, or asked.
@@ -90,9 +97,36 @@ pub enum Broadcast {
     },
     /// The connection of this id, to which invalidations are redirected, does not exist.
     RedirectLost(u64),
+    /// The encoded messages and denials of one script or transaction, in their order.
+    Several(Vec<Vec<u8>>),
+}
+
+/// The start of an answer that carries messages. No reply begins like this.
+const CARRIES: &[u8] = b"|messages\r\n";
+
+/// Puts encoded broadcasts in front of a reply, for the client's node to send.
+pub(crate) fn carrying(messages: Vec<Vec<u8>>, reply: &[u8]) -> Vec<u8> {
+    let mut answer = CARRIES.to_vec();
+    crate::entry::codec::put_strings(&mut answer, &[&Broadcast::Several(messages).encode()]);
+    answer.extend_from_slice(reply);
+    answer
 }
 
 impl Broadcast {
+    /// Whether a group's answer has messages in front of its reply.
+    #[inline]
+    pub fn is_in_answer(answer: &[u8]) -> bool {
+        answer.starts_with(CARRIES)
+    }
+
+    /// Splits such an answer into its messages and its reply. `None`: it is malformed.
+    pub fn split_answer(answer: &[u8]) -> Option<(Broadcast, &[u8])> {
+        let mut reader = Reader::new(answer.strip_prefix(CARRIES)?);
+        let messages = Broadcast::decode(reader.bytes().ok()?)?;
+        let is_sound = matches!(messages, Broadcast::Several(_)) && !Broadcast::is_in_answer(reader.rest());
+        is_sound.then(|| (messages, reader.rest()))
+    }
+
     /// As bytes for another node: `[what 1][sort 1]`, then strings as in [logs](crate::codec).
     pub fn encode(&self) -> Vec<u8> {
         let number;
@@ -131,6 +165,7 @@ impl Broadcast {
                 number = id.to_le_bytes();
                 (13, Sort::Channel, vec![&number])
             }
+            Broadcast::Several(all) => (14, Sort::Channel, all.iter().map(Vec::as_slice).collect()),
         };
         let mut out = vec![what, sort as u8];
         crate::entry::codec::put_strings(&mut out, &strings);
@@ -164,6 +199,7 @@ impl Broadcast {
                 keys: (*what == 11).then_some(strings),
             },
             (13, 1) => Broadcast::RedirectLost(number(&strings[0])?),
+            (14, _) => Broadcast::Several(strings),
             _ => return None,
         })
     }

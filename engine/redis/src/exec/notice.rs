@@ -12,8 +12,8 @@ use crate::exec::waiting::News;
 pub enum Notice {
     /// A keyspace event.
     Event { name: &'static str, db: u8, key: Vec<u8> },
-    /// A key has changed, in any database.
-    Changed(Vec<u8>),
+    /// A key has changed, in any database. The shard and socket are those of the writer, if that is a client of this node.
+    Changed(Vec<u8>, Option<(u16, runtime::SocketId)>),
     /// Any key may have changed.
     AllChanged,
     /// A snapshot has taken the place of entries, whose notices are lost.

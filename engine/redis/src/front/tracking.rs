@@ -32,8 +32,8 @@ pub struct Tracking {
     /// The keys that its last command has read. Its shard takes them.
     pub read: Vec<Vec<u8>>,
     pub(crate) mode: Mode,
-    /// NOLOOP. It hears of its own writes all the same: an entry does not name its client.
-    pub(crate) has_no_loop: bool,
+    /// NOLOOP: it does not hear of its own writes.
+    pub has_no_loop: bool,
     /// The connection of `redirect` has missed an invalidation, as it is gone.
     pub(crate) has_lost_redirect: bool,
     /// CLIENT CACHING came before.

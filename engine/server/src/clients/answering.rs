@@ -4,11 +4,11 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
-use redis::LongReply;
+use redis::{Broadcast, LongReply};
 use runtime::SocketId;
 
 use super::speculative::Repetition;
-use super::{Clients, errors};
+use super::{Clients, carried, errors};
 use node::base::io::Action;
 use node::request::{Kind, Outcome, ReplyTo};
 use node::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
@@ -25,6 +25,12 @@ impl Clients {
         outcome: Outcome,
         bytes: Cow<'_, [u8]>,
     ) {
+        if part == carried::SENT {
+            return self.on_messages_sent(socket, reply);
+        }
+        if Broadcast::is_in_answer(&bytes) {
+            return self.on_carrying_answer(socket, reply, part, &bytes);
+        }
         let Some(index) = self.connections.find(socket) else {
             return self.blocking.on_unwanted_answer(reply);
         };

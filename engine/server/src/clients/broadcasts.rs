@@ -88,7 +88,10 @@ impl Clients {
         let mut needed = if needs_quorum { missing } else { 0 };
         if reach.nodes && self.shard == 0 {
             needed += if needs_quorum { host.others_in_quorum() } else { 0 };
-            let is_message = matches!(**what, Broadcast::Publish { .. } | Broadcast::Invalidate { .. });
+            let is_message = matches!(
+                **what,
+                Broadcast::Publish { .. } | Broadcast::Several(_) | Broadcast::Invalidate { .. }
+            );
             let question = if is_message { self.stamped(what.encode()) } else { what.encode() };
             missing += host.ask_nodes(number, &question, deadline);
         }

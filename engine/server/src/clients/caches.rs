@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redis::{Broadcast, ClientFilter, ClientsAsk, ClusterView};
+use runtime::SocketId;
 
 use super::connections::Connections;
 use crate::clients::view::View;
@@ -51,24 +52,27 @@ impl Caches {
     /// replies, so that no invalidation overtakes its read.
     pub(super) fn trim(&mut self, connections: &mut Connections, view: &View) {
         while let Some((key, _)) = self.read.first().filter(|_| self.bytes > BYTES_MAX) {
-            self.invalidate_readers(connections, view, &key.clone());
+            self.invalidate_readers(connections, view, &key.clone(), None);
         }
     }
 
-    /// Invalidates changed keys for their readers and for the clients that track a prefix of them.
+    /// Invalidates changed keys for their readers and for the clients that track a prefix of them. A key comes with the connection
+    /// that alone has changed it, if that is of this shard.
     pub(super) fn invalidate_keys(
         &mut self,
         connections: &mut Connections,
         view: &View,
-        keys: &BTreeSet<&[u8]>,
+        keys: &BTreeMap<&[u8], Option<SocketId>>,
     ) {
-        keys.iter().for_each(|key| self.invalidate_readers(connections, view, key));
+        keys.iter().for_each(|(key, writer)| self.invalidate_readers(connections, view, key, *writer));
         for &id in &self.by_prefix {
             let tracking =
                 self.indexes.get(&id).and_then(|index| connections.get(*index)?.session.tracking.as_ref());
             for prefix in tracking.map(|tracking| tracking.prefixes.clone()).unwrap_or_default() {
-                let found: Vec<_> =
-                    keys.iter().filter(|key| key.starts_with(&prefix)).map(|key| key.to_vec()).collect();
+                let is_news =
+                    |key: &[u8], writer| key.starts_with(&prefix) && !is_loop(connections, id, writer);
+                let found = keys.iter().filter(|(key, writer)| is_news(key, **writer));
+                let found: Vec<_> = found.map(|(key, _)| key.to_vec()).collect();
                 if !found.is_empty() {
                     self.invalidate(connections, view, id, Some(found));
                 }
@@ -93,9 +97,16 @@ impl Caches {
         }
     }
 
-    fn invalidate_readers(&mut self, connections: &mut Connections, view: &View, key: &[u8]) {
-        let readers: Vec<_> =
-            self.read.range((key.to_vec(), 0)..).take_while(|(read, _)| read == key).cloned().collect();
+    /// Invalidates a key for its readers. A writer with NOLOOP stays a reader, for it may have asked for the key again already.
+    fn invalidate_readers(
+        &mut self,
+        connections: &mut Connections,
+        view: &View,
+        key: &[u8],
+        writer: Option<SocketId>,
+    ) {
+        let readers = self.read.range((key.to_vec(), 0)..).take_while(|(read, _)| read == key);
+        let readers: Vec<_> = readers.filter(|(_, id)| !is_loop(connections, *id, writer)).cloned().collect();
         for reader in readers {
             self.read.remove(&reader);
             self.bytes -= KEY_BYTES + key.len();
@@ -115,6 +126,15 @@ impl Caches {
             None => send_invalidation(connections, index, keys.as_deref()),
         }
     }
+}
+
+/// Whether `writer` is the client `id`, and that has asked not to hear of its own writes.
+fn is_loop(connections: &Connections, id: u64, writer: Option<SocketId>) -> bool {
+    let session = writer.and_then(|socket| connections.find(socket)).map(|index| &connections[index].session);
+    session
+        .filter(|session| session.id == id)
+        .and_then(|session| session.tracking.as_ref())
+        .is_some_and(|tracking| tracking.has_no_loop)
 }
 
 fn tell_of_lost_redirect(connections: &mut Connections, index: usize) {

@@ -308,9 +308,9 @@ impl Clients {
             _ if must_be_speculative => return client.hold(command.end - command.bytes),
             _ => false,
         };
-        let changes = client.session.take_subscription_changes();
-        changes.into_iter().for_each(|change| self.channels.change(client.socket, change));
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
+        let (socket, changes) = (client.socket, client.session.take_subscription_changes());
+        self.change_subscriptions(socket, changes);
         if self.connections.service.is_interrupted && self.turn_away(command.client, &mut plan) {
             return;
         }

@@ -6,6 +6,7 @@ use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::{Part, SocketId};
 
+use super::carried::Carried;
 use super::errors::REFUSED;
 use super::input::InputBuffer;
 use super::replies::ReplyQueue;
@@ -210,6 +211,7 @@ pub(super) struct Connection {
     unwanted: Vec<u64>,
     /// Its broadcasts, by reply number. Each waits until all earlier commands are answered.
     broadcasts: VecDeque<(u64, Broadcast)>,
+    pub(super) carried: Carried,
     /// At most this many of its unread bytes are messages.
     message_bytes: usize,
     /// It has left too many messages unread.
@@ -270,6 +272,7 @@ impl Connection {
             gathering: Vec::new(),
             unwanted: Vec::new(),
             broadcasts: VecDeque::new(),
+            carried: Carried::default(),
             message_bytes: 0,
             has_message_overflow: false,
             large: Vec::new(),
@@ -344,7 +347,9 @@ impl Connection {
             // Replies that wait behind the front one must not keep it from being asked for.
             let window = match self.unread_bytes() {
                 0..=UNREAD_PAUSE_BYTES => self.pace.unanswered_max().min(firm_max),
-                unread => usize::from(unread - self.replies.waiting_bytes() <= UNREAD_PAUSE_BYTES),
+                unread => usize::from(
+                    unread - self.replies.waiting_bytes() - self.carried.bytes() <= UNREAD_PAUSE_BYTES,
+                ),
             };
             repetitions
                 .extend(std::iter::from_fn(|| self.speculative.next_repetition(&self.replies, window)));
@@ -416,7 +421,7 @@ impl Connection {
     /// Bytes of replies that are queued, ready or being sent.
     pub(super) fn unread_bytes(&self) -> usize {
         let sending = self.sending.as_ref().map_or(0, |sending| sending.bytes);
-        self.out.len() + self.replies.waiting_bytes() + sending
+        self.out.len() + self.replies.waiting_bytes() + self.carried.bytes() + sending
     }
 
     pub(super) fn usage(&self) -> Usage {

@@ -28,6 +28,7 @@ pub fn protocol() -> Protocol {
         setup: SharedSetup::new(RedisSetup::default()),
         fronts: |directory| {
             let shared = Arc::new(Shared::new(directory.placement.shards));
+            directory.for_apps.get_or_init(|| Arc::clone(&shared.audience) as _);
             Arc::new(move |settings| Box::new(Clients::new(settings, Arc::clone(&shared))))
         },
     }
@@ -43,6 +44,8 @@ pub(super) enum Message {
     Notices(GroupId, Arc<[Notice]>),
     /// This node has missed a message that was published at this time.
     Missed(Time),
+    /// The subscriptions of the sender's shard have changed.
+    Subscribed,
 }
 
 impl Clients {
@@ -91,10 +94,15 @@ impl Front for Clients {
             Message::Broadcast(what, reach, reply_to) => self.broadcast(host, &what, reach, reply_to),
             Message::Notices(group, notices) => self.on_notices(group, &notices),
             Message::Missed(published_at) => self.on_missed(published_at),
+            Message::Subscribed => self.telling.has_news = true,
         }
     }
 
     fn handle_question(&mut self, host: &mut Host<'_>, mut question: &[u8], reply_to: ReplyTo) -> bool {
+        if self.on_counts(question) {
+            host.answer(reply_to, b"+");
+            return true;
+        }
         if let Some((stamp, message)) = Stamp::split(question) {
             self.on_stamp(host, stamp, !message.is_empty());
             if message.is_empty() {
@@ -110,6 +118,7 @@ impl Front for Clients {
 
     fn handle_part(&mut self, host: &mut Host<'_>, number: u64, answer: &[u8]) {
         self.relay.on_answer(number, answer);
+        self.telling.on_answer(number, answer);
         self.open_broadcasts.add(host, number, answer);
     }
 
@@ -130,6 +139,9 @@ impl Front for Clients {
     }
 
     fn send_messages(&mut self, host: &mut Host<'_>) {
+        if std::mem::take(&mut self.telling.has_news) {
+            self.tell_changed_counts(host);
+        }
         if !self.connections.has_output() && self.clients_asks.is_empty() && self.broadcasts.is_empty() {
             return;
         }
@@ -162,6 +174,7 @@ impl Front for Clients {
         self.measure(self.connections.now);
         self.review_service(host);
         self.probe(host);
+        self.review_counts(host);
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }
 
@@ -208,7 +221,10 @@ impl Front for Clients {
     }
 
     fn has_more(&self) -> bool {
-        !self.unblocked.is_empty() || !self.broadcasts.is_empty() || self.connections.has_output()
+        !self.unblocked.is_empty()
+            || !self.broadcasts.is_empty()
+            || self.connections.has_output()
+            || self.telling.has_news
     }
 
     fn stop(&mut self, action: StopAction, actions: &mut Vec<Action>) -> bool {

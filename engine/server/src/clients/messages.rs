@@ -1,6 +1,6 @@
 //! Events for this shard's clients: the notices of this node's replicas, and broadcasts such as PUBLISH.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use raft::GroupId;
 use redis::channels::Sort;
@@ -15,7 +15,7 @@ use redis::{Broadcast, ClusterView, SubscriberCounts};
 impl Clients {
     /// Passes the notices of a replica of `group` to the blocked, tracking and subscribed clients.
     pub(super) fn on_notices(&mut self, group: GroupId, notices: &[Notice]) {
-        let mut changed = BTreeSet::new();
+        let mut changed = BTreeMap::new();
         for notice in notices {
             match notice {
                 Notice::Waiter(waiter, news) => self.blocking.on_news(&mut self.connections, *waiter, news),
@@ -26,7 +26,11 @@ impl Clients {
                         self.on_missed(self.connections.now); // the skipped entries had events
                     }
                 }
-                Notice::Changed(key) => changed.extend([&key[..]]),
+                Notice::Changed(key, writer) => {
+                    let own = writer.filter(|(shard, _)| *shard == self.shard).map(|(_, socket)| socket);
+                    let only = changed.entry(&key[..]).or_insert(own);
+                    *only = only.filter(|_| *only == own);
+                }
                 Notice::AllChanged => self.caches.invalidate_all(&mut self.connections, &self.view),
                 Notice::Scripts(scripts) if self.shard == 0 => {
                     self.shared.script_texts().note_stored(group, scripts.clone());
@@ -46,6 +50,13 @@ impl Clients {
     pub(super) fn on_broadcast(&mut self, broadcast: &Broadcast) -> SubscriberCounts {
         match broadcast {
             Broadcast::Publish { sort, channel, message } => return self.publish(*sort, channel, message),
+            Broadcast::Several(all) => {
+                for one in all.iter().filter_map(|bytes| Broadcast::decode(bytes)) {
+                    if matches!(one, Broadcast::Publish { .. } | Broadcast::Denied(_)) {
+                        self.on_broadcast(&one);
+                    }
+                }
+            }
             Broadcast::Pause { ms, holds_reads } => {
                 self.pause.begin(&mut self.connections, *ms, *holds_reads)
             }
@@ -92,7 +103,7 @@ pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bo
         Notice::Waiter(waiter, _) => {
             (waiter.home.node, waiter.home.shard) == (directory.node.0.into(), shard)
         }
-        Notice::Changed(_) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
+        Notice::Changed(..) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
         Notice::Event { .. } | Notice::Scripts(_) | Notice::Restored => true,
         Notice::Calls(_) => false,
     }

@@ -11,6 +11,7 @@ mod answering;
 mod blocking;
 mod broadcasts;
 mod caches;
+mod carried;
 mod closing;
 mod commands;
 mod connection;
@@ -32,6 +33,7 @@ mod sentinel;
 mod setup;
 mod shared;
 mod speculative;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod timings;
@@ -60,6 +62,7 @@ use monitors::Monitors;
 use pausing::Pause;
 use relay::Relay;
 use shared::Shared;
+use subscriptions::Telling;
 use unauthenticated::Unauthenticated;
 use view::View;
 
@@ -109,6 +112,7 @@ struct Clients {
     rates: Rates,
     open_broadcasts: Broadcasts,
     relay: Relay,
+    telling: Telling,
     // Outputs, until the shard takes them.
     store_requests: VecDeque<StoreRequest>,
     broadcasts: Vec<(Broadcast, ReplyTo)>,
@@ -148,6 +152,7 @@ impl Clients {
             rates: Rates::default(),
             open_broadcasts: Broadcasts::default(),
             relay: Relay::new(settings),
+            telling: Telling::default(),
             store_requests: VecDeque::new(),
             shared,
             broadcasts: Vec::new(),
@@ -202,6 +207,9 @@ impl Clients {
             let socket = client.socket;
             while let Some((reply, broadcast)) = client.next_broadcast(holds_messages) {
                 self.broadcasts.push((broadcast, ReplyTo::Client { socket, reply, part: 0 }));
+            }
+            if let Some((reply, messages)) = client.carried.take_due(&client.replies) {
+                self.broadcasts.push((messages, ReplyTo::Client { socket, reply, part: carried::SENT }));
             }
             client.take_slice();
             if client.watches.has_ended() || client.speculative.has_reads() {
@@ -281,7 +289,7 @@ impl Clients {
     /// Closes a connection at once and removes it from every part that knows it.
     fn close(&mut self, index: usize, actions: &mut Vec<Action>) {
         let Some(mut client) = self.connections.remove(index) else { return };
-        client.session.end().into_iter().for_each(|change| self.channels.change(client.socket, change));
+        self.change_subscriptions(client.socket, client.session.end());
         if let Some(number) = client.waiter() {
             self.blocking.abandon(&mut self.connections, number, b"");
         }
@@ -291,6 +299,7 @@ impl Clients {
         actions.push(Action::Close { socket: client.socket });
         self.usage.replace(client.counted, Usage::default());
         self.connections.publish_count();
+        self.broadcasts.extend(client.carried.into_unsent().map(|messages| (messages, ReplyTo::Nobody)));
         let socket = client.socket;
         client.watches.into_all().for_each(|watch| self.connections.give_back(socket, watch));
     }

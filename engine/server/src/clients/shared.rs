@@ -1,15 +1,17 @@
 //! What the clients of all shards of a node share.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redis::ScriptTexts;
 use redis::activity::{CallStatistics, Journal};
 
 use super::relay::Heard;
 use super::sentinel::MasterNames;
+use crate::audience::Audience;
 
 pub(super) struct Shared {
+    pub(super) audience: Arc<Audience>,
     heard: Mutex<Heard>,
     master_names: Mutex<MasterNames>,
     journal: Mutex<Journal>,
@@ -33,6 +35,7 @@ impl Shared {
     pub(super) fn new(shards: u16) -> Shared {
         let shards = (0..shards).map(|_| OfShard::default()).collect();
         Shared {
+            audience: Arc::default(),
             heard: Mutex::default(),
             master_names: Mutex::default(),
             journal: Mutex::default(),

@@ -1,5 +1,7 @@
 //! [`Kv`] as the application of a replica: from the bytes of requests to commands, and its head in checkpoints.
 
+use std::sync::Arc;
+
 use raft::EntryId;
 use redis::notice::{Notice, Tuning};
 use redis::screen::{self, Screen, Size};
@@ -12,6 +14,7 @@ use super::entry::{self, map_key, restore_key};
 use super::machine::{Kv, TOUCHED_MAX, refuse};
 use super::parts::{Sweep, is_of_parts};
 use super::removals::only_removes;
+use crate::audience::Audience;
 use crate::setup::RedisSetup;
 use node::app::{
     Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY, Head, Intake,
@@ -62,6 +65,9 @@ impl App for Kv {
 
     fn tune(&mut self, conditions: &Conditions<'_>) {
         let &Conditions { now, level, setup, dataset_bytes, some_can_spare, tells_changes, .. } = conditions;
+        if let (receivers @ None, Some(facts)) = (&mut self.decider.get_mut().receivers, conditions.front) {
+            *receivers = Arc::clone(facts).downcast::<Audience>().ok().map(|audience| audience as _);
+        }
         self.retune(Tuning {
             settings: RedisSetup::of(setup).map(|setup| setup.settings).unwrap_or_default(),
             dataset_bytes,
@@ -87,6 +93,7 @@ impl App for Kv {
             return Ran::NeedsTask;
         }
         let level = pass.level;
+        self.writer = pass.writer;
         match &Command::decode(command) {
             Ok(command) if !pass.has_blocks(|| self.look_at(command, level)) => Ran::NeedsBlocks,
             Ok(command) if self.run(command, reply) => Ran::Done,

@@ -314,14 +314,14 @@ impl Kv {
         self.watches.get_mut().touch(db, key);
         self.databases.queues.touch(db, key);
         if self.tuning.tells_changes {
-            self.notices.push(Notice::Changed(key.to_vec()));
+            self.notices.push(Notice::Changed(key.to_vec(), self.writer));
         }
     }
 
     /// Reports the removal of an expired key. Watches are left alone, as they know the key's deadline.
     pub(super) fn has_expired(&mut self, db: u8, key: &[u8]) {
         self.databases.queues.touch(db, key);
-        self.notices.extend(self.tuning.tells_changes.then(|| Notice::Changed(key.to_vec())));
+        self.notices.extend(self.tuning.tells_changes.then(|| Notice::Changed(key.to_vec(), None)));
         self.notify(Class::Expired, "expired", db, key);
     }
 

@@ -46,6 +46,8 @@ pub struct Kv {
     /// The limits of the running command. Every entry point of the machine sets them.
     pub(super) limits: Cell<Limits>,
     pub(super) notices: Vec<Notice>,
+    /// [`Pass::writer`](node::app::Pass::writer) of the last entry.
+    pub(super) writer: Option<node::app::Writer>,
     pub(super) decider: RefCell<Decider>,
 }
 
@@ -77,6 +79,7 @@ impl Kv {
             tuning: Tuning::default(),
             limits: Cell::new(Limits::RELEASED),
             notices: Vec::new(),
+            writer: None,
             decider: RefCell::default(),
         }
     }

@@ -7,6 +7,7 @@ mod caller;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use net::level::{Feature, Level};
@@ -19,7 +20,7 @@ use crate::data::keyspace::Keyspace;
 use crate::data::scripts::Origin;
 use crate::entry::codec::Calls;
 use crate::entry::command::{Batch, Call, Command, List};
-use crate::exec::broadcast::{Broadcast, Sort};
+use crate::exec::broadcast::{Broadcast, Receivers, Sort, carrying};
 use crate::exec::calls::CallStatistics;
 use crate::exec::operation::Operations;
 use crate::exec::rehearsal::Rehearsal;
@@ -38,6 +39,12 @@ const ROUND_TIME_MAX: Duration = Duration::from_millis(50);
 /// The messages that one request publishes, which wait in memory until it is committed.
 const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 
+/// Up to this many bytes of messages travel with their reply. The leader sends more itself, one message at a time.
+const CARRIED_BYTES_MAX: usize = 16 << 20;
+
+/// Answers that carry messages. The client's node sends these in the order of its connection.
+const CARRIED: Feature = Feature { what: "messages in the order of their connection", needs: Level(3) };
+
 /// A round ends when its replies and changes take this much memory.
 const ROUND_BYTES_MAX: u64 = 8 << 20;
 
@@ -54,7 +61,8 @@ pub struct Decided {
     pub reply: Vec<u8>,
     /// The entry for the log.
     pub entry: Option<Vec<u8>>,
-    /// The encoded [broadcasts](crate::Broadcast), which leave with the reply.
+    /// The encoded [broadcasts](crate::Broadcast) that `reply` does not [carry](crate::Broadcast::split_answer). The leader sends
+    /// them when the reply leaves.
     pub published: Vec<Vec<u8>>,
 }
 
@@ -63,6 +71,8 @@ pub struct Decided {
 pub struct Decider {
     /// The cluster's level and settings.
     pub tuning: crate::exec::notice::Tuning,
+    /// The subscribers that PUBLISH counts. `None`: its node has no clients.
+    pub receivers: Option<Arc<dyn Receivers>>,
     pub(crate) scripts: Scripts,
     pub(crate) functions: Functions,
     pub(crate) budget: Rc<Budget>,
@@ -95,7 +105,9 @@ impl Decider {
             let mut reply = Vec::new();
             decision.decide(command, &mut reply);
             decision.store_reused();
-            let Decision { writes, reply_bytes, has_delivered, published, refused, .. } = decision;
+            let Decision {
+                writes, reply_bytes, has_delivered, mut published, published_bytes, refused, ..
+            } = decision;
             let refused = refused.or_else(|| (reply.len() > limits.reply_bytes).then(|| limits.too_long()));
             if let Some(words) = &refused {
                 reply = Vec::new();
@@ -113,6 +125,10 @@ impl Decider {
                 true => writes.muted_batch(now_ms, limits.reply_bytes),
                 false => writes.batch(now_ms),
             };
+            let fits = published_bytes <= CARRIED_BYTES_MAX.min(limits.reply_bytes - reply.len());
+            if published_bytes > 0 && fits && CARRIED.allowed_at(self.tuning.level).is_ok() {
+                reply = carrying(std::mem::take(&mut published), &reply);
+            }
             replies_bytes += reply.len() as u64;
             decided.push(Decided { reply, entry: entry.or_else(time), published });
             if replies_bytes + rehearsal.taken_bytes() > ROUND_BYTES_MAX
@@ -206,7 +222,7 @@ impl<'a, 'k> Decision<'a, 'k> {
         }
     }
 
-    /// Adds a message to the broadcasts, and answers 0 because its receivers are not known yet.
+    /// Adds a message to the broadcasts, and answers the number of its subscribers.
     pub(crate) fn publish(&mut self, sort: Sort, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
         let broadcast = Broadcast::Publish { sort, channel: args[1].to_vec(), message: args[2].to_vec() };
         self.published.push(broadcast.encode());
@@ -215,7 +231,8 @@ impl<'a, 'k> Decision<'a, 'k> {
             let limit = PUBLISHED_BYTES_MAX >> 20;
             self.refused = Some(format!("ERR it publishes more than {limit} MiB; nothing was changed"));
         }
-        reply::integer(out, 0);
+        let count = self.leader.receivers.as_ref().map_or(0, |receivers| receivers.count(sort, args[1]));
+        reply::integer(out, i64::try_from(count).unwrap_or(i64::MAX));
         Ok(())
     }
 

@@ -38,7 +38,8 @@ impl<D: Disk> Applier<'_, D> {
         if !self.turn.has_dataset_limit {
             return;
         }
-        let conditions = conditions(self.turn, &*self.turn.setup.setup);
+        let conditions = conditions(self.turn);
+        let mut has_more = false;
         for number in numbers {
             let replica = &mut self.groups.replicas[number];
             if replica.is_busy() {
@@ -50,14 +51,15 @@ impl<D: Disk> Applier<'_, D> {
             if is_urgent && replica.raft.is_leader() && replica.time.index.0 == 0 && !self.log.is_disk_full()
             {
                 self.groups.overdue.push(number);
-                self.turn.has_more = true;
+                has_more = true;
             }
         }
+        self.turn.has_more |= has_more;
     }
 
     /// Tells all replicas of a new limit. None evicts until the sums say which groups can spare keys.
     pub(crate) fn retune(&mut self) {
-        let conditions = Conditions { dataset_bytes: 0, ..conditions(self.turn, &*self.turn.setup.setup) };
+        let conditions = Conditions { dataset_bytes: 0, ..conditions(self.turn) };
         for replica in &mut self.groups.replicas {
             replica.machine.change(|machine| machine.tune(&conditions));
         }

@@ -7,7 +7,6 @@ mod busy;
 mod dataset;
 mod stopped;
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use raft::{Index, Time};
@@ -16,7 +15,7 @@ use snapshot::Maintenance;
 
 use super::replica::applying::Applying;
 use super::{Groups, Output};
-use crate::app::{Conditions, Setup, Status};
+use crate::app::{Conditions, Status};
 use crate::base::health::Doing;
 use crate::base::level::HANDOVER;
 use crate::metrics::ShardMetrics;
@@ -43,8 +42,8 @@ impl<D: Disk> Applier<'_, D> {
         let dirty = std::mem::take(&mut self.groups.dirty);
         let mut bytes = 0;
         if !dirty.is_empty() {
-            let (began, setup) = (self.turn.read_clock(), Rc::clone(&self.turn.setup));
-            let conditions = conditions(self.turn, &*setup.setup);
+            let began = self.turn.read_clock();
+            self.tune(&dirty);
             for number in dirty.iter().copied() {
                 let replica = &mut self.groups.replicas[number];
                 (replica.is_dirty, replica.has_resumed, replica.decisions.ready) = (false, false, None);
@@ -54,7 +53,6 @@ impl<D: Disk> Applier<'_, D> {
                     && !replica.needs_blocks
                     && held_replica != Some(number)
                 {
-                    replica.machine.change(|machine| machine.tune(&conditions));
                     bytes += self.apply_one(number, are_memtables_full);
                 }
                 self.follow_applying(number, are_memtables_full);
@@ -70,6 +68,16 @@ impl<D: Disk> Applier<'_, D> {
             self.log.start_loads(self.groups.waiting.iter().copied().any(is_urgent), is_urgent);
         }
         bytes
+    }
+
+    /// Tells replicas the facts of their node.
+    fn tune(&mut self, numbers: &[usize]) {
+        let conditions = conditions(self.turn);
+        for number in numbers {
+            let replica = &mut self.groups.replicas[*number];
+            replica.machine.change(|machine| machine.tune(&conditions));
+            replica.writers.wanted_on = conditions.tells_changes.then_some(self.turn.shard);
+        }
     }
 
     fn apply_one(&mut self, number: usize, only_reads: bool) -> u64 {
@@ -231,8 +239,8 @@ impl<D: Disk> Applier<'_, D> {
     }
 }
 
-/// The facts of this node that its applications go by. `setup` is the one in force on the shard.
-fn conditions<'s>(turn: &Turn, setup: &'s dyn Setup) -> Conditions<'s> {
+/// The facts of this node that its applications go by.
+fn conditions(turn: &Turn) -> Conditions<'_> {
     let directory = &turn.directory;
     let any_shard = |has: fn(&ShardMetrics) -> bool| directory.shards.iter().any(|shard| has(&shard.metrics));
     // After a start the limit may be out of date.
@@ -242,12 +250,13 @@ fn conditions<'s>(turn: &Turn, setup: &'s dyn Setup) -> Conditions<'s> {
     Conditions {
         now: turn.now,
         level,
-        setup,
+        setup: &*turn.setup.setup,
         memory_bytes,
         shards: directory.placement.shards,
         reply_bytes: crate::options::budget::reply_bytes_max(memory_bytes, level),
         dataset_bytes: if has_limit { directory.shards.dataset_bytes() } else { 0 },
         some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),
-        tells_changes: any_shard(|metrics| metrics.tracking_clients.get() > 0),
+        front: directory.for_apps.get(),
+        tells_changes: directory.has_tracking_clients(),
     }
 }

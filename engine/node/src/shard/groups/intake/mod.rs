@@ -149,7 +149,7 @@ impl<D: Disk> Intake<'_, D> {
         let Some(link) = self.peers.for_group(target.node, replica.group) else { return 0 };
         let (unix_ms, patience) =
             (replica.unix_ms(self.peers, self.turn.now).unwrap_or(0), replica.patience());
-        let mut count = 0;
+        let (mut count, keeps_writers) = (0, self.turn.directory.has_tracking_clients());
         for &(head, body) in requests.iter().take_while(|(head, _)| !head.proxied) {
             let term = target.term.filter(|_| body.encoded_bytes() <= origin::REQUEST_BYTES_MAX);
             let (target, deadline) = (Target { term, ..target }, head.deadline.max(patience));
@@ -161,6 +161,9 @@ impl<D: Disk> Intake<'_, D> {
                 (self.groups.lacked_room, replica.route.is_crowded) = (true, self.peers.is_up(link));
                 break;
             };
+            if let Some(term) = term.filter(|_| keeps_writers && head.kind.may_write()) {
+                replica.writers.push((term, sent.0), head.reply_to);
+            }
             replica.route.passed.push(target, sent, *head, unix_ms);
             count += 1;
         }

@@ -12,7 +12,7 @@ use super::Replica;
 use super::reading::{PROBED_MAX, hand_over};
 use super::skips::EntryFate;
 use super::task::{Ended, Proof};
-use crate::app::{Ahead, PREFETCHED_MAX, Pass, Ran};
+use crate::app::{Ahead, PREFETCHED_MAX, Pass, Ran, Writer};
 use crate::base::health::Doing;
 use crate::base::level::Level;
 use crate::request::{Outcome, ReplyTo};
@@ -177,14 +177,14 @@ impl Replica {
         level: Level,
         answers: &mut Answers,
     ) -> bool {
-        let (id, command) = (entry.id, entry.command);
+        let (id, command, writer) = (entry.id, entry.command, self.writer_of(entry));
         let (out, lookups) = answers.arena();
         let (start, pass) =
-            (out.len(), Pass { in_task: false, level, blocks: Some((lookups, &mut self.attempts)) });
+            (out.len(), Pass { in_task: false, level, blocks: Some((lookups, &mut self.attempts)), writer });
         match self.machine.apply(id, command, pass, out) {
             Ran::NeedsTask => {
                 let start = command.as_ptr().addr() - bytes.as_ptr().addr();
-                self.apply_in_task(id, bytes.slice(start..start + command.len()), level, answers);
+                self.apply_in_task((id, writer), bytes.slice(start..start + command.len()), level, answers);
             }
             Ran::NeedsBlocks => self.needs_blocks = true,
             ran => self.answer_writer(id, command.len(), (ran, start), answers),
@@ -192,10 +192,16 @@ impl Replica {
         self.raft.applied_index() == id.index
     }
 
-    fn apply_in_task(&mut self, entry: EntryId, command: Buffer, level: Level, answers: &mut Answers) {
+    fn apply_in_task(
+        &mut self,
+        (entry, writer): (EntryId, Option<Writer>),
+        command: Buffer,
+        level: Level,
+        answers: &mut Answers,
+    ) {
         let doing = Doing::Applying(self.group, entry.index);
         let ended = self.start_task(answers.lookups(), doing, move |worker, lookups| {
-            let pass = Pass { in_task: true, level, blocks: Some((lookups, &mut worker.attempts)) };
+            let pass = Pass { in_task: true, level, blocks: Some((lookups, &mut worker.attempts)), writer };
             match worker.machine.apply(entry, &command, pass, &mut worker.reply) {
                 Ran::NeedsBlocks => Ended::NeedsBlocks,
                 ran => Ended::Applied { entry, command_bytes: command.len(), ran },

@@ -5,9 +5,9 @@ use raft::{Entry, EntryId};
 use super::Replica;
 use super::decisions::Answer;
 use super::waiters::Waiter;
-use crate::app::{Intake, Verdict};
+use crate::app::{Intake, Verdict, Writer};
 use crate::request::origin::Origin;
-use crate::request::{Kind, Outcome, Request};
+use crate::request::{Kind, Outcome, ReplyTo, Request};
 use crate::shard::answers::Answers;
 
 impl Replica {
@@ -78,5 +78,20 @@ impl Replica {
             self.route.passed.claim(place);
             self.deferred_reads.add(before, request);
         }
+    }
+
+    /// The client of this node that has sent the next entry, if that is wanted.
+    #[inline]
+    pub(super) fn writer_of(&mut self, entry: &Entry<'_>) -> Option<Writer> {
+        let own_shard = self.writers.wanted_on?;
+        let (shard, socket) = self.sender_of(entry)?.connection()?;
+        Some((shard.unwrap_or(own_shard), socket))
+    }
+
+    #[cold]
+    fn sender_of(&mut self, entry: &Entry<'_>) -> Option<ReplyTo> {
+        let origin = Origin::read(entry.annex).filter(|origin| origin.node == self.raft.node());
+        let passed = origin.and_then(|origin| self.writers.find((entry.id.term, origin.sequence)));
+        passed.or_else(|| self.waiters.peek(entry.id))
     }
 }

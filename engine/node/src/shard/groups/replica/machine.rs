@@ -298,7 +298,8 @@ mod tests {
     fn a_panic_stops_the_machine_if_it_may_have_changed() {
         let mut machine =
             Machine::User(crate::compat::StateMachine::into_app(Box::new(Simple::from(Panicky::default()))));
-        let pass = || Pass { in_task: false, level: crate::base::level::Level::FIRST, blocks: None };
+        let pass =
+            || Pass { in_task: false, level: crate::base::level::Level::FIRST, blocks: None, writer: None };
         let id = |index| EntryId::new(Term(1), Index(index));
         let mut reply = Vec::new();
         assert_eq!(machine.apply(id(1), b"calm", pass(), &mut reply), Ran::Done);

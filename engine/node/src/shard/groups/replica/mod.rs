@@ -22,6 +22,7 @@ mod skipping;
 pub(crate) mod skips;
 pub(crate) mod task;
 mod waiters;
+mod writers;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -56,6 +57,7 @@ use routing::Route;
 use skips::Skips;
 use task::{Ended, Paused, Worker};
 use waiters::Waiters;
+use writers::Writers;
 
 /// One group's member on this shard.
 pub(crate) struct Replica {
@@ -90,6 +92,7 @@ pub(crate) struct Replica {
     pub(crate) waiters: Waiters,
     /// Their entries, once this replica has stepped down.
     kept: Vec<Buffer>,
+    pub(crate) writers: Writers,
     pub(crate) decisions: Decisions,
     pub(crate) growth: Growth,
     pub(crate) reads: ReadQueue,
@@ -206,6 +209,7 @@ impl Replica {
             route: Route::default(),
             waiters: Waiters::default(),
             kept: Vec::new(),
+            writers: Writers::default(),
             decisions: Decisions::default(),
             growth: Growth::default(),
             reads: ReadQueue::default(),

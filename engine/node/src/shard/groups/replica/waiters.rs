@@ -54,6 +54,11 @@ impl Waiters {
         found
     }
 
+    /// The waiter for the entry `id`, if that is the oldest one.
+    pub(crate) fn peek(&self, id: EntryId) -> Option<ReplyTo> {
+        self.list.front().filter(|waiter| waiter.id == id).map(|waiter| waiter.to)
+    }
+
     /// Drops the waiters up to `to`, whose results this replica will never know.
     pub(crate) fn drop_to(&mut self, to: Index, mut dropped: impl FnMut(ReplyTo)) {
         while self.list.front().is_some_and(|waiter| waiter.id.index <= to)

@@ -1,0 +1,173 @@
+//! Tells the other nodes how many subscribers this one has, for their [audience](crate::audience).
+//!
+//! Shard 0 sends the counts that have changed. It sends all counts when a node has come, or has not confirmed some.
+//!
+//! | bytes of a question | hold |
+//! |---|---|
+//! | 1, 1, 2 | [`TAG`]; 1 if the counts replace all earlier ones; the sender |
+//! | 1, 8, 4, n, repeated | the sort of a name, its count, its length and its bytes |
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use net::level::{Feature, Level};
+use raft::{NodeId, Time};
+use redis::channels::{Change, Sort};
+use runtime::SocketId;
+
+use super::Clients;
+use super::front::Message;
+use crate::audience::{Name, Remote};
+use node::shard::front::Host;
+
+const COUNTS: Feature = Feature { what: "counting the subscribers of other nodes", needs: Level(3) };
+
+/// The first byte of the question. No broadcast and no stamp begins with it.
+const TAG: u8 = 0x81;
+
+/// The most bytes of a question: some 300,000 names. Other nodes do not count the subscribers of further ones.
+const QUESTION_BYTES_MAX: usize = 16 << 20;
+
+/// The time for an answer, and the least time between two questions with all counts.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The sender's side.
+#[derive(Default)]
+pub(super) struct Telling {
+    /// A subscription of this shard has changed in this turn.
+    pub(super) has_news: bool,
+    /// This node has had a subscriber.
+    has_begun: bool,
+    /// The epoch of the nodes that have got all counts. `None`: some may lack any.
+    complete_in: Option<u64>,
+    repeat_at: Time,
+    /// The question's number and the place of each awaited answer.
+    awaited: BTreeSet<(u64, usize)>,
+}
+
+impl Telling {
+    /// Takes a node's answer to question `number`, if that had counts. Empty bytes stand for a missing answer.
+    pub(super) fn on_answer(&mut self, number: u64, answer: &[u8]) {
+        if let Some(&place) = self.awaited.range((number, 0)..(number + 1, 0)).next() {
+            self.awaited.remove(&place);
+            self.complete_in = self.complete_in.filter(|_| !answer.is_empty());
+        }
+    }
+}
+
+fn encode<'n>(node: NodeId, is_whole: bool, counts: impl Iterator<Item = (&'n Name, u64)>) -> Vec<u8> {
+    let mut out = [[TAG, is_whole.into()], node.0.to_le_bytes()].concat();
+    for ((sort, name), count) in counts {
+        if out.len() + name.len() <= QUESTION_BYTES_MAX {
+            out.push(*sort as u8);
+            out.extend(count.to_le_bytes());
+            out.extend(u32::try_from(name.len()).expect("it fits the question").to_le_bytes());
+            out.extend_from_slice(name);
+        }
+    }
+    out
+}
+
+/// Takes the next count from the front of `bytes`.
+fn next_count(bytes: &mut &[u8]) -> Option<(Name, u64)> {
+    let (sort, rest) = bytes.split_first()?;
+    let (count, rest) = rest.split_first_chunk()?;
+    let (length, rest) = rest.split_first_chunk()?;
+    let name;
+    (name, *bytes) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)?;
+    Some(((Sort::from_byte(*sort)?, name.to_vec()), u64::from_le_bytes(*count)))
+}
+
+impl Clients {
+    /// Subscriptions of a connection begin or end.
+    #[inline]
+    pub(super) fn change_subscriptions(&mut self, socket: SocketId, changes: Vec<Change>) {
+        for change in changes {
+            self.shared.audience.lock().change(change.clone());
+            self.channels.change(socket, change);
+            self.telling.has_news = true;
+        }
+    }
+
+    /// Has the changed counts sent to the other nodes.
+    pub(super) fn tell_changed_counts(&mut self, host: &mut Host<'_>) {
+        if self.shard != 0 {
+            return host.send(0, Message::Subscribed);
+        }
+        self.telling.has_begun = true;
+        let mut tables = self.shared.audience.lock();
+        let names = std::mem::take(&mut tables.untold);
+        let question =
+            encode(self.directory.node, false, names.iter().map(|name| (name, tables.own.of(name))));
+        drop(tables);
+        if !names.is_empty() {
+            self.tell_counts(host, &question);
+        }
+    }
+
+    /// Follows the coming and going of other nodes, and sends all counts if some node may lack any.
+    pub(super) fn review_counts(&mut self, host: &mut Host<'_>) {
+        if self.shard != 0 {
+            return;
+        }
+        let (nodes, now, telling) = (&self.directory.nodes, self.connections.now, &mut self.telling);
+        let (epoch, mut tables) = (nodes.epoch(), self.shared.audience.lock());
+        tables.others.retain(|node, remote| {
+            remote.is_away = !nodes.is_reachable(*node);
+            remote.boot == nodes.boot(*node)
+        });
+        if telling.has_begun && telling.complete_in != Some(epoch) && telling.repeat_at <= now {
+            (telling.complete_in, telling.repeat_at) = (Some(epoch), now + INTERVAL);
+            if self.directory.allows(&COUNTS).is_err() {
+                return telling.complete_in = None;
+            }
+            let question =
+                encode(self.directory.node, true, tables.own.0.iter().map(|(name, count)| (name, *count)));
+            drop(tables);
+            self.tell_counts(host, &question);
+        }
+    }
+
+    fn tell_counts(&mut self, host: &mut Host<'_>, question: &[u8]) {
+        if self.directory.allows(&COUNTS).is_err() {
+            return;
+        }
+        let (number, nodes) = (self.open_broadcasts.take_number(), &self.directory.nodes);
+        let asked = host.ask_nodes(number, question, self.connections.now + INTERVAL);
+        self.telling.awaited.extend((0..asked).map(|place| (number, place)));
+        if asked + 1 < nodes.all().iter().filter(|facts| nodes.is_reachable(facts.node)).count() {
+            self.telling.complete_in = None;
+        }
+    }
+
+    /// Takes the counts of another node. False: the question is another one.
+    pub(super) fn on_counts(&mut self, question: &[u8]) -> bool {
+        let [TAG, is_whole, low, high, ref counts @ ..] = *question else { return false };
+        let (node, mut counts) = (NodeId(u16::from_le_bytes([low, high])), counts);
+        let (boot, mut tables) = (self.directory.nodes.boot(node), self.shared.audience.lock());
+        let remote = tables.others.entry(node).or_default();
+        if is_whole != 0 || remote.boot != boot {
+            *remote = Remote { boot, ..Remote::default() };
+        }
+        std::iter::from_fn(|| next_count(&mut counts))
+            .for_each(|(name, count)| remote.counts.set(name, count));
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_are_read_as_far_as_they_are_whole() {
+        let counts = [((Sort::Pattern, b"n*".to_vec()), 3), ((Sort::Shard, Vec::new()), 0)];
+        let question = encode(NodeId(2), true, counts.iter().map(|(name, count)| (name, *count)));
+        assert_eq!(question[..4], [TAG, 1, 2, 0]);
+        for end in 4..=question.len() {
+            let mut bytes = &question[4..end];
+            let read: Vec<_> = std::iter::from_fn(|| next_count(&mut bytes)).collect();
+            assert_eq!(read, counts[..usize::from(end >= 19) + usize::from(end == question.len())]);
+        }
+    }
+}
