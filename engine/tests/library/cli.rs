@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -25,11 +25,6 @@ fn fails(arguments: &[&str], code: i32, words: &[&str]) {
     assert!(output.stdout.is_empty(), "messages belong on standard error");
 }
 
-/// A port that nobody listens on now.
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 #[test]
 fn mistakes_on_the_command_line_are_usage_errors() {
     fails(&["frobnicate"], 2, &["frobnicate"]);
@@ -47,7 +42,7 @@ fn mistakes_on_the_command_line_are_usage_errors() {
 
 #[test]
 fn an_address_without_a_server_is_unavailable() {
-    let target = format!("--target=127.0.0.1:{}", free_port());
+    let target = format!("--target=127.0.0.1:{}", testkit::process::free_ports(1));
     fails(&["bench", &target], 3, &["no target answers", "refused"]);
     fails(&["status", &target], 3, &["no status"]);
     fails(&["status", &target, "--wait=100ms"], 4, &["no status"]);
@@ -97,7 +92,7 @@ impl Redis {
     fn start() -> Option<Redis> {
         loop {
             let scratch = tempfile::tempdir().unwrap();
-            let address: SocketAddr = ([127, 0, 0, 1], free_port()).into();
+            let address: SocketAddr = ([127, 0, 0, 1], testkit::process::free_ports(1)).into();
             let mut command = Command::new("redis-server");
             command.args([
                 "--port",
