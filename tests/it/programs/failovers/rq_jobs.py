@@ -4,6 +4,7 @@ import logging
 import socket
 import sys
 
+import redis
 from common import NAME, USES_SENTINELS, Errors, connect, produce
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
@@ -20,7 +21,9 @@ class Rediscovering(SentinelManagedConnection):
 
 
 if sys.argv[1:] == ["work"]:
-    # A worker that is not waiting for a job ends when it cannot connect, with any server. Error replies are not retried.
+    # A worker ends at any error reply, so a write in doubt is retried like one whose connection has closed.
+    redis.connection.DefaultParser.EXCEPTION_CLASSES["TIMEOUT"] = redis.ConnectionError
+    # A worker that is not waiting for a job ends when it cannot connect, with any server.
     settings = {"connection_class": Rediscovering} if USES_SENTINELS else {}
     queue = Queue(NAME, connection=connect(retry=Retry(ConstantBackoff(0.2), -1), **settings))
     logging.getLogger("rq").addHandler(Errors(logging.WARNING))
