@@ -1,7 +1,7 @@
 //! A machine over the map as the application of a replica.
 
 use raft::EntryId;
-use snapshot::{CheckEntry, RangeTombstones, RestoreError, Store};
+use snapshot::{Changes, CheckEntry, NotYet, RangeTombstones, RestoreError, Store};
 
 use super::tx::VALUE;
 use super::{Entry, Machine, Tx, View};
@@ -61,8 +61,12 @@ fn decode_head(head: &[u8]) -> Result<(u64, RangeTombstones), RestoreError> {
 }
 
 impl<M: Machine> Ordered<M> {
-    fn entry(&self, id: EntryId, unix_ms: u64) -> Entry {
-        Entry { id, unix_ms: unix_ms.max(self.unix_ms) }
+    /// Decodes a command and runs it, without a change to the store. `None`: this version does not know it.
+    fn run(&self, id: EntryId, command: &[u8]) -> Option<(Entry, Changes, Result<M::Reply, NotYet>)> {
+        let (unix_ms, command) = decode::<M>(command)?;
+        let (entry, mut tx) = (Entry { id, unix_ms: unix_ms.max(self.unix_ms) }, Tx::new(&self.store));
+        let said = self.machine.apply(&entry, command, &mut tx);
+        Some((entry, tx.changes, said))
     }
 }
 
@@ -82,23 +86,20 @@ impl<M: Machine> App for Ordered<M> {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         if let Ahead::Blocks(id, _, command) = ahead
             && !self.store.is_resident()
-            && let Some((unix_ms, command)) = decode::<M>(command)
         {
-            let _dropped = self.machine.apply(&self.entry(id, unix_ms), command, &mut Tx::new(&self.store));
+            let _dropped = self.run(id, command);
         }
     }
 
     fn apply(&mut self, id: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
-        let ahead = Ahead::Blocks(id, pass.level, command);
-        if !pass.has_blocks(|| self.look_ahead(ahead)) {
+        // A run that has missed no block is the command's only one.
+        let mut ran = None;
+        if !pass.has_blocks(|| ran = self.run(id, command).filter(|(.., said)| said.is_ok())) {
             return Ran::NeedsBlocks;
         }
-        let Some((unix_ms, command)) = decode::<M>(command) else { return Ran::Unknown };
-        let entry = self.entry(id, unix_ms);
-        let mut tx = Tx::new(&self.store);
-        let said = self.machine.apply(&entry, command, &mut tx);
+        let Some((entry, changes, said)) = ran.or_else(|| self.run(id, command)) else { return Ran::Unknown };
         let said = said.expect("all that a command reads is in memory by now, or is waited for");
-        tx.changes.commit(&mut self.store, id.index);
+        changes.commit(&mut self.store, id.index);
         self.unix_ms = entry.unix_ms;
         *reply = postcard::to_extend(&said, std::mem::take(reply))
             .expect("only a type that cannot be written fails here");

@@ -238,6 +238,20 @@ impl<'a> Command<'a> {
         }
     }
 
+    /// Whether it has a list of several keys or calls.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_several_keys(&self) -> bool {
+        match self {
+            Command::MSet { pairs } => pairs.len() > 2,
+            Command::Del { keys } | Command::MGet { keys } | Command::Exists { keys } => keys.len() > 1,
+            Command::Batch(batch) => batch.len() > 1,
+            Command::Call(call) => Registry::spec(call.number).is_some_and(|spec| !spec.keys.is_one()),
+            Command::Evict { .. } | Command::Limited { .. } => true,
+            _ => false,
+        }
+    }
+
     /// Names each key that it reads or writes, with its database. A walk over all keys names none.
     pub fn for_each_key(&self, mut name: impl FnMut(u8, &'a [u8])) {
         match self {

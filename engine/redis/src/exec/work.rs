@@ -144,6 +144,14 @@ impl<'j> Job<'j> {
     }
 }
 
+/// Whether an encoded write is of a command that can be a [no-op](Operation::no_op), by its first bytes.
+#[inline]
+pub fn may_be_no_op(command: &[u8]) -> bool {
+    crate::entry::codec::call_number(command)
+        .and_then(Registry::operation)
+        .is_some_and(|row| row.no_op.is_some())
+}
+
 /// The reply of a write, if it surely [changes nothing](Operation::no_op).
 pub fn no_op_reply(keys: &dyn Keyspace, call: &Call<'_>) -> Option<&'static [u8]> {
     Registry::operation(call.number)?.no_op?(keys, call)

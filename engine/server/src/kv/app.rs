@@ -18,7 +18,7 @@ use crate::audience::Audience;
 use crate::setup::RedisSetup;
 use node::app::{
     Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY, Head, Intake,
-    LoggedTime, Matter, Pass, Ran, Status, Stored, Verdict,
+    LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, Status, Stored, Verdict,
 };
 use node::base::level::{ESTIMATES, Level};
 
@@ -35,13 +35,17 @@ impl App for Kv {
             Cost::ByLength => return Verdict::NeedsScreening,
             Cost::ByState(pending) => Some(pending),
         };
+        let may_be_no_op = intake.allows_no_op && redis::may_be_no_op(bytes);
+        if !(intake.is_foreign || intake.is_out_of_room || may_be_no_op || pending.is_some()) {
+            return Verdict::APPEND;
+        }
         let Ok(command) = Command::decode(bytes) else { return Verdict::plain(intake, || false, || false) };
         let is_no_op =
             |call| self.store.resident_only(|| redis::no_op_reply(self, call).is_some()) == Ok(true);
         match (&command, pending) {
             _ if intake.is_foreign && !redis::knows(&command) => Verdict::Unknown,
             _ if intake.is_out_of_room && !only_removes(&command) => Verdict::NoRoom,
-            (Command::Call(call), _) if intake.allows_no_op && is_no_op(call) => Verdict::NoOp,
+            (Command::Call(call), _) if may_be_no_op && is_no_op(call) => Verdict::NoOp,
             (_, Some(pending)) => self.screen(&command, pending),
             (_, None) => Verdict::APPEND,
         }
@@ -96,8 +100,13 @@ impl App for Kv {
         self.writer = pass.writer;
         match &Command::decode(command) {
             Ok(command) if !pass.has_blocks(|| self.look_at(command, level)) => Ran::NeedsBlocks,
-            Ok(command) if self.run(command, reply) => Ran::Done,
-            Ok(_) => Ran::Unknown,
+            Ok(command) => {
+                // Only commands that run as tasks have many keys.
+                if pass.in_task {
+                    self.prefetch_keys(command);
+                }
+                if self.run(command, reply) { Ran::Done } else { Ran::Unknown }
+            }
             Err(error) => {
                 refuse(*error, reply);
                 Ran::Unknown
@@ -109,11 +118,15 @@ impl App for Kv {
         if !in_task && redis::codec::may_take_long(query) {
             return Ran::NeedsTask;
         }
-        match Command::decode(query) {
+        let decoded = Command::decode(query);
+        if let (true, Ok(command)) = (in_task, &decoded) {
+            self.prefetch_keys(command);
+        }
+        match &decoded {
             // The client's node counts these by their replies.
-            Ok(command @ (Command::Get { .. } | Command::MGet { .. })) => self.read(&command, reply),
-            Ok(command) => self.read_and_count(&command, reply),
-            Err(error) => refuse(error, reply),
+            Ok(command @ (Command::Get { .. } | Command::MGet { .. })) => self.read(command, reply),
+            Ok(command) => self.read_and_count(command, reply),
+            Err(error) => refuse(*error, reply),
         }
         Ran::Done
     }
@@ -237,8 +250,6 @@ impl Kv {
             Screen { size_of: &size_of, pending, limits: self.tuning.limits, level: self.tuning.level };
         match screen.verdict(command.clone()) {
             screen::Verdict::Append { entry, growth } => Verdict::Append { entry, growth },
-            // The leader refuses an unknown command on its way to the log.
-            screen::Verdict::Decide(_) if !redis::knows(command) => Verdict::APPEND,
             screen::Verdict::Decide(command) => Verdict::Decide(command),
         }
     }
@@ -286,29 +297,34 @@ impl Kv {
         }
     }
 
+    /// Whether keys are worth prefetching. Where there are many groups, they push each other out of the processor's caches.
+    fn has_many_keys(&self) -> bool {
+        self.len() * usize::from(redis::SLOT_COUNT) >= CACHED_KEYS * self.slots().len()
+    }
+
+    /// Prefetches the first key of each request, and then the fields that they look up.
     fn prefetch_for(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
-        // Where there are many groups, they push each other out of the processor's caches.
-        let has_many_keys = self.len() * usize::from(redis::SLOT_COUNT) >= CACHED_KEYS * self.slots().len();
-        let has_many_parts = self.may_have_many_parts();
+        let (has_many_keys, has_many_parts) = (self.has_many_keys(), self.may_have_many_parts());
         if !has_many_keys && !has_many_parts {
             return;
         }
-        let (mut spots, mut calls) = (Spots::new(), SmallVec::<[_; TOUCHED_MAX]>::new());
-        for command in requests.filter_map(|request| Command::decode(request).ok()) {
-            if has_many_keys {
-                command.for_each_key(|db, key| {
-                    if spots.len() < TOUCHED_MAX {
-                        spots.push(self.store.spot(&map_key(self.databases.position(db, key), key)));
-                    }
-                });
-            }
-            if let (true, Command::Call(call)) = (has_many_parts, command) {
-                calls.push(call);
-            }
+        let firsts: SmallVec<[_; PREFETCHED_MAX]> = requests.filter_map(redis::codec::first_key).collect();
+        if has_many_keys {
+            self.store.touch(firsts.iter().map(|first| self.spot_of_key(first.db, first.key)).collect());
         }
-        self.store.touch(spots);
-        if !calls.is_empty() {
-            self.store.touch(calls.iter().filter_map(|call| self.spot_of_field(call)).collect());
+        if has_many_parts {
+            self.store.touch(firsts.iter().filter_map(|first| self.spot_of_field(first)).collect());
+        }
+    }
+
+    /// Prefetches all keys of a command that has several.
+    fn prefetch_keys(&self, command: &Command<'_>) {
+        if command.has_several_keys() && self.has_many_keys() {
+            let mut spots = Spots::new();
+            command.for_each_key(|db, key| {
+                spots.extend((spots.len() < TOUCHED_MAX).then(|| self.spot_of_key(db, key)))
+            });
+            self.store.touch(spots);
         }
     }
 }

@@ -8,7 +8,7 @@ use redis::events::Class;
 use redis::notice::Notice;
 use redis::{Expires, KeysAt, Keyspace, Limits, Stop, Type, Value, Watched};
 use runtime::pulse;
-use snapshot::{NotYet, ValueMut};
+use snapshot::{NotYet, Spot, ValueMut};
 
 use super::counting::{Change, Weight};
 use super::entry::{head, head_bytes, map_key, saved_value};
@@ -72,8 +72,7 @@ impl Keyspace for Kv {
     }
 
     fn prefetch(&self, db: u8, keys: &[&[u8]]) {
-        let spot = |key: &&[u8]| self.store.spot(&map_key(self.databases.position(db, key), key));
-        self.store.touch(keys.iter().take(TOUCHED_MAX).map(spot).collect());
+        self.store.touch(keys.iter().take(TOUCHED_MAX).map(|key| self.spot_of_key(db, key)).collect());
     }
 
     #[inline]
@@ -292,6 +291,12 @@ impl Keyspace for Kv {
 }
 
 impl Kv {
+    /// Where the store has a key.
+    #[inline]
+    pub(super) fn spot_of_key(&self, db: u8, key: &[u8]) -> Spot {
+        self.store.spot(&map_key(self.databases.position(db, key), key))
+    }
+
     /// The value of a key. Records the use of the key, for eviction.
     #[inline]
     fn used(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {

@@ -8,7 +8,8 @@
 
 use std::ops::Bound;
 
-use redis::{Call, Keyspace, Parts, Type, Value};
+use redis::codec::FirstKey;
+use redis::{Keyspace, Parts, Type, Value};
 use runtime::pulse;
 use smallvec::SmallVec;
 use snapshot::Spot;
@@ -101,9 +102,9 @@ impl Kv {
     }
 
     /// Where the store has the field that a call looks up in a large value.
-    pub(super) fn spot_of_field(&self, call: &Call<'_>) -> Option<Spot> {
-        let (key, field) = call.field()?;
-        let id = Some(self.peek(call.db, key)?.extent().id).filter(|id| *id != 0)?;
+    pub(super) fn spot_of_field(&self, first: &FirstKey<'_>) -> Option<Spot> {
+        let field = first.field?;
+        let id = Some(self.peek(first.db, first.key)?.extent().id).filter(|id| *id != 0)?;
         Some(self.store.spot(&part_key(id, redis::types::first_number(field))))
     }
 

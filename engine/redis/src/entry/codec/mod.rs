@@ -70,6 +70,39 @@ pub(crate) fn needs_screening(command: &[u8]) -> bool {
     matches!(command, [op::SET_RANGE | op::CALL | op::BATCH | op::WAIT, ..])
 }
 
+/// What a request looks up first.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct FirstKey<'a> {
+    /// The database.
+    pub db: u8,
+    /// The key.
+    pub key: &'a [u8],
+    /// The field or member that it looks up in the key's hash or set.
+    pub field: Option<&'a [u8]>,
+}
+
+/// Reads the first key from the front of a request, for prefetching. The request is neither decoded nor checked.
+#[inline]
+#[doc(hidden)]
+pub fn first_key(request: &[u8]) -> Option<FirstKey<'_>> {
+    let of_string = |rest| Some(FirstKey { db: 0, key: Reader::new(rest).bytes().ok()?, field: None });
+    let call = match request {
+        [op::SET, _, rest @ ..]
+        | [op::GET | op::TYPE | op::STR_LEN | op::GET_RANGE, rest @ ..]
+        | [op::SET_NX | op::GET_DEL | op::APPEND | op::SET_RANGE | op::INCR_BY, rest @ ..]
+        | [op::M_SET | op::DEL | op::M_GET | op::EXISTS, 1..0x80, rest @ ..] => return of_string(rest),
+        [op::CALL | op::ASK, _, _, _, _, _, _, _, _, call @ ..]
+        | [op::BATCH, _, _, _, _, _, _, _, _, 1..0x80, call @ ..] => call,
+        _ => return None,
+    };
+    let [db @ ..DATABASES, low, high, 1..0x80, ref args @ ..] = *call else { return None };
+    let spec = Registry::spec(u16::from_le_bytes([low, high])).filter(|spec| spec.keys.is_one())?;
+    let mut args = Reader::new(args);
+    let key = args.bytes().ok()?;
+    Some(FirstKey { db, key, field: spec.looks_up_field.then(|| args.bytes().ok()).flatten() })
+}
+
 /// A longer command may have arguments enough to take long.
 const BRIEF_BYTES_MAX: usize = 1024;
 

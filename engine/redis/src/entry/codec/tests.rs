@@ -92,12 +92,17 @@ proptest! {
             };
             let mut named = Vec::new();
             command.for_each_key(|_, key| named.push(key));
+            let bytes = command.to_vec();
+            if !matches!(command, Command::Watch { .. } | Command::WatchMore { .. }) {
+                prop_assert_eq!(first_key(&bytes).map(|first| first.key), keys.first().copied(), "{:?}", command);
+            }
             prop_assert_eq!(named, keys, "{:?}", command);
         }
     }
 
     #[test]
     fn any_bytes_decode_or_are_refused(bytes: Vec<u8>) {
+        prop_assert!(first_key(&bytes).is_none_or(|first| first.db < DATABASES));
         if let Ok(command) = Command::decode(&bytes) {
             prop_assert_eq!(command.to_vec(), bytes, "one form per command");
         }

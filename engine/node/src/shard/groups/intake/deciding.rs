@@ -75,7 +75,7 @@ impl<D: Disk> Intake<'_, D> {
         let replica = &self.groups.replicas[number];
         let has_written = count > 0 && !replica.decisions.answers.is_empty();
         if has_written && let Some(time) = replica.time_command(unix_ms, iter::once(None)) {
-            self.lead_plain(number, &[(&replica.time_head(self.turn.now), &time)], true);
+            self.lead_plain(number, &[(&replica.time_head(self.turn.now), &time)]);
         }
         count
     }

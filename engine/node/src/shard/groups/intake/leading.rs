@@ -32,34 +32,31 @@ impl<D: Disk> Intake<'_, D> {
         }
         let replica = &self.groups[number];
         match requests.iter().all(|request| replica.is_plain(*request)) {
-            true => self.lead_plain(number, requests, true),
+            true => self.lead_plain(number, requests),
             false => self.lead_screened(number, requests),
         }
     }
 
-    /// Leads requests that need no decision: all of them or, for lack of room, none. Unless they `are_known`, the
-    /// machine checks the foreign commands among them.
-    pub(super) fn lead_plain(&mut self, number: usize, requests: &[Offer<'_>], are_known: bool) -> usize {
+    /// Leads requests that need no decision: all of them or, for lack of room, none.
+    pub(super) fn lead_plain(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         let (replica, log) = (&self.groups[number], &*self.log);
         // On a full disk waiting may not help: writes are refused at once, unless they take data away.
         let (is_disk_full, mut removal_bytes) = (replica.is_out_of_room(log), 0);
         let (mut refused, mut has_control) = (Vec::new(), false);
         for (at, &(head, body)) in requests.iter().enumerate() {
             match head.kind {
-                Kind::Write if !are_known && !replica.knows(body) => refused.push((at, Outcome::NotKnown)),
                 Kind::Write if is_disk_full && !replica.takes_removal(log, body, &mut removal_bytes) => {
-                    refused.push((at, Outcome::NoSpace))
+                    refused.push(at)
                 }
                 kind => has_control |= kind == Kind::Control,
             }
         }
-        let refusal =
-            |at| refused.binary_search_by_key(&at, |(place, _)| *place).ok().map(|found| refused[found].1);
+        let is_refused = |at| refused.binary_search(&at).is_ok();
         let others: Vec<Offer<'_>>;
         let led = if refused.is_empty() {
             requests
         } else {
-            others = (0..requests.len()).filter(|at| refusal(*at).is_none()).map(|at| requests[at]).collect();
+            others = (0..requests.len()).filter(|at| !is_refused(*at)).map(|at| requests[at]).collect();
             &others
         };
         if !self.append(number, led, is_disk_full.then_some(removal_bytes)) {
@@ -67,8 +64,8 @@ impl<D: Disk> Intake<'_, D> {
         }
         if !refused.is_empty() || has_control {
             for (at, &(head, body)) in requests.iter().enumerate() {
-                if let Some(outcome) = refusal(at) {
-                    self.turn.answers.fail(head.reply_to, outcome);
+                if is_refused(at) {
+                    self.turn.answers.fail(head.reply_to, Outcome::NoSpace);
                 } else if head.kind == Kind::Control {
                     self.control(number, (head, body));
                 }
