@@ -7,7 +7,7 @@ use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    clock_scripts, failover_scripts, limit_scripts, redis_scripts, scripts, storage_scripts,
+    clock_scripts, failover_scripts, limit_scripts, message_scripts, redis_scripts, scripts, storage_scripts,
 };
 use testkit::needs::size;
 
@@ -312,7 +312,7 @@ fn a_segment_cannot_be_made() {
 
 #[test]
 fn messages_keep_their_order() {
-    on_many_seeds(failover_scripts::messages_keep_their_order);
+    on_many_seeds(message_scripts::messages_keep_their_order);
 }
 
 #[test]
@@ -328,6 +328,11 @@ fn a_dead_leader_is_replaced_at_once() {
 #[test]
 fn lost_entries_are_proposed_again() {
     on_many_seeds(failover_scripts::lost_entries_are_proposed_again);
+}
+
+#[test]
+fn clients_of_followers_hear_at_once() {
+    on_many_seeds(message_scripts::clients_of_followers_hear_at_once);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use crate::event::{Problem, ProposeError, ReadError, ReadId, TransferError};
 use crate::id::{EntryId, Index, NodeId, Time};
 use crate::lease::Lease;
 use crate::peers::Peers;
-use crate::progress::Progress;
+use crate::progress::{Flow, Progress};
 use crate::quorum::SLOTS_MAX;
 use crate::quota::Quota;
 use crate::reads::Reads;
@@ -155,6 +155,16 @@ impl Raft {
         match &mut self.state {
             State::Leader(leading) => leading.reads.take_confirmed(),
             _ => None,
+        }
+    }
+
+    /// Has the followers that `waits` selects told of the newest commit now. Others learn it with the next
+    /// append or beat.
+    pub fn tell_commit(&mut self, waits: impl Fn(NodeId) -> bool) {
+        let State::Leader(leading) = &mut self.state else { return };
+        for (slot, peer) in leading.peers.iter_mut() {
+            let is_untold = peer.flow == Flow::Replicate && peer.commit_sent < self.commit;
+            peer.beat_due |= is_untold && waits(self.configs.membership.nodes()[slot]);
         }
     }
 

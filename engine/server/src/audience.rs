@@ -44,6 +44,8 @@ pub(crate) struct Remote {
     pub(crate) boot: Option<u64>,
     /// No message reaches that node, so its subscribers do not count.
     pub(crate) is_away: bool,
+    /// Some of its clients track keys.
+    pub(crate) is_tracking: bool,
 }
 
 /// The subscribers of all nodes.

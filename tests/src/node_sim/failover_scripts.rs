@@ -7,7 +7,7 @@ use super::script::Script;
 use crate::core_sim::trace::Trace;
 
 /// Three nodes at the newest level, on links that take at most 1 ms and lose nothing.
-fn three(random: &mut Rng, trace: Trace) -> Script {
+pub(super) fn three(random: &mut Rng, trace: Trace) -> Script {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         let links = &mut profile.links;
         (links.delay_us, links.jitter_us, links.lost_per_mille) =
@@ -19,14 +19,14 @@ fn three(random: &mut Rng, trace: Trace) -> Script {
 }
 
 /// Waits until all nodes have been connected for a while, and returns the leader.
-fn calm_leader(script: &mut Script) -> usize {
+pub(super) fn calm_leader(script: &mut Script) -> usize {
     (0..3).for_each(|machine| _ = script.wait_has_all(machine));
     script.pass(3_000_000);
     script.until_done(0, "SET awake 1");
     script.leader().expect("the group has just taken a write")
 }
 
-fn lines(lines: &[&str]) -> Vec<String> {
+pub(super) fn lines(lines: &[&str]) -> Vec<String> {
     lines.iter().map(|line| (*line).to_owned()).collect()
 }
 
@@ -80,51 +80,6 @@ pub fn a_change_of_leader_is_no_event(mut random: Rng, trace: Trace) {
         }
         claim_replies(&mut script, &pipeline, &format!("event {event}"));
         if event < 2 {
-            script.restart(leader);
-        }
-    }
-    script.end();
-}
-
-/// Whatever befalls the leader, the messages of one connection arrive once and in their order, also those of scripts and
-/// transactions. The publisher is its own subscriber, and every PUBLISH counts it.
-pub fn messages_keep_their_order(mut random: Rng, trace: Trace) {
-    let mut script = three(&mut random, trace);
-    for _ in 0..6 {
-        let leader = calm_leader(&mut script);
-        let mut pipeline = Vec::new();
-        for number in 0..20 {
-            let (plain, called) =
-                (format!("PUBLISH news {number}"), format!("return(redis.call('publish','news',{number}))"));
-            match random.u8(..4) {
-                0 => pipeline.push(plain),
-                1 => pipeline.push(format!("EVAL \"{called}\" 1 n")),
-                2 => pipeline.push(format!("EVAL \"redis.call('incr','n');{called}\" 1 n")),
-                _ => pipeline.extend(["MULTI".to_owned(), "INCR n".to_owned(), plain, "EXEC".to_owned()]),
-            }
-        }
-        script.send((leader + 1) % 3, &lines(&["HELLO 3", "SUBSCRIBE news", "DEL n"]));
-        script.send_more(3, &pipeline);
-        script.pass(random.u64(..12_000));
-        let is_killed = random.bool();
-        if is_killed {
-            script.kill(leader)
-        } else {
-            script.begin_transfer(leader, (leader + 2) % 3)
-        }
-        let (mut messages, mut counts) = (Vec::new(), Vec::new());
-        for reply in script.replies(pipeline.len() + 20) {
-            match reply {
-                Value::Array(words) if words.len() == 3 => messages.extend(words[2].text()),
-                Value::Array(mut replies) => counts.extend(replies.pop()),
-                Value::Simple(_) => {}
-                count => counts.push(count),
-            }
-        }
-        let is_in_order = messages.iter().cloned().eq((0..20).map(|number| number.to_string()));
-        script.claim(is_in_order, &format!("the messages are {messages:?}"));
-        script.claim(counts == vec![Value::Integer(1); 20], &format!("the counts are {counts:?}"));
-        if is_killed {
             script.restart(leader);
         }
     }

@@ -25,6 +25,7 @@ pub mod limit_scripts;
 pub mod long_work;
 mod machine;
 pub mod marks;
+pub mod message_scripts;
 mod moves;
 pub mod mutants;
 mod net;

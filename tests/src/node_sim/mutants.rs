@@ -7,8 +7,8 @@
 //! `cli/backup/leaders.rs` has tests for it.
 
 use super::{
-    clock_scripts, failover_scripts, full_disks, limit_scripts, long_work, redis_scripts, scripts,
-    storage_scripts,
+    clock_scripts, failover_scripts, full_disks, limit_scripts, long_work, message_scripts, redis_scripts,
+    scripts, storage_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -108,6 +108,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("request.write_repeated", "a write whose outcome is unknown is asked again"),
     ("request.entry_overlooked", "a node does not know the entry of its own request, and sends that again"),
     ("messages.sent_on_arrival", "the message of a script overtakes an earlier PUBLISH of its connection"),
+    ("waiting.turn_told_late", "a follower's waiter learns of its turn with the next beat"),
     ("request.fence_not_awaited", "a write in doubt is sent again before the log up to the fence is applied"),
     ("request.led_in_any_term", "a leader takes a traced write of an earlier term"),
     ("request.repeated_late", "a request is sent again after a later one of its connection has taken effect"),
@@ -165,7 +166,8 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("write.lost_is_refused", failover_scripts::lost_entries_are_proposed_again),
     ("request.write_repeated", failover_scripts::a_change_of_leader_is_no_event),
     ("request.entry_overlooked", failover_scripts::a_change_of_leader_is_no_event),
-    ("messages.sent_on_arrival", failover_scripts::messages_keep_their_order),
+    ("messages.sent_on_arrival", message_scripts::messages_keep_their_order),
+    ("waiting.turn_told_late", message_scripts::clients_of_followers_hear_at_once),
     ("request.fence_not_awaited", failover_scripts::a_change_of_leader_is_no_event),
     ("request.led_in_any_term", failover_scripts::a_late_write_is_not_taken),
     ("queue.counts_against_deadline", failover_scripts::a_long_pipeline_outlasts_its_deadline),

@@ -137,6 +137,11 @@ impl Script {
         replies
     }
 
+    /// Whether that connection is still open.
+    pub fn is_connected(&self) -> bool {
+        self.world.caller.is_connected()
+    }
+
     /// Whether that connection has had a reply.
     pub fn has_reply(&self) -> bool {
         !self.world.caller.replies.is_empty()

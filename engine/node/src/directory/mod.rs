@@ -50,6 +50,8 @@ pub struct Directory {
     pub access: Access,
     /// What the node's fronts tell its applications. The wrapper keeps the released handles unwind safe.
     pub for_apps: AssertUnwindSafe<OnceLock<FrontFacts>>,
+    /// Clients of other nodes wait to hear of changed keys, so this node's leaders tell each commit at once. The front sets it.
+    pub has_remote_listeners: AtomicBool,
     members: RwLock<Arc<Members>>,
     /// The cluster's feature level.
     level: AtomicU16,
@@ -75,6 +77,7 @@ impl Directory {
             stops: Stops::default(),
             streak: alone::Streak::default(),
             for_apps: AssertUnwindSafe::default(),
+            has_remote_listeners: AtomicBool::new(false),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
             clients_max: AtomicU64::new(u64::MAX),
@@ -150,7 +153,7 @@ impl Directory {
     }
 
     /// Whether some client of this node wants to know which keys change.
-    pub(crate) fn has_tracking_clients(&self) -> bool {
+    pub fn has_tracking_clients(&self) -> bool {
         self.shards.iter().any(|shard| shard.metrics.tracking_clients.get() > 0)
     }
 

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use net::slot::Redirect;
-use raft::{GroupId, Time};
+use raft::{GroupId, NodeId, Time};
 use runtime::SocketId;
 
 use super::groups::Groups;
@@ -215,6 +215,14 @@ impl Host<'_> {
         directory
             .allows(&QUESTIONS)
             .map_or(0, |_| directory.groups.members(GroupId(0)).config.voters.len() / 2)
+    }
+
+    /// If this shard leads `group`, tells `node` of its newest commit in this turn, and not with the next append or beat.
+    pub fn tell_commit(&mut self, group: GroupId, node: NodeId) {
+        let Some(number) = self.groups.number_of(group) else { return };
+        let raft = &mut self.groups[number].raft;
+        raft.tell_commit(|follower| follower == node);
+        self.peers.queue_messages(number, group, raft);
     }
 
     /// Ends the scripts that run on this shard, and counts them.

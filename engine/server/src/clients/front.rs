@@ -12,7 +12,7 @@ use runtime::SocketId;
 
 use super::Clients;
 use super::broadcasts::Reach;
-use super::messages::concerns;
+use super::messages::{called_node, concerns};
 use super::relay::Stamp;
 use super::requests::Requests;
 use super::shared::Shared;
@@ -183,6 +183,9 @@ impl Front for Clients {
         let notices: Vec<Notice> = *events.downcast().expect("only the key-value machine has events");
         if let Some(Notice::Calls(calls)) = notices.last() {
             self.shared.call_statistics(self.shard).add(calls);
+        }
+        for node in notices.iter().filter_map(called_node).filter(|node| *node != self.directory.node) {
+            host.tell_commit(group, node);
         }
         self.on_notices(group, &notices);
         let notices: Arc<[Notice]> = notices.into();

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use raft::GroupId;
+use raft::{GroupId, NodeId};
 use redis::channels::Sort;
 use redis::events::Events;
 use redis::notice::Notice;
+use redis::waiting::News;
 use runtime::SocketId;
 
 use super::Clients;
@@ -94,6 +95,12 @@ impl Clients {
         }
         SubscriberCounts::received(receivers.len() as u64)
     }
+}
+
+/// The node of a waiter that is to try again. It learns so from its own replica.
+pub(super) fn called_node(notice: &Notice) -> Option<NodeId> {
+    let Notice::Waiter(waiter, News::Turn | News::Fenced(_)) = notice else { return None };
+    u16::try_from(waiter.home.node).ok().map(NodeId).filter(|_| !runtime::mutant!("waiting.turn_told_late"))
 }
 
 /// Whether a replica's notice concerns the clients of another `shard` of this node.

@@ -4,15 +4,18 @@
 //!
 //! | bytes of a question | hold |
 //! |---|---|
-//! | 1, 1, 2 | [`TAG`]; 1 if the counts replace all earlier ones; the sender |
+//! | 1, 1, 2 | [`TAG`]; the flags [`WHOLE`] and [`TRACKING`]; the sender |
 //! | 1, 8, 4, n, repeated | the sort of a name, its count, its length and its bytes |
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use net::level::{Feature, Level};
 use raft::{NodeId, Time};
+use redis::ClusterView;
 use redis::channels::{Change, Sort};
+use redis::events::Events;
 use runtime::SocketId;
 
 use super::Clients;
@@ -25,6 +28,11 @@ const COUNTS: Feature = Feature { what: "counting the subscribers of other nodes
 /// The first byte of the question. No broadcast and no stamp begins with it.
 const TAG: u8 = 0x81;
 
+/// The counts replace all earlier ones.
+const WHOLE: u8 = 1;
+/// Some clients of the sender track keys.
+const TRACKING: u8 = 2;
+
 /// The most bytes of a question: some 300,000 names. Other nodes do not count the subscribers of further ones.
 const QUESTION_BYTES_MAX: usize = 16 << 20;
 
@@ -36,8 +44,10 @@ const INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct Telling {
     /// A subscription of this shard has changed in this turn.
     pub(super) has_news: bool,
-    /// This node has had a subscriber.
+    /// This node has had a subscriber or a tracking client.
     has_begun: bool,
+    /// [`TRACKING`] or 0, as the other nodes were last told.
+    tracking: u8,
     /// The epoch of the nodes that have got all counts. `None`: some may lack any.
     complete_in: Option<u64>,
     repeat_at: Time,
@@ -55,8 +65,8 @@ impl Telling {
     }
 }
 
-fn encode<'n>(node: NodeId, is_whole: bool, counts: impl Iterator<Item = (&'n Name, u64)>) -> Vec<u8> {
-    let mut out = [[TAG, is_whole.into()], node.0.to_le_bytes()].concat();
+fn encode<'n>(node: NodeId, flags: u8, counts: impl Iterator<Item = (&'n Name, u64)>) -> Vec<u8> {
+    let mut out = [[TAG, flags], node.0.to_le_bytes()].concat();
     for ((sort, name), count) in counts {
         if out.len() + name.len() <= QUESTION_BYTES_MAX {
             out.push(*sort as u8);
@@ -97,8 +107,11 @@ impl Clients {
         self.telling.has_begun = true;
         let mut tables = self.shared.audience.lock();
         let names = std::mem::take(&mut tables.untold);
-        let question =
-            encode(self.directory.node, false, names.iter().map(|name| (name, tables.own.of(name))));
+        let question = encode(
+            self.directory.node,
+            self.telling.tracking,
+            names.iter().map(|name| (name, tables.own.of(name))),
+        );
         drop(tables);
         if !names.is_empty() {
             self.tell_counts(host, &question);
@@ -110,19 +123,31 @@ impl Clients {
         if self.shard != 0 {
             return;
         }
+        let tracking = if self.directory.has_tracking_clients() { TRACKING } else { 0 };
+        if std::mem::replace(&mut self.telling.tracking, tracking) != tracking {
+            self.telling.has_begun = true;
+            self.tell_counts(host, &encode(self.directory.node, tracking, std::iter::empty()));
+        }
         let (nodes, now, telling) = (&self.directory.nodes, self.connections.now, &mut self.telling);
         let (epoch, mut tables) = (nodes.epoch(), self.shared.audience.lock());
         tables.others.retain(|node, remote| {
             remote.is_away = !nodes.is_reachable(*node);
             remote.boot == nodes.boot(*node)
         });
+        let has_events = self.view.setup().settings.events != Events::default();
+        let listens = |remote: &Remote| remote.is_tracking || has_events && !remote.counts.0.is_empty();
+        let has_listeners = tables.others.values().any(|remote| !remote.is_away && listens(remote));
+        self.directory.has_remote_listeners.store(has_listeners, Ordering::Relaxed);
         if telling.has_begun && telling.complete_in != Some(epoch) && telling.repeat_at <= now {
             (telling.complete_in, telling.repeat_at) = (Some(epoch), now + INTERVAL);
             if self.directory.allows(&COUNTS).is_err() {
                 return telling.complete_in = None;
             }
-            let question =
-                encode(self.directory.node, true, tables.own.0.iter().map(|(name, count)| (name, *count)));
+            let question = encode(
+                self.directory.node,
+                WHOLE | tracking,
+                tables.own.0.iter().map(|(name, count)| (name, *count)),
+            );
             drop(tables);
             self.tell_counts(host, &question);
         }
@@ -142,13 +167,14 @@ impl Clients {
 
     /// Takes the counts of another node. False: the question is another one.
     pub(super) fn on_counts(&mut self, question: &[u8]) -> bool {
-        let [TAG, is_whole, low, high, ref counts @ ..] = *question else { return false };
+        let [TAG, flags, low, high, ref counts @ ..] = *question else { return false };
         let (node, mut counts) = (NodeId(u16::from_le_bytes([low, high])), counts);
         let (boot, mut tables) = (self.directory.nodes.boot(node), self.shared.audience.lock());
         let remote = tables.others.entry(node).or_default();
-        if is_whole != 0 || remote.boot != boot {
+        if flags & WHOLE != 0 || remote.boot != boot {
             *remote = Remote { boot, ..Remote::default() };
         }
+        remote.is_tracking = flags & TRACKING != 0;
         std::iter::from_fn(|| next_count(&mut counts))
             .for_each(|(name, count)| remote.counts.set(name, count));
         true
@@ -162,7 +188,7 @@ mod tests {
     #[test]
     fn counts_are_read_as_far_as_they_are_whole() {
         let counts = [((Sort::Pattern, b"n*".to_vec()), 3), ((Sort::Shard, Vec::new()), 0)];
-        let question = encode(NodeId(2), true, counts.iter().map(|(name, count)| (name, *count)));
+        let question = encode(NodeId(2), WHOLE, counts.iter().map(|(name, count)| (name, *count)));
         assert_eq!(question[..4], [TAG, 1, 2, 0]);
         for end in 4..=question.len() {
             let mut bytes = &question[4..end];

@@ -7,6 +7,7 @@ mod busy;
 mod dataset;
 mod stopped;
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft::{Index, Time};
@@ -108,6 +109,9 @@ impl<D: Disk> Applier<'_, D> {
             replica.note_progress(self.turn);
         }
         let bytes = began.map_or(0, |began| {
+            if self.turn.directory.has_remote_listeners.load(Ordering::Relaxed) {
+                replica.raft.tell_commit(|_| true);
+            }
             replica.unflushed.add_work(self.turn.read_clock().saturating_sub(began));
             replica.measure_memtable() - before
         });

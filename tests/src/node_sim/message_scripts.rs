@@ -1,0 +1,76 @@
+//! Scripts about what clients hear without asking: messages, invalidations, and the elements for blocked commands.
+
+use fastrand::Rng;
+use testkit::client::Value;
+
+use super::failover_scripts::{calm_leader, lines, three};
+use crate::core_sim::trace::Trace;
+
+/// Whatever befalls the leader, the messages of one connection arrive once and in their order, also those of scripts and
+/// transactions. The publisher is its own subscriber, and every PUBLISH counts it.
+pub fn messages_keep_their_order(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for _ in 0..6 {
+        let leader = calm_leader(&mut script);
+        let mut pipeline = Vec::new();
+        for number in 0..20 {
+            let (plain, called) =
+                (format!("PUBLISH news {number}"), format!("return(redis.call('publish','news',{number}))"));
+            match random.u8(..4) {
+                0 => pipeline.push(plain),
+                1 => pipeline.push(format!("EVAL \"{called}\" 1 n")),
+                2 => pipeline.push(format!("EVAL \"redis.call('incr','n');{called}\" 1 n")),
+                _ => pipeline.extend(["MULTI".to_owned(), "INCR n".to_owned(), plain, "EXEC".to_owned()]),
+            }
+        }
+        script.send((leader + 1) % 3, &lines(&["HELLO 3", "SUBSCRIBE news", "DEL n"]));
+        script.send_more(3, &pipeline);
+        script.pass(random.u64(..12_000));
+        let is_killed = random.bool();
+        if is_killed {
+            script.kill(leader)
+        } else {
+            script.begin_transfer(leader, (leader + 2) % 3)
+        }
+        let (mut messages, mut counts) = (Vec::new(), Vec::new());
+        for reply in script.replies(pipeline.len() + 20) {
+            match reply {
+                Value::Array(words) if words.len() == 3 => messages.extend(words[2].text()),
+                Value::Array(mut replies) => counts.extend(replies.pop()),
+                Value::Simple(_) => {}
+                count => counts.push(count),
+            }
+        }
+        let is_in_order = messages.iter().cloned().eq((0..20).map(|number| number.to_string()));
+        script.claim(is_in_order, &format!("the messages are {messages:?}"));
+        script.claim(counts == vec![Value::Integer(1); 20], &format!("the counts are {counts:?}"));
+        if is_killed {
+            script.restart(leader);
+        }
+    }
+    script.end();
+}
+
+/// In a quiet group, the waiters, caches and listeners of a follower do not wait for the leader's next beat.
+pub fn clients_of_followers_hear_at_once(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let follower = (calm_leader(&mut script) + 1) % 3;
+    script.block(follower, "BRPOPLPUSH jobs taken 0");
+    script.send(follower, &lines(&["LPUSH jobs a"]));
+    script.send_more(1, &lines(&["LLEN taken"]));
+    let taken = script.replies(1);
+    script.claim(taken == [Value::Integer(1)], &format!("a command after the push sees {taken:?}"));
+    for listening in [
+        ["HELLO 3", "CLIENT TRACKING ON BCAST", "PING"],
+        ["HELLO 3", "CONFIG SET notify-keyspace-events KA", "SUBSCRIBE __keyspace@0__:k"],
+    ] {
+        let follower = (calm_leader(&mut script) + 1) % 3;
+        script.send(follower, &lines(&listening));
+        script.pass(400_000 + random.u64(..100_000));
+        let began_us = script.now_us();
+        script.send_more(3, &lines(&["SET k v"]));
+        let (heard, took_us) = (script.replies(2), script.now_us() - began_us);
+        script.claim(took_us < 20_000, &format!("{heard:?} after {took_us} us"));
+    }
+    script.end();
+}
