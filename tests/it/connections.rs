@@ -174,3 +174,15 @@ fn a_client_with_noloop_hears_only_of_the_writes_of_others() {
         cache.receive_until(format!("{own}\r\n").as_bytes()).unwrap();
     }
 }
+
+#[test]
+fn the_calls_of_a_script_count_at_the_node_of_its_client() {
+    let cluster = start();
+    let script = "EVAL \"redis.call('sadd',KEYS[1],1);redis.pcall('llen',KEYS[1])\" 1 k";
+    for mut client in [1, 2, 3].map(|id| client(cluster.address(id), &[script])) {
+        let info = client.line("INFO commandstats errorstats").unwrap().text().unwrap();
+        for count in ["cmdstat_sadd:calls=1,", "cmdstat_llen:calls=1,", "errorstat_WRONGTYPE:count=1\r"] {
+            assert!(info.contains(count), "{count} in {info}");
+        }
+    }
+}

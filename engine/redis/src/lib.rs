@@ -51,6 +51,7 @@ pub use data::keyspace::{
 pub use data::{scripts::StoredScripts, types};
 pub use entry::command::{Batch, Call, Command, Condition, List};
 pub use entry::{codec, codec::DecodeError, command};
+pub use exec::carrying::Carrying;
 pub use exec::deciding::{Decided, Decider};
 pub use exec::work::{Job, execute, knows, may_be_no_op, no_op_reply, read};
 pub use exec::{broadcast::Broadcast, notice, rehearsal::rehearse, screen, scripts::ScriptTexts, users};

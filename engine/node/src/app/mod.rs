@@ -173,7 +173,12 @@ impl Verdict {
 pub enum Matter<'m, 'c> {
     /// Commands whose effect only a leader can find out, each as if those before it were applied. The whole log is
     /// applied. The first is always decided, and later ones may be left for the next call.
-    Commands(&'m mut dyn Iterator<Item = &'c [u8]>),
+    Commands {
+        /// Their bytes.
+        commands: &'m mut dyn Iterator<Item = &'c [u8]>,
+        /// Some come from the clients of other nodes, which the [events](App::take_events) of this replica do not reach.
+        are_passed_on: bool,
+    },
     /// [`Status::due_ms`] has come. One write may be due before this request, or in a group without requests.
     Due(Option<&'c [u8]>),
     /// The clocks have stepped. One write records that the group's time is this many milliseconds ahead of them.

@@ -19,7 +19,7 @@ impl<S: StateMachine + ?Sized> App for Adapter<S> {
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         match matter {
-            Matter::Commands(commands) => self.0.decide(unix_ms, commands),
+            Matter::Commands { commands, .. } => self.0.decide(unix_ms, commands),
             Matter::Due(request) => self.0.timely(unix_ms, request).into_iter().map(Decided::own).collect(),
             Matter::Shift(_) | Matter::Handover => Vec::new(),
         }

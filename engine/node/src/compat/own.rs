@@ -55,7 +55,7 @@ impl<A: App> StateMachine for A {
     }
 
     fn decide(&self, unix_ms: u64, commands: &mut dyn Iterator<Item = &[u8]>) -> Vec<Decided> {
-        App::decide(self, unix_ms, Matter::Commands(commands))
+        App::decide(self, unix_ms, Matter::Commands { commands, are_passed_on: false })
     }
 
     fn look_ahead(&self, command: &[u8]) {

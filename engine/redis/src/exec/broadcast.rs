@@ -101,32 +101,7 @@ pub enum Broadcast {
     Several(Vec<Vec<u8>>),
 }
 
-/// The start of an answer that carries messages. No reply begins like this.
-const CARRIES: &[u8] = b"|messages\r\n";
-
-/// Puts encoded broadcasts in front of a reply, for the client's node to send.
-pub(crate) fn carrying(messages: Vec<Vec<u8>>, reply: &[u8]) -> Vec<u8> {
-    let mut answer = CARRIES.to_vec();
-    crate::entry::codec::put_strings(&mut answer, &[&Broadcast::Several(messages).encode()]);
-    answer.extend_from_slice(reply);
-    answer
-}
-
 impl Broadcast {
-    /// Whether a group's answer has messages in front of its reply.
-    #[inline]
-    pub fn is_in_answer(answer: &[u8]) -> bool {
-        answer.starts_with(CARRIES)
-    }
-
-    /// Splits such an answer into its messages and its reply. `None`: it is malformed.
-    pub fn split_answer(answer: &[u8]) -> Option<(Broadcast, &[u8])> {
-        let mut reader = Reader::new(answer.strip_prefix(CARRIES)?);
-        let messages = Broadcast::decode(reader.bytes().ok()?)?;
-        let is_sound = matches!(messages, Broadcast::Several(_)) && !Broadcast::is_in_answer(reader.rest());
-        is_sound.then(|| (messages, reader.rest()))
-    }
-
     /// As bytes for another node: `[what 1][sort 1]`, then strings as in [logs](crate::codec).
     pub fn encode(&self) -> Vec<u8> {
         let number;

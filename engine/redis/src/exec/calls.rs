@@ -2,6 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
+use crate::base::pack::{self, Pack, put_number};
+use crate::spec::{Registry, Specs};
+
 /// The most kinds of errors that are counted, because scripts can make up any.
 const ERROR_CODES_MAX: usize = 128;
 const ERROR_CODE_BYTES_MAX: usize = 32;
@@ -91,7 +96,62 @@ impl CallStatistics {
         self.errors_total += other.errors_total;
     }
 
+    /// The counts without their times, for another node: the errors by code, then the calls by name.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_number(&mut out, self.errors_total);
+        put_number(&mut out, self.errors.len() as u64);
+        for (code, count) in &self.errors {
+            pack::put(&mut out, code);
+            put_number(&mut out, *count);
+        }
+        for (name, calls) in self.by_name() {
+            pack::put(&mut out, name.as_bytes());
+            for count in [calls.count() - calls.failed, calls.rejected, calls.failed] {
+                put_number(&mut out, count);
+            }
+        }
+        out
+    }
+
+    /// Adds the counts of another node, as far as they can be read. `None`: that was not to their end.
+    pub fn add_encoded(&mut self, bytes: &[u8]) -> Option<()> {
+        let (pack, count) = (&mut Pack(bytes), |pack: &mut Pack<'_>| pack.number::<u32>().map(u64::from));
+        self.errors_total += count(pack)?;
+        for _ in 0..count(pack)? {
+            self.count_code(pack.next().filter(|code| code.len() <= ERROR_CODE_BYTES_MAX)?, count(pack)?);
+        }
+        while !pack.0.is_empty() {
+            let words: SmallVec<[&[u8]; 2]> = pack.next()?.splitn(2, |byte| *byte == b'|').collect();
+            let name = Registry::named(&words)?.full_name;
+            for ending in [Ending::Done, Ending::Rejected, Ending::Failed] {
+                self.count(name, count(pack)?, 0, ending);
+            }
+        }
+        Some(())
+    }
+
     pub(crate) fn by_name(&self) -> BTreeMap<&'static str, &Calls> {
         self.commands.iter().map(|(name, calls)| (*name, calls)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_travel_whole_or_as_far_as_their_bytes_go() {
+        let mut counts = CallStatistics::default();
+        counts.count("set", 300, 0, Ending::Done);
+        counts.count("set", 2, 0, Ending::Rejected);
+        counts.count("object|encoding", 1, 0, Ending::Failed);
+        counts.count_error(b"-OOM no room\r\n");
+        let bytes = counts.encode();
+        for end in 0..=bytes.len() {
+            let mut read = CallStatistics::default();
+            let is_whole = read.add_encoded(&bytes[..end]).is_some() && read == counts;
+            assert_eq!(is_whole, end == bytes.len());
+        }
     }
 }

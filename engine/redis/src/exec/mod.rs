@@ -4,6 +4,7 @@
 
 pub(crate) mod broadcast;
 pub(crate) mod calls;
+pub(crate) mod carrying;
 pub(crate) mod deciding;
 pub mod notice;
 pub(crate) mod operation;

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
-use redis::{Broadcast, LongReply};
+use redis::{Carrying, LongReply};
 use runtime::SocketId;
 
 use super::speculative::Repetition;
@@ -28,7 +28,7 @@ impl Clients {
         if part == carried::SENT {
             return self.on_messages_sent(socket, reply);
         }
-        if Broadcast::is_in_answer(&bytes) {
+        if Carrying::is_one(&bytes) {
             return self.on_carrying_answer(socket, reply, part, &bytes);
         }
         let Some(index) = self.connections.find(socket) else {

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use redis::Broadcast;
+use redis::{Broadcast, Carrying};
 use runtime::SocketId;
 
 use super::Clients;
@@ -59,11 +59,15 @@ impl Carried {
 }
 
 impl Clients {
-    /// Takes an answer that carries messages. Those of a client that has left are sent at once, for its command has taken effect.
+    /// Takes an answer that carries counts or messages. The messages of a client that has left are sent at once, for its command has taken effect.
     #[cold]
     pub(super) fn on_carrying_answer(&mut self, socket: SocketId, reply: u64, part: u32, answer: &[u8]) {
-        let Some((messages, rest)) = Broadcast::split_answer(answer) else {
+        let Some(Carrying { calls, messages, reply: rest }) = Carrying::decode(answer) else {
             return self.on_answer(socket, reply, part, Outcome::Unknown, Cow::Borrowed(&[]));
+        };
+        self.shared.call_statistics(self.shard).add_encoded(calls);
+        let Some(messages) = messages else {
+            return self.on_answer(socket, reply, part, Outcome::Done, Cow::Borrowed(rest));
         };
         let Some(index) = self.connections.find(socket) else {
             return self.broadcasts.push((messages, ReplyTo::Nobody));

@@ -57,7 +57,10 @@ impl App for Kv {
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         match matter {
-            Matter::Commands(commands) => self.decide_commands(unix_ms, commands),
+            Matter::Commands { commands, are_passed_on } => {
+                self.decider.borrow_mut().carries_calls = are_passed_on;
+                self.decide_commands(unix_ms, commands)
+            }
             Matter::Due(request) => self.due_before(unix_ms, request).into_iter().map(Decided::own).collect(),
             Matter::Handover => {
                 let as_read = |query| Decided::Read { query, published: Vec::new() };

@@ -462,11 +462,6 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// The bytes that are not read yet.
-    pub(crate) fn rest(&self) -> &'a [u8] {
-        self.rest
-    }
-
     #[cold]
     fn malformed(&self) -> DecodeError {
         DecodeError::Malformed { offset: self.size - self.rest.len() }

@@ -34,6 +34,7 @@ pub(crate) const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from
 
 impl Host for Caller<'_, '_, '_> {
     fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) {
+        self.decision.has_called = true;
         let rows = Registry::operation_named(args);
         let known = rows.ok_or_else(|| "ERR Unknown Redis command called from script".to_owned());
         let admitted = known.and_then(|(row, called)| self.admit(row, called, args).map(|()| (row, called)));

@@ -20,8 +20,9 @@ use crate::data::keyspace::Keyspace;
 use crate::data::scripts::Origin;
 use crate::entry::codec::Calls;
 use crate::entry::command::{Batch, Call, Command, List};
-use crate::exec::broadcast::{Broadcast, Receivers, Sort, carrying};
+use crate::exec::broadcast::{Broadcast, Receivers, Sort};
 use crate::exec::calls::CallStatistics;
+use crate::exec::carrying::Carrying;
 use crate::exec::operation::Operations;
 use crate::exec::rehearsal::Rehearsal;
 use crate::exec::scripts::{Budget, Functions, Scripts, Source, time_ms};
@@ -42,6 +43,9 @@ const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 /// Up to this many bytes of messages travel with their reply. The leader sends more itself, one message at a time.
 const CARRIED_BYTES_MAX: usize = 16 << 20;
 
+/// The leader counts the calls of a script with a longer reply itself, so that the reply is not copied for them.
+const COUNTED_REPLY_BYTES_MAX: usize = 32 << 10;
+
 /// Answers that carry messages. The client's node sends these in the order of its connection.
 const CARRIED: Feature = Feature { what: "messages in the order of their connection", needs: Level(3) };
 
@@ -61,7 +65,7 @@ pub struct Decided {
     pub reply: Vec<u8>,
     /// The entry for the log.
     pub entry: Option<Vec<u8>>,
-    /// The encoded [broadcasts](crate::Broadcast) that `reply` does not [carry](crate::Broadcast::split_answer). The leader sends
+    /// The encoded [broadcasts](crate::Broadcast) that `reply` does not [carry](crate::Carrying). The leader sends
     /// them when the reply leaves.
     pub published: Vec<Vec<u8>>,
 }
@@ -73,6 +77,8 @@ pub struct Decider {
     pub tuning: crate::exec::notice::Tuning,
     /// The subscribers that PUBLISH counts. `None`: its node has no clients.
     pub receivers: Option<Arc<dyn Receivers>>,
+    /// The counts of a script's calls go with its reply, because its client may be at another node.
+    pub carries_calls: bool,
     pub(crate) scripts: Scripts,
     pub(crate) functions: Functions,
     pub(crate) budget: Rc<Budget>,
@@ -106,7 +112,14 @@ impl Decider {
             decision.decide(command, &mut reply);
             decision.store_reused();
             let Decision {
-                writes, reply_bytes, has_delivered, mut published, published_bytes, refused, ..
+                writes,
+                reply_bytes,
+                has_delivered,
+                has_called,
+                mut published,
+                published_bytes,
+                refused,
+                ..
             } = decision;
             let refused = refused.or_else(|| (reply.len() > limits.reply_bytes).then(|| limits.too_long()));
             if let Some(words) = &refused {
@@ -125,9 +138,15 @@ impl Decider {
                 true => writes.muted_batch(now_ms, limits.reply_bytes),
                 false => writes.batch(now_ms),
             };
-            let fits = published_bytes <= CARRIED_BYTES_MAX.min(limits.reply_bytes - reply.len());
-            if published_bytes > 0 && fits && CARRIED.allowed_at(self.tuning.level).is_ok() {
-                reply = carrying(std::mem::take(&mut published), &reply);
+            if CARRIED.allowed_at(self.tuning.level).is_ok() {
+                let fits = published_bytes <= CARRIED_BYTES_MAX.min(limits.reply_bytes - reply.len());
+                let messages =
+                    (published_bytes > 0 && fits).then(|| Broadcast::Several(std::mem::take(&mut published)));
+                let are_carried = has_called && self.carries_calls && reply.len() <= COUNTED_REPLY_BYTES_MAX;
+                let calls = self.calls.take_if(|_| are_carried).map(|calls| calls.encode());
+                if messages.is_some() || calls.is_some() {
+                    reply = Carrying { calls: &calls.unwrap_or_default(), messages, reply: &reply }.encode();
+                }
             }
             replies_bytes += reply.len() as u64;
             decided.push(Decided { reply, entry: entry.or_else(time), published });
@@ -150,6 +169,8 @@ pub(crate) struct Decision<'a, 'k> {
     reply_bytes: usize,
     /// One of them gave a consumer entries, as many as the limit on replies allows.
     has_delivered: bool,
+    /// One of its scripts has called a command.
+    has_called: bool,
     published: Vec<Vec<u8>>,
     published_bytes: usize,
     /// The scripts that it has used and that are worth storing.
@@ -169,6 +190,7 @@ impl<'a, 'k> Decision<'a, 'k> {
             writes: Calls::default(),
             reply_bytes: 0,
             has_delivered: false,
+            has_called: false,
             published: Vec::new(),
             published_bytes: 0,
             reused: BTreeMap::new(),

@@ -232,8 +232,12 @@ fn messages_leave_with_what_the_log_gets() {
     assert_eq!(done[0].published, [message.encode()]);
     group.decider.tuning.level = Level(3);
     let done = group.run(0, &[exec(0, &[&[b"set", b"a", b"2"], &[b"publish", b"news", b"hi"]])]);
-    let carried = (Broadcast::Several(vec![message.encode()]), &b"*2\r\n+OK\r\n:0\r\n"[..]);
-    assert_eq!((Broadcast::split_answer(&done[0].reply), done[0].published.len()), (Some(carried), 0));
+    let carried = Carrying {
+        calls: b"",
+        messages: Some(Broadcast::Several(vec![message.encode()])),
+        reply: b"*2\r\n+OK\r\n:0\r\n",
+    };
+    assert_eq!((Carrying::decode(&done[0].reply), done[0].published.len()), (Some(carried), 0));
     assert!(done[0].entry.is_some());
 }
 

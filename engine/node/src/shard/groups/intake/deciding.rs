@@ -48,8 +48,7 @@ impl<D: Disk> Intake<'_, D> {
         }
         // A full disk refuses most writes, so commands are decided singly: none may see a refused write.
         let some = &requests[..if is_disk_full { 1 } else { requests.len() }];
-        let commands = some.iter().map(|(_, body)| encoded(*body)).collect();
-        let Some(Decision { unix_ms, decided, .. }) = replica.decision(self.turn, unix_ms, commands) else {
+        let Some(Decision { unix_ms, decided, .. }) = replica.decision(self.turn, unix_ms, some) else {
             self.groups.note_busy(number);
             return 0;
         };
@@ -131,8 +130,10 @@ impl<D: Disk> Intake<'_, D> {
 }
 
 impl Replica {
-    /// The decision on the first of `commands`: the one that is ready, or a new one. `None`: they must wait.
-    fn decision(&mut self, turn: &Turn, unix_ms: u64, commands: Vec<Vec<u8>>) -> Option<Decision> {
+    /// The decision on the first of `requests`: the one that is ready, or a new one. `None`: they must wait.
+    fn decision(&mut self, turn: &Turn, unix_ms: u64, requests: &[Offer<'_>]) -> Option<Decision> {
+        let commands: Vec<_> = requests.iter().map(|(_, body)| encoded(*body)).collect();
+        let are_passed_on = requests.iter().any(|(head, _)| head.proxied);
         let (term, last) = (self.raft.term(), self.raft.last());
         if let Some(mut ready) = self.decisions.ready.take()
             && (ready.term, ready.last) == (term, last)
@@ -155,8 +156,8 @@ impl Replica {
         let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
             let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
             let mut some = commands.iter().map(Vec::as_slice).take_while(|_| pulse::counted() < until);
-            let decide =
-                || worker.machine.inspect(|machine| machine.decide(unix_ms, Matter::Commands(&mut some)));
+            let matter = Matter::Commands { commands: &mut some, are_passed_on };
+            let decide = || worker.machine.inspect(|machine| machine.decide(unix_ms, matter));
             let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide);
             Ended::Decided(Decision { term, last, unix_ms, commands, decided })
         });
