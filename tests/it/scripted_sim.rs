@@ -336,6 +336,11 @@ fn clients_of_followers_hear_at_once() {
 }
 
 #[test]
+fn unwritten_entries_are_proposed_again() {
+    on_many_seeds(failover_scripts::unwritten_entries_are_proposed_again);
+}
+
+#[test]
 fn a_late_write_is_not_taken() {
     on_many_seeds(failover_scripts::a_late_write_is_not_taken);
 }

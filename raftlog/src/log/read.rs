@@ -85,6 +85,21 @@ impl<D: Disk> Log<D> {
         Cached::Hit { last, bytes }
     }
 
+    /// Pushes copies of the records of `group` behind [`Log::visible`] to `out`. Their entries may lack
+    /// checksums, and include those that a later term has replaced.
+    pub fn copy_unissued(&self, group: GroupId, out: &mut Vec<Buffer>) {
+        let Some(log) = self.groups.get(group) else { return };
+        for record in log.records_from(log.visible(self.issued).next()) {
+            let queued = self.queue.iter().map(|queued| (queued.closed.seq, &queued.closed.buffer[..]));
+            let mut batches = queued.chain(self.building.iter().map(|open| (open.seq, open.bodies())));
+            if let Some((_, batch)) = batches.find(|(seq, _)| *seq == record.batch) {
+                out.push(Buffer::copy_from(
+                    &batch[usize_of(record.body_offset)..][..usize_of(record.body_bytes)],
+                ));
+            }
+        }
+    }
+
     /// Like [`Log::cached`], but reads uncached entries from the disk, and verifies their checksums and
     /// identity. They are not added to the cache. The future does not borrow the log: run it in the
     /// background. The segments that it reads are not reused while it lives.

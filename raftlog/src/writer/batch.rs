@@ -122,6 +122,11 @@ impl BatchBuilder {
         self.bytes_for(self.records.len(), 0)
     }
 
+    /// The batch as far as it has bodies.
+    pub(crate) fn bodies(&self) -> &[u8] {
+        &self.buffer[..self.bodies_end]
+    }
+
     /// Whether `first` directly follows the newest record, in the same group, incarnation and term.
     #[inline]
     pub(crate) fn continues(&self, group: GroupId, incarnation: u32, first: EntryId) -> bool {

@@ -239,3 +239,20 @@ pub fn a_new_leader_has_the_newest_settings(mut random: Rng, trace: Trace) {
     }
     script.end();
 }
+
+/// A leader is replaced while its own clients' writes still wait for its disk. They go to the next leader.
+pub fn unwritten_entries_are_proposed_again(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| profile.deadline_us = 20_000_000);
+    (0..3).for_each(|machine| script.until_done(machine, "SADD set member"));
+    let leader = calm_leader(&mut script);
+    script.slow_log(leader, 2_500_000);
+    // These writes fill the log's pipeline, so that the next batch stays open.
+    for _ in 0..10 {
+        script.send(leader, &lines(&["INCR other"]));
+        script.pass(20_000);
+    }
+    let pipeline = counting(&mut random, "n", false);
+    script.send(leader, &pipeline.0);
+    claim_replies(&mut script, &pipeline, "a stalled disk");
+    script.end();
+}

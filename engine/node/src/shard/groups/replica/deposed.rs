@@ -33,6 +33,9 @@ impl Replica {
         let (Some(oldest), Some(newest)) = (self.waiters.oldest(), self.waiters.newest()) else { return };
         if self.kept.is_empty() {
             let _: Cached = log.cached(self.group, oldest.index, newest.index, usize::MAX, &mut self.kept);
+            if !runtime::mutant!("write.unissued_is_refused") {
+                log.copy_unissued(self.group, &mut self.kept);
+            }
         }
     }
 
@@ -47,7 +50,7 @@ impl Replica {
         let mut entries = entries.peekable();
         let (mut again, mut decided) = (Vec::new(), self.decisions.take_before(term).into_iter().peekable());
         for waiter in self.waiters.take_before(term) {
-            while entries.next_if(|entry| entry.id.index < waiter.id.index).is_some() {}
+            while entries.next_if(|entry| entry.id < waiter.id).is_some() {}
             while decided.next_if(|answer| answer.entry.index < waiter.id.index).is_some() {}
             let (kind, bytes) = match decided.next_if(|answer| answer.entry == waiter.id) {
                 Some(answer) => (Kind::Decide, Some(answer.command)),
@@ -66,7 +69,7 @@ impl Replica {
             };
             match bytes.filter(|_| !proxied) {
                 Some(bytes) => again.push((waiter.id, Request { head, bytes })),
-                // An entry that never left the open batch was not kept.
+                // An entry that had left the log's cache was not kept.
                 None => answers.fail(waiter.to, waiter.to.unapplied(Outcome::Refused)),
             }
         }
