@@ -36,6 +36,8 @@ pub struct Link<S> {
     backoff: Backoff,
     /// The version that the next greeting says at least, as the peer has refused the ones before.
     version: u16,
+    /// The start of the peer in which a young connection was last dialed again at once.
+    hurried_boot: Option<u64>,
     outputs: VecDeque<Output<S>>,
     counters: Counters,
     log_budget: LogBudget,
@@ -90,6 +92,7 @@ impl<S: Copy + Eq + Debug> Link<S> {
             phase: Phase::Waiting { dial_at: Time::NEVER },
             backoff: Backoff::new(settings.backoff_min, settings.backoff_max, settings.seed),
             version: 0,
+            hurried_boot: None,
             outputs: VecDeque::new(),
             counters: Counters::default(),
             log_budget: LogBudget::default(),
@@ -359,10 +362,15 @@ impl<S: Copy + Eq + Debug> Link<S> {
                 self.counters.lost += 1;
                 self.counters.silent += u64::from(lost == Lost::Silent);
                 self.counters.replaced += u64::from(lost == Lost::Replaced);
-                if now.saturating_sub(up.since) >= SETTLED {
+                let is_settled = now.saturating_sub(up.since) >= SETTLED;
+                if is_settled {
                     self.backoff.reset();
-                    asks_at_once = lost == Lost::Closed && self.role != Role::Stopped;
                 }
+                // A young connection gets one such call, so that a peer which closes each one causes no storm.
+                asks_at_once = lost == Lost::Closed
+                    && self.role != Role::Stopped
+                    && (is_settled
+                        || !up.forming && self.hurried_boot.replace(up.peer.boot) != Some(up.peer.boot));
                 if lost == Lost::Regreeted {
                     wait = Some(Duration::ZERO);
                 }

@@ -125,7 +125,9 @@ fn a_connection_to_another_disk_is_closed_when_the_members_change() {
     let now = world.now;
     world.ends[0].link.keep_only(now, 1002);
     assert!(world.ends[0].link.is_up());
+    world.ends[0].local.directory.nodes[1].incarnation = 7;
     world.ends[0].link.keep_only(now, 7);
     world.settle();
-    assert_eq!(world.ends[0].seen, ["established", "lost: the peer is no member any more"]);
+    assert_eq!(world.ends[0].seen[..2], ["established", "lost: the peer is no member any more"]);
+    assert!(!world.ends[0].link.is_up(), "the peer's next call is refused");
 }

@@ -203,6 +203,17 @@ fn both_ends_learn_at_once_that_the_peer_refuses_calls() {
 }
 
 #[test]
+fn a_young_connection_is_dialed_again_at_once_but_only_once() {
+    let mut world = World::new();
+    for is_mended in [true, false] {
+        world.settle();
+        world.break_cables();
+        world.settle();
+        assert_eq!(world.ends[0].link.is_up(), is_mended);
+    }
+}
+
+#[test]
 fn a_broken_cable_is_mended_at_once() {
     let mut world = World::new();
     world.settle();
