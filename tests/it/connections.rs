@@ -186,3 +186,24 @@ fn the_calls_of_a_script_count_at_the_node_of_its_client() {
         }
     }
 }
+
+#[test]
+fn a_script_publishes_among_many_subscriptions_and_after_its_client_has_gone() {
+    let cluster = start();
+    let mut subscriber = client(cluster.address(1), &[]);
+    for first in (0..100_000).step_by(1000) {
+        let channels: String = (first..first + 1000).map(|number| format!(" c{number}")).collect();
+        subscriber.send(format!("SUBSCRIBE{channels}\r\n").as_bytes()).unwrap();
+        (0..1000).for_each(|_| drop(subscriber.receive().unwrap()));
+    }
+    let script = |message: &str| {
+        format!("EVAL \"redis.call('incr',KEYS[1]);return(redis.call('publish','c99999','{message}'))\" 1 k")
+    };
+    for id in [1, 2, 3] {
+        let mut publisher = client(cluster.address(id), &[]);
+        soon("the count", || publisher.line(&script("early")).unwrap() == Value::Integer(1));
+        publisher.send(format!("{}\r\n", script("last")).as_bytes()).unwrap();
+        drop(publisher);
+        while subscriber.receive().unwrap().items().unwrap()[2].text().unwrap() != "last" {}
+    }
+}

@@ -341,6 +341,16 @@ fn unwritten_entries_are_proposed_again() {
 }
 
 #[test]
+fn a_gap_outlives_its_sender() {
+    on_many_seeds(message_scripts::a_gap_outlives_its_sender);
+}
+
+#[test]
+fn a_message_needs_a_quorum() {
+    on_many_seeds(message_scripts::a_message_needs_a_quorum);
+}
+
+#[test]
 fn a_late_write_is_not_taken() {
     on_many_seeds(failover_scripts::a_late_write_is_not_taken);
 }

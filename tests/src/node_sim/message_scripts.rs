@@ -74,3 +74,47 @@ pub fn clients_of_followers_hear_at_once(mut random: Rng, trace: Trace) {
     }
     script.end();
 }
+
+/// A subscriber is closed if it has missed an acknowledged message, and only then, though the sender dies before it can tell.
+pub fn a_gap_outlives_its_sender(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for is_cut in [false, true] {
+        let leader = calm_leader(&mut script);
+        let (sender, receiver) = ((leader + 1) % 3, (leader + 2) % 3);
+        script.send(receiver, &lines(&["SUBSCRIBE news"]));
+        if is_cut {
+            script.cut_between(sender, receiver);
+            script.reset_links(sender);
+        }
+        script.pass(100_000);
+        let receivers = script.ask(sender, "PUBLISH news last");
+        script.claim(
+            receivers == Some(Value::Integer((!is_cut).into())),
+            &format!("PUBLISH answers {receivers:?}"),
+        );
+        script.pass(5_000);
+        script.kill(sender);
+        script.heal();
+        let returns_at_once = random.bool();
+        if returns_at_once {
+            script.restart(sender);
+        }
+        script.pass(3_000_000);
+        script.claim(script.is_connected() != is_cut, &format!("the subscriber is closed: {}", !is_cut));
+        script.replies(0);
+        script.restart(sender);
+    }
+    script.end();
+}
+
+/// A node that has just lost the others acknowledges no message.
+pub fn a_message_needs_a_quorum(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    calm_leader(&mut script);
+    let machine = random.usize(..3);
+    script.cut(&[machine]);
+    let reply = script.ask_at_once(machine, "PUBLISH news unheard");
+    script.claim(!matches!(reply, Some(Value::Integer(_))), &format!("PUBLISH answers {reply:?}"));
+    script.heal();
+    script.end();
+}

@@ -349,6 +349,11 @@ impl Script {
         self.world.weather.cut(|from, to| apart.contains(&from) != apart.contains(&to));
     }
 
+    /// Cuts two machines off each other, and off no third.
+    pub fn cut_between(&mut self, one: usize, other: usize) {
+        self.world.weather.cut(|from, to| [(one, other), (other, one)].contains(&(from, to)));
+    }
+
     /// A machine hears none of the others, which still hear it.
     pub fn deafen(&mut self, machine: usize) {
         self.world.weather.cut(|_, to| to == machine);

@@ -46,6 +46,8 @@ struct Open {
     missing: usize,
     /// The parts with counts that a PUBLISH still needs: those of this node's shards, and of a quorum of nodes.
     needed: usize,
+    /// The parts with counts that a message to other nodes needs to have reached all of them.
+    unconfirmed: usize,
 }
 
 impl Clients {
@@ -86,16 +88,20 @@ impl Clients {
         }
         let needs_quorum = reach.nodes && matches!(**what, Broadcast::Publish { .. });
         let mut needed = if needs_quorum { missing } else { 0 };
+        let mut unconfirmed = 0;
         if reach.nodes && self.shard == 0 {
             needed += if needs_quorum { host.others_in_quorum() } else { 0 };
             let is_message = matches!(
                 **what,
                 Broadcast::Publish { .. } | Broadcast::Several(_) | Broadcast::Invalidate { .. }
             );
+            if is_message {
+                unconfirmed = missing + self.directory.nodes.all().len().saturating_sub(1);
+            }
             let question = if is_message { self.stamped(what.encode()) } else { what.encode() };
             missing += host.ask_nodes(number, &question, deadline);
         }
-        self.open_broadcasts.keep(host, number, Open { reply_to, counts, missing, needed });
+        self.open_broadcasts.keep(host, number, Open { reply_to, counts, missing, needed, unconfirmed });
     }
 }
 
@@ -110,22 +116,27 @@ impl Broadcasts {
     fn keep(&mut self, host: &mut Host<'_>, number: u64, open: Open) {
         if open.missing > 0 {
             self.open.insert(number, open);
-        } else if open.needed > 0 && host.closes_connections() {
+        } else if open.needed > 0 && host.closes_connections() && !runtime::mutant!("messages.need_no_quorum")
+        {
             host.answer(open.reply_to, UNCONFIRMED);
         } else {
             host.answer(open.reply_to, &open.counts.encode());
         }
     }
 
-    /// Adds the part of a shard or a node. Empty bytes stand for a missing answer.
-    pub(super) fn add(&mut self, host: &mut Host<'_>, number: u64, bytes: &[u8]) {
-        let Some(mut open) = self.open.remove(&number) else { return };
+    /// Adds the part of a shard or a node. Empty bytes stand for a missing answer. True: this was the last part of a message
+    /// that some node has not confirmed.
+    pub(super) fn add(&mut self, host: &mut Host<'_>, number: u64, bytes: &[u8]) -> bool {
+        let Some(mut open) = self.open.remove(&number) else { return false };
         if let Some(counts) = SubscriberCounts::decode(bytes) {
             open.counts.add(counts);
             open.needed = open.needed.saturating_sub(1);
+            open.unconfirmed = open.unconfirmed.saturating_sub(1);
         }
         open.missing -= 1;
+        let is_unconfirmed = open.missing == 0 && open.unconfirmed > 0;
         self.keep(host, number, open);
+        is_unconfirmed
     }
 
     /// Adds this shard's part where the awaited setup is in force, or the time is up.
@@ -133,6 +144,6 @@ impl Broadcasts {
         let in_force = host.setup().version;
         let due =
             self.awaiting_setup.extract_if(.., |(_, version, until)| *version <= in_force || *until <= now);
-        due.collect::<Vec<_>>().into_iter().for_each(|(number, ..)| self.add(host, number, b""));
+        due.collect::<Vec<_>>().into_iter().for_each(|(number, ..)| _ = self.add(host, number, b""));
     }
 }

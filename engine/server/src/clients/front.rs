@@ -13,7 +13,6 @@ use runtime::SocketId;
 use super::Clients;
 use super::broadcasts::Reach;
 use super::messages::{called_node, concerns};
-use super::relay::Stamp;
 use super::requests::Requests;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
@@ -98,18 +97,11 @@ impl Front for Clients {
         }
     }
 
-    fn handle_question(&mut self, host: &mut Host<'_>, mut question: &[u8], reply_to: ReplyTo) -> bool {
-        if self.on_counts(question) {
+    fn handle_question(&mut self, host: &mut Host<'_>, question: &[u8], reply_to: ReplyTo) -> bool {
+        let question = self.on_stamps(host, question);
+        if question.is_empty() || self.on_counts(question) {
             host.answer(reply_to, b"+");
             return true;
-        }
-        if let Some((stamp, message)) = Stamp::split(question) {
-            self.on_stamp(host, stamp, !message.is_empty());
-            if message.is_empty() {
-                host.answer(reply_to, b"+");
-                return true;
-            }
-            question = message;
         }
         let Some(what) = Broadcast::decode(question) else { return false };
         self.broadcast(host, &Arc::new(what), Reach { shards: true, nodes: false }, reply_to);
@@ -119,7 +111,9 @@ impl Front for Clients {
     fn handle_part(&mut self, host: &mut Host<'_>, number: u64, answer: &[u8]) {
         self.relay.on_answer(number, answer);
         self.telling.on_answer(number, answer);
-        self.open_broadcasts.add(host, number, answer);
+        if self.open_broadcasts.add(host, number, answer) {
+            self.probe(host, true);
+        }
     }
 
     fn offer_requests(&mut self, dispatch: &mut dyn FnMut(&[Offer<'_>])) {
@@ -173,7 +167,7 @@ impl Front for Clients {
     fn review(&mut self, host: &mut Host<'_>) {
         self.measure(self.connections.now);
         self.review_service(host);
-        self.probe(host);
+        self.probe(host, false);
         self.review_counts(host);
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }

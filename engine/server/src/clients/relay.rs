@@ -4,6 +4,9 @@
 //! From feature level 3 on, shard 0 puts a [`Stamp`] in front of each message to other nodes. It also sends the stamp alone, as
 //! a *probe*, until all nodes have confirmed it: the last message may be the lost one. A probe also tells the nodes the
 //! sender's Sentinel port.
+//!
+//! A sender may die before it reaches a node again. So a message that a node has not confirmed is followed by a probe at once, and
+//! every node appends to its own probes the last ones of the senders that are gone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +16,7 @@ use raft::{NodeId, Time};
 
 use super::Clients;
 use super::front::Message;
+use node::directory::Directory;
 use node::shard::front::Host;
 use node::shard::settings::ShardSettings;
 
@@ -23,18 +27,21 @@ const TAG: u8 = 0x80;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The starts of each node whose last probes are passed on. Twice as many are kept, so that no node hears of one that it has forgotten.
+const STARTS_PASSED_ON: usize = 8;
+
 /// What a node has published. Its bytes are [`TAG`] and the fields, each in 8 bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Stamp {
-    pub(super) node: u64,
+struct Stamp {
+    node: u64,
     /// Differs with each start of the node.
-    pub(super) start: u64,
+    start: u64,
     /// The messages of this start, before the one that follows the stamp.
-    pub(super) published: u64,
+    published: u64,
     /// The age of the newest of them.
-    pub(super) age_us: u64,
+    age_us: u64,
     /// 0 without one.
-    pub(super) sentinel_port: u64,
+    sentinel_port: u64,
 }
 
 impl Stamp {
@@ -45,7 +52,7 @@ impl Stamp {
     }
 
     /// Splits a question into its stamp and its message, which a probe lacks.
-    pub(super) fn split(question: &[u8]) -> Option<(Stamp, &[u8])> {
+    fn split(question: &[u8]) -> Option<(Stamp, &[u8])> {
         let (fields, message) = question.strip_prefix(&[TAG])?.split_first_chunk::<40>()?;
         let [node, start, published, age_us, sentinel_port] =
             std::array::from_fn(|at| u64::from_le_bytes(fields.as_chunks().0[at]));
@@ -53,22 +60,59 @@ impl Stamp {
     }
 }
 
-/// The newest stamp of each other node, with its message counted.
+/// What this node has heard of one start of another.
 #[derive(Default)]
-pub(super) struct Heard(BTreeMap<NodeId, Stamp>);
+struct Start {
+    /// The newest stamp, with its message counted.
+    stamp: Stamp,
+    /// The newest probe, and its arrival.
+    probe: Option<(Stamp, Time)>,
+}
+
+/// The latest starts of each other node, the newest first.
+#[derive(Default)]
+pub(super) struct Heard(BTreeMap<u64, Vec<Start>>);
 
 impl Heard {
     pub(super) fn sentinel_port(&self, node: NodeId) -> Option<u16> {
-        u16::try_from(self.0.get(&node)?.sentinel_port).ok().filter(|port| *port != 0)
+        u16::try_from(self.0.get(&node.0.into())?.first()?.stamp.sentinel_port).ok().filter(|port| *port != 0)
     }
 
     /// Records a stamp. Returns whether messages before it are missing.
-    pub(super) fn add(&mut self, stamp: Stamp, has_message: bool) -> bool {
-        let Ok(node) = u16::try_from(stamp.node) else { return false };
-        let counted = Stamp { published: stamp.published.saturating_add(has_message.into()), ..stamp };
-        let known = self.0.insert(NodeId(node), counted).filter(|known| known.start == stamp.start);
-        stamp.published > known.map_or(0, |known| known.published)
+    fn add(&mut self, stamp: Stamp, carrier: Carrier, now: Time) -> bool {
+        let starts = self.0.entry(stamp.node).or_default();
+        let found = starts.iter().position(|start| start.stamp.start == stamp.start);
+        let known = found.map(|place| starts.remove(place)).unwrap_or_default();
+        let counted = stamp.published.saturating_add((carrier == Carrier::Message).into());
+        let start = Start {
+            stamp: Stamp { published: counted.max(known.stamp.published), ..stamp },
+            probe: if carrier == Carrier::Probe { Some((stamp, now)) } else { known.probe },
+        };
+        // Only a node's own stamp says which of its starts is the newest.
+        let place = if carrier == Carrier::Witness { found.unwrap_or(starts.len().min(1)) } else { 0 };
+        starts.insert(place, start);
+        starts.truncate(2 * STARTS_PASSED_ON);
+        stamp.published > known.stamp.published
     }
+
+    /// The last probes of the starts that have ended or cannot be reached. Each has had the time to reach the other nodes.
+    fn of_the_gone(&self, directory: &Directory, now: Time) -> Vec<Stamp> {
+        let probes = self.0.iter().flat_map(|(node, starts)| {
+            let is_there = u16::try_from(*node).is_ok_and(|node| directory.nodes.is_reachable(NodeId(node)));
+            starts.iter().take(STARTS_PASSED_ON).skip(is_there.into()).filter_map(|start| start.probe)
+        });
+        let due = probes.filter(|(stamp, at)| stamp.published > 0 && *at + PROBE_INTERVAL <= now);
+        due.map(|(stamp, at)| Stamp { age_us: stamp.age_us.saturating_add(now.0 - at.0), ..stamp }).collect()
+    }
+}
+
+/// What has brought a stamp.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Carrier {
+    Message,
+    Probe,
+    /// The probe of another node.
+    Witness,
 }
 
 /// The sender's side, on shard 0.
@@ -84,7 +128,7 @@ pub(super) struct Relay {
 struct Probe {
     /// The number of its question.
     number: Option<u64>,
-    /// The count that it told, and the directory's epoch if it told a port: a node that restarts forgets the port.
+    /// The sum of the counts that it told, and the directory's epoch if it told a port: a node that restarts forgets the port.
     told: (u64, u64),
     /// The nodes that have not confirmed it.
     missing: usize,
@@ -122,28 +166,47 @@ impl Clients {
         question
     }
 
-    /// Sends a probe, if one is due.
-    pub(super) fn probe(&mut self, host: &mut Host<'_>) {
+    /// Sends a probe, if one is due. With `is_urgent`, new counts do not wait for the interval.
+    pub(super) fn probe(&mut self, host: &mut Host<'_>, is_urgent: bool) {
         let (relay, now) = (&mut self.relay, self.connections.now);
-        let told =
-            (relay.own.published, if relay.own.sentinel_port == 0 { 0 } else { self.directory.epoch() });
-        let is_due = (relay.probe.missing > 0 || relay.probe.told != told) && relay.probe.repeat_at <= now;
-        if !is_due || self.shard != 0 || self.directory.allows(&STAMPS).is_err() {
+        let is_time = relay.probe.repeat_at <= now;
+        if self.shard != 0 || !(is_time || is_urgent) || self.directory.allows(&STAMPS).is_err() {
+            return;
+        }
+        let mut stamps = vec![relay.stamp(now)];
+        if !runtime::mutant!("messages.gap_dies_with_sender") {
+            stamps.extend(self.shared.heard().of_the_gone(&self.directory, now));
+        }
+        let sum = stamps.iter().fold(0_u64, |sum, stamp| sum.wrapping_add(stamp.published));
+        let told = (sum, if relay.own.sentinel_port == 0 { 0 } else { self.directory.epoch() });
+        if relay.probe.told == told && !(is_time && relay.probe.missing > 0) {
             return;
         }
         let (number, repeat_at) = (self.open_broadcasts.take_number(), now + PROBE_INTERVAL);
         let missing = self.directory.nodes.all().len().saturating_sub(1);
         relay.probe = Probe { number: Some(number), told, missing, repeat_at };
-        host.ask_nodes(number, &relay.stamp(now).encode(&[]), repeat_at);
+        let question: Vec<u8> = stamps.iter().flat_map(|stamp| stamp.encode(&[])).collect();
+        host.ask_nodes(number, &question, repeat_at);
     }
 
-    /// Records another node's stamp, and tells all shards of a gap.
-    pub(super) fn on_stamp(&mut self, host: &mut Host<'_>, stamp: Stamp, has_message: bool) {
-        if self.shared.heard().add(stamp, has_message) {
-            let published_at = Time(self.connections.now.0.saturating_sub(stamp.age_us));
-            host.other_shards().for_each(|shard| host.send(shard, Message::Missed(published_at)));
-            self.on_missed(published_at);
+    /// Records the stamps in front of another node's question, and tells all shards of a gap. Returns the rest, which a probe lacks.
+    pub(super) fn on_stamps<'q>(&mut self, host: &mut Host<'_>, mut question: &'q [u8]) -> &'q [u8] {
+        let (now, mut is_first) = (self.connections.now, true);
+        while let Some((stamp, rest)) = Stamp::split(question) {
+            let carrier = match rest {
+                _ if !is_first => Carrier::Witness,
+                [] | [TAG, ..] => Carrier::Probe,
+                _ => Carrier::Message,
+            };
+            let is_other = stamp.node != self.relay.own.node && stamp.node <= u16::MAX.into();
+            if is_other && self.shared.heard().add(stamp, carrier, now) {
+                let published_at = Time(now.0.saturating_sub(stamp.age_us));
+                host.other_shards().for_each(|shard| host.send(shard, Message::Missed(published_at)));
+                self.on_missed(published_at);
+            }
+            (question, is_first) = (rest, false);
         }
+        question
     }
 
     /// Dismisses the subscribers that were connected when a missing message was published.
@@ -163,7 +226,7 @@ mod tests {
             let question = Stamp { node: 2, start, published, ..Stamp::default() }.encode(message.as_bytes());
             assert_eq!(Stamp::split(&question[..question.len() - message.len() - 1]), None);
             let (stamp, message) = Stamp::split(&question).unwrap();
-            heard.add(stamp, !message.is_empty())
+            heard.add(stamp, if message.is_empty() { Carrier::Probe } else { Carrier::Message }, Time(0))
         };
         let stamps = [
             (7, 0, "a"),
@@ -176,5 +239,13 @@ mod tests {
             (9, 1, ""),
         ];
         assert_eq!(stamps.map(hear), [false, false, true, false, true, false, false, true]);
+        let witnessed = |(start, published)| {
+            heard.add(Stamp { node: 2, start, published, ..Stamp::default() }, Carrier::Witness, Time(0))
+        };
+        assert_eq!(
+            [(7, 4), (7, 5), (8, 2), (8, 2), (6, 1)].map(witnessed),
+            [false, false, true, false, true]
+        );
+        assert_eq!(heard.0[&2][0].stamp.start, 9);
     }
 }
