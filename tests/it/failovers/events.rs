@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use ringraft_tests::switch::CLIENTS;
 use testkit::needs;
 
+use super::programs::Way;
 use super::site::Site;
 use crate::service;
 
@@ -22,6 +24,7 @@ pub const EVENTS: &[Event] = &[
     Event { name: "rolling-restart", is_short: true, is_invisible: false, happen: rolling_restart },
     Event { name: "kills", is_short: true, is_invisible: false, happen: kills },
     Event { name: "cut", is_short: true, is_invisible: false, happen: cut },
+    Event { name: "vanish", is_short: false, is_invisible: false, happen: vanish },
     Event { name: "no-quorum", is_short: false, is_invisible: false, happen: no_quorum },
 ];
 
@@ -53,12 +56,23 @@ fn kills(site: &mut Site) {
     }
 }
 
-/// The node with the most clients leads and loses its peers, but not its clients, until all programs work without it.
+/// The node with the most clients leads and loses its peers, but not its clients, until all programs work without it. Those with one
+/// name for all nodes may stay with it.
 fn cut(site: &mut Site) {
     let id = site.lead_at_busiest();
     site.switch.cut(&[id], &site.others(id));
     site.note_crash();
-    site.settle();
+    site.settle_ways(|way| way != Way::Name);
+    site.switch.heal();
+    site.status(id, "");
+}
+
+/// The node with the most clients leads, and no packet reaches or leaves it for 20 s. A program with a longer pause has waited for it.
+fn vanish(site: &mut Site) {
+    let id = site.lead_at_busiest();
+    site.switch.cut(&[id], &[site.others(id), vec![CLIENTS]].concat());
+    site.note_crash();
+    service::pass(Duration::from_secs(20));
     site.switch.heal();
     site.status(id, "");
 }

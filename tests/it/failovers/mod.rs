@@ -1,5 +1,6 @@
 //! Real programs outlive real events. Every [program](programs::PROGRAMS) runs twice, with Sentinel settings and behind HAProxy,
-//! while a cluster goes through all [events](events::EVENTS).
+//! while a cluster goes through all [events](events::EVENTS). In the long form the plain clients also run with one name for all
+//! nodes, and as cluster clients.
 //!
 //! No process ends, no job or acknowledged write is lost, and no transaction is half applied. The test prints each program's
 //! longest pause and its errors in each event. `RINGRAFT_FAILOVERS` may name the programs, ways and events to run.
@@ -29,7 +30,8 @@ fn named<T>(table: &'static [T], name: impl Fn(&T) -> &str) -> Option<Vec<&'stat
 #[test]
 fn real_programs_outlive_failovers() {
     let programs = named(PROGRAMS, |program| program.name).unwrap_or_else(|| PROGRAMS.iter().collect());
-    let ways = named(&Way::ALL, |way| way.name()).unwrap_or_else(|| Way::ALL.iter().collect());
+    let ways = named(&Way::ALL, |way| way.name())
+        .unwrap_or_else(|| Way::ALL.iter().filter(|way| way.is_main() || needs::is_long()).collect());
     let usual = || EVENTS.iter().filter(|event| event.is_short || needs::is_long()).collect();
     let events = named(EVENTS, |event| event.name).unwrap_or_else(usual);
     let Some(mut site) = Site::start(&programs, &ways) else { return };

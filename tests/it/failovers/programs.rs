@@ -5,7 +5,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `WAY`, `ADDRESSES` | `sentinel` and all nodes, or `haproxy` and its address |
+//! | `WAY`, `ADDRESSES` | `sentinel` or `cluster` and all nodes; `haproxy` and its address; or `name` and one name for all nodes |
 //! | `NAME`, `DATABASE` | the name for its keys, queues and channels, and their database |
 //! | `PAUSE_MS` | the pause between two numbers |
 
@@ -42,7 +42,7 @@ enum Promise {
     PoppedJobs,
     /// Each message arrives while the subscriber's connection lives.
     Messages,
-    /// Each is in the list `NAME:plain`, and by one transaction in `NAME:first` and `NAME:second`.
+    /// Each is in the list `{NAME}:plain`, and by one transaction in `{NAME}:first` and `{NAME}:second`.
     Writes,
 }
 
@@ -71,22 +71,42 @@ const fn program(
     Program { name, commands, pause_ms, promise }
 }
 
-/// How a program finds a node. Its number is the database of its programs.
+/// How a program finds a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Way {
     Sentinel,
     Haproxy,
+    Name,
+    Cluster,
 }
 
 impl Way {
-    pub const ALL: [Way; 2] = [Way::Sentinel, Way::Haproxy];
+    pub const ALL: [Way; 4] = [Way::Sentinel, Way::Haproxy, Way::Name, Way::Cluster];
 
     pub fn name(self) -> &'static str {
-        match self {
-            Way::Sentinel => "sentinel",
-            Way::Haproxy => "haproxy",
-        }
+        ["sentinel", "haproxy", "name", "cluster"][self as usize]
     }
+
+    /// Whether all programs take it, also in the short form. Only the plain clients take the others.
+    pub fn is_main(self) -> bool {
+        matches!(self, Way::Sentinel | Way::Haproxy)
+    }
+
+    /// The database of its programs. A cluster client has only the first.
+    fn database(self) -> u8 {
+        (self == Way::Haproxy).into()
+    }
+}
+
+/// The name of all nodes in [`Way::Name`].
+const HOST: &str = "ringraft.test";
+
+/// The words in front of a command that give it a file of hosts of its own, in which [`HOST`] has all addresses.
+fn with_own_hosts(addresses: &[SocketAddr], file: &Path) -> Vec<OsString> {
+    let hosts: String = addresses.iter().map(|address| format!("{} {HOST}\n", address.ip())).collect();
+    std::fs::write(file, hosts).expect("the hosts are written");
+    let words = ["unshare", "--mount", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$@""#];
+    words.into_iter().map(OsString::from).chain([file.into()]).collect()
 }
 
 /// The words of a command. `None`: its interpreter or its packages are missing.
@@ -105,27 +125,39 @@ fn words(command: &str) -> Option<Vec<OsString>> {
 /// A running program.
 pub struct Run {
     pub name: String,
-    way: Way,
+    pub way: Way,
     promise: Promise,
     pub processes: Vec<Process>,
     pub journal: Journal,
 }
 
 impl Run {
-    /// Starts a program, with its logs in `dir`. `None`: it is not installed.
+    /// Starts a program, with its logs in `dir`. `None`: it is not installed, or does not take this way.
     pub fn start(program: &Program, way: Way, addresses: &[SocketAddr], dir: &Path) -> Option<Run> {
+        if !way.is_main() && program.promise != Promise::Writes {
+            return None;
+        }
         let commands: Vec<_> =
             program.commands.iter().map(|command| words(command)).collect::<Option<_>>()?;
         let name = format!("{}-{}", program.name, way.name());
-        let addresses = addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
+        let (before, addresses) = match way {
+            Way::Name => {
+                (with_own_hosts(addresses, &dir.join(&name)), format!("{HOST}:{}", addresses[0].port()))
+            }
+            _ => (Vec::new(), addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",")),
+        };
         let settings = format!(
             "env PYTHONDONTWRITEBYTECODE=1 WAY={} ADDRESSES={addresses} NAME={name} DATABASE={} PAUSE_MS={}",
             way.name(),
-            way as u8,
+            way.database(),
             program.pause_ms
         );
         let start = |(words, number): (Vec<OsString>, u8)| {
-            spawn(&format!("{name}-{number}"), settings.split(' ').map(OsString::from).chain(words), dir)
+            spawn(
+                &format!("{name}-{number}"),
+                settings.split(' ').map(OsString::from).chain(before.clone()).chain(words),
+                dir,
+            )
         };
         let processes = commands.into_iter().zip(1..).map(start).collect();
         Some(Run { name, way, promise: program.promise, processes, journal: Journal::default() })
@@ -180,8 +212,8 @@ impl Run {
     fn lists(&self, cluster: &Cluster) -> [Vec<u64>; 3] {
         let mut client =
             testkit::client::Client::connect(cluster.address(1), 5 * PATIENCE).expect("a connection");
-        let reads = ["plain", "first", "second"].map(|list| format!("LRANGE {}:{list} 0 -1", self.name));
-        for line in [format!("SELECT {}", self.way as u8), "MULTI".to_owned()].iter().chain(&reads) {
+        let reads = ["plain", "first", "second"].map(|list| format!("LRANGE {{{}}}:{list} 0 -1", self.name));
+        for line in [format!("SELECT {}", self.way.database()), "MULTI".to_owned()].iter().chain(&reads) {
             client.line(line).expect("a reply");
         }
         let reply = client.line("EXEC").expect("a reply");

@@ -52,7 +52,7 @@ impl Site {
         let mut runs = Vec::new();
         for way in ways {
             let addresses = match way {
-                Way::Sentinel => cluster.addresses(),
+                Way::Sentinel | Way::Name | Way::Cluster => cluster.addresses(),
                 Way::Haproxy if haproxy.is_some() => vec![proxy],
                 Way::Haproxy => continue,
             };
@@ -82,9 +82,17 @@ impl Site {
     /// Waits until every program has done new work and all its earlier jobs. A program that ends or fails to is noted and dropped,
     /// so that the others go on.
     pub fn settle(&mut self) {
+        self.settle_ways(|_| true);
+    }
+
+    /// The same for the programs of some ways.
+    pub fn settle_ways(&mut self, is_awaited: impl Fn(Way) -> bool) {
         let (since, deadline) = (now_ms(), Instant::now() + RECOVERY);
         let Site { runs, faults, during, crashes, .. } = self;
         runs.retain_mut(|run| {
+            if !is_awaited(run.way) {
+                return true;
+            }
             let (mut fault, mut has_ended) = (None, false);
             poll::until(deadline, || {
                 run.listen();

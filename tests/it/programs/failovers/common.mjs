@@ -6,6 +6,7 @@ export { listen, load } from '../harness.mjs'
 export const { NAME } = process.env
 export const database = Number(process.env.DATABASE)
 export const usesSentinels = process.env.WAY === 'sentinel'
+export const usesCluster = process.env.WAY === 'cluster'
 export const addresses = process.env.ADDRESSES.split(',').map(address => {
   const [host, port] = address.split(':')
   return { host, port: Number(port) }

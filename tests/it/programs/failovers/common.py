@@ -12,6 +12,7 @@ import redis
 NAME = os.environ["NAME"]
 DATABASE = int(os.environ["DATABASE"])
 USES_SENTINELS = os.environ["WAY"] == "sentinel"
+USES_CLUSTER = os.environ["WAY"] == "cluster"
 ADDRESSES = [(host, int(port)) for host, port in (address.split(":") for address in os.environ["ADDRESSES"].split(","))]
 
 
