@@ -49,6 +49,12 @@ fn settings_of_the_cluster_limit_the_connections_of_each_node() {
         Value::Error("ERR max number of clients reached".into())
     );
 
+    let targets = format!("--target={address},{}", cluster.address(3));
+    assert!(
+        crate::backups::run(&["status", "--check", "--wait=60s", &targets]).status.success(),
+        "it passes a full node by"
+    );
+
     blocked.send(b"BRPOP jobs 0\r\n").unwrap();
     operator.line("CONFIG SET timeout 1").unwrap();
     assert_eq!(idle.receive_to_end().unwrap(), b"");

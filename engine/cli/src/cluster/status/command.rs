@@ -88,7 +88,9 @@ fn look(targets: &[SocketAddr], question: Question) -> Result<Answer, Failure> {
                 Verdict::Doubt(failure) => doubted = doubted.or(Some((report, Err(failure)))),
             },
             Err(error @ ClientError::Link { .. }) => reasons.push(error.to_string()),
-            Err(ClientError::Refused(text)) if text.starts_with("LOADING") => {
+            Err(ClientError::Refused(text))
+                if text.starts_with("LOADING") || text.starts_with("ERR max number of clients") =>
+            {
                 reasons.push(format!("{target}: {text}"));
             }
             Err(error) => {
