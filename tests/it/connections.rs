@@ -184,7 +184,7 @@ fn a_client_with_noloop_hears_only_of_the_writes_of_others() {
 #[test]
 fn the_calls_of_a_script_count_at_the_node_of_its_client() {
     let cluster = start();
-    let script = "EVAL \"redis.call('sadd',KEYS[1],1);redis.pcall('llen',KEYS[1])\" 1 k";
+    let script = "EVAL redis.call('sadd',KEYS[1],1);redis.pcall('llen',KEYS[1]) 1 k";
     for mut client in [1, 2, 3].map(|id| client(cluster.address(id), &[script])) {
         let info = client.line("INFO commandstats errorstats").unwrap().text().unwrap();
         for count in ["cmdstat_sadd:calls=1,", "cmdstat_llen:calls=1,", "errorstat_WRONGTYPE:count=1\r"] {
@@ -203,7 +203,9 @@ fn a_script_publishes_among_many_subscriptions_and_after_its_client_has_gone() {
         (0..1000).for_each(|_| drop(subscriber.receive().unwrap()));
     }
     let script = |message: &str| {
-        format!("EVAL \"redis.call('incr',KEYS[1]);return(redis.call('publish','c99999','{message}'))\" 1 k")
+        format!(
+            "EVAL redis.call([[incr]],KEYS[1]);return(redis.call([[publish]],[[c99999]],[[{message}]])) 1 k"
+        )
     };
     for id in [1, 2, 3] {
         let mut publisher = client(cluster.address(id), &[]);

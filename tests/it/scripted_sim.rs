@@ -351,6 +351,11 @@ fn a_message_needs_a_quorum() {
 }
 
 #[test]
+fn scripts_of_all_nodes_publish_in_the_order_of_their_writes() {
+    on_many_seeds(message_scripts::scripts_of_all_nodes_publish_in_the_order_of_their_writes);
+}
+
+#[test]
 fn a_late_write_is_not_taken() {
     on_many_seeds(failover_scripts::a_late_write_is_not_taken);
 }

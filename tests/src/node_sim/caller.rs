@@ -73,9 +73,10 @@ impl World {
 
     /// It asks on a connection that stays open, and whose replies nobody reads.
     pub fn caller_leaves_asked(&mut self, address: SocketAddr, line: &str) {
+        let before = std::mem::take(&mut self.caller);
         self.caller_calls(address);
         self.caller_asks(format!("{line}\r\n").into_bytes());
-        self.caller = Caller::default();
+        self.caller = before;
     }
 
     /// It leaves.

@@ -67,10 +67,13 @@ pub fn clients_of_followers_hear_at_once(mut random: Rng, trace: Trace) {
         let follower = (calm_leader(&mut script) + 1) % 3;
         script.send(follower, &lines(&listening));
         script.pass(400_000 + random.u64(..100_000));
-        let began_us = script.now_us();
         script.send_more(3, &lines(&["SET k v"]));
-        let (heard, took_us) = (script.replies(2), script.now_us() - began_us);
-        script.claim(took_us < 20_000, &format!("{heard:?} after {took_us} us"));
+        let mut heard = script.send_more(1, &lines(&["PING"]));
+        heard.extend(script.replies(3 - heard.len()));
+        script.claim(
+            heard.last() == Some(&Value::Simple("PONG".into())),
+            &format!("the client hears {heard:?}"),
+        );
     }
     script.end();
 }
@@ -116,5 +119,25 @@ pub fn a_message_needs_a_quorum(mut random: Rng, trace: Trace) {
     let reply = script.ask_at_once(machine, "PUBLISH news unheard");
     script.claim(!matches!(reply, Some(Value::Integer(_))), &format!("PUBLISH answers {reply:?}"));
     script.heal();
+    script.end();
+}
+
+/// Clients of all nodes count and publish the count in one script. A subscriber hears the counts rise.
+pub fn scripts_of_all_nodes_publish_in_the_order_of_their_writes(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    calm_leader(&mut script);
+    script.send(random.usize(..3), &lines(&["SUBSCRIBE news"]));
+    script.pass(100_000);
+    for _ in 0..15 {
+        let line = "EVAL \"redis.call('publish','news',redis.call('incr','n'))\" 1 n";
+        script.send_aside(random.usize(..3), &[line; 3].join("\r\n"));
+        script.pass(random.u64(..1_000));
+    }
+    let heard: Vec<_> =
+        script.replies(46).iter().skip(1).filter_map(|push| push.items()?.last()?.text()).collect();
+    script.claim(
+        heard.iter().cloned().eq((1..=45).map(|count| count.to_string())),
+        &format!("the messages are {heard:?}"),
+    );
     script.end();
 }

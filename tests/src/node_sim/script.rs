@@ -167,8 +167,13 @@ impl Script {
 
     /// Sends a blocking command through a machine, and gives it the time to take its place.
     pub fn block(&mut self, machine: usize, line: &str) {
-        self.world.caller_leaves_asked(super::machine::client_address(machine, 0), line);
+        self.send_aside(machine, line);
         self.pass(SILENCE_US);
+    }
+
+    /// Sends a command on a connection of its own, which stays open and is not read.
+    pub fn send_aside(&mut self, machine: usize, line: &str) {
+        self.world.caller_leaves_asked(super::machine::client_address(machine, 0), line);
     }
 
     /// The clients of the profile begin.

@@ -20,7 +20,7 @@ mod storage;
 use std::any::Any;
 use std::sync::Arc;
 
-use raft::{EntryId, GroupId, Time};
+use raft::{EntryId, GroupId, Term, Time};
 use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
 
 use crate::base::level::Level;
@@ -178,6 +178,10 @@ pub enum Matter<'m, 'c> {
         commands: &'m mut dyn Iterator<Item = &'c [u8]>,
         /// Some come from the clients of other nodes, which the [events](App::take_events) of this replica do not reach.
         are_passed_on: bool,
+        /// The leader's term.
+        term: Term,
+        /// The count of this replica's decisions that were proposed. The others were dropped.
+        proposed: u64,
     },
     /// [`Status::due_ms`] has come. One write may be due before this request, or in a group without requests.
     Due(Option<&'c [u8]>),

@@ -55,7 +55,11 @@ impl<A: App> StateMachine for A {
     }
 
     fn decide(&self, unix_ms: u64, commands: &mut dyn Iterator<Item = &[u8]>) -> Vec<Decided> {
-        App::decide(self, unix_ms, Matter::Commands { commands, are_passed_on: false })
+        App::decide(
+            self,
+            unix_ms,
+            Matter::Commands { commands, are_passed_on: false, term: raft::Term(0), proposed: 0 },
+        )
     }
 
     fn look_ahead(&self, command: &[u8]) {

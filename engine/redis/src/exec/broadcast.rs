@@ -1,6 +1,7 @@
 //! What all shards of all nodes are told or asked, and its bytes. Scripts and connections send it.
 
 use super::users::Denied;
+use crate::base::pack::{Pack, put_number};
 use crate::entry::codec::Reader;
 
 /// The kind of a subscription.
@@ -97,14 +98,40 @@ pub enum Broadcast {
     },
     /// The connection of this id, to which invalidations are redirected, does not exist.
     RedirectLost(u64),
-    /// The encoded messages and denials of one script or transaction, in their order.
-    Several(Vec<Vec<u8>>),
+    /// The encoded messages and denials of one script or transaction, in their order, and its rank among those of its group.
+    Several(Vec<Vec<u8>>, Option<Rank>),
+}
+
+/// The place of a script or transaction among those that have published in its group.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Rank {
+    /// The first slot of the group.
+    pub slot: u16,
+    /// The term of the leader that has decided it.
+    pub term: u64,
+    /// The count of the earlier ones in that term.
+    pub number: u64,
+}
+
+impl Rank {
+    fn encode(self) -> Vec<u8> {
+        let mut out = Vec::new();
+        [self.slot.into(), self.term, self.number]
+            .into_iter()
+            .for_each(|number| put_number(&mut out, number));
+        out
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Rank> {
+        let mut pack = Pack(bytes);
+        Some(Rank { slot: pack.number()?, term: pack.number()?, number: pack.number()? })
+    }
 }
 
 impl Broadcast {
     /// As bytes for another node: `[what 1][sort 1]`, then strings as in [logs](crate::codec).
     pub fn encode(&self) -> Vec<u8> {
-        let number;
+        let (number, rank_bytes);
         let (what, sort, strings): (u8, Sort, Vec<&[u8]>) = match self {
             Broadcast::Publish { sort, channel, message } => (0, *sort, vec![channel, message]),
             Broadcast::Names { sort, pattern } => (1, *sort, pattern.iter().map(Vec::as_slice).collect()),
@@ -140,7 +167,10 @@ impl Broadcast {
                 number = id.to_le_bytes();
                 (13, Sort::Channel, vec![&number])
             }
-            Broadcast::Several(all) => (14, Sort::Channel, all.iter().map(Vec::as_slice).collect()),
+            Broadcast::Several(all, rank) => {
+                rank_bytes = rank.map(Rank::encode).unwrap_or_default();
+                (14, Sort::Channel, all.iter().chain([&rank_bytes]).map(Vec::as_slice).collect())
+            }
         };
         let mut out = vec![what, sort as u8];
         crate::entry::codec::put_strings(&mut out, &strings);
@@ -174,7 +204,10 @@ impl Broadcast {
                 keys: (*what == 11).then_some(strings),
             },
             (13, 1) => Broadcast::RedirectLost(number(&strings[0])?),
-            (14, _) => Broadcast::Several(strings),
+            (14, 1..) => {
+                let rank = Rank::decode(&strings.pop()?);
+                Broadcast::Several(strings, rank)
+            }
             _ => return None,
         })
     }

@@ -1,6 +1,6 @@
 //! The answer of a script or a transaction, with what the client's node is to do beside the reply.
 
-use super::broadcast::Broadcast;
+use super::broadcast::{Broadcast, Rank};
 use crate::base::pack::{self, Pack};
 
 /// The start of such an answer. No reply begins like this.
@@ -35,8 +35,52 @@ impl Carrying<'_> {
         let calls = pack.next()?;
         let messages = match pack.next()? {
             [] => None,
-            bytes => Some(Broadcast::decode(bytes).filter(|all| matches!(all, Broadcast::Several(_)))?),
+            bytes => Some(Broadcast::decode(bytes).filter(|all| matches!(all, Broadcast::Several(..)))?),
         };
         (!Carrying::is_one(pack.0)).then_some(Carrying { calls, messages, reply: pack.0 })
+    }
+}
+
+/// Gives a leader's decisions that publish their [ranks](Rank). A decision that is not proposed leaves no gap.
+#[derive(Debug, Default)]
+pub(crate) struct Ranking {
+    term: u64,
+    /// The count of all proposed decisions, and of those in this term that have a rank, before this round.
+    proposed: u64,
+    ranked: u64,
+    /// The places in this round of the decisions that have a rank.
+    places: Vec<u64>,
+}
+
+impl Ranking {
+    pub(crate) fn begin_round(&mut self, term: u64, proposed: u64) {
+        let kept = self.places.drain(..).filter(|place| self.proposed + place < proposed).count() as u64;
+        self.ranked = if term == self.term { self.ranked + kept } else { 0 };
+        (self.term, self.proposed) = (term, proposed);
+    }
+
+    /// The rank of the decision at `place` in this round.
+    pub(crate) fn next(&mut self, slot: u16, place: usize) -> Rank {
+        let number = self.ranked + self.places.len() as u64;
+        self.places.push(place as u64);
+        Rank { slot, term: self.term, number }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranks_count_only_the_proposed_decisions_of_their_term() {
+        let mut ranking = Ranking::default();
+        let round = |(term, proposed)| {
+            ranking.begin_round(term, proposed);
+            [0, 2].map(|place| ranking.next(0, place).number)
+        };
+        assert_eq!(
+            [(1, 0), (1, 3), (1, 3), (1, 5), (2, 8)].map(round),
+            [[0, 1], [2, 3], [2, 3], [3, 4], [0, 1]]
+        );
     }
 }

@@ -11,6 +11,7 @@ use redis::{Broadcast, SubscriberCounts};
 use super::Clients;
 use super::errors::UNCONFIRMED;
 use super::front::Message;
+use super::ranks::{Early, Ranks};
 use node::request::ReplyTo;
 use node::shard::front::Host;
 
@@ -37,6 +38,7 @@ pub(super) struct Broadcasts {
     open: HashMap<u64, Open>,
     /// Broadcasts that wait for a version of the setup on this shard: number, version, deadline.
     awaiting_setup: Vec<(u64, u64, Time)>,
+    pub(super) ranks: Ranks,
 }
 
 struct Open {
@@ -66,6 +68,7 @@ impl Clients {
                     .map(|ask| self.on_clients_ask(&ask, reply_to, host.actions()));
                 answer.map(|(lines, count)| SubscriberCounts::listed(lines, count)).unwrap_or_default()
             }
+            Broadcast::Several(_, Some(_)) => SubscriberCounts::default(),
             _ => self.on_broadcast(what),
         };
         let broadcasts = &mut self.open_broadcasts;
@@ -76,6 +79,12 @@ impl Clients {
             && !runtime::mutant!("setup.answered_early")
         {
             broadcasts.awaiting_setup.push((number, version, deadline));
+            missing += 1;
+        }
+        let mut due = Vec::new();
+        if let Broadcast::Several(_, Some(rank)) = **what {
+            let may_wait = self.channels.counts() != [0; 3] && !runtime::mutant!("messages.rank_ignored");
+            due = broadcasts.ranks.add(rank, (Arc::clone(what), number), self.connections.now, may_wait);
             missing += 1;
         }
         for shard in host.other_shards().filter(|_| reach.shards) {
@@ -93,7 +102,7 @@ impl Clients {
             needed += if needs_quorum { host.others_in_quorum() } else { 0 };
             let is_message = matches!(
                 **what,
-                Broadcast::Publish { .. } | Broadcast::Several(_) | Broadcast::Invalidate { .. }
+                Broadcast::Publish { .. } | Broadcast::Several(..) | Broadcast::Invalidate { .. }
             );
             if is_message {
                 unconfirmed = missing + self.directory.nodes.all().len().saturating_sub(1);
@@ -102,10 +111,30 @@ impl Clients {
             missing += host.ask_nodes(number, &question, deadline);
         }
         self.open_broadcasts.keep(host, number, Open { reply_to, counts, missing, needed, unconfirmed });
+        self.deliver(host, due);
+    }
+
+    /// Gives this shard's subscribers the messages whose rank has come, and confirms them.
+    pub(super) fn deliver(&mut self, host: &mut Host<'_>, due: Vec<Early>) {
+        for Early { messages, number, .. } in due {
+            let counts = self.on_broadcast(&messages);
+            self.on_broadcast_part(host, number, &counts.encode());
+        }
+    }
+
+    /// Adds a part to an open broadcast. A message that ends without some node is followed by a probe.
+    pub(super) fn on_broadcast_part(&mut self, host: &mut Host<'_>, number: u64, bytes: &[u8]) {
+        if self.open_broadcasts.add(host, number, bytes) {
+            self.probe(host, true);
+        }
     }
 }
 
 impl Broadcasts {
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
     /// The number for a new question.
     pub(super) fn take_number(&mut self) -> u64 {
         self.next += 1;
@@ -126,7 +155,7 @@ impl Broadcasts {
 
     /// Adds the part of a shard or a node. Empty bytes stand for a missing answer. True: this was the last part of a message
     /// that some node has not confirmed.
-    pub(super) fn add(&mut self, host: &mut Host<'_>, number: u64, bytes: &[u8]) -> bool {
+    fn add(&mut self, host: &mut Host<'_>, number: u64, bytes: &[u8]) -> bool {
         let Some(mut open) = self.open.remove(&number) else { return false };
         if let Some(counts) = SubscriberCounts::decode(bytes) {
             open.counts.add(counts);

@@ -1,7 +1,8 @@
 //! The messages of scripts and transactions. They come with the group's answer, and the client's node sends them like those of
 //! PUBLISH: after the connection's earlier commands have their answers, and before the reply leaves.
 //!
-//! An answer comes once, whatever becomes of the leader, and so do its messages.
+//! An answer comes once, whatever becomes of the leader, and so do its messages. Their rank keeps the order between connections
+//! (`ranks.rs`).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,12 +17,19 @@ use node::request::{Outcome, ReplyTo};
 /// The `part` of the answer which says that the messages of a reply have been sent.
 pub(super) const SENT: u32 = ReplyTo::LOOKUP - ReplyTo::SPECULATIVE - 1;
 
+/// Messages follow unconfirmed ones of their connection only below this number of open broadcasts on the shard, and within these
+/// bytes. More could overfill the links, which would lose them.
+const UNDER_WAY_MAX: usize = 128;
+const UNDER_WAY_BYTES_MAX: usize = 32 << 10;
+
 /// An answer whose reply waits for its messages.
 struct Held {
     part: u32,
     reply: Vec<u8>,
     /// `None`: they are on their way.
     messages: Option<Broadcast>,
+    /// The first slot of their group, if they have a rank.
+    slot: Option<u16>,
     bytes: usize,
 }
 
@@ -38,18 +46,35 @@ impl Carried {
         self.bytes
     }
 
-    /// Takes the next messages with their reply's number, if no earlier reply is open.
+    /// Adds to `out` the messages before which no reply is open, but for those of the same group that are on their way. The shard has
+    /// `open` broadcasts beside those in `out`.
     #[inline]
-    pub(super) fn take_due(&mut self, replies: &ReplyQueue) -> Option<(u64, Broadcast)> {
+    pub(super) fn send_due(
+        &mut self,
+        socket: SocketId,
+        replies: &ReplyQueue,
+        open: usize,
+        out: &mut Vec<(Broadcast, ReplyTo)>,
+    ) {
         if self.held.is_empty() {
-            return None;
+            return;
         }
-        let is_early = |reply: u64| replies.first_open().is_some_and(|open| open < reply);
-        let (reply, held) = self.held.iter_mut().next()?;
-        if is_early(*reply) && !runtime::mutant!("messages.sent_on_arrival") {
-            return None;
+        let (mut from, mut before, mut bytes) = (replies.first(), None::<Option<u16>>, 0);
+        for (&reply, held) in &mut self.held {
+            bytes += held.bytes;
+            let has_room = open + out.len() < UNDER_WAY_MAX && bytes <= UNDER_WAY_BYTES_MAX;
+            let may_follow = before.is_none_or(|slot| slot.is_some() && slot == held.slot && has_room);
+            let is_early = !may_follow || (from..reply).any(|earlier| replies.is_open(earlier));
+            if is_early && !runtime::mutant!("messages.sent_on_arrival") {
+                return;
+            }
+            out.extend(
+                held.messages
+                    .take()
+                    .map(|messages| (messages, ReplyTo::Client { socket, reply, part: SENT })),
+            );
+            (from, before) = (reply + 1, Some(held.slot));
         }
-        Some((*reply, held.messages.take()?))
     }
 
     /// The messages that are not sent yet, in their order.
@@ -72,9 +97,28 @@ impl Clients {
         let Some(index) = self.connections.find(socket) else {
             return self.broadcasts.push((messages, ReplyTo::Nobody));
         };
-        let (carried, bytes) = (&mut self.connections[index].carried, answer.len());
-        carried.bytes += bytes;
-        carried.held.insert(reply, Held { part, reply: rest.to_vec(), messages: Some(messages), bytes });
+        let (client, bytes) = (&mut self.connections[index], answer.len());
+        let slot = if let Broadcast::Several(_, Some(rank)) = messages { Some(rank.slot) } else { None };
+        client.carried.bytes += bytes;
+        client
+            .carried
+            .held
+            .insert(reply, Held { part, reply: rest.to_vec(), messages: Some(messages), slot, bytes });
+        if self.directory.placement.groups > 1 {
+            client.carried.send_due(
+                socket,
+                &client.replies,
+                self.open_broadcasts.len(),
+                &mut self.broadcasts,
+            );
+            // Messages that wait for another group give up their rank. Else two pipelines could wait for each other.
+            if let Some(Held { messages: Some(Broadcast::Several(_, rank)), slot, .. }) =
+                client.carried.held.get_mut(&reply)
+            {
+                *slot = None;
+                self.broadcasts.push((Broadcast::Several(Vec::new(), rank.take()), ReplyTo::Nobody));
+            }
+        }
         self.connections.touch(index);
     }
 

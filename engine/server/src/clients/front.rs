@@ -111,9 +111,7 @@ impl Front for Clients {
     fn handle_part(&mut self, host: &mut Host<'_>, number: u64, answer: &[u8]) {
         self.relay.on_answer(number, answer);
         self.telling.on_answer(number, answer);
-        if self.open_broadcasts.add(host, number, answer) {
-            self.probe(host, true);
-        }
+        self.on_broadcast_part(host, number, answer);
     }
 
     fn offer_requests(&mut self, dispatch: &mut dyn FnMut(&[Offer<'_>])) {
@@ -169,6 +167,8 @@ impl Front for Clients {
         self.review_service(host);
         self.probe(host, false);
         self.review_counts(host);
+        let overdue = self.open_broadcasts.ranks.take_overdue(self.connections.now);
+        self.deliver(host, overdue);
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }
 

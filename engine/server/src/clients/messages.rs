@@ -51,7 +51,7 @@ impl Clients {
     pub(super) fn on_broadcast(&mut self, broadcast: &Broadcast) -> SubscriberCounts {
         match broadcast {
             Broadcast::Publish { sort, channel, message } => return self.publish(*sort, channel, message),
-            Broadcast::Several(all) => {
+            Broadcast::Several(all, _) => {
                 for one in all.iter().filter_map(|bytes| Broadcast::decode(bytes)) {
                     if matches!(one, Broadcast::Publish { .. } | Broadcast::Denied(_)) {
                         self.on_broadcast(&one);

@@ -26,6 +26,7 @@ mod messages;
 mod migrating;
 mod monitors;
 mod pausing;
+mod ranks;
 mod relay;
 mod replies;
 mod requests;
@@ -208,9 +209,12 @@ impl Clients {
             while let Some((reply, broadcast)) = client.next_broadcast(holds_messages) {
                 self.broadcasts.push((broadcast, ReplyTo::Client { socket, reply, part: 0 }));
             }
-            if let Some((reply, messages)) = client.carried.take_due(&client.replies) {
-                self.broadcasts.push((messages, ReplyTo::Client { socket, reply, part: carried::SENT }));
-            }
+            client.carried.send_due(
+                socket,
+                &client.replies,
+                self.open_broadcasts.len(),
+                &mut self.broadcasts,
+            );
             client.take_slice();
             if client.watches.has_ended() || client.speculative.has_reads() {
                 self.ask_for_client(index);

@@ -33,7 +33,7 @@ const STARTS_PASSED_ON: usize = 8;
 /// What a node has published. Its bytes are [`TAG`] and the fields, each in 8 bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Stamp {
-    node: u64,
+    node: NodeId,
     /// Differs with each start of the node.
     start: u64,
     /// The messages of this start, before the one that follows the stamp.
@@ -46,8 +46,8 @@ struct Stamp {
 
 impl Stamp {
     fn encode(self, message: &[u8]) -> Vec<u8> {
-        let fields =
-            [self.node, self.start, self.published, self.age_us, self.sentinel_port].map(u64::to_le_bytes);
+        let fields = [self.node.0.into(), self.start, self.published, self.age_us, self.sentinel_port]
+            .map(u64::to_le_bytes);
         [&[TAG], fields.as_flattened(), message].concat()
     }
 
@@ -56,7 +56,10 @@ impl Stamp {
         let (fields, message) = question.strip_prefix(&[TAG])?.split_first_chunk::<40>()?;
         let [node, start, published, age_us, sentinel_port] =
             std::array::from_fn(|at| u64::from_le_bytes(fields.as_chunks().0[at]));
-        Some((Stamp { node, start, published, age_us, sentinel_port }, message))
+        Some((
+            Stamp { node: NodeId(node.try_into().ok()?), start, published, age_us, sentinel_port },
+            message,
+        ))
     }
 }
 
@@ -65,17 +68,17 @@ impl Stamp {
 struct Start {
     /// The newest stamp, with its message counted.
     stamp: Stamp,
-    /// The newest probe, and its arrival.
-    probe: Option<(Stamp, Time)>,
+    /// The newest probe, its arrival, and the boot number that its node had then.
+    probe: Option<(Stamp, Time, Option<u64>)>,
 }
 
 /// The latest starts of each other node, the newest first.
 #[derive(Default)]
-pub(super) struct Heard(BTreeMap<u64, Vec<Start>>);
+pub(super) struct Heard(BTreeMap<NodeId, Vec<Start>>);
 
 impl Heard {
     pub(super) fn sentinel_port(&self, node: NodeId) -> Option<u16> {
-        u16::try_from(self.0.get(&node.0.into())?.first()?.stamp.sentinel_port).ok().filter(|port| *port != 0)
+        u16::try_from(self.0.get(&node)?.first()?.stamp.sentinel_port).ok().filter(|port| *port != 0)
     }
 
     /// Records a stamp. Returns whether messages before it are missing.
@@ -86,7 +89,7 @@ impl Heard {
         let counted = stamp.published.saturating_add((carrier == Carrier::Message).into());
         let start = Start {
             stamp: Stamp { published: counted.max(known.stamp.published), ..stamp },
-            probe: if carrier == Carrier::Probe { Some((stamp, now)) } else { known.probe },
+            probe: if let Carrier::Probe { boot } = carrier { Some((stamp, now, boot)) } else { known.probe },
         };
         // Only a node's own stamp says which of its starts is the newest.
         let place = if carrier == Carrier::Witness { found.unwrap_or(starts.len().min(1)) } else { 0 };
@@ -97,12 +100,16 @@ impl Heard {
 
     /// The last probes of the starts that have ended or cannot be reached. Each has had the time to reach the other nodes.
     fn of_the_gone(&self, directory: &Directory, now: Time) -> Vec<Stamp> {
-        let probes = self.0.iter().flat_map(|(node, starts)| {
-            let is_there = u16::try_from(*node).is_ok_and(|node| directory.nodes.is_reachable(NodeId(node)));
-            starts.iter().take(STARTS_PASSED_ON).skip(is_there.into()).filter_map(|start| start.probe)
-        });
-        let due = probes.filter(|(stamp, at)| stamp.published > 0 && *at + PROBE_INTERVAL <= now);
-        due.map(|(stamp, at)| Stamp { age_us: stamp.age_us.saturating_add(now.0 - at.0), ..stamp }).collect()
+        let (nodes, mut stamps) = (&directory.nodes, Vec::new());
+        for (&node, starts) in &self.0 {
+            for (stamp, at, boot) in starts.iter().take(STARTS_PASSED_ON).filter_map(|start| start.probe) {
+                let is_gone = !nodes.is_reachable(node) || nodes.boot(node) != boot;
+                if is_gone && stamp.published > 0 && at + PROBE_INTERVAL <= now {
+                    stamps.push(Stamp { age_us: stamp.age_us.saturating_add(now.0 - at.0), ..stamp });
+                }
+            }
+        }
+        stamps
     }
 }
 
@@ -110,7 +117,9 @@ impl Heard {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Carrier {
     Message,
-    Probe,
+    Probe {
+        boot: Option<u64>,
+    },
     /// The probe of another node.
     Witness,
 }
@@ -137,7 +146,7 @@ struct Probe {
 
 impl Relay {
     pub(super) fn new(settings: &ShardSettings) -> Relay {
-        let (node, start) = (settings.directory.node.0.into(), settings.seed);
+        let (node, start) = (settings.directory.node, settings.seed);
         let sentinel_port = settings.options.sentinel.as_ref().map_or(0, |address| address.port.into());
         Relay { own: Stamp { node, start, sentinel_port, ..Stamp::default() }, ..Relay::default() }
     }
@@ -195,11 +204,10 @@ impl Clients {
         while let Some((stamp, rest)) = Stamp::split(question) {
             let carrier = match rest {
                 _ if !is_first => Carrier::Witness,
-                [] | [TAG, ..] => Carrier::Probe,
+                [] | [TAG, ..] => Carrier::Probe { boot: self.directory.nodes.boot(stamp.node) },
                 _ => Carrier::Message,
             };
-            let is_other = stamp.node != self.relay.own.node && stamp.node <= u16::MAX.into();
-            if is_other && self.shared.heard().add(stamp, carrier, now) {
+            if stamp.node != self.directory.node && self.shared.heard().add(stamp, carrier, now) {
                 let published_at = Time(now.0.saturating_sub(stamp.age_us));
                 host.other_shards().for_each(|shard| host.send(shard, Message::Missed(published_at)));
                 self.on_missed(published_at);
@@ -223,10 +231,15 @@ mod tests {
     fn a_gap_is_found_once_and_a_restart_is_none() {
         let mut heard = Heard::default();
         let hear = |(start, published, message): (u64, u64, &str)| {
-            let question = Stamp { node: 2, start, published, ..Stamp::default() }.encode(message.as_bytes());
+            let question =
+                Stamp { node: NodeId(2), start, published, ..Stamp::default() }.encode(message.as_bytes());
             assert_eq!(Stamp::split(&question[..question.len() - message.len() - 1]), None);
             let (stamp, message) = Stamp::split(&question).unwrap();
-            heard.add(stamp, if message.is_empty() { Carrier::Probe } else { Carrier::Message }, Time(0))
+            heard.add(
+                stamp,
+                if message.is_empty() { Carrier::Probe { boot: None } } else { Carrier::Message },
+                Time(0),
+            )
         };
         let stamps = [
             (7, 0, "a"),
@@ -240,12 +253,16 @@ mod tests {
         ];
         assert_eq!(stamps.map(hear), [false, false, true, false, true, false, false, true]);
         let witnessed = |(start, published)| {
-            heard.add(Stamp { node: 2, start, published, ..Stamp::default() }, Carrier::Witness, Time(0))
+            heard.add(
+                Stamp { node: NodeId(2), start, published, ..Stamp::default() },
+                Carrier::Witness,
+                Time(0),
+            )
         };
         assert_eq!(
             [(7, 4), (7, 5), (8, 2), (8, 2), (6, 1)].map(witnessed),
             [false, false, true, false, true]
         );
-        assert_eq!(heard.0[&2][0].stamp.start, 9);
+        assert_eq!(heard.0[&NodeId(2)][0].stamp.start, 9);
     }
 }

@@ -52,12 +52,6 @@ impl ReplyQueue {
         matches!(index.and_then(|index| self.pending.get(index)), Some(Pending::Open))
     }
 
-    /// The number of the oldest reply that is not answered yet.
-    pub(super) fn first_open(&self) -> Option<u64> {
-        let at = self.pending.iter().position(|pending| matches!(pending, Pending::Open))?;
-        Some(self.first + at as u64)
-    }
-
     /// The number that the next reply gets.
     pub(super) fn next(&self) -> u64 {
         self.first + self.pending.len() as u64

@@ -57,8 +57,8 @@ impl App for Kv {
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         match matter {
-            Matter::Commands { commands, are_passed_on } => {
-                self.decider.borrow_mut().carries_calls = are_passed_on;
+            Matter::Commands { commands, are_passed_on, term, proposed } => {
+                self.decider.borrow_mut().begin_round(term, proposed, are_passed_on);
                 self.decide_commands(unix_ms, commands)
             }
             Matter::Due(request) => self.due_before(unix_ms, request).into_iter().map(Decided::own).collect(),

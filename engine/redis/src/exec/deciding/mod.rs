@@ -22,7 +22,7 @@ use crate::entry::codec::Calls;
 use crate::entry::command::{Batch, Call, Command, List};
 use crate::exec::broadcast::{Broadcast, Receivers, Sort};
 use crate::exec::calls::CallStatistics;
-use crate::exec::carrying::Carrying;
+use crate::exec::carrying::{Carrying, Ranking};
 use crate::exec::operation::Operations;
 use crate::exec::rehearsal::Rehearsal;
 use crate::exec::scripts::{Budget, Functions, Scripts, Source, time_ms};
@@ -78,7 +78,8 @@ pub struct Decider {
     /// The subscribers that PUBLISH counts. `None`: its node has no clients.
     pub receivers: Option<Arc<dyn Receivers>>,
     /// The counts of a script's calls go with its reply, because its client may be at another node.
-    pub carries_calls: bool,
+    carries_calls: bool,
+    ranking: Ranking,
     pub(crate) scripts: Scripts,
     pub(crate) functions: Functions,
     pub(crate) budget: Rc<Budget>,
@@ -90,6 +91,13 @@ impl Decider {
     /// Hands out the counts of the commands that scripts have called.
     pub fn take_calls(&mut self) -> Option<Box<CallStatistics>> {
         self.calls.take()
+    }
+
+    /// Takes the facts of the next [round](Decider::decide): the leader's term, the count of the decisions that it has proposed, and
+    /// whether some commands come from other nodes.
+    pub fn begin_round(&mut self, term: raft::Term, proposed: u64, are_passed_on: bool) {
+        self.carries_calls = are_passed_on;
+        self.ranking.begin_round(term.0, proposed);
     }
 
     /// Decides commands in order, each on the effects of the earlier ones. It may return fewer results than
@@ -140,8 +148,10 @@ impl Decider {
             };
             if CARRIED.allowed_at(self.tuning.level).is_ok() {
                 let fits = published_bytes <= CARRIED_BYTES_MAX.min(limits.reply_bytes - reply.len());
-                let messages =
-                    (published_bytes > 0 && fits).then(|| Broadcast::Several(std::mem::take(&mut published)));
+                let messages = (published_bytes > 0 && fits).then(|| {
+                    let rank = self.ranking.next(keys.slots().start, decided.len());
+                    Broadcast::Several(std::mem::take(&mut published), Some(rank))
+                });
                 let are_carried = has_called && self.carries_calls && reply.len() <= COUNTED_REPLY_BYTES_MAX;
                 let calls = self.calls.take_if(|_| are_carried).map(|calls| calls.encode());
                 if messages.is_some() || calls.is_some() {

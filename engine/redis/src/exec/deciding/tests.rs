@@ -234,7 +234,10 @@ fn messages_leave_with_what_the_log_gets() {
     let done = group.run(0, &[exec(0, &[&[b"set", b"a", b"2"], &[b"publish", b"news", b"hi"]])]);
     let carried = Carrying {
         calls: b"",
-        messages: Some(Broadcast::Several(vec![message.encode()])),
+        messages: Some(Broadcast::Several(
+            vec![message.encode()],
+            Some(crate::channels::Rank { slot: 0, term: 0, number: 0 }),
+        )),
         reply: b"*2\r\n+OK\r\n:0\r\n",
     };
     assert_eq!((Carrying::decode(&done[0].reply), done[0].published.len()), (Some(carried), 0));

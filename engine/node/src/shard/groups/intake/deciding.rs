@@ -123,6 +123,7 @@ impl<D: Disk> Intake<'_, D> {
         replica.reads.note_commands(only_read);
         // The machine may have left some for later.
         replica.decisions.is_awaited = count < requests.len();
+        replica.decisions.proposed += count as u64;
         replica.decisions.answers.extend(answers);
         replica.decisions.published.extend(published);
         count
@@ -151,12 +152,12 @@ impl Replica {
             self.decisions.is_awaited = true;
             return None;
         }
-        let doing = Doing::Deciding(self.group);
+        let (doing, proposed) = (Doing::Deciding(self.group), self.decisions.proposed);
         turn.health().does(doing);
         let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
             let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
             let mut some = commands.iter().map(Vec::as_slice).take_while(|_| pulse::counted() < until);
-            let matter = Matter::Commands { commands: &mut some, are_passed_on };
+            let matter = Matter::Commands { commands: &mut some, are_passed_on, term, proposed };
             let decide = || worker.machine.inspect(|machine| machine.decide(unix_ms, matter));
             let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide);
             Ended::Decided(Decision { term, last, unix_ms, commands, decided })

@@ -33,6 +33,8 @@ pub(crate) struct Decisions {
     pub(crate) unlogged: Vec<Unlogged>,
     /// Messages that are ready to be published.
     pub(crate) published: Vec<Vec<u8>>,
+    /// The count of all that were proposed.
+    pub(crate) proposed: u64,
     /// A request waits until the whole log is applied.
     pub(crate) is_awaited: bool,
     /// The result of a task that has ended in this turn. Its requests are held, and take it when they are offered.
