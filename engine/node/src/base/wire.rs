@@ -3,7 +3,6 @@
 
 use raft::{GroupId, Message};
 use rkyv::rancor;
-use rkyv::util::AlignedVec;
 
 /// The body of a frame: everything one turn had for one peer shard.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Debug, Default)]
@@ -78,9 +77,11 @@ impl Body {
 
     /// The archived bytes.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let bytes: AlignedVec =
-            rkyv::to_bytes::<rancor::Error>(self).expect("serializing into memory cannot fail");
-        bytes.to_vec()
+        let lists =
+            size_of_val(&self.messages[..]) + size_of_val(&self.calls[..]) + size_of_val(&self.replies[..]);
+        let out = Vec::with_capacity(size_of::<ArchivedBody>() + lists);
+        rkyv::api::high::to_bytes_in::<_, rancor::Error>(self, out)
+            .expect("serializing into memory cannot fail")
     }
 
     /// Reads a body whose checksum has been verified. `None`: not a body of this version; the caller closes

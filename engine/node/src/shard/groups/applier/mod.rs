@@ -40,7 +40,7 @@ impl<D: Disk> Applier<'_, D> {
     ///
     /// `held_replica` waits for its flush to begin. With `are_memtables_full` only reads are answered.
     pub(crate) fn apply(&mut self, held_replica: Option<usize>, are_memtables_full: bool) -> u64 {
-        let dirty = std::mem::take(&mut self.groups.dirty);
+        let mut dirty = std::mem::take(&mut self.groups.dirty);
         let mut bytes = 0;
         if !dirty.is_empty() {
             let began = self.turn.read_clock();
@@ -61,6 +61,10 @@ impl<D: Disk> Applier<'_, D> {
             self.turn.health().does(Doing::Turn);
             self.offer_eviction(dirty.iter().copied());
             self.measure_times(began, &dirty);
+        }
+        if self.groups.dirty.is_empty() {
+            dirty.clear();
+            self.groups.dirty = dirty; // its memory serves the next turn
         }
         // A replica that a request waits for reads first. So a restarted node answers after one group is
         // applied.
