@@ -215,3 +215,16 @@ fn a_script_publishes_among_many_subscriptions_and_after_its_client_has_gone() {
         while subscriber.receive().unwrap().items().unwrap()[2].text().unwrap() != "last" {}
     }
 }
+
+#[test]
+fn large_messages_of_many_clients_at_once_all_arrive() {
+    let cluster = start();
+    let mut subscriber = client(cluster.address(2), &["SUBSCRIBE news"]);
+    let mut publishers = [(); 24].map(|()| client(cluster.address(1), &[]));
+    let start = format!("*3\r\n$7\r\nPUBLISH\r\n$4\r\nnews\r\n$400000\r\n{}", "m".repeat(400_000));
+    publishers.iter_mut().for_each(|publisher| publisher.send(start.as_bytes()).unwrap());
+    publishers.iter_mut().for_each(|publisher| publisher.send(b"\r\n").unwrap());
+    for _ in &publishers {
+        assert_eq!(subscriber.receive().unwrap().items().unwrap()[2].text().unwrap().len(), 400_000);
+    }
+}

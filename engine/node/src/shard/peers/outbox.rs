@@ -9,7 +9,7 @@ use raft::{GroupId, Time};
 
 use super::long_answers::{Arriving, Leaving, PIECE_BYTES};
 use crate::base::wire::{Body, Call, Reply};
-use crate::request::{Encode, Outcome, ReplyTo, RequestHead, Silence, Trace, Unanswered};
+use crate::request::{Encode, Kind, Outcome, ReplyTo, RequestHead, Silence, Trace, Unanswered};
 use crate::shard::answers::LONG_ANSWER_BYTES;
 
 /// The most unanswered requests on a link: enough for 64 connections with 128 pipelined requests each.
@@ -17,6 +17,9 @@ const CALLS_MAX: usize = 16_384;
 
 /// The most bytes of requests that wait for a frame. Further requests wait with their group.
 const CALL_BYTES_MAX: usize = 4 << 20;
+
+/// Questions to a node have this multiple of both limits. A request that finds no room is held, but a message would be lost.
+const QUESTION_ROOM: usize = 16;
 
 /// An answer may come this long after its deadline, to allow for the network and a late turn.
 const ANSWER_GRACE: Duration = Duration::from_secs(1);
@@ -52,6 +55,8 @@ pub(crate) struct Outbox {
     call_bytes: Vec<u8>,
     /// The length of the prefix of `call_bytes` that is in frames already.
     framed_bytes: usize,
+    /// The bytes of the questions among the calls that wait for a frame.
+    question_bytes: usize,
     /// Answers not yet in a frame, oldest first. Their bytes are in `reply_bytes`.
     replies: VecDeque<Reply>,
     reply_bytes: Vec<u8>,
@@ -78,6 +83,7 @@ impl Outbox {
             calls: VecDeque::new(),
             call_bytes: Vec::new(),
             framed_bytes: 0,
+            question_bytes: 0,
             replies: VecDeque::new(),
             reply_bytes: Vec::new(),
             framed_reply_bytes: 0,
@@ -104,12 +110,16 @@ impl Outbox {
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
         let bytes = body.encoded_bytes();
-        let waiting = self.call_bytes.len() - self.framed_bytes;
-        let full = self.sent.len() >= CALLS_MAX || waiting + bytes > CALL_BYTES_MAX;
+        let (waiting, room) = match head.kind {
+            Kind::Node => (self.question_bytes, QUESTION_ROOM),
+            _ => (self.waiting_request_bytes(), 1),
+        };
+        let full = self.sent.len() >= room * CALLS_MAX || waiting + bytes > room * CALL_BYTES_MAX;
         if full && !self.sent.is_empty() {
             return None;
         }
         let call_bytes = u32::try_from(bytes).ok()?;
+        self.question_bytes += if head.kind == Kind::Node { bytes } else { 0 };
         let flag =
             if head.reply_to.speculative_source().is_some() { ReplyTo::SPECULATIVE_SEQUENCE } else { 0 };
         let (number, kind) = (self.next_sequence(), head.kind as u8);
@@ -192,6 +202,7 @@ impl Outbox {
             body.calls.push(call);
             tail.extend_from_slice(&self.call_bytes[self.framed_bytes..self.framed_bytes + call_bytes]);
             self.framed_bytes += call_bytes;
+            self.question_bytes -= if call.kind == Kind::Node as u8 { call_bytes } else { 0 };
             tail.resize(tail.len().next_multiple_of(ALIGN), 0);
             self.calls.pop_front();
         }
@@ -203,6 +214,10 @@ impl Outbox {
             self.call_bytes.drain(..self.framed_bytes);
             self.framed_bytes = 0;
         }
+    }
+
+    fn waiting_request_bytes(&self) -> usize {
+        self.call_bytes.len() - self.framed_bytes - self.question_bytes
     }
 
     fn fill_replies(&mut self, body: &mut Body, tail: &mut Vec<u8>, other_bytes: usize) {
@@ -233,7 +248,7 @@ impl Outbox {
     #[cfg(feature = "simulation")]
     pub(crate) fn bounds(&self) -> [crate::shard::inspection::Bound; 3] {
         use crate::shard::inspection::Bound;
-        let calls = self.call_bytes.len() - self.framed_bytes;
+        let calls = self.waiting_request_bytes();
         let replies = self.waiting_reply_bytes();
         // A single request may exceed the limit, and small answers are always kept.
         let call_max = CALL_BYTES_MAX.max(raft::COMMAND_BYTES_MAX);
@@ -344,7 +359,7 @@ impl Outbox {
         let unsent_from = next - self.calls.len() as u64;
         self.calls.clear();
         self.call_bytes.clear();
-        (self.sent_first, self.framed_bytes) = (next, 0);
+        (self.sent_first, self.framed_bytes, self.question_bytes) = (next, 0, 0);
         let unanswered = |(sequence, head): (u64, Option<RequestHead>)| {
             let silence = if sequence < unsent_from { Silence::Lost } else { Silence::Unsent };
             Some(Unanswered { sequence, head: head?, silence })
