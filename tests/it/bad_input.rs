@@ -18,7 +18,8 @@ fn connect(address: SocketAddr) -> Client {
 }
 
 fn single_node() -> Cluster {
-    let cluster = Cluster::start(&Options { nodes: 1, shards: 2, ..Options::default() });
+    let cluster =
+        Cluster::start(&Options { nodes: 1, shards: 2, has_small_segments: false, ..Options::default() });
     let cluster = cluster.unwrap_or_else(|error| panic!("{error}"));
     cluster.wait_leaders(Duration::from_secs(20)).unwrap_or_else(|error| panic!("{error}"));
     cluster

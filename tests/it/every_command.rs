@@ -347,7 +347,11 @@ fn send_every_command(options: Options, elements: usize, may_refuse: bool) {
 fn every_command_answers_as_redis_does_and_disturbs_no_other_client() {
     // The quick form shares its machine with other tests.
     let args = needs::size(vec!["--deadline".to_owned(), "20s".to_owned()], Vec::new());
-    send_every_command(Options { args, ..Options::default() }, needs::size(12_000, 1_000_000), false);
+    send_every_command(
+        Options { args, has_small_segments: false, ..Options::default() },
+        needs::size(12_000, 1_000_000),
+        false,
+    );
 }
 
 #[test]

@@ -15,7 +15,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const MIB: usize = 1 << 20;
 
 fn options() -> Options {
-    Options { groups: Some(1), args: ["--deadline", "60s"].map(String::from).into(), ..Options::default() }
+    Options {
+        groups: Some(1),
+        args: ["--deadline", "60s"].map(String::from).into(),
+        has_small_segments: false,
+        ..Options::default()
+    }
 }
 
 fn connect(cluster: &Cluster, id: u16) -> Client {

@@ -40,7 +40,14 @@ fn open(archive: &Archive) {
     let shards = u16::try_from(of_one.filter(is_shard).count()).unwrap();
     // A long deadline: the first read waits for the replay of the log.
     let args = vec!["--deadline".to_owned(), "30s".to_owned()];
-    let options = Options { nodes, shards, args, dir: Some(dir.path().to_path_buf()), ..Options::default() };
+    let options = Options {
+        nodes,
+        shards,
+        args,
+        dir: Some(dir.path().to_path_buf()),
+        has_small_segments: false,
+        ..Options::default()
+    };
     let mut cluster = Cluster::start(&options).unwrap();
     has_all(&cluster, &contents, &format!("{name} after the first start"));
     if nodes > 1 && !needs::is_long() {

@@ -14,7 +14,14 @@ const KEYS: [&[u8]; 2] = [b"b", b"a"];
 
 fn two_groups_on_two_shards(share: Share) -> Cluster {
     let args = vec!["--deadline".to_owned(), "20s".to_owned()];
-    start(Options { shards: 2, groups: Some(2), args, share, ..Options::default() })
+    start(Options {
+        shards: 2,
+        groups: Some(2),
+        args,
+        share,
+        has_small_segments: false,
+        ..Options::default()
+    })
 }
 
 /// A connection to the second shard of a node, whose small replies have opened its window wide.

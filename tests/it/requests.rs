@@ -14,7 +14,7 @@ use testkit::process::{Cluster, Options, Share};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn cluster(nodes: u16, shards: u16) -> Cluster {
-    started(&Options { nodes, shards, ..Options::default() })
+    started(&Options { nodes, shards, has_small_segments: false, ..Options::default() })
 }
 
 fn started(options: &Options) -> Cluster {

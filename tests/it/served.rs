@@ -206,7 +206,13 @@ fn number(client: &mut Client, name: &str) -> u64 {
 fn a_node_takes_no_more_writes_than_it_can_save() {
     const WRITTEN_BYTES: usize = 512 << 20;
     let args = ["--state-memory-mib", "1", "--snapshot-after-mib", "4"].map(ToString::to_string).to_vec();
-    let cluster = Cluster::start(&Options { nodes: 1, groups: Some(4), args, ..Options::default() });
+    let cluster = Cluster::start(&Options {
+        nodes: 1,
+        groups: Some(4),
+        args,
+        has_small_segments: false,
+        ..Options::default()
+    });
     let cluster = cluster.expect("a cluster starts");
     let mut client = cluster.client(1).expect("a ready node");
     let (value, mut most) = (value(0, 1), 0);

@@ -194,7 +194,7 @@ fn client_of_new_leader(cluster: &Cluster, id: u16) -> Client {
 fn replicas_of_two_releases_agree_on_commands_with_replies_beyond_32_mib() {
     let Some(old) = SECOND.server() else { return };
     let args = vec!["--deadline".to_owned(), "30s".to_owned()];
-    let mut cluster = start_old(&Options { args, ..Options::default() }, &old);
+    let mut cluster = start_old(&Options { args, has_small_segments: false, ..Options::default() }, &old);
     cluster.command("SET begun 1 EX 1000", SOON).unwrap();
     assert!(cluster.stop(1).unwrap().success());
     cluster.start_node(1).unwrap();

@@ -44,10 +44,13 @@ pub fn find_ringraft() -> Result<PathBuf, String> {
             Err(format!("{BINARY_VARIABLE}={} is no file", path.display()))
         };
     }
-    let is_test =
-        std::env::current_exe().is_ok_and(|this| this.parent().is_some_and(|dir| dir.ends_with("deps")));
-    built_binary(if is_test { "ringraft-tested" } else { "ringraft" })
+    built_binary(if is_test() { "ringraft-tested" } else { "ringraft" })
         .map_err(|error| format!("{error}, or set {BINARY_VARIABLE}"))
+}
+
+/// Whether the running executable is a test, and no program.
+fn is_test() -> bool {
+    std::env::current_exe().is_ok_and(|this| this.parent().is_some_and(|dir| dir.ends_with("deps")))
 }
 
 /// Finds a binary of the same build as the running executable.

@@ -44,6 +44,9 @@ pub struct Options {
     pub redirect: Redirect,
     /// Whether the nodes serve their HTTP pages.
     pub pages: bool,
+    /// Whether the log has segments of 8 MiB, unless `args` name a size. That limits the size of a command, and saves the seconds
+    /// in which a start fills its segments with zeros. It is the default of the tests' short forms.
+    pub has_small_segments: bool,
     /// More arguments for every node's `serve`.
     pub args: Vec<String>,
     /// Where the nodes run, by their order, spare ones included; those not listed run on loopback.
@@ -63,6 +66,7 @@ impl Default for Options {
             groups: None,
             redirect: Redirect::Proxy,
             pages: false,
+            has_small_segments: super::is_test() && !crate::needs::is_long(),
             args: vec![],
             places: vec![],
             share: Share::HalfCore,
@@ -117,6 +121,9 @@ pub(super) fn serve_args(
     }
     if !client.ip().is_loopback() {
         args.push("--insecure".into());
+    }
+    if options.has_small_segments && !options.args.iter().any(|arg| arg == "--segment-bytes") {
+        args.extend(["--segment-bytes".into(), (8 << 20).to_string().into()]);
     }
     args.extend(options.args.iter().map(OsString::from));
     args
