@@ -5,6 +5,7 @@
 use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use net::slot::Redirect;
 use raft::{GroupId, NodeId, Time};
@@ -118,6 +119,11 @@ pub trait Front {
     /// Whether the next turn has work for it already.
     fn has_more(&self) -> bool {
         false
+    }
+
+    /// Prepares for a planned stop, and returns how long its clients need before that begins.
+    fn prepare_stop(&mut self) -> Duration {
+        Duration::ZERO
     }
 
     /// Does its part of a planned stop. Returns whether connections are left.

@@ -739,9 +739,8 @@ impl<D: Disk> Shard<D> {
 
     fn begin_stop(&mut self) {
         if self.stop.is_none() {
-            (self.stop, self.turn.is_stopping) = (Some(PlannedStop::new(self.turn.now)), true);
-            self.front.stop(StopAction::Begin, &mut self.turn.actions);
-            self.placer().transfer_all("this node stops", true);
+            self.stop = Some(PlannedStop::at(self.turn.now + self.front.prepare_stop()));
+            self.advance_stop();
         }
     }
 
@@ -753,7 +752,11 @@ impl<D: Disk> Shard<D> {
         self.stop = Some(stop);
         let has_connections = self.front.stop(action, &mut self.turn.actions);
         match action {
-            StopAction::Begin | StopAction::Wait | StopAction::FailReplies => {}
+            StopAction::Begin => {
+                self.turn.is_stopping = true;
+                self.placer().transfer_all("this node stops", true);
+            }
+            StopAction::Wait | StopAction::FailReplies => {}
             StopAction::Drain => self.advance_stop(),
             StopAction::FailRequests => {
                 for link in 0..self.peers.len() {

@@ -26,6 +26,8 @@ pub(super) struct PlannedStop {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
+    /// The front prepares its clients, and the stop begins after that.
+    Preparing,
     /// Leaderships are transferred, and clients are served.
     HandingOver,
     /// Open requests are answered.
@@ -56,8 +58,9 @@ pub enum StopAction {
 }
 
 impl PlannedStop {
-    pub(super) fn new(now: Time) -> PlannedStop {
-        PlannedStop { since: now, stage: Stage::HandingOver }
+    /// A stop that begins at this time.
+    pub(super) fn at(since: Time) -> PlannedStop {
+        PlannedStop { since, stage: Stage::Preparing }
     }
 
     pub(super) fn is_handing_over(self) -> bool {
@@ -77,6 +80,7 @@ impl PlannedStop {
     pub(super) fn next(&mut self, now: Time, is_done: bool, owes_replies: bool) -> StopAction {
         let waited = now.saturating_sub(self.since);
         let (stage, step) = match self.stage {
+            Stage::Preparing if now >= self.since => (Stage::HandingOver, StopAction::Begin),
             Stage::HandingOver if is_done || waited >= HAND_OVER_WITHIN => {
                 (Stage::Draining, StopAction::Drain)
             }
@@ -87,7 +91,9 @@ impl PlannedStop {
             }
             Stage::Replying => (Stage::Closing(now), StopAction::FinishClients),
             Stage::Closing(at) if now.saturating_sub(at) >= CLOSE_WITHIN => (self.stage, StopAction::Close),
-            Stage::HandingOver | Stage::Draining | Stage::Closing(_) => (self.stage, StopAction::Wait),
+            Stage::Preparing | Stage::HandingOver | Stage::Draining | Stage::Closing(_) => {
+                (self.stage, StopAction::Wait)
+            }
         };
         self.stage = stage;
         step
@@ -99,13 +105,19 @@ mod tests {
     use super::StopAction::*;
     use super::*;
 
+    fn begun(since: Time) -> PlannedStop {
+        let mut stop = PlannedStop::at(since);
+        assert_eq!(stop.next(since, true, false), StopAction::Begin);
+        stop
+    }
+
     #[test]
     fn a_stop_that_never_drains_ends_in_bounded_time() {
-        let mut stop = PlannedStop::new(Time(0));
+        let mut stop = begun(Time(0));
         let steps =
             [499, 500, 1999, 2000, 3499, 3500, 3799, 3800].map(|ms| stop.next(Time(ms * 1000), false, true));
         assert_eq!(steps, [Wait, Drain, Wait, FailRequests, FailReplies, FinishClients, Wait, Close]);
-        let mut idle = PlannedStop::new(Time(0));
+        let mut idle = begun(Time(0));
         assert_eq!([1, 1].map(|us| idle.next(Time(us), true, false)), [Drain, FinishClients]);
     }
 }

@@ -104,6 +104,17 @@ impl Blocking {
             .or(has_left.then_some(Blocked::TIMED_OUT));
         match (&mut blocked.phase, ending) {
             (Phase::Parked, Some(reply)) => self.abandon(connections, number, reply),
+            // Its turn goes to the next waiter, and the stop closes its connection.
+            (Phase::Parked, None) if connections.service.holds_pops && blocked.has_turn => {
+                blocked.has_turn = false;
+                connections.tell_group(
+                    client.socket,
+                    group,
+                    Kind::Write,
+                    WaiterAction::Leave.entry(waiter, epoch),
+                );
+            }
+            (Phase::Parked, None) if connections.service.holds_pops => {}
             (Phase::Parked, None) if is_over => self.time_out(connections, waiter),
             (Phase::Parked, None) if blocked.is_due => {
                 (blocked.phase, blocked.is_due, blocked.has_missed_news) = (Phase::Attempting, false, false);

@@ -7,6 +7,9 @@
 //! Subscribers, tracking clients and blocked clients are always dismissed. The others are if the node
 //! [closes connections](Host::closes_connections), and get `-CLUSTERDOWN` if not.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use raft::Time;
 use redis::{Broadcast, Plan};
 
@@ -17,6 +20,9 @@ use node::base::io::Action;
 use node::directory::Contact;
 use node::shard::front::Host;
 
+/// The time that a worker has to take in its last job before a stop closes any connection.
+const LAST_JOB_WITHIN: Duration = Duration::from_millis(300);
+
 /// Whether and how a shard serves its clients.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Service {
@@ -24,6 +30,8 @@ pub(super) struct Service {
     pub(super) contact: Contact,
     /// [`Host::closes_connections`], as of the last review at which it could matter.
     pub(super) closes: bool,
+    /// A planned stop is near, and blocking commands take nothing any more.
+    pub(super) holds_pops: bool,
     /// A planned stop has begun.
     pub(super) is_stopping: bool,
     /// The stop has handed the leaderships over.
@@ -135,6 +143,13 @@ impl Clients {
             *plan = Plan::Done;
         }
         client.is_dismissed
+    }
+
+    /// Gives workers no further job, and returns the time that they need for the last one. Celery drops a job that it has just
+    /// popped if any of its connections closes.
+    pub(super) fn hold_pops(&mut self) -> Duration {
+        self.connections.service.holds_pops = true;
+        if self.shared.has_workers.load(Ordering::Relaxed) { LAST_JOB_WITHIN } else { Duration::ZERO }
     }
 
     /// The first step of a planned stop. Clients that listen leave at once, and listen at another node meanwhile.

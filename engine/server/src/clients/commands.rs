@@ -2,6 +2,7 @@
 //! [`Clients::take_arrivals`], [`Clients::parse`], [`Clients::plan`] and [`Clients::keep_unparsed`].
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use net::resp::{Limits, Parse, ProtocolError};
 use raft::Time;
@@ -446,6 +447,9 @@ impl Clients {
 
     fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {
         let (group, number) = (blocked.group, self.blocking.add(&self.connections, command.client, blocked));
+        if number == 1 {
+            self.shared.has_workers.store(true, Ordering::Relaxed);
+        }
         let client = &mut self.connections[command.client];
         client.written.note_group(group);
         client.suspend(Suspension::Blocked(number), command.end);

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use net::resp::reply;
 use raft::{GroupId, Time};
@@ -222,6 +223,10 @@ impl Front for Clients {
             || !self.broadcasts.is_empty()
             || self.connections.has_output()
             || self.telling.has_news
+    }
+
+    fn prepare_stop(&mut self) -> Duration {
+        self.hold_pops()
     }
 
     fn stop(&mut self, action: StopAction, actions: &mut Vec<Action>) -> bool {

@@ -1,6 +1,7 @@
 //! What the clients of all shards of a node share.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redis::ScriptTexts;
@@ -12,6 +13,8 @@ use crate::audience::Audience;
 
 pub(super) struct Shared {
     pub(super) audience: Arc<Audience>,
+    /// Some client has sent a blocking command since the start.
+    pub(super) has_workers: AtomicBool,
     heard: Mutex<Heard>,
     master_names: Mutex<MasterNames>,
     journal: Mutex<Journal>,
@@ -36,6 +39,7 @@ impl Shared {
         let shards = (0..shards).map(|_| OfShard::default()).collect();
         Shared {
             audience: Arc::default(),
+            has_workers: AtomicBool::new(false),
             heard: Mutex::default(),
             master_names: Mutex::default(),
             journal: Mutex::default(),

@@ -333,6 +333,16 @@ fn a_stopping_node_ends_blocking_commands_and_rejects_new_connections() {
     assert!(!fixture.clients.has_socket(late));
 }
 
+#[test]
+fn workers_get_time_and_no_further_job_before_a_stop() {
+    let mut fixture = Fixture::new();
+    assert!(fixture.clients.hold_pops().is_zero(), "a node without workers stops at once");
+    assert!(fixture.receive(b"BLPOP list 0\r\n").is_empty(), "no group is asked");
+    assert!(!fixture.clients.hold_pops().is_zero());
+    fixture.clients.drain();
+    assert_eq!(fixture.flush(), [Did::Finish]);
+}
+
 /// A node that closes connections, with this contact.
 fn closing(contact: Contact) -> Fixture {
     let mut fixture = Fixture::new();
