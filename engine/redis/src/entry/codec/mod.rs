@@ -161,6 +161,9 @@ pub(crate) fn put_strings(out: &mut Vec<u8>, strings: &[&[u8]]) {
     out.strings(strings);
 }
 
+/// Most calls fit in this many bytes, and then take one allocation.
+const CALL_BYTES_USUAL: usize = 128;
+
 /// Calls that become a [batch](Batch) one after the other.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
@@ -171,6 +174,7 @@ pub(crate) struct Calls {
 impl Calls {
     pub(crate) fn add(&mut self, call: &Call<'_>) {
         self.len += 1;
+        self.bytes.reserve(CALL_BYTES_USUAL);
         self.bytes.call(call);
     }
 

@@ -48,7 +48,8 @@ impl<D: Disk> Intake<'_, D> {
         }
         // A full disk refuses most writes, so commands are decided singly: none may see a refused write.
         let some = &requests[..if is_disk_full { 1 } else { requests.len() }];
-        let Some(Decision { unix_ms, decided, .. }) = replica.decision(self.turn, unix_ms, some) else {
+        let Some(Decision { unix_ms, commands, decided, .. }) = replica.decision(self.turn, unix_ms, some)
+        else {
             self.groups.note_busy(number);
             return 0;
         };
@@ -69,7 +70,7 @@ impl<D: Disk> Intake<'_, D> {
             self.turn.answers.fail(head.reply_to, Outcome::NoSpace);
             return 1;
         }
-        let count = self.propose_decided(number, unix_ms, some, decided);
+        let count = self.propose_decided(number, unix_ms, some, iter::zip(commands, decided));
         // A group that only runs scripts is never idle, and must free keys all the same.
         let replica = &self.groups.replicas[number];
         let has_written = count > 0 && !replica.decisions.answers.is_empty();
@@ -79,21 +80,22 @@ impl<D: Disk> Intake<'_, D> {
         count
     }
 
-    /// Proposes the decided commands: all of them or, for lack of room, none.
+    /// Proposes the decided commands, each with its bytes: all of them or, for lack of room, none.
     fn propose_decided(
         &mut self,
         number: usize,
         unix_ms: u64,
         requests: &[Offer<'_>],
-        decided: Vec<Decided>,
+        decided: impl ExactSizeIterator<Item = (Vec<u8>, Decided)>,
     ) -> usize {
         let replica = &mut self.groups.replicas[number];
         let (count, term) = (decided.len(), replica.raft.term());
-        let (mut commands, mut answers, mut published) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut commands, mut answers, mut published) =
+            (Vec::with_capacity(count), Vec::with_capacity(count), Vec::new());
         let (mut index, mut only_read) = (replica.raft.last(), Vec::new());
         annexes::prune(&mut replica.decisions.unlogged, requests);
         let unlogged_before = replica.decisions.unlogged.len();
-        for ((head, body), decided) in requests.iter().zip(decided) {
+        for ((head, _), (asked, decided)) in requests.iter().zip(decided) {
             let (Decided::Write { reply: answer, .. } | Decided::Read { query: answer, .. }) = &decided;
             replica
                 .decisions
@@ -102,13 +104,13 @@ impl<D: Disk> Intake<'_, D> {
             let (kind, command) = match decided {
                 Decided::Write { command, reply, published } => {
                     index = Index(index.0 + 1);
-                    let asked = if head.proxied { Vec::new() } else { encoded(*body) };
+                    let asked = if head.proxied { Vec::new() } else { asked };
                     answers.push(Answer { entry: EntryId { term, index }, reply, published, command: asked });
                     (Kind::Write, command)
                 }
                 Decided::Read { query, published: more } => {
                     published.extend(more);
-                    only_read.push(encoded(*body));
+                    only_read.push(asked);
                     (Kind::Read, query)
                 }
             };
