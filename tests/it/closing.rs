@@ -87,8 +87,16 @@ fn a_node_that_is_alone_closes_connections_and_serves_its_operator() {
     // Its deadline passes before the node counts as alone.
     clients.push(sent(address, "GET cached"));
     assert_closed_without_a_word(clients);
-    let lines =
-        ["PING", "ROLE", "SET k v", "SUBSCRIBE news", "PUBLISH news m", "BRPOP jobs 0", "CLUSTER SLOTS"];
+    let lines = [
+        "HELLO 3",
+        "PING",
+        "ROLE",
+        "SET k v",
+        "SUBSCRIBE news",
+        "PUBLISH news m",
+        "BRPOP jobs 0",
+        "CLUSTER SLOTS",
+    ];
     assert_closed_without_a_word(lines.map(|line| sent(address, line)));
 
     assert_eq!(tool.line("RINGRAFT STATUS").unwrap().error_code(), None);

@@ -83,7 +83,7 @@ fn needs_group(plan: &Plan<'_>) -> bool {
 /// Whether the answer to a command tells a client or a load balancer that this node serves.
 fn promises_service(plan: &Plan<'_>, command: &str) -> bool {
     matches!(plan, Plan::Push | Plan::Broadcast(Broadcast::Publish { .. }, _))
-        || matches!(command, "ping" | "role" | "cluster|slots" | "cluster|shards" | "cluster|nodes")
+        || matches!(command, "hello" | "ping" | "role" | "cluster|slots" | "cluster|shards" | "cluster|nodes")
 }
 
 impl Clients {
