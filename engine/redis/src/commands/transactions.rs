@@ -67,12 +67,13 @@ fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let slot = key_slot(keys[0]);
     let group = map.group(slot);
     let is_elsewhere = |key: &&[u8]| map.group(key_slot(key)) != group;
-    if let Err(too_low) = CALLS.allowed_at(ask.view.level()) {
-        return refuse(ask.out, format_args!("LEVEL {too_low}"));
-    }
     let token = ask.session.next_token();
     let previous = ask.session.watch.map(|watch| watch.token);
     let watch = ask.session.watch.get_or_insert(Watch::new(group, token));
+    if let Err(too_low) = CALLS.allowed_at(ask.view.level()) {
+        watch.is_broken = true; // the level may rise before EXEC
+        return refuse(ask.out, format_args!("LEVEL {too_low}"));
+    }
     if keys.iter().any(is_elsewhere) || watch.group != group {
         watch.is_broken = true;
         return refuse(ask.out, format_args!("{CROSSED}"));
@@ -101,7 +102,7 @@ fn exec<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if transaction.is_broken {
         return refuse(out, format_args!("EXECABORT Transaction discarded because of previous errors."));
     }
-    if watch.is_some_and(|watch| watch.is_broken) {
+    if watch.is_some_and(|watch| watch.is_broken) && CALLS.allowed_at(view.level()).is_ok() {
         reply::null_array(out, session.proto);
         return Plan::Done;
     }

@@ -665,3 +665,14 @@ fn random_members_come_in_no_long_runs() {
         assert_eq!(seen.len(), 3, "{round}");
     }
 }
+
+#[test]
+fn a_watch_that_the_level_has_refused_guards_its_transaction() {
+    for (level, reply) in [(1, "-EXECABORT"), (3, "*-1")] {
+        let mut cluster = FakeCluster::new(1, Redirect::Proxy);
+        cluster.view.level.0 = 1;
+        assert!(cluster.line("WATCH k").starts_with("-LEVEL"));
+        cluster.view.level.0 = level;
+        assert!(["MULTI", "SET k v", "EXEC"].map(|line| cluster.line(line))[2].starts_with(reply));
+    }
+}
