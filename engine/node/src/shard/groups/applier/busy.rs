@@ -32,6 +32,8 @@ impl<D: Disk> Applier<'_, D> {
             self.groups.note_busy(number);
         }
         self.groups.busy.rotate_left(self.groups.busy.len().min(1));
+        // The rest of the turn may depose a leader or apply entries, and an answer could not be taken back then.
+        self.check_leases();
         applied_bytes
     }
 
