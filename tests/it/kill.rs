@@ -93,6 +93,7 @@ fn killed_nodes_lose_nothing_acknowledged() {
 #[test]
 fn clients_of_the_other_nodes_get_no_error_and_each_write_counts_once() {
     let mut cluster = Cluster::start(&Options { groups: Some(1), ..Options::default() }).expect("a cluster");
+    crate::service::wait_serves(&cluster, &[1, 2, 3], crate::service::START, "the start");
     let load = Load { connections: 8, pipeline: 16, warm_up: Duration::ZERO };
     for event in [Event::Kill, Event::Move, Event::Stop].repeat(size(1, 5)) {
         let seen = failover::round(&mut cluster, event, load).expect("a round");

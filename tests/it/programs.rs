@@ -33,7 +33,10 @@ fn run(kind: &str) {
     if python.is_none() && node.is_none() {
         return;
     }
-    let cluster = Cluster::start(&Options::default()).unwrap_or_else(|error| panic!("{error}"));
+    // Other tests may stall the disk for so long that a leader is replaced.
+    let args = ["--deadline", "20s"].map(String::from).into();
+    let cluster =
+        Cluster::start(&Options { args, ..Options::default() }).unwrap_or_else(|error| panic!("{error}"));
     cluster.wait_leaders(Duration::from_secs(20)).unwrap_or_else(|error| panic!("{error}"));
     for (words, id) in python.into_iter().chain(node).zip(2..) {
         let mut command = Command::new("timeout");
