@@ -281,6 +281,12 @@ impl Script {
         self.world.machines.iter().position(|machine| machine.node == leader.0)
     }
 
+    /// Whether a machine leads group 0.
+    pub fn leads_members(&mut self, machine: usize) -> bool {
+        let node = self.world.machines[machine].running();
+        node.and_then(|node| node.raft(0, raft::GroupId(0))).is_some_and(raft::Raft::is_leader)
+    }
+
     /// Where the log of a replica begins, after what its snapshot holds, and what it has applied.
     pub fn log(&mut self, machine: usize) -> (Index, Index) {
         let node = self.world.machines[machine].running();
@@ -412,6 +418,7 @@ impl Script {
             let own = own.and_then(|own| own.raft(0, GROUP));
             own.is_some_and(|raft| raft.config().voters.contains(&raft::NodeId(node)))
         });
+        self.world.give_up_errands(); // the next command would take a late answer for its own
     }
 
     /// `kill -9`, and a start.

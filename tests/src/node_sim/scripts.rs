@@ -92,11 +92,13 @@ pub fn a_level_is_raised_while_a_node_sleeps(random: Rng, trace: Trace) {
     let mut script = Script::begin(random, trace, 5, |profile| profile.older = 5);
     (0..5).for_each(|machine| script.update(machine));
     let leader = script.leader().unwrap_or(0);
-    let (sleeper, leaver) = ((leader + 1) % 5, (leader + 2) % 5);
     script.wait("the node directory to know all releases", |script| {
         let status = script.ask(leader, "RINGRAFT STATUS").and_then(|answer| answer.text());
         status.is_some_and(|status| status.matches(&format!(r#""level":{}}}"#, Level::NEWEST)).count() == 5)
     });
+    // The next leader of group 0 would miss a sleeper that has led it, and refuse.
+    let step = if script.leads_members((leader + 1) % 5) { 3 } else { 1 };
+    let (sleeper, leaver) = ((leader + step) % 5, (leader + 2) % 5);
     script.pause(sleeper, SLEEP_US);
     let answer = script.ask(leader, "RINGRAFT UPGRADE 2").and_then(|answer| answer.text());
     script.claim(answer.as_deref() == Some("OK"), &format!("the level is not raised: {answer:?}"));
