@@ -2,6 +2,7 @@
 //! fractions, truth values and large numbers. Two headers are our own, for replies whose shape differs between the protocols.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use net::resp::{Proto, reply};
 
@@ -99,21 +100,25 @@ impl Conversion {
 /// So it needs its memory once, and no step takes long.
 #[derive(Debug)]
 pub struct LongReply {
-    /// Buffers of whole elements, each with the offset of its next byte.
-    parts: VecDeque<(Vec<u8>, usize)>,
+    buffers: Vec<Vec<u8>>,
+    /// The bytes that are still to come, in their order. Those of one buffer ascend.
+    spans: VecDeque<Span>,
     bytes: usize,
     conversion: Conversion,
 }
 
+/// Whole elements of a reply: the number of their buffer, and their place in it.
+pub(crate) type Span = (usize, Range<usize>);
+
 impl LongReply {
     /// The whole reply of a group.
     pub fn new(reply: Vec<u8>, proto: Proto) -> LongReply {
-        LongReply::of_parts([(reply, 0)].into(), proto)
+        LongReply::of_spans([(0, 0..reply.len())].into(), vec![reply], proto)
     }
 
-    pub(crate) fn of_parts(parts: VecDeque<(Vec<u8>, usize)>, proto: Proto) -> LongReply {
-        let bytes = parts.iter().map(|(part, _)| part.len()).sum();
-        LongReply { parts, bytes, conversion: Conversion::new(proto) }
+    pub(crate) fn of_spans(spans: VecDeque<Span>, buffers: Vec<Vec<u8>>, proto: Proto) -> LongReply {
+        let bytes = buffers.iter().map(Vec::len).sum();
+        LongReply { buffers, spans, bytes, conversion: Conversion::new(proto) }
     }
 
     /// A reply that is in the connection's protocol already.
@@ -130,14 +135,18 @@ impl LongReply {
     /// Appends the next slice, of about `bytes` bytes. True: it was the last one.
     pub fn append_slice(&mut self, out: &mut Vec<u8>, bytes: usize) -> bool {
         let end = out.len() + bytes;
-        while let Some((part, at)) = self.parts.front_mut() {
-            *at = part.len() - self.conversion.append(&part[*at..], out, end).len();
-            if *at < part.len() {
+        while let Some((number, span)) = self.spans.front_mut() {
+            let buffer = &mut self.buffers[*number];
+            span.start = span.end - self.conversion.append(&buffer[span.clone()], out, end).len();
+            if span.start < span.end {
                 return false;
             }
-            self.bytes -= part.len();
-            self.parts.pop_front();
+            if span.end == buffer.len() {
+                self.bytes -= std::mem::take(buffer).len();
+            }
+            self.spans.pop_front();
         }
+        (self.buffers, self.bytes) = (Vec::new(), 0);
         true
     }
 }

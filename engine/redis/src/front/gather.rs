@@ -1,9 +1,10 @@
 //! Joins the replies of a scattered request's parts into one reply.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::channels::SubscriberCounts;
-use crate::base::proto::{self, LongReply};
+use crate::base::proto::{self, LongReply, Span};
 use net::resp::{Proto, reply};
 
 /// Which arguments go to a group.
@@ -210,37 +211,59 @@ impl Gather {
     }
 
     /// The reply that [`Gather::finish`] writes, in the parts' own buffers where they can stay as they are.
-    pub fn into_long(self, proto: Proto) -> LongReply {
+    pub fn into_long(mut self, proto: Proto) -> LongReply {
         let is_unchanged = match &self.merge {
             Merge::Only => true,
             Merge::Values(picked) => picked.len() == 1,
             Merge::Transaction(answered) => answered.iter().all(Option::is_none),
             _ => false,
         };
-        // The length of each array, and the offset of its elements.
-        let head = |reply: &Option<Vec<u8>>| {
-            let reply = reply.as_deref()?;
-            proto::array(reply).map(|(len, body)| (len, reply.len() - body.len()))
-        };
-        let heads: Option<Vec<(usize, usize)>> = self.replies.iter().map(head).collect();
-        match (&self.merge, heads) {
-            (Merge::Concat, Some(heads)) => {
-                let mut header = Vec::new();
-                reply::array_header(&mut header, heads.iter().map(|(len, _)| len).sum());
-                let mut parts = VecDeque::from([(header, 0)]);
-                parts.extend(self.replies.into_iter().flatten().zip(heads.iter().map(|(_, at)| *at)));
-                LongReply::of_parts(parts, proto)
-            }
-            _ if is_unchanged && matches!(self.replies[..], [Some(_)]) => LongReply::of_parts(
-                self.replies.into_iter().flatten().map(|reply| (reply, 0)).collect(),
-                proto,
-            ),
-            _ => {
-                let mut whole = Vec::with_capacity(self.bytes);
-                self.finish(proto, &mut whole);
-                LongReply::converted(whole, proto)
-            }
+        if let (true, [Some(only)]) = (is_unchanged, &mut self.replies[..]) {
+            return LongReply::new(std::mem::take(only), proto);
         }
+        let mut own = Vec::new();
+        if let Some(spans) = self.spans(&mut own) {
+            let buffers = self.replies.into_iter().flatten().chain([own]).collect();
+            return LongReply::of_spans(spans, buffers, proto);
+        }
+        let mut whole = Vec::new();
+        self.finish(proto, &mut whole);
+        LongReply::converted(whole, proto)
+    }
+
+    /// The spans of a reply that joins arrays. The bytes that this node adds go to `own`, the buffer behind the parts.
+    fn spans(&self, own: &mut Vec<u8>) -> Option<VecDeque<Span>> {
+        let replies: Vec<&[u8]> = self.replies.iter().map(Option::as_deref).collect::<Option<_>>()?;
+        let arrays: Vec<_> = replies.iter().map(|reply| proto::array(reply)).collect::<Option<_>>()?;
+        let len = match &self.merge {
+            Merge::Transaction(answered) => answered.len(),
+            _ => arrays.iter().map(|(len, _)| len).sum(),
+        };
+        reply::array_header(own, len);
+        let mut spans = VecDeque::from([(replies.len(), 0..own.len())]);
+        match &self.merge {
+            Merge::Concat => {
+                let bodies = replies.iter().zip(arrays).map(|(reply, (_, body))| between(reply, body, &[]));
+                spans.extend(bodies.enumerate());
+            }
+            Merge::Values(picked) => spans.extend(values(&replies, picked)?),
+            Merge::Transaction(answered) => {
+                let mut rest = arrays.first()?.1;
+                for answer in answered {
+                    let (start, before) = (own.len(), rest);
+                    spans.push_back(if let Some(answer) = answer {
+                        own.extend_from_slice(answer);
+                        (replies.len(), start..own.len())
+                    } else {
+                        rest = proto::split_whole(rest)?.1;
+                        (0, between(replies[0], before, rest))
+                    });
+                }
+            }
+            _ => return None,
+        }
+        spans.retain(|(_, span)| !span.is_empty());
+        Some(spans)
     }
 
     fn merge(&self, proto: Proto, out: &mut Vec<u8>) -> Option<()> {
@@ -257,7 +280,11 @@ impl Gather {
                 }
                 reply::ok(out);
             }
-            Merge::Values(picked) => values(&replies, picked, proto, out)?,
+            Merge::Values(picked) => {
+                let values = values(&replies, picked)?;
+                reply::array_header(out, values.len());
+                values.for_each(|(part, value)| proto::to_proto(&replies[part][value], proto, out));
+            }
             Merge::Concat => {
                 let arrays: Vec<(usize, &[u8])> =
                     replies.iter().map(|reply| proto::array(reply)).collect::<Option<_>>()?;
@@ -343,23 +370,27 @@ fn transaction(answered: &Answered, reply: Option<&[u8]>, proto: Proto, out: &mu
     Some(())
 }
 
-fn values(replies: &[&[u8]], picked: &[Picked], proto: Proto, out: &mut Vec<u8>) -> Option<()> {
-    let mut elements: Vec<(u32, &[u8])> = Vec::new();
-    for (reply, picked) in replies.iter().zip(picked) {
+/// The elements of the parts' arrays, in the order of the arguments that they answer.
+fn values(replies: &[&[u8]], picked: &[Picked]) -> Option<impl ExactSizeIterator<Item = Span> + use<>> {
+    let mut elements: Vec<(u32, Span)> = Vec::with_capacity(picked.iter().map(Picked::len).sum());
+    for (part, (reply, picked)) in replies.iter().zip(picked).enumerate() {
         let (len, mut body) = proto::array(reply)?;
         if len != picked.len() {
             return None;
         }
         for &at in picked {
-            let (element, rest) = proto::split(body)?;
-            elements.push((at, element));
+            let rest = proto::split(body)?.1;
+            elements.push((at, (part, between(reply, body, rest))));
             body = rest;
         }
     }
-    elements.sort_unstable_by_key(|&(at, _)| at);
-    reply::array_header(out, elements.len());
-    elements.iter().for_each(|(_, element)| proto::to_proto(element, proto, out));
-    Some(())
+    elements.sort_unstable_by_key(|(at, _)| *at);
+    Some(elements.into_iter().map(|(_, span)| span))
+}
+
+/// The place in `whole` between two of its suffixes.
+fn between(whole: &[u8], longer: &[u8], shorter: &[u8]) -> Range<usize> {
+    whole.len() - longer.len()..whole.len() - shorter.len()
 }
 
 /// Picks one key fairly from parts that each answered their number of keys and one key.
@@ -395,7 +426,18 @@ mod tests {
         }
         let mut out = Vec::new();
         gather.finish(Proto::Resp3, &mut out);
+        let (mut long, mut slices) = (gather.into_long(Proto::Resp3), Vec::new());
+        while !long.append_slice(&mut slices, 3) {}
+        assert_eq!((&slices, long.bytes()), (&out, 0), "a long reply is the same");
         out
+    }
+
+    #[test]
+    fn a_transaction_has_the_answers_of_node_and_group_in_their_places() {
+        let answered = vec![None, Some(b"+PONG\r\n".to_vec()), None, Some(b":1\r\n".to_vec())];
+        let gather = Gather::new(Merge::Transaction(answered), 1);
+        let whole = gathered(gather, &[b"*2\r\n*1\r\n$1\r\na\r\n$-1\r\n"]);
+        assert_eq!(whole, b"*4\r\n*1\r\n$1\r\na\r\n+PONG\r\n_\r\n:1\r\n");
     }
 
     #[test]

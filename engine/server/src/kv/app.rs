@@ -325,6 +325,7 @@ impl Kv {
         if command.has_several_keys() && self.has_many_keys() {
             let mut spots = Spots::new();
             command.for_each_key(|db, key| {
+                runtime::pulse::work(1);
                 spots.extend((spots.len() < TOUCHED_MAX).then(|| self.spot_of_key(db, key)))
             });
             self.store.touch(spots);
