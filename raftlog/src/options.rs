@@ -23,6 +23,8 @@ pub struct Options {
     pub store_uuid: [u8; 16],
     /// Size of new segment files: a multiple of 4096. Also bounds one batch, hence one entry.
     pub segment_bytes: u64,
+    /// The size of a new log's first files, if it is smaller. Each file that fills up makes the next new one four times as large.
+    pub first_segment_bytes: u64,
     /// How many empty segments are kept prepared, so that no commit ever waits for a file to be made.
     pub segments_ready: usize,
     /// How many batches may be on their way to the disk at once.
@@ -91,6 +93,7 @@ impl Options {
             shard_count,
             store_uuid,
             segment_bytes: 64 << 20,
+            first_segment_bytes: u64::MAX,
             segments_ready: 2,
             in_flight_max: 4,
             early_bytes: 128 << 10,
@@ -105,6 +108,12 @@ impl Options {
             clock: || Time(0),
             seed: u64::from_le_bytes(seed),
         }
+    }
+
+    /// The same with first files of 1 MiB. A log with a cap of few segments keeps whole ones, as its cap counts files.
+    #[must_use]
+    pub fn growing(self) -> Options {
+        Options { first_segment_bytes: if self.slots_max() >= 32 { 1 << 20 } else { u64::MAX }, ..self }
     }
 
     /// Refuses what cannot work, as opening a log with these options does first.

@@ -66,7 +66,7 @@ impl<D: Disk> Log<D> {
         let (bytes, first_seq) = (front.closed.bytes() as u64, front.closed.seq);
         let rolled = !self.segments.fits(bytes);
         let segment_header = if rolled {
-            match self.roll(first_seq) {
+            match self.roll(first_seq, bytes) {
                 Some(header) => Some(header),
                 None => return false,
             }
@@ -84,8 +84,8 @@ impl<D: Disk> Log<D> {
     }
 
     /// Starts the next segment; its header goes out with its first batch.
-    fn roll(&mut self, first_batch: BatchSeq) -> Option<SegmentHeader> {
-        let Some(slot) = self.segments.take_ready() else {
+    fn roll(&mut self, first_batch: BatchSeq, bytes: u64) -> Option<SegmentHeader> {
+        let Some(slot) = self.segments.take_ready(bytes) else {
             self.stalled_since.get_or_insert(self.now);
             return None;
         };

@@ -215,7 +215,7 @@ impl<D: Disk> Log<D> {
     /// Whether more may be proposed: false while the bytes that are not durable yet exceed their bound.
     pub fn has_room(&self) -> bool {
         // Bytes accepted before the log became full must fit the reserved segments.
-        self.unsynced_bytes() < self.options.unsynced_bytes_max.min(self.options.segment_bytes)
+        self.unsynced_bytes() < self.options.unsynced_bytes_max.min(self.segments.new_bytes)
     }
 
     fn unsynced_bytes(&self) -> u64 {

@@ -116,7 +116,7 @@ impl<D: Disk> Log<D> {
     /// Creates a file for the start's checkpoint. On a full disk a small one will do, so that the node can
     /// start and be emptied.
     async fn create_first_slot(&self, disk: &D) -> std::io::Result<Slot<D::File>> {
-        let (number, whole_bytes) = (self.segments.next_slot(), self.options.segment_bytes);
+        let (number, whole_bytes) = (self.segments.next_slot(), self.segments.new_bytes);
         match create_slot(disk, &self.dir, number, whole_bytes).await {
             Err(error) if is_out_of_space(&error) && self.segments.live_len() > 0 => {
                 let small_bytes = whole_bytes / SMALL_SEGMENT_PARTS + self.queued_bytes + BLOCK_U64;

@@ -44,8 +44,11 @@ pub(crate) async fn adopt_files<D: Disk>(
     let headless = survey.headless.into_iter().map(|headless| headless.slot);
     let dropped = survey.segments.into_values().map(|found| found.slot);
     let free = survey.unused.into_iter().chain(survey.unreadable);
-    for slot in free.chain(headless).chain(dropped) {
-        if slot.file_bytes == options.segment_bytes {
+    let free: Vec<_> = free.chain(headless).chain(dropped).collect();
+    let all = free.iter().chain(segments.live().map(|segment| &segment.slot));
+    segments.grow_to(all.map(|slot| slot.file_bytes).max().unwrap_or(0));
+    for slot in free {
+        if slot.file_bytes == segments.new_bytes {
             segments.push_ready(slot);
         } else {
             disk.remove(&slot.path).await.map_err(io_error("removing", &slot.path))?;

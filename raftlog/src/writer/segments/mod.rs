@@ -30,7 +30,7 @@ pub(crate) use space::Fullness;
 
 use crate::{
     BatchSeq, Options,
-    format::{NUMBER_MAX, SegmentRow},
+    format::{BLOCK_U64, NUMBER_MAX, SegmentRow},
     options::SEGMENTS_RESERVED,
 };
 
@@ -138,6 +138,10 @@ pub(crate) struct Segments<F> {
     queued_dead: QueuedDeadBytes,
     ready: VecDeque<Slot<F>>,
     pub(crate) segment_bytes: u64,
+    /// The size of the next new file. It grows up to `segment_bytes`.
+    pub(crate) new_bytes: u64,
+    /// A batch waits, as no ready file holds it.
+    lacks_file: bool,
     slots_max: usize,
     ready_wanted: usize,
     next_slot: u64,
@@ -182,6 +186,8 @@ impl<F: runtime::File> Segments<F> {
             queued_dead: QueuedDeadBytes::new(),
             ready: VecDeque::new(),
             segment_bytes: options.segment_bytes,
+            new_bytes: options.first_segment_bytes.min(options.segment_bytes).next_multiple_of(BLOCK_U64),
+            lacks_file: false,
             slots_max: options.slots_max(),
             ready_wanted: options.segments_ready,
             next_slot: 1,
@@ -262,9 +268,28 @@ impl<F: runtime::File> Segments<F> {
         self.live.insert(segment.seq, segment);
     }
 
-    pub(crate) fn take_ready(&mut self) -> Option<Slot<F>> {
+    /// Takes the file for the next segment, whose first batch has `bytes`. Files that are too small for it are deleted.
+    pub(crate) fn take_ready(&mut self, bytes: u64) -> Option<Slot<F>> {
         runtime::mutant!("log.segment_reused_early" => return self.ready.pop_back());
-        self.ready.pop_front()
+        let needed = bytes + BLOCK_U64;
+        self.grow_to(needed.next_power_of_two());
+        while let Some(slot) = self.ready.pop_front() {
+            self.lacks_file = slot.file_bytes < needed;
+            if self.lacks_file {
+                self.retired.push(slot.path);
+                continue;
+            }
+            if !self.closed && !self.is_disk_low() {
+                self.grow_to(4 * self.new_bytes);
+            }
+            return Some(slot);
+        }
+        None
+    }
+
+    /// Makes new files at least this large, as far as a segment may be.
+    pub(crate) fn grow_to(&mut self, bytes: u64) {
+        self.new_bytes = bytes.clamp(self.new_bytes, self.segment_bytes);
     }
 
     pub(crate) fn push_ready(&mut self, slot: Slot<F>) {
@@ -292,7 +317,7 @@ impl<F: runtime::File> Segments<F> {
     }
 
     /// Frees the segments that a durable checkpoint left out and no reader pins. Their files are reused. A
-    /// file of another size than `segment_bytes` is deleted.
+    /// file of another size than new ones is deleted.
     pub(crate) fn free_unused(&mut self) {
         let checkpointed = self.checkpointed;
         let is_left_out = |segment: &Segment<F>| segment.left_out_by.is_some_and(|by| by <= checkpointed);
@@ -317,7 +342,7 @@ impl<F: runtime::File> Segments<F> {
         for seq in free {
             let segment = self.live.remove(&seq).expect("listed above");
             self.segment_map.retain(|(_, other)| *other != seq);
-            if segment.slot.file_bytes == self.segment_bytes {
+            if segment.slot.file_bytes == self.new_bytes {
                 self.ready.push_back(segment.slot);
             } else {
                 self.retired.push(segment.slot.path);
@@ -370,7 +395,7 @@ impl<F: runtime::File> Segments<F> {
         self.preparing = true;
         let number = self.next_slot;
         self.next_slot += 1;
-        Some(SegmentJob(Work::Create { dir: dir.to_owned(), number, file_bytes: self.segment_bytes }))
+        Some(SegmentJob(Work::Create { dir: dir.to_owned(), number, file_bytes: self.new_bytes }))
     }
 
     /// Takes the result of a job. False: a file could not be created.

@@ -41,9 +41,9 @@ impl<F: runtime::File> Segments<F> {
         active.map_or((0, 0), |segment| (segment.room(), segment.slot.file_bytes))
     }
 
-    /// Whether the active segment is more than half full, so that a ready file must follow it.
+    /// Whether the active segment is more than half full or too small, so that a ready file must follow it.
     pub(super) fn needs_next(&self) -> bool {
-        self.active_room().0 <= self.segment_bytes / 2
+        self.lacks_file || self.active_room().0 <= self.new_bytes / 2
     }
 
     /// Whether the log moves on to its last ready file now, so that it can give back the active one instead.
@@ -61,19 +61,20 @@ impl<F: runtime::File> Segments<F> {
         }
     }
 
-    /// The size of the ready files less that of the wanted ones. A file counts while a job works on it.
+    /// The size of the ready files less that of the wanted ones at their full size. A file counts while a job works on it.
     pub(crate) fn surplus_bytes(&self) -> i64 {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let files = self.ready.len() + usize::from(self.preparing) + usize::from(self.deleting);
-        (signed(files as u64) - signed(self.ready_wanted as u64)) * signed(self.segment_bytes)
+        let in_jobs = (u64::from(self.preparing) + u64::from(self.deleting)) * self.new_bytes;
+        let ready: u64 = self.ready.iter().map(|slot| slot.file_bytes).sum();
+        signed(ready + in_jobs) - signed(self.ready_wanted as u64 * self.segment_bytes)
     }
 
     /// Whether `bytes` of removals leave a quarter of the last segment to votes and snapshots.
     pub(crate) fn reserve_holds(&self, bytes: u64) -> bool {
         let (room, file_bytes) = match self.ready.len() {
             0 => self.active_room(),
-            1 => (self.segment_bytes, self.segment_bytes),
-            _ => return true,
+            2.. if self.ready[0].file_bytes == self.segment_bytes => return true,
+            _ => (self.ready[0].file_bytes, self.ready[0].file_bytes),
         };
         bytes + KEPT_BYTES_MIN.max(file_bytes / 4) < room
     }
