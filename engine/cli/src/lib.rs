@@ -78,7 +78,7 @@ pub enum Command {
     Skip(member::SkipArgs),
     /// Copy the state of a running cluster into a directory
     Backup(backup::BackupArgs),
-    /// Write a backup into a running cluster, of any number of nodes, shards and groups
+    /// Write a backup into a running cluster, of any number of nodes, shards and groups, or into a new data directory
     Restore(restore::RestoreArgs),
     /// Look into the log of a stopped node; changes nothing
     Log(log::LogArgs),
@@ -90,7 +90,15 @@ pub enum Command {
 
 /// All commands and flags. [`Cli`] lacks those that would add a field to a released struct.
 fn command_line() -> clap::Command {
-    Cli::command().mut_subcommand("status", status::Question::add_flags)
+    Cli::command()
+        .mut_subcommand("status", status::Question::add_flags)
+        .mut_subcommand("restore", <restore::directory::DirectoryArgs as clap::Args>::augment_args)
+        .mut_subcommand("upgrade", <upgrade::MachineArgs as clap::Args>::augment_args)
+}
+
+/// The flags that [`command_line`] has added to the chosen command.
+fn added<T: FromArgMatches>(matches: &ArgMatches) -> Result<T, Failure> {
+    T::from_arg_matches(matches.subcommand().map_or(matches, |(_, flags)| flags)).map_err(Failure::usage)
 }
 
 /// Runs the command given on the command line to its end.
@@ -165,10 +173,10 @@ fn run(Cli { log, access, command }: Cli, matches: &ArgMatches) -> Result<(), Fa
         Command::Status(args) => status::answer(&args, status::Question::of(matches)),
         Command::Member(args) => member::run(&args),
         Command::Transfer(args) => member::run_transfer(&args),
-        Command::Upgrade(args) => upgrade::run(&args),
+        Command::Upgrade(args) => upgrade::run_with(&args, &added(matches)?),
         Command::Skip(args) => member::run_skip(&args),
         Command::Backup(args) => backup::run(&args),
-        Command::Restore(args) => restore::run(&args),
+        Command::Restore(args) => restore::directory::run(&args, added(matches)?),
         Command::Import(args) => import::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),

@@ -1,100 +1,6 @@
-//! The errors of the library, one small enum per operation.
+//! The errors of operating a cluster, one small enum per operation.
 
 use raft::NodeId;
-
-/// What both kinds of calls say of the limits of their queue.
-const OVERLOADED: &str = "more calls wait for this shard than it takes in time (at most 1048576, or 256 MiB, may); await some, and ask again";
-
-/// Why a command was not acknowledged.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ProposeError {
-    /// No leader took it within the deadline, or the engine stopped before one did. Surely not applied: ask again.
-    #[error("not applied: the group has no leader now, or too much is waiting; ask again")]
-    Unavailable,
-    /// More calls wait than were taken within the deadline, or as many as may wait for one shard: a million, or 256 MiB. Surely
-    /// not applied: await some of them, and ask again.
-    #[error("not applied: {OVERLOADED}")]
-    Overloaded,
-    /// The group lost its quorum, or made no progress until the deadline, after the command was sent to its leader. It may or
-    /// may not be applied; only a command that may be applied twice may be repeated blindly.
-    #[error("outcome unknown: the command may or may not have been applied")]
-    Unknown,
-    /// The disk of the group's leader is full, or its log is at its cap. Surely not applied; queries are still answered,
-    /// and commands again as soon as there is room.
-    #[error("not applied: the disk of the group's leader is full, or its log is at its cap")]
-    NoSpace,
-    /// The state machine of the group's leader does not know the command: see [`crate::StateMachine::knows`]. Not applied.
-    #[error("not applied: the state machine of the group's leader does not know this command")]
-    NotKnown,
-    /// The group has stopped on every node that could lead it: [`crate::GroupStatus::stopped`] says why. Not applied.
-    #[error("not applied: the group has stopped; the status of its nodes says why")]
-    Stopped,
-    /// The command is larger than [`crate::COMMAND_BYTES_MAX`]. Not applied.
-    #[error("the command has {bytes} bytes, the limit is {bytes_max}")]
-    TooLarge {
-        /// The command's size.
-        bytes: usize,
-        /// The limit.
-        bytes_max: usize,
-    },
-    /// There is no such group.
-    #[error("there is no group {0}")]
-    NoSuchGroup(raft::GroupId),
-    /// The engine has stopped, or its shard is dead. A command that was under way then may have been applied; one that is
-    /// proposed later is not.
-    #[error("the engine has stopped")]
-    Dead,
-}
-
-impl ProposeError {
-    /// True when asking again can succeed and cannot apply the command twice.
-    pub fn is_retryable(&self) -> bool {
-        matches!(self, ProposeError::Unavailable | ProposeError::Overloaded | ProposeError::NoSpace)
-    }
-
-    /// True when the command may have been applied.
-    pub fn outcome_unknown(&self) -> bool {
-        matches!(self, ProposeError::Unknown | ProposeError::Dead)
-    }
-}
-
-/// Why a query was not answered. A query changes nothing, so it may always be asked again.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum QueryError {
-    /// No leader was found within the deadline, or it was lost meanwhile: ask again.
-    #[error("the group has no leader now; ask again")]
-    Unavailable,
-    /// The state machine panicked at this query. Its state is as it was.
-    #[error("the state machine panicked at this query")]
-    Panicked,
-    /// The group has stopped on every node that could lead it: [`crate::GroupStatus::stopped`] says why.
-    #[error("the group has stopped; the status of its nodes says why")]
-    Stopped,
-    /// More calls wait than were taken within the deadline, or as many as may wait for one shard: a million, or 256 MiB. Await
-    /// some of them, and ask again.
-    #[error("{OVERLOADED}")]
-    Overloaded,
-    /// There is no such group.
-    #[error("there is no group {0}")]
-    NoSuchGroup(raft::GroupId),
-    /// The engine has stopped, or its shard is dead.
-    #[error("the engine has stopped")]
-    Dead,
-}
-
-impl QueryError {
-    /// True when asking again can succeed.
-    pub fn is_retryable(&self) -> bool {
-        matches!(self, QueryError::Unavailable | QueryError::Overloaded)
-    }
-
-    /// Always false: a query changes nothing.
-    pub fn outcome_unknown(&self) -> bool {
-        false
-    }
-}
 
 /// Why leadership was not handed over.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -198,7 +104,7 @@ impl RemoveMemberError {
     }
 }
 
-/// Why the feature level was not raised.
+/// Why the feature level, or the version of the machine, was not raised.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UpgradeError {

@@ -13,9 +13,10 @@
 mod engine;
 mod error;
 mod exports;
-mod group;
-pub mod map;
+mod link;
+mod port;
 
+pub use ::node::backup::BackupError;
 pub use ::node::base::address::{Address, Peer};
 pub use ::node::base::error::{SkipError, StartError};
 pub use ::node::base::fatal::{Fatal, FatalHook};
@@ -23,15 +24,17 @@ pub use ::node::base::level::Level;
 pub use ::node::directory::missing::MissingNode;
 pub use ::node::directory::transfers::{Direction, TransferStatus};
 pub use ::node::members::{Member, MemberState};
+pub use ::node::observe::metrics::{Metric, MetricValue};
 pub use ::node::observe::status::{EngineStatus, GroupStatus};
-pub use ::node::options::{Kind, Mib, Options, SETTINGS, Setting};
-pub use engine::{Builder, Engine, LocalCluster, ReadyError, Waiting};
-pub use error::{
-    AddMemberError, MembersError, ProposeError, QueryError, RemoveMemberError, TransferError, UpgradeError,
+pub use ::node::options::{Kind, Mib, Options, SETTINGS, Secret, Setting};
+pub use client::{
+    Batch, COMMAND_BYTES_MAX, Client, ConnectError, Connector, Event, Events, FormatError, Group, Key,
+    KeyPrefix, KeyRange, Lease, Lock, Map, MapError, Older, ProposeError, QueryError, Read, ReplayError,
+    Rows, Table, Test, WatchError, WrongMachine, map, wait,
 };
+pub use engine::{Builder, Engine, LocalCluster, ReadyError, Waiting};
+pub use error::{AddMemberError, MembersError, RemoveMemberError, TransferError, UpgradeError};
 pub use exports::*;
-pub use group::{COMMAND_BYTES_MAX, Group};
-pub use map::{Batch, Map, MapError};
 pub use net::slot::Redirect;
 pub use ordered::{Entry, Handle, Items, Machine, Ordered, Prefix, Tx, View};
 pub use raft::{

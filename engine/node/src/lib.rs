@@ -15,6 +15,8 @@ pub mod members;
 
 pub mod data_dir;
 
+pub mod backup;
+
 pub mod compat;
 
 pub mod options;
@@ -32,6 +34,8 @@ pub mod metrics;
 pub mod directory;
 
 pub mod observe;
+
+pub mod operators;
 
 pub mod shard;
 

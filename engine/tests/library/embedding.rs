@@ -70,7 +70,6 @@ fn settings_that_cannot_work_are_refused_by_name_and_nothing_is_touched() {
     refused(&dir, good().groups(0), "groups is 0");
     refused(&dir, good().segment_bytes(1000), "a multiple of 4096 from 32768");
     refused(&dir, good().log_bytes_max(1 << 20), "must hold at least 4 segments");
-    refused(&dir, good().client("127.0.0.1:6101".parse().unwrap()), "start_kv");
     for nodes in [0, 8] {
         let refused = Engine::local_cluster(nodes, |_| Simple::from(Echo)).map(drop);
         assert!(matches!(refused, Err(StartError::Settings(text)) if text.contains("1 to 7 nodes")));

@@ -20,10 +20,7 @@ const ROUNDS_MAX: u32 = 1024;
 /// For the same reason no request has more than this loaded for it.
 const REQUEST_BYTES_MAX: u64 = 256 << 20;
 
-/// Some of what was looked for is not in memory yet: the engine loads it, drops what the machine says, and asks it again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not in memory yet")]
-pub struct NotYet;
+pub use ::machine::NotYet;
 
 /// What was loaded so far for the request that a replica serves next.
 #[derive(Clone, Copy, Debug, Default)]

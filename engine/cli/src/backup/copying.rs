@@ -1,7 +1,7 @@
 //! The backup of one group as a sequence of requests and answers, without I/O or a clock. Both the command line and the
 //! simulator drive it.
 
-use super::catalog::{File, Group};
+use node::backup::catalog::{File, Group};
 use tool::connection::resp::Reply;
 
 /// How a backup goes on after an answer.

@@ -5,14 +5,13 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use runtime::ReadDisk;
-use snapshot::{FileReference, FileStream};
+use snapshot::FileReference;
 
-use super::catalog::Group;
 use super::copying::{GroupCopy, Next};
 use super::leaders::Leader;
 use crate::cluster::status::{self, Role};
 use crate::process::progress::Amount;
+use node::backup::catalog::Group;
 use redis::READ_BYTES_MAX;
 use tool::connection::client::{Client, ClientError};
 use tool::terminal::exit::{Exit, Failure};
@@ -142,7 +141,7 @@ impl Arriving {
         group.references().map_err(|what| FetchError::Again(Failure::failed(what)))?;
         let dir = group.dir(out);
         fs::create_dir(&dir).map_err(disk_failed(&dir))?;
-        let create = |file: &super::catalog::File| {
+        let create = |file: &node::backup::catalog::File| {
             let path = dir.join(&file.name);
             let created = fs::File::create_new(&path).map_err(disk_failed(&path))?;
             Ok((path, created))
@@ -173,17 +172,9 @@ impl Arriving {
 
 /// Verifies a received file on this disk: every block, and that it is the file that the leader listed.
 fn verify(path: &Path, reference: &FileReference, node: u16) -> Result<(), FetchError> {
-    let verified = ReadDisk::answer(async {
-        let mut run = FileStream::open(&ReadDisk, path).await?;
-        run.expect(reference)?;
-        run.verify().await
-    });
-    verified.map_err(|error| {
-        let exit = if error.is_corrupt() { Exit::Corruption } else { Exit::Failed };
-        FetchError::Again(Failure::new(
-            exit,
-            anyhow::Error::new(error).context(format!("as node {node} sent it")),
-        ))
+    node::backup::verify_file(path, reference).map_err(|error| {
+        let Failure { exit, error } = error.into();
+        FetchError::Again(Failure::new(exit, error.context(format!("as node {node} sent it"))))
     })
 }
 

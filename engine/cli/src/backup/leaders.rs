@@ -71,6 +71,11 @@ impl Look {
         self.nodes.values().find_map(|(_, status)| status.cluster.clone())
     }
 
+    /// The addresses of the nodes that have answered.
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+        self.nodes.values().map(|(address, _)| *address).collect()
+    }
+
     /// The groups that hold keys.
     pub fn groups(&self) -> Vec<u32> {
         let all = self.nodes.values().flat_map(|(_, status)| &status.groups).map(|group| group.id);

@@ -1,6 +1,5 @@
 //! `ringraft backup`: the snapshot files of every group of a running cluster, copied into a directory.
 
-pub(super) mod catalog;
 pub mod copying;
 pub mod fetch;
 pub mod leaders;
@@ -8,7 +7,7 @@ pub mod leaders;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use clap::Args;
 use serde::Serialize;
@@ -16,9 +15,10 @@ use serde::Serialize;
 use crate::arguments::settings::Address;
 use crate::cluster::{member, status};
 use crate::process::progress::Amount;
-use catalog::{Catalog, Group};
 use fetch::FetchError;
 use leaders::{Leader, Look};
+use node::backup::catalog::{Catalog, Group};
+use node::backup::prepare;
 use node::base::address::without_login;
 use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::output;
@@ -71,7 +71,7 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
     check_place(&args.out)?;
     let targets = status::resolve(&args.target)?;
     let begun = Instant::now();
-    let began_unix_s = unix_seconds();
+    let began = SystemTime::now();
     let look = Look::of(&targets)?;
     let cluster = look.cluster().ok_or_else(|| Failure::unavailable("the cluster has not formed yet"))?;
     prepare(&args.out)?;
@@ -82,21 +82,11 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
         groups.push(back_up(group, leader, &targets, &cluster, args, &amount)?);
     }
     amount.clear();
-    let catalog = Catalog {
-        format: catalog::FORMAT,
-        ringraft: env!("CARGO_PKG_VERSION").to_owned(),
-        cluster,
-        began_unix_s,
-        ended_unix_s: unix_seconds(),
-        groups,
-    };
-    sync_dir(&args.out)?; // the groups' directories are there before the list that names them
+    // It is asked last, as the version may have risen meanwhile.
+    let machine = status::machine(&look.addresses())?.map(|machine| machine.id);
+    let catalog = Catalog::new(cluster, machine, began, groups);
     catalog.write(&args.out).map_err(|error| failed(error, &args.out))?;
     report(&catalog, args, begun.elapsed())
-}
-
-fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 fn failed(error: std::io::Error, path: &Path) -> Failure {
@@ -121,29 +111,6 @@ fn check_place(out: &Path) -> Result<(), Failure> {
         "a backup is a directory on this machine, and --out {} {why}",
         without_login(&text)
     )))
-}
-
-/// Makes the directory, durably, or finds it empty.
-fn prepare(out: &Path) -> Result<(), Failure> {
-    match fs::read_dir(out) {
-        Ok(mut entries) => match entries.next() {
-            None => Ok(()),
-            Some(_) => Err(Failure::usage(format!(
-                "{} is not empty: a backup needs a directory of its own",
-                out.display()
-            ))),
-        },
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            fs::create_dir_all(out).map_err(|error| failed(error, out))?;
-            let parent = out.parent().filter(|parent| !parent.as_os_str().is_empty());
-            sync_dir(parent.unwrap_or(Path::new(".")))
-        }
-        Err(error) => Err(failed(error, out)),
-    }
-}
-
-fn sync_dir(dir: &Path) -> Result<(), Failure> {
-    fs::File::open(dir).and_then(|open| open.sync_all()).map_err(|error| failed(error, dir))
 }
 
 /// Copies one group into the backup, following changes of its leader. `leader` is tried first.

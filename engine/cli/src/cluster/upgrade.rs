@@ -51,6 +51,32 @@ pub fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     }
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct MachineArgs {
+    /// Put the version of a program's machine in force that all nodes run; older versions do not start from then on
+    #[arg(long, conflicts_with = "to")]
+    machine: bool,
+}
+
+/// Runs `ringraft upgrade`, with `--machine` or without.
+pub(crate) fn run_with(args: &UpgradeArgs, more: &MachineArgs) -> Result<(), Failure> {
+    if !more.machine {
+        return run(args);
+    }
+    let (targets, deadline) = (args.target.resolve()?, Instant::now() + args.wait);
+    loop {
+        member::command(&targets, &[b"RINGRAFT", b"UPGRADE", b"MACHINE"])?;
+        std::thread::sleep(ASK_INTERVAL);
+        match status::machine(&targets)? {
+            Some(machine) if machine.is_settled() => return output::print(machine.to_string()),
+            _ if Instant::now() >= deadline => {
+                return Err(Failure::timeout(format!("the version has not risen after {:?}", args.wait)));
+            }
+            _ => {}
+        }
+    }
+}
+
 fn levels(status: &Status) -> String {
     let nodes =
         status.supports.iter().map(|support| format!("node {} supports {}\n", support.node, support.level));

@@ -1,11 +1,12 @@
 //! `ringraft restore`: a backup, or what a stopped node has, key by key into a running cluster.
 
 pub(super) mod batch;
+pub(super) mod directory;
+mod newer;
 pub(super) mod replayer;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 pub(super) mod source;
-mod stopped_node;
 pub(super) mod writer;
 
 use std::collections::BTreeSet;
@@ -25,9 +26,10 @@ use crate::cluster::status;
 use crate::inspect::snapshot::values::ValueParts;
 use crate::process::progress::Amount;
 use load::routes::owners;
+use node::backup::source::Source;
 use replayer::Replayer;
 use server::kv::{SavedKey, SlotMap};
-use source::{Content, Source};
+use source::Content;
 use tool::connection::client::{Client, ClientError};
 use tool::connection::resp::Reply;
 use tool::terminal::exit::Failure;
@@ -98,8 +100,11 @@ struct Summary<'a> {
 pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let begun = Instant::now();
     let source = Source::open(&args.from)?;
+    if source.machine.is_some() {
+        return directory::restore(source, args, None);
+    }
     let checked = Amount::new("checked");
-    let content = source.verify(&checked)?;
+    let content = source::verify(&source, &checked)?;
     checked.clear();
     if !args.check {
         let targets = status::resolve(&args.target)?;
@@ -112,6 +117,9 @@ pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
 pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result<(SlotMap, u64), Failure> {
     status::fetch(targets)?; // an unreachable target is a different error than a missing leader
     let status = status::wait_for_leaders(targets, TARGET_WAIT, || false)?;
+    if let Some(machine) = status::machine(targets)? {
+        return Err(Failure::usage(format!("the target takes no keys of Redis: it runs {}", machine.id)));
+    }
     let groups = u16::try_from(status.groups.iter().filter(|group| !group.slots.is_empty()).count()).ok();
     let groups = groups
         .filter(|groups| (1..=redis::SLOT_COUNT).contains(groups))
@@ -167,7 +175,7 @@ fn write_all(
         while let Some(group) = source.groups.get(next.fetch_add(1, Ordering::Relaxed)) {
             let mut target =
                 Replayer::new(Writer::new(targets), map, format!("{}:{}", source.cluster, group.id));
-            let written = group.each_key(|saved, parts| match over.load(Ordering::Relaxed) {
+            let written = source::each_key(group, |saved, parts| match over.load(Ordering::Relaxed) {
                 true => Err(Failure::failed("another group has failed")),
                 false => write(saved, parts, &mut target, &amount),
             });

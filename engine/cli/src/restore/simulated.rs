@@ -5,14 +5,15 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use crate::backup::catalog::{self, Catalog, Group};
 use crate::backup::copying::GroupCopy;
 use crate::backup::fetch::{Arriving, FetchError};
 use crate::backup::leaders::{Leader, Look};
 use crate::cluster::status::Status;
 use crate::process::progress::Amount;
 use crate::restore::batch::{Answer, Batch, answer};
-use crate::restore::source::Source;
+use crate::restore::source::{each_key, verify};
+use node::backup::catalog::{self, Catalog, Group};
+use node::backup::source::Source;
 use server::kv::SavedKey;
 use tool::connection::resp::{self, Reply};
 
@@ -172,6 +173,7 @@ impl Backup {
     pub fn finish(self, began_unix_s: u64, ended_unix_s: u64) -> Result<(), String> {
         let catalog = Catalog {
             format: catalog::FORMAT,
+            machine: None,
             ringraft: env!("CARGO_PKG_VERSION").to_owned(),
             cluster: self.look.cluster().unwrap_or_default(),
             began_unix_s,
@@ -199,12 +201,12 @@ fn encoded(words: &[String]) -> Vec<u8> {
 /// A description of the backup's defect.
 pub fn read(dir: &Path) -> Result<Vec<GroupState>, String> {
     let told = |failure: tool::terminal::exit::Failure| format!("{:#}", failure.error);
-    let source = Source::open(dir).map_err(told)?;
-    source.verify(&Amount::unseen()).map_err(told)?;
+    let source = Source::open(dir).map_err(|error| told(error.into()))?;
+    verify(&source, &Amount::unseen()).map_err(told)?;
     let mut states = Vec::new();
     for group in &source.groups {
         let mut keys = Vec::new();
-        let taken = group.each_key(|saved, _| {
+        let taken = each_key(group, |saved, _| {
             keys.push((saved.key.to_vec(), saved.value.to_vec()));
             Ok(())
         });

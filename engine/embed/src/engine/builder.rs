@@ -9,20 +9,28 @@ use std::time::Duration;
 use net::slot::Redirect;
 use raft::GroupId;
 
-use crate::engine::Engine;
+use crate::engine::{Engine, in_thread};
 use node::base::address::Peer;
 use node::base::error::StartError;
 use node::base::fatal::Fatal;
 use node::compat::StateMachine;
 use node::data_dir::MachineId;
 use node::options::budget::MAPPED_BYTES_MIN;
-use node::options::{Mib, Options};
+use node::options::{Mib, Options, Secret};
 use node::start::Config;
 
-/// Everything an engine is started with. Made by [`Engine::builder`].
+/// Everything an engine is started with. Made by [`Engine::embedded`] or [`Engine::builder`].
 #[derive(Clone)]
 pub struct Builder {
     config: Config,
+    /// `insecure` is only the default of [`Engine::builder`], which does not hold for the client port of a program's machine.
+    is_insecure_by_default: bool,
+}
+
+impl std::fmt::Debug for Builder {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Builder").field("options", &self.config.options).finish_non_exhaustive()
+    }
 }
 
 impl From<Options> for Builder {
@@ -30,7 +38,7 @@ impl From<Options> for Builder {
         let config = Config::from(options);
         #[cfg(feature = "redis")]
         let config = config.with_protocol(server::protocol());
-        Builder { config }
+        Builder { config, is_insecure_by_default: false }
     }
 }
 
@@ -44,7 +52,61 @@ impl AsRef<Config> for Builder {
 impl Builder {
     pub(crate) fn new(node: u16, data: PathBuf) -> Builder {
         // An embedding program controls access to its ports itself.
-        Options { node, data, insecure: true, ..Options::default() }.into()
+        Builder {
+            is_insecure_by_default: true,
+            ..Options { node, data, insecure: true, ..Options::default() }.into()
+        }
+    }
+
+    pub(crate) fn guest(node: u16, data: PathBuf) -> Builder {
+        let mut builder = Builder::from(Options { node, data, ..Options::default() });
+        builder.config.is_guest = true;
+        builder
+    }
+
+    /// Keeps the first error of a setting for the start.
+    fn checked<T>(&mut self, name: &str, value: Result<T, impl std::fmt::Display>) -> Option<T> {
+        value.map_err(|problem| self.config.wrong.get_or_insert_with(|| format!("{name}: {problem}"))).ok()
+    }
+
+    /// Adds the nodes of a list such as `1=10.0.0.1:7101,2=db-2:7101`, as [`Builder::peer_named`] does.
+    #[must_use]
+    pub fn peers(mut self, list: &str) -> Builder {
+        for text in list.split(',').map(str::trim).filter(|text| !text.is_empty()) {
+            let peer = self.checked(&format!("the peer {text:?}"), text.parse::<Peer>());
+            self.config.options.cluster.extend(peer);
+        }
+        self
+    }
+
+    /// The secret that the nodes prove to each other, of 16 characters or more. Their traffic is encrypted then.
+    #[must_use]
+    pub fn secret(mut self, secret: impl Into<String>) -> Builder {
+        self.config.options.secret = self.checked("the secret", Secret::new(secret));
+        self
+    }
+
+    /// The password of the client port and the pages. The cluster keeps the first one that a node gives it.
+    #[must_use]
+    pub fn password(mut self, password: impl Into<String>) -> Builder {
+        self.config.options.password = self.checked("the password", Secret::new(password));
+        self
+    }
+
+    /// Lets other hosts be peers without a secret, and clients without a password: for a network that only trusted programs reach.
+    #[must_use]
+    pub fn insecure(mut self) -> Builder {
+        (self.config.options.insecure, self.is_insecure_by_default) = (true, false);
+        self
+    }
+
+    /// Fills an empty data directory from a [backup](Engine::backup), or from the directory of a stopped node whose cluster has
+    /// lost its majority. The node founds a new cluster alone: list only itself, and [add](Engine::add_member) the others with
+    /// empty directories. Later starts on that directory ignore this setting.
+    #[must_use]
+    pub fn restore_from(mut self, source: impl Into<PathBuf>) -> Builder {
+        self.config.restore_from = Some(source.into());
+        self
     }
 
     /// Changes [`Options`]: every setting of `ringraft serve` is there, also those that have no method here.
@@ -68,14 +130,8 @@ impl Builder {
     #[must_use]
     pub fn peer_named(mut self, node: u16, address: impl Into<String>) -> Builder {
         let text = address.into();
-        match text.parse() {
-            Ok(address) => self.config.options.cluster.push(Peer { node, address }),
-            Err(problem) => {
-                self.config
-                    .wrong
-                    .get_or_insert_with(|| format!("the peer address of node {node}, {text:?}: {problem}"));
-            }
-        }
+        let address = self.checked(&format!("the peer address of node {node}, {text:?}"), text.parse());
+        self.config.options.cluster.extend(address.map(|address| Peer { node, address }));
         self
     }
 
@@ -96,8 +152,9 @@ impl Builder {
         self
     }
 
-    /// Serves the Redis protocol at `address` (shard k at port + k). Only with `Kv` machines, as
-    /// [`start_kv`](Builder::start_kv) makes them: no other knows these commands.
+    /// Serves clients and the `ringraft` tools at `address` (shard k at port + k). With `Kv` machines the clients speak Redis. With
+    /// any other machine they are [`Client`](crate::Client)s, and an address that other hosts reach needs a
+    /// [password](Builder::password) or [`Builder::insecure`].
     #[must_use]
     pub fn client(mut self, address: SocketAddr) -> Builder {
         self.config.options.client = Some(address.into());
@@ -121,7 +178,7 @@ impl Builder {
     }
 
     /// How many shards (threads) this node has: stored at the first start, then used when not given; another
-    /// number is refused. Default: the cores this process may use.
+    /// number is refused. Default: the cores this process may use, or one for [`Engine::embedded`].
     #[must_use]
     pub fn shards(mut self, shards: u16) -> Builder {
         self.config.options.shards = Some(shards.into());
@@ -138,7 +195,7 @@ impl Builder {
     }
 
     /// How many groups the cluster has: stored at the first start like the shards. Default: 16, and at least
-    /// one for every shard of every node.
+    /// one for every shard of every node; or one for [`Engine::embedded`].
     #[must_use]
     pub fn groups(mut self, groups: u32) -> Builder {
         self.config.options.groups = Some(groups);
@@ -152,7 +209,8 @@ impl Builder {
         self
     }
 
-    /// The size of one log segment file: a multiple of 4096, from 32 KiB to 1 GiB. A command fits into one. Default 64 MiB.
+    /// The size of one log segment file: a multiple of 4096, from 32 KiB to 1 GiB. A command fits into one. Default 64 MiB; the
+    /// first files of a new log are smaller.
     #[must_use]
     pub fn segment_bytes(mut self, bytes: u64) -> Builder {
         self.config.segment_bytes = bytes;
@@ -274,7 +332,7 @@ impl Builder {
     }
 
     /// Called once when the node cannot go on, in place of the default, which says why and aborts the
-    /// process. All shards are silent by then, and handles answer `Dead`.
+    /// process unless the node was removed. All shards are silent by then, and handles answer `Dead`.
     #[must_use]
     pub fn on_fatal(mut self, hook: impl Fn(&Fatal) + Send + Sync + 'static) -> Builder {
         self.config.fatal = Arc::new(hook);
@@ -282,33 +340,64 @@ impl Builder {
     }
 
     /// The groups are machines of this type.
-    fn of_machine<S: StateMachine>(mut self) -> Builder {
-        self.config.machine = MachineId { name: S::name().to_owned(), version: S::version() };
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_machine<S: StateMachine>(mut self) -> Builder {
+        self.config.machine = MachineId { name: S::name().to_owned(), version: S::version(), first: None };
+        self.config.has_versions = S::is_ordered();
+        if !is_kv::<S>() {
+            self.config.protocol.fronts = crate::port::fronts;
+        }
         self
+    }
+
+    /// Refuses the settings of a client port that a program's machine cannot serve, or not safely.
+    fn check_port(&self) -> Result<(), String> {
+        let Options { client, sentinel, password, password_file, insecure, .. } = &self.config.options;
+        let is_open =
+            password.is_none() && password_file.is_none() && (!insecure || self.is_insecure_by_default);
+        match (client, sentinel) {
+            (_, Some(sentinel)) => {
+                Err(format!("sentinel {sentinel}: only the key-value machine serves clients of Redis"))
+            }
+            (Some(client), _) if is_open && !client.is_loopback() => Err(format!(
+                "client {client} can be reached from other hosts, and whoever reaches it could change the data and the members: give \
+                 all nodes the same Builder::password, or keep the address behind a firewall and call Builder::insecure"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Opens the data directory, recovers, listens, and returns once this node has recovered, with or
     /// without a quorum. `factory` makes each group's machine, on the shard that owns the group.
     ///
     /// It blocks the calling thread meanwhile, for seconds where there is much in the log, and says through `tracing` each second
-    /// how far it is: in an asynchronous program call it where blocking is allowed. [`Engine::ready`] waits for the groups.
+    /// how far it is: a task calls [`Builder::start_async`]. [`Engine::ready`] waits for the groups.
     ///
     /// # Errors
-    /// See [`StartError`]; nothing that existed was changed when settings or the directory are refused. A
-    /// [client address](Builder::client) is refused with a machine that is not `Kv`.
+    /// See [`StartError`]; nothing that existed was changed when settings or the directory are refused.
     pub fn start<S: StateMachine>(
         self,
         factory: impl Fn(GroupId) -> S + Send + Sync + 'static,
     ) -> Result<Engine, StartError> {
-        if let Some(client) = self.config.options.client.as_ref().filter(|_| !is_kv::<S>()) {
-            return Err(StartError::Settings(format!(
-                "client {client}: the Redis protocol is served by the key-value machine alone, and this node has another: leave \
-                 Builder::client out, or start the node with start_kv"
-            )));
+        if !is_kv::<S>() {
+            self.check_port().map_err(StartError::Settings)?;
         }
-        Engine::start(self.of_machine::<S>().config, |_groups, _state_bytes_max| {
-            Arc::new(move |group| Box::new(factory(group)).into_app())
-        })
+        Engine::start(
+            self.of_machine::<S>().config,
+            Box::new(|_, _| Arc::new(move |group| Box::new(factory(group)).into_app())),
+        )
+    }
+
+    /// [`Builder::start`] for tasks. The start begins at once, on a thread of its own.
+    ///
+    /// # Errors
+    /// As [`Builder::start`].
+    pub fn start_async<S: StateMachine>(
+        self,
+        factory: impl Fn(GroupId) -> S + Send + Sync + 'static,
+    ) -> impl Future<Output = Result<Engine, StartError>> + Send {
+        in_thread("ringraft-start", move || self.start(factory))
     }
 
     /// [`Builder::start`] with the key-value machine in every group: what `ringraft serve` runs.
@@ -318,11 +407,15 @@ impl Builder {
     #[cfg(feature = "redis")]
     pub fn start_kv(self) -> Result<Engine, StartError> {
         use server::kv::{Kv, SlotMap};
-        Engine::start(self.of_machine::<Kv>().config, |groups, state_bytes_max| {
-            let slots = SlotMap::new(u16::try_from(groups).expect("the data directory bounds the groups"));
-            let bytes_max = state_bytes_max / u64::from(groups.max(1));
-            Arc::new(move |group| Box::new(Kv::with_memory(slots.slots(group), bytes_max)))
-        })
+        Engine::start(
+            self.of_machine::<Kv>().config,
+            Box::new(|groups, state_bytes_max| {
+                let slots =
+                    SlotMap::new(u16::try_from(groups).expect("the data directory bounds the groups"));
+                let bytes_max = state_bytes_max / u64::from(groups.max(1));
+                Arc::new(move |group| Box::new(Kv::with_memory(slots.slots(group), bytes_max)))
+            }),
+        )
     }
 }
 

@@ -1,5 +1,6 @@
 //! [`Engine`]: one node of a cluster, as a program holds it.
 
+mod backup;
 mod builder;
 mod local;
 mod operating;
@@ -8,17 +9,20 @@ mod skip;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use raft::{GroupId, Index, NodeId};
 
-use crate::group::Group;
-use crate::group::Handle;
+use crate::link::NodeLink;
+use client::link::lock;
+use client::map::MapMachine;
+use client::{Group, Handle, Map, WrongMachine};
+use machine::Machine;
+use machine::call::completion::{Completer, completion};
 use node::app::Apps;
 use node::base::error::StartError;
 use node::base::fatal::Fatal;
 use node::compat::StateMachine;
-use node::ordered::Machine;
 use node::start::{Config, Running};
 
 pub use builder::Builder;
@@ -29,22 +33,71 @@ pub use ready::{ReadyError, Waiting};
 /// an error that `shutdown` would return.
 pub struct Engine {
     running: Running,
+    link: Arc<NodeLink>,
+    ending: Arc<Mutex<Ending>>,
+    /// Held during a backup, as a shard keeps the files of one at a time for the library.
+    backups: Arc<Mutex<()>>,
+}
+
+/// Why the node has ended by itself, and the futures that wait for that.
+#[derive(Default)]
+struct Ending(Option<Fatal>, Vec<Completer<Fatal>>);
+
+impl std::fmt::Debug for Engine {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let machine = self.running.directory.machine.name();
+        out.debug_struct("Engine")
+            .field("node", &self.node().0)
+            .field("machine", &machine)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Does blocking work on a thread of its own, for a future that any executor can poll.
+fn in_thread<T: Send + 'static>(
+    name: &'static str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> + Send {
+    let (completer, result) = completion();
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    thread.spawn(move || completer.complete(work())).expect("the process can start a thread");
+    async move { result.await.unwrap_or_else(|| panic!("the thread {name} has panicked")) }
 }
 
 impl Engine {
-    fn start(
-        config: Config,
-        make_apps: impl FnOnce(u32, u64) -> Apps + 'static,
-    ) -> Result<Engine, StartError> {
-        Running::start(config, Box::new(make_apps)).map(|running| Engine { running })
+    fn start(mut config: Config, make_apps: Box<dyn FnOnce(u32, u64) -> Apps>) -> Result<Engine, StartError> {
+        let ending = Arc::<Mutex<Ending>>::default();
+        let (hook, told) = (config.fatal, Arc::downgrade(&ending));
+        config.fatal = Arc::new(move |fatal| {
+            hook(fatal);
+            let waiting = told
+                .upgrade()
+                .map(|told| std::mem::replace(&mut *lock(&told), Ending(Some(fatal.clone()), Vec::new())).1);
+            waiting.into_iter().flatten().for_each(|waiter| waiter.complete(fatal.clone()));
+        });
+        let running = Running::start(config, make_apps)?;
+        let link = Arc::new(NodeLink {
+            directory: Arc::clone(&running.directory),
+            deadline: running.deadline,
+            tasks: None,
+        });
+        Ok(Engine { running, link, ending, backups: Arc::default() })
     }
 
-    /// The settings of node `node`, whose data lives in `data_dir`.
+    /// The settings of node `node` as a guest in a program, with its data in `data_dir`. A new node has one shard and one group,
+    /// no thread is tied to a core, and peers on other hosts need a [secret](Builder::secret).
+    pub fn embedded(node: u16, data_dir: impl AsRef<Path>) -> Builder {
+        Builder::guest(node, data_dir.as_ref().to_path_buf())
+    }
+
+    /// The settings of node `node`, whose data lives in `data_dir`, with the defaults of a node that has its machine for itself: a
+    /// shard tied to each core, and 16 groups. **Its peers need no secret**, so any program that reaches its port can join.
     pub fn builder(node: u16, data_dir: impl AsRef<Path>) -> Builder {
         Builder::new(node, data_dir.as_ref().to_path_buf())
     }
 
     /// A cluster of `nodes` nodes in this process: free loopback ports, a temporary directory, one shard each.
+    /// [`LocalCluster::new`] also takes settings.
     ///
     /// # Errors
     /// As [`Builder::start`].
@@ -52,7 +105,7 @@ impl Engine {
         nodes: u16,
         factory: impl Fn(GroupId) -> S + Send + Sync + Clone + 'static,
     ) -> Result<LocalCluster, StartError> {
-        LocalCluster::start(nodes, |builder| builder, factory)
+        LocalCluster::of_builders(nodes, |node, dir, _client| Engine::builder(node, dir).shards(1), factory)
     }
 
     /// Where the [pages](Builder::http) about this node are.
@@ -61,19 +114,33 @@ impl Engine {
     }
 
     /// The typed handle to a group that was started with [`Ordered`](crate::Ordered) machines of this type; `None` when there is no such
-    /// group.
+    /// group, or it has another machine.
     pub fn machine<M: Machine>(&self, id: impl Into<GroupId>) -> Option<Handle<M>> {
-        self.group(id).map(Handle::new)
+        let own = &self.running.directory.machine;
+        self.group(id).filter(|_| !own.has_versions || own.name() == M::NAME).map(Handle::new)
+    }
+
+    /// The machine of the first group.
+    ///
+    /// # Errors
+    /// The engine was started with another machine.
+    pub fn handle<M: Machine>(&self) -> Result<Handle<M>, WrongMachine> {
+        WrongMachine::check::<M>(self.running.directory.machine.name())?;
+        Ok(Handle::new(Group::new(GroupId(1), self.link.clone())))
+    }
+
+    /// The map in the first group.
+    ///
+    /// # Errors
+    /// The engine was started with another machine.
+    pub fn map(&self) -> Result<Map, WrongMachine> {
+        self.handle::<MapMachine>().map(|handle| Map::new(handle.group().clone()))
     }
 
     /// The handle to a group; `None` when there is no such group. Groups are numbered from 1.
     pub fn group(&self, id: impl Into<GroupId>) -> Option<Group> {
         let id = id.into();
-        let placement = self.running.directory.placement;
-        let shard = placement.shard_of(id);
-        placement.contains(id).then(|| {
-            Group::new(id, Arc::clone(&self.running.directory.shard(shard).calls), self.running.deadline)
-        })
+        self.running.directory.placement.contains(id).then(|| Group::new(id, self.link.clone()))
     }
 
     /// This node's number.
@@ -91,7 +158,7 @@ impl Engine {
         self.running.directory.placement.groups
     }
 
-    /// Where shard 0 serves the Redis protocol, if it does.
+    /// Where shard 0 serves clients, if it does.
     pub fn client_address(&self) -> Option<SocketAddr> {
         self.running.client
     }
@@ -122,5 +189,27 @@ impl Engine {
     /// [`Fatal`] when a shard had panicked, or hangs. The thread of a hung shard is left behind, and sends nothing more.
     pub fn shutdown(mut self) -> Result<(), Fatal> {
         self.running.stop()
+    }
+
+    /// [`Engine::shutdown`] for tasks. The stop begins at once, on a thread of its own.
+    ///
+    /// # Errors
+    /// As [`Engine::shutdown`].
+    pub fn shutdown_async(self) -> impl Future<Output = Result<(), Fatal>> + Send {
+        in_thread("ringraft-stop", move || self.shutdown())
+    }
+
+    /// Waits until this node has ended. It gives [`Fatal::NoMember`] after its removal, any other reason if
+    /// [the hook](Builder::on_fatal) lets the process live, and `None` once the engine is shut down.
+    pub fn ended(&self) -> impl Future<Output = Option<Fatal>> + Send + use<> {
+        let (waiter, ended) = completion();
+        match &mut *lock(&self.ending) {
+            Ending(Some(fatal), _) => waiter.complete(fatal.clone()),
+            Ending(None, waiting) => {
+                waiting.retain(Completer::is_awaited);
+                waiting.push(waiter);
+            }
+        }
+        ended
     }
 }

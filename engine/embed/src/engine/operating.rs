@@ -4,20 +4,27 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use net::handshake::Address;
 use raft::{GroupId, NodeId};
 
 use crate::engine::Engine;
 use crate::error::{AddMemberError, MembersError, RemoveMemberError, TransferError, UpgradeError};
-use crate::group::Group;
-use node::base::completion::Completion;
+use client::link::Link;
+use machine::call::completion::Completion;
 use node::base::level::Level;
 use node::members::{Ask, Command, Member, Members, Verdict};
+use node::observe::metrics::{self, Metric};
 use node::observe::status::EngineStatus;
 use node::request::CallAnswer;
-use node::request::control::{ControlAnswer, OLDER_LEADER, raise_request, transfer_request};
+use node::request::control::{
+    ControlAnswer, OLDER_LEADER, VERSION_REQUEST, raise_request, transfer_request, version_in_answer,
+};
 use node::request::{Kind, Outcome};
+
+/// How long the rise of a version may take, through an election.
+const RAISE_WITHIN: Duration = Duration::from_secs(10);
 
 type Answer = Option<CallAnswer>;
 
@@ -53,7 +60,7 @@ impl Engine {
         let peer =
             Address::new(&peer.ip().to_string(), peer.port()).map_err(|_| AddMemberError::Impossible)?;
         let command = Command::Add { node: NodeId(node), peer };
-        self.node_directory().call(Kind::Write, command.encode()).ok_or(AddMemberError::Dead)
+        Ok(self.link.ask(GroupId(0), Kind::Write, command.encode()))
     }
 
     /// Removes node `node`: it leaves every group, hands over what it leads, and ends once it hears that it is out.
@@ -67,7 +74,7 @@ impl Engine {
         node: u16,
     ) -> impl Future<Output = Result<(), RemoveMemberError>> + Send + use<> {
         let asked = self.ask_to_remove(node);
-        async move { removed(NodeId(node), asked.ok_or(RemoveMemberError::Dead)?.await) }
+        async move { removed(NodeId(node), asked.await) }
     }
 
     /// [`Engine::remove_member`] for plain threads.
@@ -75,11 +82,11 @@ impl Engine {
     /// # Errors
     /// As [`Engine::remove_member`].
     pub fn remove_member_blocking(&self, node: u16) -> Result<(), RemoveMemberError> {
-        removed(NodeId(node), self.ask_to_remove(node).ok_or(RemoveMemberError::Dead)?.wait())
+        removed(NodeId(node), self.ask_to_remove(node).wait())
     }
 
-    fn ask_to_remove(&self, node: u16) -> Option<Completion<CallAnswer>> {
-        self.node_directory().call(Kind::Write, Command::Remove { node: NodeId(node) }.encode())
+    fn ask_to_remove(&self, node: u16) -> Completion<CallAnswer> {
+        self.link.ask(GroupId(0), Kind::Write, Command::Remove { node: NodeId(node) }.encode())
     }
 
     /// The nodes of the cluster, linearizably: every change acknowledged before the call is in it.
@@ -87,8 +94,8 @@ impl Engine {
     /// # Errors
     /// See [`MembersError`].
     pub fn members(&self) -> impl Future<Output = Result<Vec<Member>, MembersError>> + Send + use<> {
-        let asked = self.node_directory().call(Kind::Read, Ask::List.encode());
-        async move { listed(asked.ok_or(MembersError::Dead)?.await) }
+        let asked = self.link.ask(GroupId(0), Kind::Read, Ask::List.encode());
+        async move { listed(asked.await) }
     }
 
     /// [`Engine::members`] for plain threads.
@@ -96,8 +103,8 @@ impl Engine {
     /// # Errors
     /// As [`Engine::members`].
     pub fn members_blocking(&self) -> Result<Vec<Member>, MembersError> {
-        let asked = self.node_directory().call(Kind::Read, Ask::List.encode());
-        listed(asked.ok_or(MembersError::Dead)?.wait())
+        let asked = self.link.ask(GroupId(0), Kind::Read, Ask::List.encode());
+        listed(asked.wait())
     }
 
     /// Has the leader of `group` hand over to node `to` (thesis 3.10): it waits until that one has caught up and then
@@ -128,9 +135,7 @@ impl Engine {
         if !placement.has(group) {
             return Err(TransferError::NoSuchGroup(group));
         }
-        let calls = Arc::clone(&self.running.directory.shard(placement.shard_of(group)).calls);
-        let group = Group::new(group, calls, self.running.deadline);
-        group.call(Kind::Control, transfer_request(NodeId(to))).ok_or(TransferError::Dead)
+        Ok(self.link.ask(group, Kind::Control, transfer_request(NodeId(to))))
     }
 
     /// Raises the feature level of the cluster, once every member runs a release that supports `to`. From then on the cluster may
@@ -141,8 +146,8 @@ impl Engine {
     /// # Errors
     /// See [`UpgradeError`].
     pub fn upgrade(&self, to: Level) -> impl Future<Output = Result<(), UpgradeError>> + Send + use<> {
-        let asked = self.node_directory().call(Kind::Control, raise_request(to));
-        async move { raised(asked.ok_or(UpgradeError::Dead)?.await) }
+        let asked = self.link.ask(GroupId(0), Kind::Control, raise_request(to));
+        async move { raised(asked.await) }
     }
 
     /// [`Engine::upgrade`] for plain threads.
@@ -150,8 +155,8 @@ impl Engine {
     /// # Errors
     /// As [`Engine::upgrade`].
     pub fn upgrade_blocking(&self, to: Level) -> Result<(), UpgradeError> {
-        let asked = self.node_directory().call(Kind::Control, raise_request(to));
-        raised(asked.ok_or(UpgradeError::Dead)?.wait())
+        let asked = self.link.ask(GroupId(0), Kind::Control, raise_request(to));
+        raised(asked.wait())
     }
 
     /// The cluster's feature level, as far as this node knows.
@@ -164,9 +169,37 @@ impl Engine {
         EngineStatus::of(&self.running.directory)
     }
 
-    /// The handle to group 0.
-    pub(crate) fn node_directory(&self) -> Group {
-        Group::new(GroupId(0), Arc::clone(&self.running.directory.shard(0).calls), self.running.deadline)
+    /// Puts the [version of the machine](crate::Machine::VERSION) in force that all members run, and returns it. Commands that this
+    /// node takes from then on are of that version, and programs with an older one do not start any more.
+    ///
+    /// # Errors
+    /// See [`UpgradeError`]: it names a node that is away, or runs an older version than another.
+    pub fn raise_version(&self) -> impl Future<Output = Result<u32, UpgradeError>> + Send + use<> {
+        let link = Arc::clone(&self.link);
+        async move {
+            let began = Instant::now();
+            while began.elapsed() < RAISE_WITHIN {
+                let asked = link.ask(GroupId(0), Kind::Control, VERSION_REQUEST.into());
+                if let (Outcome::Done, answer) = asked.await.ok_or(UpgradeError::Dead)? {
+                    let version = version_in_answer(&answer).map_err(UpgradeError::NotYet)?;
+                    if link.directory.machine.versions.get().current >= version {
+                        return Ok(version);
+                    }
+                }
+                link.tasks().back_off().await;
+            }
+            Err(UpgradeError::Unavailable)
+        }
+    }
+
+    /// All metrics of this node, for the program's own registry.
+    pub fn metrics(&self) -> Vec<Metric> {
+        metrics::typed(&self.running.directory)
+    }
+
+    /// The same in Prometheus's text format, with a label for each shard, for the program's own page.
+    pub fn metrics_text(&self) -> String {
+        metrics::as_text(&self.running.directory)
     }
 }
 

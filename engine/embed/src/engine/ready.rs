@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 use raft::{GroupId, NodeId};
 
 use crate::engine::Engine;
-use crate::group::Group;
-use node::base::completion::{Completer, completion};
+use crate::link::NodeLink;
+use machine::call::Fallback;
+use machine::call::completion::{Completer, completion};
 use node::directory::Directory;
+use node::request::calls::Call;
 use node::request::control::serves_request;
 use node::request::{Kind, Outcome};
 
@@ -33,6 +35,9 @@ pub enum ReadyError {
     /// Some groups have no leader that answers yet.
     #[error("not ready: {0}")]
     Waiting(Waiting),
+    /// A group has stopped on this node, as its machine cannot apply an entry or is not the cluster's.
+    #[error("group {0} has stopped on this node: {1}")]
+    Stopped(GroupId, String),
     /// The engine has stopped, or its shard is dead.
     #[error("the engine has stopped")]
     Dead,
@@ -115,6 +120,8 @@ impl Asked {
                 still_silent.extend(self.ask(some)?);
             }
             silent = still_silent;
+            let stopped = |id| Some(ReadyError::Stopped(id, self.directory.groups.stopped(id)?));
+            (1..=self.directory.placement.groups).map(GroupId).find_map(stopped).map_or(Ok(()), Err)?;
             if silent.is_empty() {
                 return Ok(());
             }
@@ -127,16 +134,19 @@ impl Asked {
 
     /// Those of `groups` whose leader does not answer now.
     fn ask(&self, groups: &[GroupId]) -> Result<Vec<GroupId>, ReadyError> {
-        let call = |id: GroupId| {
-            let calls = Arc::clone(&self.directory.shard(self.directory.placement.shard_of(id)).calls);
-            Group::new(id, calls, ANSWER_WITHIN).call(Kind::Control, serves_request())
+        let link = NodeLink { directory: Arc::clone(&self.directory), deadline: ANSWER_WITHIN, tasks: None };
+        // With a fallback the call waits until a new cluster has compared its machines, as those of a typed handle do.
+        let fallback =
+            || self.directory.machine.has_versions.then(|| Fallback::new(Ok(serves_request())).into());
+        let call = |id| {
+            link.ask_with(id, Kind::Control, serves_request(), |call| Call { fallback: fallback(), ..call })
         };
         let has_leader =
             |id: &GroupId| self.directory.groups.get(*id).is_some_and(|facts| facts.leader.is_some());
         let (led, mut silent): (Vec<GroupId>, Vec<GroupId>) = groups.iter().partition(|id| has_leader(id));
         let answers: Vec<_> = led.into_iter().map(|id| (id, call(id))).collect();
         for (id, answer) in answers {
-            match answer.and_then(|answer| answer.wait()).ok_or(ReadyError::Dead)? {
+            match answer.wait().ok_or(ReadyError::Dead)? {
                 (Outcome::Done, _) => {}
                 _ => silent.push(id),
             }

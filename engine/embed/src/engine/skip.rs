@@ -5,7 +5,7 @@ use std::future::Future;
 use raft::{GroupId, Index};
 
 use crate::engine::Engine;
-use node::base::completion::Completion;
+use machine::call::completion::Completion;
 use node::base::error::SkipError;
 use node::base::level::SKIP;
 use node::members::{Command, Verdict, names_behind};
@@ -45,7 +45,7 @@ impl Engine {
         }
         self.running.directory.allows(&SKIP).map_err(|too_low| SkipError::TooLow(too_low.to_string()))?;
         let command = Command::Skip { group, index }.encode();
-        self.node_directory().call(Kind::Write, command).ok_or(SkipError::Dead)
+        Ok(self.link.ask(GroupId(0), Kind::Write, command))
     }
 }
 

@@ -30,7 +30,17 @@ pub mod resp {
 #[cfg(feature = "simulation")]
 pub mod simulation {
     pub use ::node::simulation::*;
+    pub use client::link::tasks::Tasks;
     pub use server::kv::saved::each_saved_key;
+
+    /// The handle to a group of a simulated node, whose calls [`Node::take_calls`] takes.
+    pub fn group<D: runtime::Disk>(node: &Node<D>, id: raft::GroupId, tasks: &Tasks) -> client::Group {
+        let (directory, deadline) = (node.directory().clone(), ::node::options::Options::default().deadline);
+        client::Group::new(
+            id,
+            std::sync::Arc::new(crate::link::NodeLink { directory, deadline, tasks: Some(tasks.clone()) }),
+        )
+    }
 }
 
 /// Doors to private decoders, for `ringraft-fuzz`.

@@ -41,8 +41,8 @@
 //! # Ok(cluster.shutdown()?) }
 //! ```
 
-pub use node::ordered::{
-    Entry, Items, KEY_BYTES_MAX, KeyRange, Machine, Ordered, Prefix, Tx, VALUE_BYTES_MAX, View,
+pub use client::Handle;
+pub use machine::{
+    Entry, Items, KEY_BYTES_MAX, KeyRange, Machine, Prefix, TIMER_BYTES_MAX, Tx, VALUE_BYTES_MAX, View,
 };
-
-pub use crate::group::Handle;
+pub use node::ordered::Ordered;

@@ -66,6 +66,12 @@ impl Access {
         self.valid.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Whether a password is one of the user `default`.
+    pub fn accepts(&self, password: &[u8]) -> bool {
+        crate::tls::password_of(password)
+            .is_some_and(|digest| self.valid().setup.passwords().contains(&digest))
+    }
+
     /// Logs a failed login from `from`, at a limited rate.
     pub fn note_wrong_password(&self, now: Time, from: SocketAddr) {
         let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,6 +5,7 @@
 //!
 //! | when | the replica calls |
 //! |---|---|
+//! | it is made, opened, or stops at an entry | [`App::share_versions`], [`App::objection`] |
 //! | a leader takes a write | [`App::prepare`], [`App::stamp`] |
 //! | a leader takes a script, or time has passed | [`App::decide`] |
 //! | entries are committed, or reads confirmed | [`App::tune`], [`App::look_ahead`], [`App::apply`], [`App::query`] |
@@ -12,10 +13,11 @@
 //! | between turns | [`App::maintain`] |
 //! | a checkpoint is written or opened | [`Stored::save_head`], [`Stored::restore_head`] |
 //!
-//! The engine's own machines implement these twelve methods. A program's machine reaches them through an adapter.
+//! The engine's own machines implement these methods. A program's machine reaches them through an adapter.
 
 mod setup;
 mod storage;
+mod versions;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ use crate::base::level::Level;
 
 pub use setup::{Admission, Setup, SharedSetup, Valid};
 pub use storage::{HEAD_KEY, Head, Storage, Stored};
+pub use versions::SharedVersions;
 
 /// The most requests that a machine is asked to prefetch for at a time. More would push the data of the first ones out of
 /// the processor's caches again.
@@ -37,6 +40,14 @@ pub type Apps = Arc<dyn Fn(GroupId) -> Box<dyn App> + Send + Sync>;
 
 /// The meaning of one group's commands. Only [`App::apply`] changes replicated state, and alike on every replica.
 pub trait App: Storage + 'static {
+    /// Takes the versions of the cluster's machine, if it [has versions](Storage::logs_versions).
+    fn share_versions(&mut self, _versions: &Arc<SharedVersions>) {}
+
+    /// Why this program cannot go on from the present state, if it knows.
+    fn objection(&self) -> Option<String> {
+        None
+    }
+
     /// Says what is to be done with a write that is not in the log yet.
     fn prepare(&self, command: &[u8], intake: Intake) -> Verdict;
 
@@ -377,6 +388,8 @@ pub struct Counts {
     pub expired: u64,
     /// Libraries of stored functions, and the functions in them.
     pub functions: (u64, u64),
+    /// The first entry whose writes differ from those of its leader.
+    pub differs_at: Option<raft::Index>,
 }
 
 /// How many keys a database has.

@@ -11,6 +11,8 @@ pub const HEAD_KEY: &[u8] = b"";
 pub trait Stored: AsRef<Store> + AsMut<Store> {
     /// Its name in data directories, and the version of what it writes.
     const IDENTITY: (&'static str, u32);
+    /// See [`Storage::logs_versions`].
+    const HAS_VERSIONS: bool = false;
     /// Checks an entry of a sorted file before the application reads it.
     const CHECK: CheckEntry;
 
@@ -44,6 +46,14 @@ pub trait Storage {
         Self: Sized,
     {
         ("", 0)
+    }
+
+    /// Whether its version stands in the log, and rises by a call. Any other version counts from the start of its program.
+    fn logs_versions() -> bool
+    where
+        Self: Sized,
+    {
+        false
     }
 
     /// The check for entries of sorted files, if the state is to be read from those.
@@ -106,6 +116,10 @@ pub trait Storage {
 impl<A: Stored> Storage for A {
     fn identity() -> (&'static str, u32) {
         A::IDENTITY
+    }
+
+    fn logs_versions() -> bool {
+        A::HAS_VERSIONS
     }
 
     fn entry_check(&self) -> Option<CheckEntry> {

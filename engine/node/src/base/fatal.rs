@@ -63,9 +63,13 @@ impl Fatal {
 /// Called once, on the thread that found out, when the node cannot go on. All shards are silent by then.
 pub type FatalHook = Arc<dyn Fn(&Fatal) + Send + Sync>;
 
-/// The default hook: logs the reason and aborts, as a node that half works would break its guarantees.
+/// The default hook: logs the reason and aborts, as a node that half works would break its guarantees. A node that was
+/// removed only ends, as that is no fault.
 pub(crate) fn abort_hook() -> FatalHook {
     Arc::new(|fatal| {
+        if let Fatal::NoMember(reason) = fatal {
+            return tracing::warn!(reason, "this node has ended");
+        }
         tracing::error!(%fatal, "ringraft cannot go on");
         eprintln!("ringraft: fatal: {fatal}");
         std::process::abort();

@@ -35,3 +35,6 @@ pub(crate) const TRACING: Feature = Feature { what: "a write that outlives its l
 /// The message with which a leader that hands over passes on its memory.
 pub(crate) const HANDOVER: Feature =
     Feature { what: "watches that outlive a move of leadership", needs: Level(3) };
+
+/// A machine's entries in the named format, with their versions, ids, timers and history.
+pub const VERSIONS: Feature = Feature { what: "a machine with versions", needs: Level(3) };

@@ -2,7 +2,6 @@
 
 pub mod address;
 pub mod clock;
-pub mod completion;
 pub mod error;
 pub mod fatal;
 pub mod health;

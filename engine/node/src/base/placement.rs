@@ -24,7 +24,7 @@ impl Placement {
     }
 
     /// The groups that shard `shard` has a replica of, with group 0 last so that it does not shift the others.
-    pub(crate) fn hosted_by(self, shard: u16) -> impl Iterator<Item = GroupId> {
+    pub fn hosted_by(self, shard: u16) -> impl Iterator<Item = GroupId> {
         self.groups_of(shard).chain((shard == 0).then_some(GroupId(0)))
     }
 

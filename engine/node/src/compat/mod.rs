@@ -238,6 +238,15 @@ pub trait StateMachine: 'static {
         0
     }
 
+    /// Whether it is an `Ordered`.
+    #[doc(hidden)]
+    fn is_ordered() -> bool
+    where
+        Self: Sized,
+    {
+        false
+    }
+
     /// The machine in the form that a replica calls.
     #[doc(hidden)]
     fn into_app(self: Box<Self>) -> Box<dyn App> {

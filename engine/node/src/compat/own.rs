@@ -134,6 +134,10 @@ impl<A: App> StateMachine for A {
         counts(self).expired
     }
 
+    fn is_ordered() -> bool {
+        A::logs_versions()
+    }
+
     fn into_app(self: Box<Self>) -> Box<dyn App> {
         self
     }

@@ -11,7 +11,7 @@ use super::error::DataDirError;
 pub(super) const FILE_NAME: &str = "machine";
 const BYTES_MAX: u64 = 4096;
 const HEAD: &str =
-    "# The state machine whose data is here, and the highest version of it that has run on them.\n";
+    "# The state machine whose data is here, and the lowest version of it that may run on them.\n";
 
 /// A state machine, as data directories name it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,11 +20,14 @@ pub struct MachineId {
     pub name: String,
     /// The version of the machine's formats.
     pub version: u32,
+    /// The version that the data began with, once its entries name their versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first: Option<u32>,
 }
 
 impl MachineId {
     /// Reads a directory's machine. `None`: the file does not exist yet.
-    fn read(dir: &Path) -> Result<Option<MachineId>, DataDirError> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<MachineId>, DataDirError> {
         let Some(bytes) = durable::read(dir, FILE_NAME, BYTES_MAX)? else { return Ok(None) };
         let damaged = |problem: String| DataDirError::damaged(&dir.join(FILE_NAME), problem);
         let text = String::from_utf8(bytes).map_err(|_| damaged("it is not text".to_owned()))?;
@@ -36,18 +39,27 @@ impl MachineId {
     /// # Errors
     /// [`DataDirError::Machine`]: the data belong to another machine, or to a newer version.
     pub(crate) fn check(&self, dir: &Path) -> Result<(), DataDirError> {
-        let Some(stored) = MachineId::read(dir)? else { return Ok(()) };
+        MachineId::read(dir)?.map_or(Ok(()), |stored| self.check_against(&stored, &dir.join(FILE_NAME)))
+    }
+
+    /// The same for the data of the machine `stored`, which `path` names.
+    pub(crate) fn check_against(&self, stored: &MachineId, path: &Path) -> Result<(), DataDirError> {
         let is_same = stored.name == self.name || stored.name.is_empty() && self.may_be_unnamed();
         if is_same && stored.version <= self.version {
             return Ok(());
         }
-        let (path, stored, started) = (dir.join(FILE_NAME), stored.to_string(), self.to_string());
+        let (path, stored, started) = (path.to_owned(), stored.to_string(), self.to_string());
         Err(DataDirError::Machine { path, stored, started })
     }
 
     /// Whether an earlier version of this machine may have had no name. The server's machine always had a name.
     fn may_be_unnamed(&self) -> bool {
         !self.name.starts_with("ringraft.")
+    }
+
+    /// `None`: it is the server's own machine.
+    pub fn of_program(self) -> Option<MachineId> {
+        self.may_be_unnamed().then_some(self)
     }
 
     /// Records durably that the data in `dir` belong to this machine.
@@ -74,7 +86,7 @@ mod tests {
     use super::*;
 
     fn machine(name: &str, version: u32) -> MachineId {
-        MachineId { name: name.to_owned(), version }
+        MachineId { name: name.to_owned(), version, first: None }
     }
 
     #[test]

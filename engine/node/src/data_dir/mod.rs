@@ -25,6 +25,7 @@ mod machine;
 mod opening;
 mod peers;
 mod record;
+mod restoring;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +35,7 @@ pub use machine::MachineId;
 pub use opening::{DataDir, GROUPS_MAX, GROUPS_MIN, NODES_MAX, Random, SHARDS_MAX, Wanted};
 pub use opening::{is_new, shards_of, system_random};
 pub use record::RECORD_BYTES_MAX;
+pub(crate) use restoring::Restoring;
 
 /// Where shard `shard` of the directory `dir` keeps its log.
 pub fn log_dir(dir: &std::path::Path, shard: u32) -> std::path::PathBuf {

@@ -16,6 +16,7 @@ use super::lease::LEASE_FILE_NAME;
 use super::machine::{self, MachineId};
 use super::peers;
 use super::record;
+use super::restoring::{self, Restoring};
 use crate::app::{SharedSetup, Valid};
 use crate::base::level::Level;
 use crate::members::GroupEntry;
@@ -119,6 +120,45 @@ impl DataDir {
         opened.boot += 1;
         record::write_boot(dir, opened.boot)?;
         Ok(opened)
+    }
+
+    /// Opens a directory that holds no node, and marks it as being restored. What an unfinished restore has left goes.
+    pub(crate) fn open_to_restore(dir: &Path, wanted: Wanted) -> Result<DataDir, DataDirError> {
+        check_wanted(&wanted)?;
+        let check = || match Restoring::read(dir)? == Some(Restoring::Begun)
+            || matches!(survey(dir)?, Found::Unborn)
+        {
+            true => Ok(()),
+            false => Err(invalid(
+                "data",
+                format!("{} holds a node, and a restore needs an empty directory", dir.display()),
+            )),
+        };
+        check().and_then(|()| durable::create_dirs(dir))?;
+        let lock = lock(dir)?;
+        check().and_then(|()| Restoring::Begun.write(dir))?;
+        for name in names(dir)? {
+            let path = dir.join(&name);
+            let removed = match name.trim_end_matches(ASIDE_SUFFIX) {
+                identity::FILE_NAME | machine::FILE_NAME => fs::remove_file(&path),
+                _ if name.starts_with(SHARD_PREFIX) => fs::remove_dir_all(&path),
+                _ => Ok(()),
+            };
+            removed.map_err(|error| DataDirError::io("remove", &path, error))?;
+        }
+        check_unborn(dir)?;
+        let identity = bear(dir, &wanted, &mut system_random)?;
+        let (held, passwords) = Default::default();
+        Ok(DataDir {
+            dir: dir.to_path_buf(),
+            identity,
+            record: None,
+            boot: 0,
+            held,
+            peers: None,
+            passwords,
+            _lock: lock,
+        })
     }
 
     /// The directory.
@@ -382,7 +422,11 @@ fn check_unborn(dir: &Path) -> Result<(), DataDirError> {
     for name in names(dir)? {
         let small = name.strip_suffix(ASIDE_SUFFIX).unwrap_or(&name);
         match small {
-            LOCK_FILE_NAME | record::BOOT_FILE_NAME | TOLERATED | identity::FILE_NAME => continue,
+            LOCK_FILE_NAME
+            | record::BOOT_FILE_NAME
+            | TOLERATED
+            | identity::FILE_NAME
+            | restoring::FILE_NAME => continue,
             record::RECORD_FILE_NAME
             | LEASE_FILE_NAME
             | machine::FILE_NAME

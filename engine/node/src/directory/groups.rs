@@ -39,6 +39,8 @@ pub(crate) struct GroupMembers {
     pub(crate) followers: Vec<FollowerStatus>,
     /// Why the group has stopped on this node.
     pub(crate) stopped: Option<String>,
+    /// The first entry whose writes on this node differ from those of its leader.
+    pub(crate) differs_at: Option<Index>,
 }
 
 #[derive(Default)]
@@ -240,6 +242,20 @@ impl GroupTable {
     pub(crate) fn publish_stop(&self, group: GroupId, stopped: Option<String>) {
         let Some(line) = self.line(group) else { return };
         self.change_members(line, |members| members.stopped = stopped);
+    }
+
+    /// Why a group has stopped on this node, if it has.
+    pub fn stopped(&self, group: GroupId) -> Option<String> {
+        self.members(group).stopped.clone()
+    }
+
+    /// Publishes and logs the first entry whose writes on this node differ from those of its leader.
+    pub(crate) fn publish_difference(&self, group: GroupId, differs_at: Option<Index>) {
+        let Some(line) = self.line(group) else { return };
+        if let Some(entry) = differs_at {
+            tracing::error!(%group, %entry, "the machine is not deterministic: this node's writes for the entry differ from its leader's");
+        }
+        self.change_members(line, |members| members.differs_at = differs_at);
     }
 
     /// Publishes the followers of a group that this node leads; none if it does not.

@@ -4,6 +4,7 @@ mod alone;
 mod beats;
 mod groups;
 mod lag;
+mod machine;
 pub mod missing;
 mod nodes;
 mod shards;
@@ -25,6 +26,7 @@ use crate::members::Members;
 use crate::metrics::ShardMetrics;
 pub use alone::Contact;
 use groups::GroupTable;
+pub use machine::MachineFacts;
 pub use nodes::NodeFacts;
 use nodes::NodeTable;
 use shards::{ShardFacts, ShardTable};
@@ -42,6 +44,8 @@ pub struct Directory {
     pub nodes: NodeTable,
     /// The health and the metrics of each shard.
     pub shards: ShardTable,
+    /// The machine of the data groups.
+    pub machine: MachineFacts,
     pub(crate) stops: Stops,
     streak: alone::Streak,
     /// The addresses of the other nodes.
@@ -74,6 +78,7 @@ impl Directory {
             groups: GroupTable::new(node, placement.groups),
             nodes: NodeTable::new(node),
             shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
+            machine: MachineFacts::default(),
             stops: Stops::default(),
             streak: alone::Streak::default(),
             for_apps: AssertUnwindSafe::default(),

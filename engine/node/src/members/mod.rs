@@ -22,6 +22,7 @@ mod passwords;
 mod reconcile;
 mod skips;
 mod state;
+mod versions;
 mod whereabouts;
 
 #[cfg(feature = "fuzzing")]
@@ -35,3 +36,4 @@ pub(crate) use skips::write_words;
 pub use skips::{GroupEntry, Stop, names_behind, read_words};
 pub use state::{Member, MemberState};
 pub use state::{Members, Node};
+pub(crate) use versions::{Lineage, Program};

@@ -53,6 +53,12 @@ pub struct EngineStatus {
     pub waiting: Option<String>,
     /// A sentence for operators about the data that this node lacks. `None`: it has caught up in every group.
     pub behind: Option<String>,
+    /// The name of this node's machine.
+    pub machine: String,
+    /// The version of the machine that is in force.
+    pub machine_version: u32,
+    /// The version of the machine that each member runs, as far as this node knows.
+    pub runs: Vec<(NodeId, u32)>,
 }
 
 /// One group, as one node's replica knows it.
@@ -87,6 +93,8 @@ pub struct GroupStatus {
     pub followers: Vec<FollowerStatus>,
     /// Why the group has stopped on this node, if it has: at which entry, and what its state machine said.
     pub stopped: Option<String>,
+    /// The first entry for which this node's machine wrote something else than its leader's, if it is not deterministic.
+    pub differs_at: Option<Index>,
 }
 
 impl EngineStatus {
@@ -116,6 +124,13 @@ impl EngineStatus {
             waiting: missing.sentence(),
             missing: missing.nodes,
             behind: readiness::behind(directory),
+            machine: directory.machine.name().to_owned(),
+            machine_version: directory.machine.of_data().version,
+            runs: members
+                .nodes
+                .iter()
+                .filter_map(|node| Some((node.node, members.program(node)?.version)))
+                .collect(),
         }
     }
 }
@@ -142,6 +157,7 @@ fn group_status(directory: &Directory, group: GroupId) -> Option<GroupStatus> {
         config_committed: members.committed,
         followers: members.followers.clone(),
         stopped: members.stopped.clone(),
+        differs_at: members.differs_at,
     })
 }
 
@@ -155,14 +171,7 @@ pub fn node_status(directory: &Directory) -> String {
 
 fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) -> std::fmt::Result {
     write!(out, "{{\"node\":{},\"cluster\":", status.node)?;
-    match status.cluster {
-        None => out.push_str("null"),
-        Some(id) => {
-            out.push('"');
-            id.iter().try_for_each(|byte| write!(out, "{byte:02x}"))?;
-            out.push('"');
-        }
-    }
+    write_text(out, status.cluster.map(|id| crate::data_dir::ClusterId(id).to_string()).as_deref())?;
     let placement = directory.placement;
     let version = env!("CARGO_PKG_VERSION");
     write!(out, ",\"version\":\"{version}\",\"shards\":{},\"groups\":[", placement.shards)?;
@@ -211,6 +220,7 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     write_text(out, status.waiting.as_deref())?;
     out.push_str(",\"behind\":");
     write_text(out, status.behind.as_deref())?;
+    write_machine(out, directory, status)?;
     out.push_str(",\"stops\":[");
     let quorums = Quorums::of(directory, now());
     for (place, node) in directory.nodes.all().iter().enumerate() {
@@ -224,6 +234,23 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     }
     out.push_str("}}");
     Ok(())
+}
+
+/// Writes the field `machine`, if the node runs a program's machine.
+fn write_machine(out: &mut String, directory: &Directory, status: &EngineStatus) -> std::fmt::Result {
+    let Some(machine) = directory.machine.of_data().of_program() else { return Ok(()) };
+    out.push_str(",\"machine\":{\"name\":");
+    write_text(out, Some(&machine.name))?;
+    let first = machine.first.map_or("null".to_owned(), |first| first.to_string());
+    let runs = status.runs.iter().map(|(node, version)| format!("{{\"node\":{node},\"version\":{version}}}"));
+    let differs = |of: &GroupStatus| Some(format!("{{\"group\":{},\"entry\":{}}}", of.group, of.differs_at?));
+    let (runs, differs) =
+        (Vec::from_iter(runs).join(","), Vec::from_iter(status.groups.iter().filter_map(differs)).join(","));
+    write!(
+        out,
+        ",\"version\":{},\"first\":{first},\"runs\":[{runs}],\"differs\":[{differs}]}}",
+        machine.version
+    )
 }
 
 /// Writes a text as an escaped JSON string, or `null`.

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use super::{FLAGS, Given, Layers, Options, SETTINGS, ServeArgs, SettingsError};
-use crate::base::address::Address;
 
 /// [`ServeArgs`] with a field for each setting.
 macro_rules! serve_args {
@@ -75,23 +74,7 @@ impl Options {
         let is_advertised = options.advertise.is_some();
         let given = Given { options: &options, names: FLAGS, is_advertised, shards };
         given.check().map_err(SettingsError::new)?;
-        options.check_reach()?;
+        options.check_reach("--secret-file", "give --insecure").map_err(SettingsError::new)?;
         Ok((options, layers))
-    }
-
-    /// Refuses peer addresses that other hosts can reach, unless there is a secret or `--insecure`. Client addresses
-    /// need no check: without a password only local clients are served.
-    fn check_reach(&self) -> Result<(), SettingsError> {
-        let members = self.cluster.iter().map(|member| ("cluster", &member.address));
-        let own = self.peer_listen.iter().map(|address| ("peer_listen", address));
-        let is_proven = self.insecure || self.secret.is_some() || self.secret_file.is_some();
-        let open = |(_, address): &(&str, &Address)| !is_proven && !address.is_loopback();
-        match own.chain(members).find(open) {
-            None => Ok(()),
-            Some((name, address)) => Err(SettingsError::new(format!(
-                "{name} {address} can be reached from other hosts, and whoever reaches it could be a node of the cluster: give all \
-                 nodes the same --secret-file, or keep the address behind a firewall and give --insecure"
-            ))),
-        }
     }
 }

@@ -161,6 +161,24 @@ impl Given<'_> {
     }
 }
 
+impl Options {
+    /// Refuses peer addresses that other hosts can reach, unless there is a secret or `--insecure`. Client addresses
+    /// need no check: without a password only local clients are served.
+    pub(crate) fn check_reach(&self, secret: &str, insecure: &str) -> Result<(), String> {
+        let members = self.cluster.iter().map(|member| ("cluster", &member.address));
+        let own = self.peer_listen.iter().map(|address| ("peer_listen", address));
+        let is_proven = self.insecure || self.secret.is_some() || self.secret_file.is_some();
+        let open = |(_, address): &(&str, &Address)| !is_proven && !address.is_loopback();
+        match own.chain(members).find(open) {
+            None => Ok(()),
+            Some((name, address)) => Err(format!(
+                "{name} {address} can be reached from other hosts, and whoever reaches it could be a node of the cluster: give all \
+                 nodes the same {secret}, or keep the address behind a firewall and {insecure}"
+            )),
+        }
+    }
+}
+
 impl Ports<'_> {
     /// The first port that both take on the same host.
     fn shared_with(&self, other: &Ports<'_>) -> Option<u32> {

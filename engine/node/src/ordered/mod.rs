@@ -1,74 +1,233 @@
-//! A program's [`Machine`], two functions over the store, as the [application](crate::app) of a replica.
-
-pub mod adapter;
-mod keys;
-mod tx;
+//! A program's [`Machine`] as the [application](crate::app) of a replica: its [`Runner`] over the store.
 
 #[cfg(test)]
 mod tests;
 
+use std::ops::Bound;
+use std::sync::Arc;
+
+use machine::call::changes::News;
+use machine::call::{put_sized, request, take, take_sized};
+use machine::run::{Effect, Halt, Runner, Versions};
+use machine::{Ends, Keys, Machine, NotYet, Walk};
 use raft::EntryId;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use snapshot::{Changes, CheckEntry, RangeTombstones, RestoreError, Store};
 
-use snapshot::NotYet;
+use crate::app::{
+    Ahead, App, Counts, Decided, Events, HEAD_KEY, Head, Intake, Matter, Pass, Ran, SharedVersions, Status,
+    Stored, Verdict,
+};
 
-pub use adapter::Ordered;
-pub use keys::{KeyRange, Prefix};
-pub use tx::{Items, Tx, View};
+/// The byte in front of each value in the store, and of a head that has only the time.
+const VALUE: u8 = 1;
+/// The first byte of a head that has the state of the runner.
+const RUNNER_HEAD: u8 = 2;
 
-/// The longest key of the map, in bytes.
-pub const KEY_BYTES_MAX: usize = snapshot::KEY_BYTES_MAX;
+/// The size of the row cache: none, as ranges are read from the files.
+const ROWS_BYTES_MAX: u64 = 0;
 
-/// The longest value of the map, in bytes.
-pub const VALUE_BYTES_MAX: usize = 16 << 20;
+const _: () = assert!(
+    machine::KEY_BYTES_MAX == snapshot::KEY_BYTES_MAX
+        && machine::VALUE_BYTES_MAX + 16 < snapshot::VALUE_BYTES_MAX
+);
 
-/// A group's state machine: two functions over an ordered map of bytes. [`Ordered`] wraps it for the engine.
-///
-/// Both must be deterministic: no clock, no randomness, no state outside the map. `self` is configuration, which must
-/// be the same on all nodes.
-pub trait Machine: 'static {
-    /// The machine's name in data directories. A start on another machine's directory is refused and changes nothing.
-    const NAME: &'static str;
-    /// The version of the machine's commands and stored values. Raise it only when older releases could not read what
-    /// this release writes: a downgrade is possible while the version stays the same.
-    const VERSION: u32 = 1;
-
-    /// The type of commands. A command that the leader's version does not know is refused before it enters the log.
-    type Command: Serialize + DeserializeOwned;
-    /// The reply to a command.
-    type Reply: Serialize + DeserializeOwned;
-    /// The type of queries.
-    type Query: Serialize + DeserializeOwned;
-    /// The answer to a query.
-    type Answer: Serialize + DeserializeOwned;
-
-    /// Carries out a command. Its changes appear together, or not at all if it returns [`NotYet`]: then it runs again.
-    /// It may also run ahead of its turn, on an earlier state, to find what it reads: changes, reply and panic are dropped then.
-    ///
-    /// # Errors
-    /// [`NotYet`], passed on from `tx`.
-    fn apply(&self, entry: &Entry, command: Self::Command, tx: &mut Tx<'_>) -> Result<Self::Reply, NotYet>;
-
-    /// Whether a command only takes data away. A full disk takes such commands and refuses all others, so a
-    /// machine without any cannot be emptied there.
-    fn only_removes(command: &Self::Command) -> bool {
-        let _ = command;
-        false
-    }
-
-    /// Answers a query from the current map.
-    ///
-    /// # Errors
-    /// [`NotYet`], passed on from `view`.
-    fn query(&self, query: Self::Query, view: &View<'_>) -> Result<Self::Answer, NotYet>;
+/// Wraps a [`Machine`] so that the engine can replicate it: `Ordered::from(MyMachine)`.
+pub struct Ordered<M> {
+    runner: Runner<M>,
+    store: Values,
+    /// `None`: a program calls it by hand, and takes no news.
+    versions: Option<Arc<SharedVersions>>,
+    news: News,
+    /// Why the last entry was not applied.
+    refusal: Option<String>,
 }
 
-/// The entry of the log that holds a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
-    /// The entry's term and index.
-    pub id: EntryId,
-    /// The time at which the leader accepted the command, in milliseconds since 1970. It never decreases.
-    pub unix_ms: u64,
+/// A store without the byte in front of its values.
+struct Values(Store);
+
+impl Keys for Values {
+    fn value(&self, key: &[u8]) -> Result<Option<&[u8]>, NotYet> {
+        Ok(self.0.get(key)?.map(|value| &value[1..]))
+    }
+
+    fn walk(&self, ends: Ends<'_>, descending: bool) -> Walk<'_> {
+        Box::new(self.0.range(ends, descending).map(|item| item.map(|(key, value)| (key, &value[1..]))))
+    }
+}
+
+impl<M: Machine> From<M> for Ordered<M> {
+    fn from(machine: M) -> Ordered<M> {
+        let (store, news) = (Values(Store::new(ROWS_BYTES_MAX)), News { has_gap: true, entries: Vec::new() });
+        Ordered { runner: Runner::new(machine), store, versions: None, news, refusal: None }
+    }
+}
+
+impl<M: Machine> std::fmt::Debug for Ordered<M> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_tuple("Ordered").field(&M::NAME).finish()
+    }
+}
+
+/// The time, the state of the runner, and the range tombstones.
+fn decode_head(mut head: &[u8]) -> Result<(u64, &[u8], RangeTombstones), RestoreError> {
+    let mut decode = || {
+        let (kind, unix_ms) = (take(&mut head)?, u64::from_le_bytes(take(&mut head)?));
+        let saved = if kind == [RUNNER_HEAD] {
+            take_sized(&mut head)?
+        } else {
+            (kind == [VALUE]).then_some(&[][..])?
+        };
+        Some((unix_ms, saved, RangeTombstones::decode(head)?))
+    };
+    decode().ok_or_else(|| RestoreError::new("the map's head is of an unknown form"))
+}
+
+impl<M: Machine> Ordered<M> {
+    fn versions(&self) -> Versions {
+        let shared = self.versions.as_ref().filter(|_| !runtime::mutant!("machine.own_version_in_force"));
+        shared.map_or(Versions::only(M::VERSION), |versions| versions.get())
+    }
+
+    /// Runs an entry, and finds how the store deletes its ranges. Nothing changes.
+    fn run<'b>(&self, id: EntryId, command: &'b [u8]) -> Result<(Effect<'b>, Changes), Halt> {
+        let (effect, mut cleared) =
+            (self.runner.run(&self.store, id, command, self.versions())?, Changes::default());
+        for (start, end) in &effect.writes.cleared {
+            let ends =
+                (Bound::Included(&start[..]), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
+            cleared.delete_range(&self.store.0, ends)?;
+        }
+        Ok((effect, cleared))
+    }
+}
+
+impl<M: Machine> App for Ordered<M> {
+    fn share_versions(&mut self, versions: &Arc<SharedVersions>) {
+        self.versions = Some(Arc::clone(versions));
+    }
+
+    fn objection(&self) -> Option<String> {
+        self.refusal.clone().or_else(|| self.runner.objection(self.versions()))
+    }
+
+    fn prepare(&self, command: &[u8], intake: Intake) -> Verdict {
+        let is_own = runtime::mutant!("machine.checked_as_own_version");
+        let check =
+            || self.runner.check(command, if is_own { Versions::only(M::VERSION) } else { self.versions() });
+        let is_known = || check().inspect_err(|cause| tracing::debug!(%cause, "refuses a command")).is_ok();
+        Verdict::plain(intake, is_known, || check() == Ok(true))
+    }
+
+    fn stamp(&self, request: &mut [u8], unix_ms: u64) -> bool {
+        request::stamp(request, unix_ms, self.runner.in_force(self.versions()))
+    }
+
+    fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
+        let is_due = matches!(matter, Matter::Due(_)) && self.runner.due_ms(self.versions()) <= unix_ms;
+        is_due.then(|| Decided::own(self.runner.tick())).into_iter().collect()
+    }
+
+    fn look_ahead(&self, ahead: Ahead<'_, '_>) {
+        if let Ahead::Blocks(id, _, command) = ahead
+            && !self.store.0.is_resident()
+        {
+            let _dropped = self.run(id, command);
+        }
+    }
+
+    fn apply(&mut self, id: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
+        let mut restamped = runtime::mutant!("machine.read_as_own_version").then(|| command.to_vec());
+        restamped.iter_mut().for_each(|command| _ = request::stamp(command, 0, M::VERSION));
+        let command = restamped.as_deref().unwrap_or(command);
+        // A run that has missed no block is the command's only one.
+        let mut ran = None;
+        if !pass.has_blocks(|| ran = self.run(id, command).ok()) {
+            return Ran::NeedsBlocks;
+        }
+        let (mut effect, cleared) = match ran.map_or_else(|| self.run(id, command), Ok) {
+            Ok(ran) => ran,
+            Err(Halt::NotYet(_)) => panic!("all that a command reads is in memory by now, or is waited for"),
+            Err(unknown) => {
+                self.refusal = Some(unknown.to_string());
+                return Ran::Unknown;
+            }
+        };
+        cleared.commit(&mut self.store.0, id.index);
+        for (key, value) in &effect.writes.keys {
+            match value {
+                Some(value) => self.store.0.put(key, (&[VALUE], value), |_| ()),
+                None => self.store.0.delete(key),
+            }
+        }
+        reply.extend_from_slice(&effect.reply);
+        if self.versions.is_some() && !effect.changes.is_empty() {
+            self.news.entries.push((id.index.0, std::mem::take(&mut effect.changes)));
+        }
+        self.runner.commit(effect);
+        Ran::Done
+    }
+
+    fn query(&self, query: &[u8], _in_task: bool, reply: &mut Vec<u8>) -> Ran {
+        // A missing block has been requested: the engine drops this answer, and asks again.
+        let _not_yet = self.runner.query(&self.store, query, self.versions(), reply);
+        Ran::Done
+    }
+
+    fn status(&self, counts: Option<&mut Counts>) -> Status {
+        if let Some(counts) = counts.filter(|_| !runtime::mutant!("machine.difference_unnamed")) {
+            counts.differs_at = self.runner.differs_at().map(raft::Index);
+        }
+        Status { due_ms: self.runner.due_ms(self.versions()), ..Status::NONE }
+    }
+
+    fn take_events(&mut self) -> Option<Events> {
+        self.news.has_gap &= !runtime::mutant!("machine.gap_untold");
+        let has_news = self.versions.is_some() && (self.news.has_gap || !self.news.entries.is_empty());
+        has_news.then(|| Box::new(std::mem::take(&mut self.news)) as Events)
+    }
+}
+
+impl<M: Machine> Stored for Ordered<M> {
+    const IDENTITY: (&'static str, u32) = (M::NAME, M::VERSION);
+    const HAS_VERSIONS: bool = true;
+    const CHECK: CheckEntry = |key, value| match (key, value) {
+        (HEAD_KEY, head) => decode_head(head).map(|_| ()),
+        (_, [VALUE, ..]) => Ok(()),
+        (_, value) if snapshot::is_deleted(value) => Ok(()),
+        _ => Err(RestoreError::new("a value of the map begins with a one")),
+    };
+
+    fn save_head(&self) -> Vec<u8> {
+        let (mut head, saved) =
+            ([&[VALUE][..], &self.runner.unix_ms().to_le_bytes()].concat(), self.runner.save());
+        if !saved.is_empty() {
+            head[0] = RUNNER_HEAD;
+            put_sized(&mut head, &saved);
+        }
+        self.store.0.range_tombstones().encode(&mut head);
+        head
+    }
+
+    fn restore_head(&mut self, head: Head<'_>) -> Result<RangeTombstones, RestoreError> {
+        let Head::InFiles(head) = head else { return Err(RestoreError::new("the map's head is missing")) };
+        let (unix_ms, saved, tombstones) = decode_head(head)?;
+        self.runner
+            .restore(unix_ms, saved)
+            .map_err(|cause| RestoreError::new(format!("the map's head: {cause}")))?;
+        Ok(tombstones)
+    }
+}
+
+#[doc(hidden)]
+impl<M> AsRef<Store> for Ordered<M> {
+    fn as_ref(&self) -> &Store {
+        &self.store.0
+    }
+}
+
+#[doc(hidden)]
+impl<M> AsMut<Store> for Ordered<M> {
+    fn as_mut(&mut self) -> &mut Store {
+        &mut self.store.0
+    }
 }

@@ -5,8 +5,11 @@ use proptest::prelude::*;
 use raft::{EntryId, Index, Term};
 use serde::{Deserialize, Serialize};
 
-use super::adapter::{encode, encode_query};
-use super::{Entry, Machine, Ordered, Tx, View};
+use machine::call::request;
+use machine::format::Format::Postcard;
+use machine::{Entry, Machine, Tx, View};
+
+use super::Ordered;
 use crate::compat::{Applied, NotYet, Progress, StateMachine};
 use testkit::shelf::{Entries, index_of, shelve};
 
@@ -31,6 +34,14 @@ enum Question {
     Get(Key),
     Range(Bound<Key>, Bound<Key>, bool),
     Prefix(Key),
+}
+
+fn encode<M: Machine>(command: &M::Command) -> Vec<u8> {
+    request::command::<M>(Postcard, command).unwrap()
+}
+
+fn encode_query<M: Machine>(query: &M::Query) -> Vec<u8> {
+    request::query::<M>(Postcard, query).unwrap()
 }
 
 fn owned((key, value): (&[u8], &[u8])) -> (Key, Vec<u8>) {
@@ -110,13 +121,13 @@ impl World {
                 Change::Look(_) => {}
             }
         }
-        postcard::from_bytes(&reply).unwrap()
+        Postcard.decode(&reply).unwrap()
     }
 
     fn ask(&self, question: &Question) -> Found {
         let mut answer = Vec::new();
         self.machine.query(&encode_query::<Plain>(question), &mut answer);
-        postcard::from_bytes(&answer).unwrap()
+        Postcard.decode(&answer).unwrap()
     }
 
     /// Flushes the machine in slices, and keeps or discards the result.
@@ -242,7 +253,7 @@ fn a_command_sees_its_own_changes_and_time_never_goes_back() {
     world.machine.stamp(&mut command, 5);
     let mut reply = Vec::new();
     assert_eq!(world.machine.apply(EntryId::default(), &command, &mut reply), Applied::Done);
-    assert_eq!(postcard::from_bytes::<(u64, Found)>(&reply).unwrap().0, 1002, "a leader's clock is behind");
+    assert_eq!(Postcard.decode::<(u64, Found)>(&reply).unwrap().0, 1002, "a leader's clock is behind");
     assert!(!world.machine.knows(b"SET a b") && !world.machine.knows(&[command.as_slice(), b"x"].concat()));
 }
 
@@ -268,7 +279,7 @@ fn a_missing_block_is_requested_and_the_function_runs_again() {
         assert!(rounds < 12, "each round loads as much as those before it");
         shelf.load();
     };
-    let found: Found = postcard::from_bytes(&answer).unwrap();
+    let found: Found = Postcard.decode(&answer).unwrap();
     assert_eq!((found.len(), &found[0].0), (6_000, &key(14_999)));
     assert!(rounds > 0, "nothing was in memory at first");
 }

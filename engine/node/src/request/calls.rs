@@ -2,14 +2,15 @@
 //! has room for them: a burst slows its callers down and is not refused.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 use std::time::Duration;
 
+use machine::call::Fallback;
 use raft::{GroupId, Time};
 use runtime::Doorbell;
 
-use crate::base::completion::Completer;
 use crate::request::{CallAnswer, Kind, Outcome};
+use machine::call::completion::Completer;
 
 /// The most calls that may wait for one shard. Bursts reach tens of thousands; a million means a runaway loop.
 pub(crate) const CALLS_WAITING_MAX: usize = 1 << 20;
@@ -28,6 +29,10 @@ pub struct Call {
     pub kind: Kind,
     /// The command or query.
     pub bytes: Vec<u8>,
+    /// Its form below feature level 3, while the cluster may be there.
+    pub fallback: Option<Arc<Fallback>>,
+    /// What a backup asks of the shard's store, in place of a request to the group.
+    pub files: Option<Box<snapshot::transfer::FilesAsk>>,
     /// The time by which the shard must take the call.
     pub deadline: Time,
     /// The time that the call may take once the shard has taken it.
@@ -73,6 +78,11 @@ impl CallQueue {
         state.bytes += call.bytes.len();
         state.waiting.push_back(call);
         drop(state);
+        self.wake();
+    }
+
+    /// Has the shard take a turn.
+    pub fn wake(&self) {
         if let Some(doorbell) = self.doorbell.get() {
             doorbell.ring();
         }
@@ -122,12 +132,21 @@ impl CallQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::completion::{Completion, completion};
+    use machine::call::completion::{Completion, completion};
 
     fn push(queue: &CallQueue, bytes: Vec<u8>, deadline: u64) -> Completion<CallAnswer> {
         let (completer, answer) = completion();
         let (deadline, patience) = (Time(deadline), Duration::from_micros(5));
-        queue.push(Call { group: GroupId(1), kind: Kind::Write, bytes, deadline, patience, completer });
+        queue.push(Call {
+            group: GroupId(1),
+            kind: Kind::Write,
+            bytes,
+            fallback: None,
+            files: None,
+            deadline,
+            patience,
+            completer,
+        });
         answer
     }
 

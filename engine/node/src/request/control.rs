@@ -7,6 +7,7 @@
 //! | does it serve requests? | `[version 1][3]` | |
 //! | wait for replicas | `[version 1][4][wanted 2][milliseconds 4]` | their number, 2 bytes |
 //! | fence | `[version 1][5]` | the leader's last index, 8 bytes |
+//! | raise the machine's version (group 0) | `[version 1][6]` | that version in 4 bytes, or the reason of a refusal |
 //!
 //! A release that does not know a request answers [`ControlAnswer::NotUnderstood`].
 
@@ -23,7 +24,10 @@ const SERVES: u8 = 3;
 const REPLICAS: u8 = 4;
 
 /// Asks a group's leader where its log ends. The sender's earlier requests have their entries up to there, or never get any.
-pub(crate) const FENCE_REQUEST: [u8; 2] = [VERSION, 5];
+pub const FENCE_REQUEST: [u8; 2] = [VERSION, 5];
+
+/// Asks the leader of group 0 to put the version of the machine in force that all members run.
+pub const VERSION_REQUEST: [u8; 2] = [VERSION, 6];
 
 /// The limit for a wait for replicas, also one without a timeout. No idle connection lasts longer.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(3600);
@@ -113,7 +117,20 @@ pub(crate) fn fence_answer(last: Index) -> Vec<u8> {
     [&[ControlAnswer::Begun as u8][..], &last.0.to_le_bytes()].concat()
 }
 
-pub(crate) fn fence_in_answer(answer: &[u8]) -> Option<Index> {
+/// The version in an answer to [`VERSION_REQUEST`].
+///
+/// # Errors
+/// A sentence that tells the operator what to do first.
+pub fn version_in_answer(answer: &[u8]) -> Result<u32, String> {
+    match answer.split_first().map(|(code, rest)| (ControlAnswer::from_byte(*code), rest)) {
+        Some((ControlAnswer::Begun, &[a, b, c, d])) => Ok(u32::from_le_bytes([a, b, c, d])),
+        Some((ControlAnswer::Refused, reason)) => Err(String::from_utf8_lossy(reason).into_owned()),
+        _ => Err("the node that leads the node directory (group 0) runs an older release of ringraft: update it first".to_owned()),
+    }
+}
+
+/// The index in an answer to [`FENCE_REQUEST`].
+pub fn fence_in_answer(answer: &[u8]) -> Option<Index> {
     let index = answer.strip_prefix(&[ControlAnswer::Begun as u8])?;
     Some(Index(u64::from_le_bytes(index.try_into().ok()?)))
 }

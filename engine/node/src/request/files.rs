@@ -7,8 +7,8 @@ use snapshot::{Manifest, SnapshotName};
 
 use super::ReplyTo;
 
-/// A client: the shard that serves it, and its connection there.
-pub(crate) type ClientId = (u16, SocketId);
+/// A client: the shard that serves it, and its connection there. `None`: the library.
+pub(crate) type ClientId = Option<(u16, SocketId)>;
 
 /// A client's request about the files of a group.
 #[derive(Clone, Copy)]
@@ -21,6 +21,39 @@ pub struct FilesRequest {
     pub reply_to: ReplyTo,
     /// Writes the answer in the client's protocol.
     pub encode: fn(FilesAnswer<'_>, &mut Vec<u8>),
+}
+
+impl FilesRequest {
+    /// A request whose answer [`FilesAnswer::decode`] reads.
+    pub(crate) fn of_library(ask: FilesAsk, reply_to: ReplyTo) -> FilesRequest {
+        let encode = |answer: FilesAnswer<'_>, out: &mut Vec<u8>| match answer {
+            FilesAnswer::Listed(manifest) => out.extend(manifest.encode().into_iter().chain([BYTES])),
+            FilesAnswer::Read(bytes) => out.extend(bytes.iter().chain(&[BYTES])),
+            FilesAnswer::Requested | FilesAnswer::NoCheckpoint(_) | FilesAnswer::Later(_) => {}
+            FilesAnswer::Failed(reason) => out.extend(reason.bytes()),
+            FilesAnswer::NotKept(name) | FilesAnswer::Released(name) => {
+                out.extend(format!("{} is kept no longer", name.file_name()).bytes())
+            }
+        };
+        FilesRequest { ask, client: None, reply_to, encode }
+    }
+}
+
+/// The last byte of an answer to the library that has a manifest or a piece of a file. No text has it.
+const BYTES: u8 = 0xff;
+
+impl FilesAnswer<'_> {
+    /// The bytes in an answer to the library. `None`: there are none yet.
+    ///
+    /// # Errors
+    /// The reason of a failure.
+    pub fn decode(mut answer: Vec<u8>) -> Result<Option<Vec<u8>>, String> {
+        match answer.pop_if(|last| *last == BYTES) {
+            Some(_) => Ok(Some(answer)),
+            None if answer.is_empty() => Ok(None),
+            None => Err(String::from_utf8_lossy(&answer).into_owned()),
+        }
+    }
 }
 
 /// The answer to a [`FilesRequest`].

@@ -14,6 +14,7 @@ use runtime::SocketId;
 use smallvec::SmallVec;
 
 use crate::base::wire::Call;
+pub use machine::call::{CallAnswer, Outcome};
 pub use origin::Trace;
 
 /// Where an answer goes. It is a plain value, so that it can cross the mesh.
@@ -206,62 +207,6 @@ pub struct Request {
     pub head: RequestHead,
     /// The command or query.
     pub bytes: Vec<u8>,
-}
-
-/// The answer of a call through the library.
-pub type CallAnswer = (Outcome, Vec<u8>);
-
-/// How a request ended, as it travels between shards and nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Outcome {
-    /// Applied (a write) or answered (a read). The bytes are the machine's answer.
-    Done = 0,
-    /// Surely not applied: this node does not lead the group. It may be sent to another node.
-    NotLeader = 1,
-    /// Surely not applied: no leader took it in time.
-    Refused = 2,
-    /// May or may not be applied.
-    Unknown = 3,
-    /// Surely not applied: the leader's disk or log has no room for the write.
-    NoSpace = 4,
-    /// Surely not applied: the leader's machine does not know the command.
-    NotKnown = 5,
-    /// Surely not applied: the group has stopped on every node that could lead it.
-    Stopped = 6,
-    /// The machine panicked during a read.
-    Failed = 7,
-    /// Surely not applied: the leader is overloaded. Peers are told [`Outcome::Refused`].
-    Busy = 8,
-    /// Surely not applied: this node stops. Peers are told [`Outcome::Refused`].
-    Stopping = 9,
-    /// A speculative read has a long answer, or follows one that has. Its connection repeats it.
-    TooLong = 10,
-}
-
-impl Outcome {
-    /// The byte for a peer, which may be of an older version.
-    pub(crate) fn to_wire(self) -> u8 {
-        match self {
-            Outcome::Busy | Outcome::Stopping => Outcome::Refused as u8,
-            other => other as u8,
-        }
-    }
-
-    /// Decodes a peer's byte. An outcome of a newer release becomes [`Outcome::Unknown`].
-    pub(crate) fn from_wire(byte: u8) -> Outcome {
-        match byte {
-            0 => Outcome::Done,
-            1 => Outcome::NotLeader,
-            2 => Outcome::Refused,
-            4 => Outcome::NoSpace,
-            5 => Outcome::NotKnown,
-            6 => Outcome::Stopped,
-            7 => Outcome::Failed,
-            10 => Outcome::TooLong,
-            _ => Outcome::Unknown,
-        }
-    }
 }
 
 /// A command or query that is encoded once, straight into its destination.

@@ -2,10 +2,15 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
-use crate::base::completion::Completer;
+use super::turn::Turn;
 use crate::request::CallAnswer;
-use crate::request::{Outcome, ReplyTo, Request};
+use crate::request::calls::Call;
+use crate::request::{Outcome, ReplyTo, Request, RequestHead};
+use machine::call::Fallback;
+use machine::call::completion::Completer;
 
 /// The most open calls of a shard. Further ones wait in their queue.
 const CALLS_MAX: usize = 16_384;
@@ -13,12 +18,17 @@ const CALLS_MAX: usize = 16_384;
 /// The most bytes of open calls. The last call taken may exceed it.
 const CALL_BYTES_MAX: usize = 16 << 20;
 
+/// A call waits this much longer for the level while group 0 has a leader, as a new cluster takes several steps to it.
+const LEVEL_PATIENCE: Duration = Duration::from_secs(10);
+
 /// The open calls, by number.
 #[derive(Default)]
 pub(super) struct Calls {
     first: u64,
     waiting: VecDeque<Option<Waiting>>,
     bytes: usize,
+    /// The calls that wait until the feature level decides their form, and those behind them.
+    held: VecDeque<(Request, Option<Arc<Fallback>>)>,
 }
 
 struct Waiting {
@@ -44,7 +54,48 @@ impl Calls {
         self.waiting.is_empty()
     }
 
-    /// Takes a call, and returns its number.
+    /// Takes a call, and returns its request unless that is held.
+    pub(super) fn take(
+        &mut self,
+        Call { group, kind, bytes, fallback, deadline, completer, .. }: Call,
+    ) -> Option<Request> {
+        let reply_to = ReplyTo::Handle { call: self.open(completer, bytes.len()) };
+        let request =
+            Request { head: RequestHead { group, kind, reply_to, deadline, proxied: false }, bytes };
+        if fallback.is_none() && self.held.is_empty() {
+            return Some(request);
+        }
+        self.held.push_back((request, fallback));
+        None
+    }
+
+    pub(super) fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Gives the held calls their form once the cluster `has_level`, and ends those whose time is up.
+    pub(super) fn release(&mut self, turn: &Turn, has_level: bool, requests: &mut Vec<Request>) {
+        let takes_named = turn.directory.takes_named();
+        let is_led = turn.directory.groups.get(raft::GroupId(0)).is_some_and(|facts| facts.leader.is_some());
+        let patience = if is_led { LEVEL_PATIENCE } else { Duration::ZERO };
+        while let Some((request, fallback)) = self.held.pop_front() {
+            let ReplyTo::Handle { call } = request.head.reply_to else { unreachable!("`take` made it") };
+            let head = RequestHead { deadline: turn.now + turn.settings.options.deadline, ..request.head };
+            match fallback.as_ref().filter(|_| !takes_named) {
+                None => requests.push(Request { head, ..request }),
+                Some(fallback) if has_level => match fallback.choose() {
+                    Some(bytes) => requests.push(Request { head, bytes }),
+                    None => self.complete(call, Outcome::NotKnown, Cow::default()),
+                },
+                Some(_) if turn.is_stopping || request.head.deadline + patience <= turn.now => {
+                    self.complete(call, Outcome::Refused, Cow::default());
+                }
+                Some(_) => return self.held.push_front((request, fallback)),
+            }
+        }
+    }
+
+    /// Opens a call, and returns its number.
     pub(super) fn open(&mut self, completer: Completer<CallAnswer>, bytes: usize) -> u64 {
         self.bytes += bytes;
         self.waiting.push_back(Some(Waiting { completer, bytes, buffer: Vec::new() }));
@@ -88,8 +139,8 @@ mod tests {
     use raft::{GroupId, Time};
 
     use super::*;
-    use crate::base::completion::completion;
-    use crate::request::{Kind, RequestHead};
+    use crate::request::Kind;
+    use machine::call::completion::completion;
 
     #[test]
     fn answers_reuse_the_buffers_of_their_calls() {

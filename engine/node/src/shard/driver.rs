@@ -21,7 +21,7 @@ use crate::base::error::StartError;
 use crate::base::fatal::{Fatal, FatalHook};
 use crate::base::health::Health;
 use crate::base::io::{Action, ClientData, Input};
-use crate::request::calls::{Call, CallQueue};
+use crate::request::calls::CallQueue;
 use crate::tls::Sockets;
 
 /// The most messages from other threads in one turn. The rest wait, so that sockets are served too.
@@ -188,8 +188,7 @@ impl Driver {
             let now = now();
             let (count, bytes) = self.shard.room_for_calls();
             let calls_wait = self.calls.0.take(now, count.min(MESSAGES_PER_TURN_MAX), bytes, |call| {
-                let Call { group, kind, deadline, bytes, completer, .. } = call;
-                self.messages.push(ShardMessage::Call { group, kind, deadline, bytes, completer });
+                self.messages.push(ShardMessage::Call(call));
             });
             self.shard.turn(now, &mut self.inputs, &mut self.messages)?;
             if now >= self.nudge_at {

@@ -28,7 +28,7 @@ use crate::request::{Offer, Outcome, ReplyTo};
 const CLOSES_FROM: Level = Level(3);
 
 /// Makes the front of each shard of one node.
-pub(crate) type Fronts = Arc<dyn Fn(&ShardSettings) -> Box<dyn Front> + Send + Sync>;
+pub type Fronts = Arc<dyn Fn(&ShardSettings) -> Box<dyn Front> + Send + Sync>;
 
 /// What a protocol for clients adds to a node. The default serves no clients.
 #[derive(Clone)]

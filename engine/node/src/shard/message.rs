@@ -4,13 +4,12 @@ use std::any::Any;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use raft::{GroupId, Time};
 use runtime::{MailboxSender, SocketId};
 
-use crate::base::completion::Completer;
 use crate::members::Members;
+use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
-use crate::request::{CallAnswer, Kind, Outcome, RequestHead};
+use crate::request::{Outcome, RequestHead};
 
 /// The capacity of a shard's mailbox: a few turns' worth, so that a burst fits and a stuck shard soon causes
 /// back-pressure.
@@ -33,7 +32,7 @@ pub(crate) enum ShardMessage {
     /// Another shard's answer to question `number` of this shard's front.
     Part { number: u64, bytes: Vec<u8> },
     /// A call through the library.
-    Call { group: GroupId, kind: Kind, deadline: Time, bytes: Vec<u8>, completer: Completer<CallAnswer> },
+    Call(Call),
     /// The cluster has formed, or has added this node. The bytes are the forming record, which is durable.
     Formed(Vec<u8>),
     /// A new version of group 0's state, from shard 0.

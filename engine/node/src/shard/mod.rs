@@ -53,6 +53,7 @@ use crate::base::io::{Action, Dialer, Input};
 use crate::base::level::Level;
 use crate::base::wire::Beat;
 use crate::members::Members;
+use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
 use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, offers};
 use admission::Deferred;
@@ -460,6 +461,9 @@ impl<D: Disk> Shard<D> {
         let has_input = admits_clients && self.front.gather_input();
         let mut from_threads: Vec<Request> =
             messages.drain(..).filter_map(|message| self.handle_message(message)).collect();
+        if self.calls.has_held() {
+            self.calls.release(&self.turn, self.cluster.has_level(&self.turn), &mut from_threads);
+        }
         let waiting = from_threads.extract_if(.., |request| admission::must_wait(&self.turn, &request.head));
         self.deferred.requests.extend(waiting);
         let has_requests = has_input || !from_threads.is_empty();
@@ -489,13 +493,11 @@ impl<D: Disk> Shard<D> {
         let Shard { turn, log, peers, groups, store, cluster, .. } = self;
         match message {
             ShardMessage::Request { head, bytes } => return Some(Request { head, bytes }),
-            ShardMessage::Call { group, kind, deadline, bytes, completer } => {
-                let reply_to = ReplyTo::Handle { call: self.calls.open(completer, bytes.len()) };
-                return Some(Request {
-                    head: RequestHead { group, kind, reply_to, deadline, proxied: false },
-                    bytes,
-                });
+            ShardMessage::Call(Call { files: Some(ask), completer, .. }) => {
+                let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
+                store.answer_backup(turn, groups, FilesRequest::of_library(*ask, reply_to));
             }
+            ShardMessage::Call(call) => return self.calls.take(call),
             ShardMessage::Reply { socket, reply, part, outcome, bytes } => {
                 turn.answers.push_bytes(ReplyTo::Client { socket, reply, part }, outcome, bytes.into());
             }

@@ -89,6 +89,12 @@ pub(crate) async fn open<D: Disk>(
         reason: error.to_string(),
         corrupt: error.is_corrupt(),
     })?;
+    if let Some((group, reason)) =
+        groups.iter().find_map(|(known, machine)| Some((known.group, machine.objection()?)))
+        && !runtime::mutant!("machine.starts_without_reader")
+    {
+        return Err(StartError::DataDir(format!("group {group}: {reason}")));
+    }
     for (known, _) in groups.iter().filter(|(known, _)| known.is_lost) {
         if log.last(known.group).index > known.last {
             log.lose(known.group, Index::ZERO); // its snapshot is gone

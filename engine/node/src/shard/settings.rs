@@ -138,8 +138,8 @@ impl SharedDataDir {
     }
 
     /// Records that the data belongs to `machine`, once that has read all of it.
-    pub(crate) fn belongs_to(&self, machine: &MachineId) -> Result<(), DataDirError> {
-        self.with(|dir| dir.belongs_to(machine))
+    pub(crate) fn belongs_to(&self, machine: impl FnOnce() -> MachineId) -> Result<(), DataDirError> {
+        self.with(|dir| dir.belongs_to(&machine()))
     }
 
     /// The held entries of `group`: this node applies or skips them only as group 0 decides.

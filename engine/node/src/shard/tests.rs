@@ -15,9 +15,9 @@ use super::fixtures::{empty_log, machines, settings};
 use super::message::ShardMessage;
 use super::opening::Opened;
 use super::store::{ServingLimits, open_snapshots};
-use crate::base::completion::{Completion, completion};
 use crate::request::CallAnswer;
 use crate::request::{Kind, Outcome};
+use machine::call::completion::{Completion, completion};
 
 /// A turn at least this often, as a shard that is awake has.
 const STEP: Duration = Duration::from_millis(10);
@@ -103,7 +103,16 @@ impl Alone {
         let (completer, completion) = completion();
         let deadline = self.now + Duration::from_secs(2);
         let (group, kind) = (GroupId(1), Kind::Write);
-        self.turn(vec![ShardMessage::Call { group, kind, deadline, bytes, completer }]);
+        self.turn(vec![ShardMessage::Call(crate::request::calls::Call {
+            group,
+            kind,
+            deadline,
+            bytes,
+            completer,
+            fallback: None,
+            files: None,
+            patience: Default::default(),
+        })]);
         completion
     }
 

@@ -9,33 +9,57 @@ use runtime::Disk;
 use serde::de::DeserializeOwned;
 
 use super::Node;
-use crate::base::completion::completion;
-use crate::ordered::Machine;
-use crate::ordered::adapter::{encode, encode_query};
+use crate::directory::Directory;
+use crate::request::calls::Call;
 use crate::request::{Kind, Outcome};
 use crate::shard::message::ShardMessage;
+use machine::Machine;
+use machine::call::completion::completion;
+use machine::call::request;
+use machine::format::Format::Postcard;
 
 const PATIENCE: Duration = Duration::from_secs(2);
+
+const PLAIN: &str = "postcard holds the types of a simulation";
 
 /// An answer on its way; `None`: an error, or the node has ended.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Option<T>>>>;
 
 impl<D: Disk> Node<D> {
-    /// Proposes a command at the node's time `now`.
+    /// The state that its shards share, with their queues of calls.
+    pub fn directory(&self) -> &std::sync::Arc<Directory> {
+        &self.directory
+    }
+
+    /// Gives the shards the calls that wait in their queues, whatever the real clock has made of their deadlines.
+    pub fn take_calls(&self, now: Time) {
+        for (shard, sender) in self.directory.shards.iter().zip(&self.senders) {
+            shard.calls.take(Time(0), usize::MAX, usize::MAX, |call| {
+                let _full =
+                    sender.try_send(ShardMessage::Call(Call { deadline: now + call.patience, ..call }));
+            });
+        }
+    }
+
+    /// Proposes a command in the form of release 0.2.0, at the node's time `now`.
     pub fn propose<M: Machine>(&self, now: Time, group: GroupId, command: &M::Command) -> Pending<M::Reply> {
-        self.call(now, group, Kind::Write, encode::<M>(command))
+        self.call(now, group, Kind::Write, request::command::<M>(Postcard, command).expect(PLAIN))
     }
 
     /// Asks a group, linearizably.
     pub fn query<M: Machine>(&self, now: Time, group: GroupId, query: &M::Query) -> Pending<M::Answer> {
-        self.call(now, group, Kind::Read, encode_query::<M>(query))
+        self.call(now, group, Kind::Read, request::query::<M>(Postcard, query).expect(PLAIN))
     }
 
     /// Asks this node's replica as it is, behind the back of its shard.
     pub fn inspect<M: Machine>(&mut self, group: GroupId, query: &M::Query) -> Option<M::Answer> {
         let mut answer = Vec::new();
-        self.machine(self.shard_of(group)?, group)?.query(&encode_query::<M>(query), true, &mut answer);
-        postcard::from_bytes(&answer).ok()
+        self.machine(self.shard_of(group)?, group)?.query(
+            &request::query::<M>(Postcard, query).expect(PLAIN),
+            true,
+            &mut answer,
+        );
+        Postcard.decode(&answer).ok()
     }
 
     fn shard_of(&self, group: GroupId) -> Option<u16> {
@@ -45,12 +69,21 @@ impl<D: Disk> Node<D> {
     fn call<T: DeserializeOwned>(&self, now: Time, group: GroupId, kind: Kind, bytes: Vec<u8>) -> Pending<T> {
         let (completer, answer) = completion();
         if let Some(shard) = self.shard_of(group) {
-            let call = ShardMessage::Call { group, kind, deadline: now + PATIENCE, bytes, completer };
+            let call = ShardMessage::Call(Call {
+                group,
+                kind,
+                bytes,
+                fallback: None,
+                files: None,
+                deadline: now + PATIENCE,
+                patience: PATIENCE,
+                completer,
+            });
             let _full = self.senders[usize::from(shard)].try_send(call);
         }
         Box::pin(async move {
             let (_, bytes) = answer.await.filter(|(outcome, _)| *outcome == Outcome::Done)?;
-            Some(postcard::from_bytes(&bytes).expect("an answer is of the machine's type"))
+            Some(Postcard.decode(&bytes).expect("an answer is of the machine's type"))
         })
     }
 }

@@ -100,6 +100,7 @@ pub struct Node<D: Disk> {
 impl<D: Disk> Drop for Node<D> {
     fn drop(&mut self) {
         runtime::mark!("stop.cut_short", self.is_closing());
+        self.directory.shards.close_calls();
     }
 }
 
@@ -126,10 +127,7 @@ impl<D: Disk> Node<D> {
             wall_ms: Rc::default(),
             meshed: false,
             unit: Duration::ZERO,
-            machines: Machines {
-                apps: Arc::new(move |group| factory(group).into_app()),
-                setup: builder.protocol.setup.clone(),
-            },
+            machines: prepared.machines(builder, Arc::new(move |group| factory(group).into_app())),
             fronts: Arc::clone(&prepared.fronts),
             directory: Arc::clone(&prepared.directory),
         };

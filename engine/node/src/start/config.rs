@@ -11,7 +11,7 @@ use crate::base::address::Peer;
 use crate::base::error::StartError;
 use crate::base::fatal::{FatalHook, abort_hook};
 use crate::base::level::Level;
-use crate::data_dir::{Identity, MachineId, shards_of};
+use crate::data_dir::{Identity, MachineId, Restoring, is_new, shards_of};
 use crate::directory::Directory;
 use crate::options::budget::Budget;
 use crate::options::{BUILDER, Given, Options};
@@ -29,6 +29,13 @@ pub struct Config {
     pub wrong: Option<String>,
     /// The machine of the data groups.
     pub machine: MachineId,
+    /// Its version stands in the log.
+    pub has_versions: bool,
+    /// The node shares its process: a new one has one shard and one group, no shard is tied to a core, and peers on other hosts
+    /// need a secret.
+    pub is_guest: bool,
+    /// The backup or stopped node that a new directory is made from.
+    pub restore_from: Option<std::path::PathBuf>,
     /// Looks the names of peers up.
     pub names: Arc<dyn Names>,
     /// The size of a segment of the log.
@@ -46,7 +53,7 @@ pub struct Config {
     /// Called when the node cannot go on.
     pub fatal: FatalHook,
     /// The protocol of the node's clients.
-    pub(crate) protocol: Protocol,
+    pub protocol: Protocol,
 }
 
 impl From<Options> for Config {
@@ -54,7 +61,10 @@ impl From<Options> for Config {
         Config {
             options,
             wrong: None,
-            machine: MachineId { name: String::new(), version: 0 },
+            machine: MachineId { name: String::new(), version: 0, first: None },
+            has_versions: false,
+            is_guest: false,
+            restore_from: None,
             names: Arc::new(SystemNames),
             segment_bytes: 64 << 20,
             log_bytes_max: 4 << 30,
@@ -77,6 +87,21 @@ impl Config {
     /// This node.
     pub(crate) fn node(&self) -> NodeId {
         NodeId(self.options.node)
+    }
+
+    /// The number of shards, if the settings decide it.
+    pub(crate) fn shards(&self) -> Option<u32> {
+        let is_new = || {
+            is_new(&self.options.data)
+                || matches!(Restoring::read(&self.options.data), Ok(Some(Restoring::Begun)))
+        };
+        self.options.shards.or_else(|| (self.is_guest && is_new()).then_some(1))
+    }
+
+    /// The number of groups, if the settings decide it.
+    pub(crate) fn groups(&self) -> Option<u32> {
+        let if_new = self.groups_if_new.or(self.is_guest.then_some(1));
+        self.options.groups.or_else(|| if_new.filter(|_| is_new(&self.options.data)))
     }
 
     /// The nodes of the cluster with their addresses as they were given.
@@ -153,9 +178,12 @@ impl Config {
             names: BUILDER,
             // A client whose requests are passed on needs only the address that it has found.
             is_advertised: options.advertise.is_some() || options.redirect == Redirect::Proxy,
-            shards: shards_of(&options.data, options.shards),
+            shards: shards_of(&options.data, self.shards()),
         };
         given.check().map_err(StartError::Settings)?;
+        if self.is_guest {
+            options.check_reach("Builder::secret", "call Builder::insecure").map_err(StartError::Settings)?;
+        }
         let log = raftlog::Options {
             segment_bytes: self.segment_bytes,
             cap_bytes: self.log_bytes_max,

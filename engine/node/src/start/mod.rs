@@ -2,6 +2,7 @@
 
 mod config;
 mod recovering;
+mod restoring;
 mod running;
 
 use std::net::{IpAddr, SocketAddr};
@@ -11,12 +12,14 @@ use net::handshake::Address;
 
 use crate::access::Credentials;
 use crate::address_book::AddressBook;
+use crate::app::Apps;
 use crate::base::address::Address as Endpoint;
 use crate::base::error::StartError;
 use crate::base::placement::Placement;
-use crate::data_dir::{DataDir, Identity, Random, Wanted};
-use crate::directory::{Directory, NodeFacts};
+use crate::data_dir::{DataDir, Identity, MachineId, Random, Wanted};
+use crate::directory::{Directory, MachineFacts, NodeFacts};
 use crate::shard::front::Fronts;
+use crate::shard::groups::Machines;
 use crate::shard::opening::Places;
 use crate::shard::settings::{ShardSettings, SharedDataDir};
 use crate::tls::Tls;
@@ -53,12 +56,14 @@ impl Prepared {
             .map_err(|_| StartError::Settings("shards: at most 65535".into()))?;
         let (placement, setup) = (Placement { shards, groups: identity.groups }, &config.protocol.setup);
         let passwords = data_dir.passwords(setup).map_err(|error| StartError::DataDir(error.to_string()))?;
-        let directory = Arc::new(Directory::new(
+        let mut directory = Directory::new(
             config.node(),
             placement,
             addresses,
             credentials.access(config.options.insecure, setup, passwords),
-        ));
+        );
+        directory.machine = MachineFacts::new(&config.machine, config.has_versions, &stored_machine(config)?);
+        let directory = Arc::new(directory);
         directory.raise_level(identity.level);
         directory.nodes.learn(own_facts(config, &identity, &own, shards)?);
         let data_dir = Arc::new(SharedDataDir::new(data_dir));
@@ -66,11 +71,46 @@ impl Prepared {
         Ok(Prepared { fronts, identity, directory, data_dir, shards, peer, tls: credentials.tls })
     }
 
+    /// The maker of the node's machines.
+    pub(crate) fn machines(&self, config: &Config, apps: Apps) -> Machines {
+        let versions = config.has_versions.then(|| Arc::clone(&self.directory.machine.versions));
+        let apps = Arc::new(move |group| {
+            let mut app = apps(group);
+            versions.iter().for_each(|versions| app.share_versions(versions));
+            app
+        });
+        Machines { apps, setup: config.protocol.setup.clone() }
+    }
+
     /// The settings of `shard`.
     pub fn settings(&self, shard: u16, config: &Config, randomness: [u8; 24]) -> ShardSettings {
         let (directory, data_dir) = (Arc::clone(&self.directory), Arc::clone(&self.data_dir));
         let settings = config.shard_settings(shard, &self.identity, directory, data_dir, randomness);
         ShardSettings { tls: self.tls.clone(), ..settings }
+    }
+}
+
+/// The machine of the directory's data. A directory without data takes the program's.
+fn stored_machine(config: &Config) -> Result<MachineId, StartError> {
+    let (own, data) = (&config.machine, &config.options.data);
+    let is_formed = || matches!(Identity::read(data), Ok(Some(identity)) if identity.cluster.is_some());
+    match MachineId::read(data).map_err(|error| StartError::DataDir(error.to_string()))? {
+        Some(stored) if stored.first.is_some() => Ok(stored),
+        Some(stored)
+            if config.has_versions
+                && stored.name == own.name
+                && stored.version != own.version
+                && is_formed() =>
+        {
+            Err(StartError::DataDir(format!(
+                "{} holds the data of {stored}, whose entries name no version, and this program has version {}. First run version {} \
+                 with this release of ringraft on all nodes, and raise the feature level to 3 (Engine::upgrade)",
+                data.display(),
+                own.version,
+                stored.version
+            )))
+        }
+        _ => Ok(own.clone()),
     }
 }
 
@@ -87,11 +127,8 @@ pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, Sta
     };
     let wanted = Wanted {
         node: config.node(),
-        shards: config.options.shards,
-        groups: config
-            .options
-            .groups
-            .or_else(|| config.groups_if_new.filter(|_| crate::data_dir::is_new(&config.options.data))),
+        shards: config.shards(),
+        groups: config.groups(),
         cluster: listed.iter().map(|(node, address)| (*node, written(address))).collect(),
         supports: config.supports,
     };
@@ -103,6 +140,7 @@ pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, Sta
         false => StartError::DataDir(error.to_string()),
     };
     config.machine.check(&config.options.data).map_err(unusable)?;
+    stored_machine(config)?;
     let mut data_dir = DataDir::open_with(&config.options.data, wanted, random).map_err(unusable)?;
     keep_lease_promise(&mut data_dir, config.options.lease_reads).map_err(unusable)?;
     Ok(data_dir)
@@ -197,7 +235,8 @@ pub(crate) fn places(config: &Config, identity: &Identity, settings: &ShardSetti
         scrub_every: config.options.scrub_every,
         seed: settings.seed.rotate_left(32) ^ u64::from(shard),
         ..defaults
-    };
+    }
+    .growing();
     let log_dir = settings.data_dir.shard_dir(u32::from(shard)).join("log");
     let (snapshots_dir, serving) = (settings.snapshots_dir.clone(), config.serving(shards));
     Places { shard, log_dir, log_options, snapshots_dir, serving }

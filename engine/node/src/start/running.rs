@@ -19,7 +19,6 @@ use crate::data_dir::system_random;
 use crate::directory::Directory;
 use crate::observe::http::Pages;
 use crate::shard::driver::{ShardStart, run};
-use crate::shard::groups::Machines;
 use crate::shard::message::ShardMessage;
 use crate::shard::settings::SharedDataDir;
 
@@ -54,6 +53,7 @@ impl Running {
     ) -> Result<Running, StartError> {
         config.check()?;
         let credentials = Credentials::read(&config.options).map_err(StartError::Settings)?;
+        super::restoring::restore(&config)?;
         let data_dir = open_data_dir(&config, &mut system_random)?;
         let host = runtime::check_host(
             &config.options.data,
@@ -70,10 +70,8 @@ impl Running {
         let listed = config.listed()?.into_iter().map(|(node, _)| node).collect();
         config.fit(shards);
         let apps = make_apps(prepared.identity.groups, config.budget(shards).state_bytes);
-        let machines = Machines { apps, setup: config.protocol.setup.clone() };
-        let mut randomness = [0; 24];
-        system_random(&mut randomness)
-            .map_err(|error| StartError::Settings(format!("no randomness: {error}")))?;
+        let machines = prepared.machines(&config, apps);
+        let randomness = randomness()?;
         let monitor = monitor(&prepared.directory)?;
         let (ready, recovered) = mpsc::channel();
         let (mut threads, mut watched) = (Vec::new(), Vec::new());
@@ -96,7 +94,7 @@ impl Running {
                 settings,
             };
             let name = format!("ringraft-{}-{shard}", config.options.node);
-            let spec = ShardSpec { name, cpu: cpu_for(shard, shards, &cpus) };
+            let spec = ShardSpec { name, cpu: cpu_for(shard, shards, &cpus).filter(|_| !config.is_guest) };
             threads.push(spawn_shard(spec, move |context| run(context, start))?);
         }
         drop(ready);
@@ -104,7 +102,7 @@ impl Running {
             Ok(mailboxes) => mailboxes,
             Err(error) => return Err(end_failed_start(threads, error)),
         };
-        if let Err(error) = prepared.data_dir.belongs_to(&config.machine) {
+        if let Err(error) = prepared.data_dir.belongs_to(|| prepared.directory.machine.of_data()) {
             tracing::warn!(%error, "the data directory does not say whose it is before the next start");
         }
         for mailbox in &mailboxes {
@@ -183,6 +181,13 @@ impl Drop for Running {
             tracing::error!(%fatal, "the engine did not stop cleanly");
         }
     }
+}
+
+fn randomness() -> Result<[u8; 24], StartError> {
+    let mut bytes = [0; 24];
+    system_random(&mut bytes)
+        .map(|()| bytes)
+        .map_err(|error| StartError::Settings(format!("no randomness: {error}")))
 }
 
 fn monitor(directory: &Directory) -> Result<Monitor, StartError> {

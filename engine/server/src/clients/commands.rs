@@ -422,9 +422,9 @@ impl Clients {
                 let reply_to = ReplyTo::Client { socket, reply, part: ReplyTo::WHOLE };
                 let request = FilesRequest {
                     ask,
-                    client: (self.shard, socket),
+                    client: Some((self.shard, socket)),
                     reply_to,
-                    encode: crate::admin::files::encode_answer,
+                    encode: node::operators::files_in_words,
                 };
                 self.store_requests.push_back(StoreRequest::Files(request));
             }

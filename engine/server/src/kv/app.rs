@@ -141,6 +141,7 @@ impl App for Kv {
                 databases: self.counts.by_database().collect(),
                 expired: self.expired_total,
                 functions: self.function_counts.of(&self.databases.libraries),
+                differs_at: None,
             };
         }
         let due_ms = self.due_ms();

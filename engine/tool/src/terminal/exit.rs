@@ -88,3 +88,14 @@ impl From<redis::rdb::RdbError> for Failure {
         Failure::new(if is_damage { Exit::Corruption } else { Exit::Failed }, error)
     }
 }
+
+impl From<node::backup::BackupError> for Failure {
+    fn from(error: node::backup::BackupError) -> Failure {
+        let exit = match error {
+            node::backup::BackupError::Directory(_) => Exit::Usage,
+            node::backup::BackupError::Damaged(_) => Exit::Corruption,
+            _ => Exit::Failed,
+        };
+        Failure::new(exit, error)
+    }
+}

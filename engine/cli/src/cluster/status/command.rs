@@ -53,7 +53,13 @@ pub(crate) fn answer(args: &StatusArgs, question: Option<Question>) -> Result<()
             output::print(format!("node {node} may be stopped"))?
         }
         Some(Question::MayStop(_)) => {}
-        _ => output::print(show::tables(&report.status, report.behind.as_deref()))?,
+        _ => {
+            let notes = report.machine.iter().map(ToString::to_string).chain(report.behind);
+            output::print(show::tables(
+                &report.status,
+                notes.reduce(|one, next| format!("{one}\n{next}")).as_deref(),
+            ))?
+        }
     }
     verdict
 }
@@ -72,6 +78,11 @@ pub(crate) fn resolve(targets: &[Address]) -> Result<Vec<SocketAddr>, Failure> {
 /// [`Exit::Unavailable`] with what each target said.
 pub fn fetch(targets: &[SocketAddr]) -> Result<Status, Failure> {
     look(targets, Question::Answers).map(|(report, _)| report.status)
+}
+
+/// The machine of the first target that answers. `None`: it serves Redis.
+pub(crate) fn machine(targets: &[SocketAddr]) -> Result<Option<super::machine::MachineStatus>, Failure> {
+    look(targets, Question::Answers).map(|(report, _)| report.machine)
 }
 
 /// A node's report, and the answer to a question: yes, or the reason for a no.

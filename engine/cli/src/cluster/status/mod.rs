@@ -4,11 +4,12 @@
 //! prints the same. Fields are only ever added, and readers skip what they do not know.
 
 mod command;
+mod machine;
 mod question;
 mod show;
 
 pub use command::{StatusArgs, fetch, run, wait_for_leaders};
-pub(crate) use command::{answer, resolve};
+pub(crate) use command::{answer, machine, resolve};
 pub(crate) use question::Question;
 pub(crate) use show::levels;
 
@@ -80,6 +81,9 @@ struct Report {
     /// Which nodes may be stopped now. Releases before 0.3 do not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stops: Option<Vec<StopStatus>>,
+    /// The machine of a program, if the node serves no Redis.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    machine: Option<machine::MachineStatus>,
 }
 
 /// Whether a node may be stopped now.

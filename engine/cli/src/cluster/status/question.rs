@@ -68,7 +68,7 @@ impl Question {
             Question::Led => no(leaderless(status)),
             Question::Ready => no(leaderless(status).or_else(|| report.behind.clone())),
             Question::Serves => {
-                let unread = || refused_read(target, status).unwrap_or_else(|error| Some(error.to_string()));
+                let unread = || refused_read(target, report).unwrap_or_else(|error| Some(error.to_string()));
                 leaderless(status).or_else(unread).map_or(Verdict::Yes, |reason| {
                     Verdict::Doubt(Failure::unavailable(format!("the cluster does not serve: {reason}")))
                 })
@@ -101,10 +101,16 @@ fn leaderless(status: &Status) -> Option<String> {
 
 /// Reads a key of each group, as a known leader may have lost its quorum or still apply its log. Returns the first refusal
 /// that shows an outage. `MOVED` and `NOPERM` show none.
-fn refused_read(target: SocketAddr, status: &Status) -> Result<Option<String>, ClientError> {
+fn refused_read(
+    target: SocketAddr,
+    Report { status, machine, .. }: &Report,
+) -> Result<Option<String>, ClientError> {
     let keys = probe_keys(status);
     let mut requests = Vec::new();
-    keys.iter().for_each(|(_, key)| resp::encode(&mut requests, &[b"EXISTS", key.as_bytes()]));
+    keys.iter().for_each(|(group, key)| match machine {
+        Some(_) => resp::encode(&mut requests, &[b"RINGRAFT", b"CHECK", group.to_string().as_bytes()]),
+        None => resp::encode(&mut requests, &[b"EXISTS", key.as_bytes()]),
+    });
     let mut client = Client::connect(target, READ_TIMEOUT)?;
     client.send(&requests)?;
     let mut refusal = None;
@@ -156,7 +162,7 @@ mod tests {
     #[test]
     fn only_a_node_that_knows_the_answer_decides_a_stop() {
         let judge = |stops, node| {
-            let report = Report { status: example(&[Some(1)]), behind: None, stops };
+            let report = Report { machine: None, status: example(&[Some(1)]), behind: None, stops };
             Question::MayStop(node).judge(([127, 0, 0, 1], 0).into(), &report)
         };
         let stop =

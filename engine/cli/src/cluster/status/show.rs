@@ -5,7 +5,7 @@ use tool::terminal::output;
 use tool::terminal::quantity::grouped;
 
 /// A heading, the members, the groups. `behind` is the sentence about the data that the node lacks.
-pub(super) fn tables(status: &Status, behind: Option<&str>) -> String {
+pub(super) fn tables(status: &Status, notes: Option<&str>) -> String {
     let cluster = status.cluster.as_deref().unwrap_or("not formed");
     let Status { node, version, shards, .. } = status;
     let led = status.groups.iter().filter(|group| group.leader.is_some()).count();
@@ -14,7 +14,7 @@ pub(super) fn tables(status: &Status, behind: Option<&str>) -> String {
         status.groups.len(),
         levels(status),
         status.waiting.as_ref().map(|waiting| format!("{waiting}\n")).unwrap_or_default(),
-        behind.map(|behind| format!("{behind}\n")).unwrap_or_default(),
+        notes.map(|notes| format!("{notes}\n")).unwrap_or_default(),
         stopped(status),
         change(status),
         transfers(status),

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `level` | the cluster's level; none: 1 |
 //! | `level.next` | the level it goes to: its members prepare their data directories for that first |
-//! | `release.1` to `release.7` | a member's [`Release`]; the slot of a removed node can be reused |
+//! | `release.1` to `release.7` | a member's [`Release`], and its [`Program`] if that has a name; the slot of a removed node can be reused |
 //!
 //! To raise the level, every member announces the level it supports. An operator sets `level.next`, or it is set
 //! because all members were created at that level. Each member stores it in `node.toml`, which older releases then
@@ -16,6 +16,7 @@ use raft::NodeId;
 
 use super::command::Command;
 use super::state::{Members, Node};
+use super::versions::Program;
 use crate::base::level::Level;
 
 const LEVEL: &str = "level";
@@ -96,6 +97,12 @@ impl Members {
         self.node(node).and_then(|node| self.release(node, None)).is_some_and(|release| release.born >= level)
     }
 
+    /// The machine that a member has announced last.
+    pub(crate) fn program(&self, node: &Node) -> Option<Program> {
+        let (name, _) = self.said_by(node.node, node.incarnation)?;
+        Program::read(self.settings[&name].splitn(7, ' ').nth(6)?)
+    }
+
     fn said_by(&self, node: NodeId, incarnation: u64) -> Option<(String, Release)> {
         let is_of = |release: &Release| (release.node, release.incarnation) == (node, incarnation);
         (0..MEMBERS_MAX).map(place).find_map(|name| {
@@ -104,15 +111,19 @@ impl Members {
         })
     }
 
-    /// The command that announces a member's own release, unless group 0 has the announcement already.
-    pub(crate) fn announcement(&self, own: Release) -> Option<Command> {
+    /// The command that announces a member's own release, unless group 0 has the announcement already. A program is
+    /// announced in each start, as the next one may have another version.
+    pub(crate) fn announcement(&self, own: Release, program: Option<&Program>) -> Option<Command> {
         let rank = self
             .nodes
             .iter()
             .position(|node| (node.node, node.incarnation) == (own.node, own.incarnation))?;
         let name = match self.said_by(own.node, own.incarnation) {
             Some((_, known))
-                if known == own || (own.is_final() && Release { boot: own.boot, ..known } == own) =>
+                if known == own
+                    || (own.is_final()
+                        && program.is_none()
+                        && Release { boot: own.boot, ..known } == own) =>
             {
                 return None;
             }
@@ -122,7 +133,9 @@ impl Members {
                 .map(|number| place(number % MEMBERS_MAX))
                 .find(|name| self.is_free(name))?,
         };
-        Some(Command::Set { name, value: own.value() })
+        let program =
+            program.map(|Program { version, data }| format!(" {version} {data}")).unwrap_or_default();
+        Some(Command::Set { name, value: own.value() + &program })
     }
 
     fn is_free(&self, name: &str) -> bool {

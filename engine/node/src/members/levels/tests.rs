@@ -55,7 +55,8 @@ impl Cluster {
             let speaks = |release: &&Release| {
                 release.supports > Level::FIRST && self.boots.get(&release.node) == Some(&release.boot)
             };
-            let said = self.releases.iter().filter(speaks).find_map(|of| self.members.announcement(*of));
+            let said =
+                self.releases.iter().filter(speaks).find_map(|of| self.members.announcement(*of, None));
             let boots = &self.boots;
             let step = said.or_else(|| self.members.level_step(|node| boots.get(&node).copied()));
             match step {
@@ -137,7 +138,7 @@ fn the_level_rises_only_when_every_directory_is_prepared() {
     assert_eq!(cluster.levels(), (2, 2));
     // No older release can open a prepared directory, so later starts need no announcement.
     let later = Release { boot: 8, prepared: Level(2), ..release(2, 2, 1) };
-    assert_eq!(cluster.members.announcement(later), None);
+    assert_eq!(cluster.members.announcement(later, None), None);
 }
 
 #[test]
@@ -158,7 +159,7 @@ fn places_of_nodes_that_are_gone_are_taken_again() {
         cluster.boots.insert(new.node, new.boot);
         cluster.settle();
         assert_eq!(cluster.members.settings.len(), 9);
-        assert!(cluster.releases.iter().all(|of| cluster.members.announcement(*of).is_none()));
+        assert!(cluster.releases.iter().all(|of| cluster.members.announcement(*of, None).is_none()));
     }
     assert_eq!(cluster.members.obsolete(), None);
     let gone = cluster.releases.remove(0);

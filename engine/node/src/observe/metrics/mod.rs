@@ -26,6 +26,9 @@ fn of_node(directory: &Directory) -> Section {
     let groups = || (0..=directory.placement.groups).filter_map(|id| directory.groups.get(GroupId(id)));
     let that_are = |standing: Standing| groups().filter(|group| group.standing == standing).count() as u64;
     let stopped = |id: &u32| directory.groups.members(GroupId(*id)).stopped.is_some();
+    let differs = |id: u32| Some((u64::from(id), directory.groups.members(GroupId(id)).differs_at?.0));
+    let differing: Vec<_> = (1..=directory.placement.groups).filter_map(differs).collect();
+    let (group, entry) = differing.first().copied().unwrap_or_default();
     let usage = runtime::Usage::of_process();
     let rows = rows! {
         "ringraft_groups_led": Gauge = groups().skip(1).filter(|group| group.role == Role::Leader).count() as u64,
@@ -38,6 +41,11 @@ fn of_node(directory: &Directory) -> Section {
             "replicas whose history contradicts their group's, out of service: remove the node and add it again";
         "ringraft_groups_stopped": Gauge = (0..=directory.placement.groups).filter(stopped).count() as u64,
             "replicas whose state machine cannot get past an entry: `ringraft status` names it";
+        "ringraft_groups_differing": Gauge = differing.len() as u64,
+            "replicas whose machine wrote something else than their leader's: it is not deterministic";
+        "ringraft_differing_group": Gauge = group, "the first of those groups, or 0";
+        "ringraft_differing_entry": Gauge = entry, "the first entry at which that group differs, or 0";
+        "ringraft_machine_version": Gauge = directory.machine.of_data().version.into(), "the version of the machine that is in force";
         "ringraft_applied_total": Counter = groups().skip(1).map(|group| group.applied.0).sum(),
             "entries applied by the groups of this node";
         "ringraft_nodes_missing": Gauge = directory.address_book.troubles().len() as u64,
@@ -72,4 +80,66 @@ fn of_shards(directory: &Directory) -> Vec<Section> {
 pub fn all(directory: &Directory) -> Vec<(&'static str, u64)> {
     let sections = [of_node(directory)].into_iter().chain(of_shards(directory));
     sections.flat_map(|section| section.rows).flat_map(|row| row.fields()).collect()
+}
+
+/// One metric of a node, with all of its shards joined. docs/METRICS.md lists them.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Metric {
+    /// Its name, as Prometheus has it.
+    pub name: &'static str,
+    /// What it means.
+    pub help: &'static str,
+    /// Its present value.
+    pub value: MetricValue,
+}
+
+/// The value of a [`Metric`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum MetricValue {
+    /// A number that only grows while the node runs.
+    Counter(u64),
+    /// Any other number.
+    Gauge(u64),
+    /// A distribution of times, in seconds.
+    Histogram {
+        /// Each upper bound with the count of all times up to it. The last bound is infinite.
+        buckets: Vec<(f64, u64)>,
+        /// The sum of all times.
+        sum: f64,
+    },
+}
+
+/// All metrics of a node, for a program's own registry.
+pub fn typed(directory: &Directory) -> Vec<Metric> {
+    let seconds = |us: u64| Duration::from_micros(us).as_secs_f64();
+    let metric = |Row { names, help, value }| match value {
+        Value::Counter(count) => Metric { name: names.plain, help, value: MetricValue::Counter(count) },
+        Value::Gauge(now) | Value::Greatest(now) => {
+            Metric { name: names.plain, help, value: MetricValue::Gauge(now) }
+        }
+        Value::Times(times) => {
+            let bounds = raftlog::Spread::BOUNDS_US.into_iter().map(seconds).chain([f64::INFINITY]);
+            let buckets = bounds
+                .enumerate()
+                .map(|(at, bound)| (bound, times.buckets.iter().take(at + 1).sum()))
+                .collect();
+            Metric {
+                name: names.seconds,
+                help,
+                value: MetricValue::Histogram { buckets, sum: seconds(times.total_us) },
+            }
+        }
+    };
+    [of_node(directory)]
+        .into_iter()
+        .chain(of_shards(directory))
+        .flat_map(|section| section.rows)
+        .map(metric)
+        .collect()
+}
+
+/// All metrics of a node in Prometheus's text format. It has no line that ends it, so a program's own may follow.
+pub fn as_text(directory: &Directory) -> String {
+    Format::Prometheus.text(directory).replace("# EOF\n", "")
 }

@@ -88,9 +88,11 @@ impl Levels {
             prepared: self.prepared,
             born: turn.settings.born,
         };
-        let own = members.announcement(release);
+        let machine = &turn.directory.machine;
+        let own = members.announcement(release, machine.is_announced().then_some(&machine.program));
         let leads = groups.leads(GroupId(0));
-        let step = || members.level_step(|node| peers.boot_of(node));
+        let fixing = || members.lineage_step().filter(|_| machine.has_versions);
+        let step = || fixing().or_else(|| members.level_step(|node| peers.boot_of(node)));
         let obsolete = || members.obsolete().filter(|_| turn.directory.allows(&UNSET).is_ok());
         let Some(command) = own.or_else(|| leads.then(|| step().or_else(obsolete)).flatten()) else {
             // The leader keeps reviewing while a member that has announced its release is not connected.

@@ -11,6 +11,7 @@
 //! | `reconfiguring.rs` | each leader brings its group's configuration in line with the members |
 //! | `levels.rs` | the feature level |
 //! | `level_wait.rs` | how long the clients of a new cluster wait for its level |
+//! | `machines.rs` | whether this node runs the cluster's machine |
 //! | `reports.rs` | what shard 0 tells group 0 of this node |
 //! | `missing.rs` | log lines about nodes that are missing |
 
@@ -18,6 +19,7 @@ mod bootstrap;
 mod level_wait;
 mod levels;
 mod links;
+mod machines;
 mod missing;
 mod reconfiguring;
 mod reports;
@@ -59,6 +61,7 @@ pub(super) struct ClusterDriver {
     review_at: Time,
     bootstrap: Bootstrap,
     levels: Levels,
+    machines: machines::Comparison,
     reports: Reports,
     missing: MissingLog,
 }
@@ -72,6 +75,7 @@ impl ClusterDriver {
             review_at: Time::NEVER,
             bootstrap: Bootstrap::default(),
             levels: Levels::new(turn.settings.prepared),
+            machines: machines::Comparison::default(),
             reports: Reports::default(),
             missing: MissingLog::default(),
         }
@@ -205,6 +209,11 @@ impl ClusterDriver {
         self.level_wait.holds(turn)
     }
 
+    /// Whether the cluster's feature level is known, and is not about to rise.
+    pub(super) fn has_level(&self, turn: &Turn) -> bool {
+        self.members.is_some() && !self.awaits_level(turn) && !turn.directory.machine.is_in_doubt()
+    }
+
     /// Prepares the data directory for the data of a peer at `level`. False: that has failed.
     pub(super) fn prepare_for(&mut self, turn: &Turn, level: Level) -> bool {
         self.levels.prepare_for(turn, level)
@@ -246,6 +255,7 @@ impl ClusterDriver {
         MemberList::of_members(&members, roster).adopt(turn, peers, groups, &mut self.bootstrap);
         self.levels.adopt(turn, peers, &members);
         self.level_wait.adopt(turn, &members);
+        self.machines.adopt(turn, groups, &members);
         groups.adopt_skips(turn, &members);
         (self.members, self.review_at) = (Some(members), self.review_at.min(turn.now));
         true
@@ -285,6 +295,7 @@ impl ClusterDriver {
                 Intake { turn, log, peers, groups }.propose_to_members(&command);
             }
         }
+        self.machines.enforce(groups);
         self.bootstrap.resolve_names(turn);
         self.missing.review(turn, self.bootstrap.former.as_ref());
     }

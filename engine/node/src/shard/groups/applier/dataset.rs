@@ -82,6 +82,9 @@ impl<D: Disk> Applier<'_, D> {
                 let bytes = replica
                     .machine
                     .inspect(|machine| (machine.status(Some(&mut counts)), machine.memory_bytes()).1);
+                if counts.differs_at != replica.measured.0.differs_at {
+                    self.turn.directory.groups.publish_difference(replica.group, counts.differs_at);
+                }
                 replica.measured = (counts, bytes.unwrap_or(0));
             }
             let (counts, bytes) = &replica.measured;

@@ -53,6 +53,7 @@ impl<D: Disk> Applier<'_, D> {
                     && !replica.is_loading
                     && !replica.needs_blocks
                     && held_replica != Some(number)
+                    && (replica.group.0 == 0 || !self.turn.directory.machine.is_in_doubt())
                 {
                     bytes += self.apply_one(number, are_memtables_full);
                 }

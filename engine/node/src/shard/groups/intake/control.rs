@@ -9,10 +9,10 @@ use super::Intake;
 use crate::base::level::Level;
 use crate::members::Command;
 use crate::request::control::{
-    ControlAnswer, FENCE_REQUEST, fence_answer, raise_target, replicas_wanted, serves_request,
-    transfer_target,
+    ControlAnswer, FENCE_REQUEST, VERSION_REQUEST, fence_answer, raise_target, replicas_wanted,
+    serves_request, transfer_target,
 };
-use crate::request::{Offer, Outcome, RequestHead, encoded};
+use crate::request::{Offer, Outcome, ReplyTo, RequestHead, encoded};
 use crate::shard::groups::replica::ReplicasWaiter;
 
 /// How long a command of the shard itself may take.
@@ -34,6 +34,9 @@ impl<D: Disk> Intake<'_, D> {
                 .turn
                 .answers
                 .push(head.reply_to, Outcome::Done, |out| out.extend_from_slice(&answer));
+        }
+        if bytes == VERSION_REQUEST && head.group == GroupId(0) {
+            return self.raise_version(head.reply_to);
         }
         if let Some((wanted, timeout)) =
             replicas_wanted(&bytes).filter(|_| self.turn.settings.supports > Level::FIRST)
@@ -77,6 +80,21 @@ impl<D: Disk> Intake<'_, D> {
             self.propose_to_members(&command);
         }
         Ok(())
+    }
+
+    /// Proposes to put the version in force that all members run.
+    fn raise_version(&mut self, to: ReplyTo) {
+        let answer =
+            match self.groups.members().map(|members| members.raise_version(|node| self.peers.boot_of(node)))
+            {
+                Some(Ok((version, command))) => {
+                    command.iter().for_each(|command| self.propose_to_members(command));
+                    [&[ControlAnswer::Begun as u8][..], &version.to_le_bytes()].concat()
+                }
+                Some(Err(Some(reason))) => [&[ControlAnswer::Refused as u8], reason.as_bytes()].concat(),
+                _ => return self.turn.answers.fail(to, Outcome::Refused),
+            };
+        self.turn.answers.push_bytes(to, Outcome::Done, answer.into());
     }
 
     /// Sends a command to group 0, on shard 0. Its answer is dropped.

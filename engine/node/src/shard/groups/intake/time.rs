@@ -17,6 +17,7 @@ use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
 
 /// An idle group gets a time entry at most this often. Expired keys are invisible already: only memory waits.
+/// The timers of a program's machine do not wait for it.
 const TIME_ENTRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// More than the entry with a distance takes.
@@ -111,7 +112,8 @@ impl<D: Disk> Intake<'_, D> {
             self.keep_time(number);
             let replica = &self.groups.replicas[number];
             distance_ms = distance_ms.max(replica.clock.distance_ms());
-            if replica.due_ms < u64::MAX && self.turn.now >= replica.time.proposed_at + TIME_ENTRY_INTERVAL {
+            let has_rested = self.turn.now >= replica.time.proposed_at + TIME_ENTRY_INTERVAL;
+            if replica.due_ms < u64::MAX && (has_rested || self.turn.directory.machine.has_versions) {
                 self.propose_time(number);
             }
         }

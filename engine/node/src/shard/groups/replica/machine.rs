@@ -164,7 +164,7 @@ impl Machine {
     ) -> Ran {
         match self.change(|machine| machine.apply(entry, command, &mut pass, reply)) {
             Some(Ran::Unknown) if runtime::mutant!("apply.unknown_is_skipped") => return Ran::Done,
-            Some(Ran::Unknown) => self.set_stopped(None, "the state machine does not know the command"),
+            Some(Ran::Unknown) => self.stop_at_unknown(),
             Some(ran) => return ran,
             None => {}
         }
@@ -172,6 +172,17 @@ impl Machine {
             stop.entry = Some(entry);
         }
         Ran::Unknown
+    }
+
+    #[cold]
+    fn stop_at_unknown(&mut self) {
+        let reason = self.objection();
+        self.set_stopped(None, reason.as_deref().unwrap_or("the state machine does not know the command"));
+    }
+
+    /// Why this program cannot go on from the machine's state, if that knows.
+    pub(crate) fn objection(&self) -> Option<String> {
+        self.inspect(|machine| machine.objection()).flatten()
     }
 
     /// Stops the group on this node, and drops its state.

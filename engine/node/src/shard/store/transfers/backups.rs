@@ -181,8 +181,9 @@ impl<D: Disk> Backups<D> {
             self.waiting.pop_front().into_iter().for_each(|read| self.start_read(turn, files, read));
         }
         let is_gone = |(shard, socket)| shard == turn.shard && !is_connected(socket);
-        let is_expired =
-            |held: &Held<D>| turn.now.saturating_sub(held.used) >= IDLE_MAX || is_gone(held.client);
+        let is_expired = |held: &Held<D>| {
+            turn.now.saturating_sub(held.used) >= IDLE_MAX || held.client.is_some_and(is_gone)
+        };
         runtime::mark!("backup.let_go", self.held.iter().any(is_expired));
         self.release(files, is_expired);
         self.held.iter().for_each(|held| turn.wake_by(held.used + IDLE_MAX));

@@ -1,0 +1,53 @@
+//! The seam below the handles: a node of this process, a connection to a cluster, or a test.
+
+pub mod feed;
+pub mod hub;
+pub mod tasks;
+
+use std::panic::RefUnwindSafe;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use machine::call::completion::Completion;
+use machine::call::{CallAnswer, Fallback};
+use raft::GroupId;
+
+use feed::Subscription;
+use tasks::Tasks;
+
+/// A command or query on its way from a handle.
+pub struct Sending {
+    /// The group that is asked.
+    pub group: GroupId,
+    /// It is a command.
+    pub is_write: bool,
+    /// It is for a [`Machine`](machine::Machine), so a command can take an id.
+    pub is_typed: bool,
+    /// The command or query.
+    pub bytes: Vec<u8>,
+    /// Its form below feature level 3.
+    pub fallback: Option<Arc<Fallback>>,
+}
+
+/// The way to the groups of a cluster.
+pub trait Link: Send + Sync + RefUnwindSafe {
+    /// Sends a request. Its answer is dropped if the other side has ended.
+    fn call(&self, request: Sending) -> Completion<CallAnswer>;
+
+    /// Subscribes to the changes under a prefix. The first note is a gap.
+    fn subscribe(&self, group: GroupId, prefix: &[u8]) -> Subscription;
+
+    /// Whether the cluster may be below feature level 3.
+    fn wants_fallback(&self) -> bool {
+        false
+    }
+
+    /// The clock and the background work of its handles.
+    fn tasks(&self) -> Tasks {
+        Tasks::of_process()
+    }
+}
+
+/// Locks a state that every step leaves whole, so that a panic elsewhere does no harm to it.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

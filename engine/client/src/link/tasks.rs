@@ -1,0 +1,157 @@
+//! A clock and background tasks for handles, which cannot know the program's executor.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
+use std::sync::{Arc, Condvar, LazyLock, Mutex, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{Thread, current, park};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+
+use super::lock;
+
+/// Blocks this thread until a future of this library is ready.
+pub fn wait<F: Future>(future: F) -> F::Output {
+    struct Unpark(Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    let (mut future, waker) = (pin!(future), Waker::from(Arc::new(Unpark(current()))));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => park(),
+        }
+    }
+}
+
+/// Tasks with their clock. The default has no thread, and its time stands still between calls of [`Tasks::run`].
+#[derive(Clone, Default)]
+pub struct Tasks(Arc<Executor>);
+
+#[derive(Default)]
+struct Executor {
+    /// The zero of a real clock.
+    began: Option<Instant>,
+    agenda: Mutex<Agenda>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Agenda {
+    now: Duration,
+    ready: VecDeque<Arc<Task>>,
+    /// By their end and number.
+    pauses: BTreeMap<(Duration, u64), Waker>,
+    count: u64,
+}
+
+struct Task {
+    future: Mutex<Option<BoxFuture<'static, ()>>>,
+    executor: Weak<Executor>,
+}
+
+impl Task {
+    fn poll(self: Arc<Task>) {
+        let waker = Waker::from(Arc::clone(&self));
+        lock(&self.future)
+            .take_if(|future| future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
+    }
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Task>) {
+        if let Some(executor) = self.executor.upgrade() {
+            lock(&executor.agenda).ready.push_back(self);
+            executor.changed.notify_one();
+        }
+    }
+}
+
+impl Tasks {
+    /// Those of the whole process, on one thread that starts with the first use.
+    pub fn of_process() -> Tasks {
+        static TASKS: LazyLock<Tasks> = LazyLock::new(|| {
+            let tasks = Tasks(Arc::new(Executor { began: Some(Instant::now()), ..Executor::default() }));
+            let (own, thread) =
+                (tasks.clone(), std::thread::Builder::new().name("ringraft-tasks".to_owned()));
+            thread.spawn(move || own.run_for_ever()).expect("the process can start a thread");
+            tasks
+        });
+        TASKS.clone()
+    }
+
+    fn run_for_ever(&self) {
+        loop {
+            self.run(self.now());
+            let agenda = lock(&self.0.agenda);
+            if agenda.ready.is_empty() {
+                let end = agenda.pauses.keys().next().map_or(Duration::MAX, |(end, _)| *end);
+                drop(self.0.changed.wait_timeout(agenda, end.saturating_sub(self.now())));
+            }
+        }
+    }
+
+    /// The present time.
+    pub fn now(&self) -> Duration {
+        self.0.began.map_or_else(|| lock(&self.0.agenda).now, |began| began.elapsed())
+    }
+
+    /// Runs all tasks that can go on at `now`. Returns the end of the next pause.
+    pub fn run(&self, now: Duration) -> Option<Duration> {
+        loop {
+            let mut agenda = lock(&self.0.agenda);
+            agenda.now = now;
+            if let Some(waker) =
+                agenda.pauses.first_entry().filter(|first| first.key().0 <= now).map(|first| first.remove())
+            {
+                drop(agenda);
+                waker.wake();
+            } else if let Some(task) = agenda.ready.pop_front() {
+                drop(agenda);
+                task.poll();
+            } else {
+                return agenda.pauses.keys().next().map(|(end, _)| *end);
+            }
+        }
+    }
+
+    /// Runs a future up to its first wait on this thread, and the rest in the background.
+    pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
+        Arc::new(Task { future: Mutex::new(Some(Box::pin(future))), executor: Arc::downgrade(&self.0) })
+            .poll();
+    }
+
+    /// Waits until the time `end`.
+    pub async fn until(&self, end: Duration) {
+        struct Pause<'t>(&'t Executor, (Duration, u64));
+        impl Drop for Pause<'_> {
+            fn drop(&mut self) {
+                let _dropped_without_the_lock = lock(&self.0.agenda).pauses.remove(&self.1);
+            }
+        }
+        let pause = {
+            let mut agenda = lock(&self.0.agenda);
+            agenda.count += 1;
+            Pause(&self.0, (end, agenda.count))
+        };
+        std::future::poll_fn(|context| {
+            let mut agenda = lock(&self.0.agenda);
+            if agenda.now >= end {
+                return Poll::Ready(());
+            }
+            agenda.pauses.insert(pause.1, context.waker().clone());
+            self.0.changed.notify_one();
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Waits before a failed call is repeated.
+    pub async fn back_off(&self) {
+        self.until(self.now() + Duration::from_millis(50)).await;
+    }
+}

@@ -1,0 +1,164 @@
+//! Leases, and their renewal in the background.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use machine::call::completion::{Completer, Completion, completion};
+
+use super::command::{Clause, Commit, Pair};
+use super::{Answer, Batch, Map, MapError, MapMachine};
+use crate::group::Handle;
+use crate::link::lock;
+
+/// A shorter lease would be renewed all the time, and lost in every election.
+const TIME_MIN: Duration = Duration::from_millis(100);
+/// A longer one counts as this long: a century.
+const TIME_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// A program's claim to be alive. It is renewed in the background, three times within its time, and revoked when it is dropped.
+/// Without a renewal it ends after its time. The keys that were put with it are deleted then.
+pub struct Lease {
+    pub(super) handle: Handle<MapMachine>,
+    id: u64,
+    holding: Arc<Mutex<Holding>>,
+    /// Dropping it ends the renewals.
+    renewals: Option<Completer<()>>,
+}
+
+struct Holding {
+    /// The lease surely lives until then, by this program's clock. Zero: it is lost.
+    until: Duration,
+    /// They are dropped when it is lost.
+    waiting: Vec<Completer<()>>,
+}
+
+impl Map {
+    /// Grants a lease for this time, which is at least 0.1 s. In a map that is spread, it is for keys of the first range.
+    pub fn lease(&self, time: Duration) -> Answer<Lease> {
+        self.lease_beside("", time)
+    }
+
+    /// [`Map::lease`] for the keys of the range that has `key`.
+    pub fn lease_beside(&self, key: impl AsRef<[u8]>, time: Duration) -> Answer<Lease> {
+        grant(self.group_of(key.as_ref()).clone(), time, Vec::new())
+    }
+
+    /// Gives a key a value until a lease ends, and returns the revision. A later plain put frees the key from the lease.
+    pub fn put_leased(
+        &self,
+        key: impl Into<Vec<u8>>,
+        value: impl Into<Vec<u8>>,
+        lease: &Lease,
+    ) -> Answer<u64> {
+        let written = self.write(Batch::new().put(key, value).lease(lease));
+        Answer::new(async move { written.await?.ok_or(MapError::LeaseLost) })
+    }
+}
+
+/// Grants a lease with some keys. That happens in the background, so that a caller which gives up leaves no lease behind.
+pub(super) fn grant(handle: Handle<MapMachine>, time: Duration, changes: Vec<Pair>) -> Answer<Lease> {
+    let (tasks, time) = (handle.group().tasks(), time.clamp(TIME_MIN, TIME_MAX));
+    let millis = u64::try_from(time.as_millis()).expect("it is clamped");
+    let ((caller, lease), (renewals, dropped)) = (completion(), completion());
+    tasks.clone().spawn(async move {
+        let mut until = tasks.now() + time;
+        let granted = async {
+            let (id, _) =
+                handle.write(None, &Commit { changes, ..Commit::of(Clause::Grant(millis)) }).await?;
+            // A grant that has waited for a leader has little of its time left, as far as this program knows.
+            if tasks.now() + time / 2 > until {
+                until = tasks.now() + time;
+                handle
+                    .propose(&Commit::of(Clause::Renew(id)))
+                    .await?
+                    .then_some(())
+                    .ok_or(MapError::LeaseLost)?;
+            }
+            Ok(id)
+        };
+        let id = match granted.await {
+            Ok(id) => id,
+            Err(error) => return caller.complete(Err(error)),
+        };
+        let holding = Arc::new(Mutex::new(Holding { until, waiting: Vec::new() }));
+        caller.complete(Ok(Lease {
+            handle: handle.clone(),
+            id,
+            holding: Arc::clone(&holding),
+            renewals: Some(renewals),
+        }));
+        select::<Completion<()>, _>(dropped, pin!(renew(&handle, id, time, &holding))).await;
+        *lock(&holding) = Holding { until: Duration::ZERO, waiting: Vec::new() };
+    });
+    Answer::new(async move { lease.await.unwrap_or(Err(MapError::LeaseLost)) })
+}
+
+/// Renews a lease until it is lost. Its time counts from the sending of a renewal, so this program gives up before the group does.
+async fn renew(handle: &Handle<MapMachine>, id: u64, time: Duration, holding: &Mutex<Holding>) {
+    let tasks = handle.group().tasks();
+    loop {
+        let until = lock(holding).until;
+        tasks.until(until - time * 2 / 3).await;
+        let sent = tasks.now();
+        let renewal = async { handle.propose(&Commit::of(Clause::Renew(id))).await };
+        match select(pin!(tasks.until(until)), pin!(renewal)).await {
+            Either::Right((Ok(true), _)) if tasks.now() < until => lock(holding).until = sent + time,
+            Either::Right((Err(_), _)) => tasks.back_off().await,
+            _ => return,
+        }
+    }
+}
+
+impl Lease {
+    /// Its id: the revision at which it was granted.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Whether it may have ended, as no renewal has succeeded in time. That is final.
+    pub fn is_lost(&self) -> bool {
+        self.handle.group().tasks().now() >= lock(&self.holding).until
+    }
+
+    /// Waits until it is lost or dropped.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        let ((waiter, lost), mut holding) = (completion(), lock(&self.holding));
+        if !holding.until.is_zero() {
+            holding.waiting.retain(Completer::is_awaited);
+            holding.waiting.push(waiter);
+        }
+        async move { lost.await.unwrap_or_default() }
+    }
+
+    /// Ends it as dropping it does, and says when that is done.
+    pub fn revoke(mut self) -> Answer<()> {
+        self.end()
+    }
+
+    /// Stops renewing it, so that it ends after its time. This gives keys a time to live.
+    pub fn abandon(mut self) {
+        self.renewals = None;
+    }
+
+    fn end(&mut self) -> Answer<()> {
+        self.renewals = None;
+        let revoked = self.handle.propose(&Commit::of(Clause::Revoke(self.id)));
+        Answer::new(async move { Ok(revoked.await.map(drop)?) })
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if self.renewals.is_some() {
+            drop(self.end());
+        }
+    }
+}
+
+impl std::fmt::Debug for Lease {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Lease").field("id", &self.id).field("is_lost", &self.is_lost()).finish()
+    }
+}

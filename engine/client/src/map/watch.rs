@@ -1,0 +1,152 @@
+//! The watch of a map: every change as a stream, or the keys that have changed since the last look.
+
+use std::collections::HashSet;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+
+use futures_util::{Stream, StreamExt};
+
+use super::machine::{Found, Question};
+use super::writing::own;
+use super::{Answer, Change, Map, MapError, MapMachine, bytes, wrong_answer};
+use crate::group::{Event, Events, Handle};
+use crate::link::feed::Note;
+use crate::link::lock;
+
+/// The changes of a map under a prefix, as they come. As a `Stream` it is like [`Events`].
+#[derive(Debug)]
+pub struct Watch {
+    group: Result<Handle<MapMachine>, MapError>,
+    prefix: Vec<u8>,
+    /// The revision up to which all changes were given out.
+    seen: Arc<AtomicU64>,
+    /// The stream, once it is used. The mutex keeps a watch `Sync`.
+    events: Mutex<Option<Events>>,
+    /// The stream has given the error in `group`.
+    has_ended: bool,
+}
+
+impl Map {
+    /// Watches the keys with a prefix after a [revision](Map::revision); 0: from the beginning. Only within one range of a map that is spread.
+    pub fn watch(&self, prefix: impl Into<Vec<u8>>, after: u64) -> Watch {
+        let prefix = prefix.into();
+        // A range that begins within the prefix parts its keys.
+        let is_parted =
+            self.ranges.iter().any(|(first, _)| first.len() > prefix.len() && first.starts_with(&prefix));
+        let group = if is_parted { Err(MapError::SeveralRanges) } else { self.place(&prefix).cloned() };
+        Watch {
+            group,
+            prefix,
+            seen: Arc::new(AtomicU64::new(after)),
+            events: Mutex::new(None),
+            has_ended: false,
+        }
+    }
+}
+
+impl Watch {
+    /// The next event of the stream. A future that is dropped loses none.
+    ///
+    /// # Errors
+    /// [`MapError`], now and in every later call.
+    pub async fn recv(&mut self) -> Result<Event, MapError> {
+        std::future::poll_fn(|context| self.poll_event(context)).await
+    }
+
+    /// The next changes, at least one: each key once, with the value that it has by now, or none if it is deleted. Unlike the
+    /// stream, this works below feature level 3.
+    ///
+    /// An answer that is dropped loses nothing: the next one has its changes, too.
+    pub fn changes(&mut self) -> Answer<Vec<Change>> {
+        *lock(&self.events) = None;
+        let (group, prefix, seen) = (self.group.clone(), self.prefix.clone(), Arc::clone(&self.seen));
+        Answer::new(async move { next_changes(&group?, &prefix, &seen).await })
+    }
+
+    /// The revision up to which all changes were given out: where another watch can go on.
+    pub fn seen(&self) -> u64 {
+        self.seen.load(Ordering::Relaxed)
+    }
+
+    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Event, MapError>> {
+        let group = self.group.as_ref().map_err(MapError::clone)?;
+        let begin = || group.watch(own(&self.prefix), self.seen());
+        let next = ready!(lock(&self.events).get_or_insert_with(begin).poll_next_unpin(context));
+        let next = next.expect("it is not polled after its error").map(of_program).map_err(MapError::from);
+        match &next {
+            Ok(event) => self.seen.store(event.revision, Ordering::Relaxed),
+            Err(error) => self.group = Err(error.clone()),
+        }
+        Poll::Ready(next)
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<Event, MapError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = ready!(self.poll_event(context));
+        Poll::Ready((!std::mem::replace(&mut self.has_ended, next.is_err())).then_some(next))
+    }
+}
+
+/// Takes the machine's prefix off the keys of an event.
+fn of_program(mut event: Event) -> Event {
+    event.changes.iter_mut().for_each(|(key, _)| drop(key.drain(..key.len().min(1))));
+    event
+}
+
+async fn next_changes(
+    group: &Handle<MapMachine>,
+    prefix: &[u8],
+    seen: &AtomicU64,
+) -> Result<Vec<Change>, MapError> {
+    let notes = group.group().subscribe(&own(prefix));
+    loop {
+        match notes.next().await {
+            Note::Changes(revision, changes) if seen.fetch_max(revision, Ordering::Relaxed) < revision => {
+                return Ok(of_program(Event::decode(revision, &changes)).changes);
+            }
+            Note::Changes(..) => {}
+            Note::Gap(covered) => {
+                seen.fetch_max(covered, Ordering::Relaxed);
+                let changes = changes_so_far(group, prefix, seen).await?;
+                if !changes.is_empty() {
+                    return Ok(changes);
+                }
+            }
+            Note::End(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// Asks the group for the next changes. Without any, `seen` has reached the last entry before the call.
+async fn changes_so_far(
+    group: &Handle<MapMachine>,
+    prefix: &[u8],
+    seen: &AtomicU64,
+) -> Result<Vec<Change>, MapError> {
+    let last = group.query(&Question::LastEntry);
+    let mut from = (seen.load(Ordering::Relaxed).saturating_add(1), 0);
+    let Found::LastEntry(last) = last.await? else { return Err(wrong_answer()) };
+    let (mut changes, mut known) = (Vec::new(), HashSet::new());
+    // A batch is given out whole.
+    while from.1 > 0 || changes.is_empty() && from.0 <= last {
+        let (more, next) = match group.query(&Question::Changes(bytes(prefix), from)).await? {
+            Found::Changes(more, next) => (more, next),
+            Found::TooOld(from) => return Err(MapError::TooOld { from }),
+            _ => return Err(wrong_answer()),
+        };
+        let more = more.into_iter().filter(|(key, _)| known.insert(key.clone()));
+        changes.extend(more.map(|(key, value)| (key.into_vec(), value.map(serde_bytes::ByteBuf::into_vec))));
+        if next.1 == 0 {
+            seen.store(next.0 - 1, Ordering::Relaxed);
+        }
+        if std::mem::replace(&mut from, next) == next {
+            break;
+        }
+    }
+    Ok(changes)
+}

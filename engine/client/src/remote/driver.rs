@@ -1,0 +1,181 @@
+//! The thread of a client. It keeps a connection to one node, and turns to the next when that one closes it or falls silent.
+
+use std::io::{self, ErrorKind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use machine::call::completion::Completer;
+use machine::format::Format;
+use mio::{Interest, Poll, Token, Waker};
+
+use super::session::{OUT_BYTES, Session};
+use super::socket::Socket;
+use super::wire::{Greeting, Packet, PacketKind, encode_bulk, next_packet};
+use super::{ConnectError, Connector};
+use crate::link::lock;
+
+/// The time between two looks at calls that wait, and between two rounds through all nodes.
+const TICK: Duration = Duration::from_millis(50);
+const PING_EVERY: Duration = Duration::from_millis(500);
+/// A node that leaves a ping unanswered for this long is given up.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+pub(super) const WAKER: Token = Token(0);
+const SOCKET: Token = Token(1);
+
+/// What the handles share with the thread.
+pub(super) struct Inbox {
+    pub(super) session: Mutex<Session>,
+    pub(super) began: Instant,
+    pub(super) waker: Waker,
+    /// The thread will look at the session without a further signal.
+    pub(super) is_awake: AtomicBool,
+    /// The last handle is gone.
+    pub(super) is_dropped: AtomicBool,
+}
+
+impl Inbox {
+    pub(super) fn wake(&self) {
+        if !self.is_awake.swap(true, Ordering::SeqCst) {
+            let _found_with_the_next_ping = self.waker.wake();
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.is_dropped.load(Ordering::SeqCst) && !lock(&self.session).has_calls()
+    }
+}
+
+pub(super) struct Driver {
+    pub(super) connector: Connector,
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) poll: Poll,
+    /// The last greeting.
+    pub(super) known: Option<Greeting>,
+    /// Waits for the first one.
+    pub(super) connecting: Option<Completer<Result<Greeting, ConnectError>>>,
+}
+
+impl Driver {
+    pub(super) fn run(mut self) {
+        for round in 0.. {
+            let mut addresses = self.connector.addresses.clone();
+            let learnt = self.known.iter().flat_map(|known| &known.addresses);
+            addresses.extend(learnt.filter(|address| !self.connector.addresses.contains(address)).cloned());
+            let (mut reasons, mut is_final) = (Vec::new(), true);
+            for address in addresses {
+                let Err(error) = self.serve(&address, round) else { return };
+                tracing::debug!(address, %error, "turns to the next node");
+                lock(&self.inbox.session).handle_loss(self.inbox.began.elapsed());
+                is_final &= matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput);
+                reasons.push(format!("{address}: {error}"));
+            }
+            let is_late = self.inbox.began.elapsed() >= self.connector.timeout;
+            if let Some(caller) = self.connecting.take_if(|_| is_final || is_late) {
+                let error = if is_final { ConnectError::Refused } else { ConnectError::Unavailable };
+                return caller.complete(Err(error(reasons.join("; "))));
+            } else if is_final {
+                tracing::warn!("every node refuses this client: {}", reasons.join("; "));
+            }
+            if self.inbox.is_over() {
+                return;
+            }
+            std::thread::park_timeout(if is_final { SILENCE_MAX } else { TICK });
+        }
+    }
+
+    /// Uses one node until it fails, or until the client is over.
+    fn serve(&mut self, address: &str, round: usize) -> io::Result<()> {
+        let mut socket = Socket::connect(address, round, &self.connector)?;
+        self.poll.registry().register(&mut socket.stream, SOCKET, Interest::READABLE | Interest::WRITABLE)?;
+        if let Some(password) = &self.connector.password {
+            socket.out.extend_from_slice(b"*2\r\n$4\r\nAUTH\r\n");
+            encode_bulk(&[password.as_bytes()], &mut socket.out);
+        }
+        Packet::bare(PacketKind::Greet, 0, 0).encode_request(&mut socket.out);
+        let (inbox, mut events) = (Arc::clone(&self.inbox), mio::Events::with_capacity(4));
+        let (mut now, mut is_greeted, mut is_readable) = (inbox.began.elapsed(), false, false);
+        // `asked`: since when a sign of life is awaited.
+        let (mut ticked, mut pinged, mut asked) = (now, now, Some(now));
+        loop {
+            let mut session = lock(&inbox.session);
+            inbox.is_awake.store(false, Ordering::SeqCst);
+            if now - ticked >= TICK {
+                ticked = now;
+                session.tick(now);
+            }
+            let was_blocked = !socket.out.is_empty();
+            if is_greeted {
+                session.poll_out(&mut socket.out);
+            }
+            let (was_full, rest) =
+                (socket.out.len() >= OUT_BYTES, if session.has_calls() { TICK } else { PING_EVERY });
+            drop(session);
+            if is_greeted && now - pinged >= PING_EVERY {
+                (pinged, asked) = (now, asked.or(Some(now)));
+                Packet::bare(PacketKind::Ping, 0, 0).encode_request(&mut socket.out);
+            }
+            if socket.send()? > 0 && was_blocked {
+                asked = asked.map(|_| now); // the node takes a long request
+            }
+            if inbox.is_over() {
+                return Ok(());
+            }
+            let has_more = is_readable || was_full && socket.out.is_empty();
+            match self.poll.poll(&mut events, Some(if has_more { Duration::ZERO } else { rest })) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                polled => polled?,
+            }
+            inbox.is_awake.store(true, Ordering::SeqCst);
+            now = inbox.began.elapsed();
+            if is_readable || events.iter().any(|event| event.token() == SOCKET) {
+                let (before, received) = (socket.input.len(), socket.receive());
+                asked = asked.filter(|_| socket.input.len() == before || !is_greeted);
+                is_greeted |= self.handle_input(&mut socket.input)?;
+                is_readable = received?;
+            }
+            if asked.is_some_and(|asked| now - asked >= SILENCE_MAX) {
+                return Err(io::Error::other("it does not answer"));
+            }
+        }
+    }
+
+    /// Takes all whole packets, and returns whether a greeting was among them.
+    fn handle_input(&mut self, input: &mut Vec<u8>) -> io::Result<bool> {
+        let (mut rest, mut is_greeted, mut session) = (&input[..], false, lock(&self.inbox.session));
+        let now = self.inbox.began.elapsed();
+        while let Some(packet) = next_packet(&mut rest).map_err(refusal)? {
+            if packet.kind != PacketKind::Greet {
+                session.handle_packet(now, packet);
+                continue;
+            }
+            let greeting: Greeting = Format::Named.decode(packet.body).map_err(io::Error::other)?;
+            match &self.known {
+                Some(known) if known.machine != greeting.machine => {
+                    return Err(refusal(format!("it runs the machine {:?}", greeting.machine)));
+                }
+                Some(known) if known.cluster != greeting.cluster => session.handle_other_cluster(),
+                _ => {}
+            }
+            self.connecting.take().into_iter().for_each(|caller| caller.complete(Ok(greeting.clone())));
+            (self.known, is_greeted) = (Some(greeting), true);
+        }
+        input.drain(..input.len() - rest.len());
+        if input.is_empty() {
+            input.shrink_to(4 * OUT_BYTES);
+        }
+        Ok(is_greeted)
+    }
+}
+
+/// A node's error. All but `TRYAGAIN` would come again.
+fn refusal(error: String) -> io::Error {
+    match error.strip_prefix("TRYAGAIN ") {
+        Some(reason) => io::Error::other(reason),
+        None if error.starts_with("ERR unknown command") => {
+            refusal("it serves Redis, and no machine of the library".to_owned())
+        }
+        None => io::Error::new(ErrorKind::PermissionDenied, error),
+    }
+}

@@ -1,0 +1,247 @@
+//! From the bytes of a connection to requests.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::wire::{COMMAND, Greeting, HEAD_BYTES, Packet, PacketKind};
+use machine::call::request::is_named_command;
+use machine::format::Format;
+use net::resp::{Limits, Parse, parse_integer, reply};
+use node::base::address::Address;
+use node::base::level::VERSIONS;
+use node::directory::{Contact, Directory};
+use node::metrics::ShardMetrics;
+use node::operators::{Operation, files_in_words};
+use node::request::files::FilesRequest;
+use node::request::{Kind, Outcome, ReplyTo, RequestHead};
+use node::shard::front::StoreRequest;
+use raft::{GroupId, Time};
+
+use super::connection::{BUFFER_BYTES, PortClient};
+use super::watches::Woken;
+use crate::link::{hub, probe};
+
+/// The most commands of one connection in a turn.
+const COMMANDS_PER_TURN: usize = 2048;
+
+/// The requests that a turn has parsed, and what parsing needs of the node.
+pub(super) struct Asking {
+    pub(super) directory: Arc<Directory>,
+    pub(super) shard: u16,
+    deadline: Duration,
+    pub(super) woken: Woken,
+    pub(super) now: Time,
+    pub(super) requests: Vec<(RequestHead, Vec<u8>)>,
+    pub(super) store_requests: VecDeque<StoreRequest>,
+}
+
+impl Asking {
+    pub(super) fn new(directory: Arc<Directory>, shard: u16, deadline: Duration, woken: Woken) -> Asking {
+        Asking {
+            directory,
+            shard,
+            deadline,
+            woken,
+            now: Time(0),
+            requests: Vec::new(),
+            store_requests: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn metrics(&self) -> &ShardMetrics {
+        self.directory.metrics(self.shard)
+    }
+
+    pub(super) fn parse(&mut self, client: &mut PortClient) {
+        let bulk_bytes_max = u32::try_from(raft::COMMAND_BYTES_MAX + HEAD_BYTES).expect("it is about 32 MiB");
+        let (mut input, mut at, limits) = (
+            std::mem::take(&mut client.input),
+            0,
+            Limits { bulk_bytes_max, args_max: 16, ..Limits::default() },
+        );
+        let access = &self.directory.access;
+        client.is_logged_in |= !access.needs_login() && access.welcomes_without_login(client.address.ip());
+        for _ in 0..COMMANDS_PER_TURN {
+            if !client.can_parse() {
+                break;
+            }
+            match client
+                .parser
+                .next(&input[at..], if client.is_logged_in { &limits } else { &Limits::STRANGERS })
+            {
+                Parse::Command { args, consumed } => {
+                    at += consumed;
+                    self.handle_command(client, &args);
+                }
+                Parse::Empty { consumed } => at += consumed,
+                Parse::Incomplete { .. } => client.has_input = false,
+                _ => client.dismiss("ERR Protocol error: this is no command of this port, or it is too long"),
+            }
+        }
+        input.drain(..at);
+        if input.is_empty() {
+            input.shrink_to(BUFFER_BYTES / 16);
+        }
+        client.input = input;
+    }
+
+    fn handle_command(&mut self, client: &mut PortClient, args: &[&[u8]]) {
+        let is = |at: usize, name: &str| args[at].eq_ignore_ascii_case(name.as_bytes());
+        let (directory, access) = (&self.directory, &self.directory.access);
+        self.metrics().commands_total.add(1);
+        let operation = match args[1..] {
+            [ref user @ .., password] if is(0, "auth") && access.needs_login() => {
+                if matches!(user, [] | [b"default"]) && access.accepts(password) {
+                    client.is_logged_in = true;
+                    return reply::ok(&mut client.out);
+                }
+                access.note_wrong_password(self.now, client.address);
+                Err("WRONGPASS invalid username-password pair or user is disabled.".to_owned())
+            }
+            _ if !client.is_logged_in => Err("NOAUTH Authentication required.".to_owned()),
+            [packet] if is(0, COMMAND) => match Packet::decode(packet) {
+                Some(packet) => return self.handle_packet(client, packet),
+                None => return client.dismiss("ERR this packet is of a later release"),
+            },
+            _ if is(0, "auth") => return reply::ok(&mut client.out),
+            [] if is(0, "ping") && directory.is_alone() => {
+                Err("CLUSTERDOWN this node reaches no quorum".to_owned())
+            }
+            [] if is(0, "ping") => return reply::simple(&mut client.out, "PONG"),
+            [_, _, password] if is(0, "config") && is(1, "set") && is(2, "requirepass") => {
+                Operation::set_password(password, directory.level())
+            }
+            [_, group] if is(0, "ringraft") && is(1, "check") => {
+                let ((kind, bytes), group) =
+                    (probe(directory), parse_integer(group).and_then(|group| self.group(group)));
+                let in_words = |_: &[u8], out: &mut Vec<u8>| pass_on(b"+OK\r\n", out);
+                group
+                    .map(|group| Operation::Ask(group, kind, bytes, in_words))
+                    .ok_or_else(|| "ERR there is no such group".to_owned())
+            }
+            [name, ref rest @ ..] if is(0, "ringraft") => {
+                Operation::parse(name, rest, directory.placement.groups, directory.level())
+            }
+            _ => Err(format!(
+                "ERR this node runs the machine {:?} of a program, and serves no commands of Redis",
+                directory.machine.name()
+            )),
+        };
+        match operation {
+            Ok(operation) => self.operate(client, operation),
+            Err(error) => client.refuse(&error),
+        }
+    }
+
+    fn group(&self, number: impl TryInto<u32>) -> Option<GroupId> {
+        number.try_into().ok().map(GroupId).filter(|group| self.directory.placement.contains(*group))
+    }
+
+    fn ask(&mut self, group: GroupId, kind: Kind, reply_to: ReplyTo, bytes: Vec<u8>) {
+        self.requests.push((
+            RequestHead { group, kind, reply_to, deadline: self.now + self.deadline, proxied: false },
+            bytes,
+        ));
+    }
+
+    fn operate(&mut self, client: &mut PortClient, operation: Operation) {
+        let reply_to = ReplyTo::Client { socket: client.socket, reply: 0, part: ReplyTo::WHOLE };
+        match operation {
+            Operation::Ask(group, kind, bytes, in_words) => {
+                client.operation = Some(in_words);
+                self.ask(group, kind, reply_to, bytes);
+            }
+            Operation::Files(ask) => {
+                client.operation = Some(pass_on);
+                let request = FilesRequest {
+                    ask,
+                    client: Some((self.shard, client.socket)),
+                    reply_to,
+                    encode: files_in_words,
+                };
+                self.store_requests.push_back(StoreRequest::Files(request));
+            }
+            Operation::CheckpointAll => {
+                self.store_requests.push_back(StoreRequest::CheckpointAll);
+                reply::ok(&mut client.out);
+            }
+            Operation::Status => {
+                reply::bulk(&mut client.out, node::observe::status::node_status(&self.directory).as_bytes())
+            }
+        }
+    }
+
+    fn handle_packet(&mut self, client: &mut PortClient, packet: Packet<'_>) {
+        let Packet { kind, id, number, body } = packet;
+        let is_readable =
+            kind == PacketKind::Read || is_named_command(body) || !self.directory.machine.has_versions;
+        match (kind, self.group(number)) {
+            (PacketKind::Greet, _) => self.greet(client),
+            _ if !client.is_greeted => client.dismiss("ERR a client begins with a greeting"),
+            (PacketKind::Write | PacketKind::Read, Some(group)) if is_readable => {
+                let (kind, bytes) = if kind == PacketKind::Write {
+                    (Kind::Write, HEAD_BYTES + body.len())
+                } else {
+                    (Kind::Read, 0)
+                };
+                client.calls = (client.calls.0 + 1, client.calls.1 + bytes);
+                let part = u32::try_from(bytes).expect("the parser has bounded it");
+                self.ask(
+                    group,
+                    kind,
+                    ReplyTo::Client { socket: client.socket, reply: id, part },
+                    body.to_vec(),
+                );
+            }
+            (PacketKind::Write | PacketKind::Read, _) => {
+                Packet::bare(PacketKind::Answer, id, Outcome::NotKnown as u64).encode(&mut client.out)
+            }
+            (PacketKind::Watch, group) => {
+                let hub = group.and_then(|group| hub(&self.directory, group));
+                if !hub.is_some_and(|hub| client.watches.add(client.socket, packet, hub, &self.woken)) {
+                    Packet::bare(PacketKind::Unwatch, id, 0).encode(&mut client.out);
+                }
+            }
+            (PacketKind::Unwatch, _) => client.watches.remove(id),
+            (PacketKind::Ping, _) => {
+                client.watches.handle_ping();
+                Packet::bare(PacketKind::Ping, 0, 0).encode(&mut client.out);
+            }
+            (PacketKind::Answer | PacketKind::Changes | PacketKind::Gap, _) => {
+                client.dismiss("ERR only nodes send this packet")
+            }
+        }
+    }
+
+    fn greet(&self, client: &mut PortClient) {
+        let directory = &self.directory;
+        match (directory.contact(), directory.allows(&VERSIONS)) {
+            (Contact::Unformed | Contact::Alone, _) => {
+                return client.dismiss("TRYAGAIN it reaches no quorum of its cluster");
+            }
+            (_, Err(too_low)) => return client.dismiss(&format!("TRYAGAIN {too_low}")),
+            _ => client.is_greeted = true,
+        }
+        let nodes = directory.nodes.all();
+        let addresses =
+            nodes.iter().map(|node| Address { host: node.client_host.clone(), port: node.client_port });
+        let greeting = Greeting {
+            cluster: directory.nodes.cluster(),
+            machine: directory.machine.name().to_owned(),
+            groups: directory.placement.groups,
+            addresses: addresses
+                .filter(|address| address.port > 0 && !address.is_wildcard())
+                .map(|address| address.to_string())
+                .collect(),
+        };
+        let mut body = Vec::new();
+        Format::Named.encode(&greeting, &mut body).expect("numbers and texts can be written");
+        Packet { body: &body, ..Packet::bare(PacketKind::Greet, 0, 0) }.encode(&mut client.out);
+    }
+}
+
+fn pass_on(reply: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    out.extend_from_slice(reply);
+    Some(())
+}

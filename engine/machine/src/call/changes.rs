@@ -1,0 +1,108 @@
+//! The changes of one entry, as its history keeps them and watches get them.
+
+use super::{put_sized, take, take_sized};
+use crate::state::{Writes, reserved};
+
+/// One change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Written<'b> {
+    /// A key has a value, or is deleted.
+    Key(&'b [u8], Option<&'b [u8]>),
+    /// The keys from the first up to the second are deleted. `None`: all that follow.
+    Cleared(&'b [u8], Option<&'b [u8]>),
+}
+
+impl<'b> Written<'b> {
+    /// Whether it may change a key with this prefix.
+    pub fn concerns(self, prefix: &[u8]) -> bool {
+        match self {
+            Written::Key(key, _) => key.starts_with(prefix),
+            Written::Cleared(start, end) => {
+                start.starts_with(prefix) || start < prefix && end.is_none_or(|end| prefix < end)
+            }
+        }
+    }
+
+    /// Its kind and its two fields.
+    pub(crate) fn fields(self) -> (u8, &'b [u8], &'b [u8]) {
+        let (kind, first, second) = match self {
+            Written::Key(key, value) => (0, key, value),
+            Written::Cleared(start, end) => (2, start, end),
+        };
+        (kind + u8::from(second.is_some()), first, second.unwrap_or_default())
+    }
+
+    /// Appends it to a list.
+    pub fn encode(self, out: &mut Vec<u8>) {
+        let (kind, first, second) = self.fields();
+        out.reserve(9 + first.len() + second.len());
+        out.push(kind);
+        put_sized(out, first);
+        put_sized(out, second);
+    }
+
+    /// Reads a list.
+    pub fn decode_all(mut bytes: &'b [u8]) -> impl Iterator<Item = Written<'b>> {
+        std::iter::from_fn(move || {
+            let ([kind], first) = (take(&mut bytes)?, take_sized(&mut bytes)?);
+            let second = Some(take_sized(&mut bytes)?).filter(|_| kind % 2 == 1);
+            Some(if kind < 2 { Written::Key(first, second) } else { Written::Cleared(first, second) })
+        })
+    }
+
+    /// All of an entry's writes, in the order in which they take effect.
+    pub(crate) fn all_of(writes: &'b Writes) -> impl Iterator<Item = Written<'b>> {
+        let cleared = writes.cleared.iter().map(|(start, end)| Written::Cleared(start, end.as_deref()));
+        cleared.chain(writes.keys.iter().map(|(key, value)| Written::Key(key, value.as_deref())))
+    }
+}
+
+/// Encodes the changes to a machine's own keys with a prefix.
+pub(crate) fn encode_under<'b>(prefix: &[u8], changes: impl Iterator<Item = Written<'b>>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let wanted =
+        changes.filter(|change| change.concerns(prefix) && !change.fields().1.starts_with(reserved::START));
+    wanted.for_each(|change| change.encode(&mut bytes));
+    bytes
+}
+
+/// What a replica has applied since it last told its watchers.
+#[derive(Debug, Default)]
+pub struct News {
+    /// Its state came from a checkpoint, so earlier changes were not told.
+    pub has_gap: bool,
+    /// The revision and the encoded changes of each entry that has some.
+    pub entries: Vec<(u64, Vec<u8>)>,
+}
+
+/// A part of a group's history.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct HistoryPage {
+    /// The changes up to this revision are forgotten.
+    pub forgotten: u64,
+    /// The revision up to which the page reaches.
+    pub reaches: u64,
+    /// As in [`News`].
+    pub entries: Vec<(u64, Vec<u8>)>,
+}
+
+impl HistoryPage {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend([self.forgotten, self.reaches].into_iter().flat_map(u64::to_le_bytes));
+        for (revision, changes) in &self.entries {
+            out.extend(revision.to_le_bytes());
+            put_sized(out, changes);
+        }
+    }
+
+    /// Reads an answer.
+    pub fn decode(mut bytes: &[u8]) -> Option<HistoryPage> {
+        let number = |bytes: &mut &[u8]| take(bytes).map(u64::from_le_bytes);
+        let mut page =
+            HistoryPage { forgotten: number(&mut bytes)?, reaches: number(&mut bytes)?, entries: Vec::new() };
+        while !bytes.is_empty() {
+            page.entries.push((number(&mut bytes)?, take_sized(&mut bytes)?.to_vec()));
+        }
+        Some(page)
+    }
+}

@@ -1,0 +1,163 @@
+//! The bytes of commands and queries.
+
+use super::take;
+use crate::definition::Machine;
+use crate::format::{Format, FormatError};
+
+const POSTCARD_COMMAND: u8 = 1;
+const POSTCARD_QUERY: u8 = 2;
+const COMMAND: u8 = 3;
+const QUERY: u8 = 4;
+const TICK: u8 = 5;
+const HISTORY: u8 = 6;
+
+/// The place of the length of a command's id.
+const ID_LEN_AT: usize = 17;
+/// The room that a request begins with, which most do not outgrow.
+const USUAL_BYTES: usize = 256;
+
+/// The longest id of a command, in bytes.
+pub const ID_BYTES_MAX: usize = 255;
+
+/// The number by which requests name their machine.
+pub(crate) fn tag_of<M: Machine>() -> [u8; 4] {
+    const {
+        // FNV-1a.
+        let (name, mut hash, mut at) = (M::NAME.as_bytes(), 0x811c_9dc5_u32, 0);
+        while at < name.len() {
+            (hash, at) = ((hash ^ name[at] as u32).wrapping_mul(0x0100_0193), at + 1);
+        }
+        hash.to_le_bytes()
+    }
+}
+
+/// Encodes a command.
+///
+/// # Errors
+/// The format cannot hold it.
+pub fn command<M: Machine>(format: Format, command: &M::Command) -> Result<Vec<u8>, FormatError> {
+    let mut bytes = match format {
+        Format::Postcard => [&[POSTCARD_COMMAND][..], &[0; 8]].concat(),
+        Format::Named => header::<M>(COMMAND),
+    };
+    format.encode(command, &mut bytes).map(|()| bytes)
+}
+
+/// Encodes a query.
+///
+/// # Errors
+/// The format cannot hold it.
+pub fn query<M: Machine>(format: Format, query: &M::Query) -> Result<Vec<u8>, FormatError> {
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    match format {
+        Format::Postcard => bytes.push(POSTCARD_QUERY),
+        Format::Named => bytes.extend([QUERY].into_iter().chain(tag_of::<M>())),
+    }
+    format.encode(query, &mut bytes).map(|()| bytes)
+}
+
+/// Encodes the query for the changes under a prefix after a revision.
+pub fn history<M: Machine>(prefix: &[u8], after: u64) -> Vec<u8> {
+    [&[HISTORY][..], &tag_of::<M>(), &after.to_le_bytes(), prefix].concat()
+}
+
+/// Begins the entry that a leader writes of its own accord.
+pub(crate) fn tick<M: Machine>() -> Vec<u8> {
+    header::<M>(TICK)
+}
+
+fn header<M: Machine>(kind: u8) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bytes.push(kind);
+    bytes.extend([0; 12].into_iter().chain(tag_of::<M>()).chain([0]));
+    bytes
+}
+
+/// Gives a named command an id of 1 to [`ID_BYTES_MAX`] bytes, unless it has one. Of the commands with one id, a group applies
+/// only those whose `sequence` is higher than all before.
+pub fn add_id(command: &mut Vec<u8>, id: &[u8], sequence: u64) {
+    if command[ID_LEN_AT] == 0 {
+        command[ID_LEN_AT] = u8::try_from(id.len()).expect("the caller has checked the id");
+        command.extend(id.iter().copied().chain(sequence.to_le_bytes()));
+    }
+}
+
+/// Whether the bytes are a command in the named format, which is all that a client may write.
+pub fn is_named_command(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&COMMAND)
+}
+
+/// Writes a leader's time and the version in force into a request. False: it has no place for them.
+pub fn stamp(request: &mut [u8], unix_ms: u64, version: u32) -> bool {
+    match request.first() {
+        Some(&POSTCARD_COMMAND) if request.len() >= 9 => {}
+        Some(&(COMMAND | TICK)) if request.len() > ID_LEN_AT => {
+            request[9..13].copy_from_slice(&version.to_le_bytes());
+        }
+        _ => return false,
+    }
+    request[1..9].copy_from_slice(&unix_ms.to_le_bytes());
+    true
+}
+
+/// An entry of a machine's log.
+pub(crate) struct Logged<'b> {
+    pub(crate) format: Format,
+    pub(crate) is_tick: bool,
+    pub(crate) unix_ms: u64,
+    /// `None` in postcard.
+    pub(crate) version: Option<u32>,
+    pub(crate) id: Option<(&'b [u8], u64)>,
+    pub(crate) body: &'b [u8],
+}
+
+impl<'b> Logged<'b> {
+    /// `None`: it is of another machine, or of a later release.
+    pub(crate) fn decode<M: Machine>(mut body: &'b [u8]) -> Option<Logged<'b>> {
+        let ([kind], unix_ms) = (take(&mut body)?, u64::from_le_bytes(take(&mut body)?));
+        if kind == POSTCARD_COMMAND {
+            return Some(Logged {
+                format: Format::Postcard,
+                is_tick: false,
+                unix_ms,
+                version: None,
+                id: None,
+                body,
+            });
+        }
+        let (version, tag, [id_len]) =
+            (u32::from_le_bytes(take(&mut body)?), take(&mut body)?, take(&mut body)?);
+        let mut id = None;
+        if id_len > 0 {
+            let (name, sequence) =
+                body.split_off(body.len().checked_sub(usize::from(id_len) + 8)?..)?.split_last_chunk()?;
+            id = Some((name, u64::from_le_bytes(*sequence)));
+        }
+        // A program's own wrapper of a machine may not pass the stamp on.
+        let version = Some(if (unix_ms, version) == (0, 0) { M::VERSION } else { version });
+        let logged = Logged { format: Format::Named, is_tick: kind == TICK, unix_ms, version, id, body };
+        (matches!(kind, COMMAND | TICK) && tag == tag_of::<M>()).then_some(logged)
+    }
+}
+
+/// A query to a machine's group.
+pub(crate) enum Query<'b> {
+    Own(Format, &'b [u8]),
+    History { after: u64, prefix: &'b [u8] },
+}
+
+impl<'b> Query<'b> {
+    /// `None`: it is of another machine, or of a later release.
+    pub(crate) fn decode<M: Machine>(mut bytes: &'b [u8]) -> Option<Query<'b>> {
+        let [kind] = take(&mut bytes)?;
+        if kind == POSTCARD_QUERY {
+            return Some(Query::Own(Format::Postcard, bytes));
+        }
+        bytes = bytes.strip_prefix(&tag_of::<M>())?;
+        match kind {
+            QUERY => Some(Query::Own(Format::Named, bytes)),
+            HISTORY => Some(Query::History { after: u64::from_le_bytes(take(&mut bytes)?), prefix: bytes }),
+            _ => None,
+        }
+    }
+}

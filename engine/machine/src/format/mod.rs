@@ -1,0 +1,97 @@
+//! The *named format*: serde's data model with the names of fields and variants. FORMAT.md has its bytes.
+//!
+//! It is our own because MessagePack, CBOR and JSON all read `Some(None)` and `Some(())` as `None`, which would change the
+//! commands of released machines without a word.
+
+mod decoder;
+mod encoder;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Display;
+
+use serde::{Deserialize, Serialize};
+
+/// Smaller bytes stand for themselves, as numbers.
+const UNSIGNED: u8 = 240;
+const NEGATIVE: u8 = 241;
+const F32: u8 = 242;
+const F64: u8 = 243;
+const FALSE: u8 = 244;
+const TRUE: u8 = 245;
+const NONE: u8 = 246;
+const SOME: u8 = 247;
+const UNIT: u8 = 248;
+const TEXT: u8 = 249;
+const BYTES: u8 = 250;
+const LIST: u8 = 251;
+const MAP: u8 = 252;
+const END: u8 = 253;
+
+/// The deepest nesting of a value, which bounds the stack that a stranger's bytes can take.
+const DEPTH_MAX: usize = 256;
+
+/// Why a value was not encoded or decoded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct FormatError(Box<str>);
+
+impl FormatError {
+    #[doc(hidden)]
+    #[cold]
+    pub fn new(cause: impl Display) -> FormatError {
+        // serde quotes the input, which may be megabytes long.
+        FormatError(cause.to_string().chars().take(400).collect::<String>().into())
+    }
+
+    fn too_deep() -> FormatError {
+        FormatError::new(format_args!("the value is nested more than {DEPTH_MAX} deep"))
+    }
+}
+
+impl serde::ser::Error for FormatError {
+    fn custom<T: Display>(cause: T) -> FormatError {
+        FormatError::new(cause)
+    }
+}
+
+impl serde::de::Error for FormatError {
+    fn custom<T: Display>(cause: T) -> FormatError {
+        FormatError::new(cause)
+    }
+}
+
+/// The two encodings of a machine's types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// That of release 0.2.0, which clusters below feature level 3 use. It has no names.
+    Postcard,
+    /// The named format.
+    Named,
+}
+
+impl Format {
+    /// Appends a value.
+    ///
+    /// # Errors
+    /// The type refuses, or this format cannot hold it. A part of the value may have been appended.
+    pub fn encode<T: Serialize + ?Sized>(self, value: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        match self {
+            Format::Named => value.serialize(encoder::Encoder { out, depth: 0 }),
+            Format::Postcard => postcard::to_io(value, out).map(drop).map_err(FormatError::new),
+        }
+    }
+
+    /// Reads a value that fills `bytes`.
+    ///
+    /// # Errors
+    /// The bytes are not of this type.
+    pub fn decode<'b, T: Deserialize<'b>>(self, bytes: &'b [u8]) -> Result<T, FormatError> {
+        let mut decoder = decoder::Decoder { rest: bytes, depth: 0 };
+        let (value, rest) = match self {
+            Format::Named => (T::deserialize(&mut decoder)?, decoder.rest),
+            Format::Postcard => postcard::take_from_bytes(bytes).map_err(FormatError::new)?,
+        };
+        if rest.is_empty() { Ok(value) } else { Err(FormatError::new("bytes are left behind the value")) }
+    }
+}

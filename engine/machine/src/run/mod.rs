@@ -1,0 +1,273 @@
+//! The work around a machine's functions. A replica and a test without a cluster do it with the same code.
+//!
+//! | file | job |
+//! |---|---|
+//! | `versions.rs` | which type an entry is read as |
+//! | `ids.rs` | a command with an id is applied once |
+//! | `timers.rs` | the timers that a tick fires |
+//! | `history.rs` | the last changes, for watches that catch up |
+//! | `audit.rs` | the running hash of all writes, which replicas compare |
+//!
+//! A *tick* is the entry that a leader writes of its own accord. It carries the leader's time, version and hashes.
+
+mod audit;
+mod history;
+mod ids;
+mod timers;
+mod versions;
+
+use std::sync::Arc;
+
+use raft::EntryId;
+use serde::{Deserialize, Serialize};
+
+use crate::call::changes::{Written, encode_under};
+use crate::call::reply::{self, NoValue};
+use crate::call::request::{self, Logged, Query};
+use crate::definition::{Entry, Machine};
+use crate::format::{Format, FormatError};
+use crate::state::{Cursors, Keys, NotYet, Tx, View, Writes};
+use audit::Audit;
+use history::History;
+pub use versions::Versions;
+
+/// A machine with the state of its group that is not in the keys.
+pub struct Runner<M> {
+    machine: M,
+    head: Head,
+    audit: Audit,
+}
+
+/// The part of that state which follows from the log alone. A clone allocates nothing.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Head {
+    /// The time of the last entry.
+    unix_ms: u64,
+    /// The highest version of an entry. `None`: all entries so far are postcard, and nothing below is in use.
+    version: Option<u32>,
+    /// The index of the last entry.
+    revision: u64,
+    /// No timer has a smaller key. `None`: no timer is set.
+    next_timer: Option<Arc<[u8]>>,
+    history: History,
+}
+
+/// What an entry does. Nothing has changed until its writes are stored, and [`Runner::commit`] has the rest.
+pub struct Effect<'b> {
+    /// All writes, the engine's included.
+    pub writes: Writes,
+    /// The encoded changes that watches see.
+    pub changes: Vec<u8>,
+    /// The reply for the caller.
+    pub reply: Vec<u8>,
+    head: Head,
+    /// The running hash after the entry, if the machine was called.
+    hash: Option<u32>,
+    /// The hashes in a tick.
+    hashes: &'b [u8],
+}
+
+/// Why an entry has no effect yet.
+#[derive(Debug, thiserror::Error)]
+pub enum Halt {
+    /// It needs blocks that are not in memory.
+    #[error(transparent)]
+    NotYet(#[from] NotYet),
+    /// This program cannot read it.
+    #[error("the state machine does not know the command: {0}")]
+    Unknown(#[from] FormatError),
+}
+
+fn foreign<M: Machine>() -> FormatError {
+    FormatError::new(format_args!("it is not for the machine {:?}, or is of a later release", M::NAME))
+}
+
+impl<M: Machine> Runner<M> {
+    /// The machine of an empty group.
+    pub fn new(machine: M) -> Runner<M> {
+        Runner { machine, head: Head::default(), audit: Audit::default() }
+    }
+
+    /// The time of the last entry.
+    pub fn unix_ms(&self) -> u64 {
+        self.head.unix_ms
+    }
+
+    /// The version of the group's state.
+    pub fn version(&self, versions: Versions) -> u32 {
+        self.head.version.unwrap_or(versions.first)
+    }
+
+    /// The version that a leader gives new entries.
+    pub fn in_force(&self, versions: Versions) -> u32 {
+        self.version(versions).max(versions.current)
+    }
+
+    /// The first entry whose writes differ from those of its leader.
+    pub fn differs_at(&self) -> Option<u64> {
+        self.audit.differs_at
+    }
+
+    /// Why this program cannot go on from this state, if it cannot.
+    pub fn objection(&self, versions: Versions) -> Option<String> {
+        versions::objection::<M>(self.version(versions), self.in_force(versions))
+    }
+
+    /// Checks on a leader that every replica will be able to read a write. Returns whether it only takes data away.
+    ///
+    /// # Errors
+    /// The reason why the write is refused.
+    pub fn check(&self, command: &[u8], versions: Versions) -> Result<bool, FormatError> {
+        let logged = Logged::decode::<M>(command).ok_or_else(foreign::<M>)?;
+        if logged.is_tick {
+            return Ok(true);
+        }
+        let version = logged.version.map_or(versions.first, |_| self.in_force(versions));
+        if version != M::VERSION && logged.format == Format::Named {
+            versions::read::<M>(M::VERSION, &logged)?; // the version may rise before the entry is stamped
+        }
+        Ok(M::only_removes(&versions::read::<M>(version, &logged)?))
+    }
+
+    /// The time at which a tick is due, in milliseconds since 1970.
+    pub fn due_ms(&self, versions: Versions) -> u64 {
+        let has_only_postcard = self.head.version.is_none() && self.head.unix_ms > 0;
+        if versions.are_logged && (has_only_postcard || self.version(versions) < versions.current) {
+            return 0;
+        }
+        timers::due_ms(self.head.next_timer.as_deref()).min(self.audit.due_ms())
+    }
+
+    /// Encodes a tick, which is still to be [stamped](request::stamp).
+    pub fn tick(&self) -> Vec<u8> {
+        let mut tick = request::tick::<M>();
+        self.audit.encode_hashes(&mut tick);
+        tick
+    }
+
+    /// Works out the effect of an entry.
+    ///
+    /// # Errors
+    /// [`Halt`].
+    pub fn run<'b>(
+        &self,
+        keys: &dyn Keys,
+        id: EntryId,
+        bytes: &'b [u8],
+        versions: Versions,
+    ) -> Result<Effect<'b>, Halt> {
+        let logged = Logged::decode::<M>(bytes).ok_or_else(foreign::<M>)?;
+        let written_as = logged.version.unwrap_or(versions.first);
+        let mut head = self.head.after(id.index.0, &logged);
+        let (entry, cursors) = (Entry { id, unix_ms: head.unix_ms }, Cursors::new(keys));
+        let mut tx = Tx::new(&cursors, head.version.unwrap_or(written_as), entry.unix_ms);
+        tx.has_revisions = head.version.is_some();
+        let mut reply = Vec::new();
+        let has_run = if logged.is_tick {
+            versions::reader::<M>(written_as)?;
+            timers::fire(&self.machine, keys, &entry, &mut head.next_timer, &mut tx)?
+        } else if ids::recall(keys, entry.unix_ms, logged.id, &mut reply)? {
+            false
+        } else {
+            let said = self.machine.apply(&entry, versions::read::<M>(written_as, &logged)?, &mut tx)?;
+            reply.reserve(32);
+            reply::encode(logged.format, head.revision, &said, &mut reply);
+            true
+        };
+        let (mut writes, mut hash) = (tx.writes, None);
+        let changes =
+            M::WATCHED.map(|prefix| encode_under(prefix, Written::all_of(&writes))).unwrap_or_default();
+        if head.version.is_some() {
+            if has_run {
+                hash = Some(self.audit.hash_with(&writes));
+                timers::note(&writes, &mut head.next_timer);
+                head.history.add(head.revision, &changes, &mut writes);
+                ids::remember(entry.unix_ms, logged.id, &reply, &mut writes);
+            }
+            ids::forget(self.head.unix_ms, entry.unix_ms, &mut writes);
+        }
+        Ok(Effect {
+            writes,
+            changes,
+            reply,
+            head,
+            hash,
+            hashes: if logged.is_tick { logged.body } else { &[] },
+        })
+    }
+
+    /// Takes over the state behind an entry.
+    pub fn commit(&mut self, effect: Effect<'_>) {
+        self.head = effect.head;
+        self.audit.compare(effect.hashes, self.head.unix_ms);
+        if let Some(hash) = effect.hash {
+            self.audit.add(self.head.revision, hash, self.head.unix_ms);
+        }
+    }
+
+    /// Appends the answer to a query.
+    ///
+    /// # Errors
+    /// [`NotYet`].
+    pub fn query(
+        &self,
+        keys: &dyn Keys,
+        query: &[u8],
+        versions: Versions,
+        out: &mut Vec<u8>,
+    ) -> Result<(), NotYet> {
+        match Query::decode::<M>(query) {
+            Some(Query::Own(format, bytes)) => match format.decode(bytes) {
+                Ok(query) => {
+                    let cursors = Cursors::new(keys);
+                    let answer = self.machine.query(query, &View::new(&cursors, self.version(versions)))?;
+                    reply::encode(format, self.head.revision, &answer, out);
+                }
+                Err(cause) if format == Format::Named => NoValue::NotKnown(cause).encode(out),
+                Err(_) => {} // postcard has no way to say so, and its handle cannot read an empty answer
+            },
+            Some(Query::History { after, prefix }) => {
+                let page = self.head.history.page(keys, prefix, after, self.head.revision)?;
+                reply::begin(self.head.revision, out);
+                page.encode(out);
+            }
+            None => NoValue::NotKnown(foreign::<M>()).encode(out),
+        }
+        Ok(())
+    }
+
+    /// Encodes the state for a checkpoint. It is empty while the time is all of it, as in release 0.2.0.
+    pub fn save(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        if self.head.version.is_some() {
+            Format::Named
+                .encode(&(&self.head, &self.audit), &mut bytes)
+                .expect("numbers and lists can be written");
+        }
+        bytes
+    }
+
+    /// Takes the state of a checkpoint.
+    ///
+    /// # Errors
+    /// The bytes are not from [`Runner::save`]. Nothing has changed.
+    pub fn restore(&mut self, unix_ms: u64, saved: &[u8]) -> Result<(), FormatError> {
+        (self.head, self.audit) =
+            if saved.is_empty() { Default::default() } else { Format::Named.decode(saved)? };
+        self.head.unix_ms = unix_ms;
+        Ok(())
+    }
+}
+
+impl Head {
+    /// The head at the start of an entry.
+    fn after(&self, index: u64, logged: &Logged<'_>) -> Head {
+        let (unix_ms, version) = (self.unix_ms.max(logged.unix_ms), self.version.max(logged.version));
+        let mut head = Head { unix_ms, version, revision: index, ..self.clone() };
+        // Postcard entries have left no history, and may have set timers.
+        if self.version.is_none() && version.is_some() && self.unix_ms > 0 {
+            (head.history, head.next_timer) = (History::behind(index - 1), Some(timers::first_key()));
+        }
+        head
+    }
+}

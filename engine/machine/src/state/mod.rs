@@ -1,0 +1,21 @@
+//! The keys of a group as its machine sees them.
+
+mod items;
+mod key;
+mod ranges;
+pub(crate) mod reserved;
+mod source;
+mod table;
+#[cfg(test)]
+mod tests;
+mod tx;
+mod writes;
+
+pub use items::Items;
+pub use key::{Key, KeyPrefix};
+pub use ranges::{Ends, KeyRange, Prefix};
+pub(crate) use source::Cursors;
+pub use source::{Keys, NotYet, Walk};
+pub use table::{Rows, Table};
+pub use tx::{KEY_BYTES_MAX, Read, TIMER_BYTES_MAX, Tx, VALUE_BYTES_MAX, View};
+pub use writes::Writes;

@@ -1,0 +1,128 @@
+//! Makes the data directory of a new cluster's only node from a [`Source`]. It needs no machine: the files are copied, and the
+//! entries keep their indexes, so revisions and ids go on from where they were.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+
+use raft::{Config, EntryKind, EntrySpec, GroupId, HardState, NodeId};
+use raftlog::Log;
+use runtime::{RealDisk, ShardSpec, spawn_shard};
+use snapshot::Manifest;
+
+use super::source::{Source, SourceGroup, entries};
+use super::{BackupError, disk_failed, sync, verify_file};
+use crate::base::level::Level;
+use crate::base::placement::Placement;
+use crate::data_dir::{DataDir, MachineId, Restoring, Wanted, log_dir, snapshots_dir};
+
+fn failed(error: impl ToString) -> BackupError {
+    BackupError::Disk(error.to_string())
+}
+
+/// Restores into `data`, which is empty, missing, or left by a restore that did not end. A start refuses the directory until
+/// this has succeeded.
+pub fn seed(source: Source, data: &Path, node: NodeId, shards: Option<u32>) -> Result<(), BackupError> {
+    let refused = |error: crate::data_dir::DataDirError| BackupError::Directory(error.to_string());
+    let wanted = Wanted {
+        node,
+        shards,
+        groups: Some(source.group_count),
+        cluster: Vec::new(),
+        supports: Level::NEWEST,
+    };
+    source.verify()?;
+    let mut dir = DataDir::open_to_restore(data, wanted).map_err(refused)?;
+    let identity = dir.identity().clone();
+    let placement =
+        Placement { shards: u16::try_from(identity.shards).map_err(failed)?, groups: identity.groups };
+    let mut left = source.groups;
+    for shard in 0..identity.shards {
+        let groups: Vec<_> =
+            left.extract_if(.., |group| u32::from(placement.shard_of(GroupId(group.id))) == shard).collect();
+        let folder = snapshots_dir(data, shard);
+        for (from, file) in groups.iter().flat_map(|group| &group.files) {
+            let to = folder.join(file.name.file_name());
+            let copy =
+                || std::io::copy(&mut std::fs::File::open(from)?, &mut std::fs::File::create_new(&to)?);
+            copy().map_err(disk_failed(&to))?;
+            sync(&to).and_then(|()| verify_file(&to, file))?;
+        }
+        sync(&folder)?;
+        let defaults = raftlog::Options::new(identity.store, shard, identity.shards);
+        let (options, log_dir) =
+            (raftlog::Options { cap_bytes: u64::MAX, ..defaults }.growing(), log_dir(data, shard));
+        let (sender, written) = mpsc::channel();
+        let write = async move |context: runtime::Context| {
+            drop(sender.send(write_log(context.disk(), log_dir, options, groups, node).await))
+        };
+        spawn_shard(ShardSpec { name: "ringraft-restore".to_owned(), cpu: None }, write)
+            .map_err(failed)?
+            .join()
+            .map_err(failed)?;
+        written.recv().map_err(failed)??;
+    }
+    if let Some(machine) = source.machine {
+        dir.belongs_to(&MachineId { first: machine.first.or(Some(machine.version)), ..machine })
+            .map_err(failed)?;
+    }
+    dir.store_level(Level::NEWEST, Level::FIRST).and_then(|()| Restoring::Done.write(data)).map_err(failed)
+}
+
+async fn write_log(
+    disk: RealDisk,
+    dir: PathBuf,
+    options: raftlog::Options,
+    groups: Vec<SourceGroup>,
+    node: NodeId,
+) -> Result<(), BackupError> {
+    let (mut log, _) = Log::open(disk.clone(), &dir, options).await.map_err(failed)?;
+    for SourceGroup { id, entry: mut last, files, log: records, .. } in groups {
+        let group = GroupId(id);
+        if !files.is_empty() {
+            let (membership, runs) =
+                (Config::of_voters(&[node]).encode(), files.into_iter().map(|(_, file)| file).collect());
+            log.snapshot(
+                group,
+                last,
+                &Manifest { group, id: last, membership, runs, dead_bytes: 0 }.encode(),
+                true,
+            );
+        }
+        for record in records {
+            for entry in entries(&record)? {
+                if entry.id.index != last.index.next() {
+                    return Err(BackupError::Damaged(format!(
+                        "the log of group {group} lacks entry {}",
+                        last.index.next()
+                    )));
+                }
+                // The members of the old cluster are none of the new one.
+                let (kind, command) = if entry.kind == EntryKind::Command {
+                    (entry.kind, &entry.command[..])
+                } else {
+                    (EntryKind::Noop, &[][..])
+                };
+                let space = log.entries_space(group, 0, entry.id, 1, raft::entry_bytes(command.len()));
+                let spec = EntrySpec { group, incarnation: 0, id: entry.id, kind };
+                raft::encode_unsummed(space, spec, command.len(), |out| out.copy_from_slice(command));
+                last = entry.id;
+            }
+            log.applied(group, last.index, last.index);
+            if !log.has_room() {
+                drain(&mut log, &disk).await?;
+            }
+        }
+        log.hard_state(group, HardState { term: last.term, commit: last.index, ..HardState::default() });
+    }
+    drain(&mut log, &disk).await?;
+    log.close().await.map(drop).map_err(failed)
+}
+
+/// Makes all records durable, and the segments that they need.
+async fn drain(log: &mut Log<RealDisk>, disk: &RealDisk) -> Result<(), BackupError> {
+    loop {
+        let drained = log.drain().await;
+        let Some(job) = log.wanted() else { return drained.map(drop).map_err(failed) };
+        log.prepared(job.run(disk).await);
+    }
+}

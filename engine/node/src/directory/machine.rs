@@ -1,0 +1,67 @@
+//! The machine that this node runs, beside that of its cluster.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use machine::run::Versions;
+
+use super::Directory;
+use crate::app::SharedVersions;
+use crate::base::level::VERSIONS;
+use crate::data_dir::MachineId;
+use crate::members::{Lineage, Program};
+
+/// What a node knows of its machine.
+#[derive(Default)]
+pub struct MachineFacts {
+    pub(crate) program: Program,
+    /// It is a [`Machine`](machine::Machine), whose version stands in the log.
+    pub has_versions: bool,
+    /// The versions of the cluster's machine.
+    pub versions: Arc<SharedVersions>,
+    /// It has been compared with the cluster's in this start.
+    pub(crate) is_compared: AtomicBool,
+}
+
+impl MachineFacts {
+    /// The facts of a program with the machine `own`, whose directory names `stored`.
+    pub(crate) fn new(own: &MachineId, has_versions: bool, stored: &MachineId) -> MachineFacts {
+        let versions = Arc::new(SharedVersions::default());
+        let (first, current) =
+            if has_versions { (stored.first.unwrap_or(stored.version), stored.version) } else { (0, 0) };
+        versions.adopt(Versions { first, current, are_logged: has_versions && stored.first.is_some() });
+        let program =
+            Program { version: own.version, data: Lineage { first, current, name: own.name.clone() } };
+        MachineFacts { program, has_versions, versions, is_compared: AtomicBool::new(false) }
+    }
+
+    /// The machine's name. It is empty for a `StateMachine` without one.
+    pub fn name(&self) -> &str {
+        &self.program.data.name
+    }
+
+    /// Whether nodes compare it.
+    pub(crate) fn is_announced(&self) -> bool {
+        self.has_versions || !self.name().is_empty()
+    }
+
+    /// The machine as a data directory or a backup names it now.
+    pub fn of_data(&self) -> MachineId {
+        let Versions { first, current, are_logged } = self.versions.get();
+        let version = if self.has_versions { current } else { self.program.version };
+        MachineId { name: self.name().to_owned(), version, first: are_logged.then_some(first) }
+    }
+
+    /// Whether the data groups must wait with applying, as the version of postcard entries is not known yet.
+    #[inline]
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.has_versions && !self.is_compared.load(Ordering::SeqCst) && !self.versions.get().are_logged
+    }
+}
+
+impl Directory {
+    /// Whether handles may use the named format.
+    pub fn takes_named(&self) -> bool {
+        self.level() >= VERSIONS.needs || self.machine.versions.get().are_logged
+    }
+}

@@ -1,0 +1,139 @@
+//! The subcommands of `RINGRAFT`, which the operators' tools send to the client port of any node.
+
+mod words;
+
+use net::handshake::Address;
+use net::resp::parse_integer;
+use raft::{GroupId, Index, NodeId};
+use snapshot::Stage;
+use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
+
+use crate::base::level::{Level, PASSWORDS, SKIP};
+use crate::compat::peer_list::parse_member;
+use crate::members::{Ask, Command, PasswordChange};
+use crate::request::Kind;
+use crate::request::control::{VERSION_REQUEST, raise_request, transfer_request};
+pub use words::files_in_words;
+use words::{handover_in_words, list_in_words, upgrade_in_words, verdict_in_words, version_in_words};
+
+/// Writes a group's answer as a reply. `None`: it is no answer to that request.
+pub type InWords = fn(&[u8], &mut Vec<u8>) -> Option<()>;
+
+/// What an operator wants.
+pub enum Operation {
+    /// A request to a group.
+    Ask(GroupId, Kind, Vec<u8>, InWords),
+    /// A request about the snapshot files of a group.
+    Files(FilesAsk),
+    /// A checkpoint of every group of this node.
+    CheckpointAll,
+    /// The node's status.
+    Status,
+}
+
+impl Operation {
+    /// Replaces the cluster's passwords, on a node without Redis's users.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn set_password(password: &[u8], level: Level) -> Result<Operation, String> {
+        PASSWORDS.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+        let digest = crate::tls::password_of(password).filter(|_| !password.is_empty());
+        let add = vec![digest.ok_or("ERR a password is not empty, and needs the feature aws-lc-rs or ring")?];
+        let command = Command::Passwords(PasswordChange { clear: true, add, remove: Vec::new() });
+        Ok(Operation::Ask(GroupId(0), Kind::Write, command.encode(), verdict_in_words))
+    }
+
+    /// Parses a subcommand with its arguments, for a cluster with this many groups.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn parse(name: &[u8], args: &[&[u8]], groups: u32, level: Level) -> Result<Operation, String> {
+        let group = |word, first, what| {
+            let group = number(word).filter(|group| (first..=groups).contains(group));
+            group.map(GroupId).ok_or_else(|| format!("ERR {what} is a number from {first} to {groups}"))
+        };
+        // Every cluster builds its own node directory, so that has no files for a backup.
+        let of_files = |word| group(word, 1, "a group that holds keys");
+        let change =
+            |command: Command| Operation::Ask(GroupId(0), Kind::Write, command.encode(), verdict_in_words);
+        let err = |problem: String| format!("ERR {problem}");
+        let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+        Ok(match (&*name.to_ascii_lowercase(), args) {
+            (b"status", _) => Operation::Status,
+            (b"member", &[verb]) if is(verb, "list") => {
+                Operation::Ask(GroupId(0), Kind::Read, Ask::List.encode(), list_in_words)
+            }
+            (b"member", &[verb, member]) if is(verb, "add") => change(parse_addition(member).map_err(err)?),
+            (b"member", &[verb, node]) if is(verb, "remove") => {
+                change(Command::Remove { node: parse_node(node)? })
+            }
+            (b"transfer", &[word, node]) => Operation::Ask(
+                group(word, 0, "a group")?,
+                Kind::Control,
+                transfer_request(parse_node(node)?),
+                handover_in_words,
+            ),
+            (b"skip", &[word, index]) => {
+                let group = group(word, 1, "a group")?;
+                let index = number(index)
+                    .ok_or("ERR an entry is a number, as `ringraft status` shows it before the @")?;
+                SKIP.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+                change(Command::Skip { group, index: Index(index) })
+            }
+            (b"upgrade", &[word]) if is(word, "machine") => {
+                Operation::Ask(GroupId(0), Kind::Control, VERSION_REQUEST.into(), version_in_words)
+            }
+            (b"upgrade", &[word]) => {
+                let to = number(word)
+                    .map(Level)
+                    .filter(|to| *to >= Level::FIRST)
+                    .ok_or("ERR a feature level is a number from 1 on")?;
+                Operation::Ask(GroupId(0), Kind::Control, raise_request(to), upgrade_in_words)
+            }
+            (b"snapshot", []) => Operation::CheckpointAll,
+            (b"snapshot", &[word]) => Operation::Files(FilesAsk::Save(of_files(word)?)),
+            (b"snapshot", _) => {
+                return Err("ERR wrong number of arguments for 'ringraft|snapshot' command".to_owned());
+            }
+            (b"files", &[word]) => Operation::Files(FilesAsk::List(of_files(word)?)),
+            (b"read", &[file, offset, bytes]) => {
+                Operation::Files(parse_read(file, offset, bytes).map_err(err)?)
+            }
+            _ => return Err("ERR syntax error".to_owned()),
+        })
+    }
+}
+
+fn number<N: TryFrom<i64>>(word: &[u8]) -> Option<N> {
+    parse_integer(word)?.try_into().ok()
+}
+
+fn parse_node(word: &[u8]) -> Result<NodeId, &'static str> {
+    number(word).filter(|node| *node > 0).map(NodeId).ok_or("ERR a node is a number from 1 to 65535")
+}
+
+/// Parses `4=10.0.0.4:7401`. The client must resolve host names, as a look-up may block for a long time.
+fn parse_addition(word: &[u8]) -> Result<Command, String> {
+    let (node, address) = std::str::from_utf8(word)
+        .map_err(|_| "a member is NODE=IP:PORT".to_owned())
+        .and_then(|text| parse_member(text).map_err(|error| error.to_string()))?;
+    if address.ip().is_unspecified() {
+        return Err(format!("node {node} has the address {address}, which no peer can connect to"));
+    }
+    let peer = Address::new(&address.ip().to_string(), address.port()).map_err(|error| error.to_string())?;
+    Ok(Command::Add { node, peer })
+}
+
+fn parse_read(file: &[u8], offset: &[u8], bytes: &[u8]) -> Result<FilesAsk, String> {
+    let name = std::str::from_utf8(file).ok().and_then(Stage::parse);
+    let Some((name, Stage::Complete)) = name else {
+        return Err("a file is named as RINGRAFT FILES names it".to_owned());
+    };
+    let offset = parse_integer(offset).and_then(|offset| u64::try_from(offset).ok());
+    let offset = offset.ok_or("an offset is a number from 0")?;
+    let bytes = parse_integer(bytes).and_then(|bytes| u32::try_from(bytes).ok());
+    let bytes = bytes.filter(|bytes| (1..=READ_BYTES_MAX).contains(bytes));
+    let bytes = bytes.ok_or_else(|| format!("1 to {READ_BYTES_MAX} bytes are read at a time"))?;
+    Ok(FilesAsk::Read { name, offset, bytes })
+}

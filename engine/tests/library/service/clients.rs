@@ -1,0 +1,163 @@
+//! Clients that are no members.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+
+use ringraft::{Client, ConnectError, Map, MapError, QueryError, wait};
+
+use super::*;
+
+/// Passes one connection on to `node` until that has answered `bytes`, and then swallows its answers.
+fn falls_silent(node: SocketAddr, bytes: u64) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        let (client, node) = (listener.accept().unwrap().0, TcpStream::connect(node).unwrap());
+        drop(listener);
+        std::thread::scope(|scope| {
+            scope.spawn(|| (std::io::copy(&mut &client, &mut &node), node.shutdown(Shutdown::Both)));
+            drop(std::io::copy(&mut (&node).take(bytes), &mut &client));
+            drop(std::io::copy(&mut &node, &mut std::io::sink()));
+        });
+    });
+    address
+}
+
+#[test]
+fn commands_and_watches_outlive_a_silent_node_and_a_restart_of_every_node() {
+    let mut cluster = three_with_70(|node| node.shards(2).groups(2));
+    let first = falls_silent(cluster.node(1).client_address().unwrap(), 5000);
+    let client = wait(Client::to([first]).timeout(PATIENCE).connect()).unwrap();
+    for group in [2, 1] {
+        let handle = ringraft::Handle::<Account<1>>::new(client.group(group).unwrap());
+        let (mut events, before) =
+            (handle.watch("", wait(handle.revision()).unwrap()), handle.query_blocking(&()).unwrap());
+        let mut balances = Vec::new();
+        for node in 0..=if group == 2 { 3 } else { 0 } {
+            let replies: Vec<_> =
+                (0..3000).map(|_| handle.propose(&Command::Deposit { amount: 1 })).collect();
+            if node > 0 {
+                ready(cluster.restart(node, account::<1>).unwrap());
+            }
+            balances.extend(replies.into_iter().map(|reply| wait(reply).unwrap()));
+        }
+        balances.sort_unstable();
+        for (expected, (balance, revision)) in (before + 1..).zip(&balances) {
+            let event = wait(events.recv()).unwrap();
+            let watched = BALANCE.decode_value(event.changes[0].1.as_ref().unwrap());
+            assert_eq!((*balance, watched, event.revision), (expected, Ok(expected), *revision));
+        }
+        assert_eq!(handle.query_blocking(&()), Ok(balances[balances.len() - 1].0));
+    }
+}
+
+#[test]
+fn a_port_for_other_hosts_wants_a_login_unless_the_program_says_otherwise() {
+    let (dir, [peer, client]) = (tempfile::tempdir().unwrap(), addresses());
+    let open = SocketAddr::from(([0, 0, 0, 0], client.port()));
+    assert_says(
+        Engine::builder(1, dir.path()).peer(1, peer).client(open).start(Map::machine),
+        "Builder::password",
+    );
+    assert_says(node(1, dir.path(), &[peer]).client(open).start(Map::machine), "Builder::password");
+    assert_says(node(1, dir.path(), &[peer]).peer_listen(open).start(Map::machine), "Builder::secret");
+    assert_says(node(1, dir.path(), &[peer]).peers("2=nowhere:none").start(Map::machine), "2=nowhere:none");
+    drop(node(1, dir.path(), &[peer]).client(open).insecure().start(Map::machine).unwrap());
+
+    let settings = node(1, dir.path(), &[peer]).client(client).password("first password");
+    assert!(!format!("{settings:?}").contains("first password"));
+    let _engine = settings.start(Map::machine).unwrap();
+    let connect = |password: &str| wait(Client::to([client]).timeout(PATIENCE).password(password).connect());
+    assert_says(wait(Client::to([client]).connect()), "NOAUTH");
+    assert!(matches!(connect("wrong"), Err(ConnectError::Refused(why)) if why.contains("WRONGPASS")));
+    assert_says(connect("first password").unwrap().handle::<Account<1>>(), r#"is "map""#);
+    let mut tool = TcpStream::connect(client).unwrap();
+    tool.write_all(b"RINGRAFT STATUS\r\n*2\r\n$4\r\nAUTH\r\n$14\r\nfirst password\r\nCONFIG SET requirepass second\r\nGET a\r\n").unwrap();
+    tool.shutdown(Shutdown::Write).unwrap();
+    let said = std::io::read_to_string(tool).unwrap();
+    assert!(
+        said.starts_with("-NOAUTH")
+            && said.contains("\n+OK\r\n+OK\r\n-ERR this node runs the machine \"map\""),
+        "{said}"
+    );
+    assert!(connect("second").is_ok() && connect("first password").is_err());
+}
+
+#[test]
+fn large_values_and_many_watches_travel_through_tls() {
+    let (dir, [peer, address]) = (tempfile::tempdir().unwrap(), addresses());
+    let [ours, other] =
+        [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
+    let [cert, key, other] =
+        [("cert", ours.cert.pem()), ("key", ours.signing_key.serialize_pem()), ("other", other.cert.pem())]
+            .map(|(name, text)| {
+                std::fs::write(dir.path().join(name), text).unwrap();
+                dir.path().join(name)
+            });
+    let settings = node(1, dir.path(), &[peer])
+        .client(address)
+        .options(|all| (all.tls_cert, all.tls_key) = (Some(cert.clone()), Some(key)));
+    let _engine = settings.start(Map::machine).unwrap();
+    let connect = |ca| wait(Client::to([address]).timeout(PATIENCE).tls_ca(ca).unwrap().connect());
+    assert_says(connect(other), "certificate");
+    let (map, large) = (connect(cert).unwrap().map().unwrap(), vec![7; 16 << 20]);
+    map.put("large", large.clone()).wait().unwrap();
+    let reads: Vec<_> = (0..12).map(|_| map.get("large")).collect();
+    assert!(reads.into_iter().all(|read| read.wait().unwrap().unwrap() == large));
+    let after = map.revision().wait().unwrap();
+    let watches = (0..10_000)
+        .map(async |number| map.watch(format!("{number}/"), after).recv().await.unwrap().changes.len());
+    let all = (0..10_000).fold(ringraft::Batch::new(), |batch, number| batch.put(format!("{number}/"), ""));
+    let (mut counts, waker) = (Box::pin(futures_util::future::join_all(watches)), std::task::Waker::noop());
+    for _ in 0..3 {
+        assert!(counts.as_mut().poll(&mut std::task::Context::from_waker(waker)).is_pending());
+        map.revision().wait().unwrap();
+    }
+    map.commit(all).wait().unwrap();
+    assert_eq!(wait(counts), [1; 10_000]);
+}
+
+#[test]
+fn nonsense_at_the_port_ends_at_most_its_own_connection() {
+    let cluster = LocalCluster::new(1, |node| node, Map::machine).unwrap();
+    let (map, random) = (
+        wait(cluster.client().timeout(PATIENCE).connect()).unwrap().map().unwrap(),
+        &mut fastrand::Rng::with_seed(1),
+    );
+    let packet = |kind: u8, body: &[u8]| {
+        testkit::client::encode(&[b"MACHINE", &[&[kind][..], &[0; 8], &1_u64.to_le_bytes(), body].concat()])
+    };
+    // The only entry in the log of a test, behind its length.
+    let test = ringraft::Test::new(ringraft::map::MapMachine);
+    Map::new(test.group()).lock("name", PATIENCE).wait().map(std::mem::forget).unwrap();
+    let log = test.log();
+    let command = &log[28..][..log[24].into()];
+    for _ in 0..300 {
+        let mut bytes = packet(0, b"");
+        for _ in 0..20 {
+            let mut body = command.to_vec();
+            (0..random.u8(..3)).for_each(|_| body[random.usize(..command.len())] = random.u8(..));
+            bytes.extend(packet(random.u8(1..6), &body[..random.usize(..4 * body.len()).min(body.len())]));
+        }
+        let at = random.usize(..bytes.len());
+        bytes[at] = random.u8(..);
+        let mut stranger = TcpStream::connect(cluster.node(1).client_address().unwrap()).unwrap();
+        drop(stranger.write_all(&bytes).and_then(|()| stranger.shutdown(Shutdown::Write)));
+        drop(std::io::copy(&mut stranger, &mut std::io::sink()));
+    }
+    assert!(map.holder("name").wait().unwrap().is_some(), "some commands were sound, and the group goes on");
+}
+
+#[test]
+fn a_lock_passes_on_when_the_node_of_its_holder_has_gone() {
+    let mut cluster = LocalCluster::new(3, |node| node.deadline(PATIENCE), Map::machine).unwrap();
+    let [near, far] = [1, 2].map(|node| cluster.node(node).map().unwrap());
+    let first =
+        make_leader(cluster.node(1)).map().unwrap().lock("job", Duration::from_secs(3)).wait().unwrap();
+    let (second, mut watch) = (far.lock("job", PATIENCE), near.watch("nothing", 0));
+    cluster.stop(1).unwrap();
+    assert_eq!(wait(watch.recv()), Err(MapError::Read(QueryError::Dead)));
+    assert!(second.wait().unwrap().token() > first.token());
+    wait(first.lost());
+    assert_eq!(far.put_leased("late", "", first.lease()).wait(), Err(MapError::LeaseLost));
+}
