@@ -426,9 +426,6 @@ mod tests {
         }
         let mut out = Vec::new();
         gather.finish(Proto::Resp3, &mut out);
-        let (mut long, mut slices) = (gather.into_long(Proto::Resp3), Vec::new());
-        while !long.append_slice(&mut slices, 3) {}
-        assert_eq!((&slices, long.bytes()), (&out, 0), "a long reply is the same");
         out
     }
 
@@ -464,9 +461,10 @@ mod tests {
             }
             let mut long = long.into_long(Proto::Resp3);
             while !long.append_slice(&mut out, 3) {}
-            assert_eq!(out, gathered(gather(), replies));
+            assert_eq!((out, long.bytes()), (gathered(gather(), replies), 0));
         };
         check(Gather::only, &[two]);
+        check(|| Gather::transaction(vec![None, Some(b":1\r\n".to_vec()), None], 1), &[two]);
         check(|| Gather::concat(3), &[one, b"*0\r\n", one]);
         check(|| Gather::concat(2), &[one, b"-ERR no\r\n"]);
         check(|| Gather::values(vec![smallvec![1, 2]]), &[two]);
