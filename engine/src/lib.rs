@@ -1,9 +1,5 @@
-//! A replicated storage engine: many Raft groups over io_uring, one executor per core, nothing shared.
-//!
-//! An [`Engine`] is one node of a cluster. It runs its shards on threads of its own and needs no runtime of
-//! the caller's. Each group replicates one machine: Redis's keys, a [`Map`], a [`Machine`] or a [`StateMachine`].
-//! A [`Group`] is the handle to one, usable from any
-//! thread and any executor, on every node:
+#![doc = include_str!("overview.md")]
+//! This package can also serve Redis's commands:
 //!
 //! ```no_run
 //! use ringraft::Engine;

@@ -1,14 +1,11 @@
-//! ringraft as a lean library. It has the paths of the crate `ringraft`, and builds no Redis, Lua or command line:
+#![cfg_attr(not(doctest), doc = include_str!("overview.md"))] // the package `ringraft` runs its examples
+//! This package has the paths of the crate `ringraft`, and builds no Redis, Lua or command line:
 //!
 //! ```toml
 //! ringraft = { package = "ringraft-embed", version = "0.3", features = ["ring"] }
 //! ```
 //!
 //! The feature `ring` or `aws-lc-rs` chooses the provider of TLS. Without one, a node refuses passwords, secrets and certificates.
-//!
-//! An [`Engine`] is one node of a cluster. It runs its shards on threads of its own and needs no runtime of
-//! the caller's. Each group replicates one machine: a [`Map`], a [`Machine`] or a [`StateMachine`]. A [`Group`] is the handle to one, usable from any
-//! thread and any executor, on every node. The module [`map`] begins with a whole program.
 
 mod engine;
 mod error;

@@ -20,7 +20,7 @@ type Key = ByteBuf;
 type Value = ByteBuf;
 
 /// Replicates a map.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct MapMachine;
 
 /// What is asked.
