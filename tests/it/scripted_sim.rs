@@ -4,6 +4,7 @@
 
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
+use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
@@ -388,4 +389,24 @@ fn watches_move_with_the_leadership() {
 #[test]
 fn deleting_takes_bounded_memory() {
     on_many_seeds(storage_scripts::deleting_takes_bounded_memory);
+}
+
+#[test]
+fn a_version_counts_once_it_is_raised() {
+    on_many_seeds(updates::a_version_counts_once_it_is_raised);
+}
+
+#[test]
+fn an_old_program_joins() {
+    on_many_seeds(updates::an_old_program_joins);
+}
+
+#[test]
+fn a_replica_differs() {
+    on_many_seeds(updates::a_replica_differs);
+}
+
+#[test]
+fn holders_never_overlap() {
+    on_many_seeds(locks::holders_never_overlap);
 }

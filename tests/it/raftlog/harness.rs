@@ -46,7 +46,9 @@ pub(super) fn any_options(seed: u64) -> Options {
         if seed.is_multiple_of(2) { 1 + usize::from(seed.is_multiple_of(5)) } else { options.looks_per_turn };
     // With one byte each record is a batch of its own while the disk has nothing to do.
     let early_bytes = if seed.is_multiple_of(4) { 1 } else { options.early_bytes };
-    Options { looks_per_turn, early_bytes, ..options }
+    // The first files hold one block, so that most batches need a larger one.
+    let first_segment_bytes = if seed % 6 == 3 { 8192 } else { options.first_segment_bytes };
+    Options { first_segment_bytes, looks_per_turn, early_bytes, ..options }
 }
 
 /// A running log, the model after every batch, and what was acknowledged.

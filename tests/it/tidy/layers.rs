@@ -6,10 +6,12 @@ use super::imports::{Imports, imports_of, in_cycles};
 use super::{assert_absent, sources};
 
 /// The packages of the product, but the Raft core: that is one type, whose files are its chapters.
-const PACKAGES: [&str; 11] = [
+const PACKAGES: [&str; 13] = [
     "engine/cli",
+    "engine/client",
     "engine/embed",
     "engine/load",
+    "engine/machine",
     "engine/node",
     "engine/redis",
     "engine/runtime",

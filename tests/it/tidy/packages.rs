@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use super::root;
+use super::{assert_absent, root, sources};
 
 /// Crates that touch the system, a clock or threads: none of them below the pure Raft core.
 const IMPURE: [&str; 12] = [
@@ -55,6 +55,20 @@ fn the_raft_core_is_built_from_no_runtime_and_no_libc() {
 }
 
 #[test]
+fn a_machine_and_its_client_need_nothing_of_linux() {
+    assert_without("ringraft-machine", "", &IMPURE);
+    assert_without(
+        "ringraft-client",
+        "ring",
+        &["ringraft-runtime", "glommio", "io-uring", "rustix", "nix", "memmap2"],
+    );
+    let (sources, folders) = (sources(), ["engine/client/", "engine/machine/", "engine/raft/"]);
+    let portable =
+        sources.iter().filter(|source| folders.iter().any(|folder| source.path.starts_with(folder)));
+    assert_absent(portable, &["std::os", "mio::unix", "/proc/", "/dev/"], true);
+}
+
+#[test]
 fn a_package_is_built_from_no_package_above_it() {
     assert_without("ringraft-node", "", &["ringraft-redis", "mlua", "clap"]);
     assert_without("ringraft-redis", "", &["ringraft-node"]);
@@ -79,5 +93,8 @@ fn a_plain_build_makes_the_server_without_features_of_tests() {
     assert!(ours[0].starts_with("ringraft v") && ours[0].ends_with("features:cli,default"), "{ours:#?}");
     let lists = ours.iter().filter_map(|line| line.trim_end_matches(" (*)").split("features:").nth(1));
     let features: BTreeSet<&str> = lists.flat_map(|list| list.split(',')).collect();
-    assert_eq!(features, BTreeSet::from(["", "aws-lc-rs", "clap", "cli", "default", "rdb", "redis", "tls"]));
+    assert_eq!(
+        features,
+        BTreeSet::from(["", "aws-lc-rs", "clap", "cli", "default", "node", "rdb", "redis", "tls"])
+    );
 }

@@ -154,6 +154,8 @@ pub struct Machine {
     pub starts: u64,
     /// The state machine that its node has.
     pub version: Version,
+    /// The program that embeds its node, in a script.
+    pub program: Option<super::library::Program>,
     /// The newest feature level that the release of its node supports.
     pub release: Level,
     /// The disk was replaced so often.

@@ -21,6 +21,7 @@ pub mod failover_scripts;
 pub mod founding;
 pub mod full_disks;
 mod home;
+pub mod library;
 pub mod limit_scripts;
 pub mod long_work;
 mod machine;

@@ -6,6 +6,7 @@
 //! does harm: `save.ahead_of_log`). A backup that trusts a replaced leader is too rare for random runs;
 //! `cli/backup/leaders.rs` has tests for it.
 
+use super::library::{locks, updates};
 use super::{
     clock_scripts, failover_scripts, full_disks, limit_scripts, long_work, message_scripts, redis_scripts,
     scripts, storage_scripts,
@@ -136,6 +137,15 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("room.refuses_removals", "a full disk refuses commands that delete"),
     ("room.no_reserve", "a disk takes writes until no room is left for a flush or a compaction"),
+    ("machine.own_version_in_force", "a leader takes its program's version for the one in force"),
+    ("machine.checked_as_own_version", "a leader takes a command that the version in force cannot read"),
+    ("machine.read_as_own_version", "a replica reads an old entry as its program's version"),
+    ("machine.raised_without_all", "a version is raised though a member lacks it"),
+    ("machine.directory_keeps_old_version", "an older program starts after the version was raised"),
+    ("machine.starts_without_reader", "a program starts on entries that it cannot read"),
+    ("machine.not_compared", "a node does not compare its machine with the cluster's"),
+    ("machine.difference_unnamed", "a replica with other writes does not say so"),
+    ("machine.gap_untold", "a watch misses the changes that a snapshot has brought"),
 ];
 
 /// Scripts that meet bugs which random lives hardly ever do. Without the bug they pass: `tests/it/scripted_sim.rs` plays them, too.
@@ -184,6 +194,15 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("request.traced_over_snapshot", failover_scripts::a_write_behind_a_snapshot_is_not_repeated),
     ("setup.stale_at_leader", failover_scripts::a_new_leader_has_the_newest_settings),
     ("address.first_only", scripts::snapshot_for_a_node_that_moved),
+    ("machine.own_version_in_force", updates::a_version_counts_once_it_is_raised),
+    ("machine.checked_as_own_version", updates::a_version_counts_once_it_is_raised),
+    ("machine.read_as_own_version", updates::a_version_counts_once_it_is_raised),
+    ("machine.raised_without_all", updates::a_version_counts_once_it_is_raised),
+    ("machine.directory_keeps_old_version", updates::a_version_counts_once_it_is_raised),
+    ("machine.starts_without_reader", updates::a_version_counts_once_it_is_raised),
+    ("machine.not_compared", updates::an_old_program_joins),
+    ("machine.difference_unnamed", updates::a_replica_differs),
+    ("machine.gap_untold", locks::holders_never_overlap),
 ];
 
 /// A script.

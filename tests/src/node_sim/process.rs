@@ -31,6 +31,7 @@ impl Machine {
             stopping: None,
             starts: 0,
             version: Version::Good,
+            program: profile.program,
             release: if at < usize::from(profile.older) { Level::FIRST } else { Level::NEWEST },
             lives: 0,
             clock: Clock::new(0, random.u64(1_000_000..BOOT_US_MAX), drift(profile, random)),
@@ -85,7 +86,11 @@ impl World {
         let now = here.clock.read(self.now_us);
         let mut randomness = [0; 24];
         self.random.fill(&mut randomness);
-        let (disks, version) = (here.disks.clone(), here.version);
+        let disks = here.disks.clone();
+        let (builder, factory) = match here.program {
+            Some(program) => program(builder),
+            None => (builder, factory(&self.profile, here.version)),
+        };
         let random = &mut self.random;
         let started = ringraft::simulation::open_data_dir(&builder, &mut |bytes| {
             random.fill(bytes);
@@ -93,7 +98,7 @@ impl World {
         })
         .and_then(|data_dir| {
             let disk = |shard: u16| disks[usize::from(shard)].clone();
-            Node::start(&builder, data_dir, randomness, disk, factory(&self.profile, version), now)
+            Node::start(&builder, data_dir, randomness, disk, factory, now)
         });
         match started {
             Ok(mut node) => {

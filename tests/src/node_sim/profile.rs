@@ -141,6 +141,8 @@ pub struct Profile {
     pub is_beyond: bool,
     /// The groups are machines of two functions, which a program calls through the library. There are no Redis clients.
     pub is_embedded: bool,
+    /// The program that all machines of a script begin with, in place of the server.
+    pub program: Option<super::library::Program>,
     /// The types that the clients of a typed life use; none in other lives.
     pub types: Vec<Type>,
 }
@@ -236,9 +238,7 @@ impl Profile {
             life_us: if heavy { 3_000_000 } else { pick(random, &[5_000_000, 10_000_000, 20_000_000]) },
             value_bytes_max: if heavy { 40_000 } else { pick(random, &[16, 200, 4_000]) },
             pipeline_max: 6,
-            is_beyond: false,
-            is_embedded: false,
-            types: Vec::new(),
+            ..Profile::plain(1)
         };
         if more.u8(..25) == 0 {
             profile.is_beyond = true;
@@ -350,6 +350,7 @@ impl Profile {
             pipeline_max: 6,
             is_beyond: false,
             is_embedded: false,
+            program: None,
             types: Vec::new(),
         }
     }

@@ -27,7 +27,7 @@ const SILENCE_US: u64 = 4_000_000;
 
 /// A cluster and its script.
 pub struct Script {
-    world: World,
+    pub(super) world: World,
 }
 
 impl Script {
