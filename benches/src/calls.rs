@@ -1,15 +1,47 @@
 //! System calls of processes, as Linux's `perf` counts them.
 
-use std::process::Command;
+use std::io::Read;
+use std::process::{Command, Output, Stdio};
 
 const EVENT: &str = "raw_syscalls:sys_enter";
 
 /// How many system calls `processes` make while `load` runs, which `perf` starts once it counts. `None` without `perf` or the right to use it.
 pub fn count(processes: &[u32], load: &Command) -> Option<u64> {
+    counted(&perf(processes).arg(load.get_program()).args(load.get_args()).output().ok()?)
+}
+
+/// The same for a load that this process makes. It is not run if nothing can be counted.
+pub fn count_during(
+    processes: &[u32],
+    load: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<Option<u64>> {
+    let mut command = perf(processes);
+    // The shell says that the count has begun, and ends it when its input closes.
+    command
+        .args(["sh", "-c", "echo; exec cat"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let Ok(mut child) = command.spawn() else { return Ok(None) };
+    let counts = child.stdout.as_mut().is_some_and(|out| out.read_exact(&mut [0]).is_ok());
+    let loaded = counts.then(load).transpose();
+    let output = child.wait_with_output()?;
+    Ok(loaded?.and_then(|()| counted(&output)))
+}
+
+/// A count as tables show it.
+pub fn per_request(calls: Option<u64>, requests: u64) -> String {
+    calls.map_or("-".to_owned(), |calls| format!("{:.4}", calls as f64 / requests as f64))
+}
+
+fn perf(processes: &[u32]) -> Command {
     let list: Vec<String> = processes.iter().map(u32::to_string).collect();
     let mut command = Command::new("perf");
     command.args(["stat", "-x", ",", "-e", EVENT, "-p", &list.join(","), "--"]);
-    let output = command.arg(load.get_program()).args(load.get_args()).output().ok()?;
+    command
+}
+
+fn counted(output: &Output) -> Option<u64> {
     parse(&String::from_utf8_lossy(&output.stderr)).filter(|_| output.status.success())
 }
 

@@ -139,7 +139,7 @@ pub fn measure(target: &dyn Target, shape: Shape, times: Times, device: &Device)
     let under_way = shape.connections * shape.pipeline;
     let first = load(FIRST_REQUESTS.min(under_way * FIRST_REQUESTS_EACH))?;
     let warm = load(requests_for(first.rate, times.warm_up))?;
-    account(target, shape.operation == Operation::Set, device, || {
+    account(target, shape.operation != Operation::Get, device, || {
         load(requests_for(warm.rate, times.measured))
     })
 }

@@ -5,6 +5,7 @@
 //! A comparison therefore interleaves the two sides, prints what each operation cost (CPU, flushes, bytes)
 //! beside the rates, and gives no verdict when something else used the machine.
 
+mod callers;
 pub mod calls;
 pub mod cell;
 pub mod disk;
@@ -23,3 +24,4 @@ pub mod summary;
 pub mod tls;
 pub mod types;
 pub mod verdict;
+pub mod watches;

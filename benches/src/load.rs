@@ -23,6 +23,10 @@ pub enum Operation {
     Set,
     /// GET of a random key.
     Get,
+    /// A comparison of a random key's value, which holds, and two puts. `redis-benchmark` has no such test.
+    Transaction,
+    /// A put, timed until a watcher has its event. `redis-benchmark` has no such test.
+    Watch,
 }
 
 impl Operation {
@@ -30,6 +34,8 @@ impl Operation {
         match self {
             Operation::Set => "set",
             Operation::Get => "get",
+            Operation::Transaction => "txn",
+            Operation::Watch => "watch",
         }
     }
 }

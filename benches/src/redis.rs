@@ -148,9 +148,7 @@ fn system_calls(sides: &[Side<'_>]) -> String {
         for side in sides {
             let requests = COUNTED_REQUESTS * shape.pipeline;
             let load = load::command(side.address, side.route, *shape, requests);
-            let calls = calls::count(&side.processes, &load);
-            let calls =
-                calls.map_or("-".to_owned(), |calls| format!("{:.4}", calls as f64 / requests as f64));
+            let calls = calls::per_request(calls::count(&side.processes, &load), requests);
             table += &format!("  {} {calls}", side.name);
         }
         table.push('\n');

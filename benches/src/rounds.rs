@@ -61,8 +61,13 @@ pub struct Results {
 impl Results {
     /// The median of the rounds' ratios of a side to the first one.
     fn ratio(&self, side: usize, shape: usize) -> f64 {
+        self.ratio_of(side, shape, |cell| cell.rate)
+    }
+
+    /// The same for any figure of a cell.
+    pub fn ratio_of(&self, side: usize, shape: usize, figure: fn(&Cell) -> f64) -> f64 {
         let rounds = self.tables[side].1[shape].iter().zip(&self.tables[0].1[shape]);
-        median(rounds.map(|(ours, theirs)| ours.rate / theirs.rate))
+        median(rounds.map(|(ours, theirs)| figure(ours) / figure(theirs)))
     }
 
     /// The ratios of a side to the first one, with the names of the shapes.

@@ -1,5 +1,7 @@
 //! Medians, tables and the lines that other programs read.
 
+use std::time::Duration;
+
 use crate::cell::Cell;
 
 /// The middle of the values; of an even number, the mean of the two in the middle. 0 for none.
@@ -11,6 +13,13 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
         len if len % 2 == 1 => values[len / 2],
         len => f64::midpoint(values[len / 2 - 1], values[len / 2]),
     }
+}
+
+/// Percentiles of some times, in milliseconds; 100 is the longest. `None` without any time.
+pub fn percentiles_ms<const N: usize>(mut times: Vec<Duration>, percents: [usize; N]) -> Option<[f64; N]> {
+    times.sort_unstable();
+    let last = times.len().checked_sub(1)?;
+    Some(percents.map(|percent| times[last.min(times.len() * percent / 100)].as_secs_f64() * 1e3))
 }
 
 /// `RATIO name value goal goal`.
@@ -61,6 +70,8 @@ mod tests {
         assert!((median([3.0, 1.0, 2.0]) - 2.0).abs() < 1e-9);
         assert!((median([4.0, 1.0, 2.0, 3.0]) - 2.5).abs() < 1e-9);
         assert!(median([]).abs() < 1e-9);
+        assert_eq!(percentiles_ms([3, 1, 2].map(Duration::from_secs).into(), [50, 100]), Some([2e3, 3e3]));
+        assert_eq!(percentiles_ms(Vec::new(), [50]), None);
         assert_eq!(ratio_line("set_p16", 0.51234, 0.5), "RATIO set_p16 0.512 goal 0.5");
         assert_eq!(ratio_line("set_p1", 0.25, 0.0), "RATIO set_p1 0.250 goal 0");
         assert_eq!(limit_line("idle_cpu_percent", 1.0, 3.0), "LIMIT idle_cpu_percent 1.00 max 3");

@@ -1,4 +1,4 @@
-//! `compare redis`, `compare types`, `compare etcd`, `compare raft`, `compare log`, `compare snapshot` and `compare idle`: our figures beside somebody else's, measured alike.
+//! `compare redis`, `compare types`, `compare etcd`, `compare watches`, `compare raft`, `compare log`, `compare snapshot` and `compare idle`: our figures beside somebody else's, measured alike.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,11 +9,10 @@ use ringraft_benches::cell::Times;
 use ringraft_benches::replication::ours::Ours;
 use ringraft_benches::replication::{Meter, Pass, Side, compare};
 use ringraft_benches::verdict::{Settings, Verdict};
-use ringraft_benches::{disk, etcd, idle, log, redis, snapshot, tls, types};
+use ringraft_benches::{disk, etcd, idle, log, redis, snapshot, tls, types, watches};
 
 /// Other load used the machine: nothing was concluded.
 const DISTURBED: u8 = 3;
-const WARM_UP: Duration = Duration::from_secs(2);
 
 /// Compares ringraft with what people know.
 #[derive(Parser)]
@@ -34,6 +33,9 @@ struct Servers {
     /// The load average above which nothing is measured.
     #[arg(long, default_value_t = 0.5)]
     load_max: f64,
+    /// Seconds of load before each cell.
+    #[arg(long, default_value_t = 2.0)]
+    warm_up: f64,
 }
 
 #[derive(Subcommand)]
@@ -64,12 +66,26 @@ enum What {
         #[command(flatten)]
         settings: types::Settings,
     },
-    /// Three ringraft nodes against three etcd nodes. With the defaults it takes about 10 minutes.
+    /// Three ringraft nodes against three etcd nodes. With the defaults it takes about 25 minutes.
     Etcd {
+        #[command(flatten)]
+        cells: etcd::Cells,
         #[command(flatten)]
         servers: Servers,
         /// Measured seconds of each cell.
         #[arg(long, default_value_t = 5.0)]
+        seconds: f64,
+    },
+    /// One node of a map, for `compare etcd`.
+    #[command(hide = true)]
+    MapNode(etcd::MapNode),
+    /// How soon a watcher hears of a change, and what 10,000 idle watches cost other writes. With the defaults it takes
+    /// about a minute.
+    Watches {
+        #[command(flatten)]
+        servers: Servers,
+        /// Measured seconds of each cell.
+        #[arg(long, default_value_t = 2.0)]
         seconds: f64,
     },
     /// The Raft core against the crate `raft` (raft-rs): nanoseconds and allocations per operation.
@@ -146,10 +162,13 @@ impl Servers {
     fn compare(
         self,
         seconds: f64,
-        run: fn(&Path, Settings) -> anyhow::Result<Verdict>,
+        run: impl FnOnce(&Path, Settings) -> anyhow::Result<Verdict>,
     ) -> anyhow::Result<ExitCode> {
         let dir = fresh(self.dir)?;
-        let times = Times { warm_up: WARM_UP, measured: Duration::from_secs_f64(seconds) };
+        let times = Times {
+            warm_up: Duration::try_from_secs_f64(self.warm_up)?,
+            measured: Duration::from_secs_f64(seconds),
+        };
         let settings = Settings { rounds: self.rounds, times, load_max: self.load_max };
         run(dir.path(), settings).map(exit_code)
     }
@@ -170,7 +189,11 @@ fn main() -> anyhow::Result<ExitCode> {
         What::Redis { servers, seconds } => return servers.compare(seconds, redis::run),
         What::Tls { servers, seconds } => return servers.compare(seconds, tls::run),
         What::Types { dir, settings } => return types::run(fresh(dir)?.path(), &settings).map(exit_code),
-        What::Etcd { servers, seconds } => return servers.compare(seconds, etcd::run),
+        What::Etcd { cells, servers, seconds } => {
+            return servers.compare(seconds, |dir, settings| etcd::run(dir, settings, &cells));
+        }
+        What::MapNode(node) => node.serve()?,
+        What::Watches { servers, seconds } => return servers.compare(seconds, watches::run),
         What::Raft { rounds, share_min } => {
             let settings = compare::Settings { rounds, share_min };
             if let compare::Verdict::Disturbed(why) = compare::run(settings)? {

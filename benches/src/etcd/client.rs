@@ -1,84 +1,36 @@
-//! Load on one etcd member: gRPC clients that each have one request under way.
+//! The calls of etcd's gRPC interface.
 
-use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use futures_util::{StreamExt, stream};
 use prost::Message;
-use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinSet;
-use tonic::Request;
 use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::messages::{PutRequest, PutResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse};
-use crate::host;
-use crate::keyspace::{self, KEYS, VALUE_BYTES};
-use crate::load::{Operation, Run};
+use super::messages::{
+    COMPARE_VALUE, Compare, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, StatusRequest,
+    StatusResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use crate::callers::Store;
+use crate::keyspace::{self, KEYS};
 
-/// Clients that share an HTTP/2 connection. etcd serves a connection's requests faster over several.
-const CLIENTS_PER_CONNECTION: u64 = 16;
-/// A run that takes longer hangs: it was given requests for a few seconds.
-const RUN_TIME_MAX: Duration = Duration::from_secs(300);
-/// For a single answer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-
-/// The clients' thread. It is one, as in `redis-benchmark`: threads that wake each other would cost more.
-pub(super) struct Clients {
-    runtime: Runtime,
+/// The state of a member.
+pub(super) async fn status(member: SocketAddr) -> anyhow::Result<StatusResponse> {
+    call(&mut connect(member).await?, "/etcdserverpb.Maintenance/Status", StatusRequest {}).await
 }
 
-/// Requests from several clients at once.
-#[derive(Clone, Copy)]
-pub(super) struct Load {
-    pub(super) operation: Operation,
-    pub(super) clients: u64,
-    pub(super) requests: u64,
-    /// The key of a request, by the request's number.
-    pub(super) key: fn(u64) -> String,
+/// How many keys of the keyspace there are.
+pub(super) async fn count(member: SocketAddr) -> anyhow::Result<u64> {
+    let [key, range_end] = [0, KEYS].map(|number| keyspace::key(number).into_bytes());
+    let found = range(&mut connect(member).await?, RangeRequest { key, range_end, count_only: true }).await?;
+    Ok(u64::try_from(found.count)?)
 }
 
-/// For [`Load::key`]: any of the keys.
-pub(super) fn random_key(_: u64) -> String {
-    keyspace::key(fastrand::u64(..KEYS))
-}
-
-impl Clients {
-    pub(super) fn new() -> anyhow::Result<Clients> {
-        Ok(Clients { runtime: Builder::new_current_thread().enable_all().build()? })
-    }
-
-    fn wait<T>(&self, time: Duration, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-        let answer = self.runtime.block_on(async { tokio::time::timeout(time, work).await });
-        answer.with_context(|| format!("etcd took longer than {time:?}"))?
-    }
-
-    /// The state of a member.
-    pub(super) fn status(&self, member: SocketAddr) -> anyhow::Result<StatusResponse> {
-        self.wait(ANSWER_TIME_MAX, async {
-            call(&mut connect(member).await?, "/etcdserverpb.Maintenance/Status", StatusRequest {}).await
-        })
-    }
-
-    /// How many keys there are.
-    pub(super) fn count(&self, member: SocketAddr) -> anyhow::Result<u64> {
-        // For etcd, the end of all keys is a zero byte.
-        let all = RangeRequest { key: vec![0], range_end: vec![0], count_only: true };
-        let found = self.wait(ANSWER_TIME_MAX, async { range(&mut connect(member).await?, all).await })?;
-        Ok(u64::try_from(found.count)?)
-    }
-
-    /// Sends a load to a member and waits for all answers.
-    pub(super) fn run(&self, member: SocketAddr, load: Load) -> anyhow::Result<Run> {
-        self.wait(RUN_TIME_MAX, run(member, load))
-    }
-}
-
-async fn connect(member: SocketAddr) -> anyhow::Result<Grpc<Channel>> {
+/// Opens an HTTP/2 connection.
+pub(super) async fn connect(member: SocketAddr) -> anyhow::Result<Grpc<Channel>> {
     let endpoint = Endpoint::from_shared(format!("http://{member}"))?;
     Ok(Grpc::new(endpoint.connect().await.with_context(|| format!("connecting to {member}"))?))
 }
@@ -97,69 +49,39 @@ async fn range(connection: &mut Grpc<Channel>, request: RangeRequest) -> anyhow:
     call(connection, "/etcdserverpb.KV/Range", request).await
 }
 
-async fn put(connection: &mut Grpc<Channel>, key: String) -> anyhow::Result<()> {
-    let request = PutRequest { key: key.into_bytes(), value: vec![b'x'; VALUE_BYTES] };
-    call(connection, "/etcdserverpb.KV/Put", request).await.map(|PutResponse {}| ())
-}
+impl Store for Grpc<Channel> {
+    type Watch = Streaming<WatchResponse>;
 
-/// Reads a key, which must exist.
-async fn get(connection: &mut Grpc<Channel>, key: String) -> anyhow::Result<()> {
-    let request = RangeRequest { key: key.into_bytes(), range_end: vec![], count_only: false };
-    let found = range(connection, request.clone()).await?.kvs;
-    let is_right = found.len() == 1 && found[0].key == request.key && found[0].value.len() == VALUE_BYTES;
-    ensure!(is_right, "{} was read as {found:?}", String::from_utf8_lossy(&request.key));
-    Ok(())
-}
+    async fn put(&mut self, key: &str, value: &[u8]) -> anyhow::Result<()> {
+        let request = PutRequest { key: key.into(), value: value.into() };
+        call(self, "/etcdserverpb.KV/Put", request).await.map(|PutResponse {}| ())
+    }
 
-/// One client: takes the next request until there are none left. The times of its answers.
-async fn client(
-    mut connection: Grpc<Channel>,
-    load: Load,
-    next: Arc<AtomicU64>,
-) -> anyhow::Result<Vec<Duration>> {
-    let mut times = Vec::new();
-    loop {
-        let number = next.fetch_add(1, Ordering::Relaxed);
-        if number >= load.requests {
-            return Ok(times);
-        }
-        let key = (load.key)(number);
-        let began = Instant::now();
-        match load.operation {
-            Operation::Set => put(&mut connection, key).await?,
-            Operation::Get => get(&mut connection, key).await?,
-        }
-        times.push(began.elapsed());
+    async fn get(&mut self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
+        let found =
+            range(self, RangeRequest { key: key.into(), range_end: vec![], count_only: false }).await?;
+        Ok(found.kvs.into_iter().find(|item| item.key == key.as_bytes()).map(|item| item.value))
     }
-}
 
-async fn run(member: SocketAddr, load: Load) -> anyhow::Result<Run> {
-    let mut connections = Vec::new();
-    for _ in 0..load.clients.div_ceil(CLIENTS_PER_CONNECTION) {
-        connections.push(connect(member).await?);
+    async fn transact(&mut self, keys: [&str; 2], value: &[u8]) -> anyhow::Result<bool> {
+        let compare = vec![Compare { target: COMPARE_VALUE, key: keys[0].into(), value: value.into() }];
+        let put = |key: &str| RequestOp { put: Some(PutRequest { key: key.into(), value: value.into() }) };
+        let request = TxnRequest { compare, success: keys.map(put).into() };
+        call(self, "/etcdserverpb.KV/Txn", request).await.map(|TxnResponse { succeeded }| succeeded)
     }
-    let next = Arc::new(AtomicU64::new(0));
-    let (cpu, began) = (host::cpu_time(std::process::id())?, Instant::now());
-    let mut clients = JoinSet::new();
-    for (connection, _) in connections.iter().cycle().zip(0..load.clients) {
-        clients.spawn(client(connection.clone(), load, next.clone()));
+
+    async fn watch(&mut self, key: &str) -> anyhow::Result<Self::Watch> {
+        let create = WatchRequest { create: Some(WatchCreateRequest { key: key.into() }) };
+        let requests = Request::new(stream::iter([create]).chain(stream::pending()));
+        self.ready().await?;
+        let answers = self.streaming(requests, "/etcdserverpb.Watch/Watch".parse()?, ProstCodec::default());
+        let mut watch: Self::Watch = answers.await?.into_inner();
+        ensure!(watch.message().await?.is_some_and(|first| first.created), "etcd has opened no watch");
+        Ok(watch)
     }
-    let mut times = Vec::new();
-    while let Some(of_client) = clients.join_next().await {
-        times.append(&mut of_client??);
+
+    async fn next_values(watch: &mut Self::Watch) -> anyhow::Result<Vec<Vec<u8>>> {
+        let events = watch.message().await?.context("etcd has ended the watch")?.events;
+        Ok(events.into_iter().filter_map(|event| Some(event.kv?.value)).collect())
     }
-    let seconds = began.elapsed().as_secs_f64();
-    let client_cpu = host::cpu_time(std::process::id())?.saturating_sub(cpu);
-    times.sort_unstable();
-    let millis = |percent: usize| -> anyhow::Result<f64> {
-        let time = times.get(times.len() * percent / 100).context("a load without requests")?;
-        Ok(time.as_secs_f64() * 1e3)
-    };
-    Ok(Run {
-        requests: load.requests,
-        rate: load.requests as f64 / seconds,
-        p50_ms: millis(50)?,
-        p99_ms: millis(99)?,
-        client_cpu,
-    })
 }

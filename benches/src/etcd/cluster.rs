@@ -5,21 +5,19 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use testkit::poll;
 use testkit::process::{Process, Spec, free_ports};
 
-use super::client::{Clients, Load, random_key};
+use super::client::{self, connect};
 use super::messages::StatusResponse;
+use super::{ANSWER_TIME_MAX, LEADER_TIME};
+use crate::callers::{Callers, Load};
 use crate::cell::Target;
-use crate::keyspace::{self, KEYS};
-use crate::load::{Operation, Run, Shape};
+use crate::load::{Run, Shape};
 
-const LEADER_TIME: Duration = Duration::from_secs(30);
 /// What a database may grow to: etcd keeps all old values, and refuses to write more than 2 GB unless told.
 const QUOTA_BYTES: u64 = 8 << 30;
-/// Clients that write all keys.
-const FILL_CLIENTS: u64 = 512;
 
 struct Member {
     address: SocketAddr,
@@ -29,12 +27,17 @@ struct Member {
 /// A running cluster with default settings. Dropping it kills it.
 pub(super) struct Etcd {
     members: Vec<Member>,
-    clients: Clients,
+    callers: Callers,
 }
 
 impl Etcd {
     /// Starts members in a directory that the caller keeps, and waits for their leader.
-    pub(super) fn start(program: &Path, dir: &Path, members: usize) -> anyhow::Result<Etcd> {
+    pub(super) fn start(
+        program: &Path,
+        dir: &Path,
+        members: usize,
+        callers: Callers,
+    ) -> anyhow::Result<Etcd> {
         let address = |_| SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)));
         let peers: Vec<SocketAddr> = (0..members).map(address).collect();
         let list: Vec<String> =
@@ -61,13 +64,14 @@ impl Etcd {
             Ok(Member { address: client, process: Process::start(spec).map_err(anyhow::Error::msg)? })
         };
         let members = peers.iter().enumerate().map(start).collect::<anyhow::Result<_>>()?;
-        let etcd = Etcd { members, clients: Clients::new()? };
+        let etcd = Etcd { members, callers };
         etcd.leader()?;
         Ok(etcd)
     }
 
     fn statuses(&self) -> anyhow::Result<Vec<StatusResponse>> {
-        self.members.iter().map(|member| self.clients.status(member.address)).collect()
+        let status = |member: &Member| self.callers.wait(ANSWER_TIME_MAX, client::status(member.address));
+        self.members.iter().map(status).collect()
     }
 
     /// The address of the leader, once all members agree on it.
@@ -88,16 +92,12 @@ impl Etcd {
     /// Writes every key, then reads all of them.
     pub(super) fn fill(&self) -> anyhow::Result<()> {
         let leader = self.leader()?;
-        for operation in [Operation::Set, Operation::Get] {
-            let load = Load { operation, clients: FILL_CLIENTS, requests: KEYS, key: keyspace::key };
-            self.clients.run(leader, load)?;
-        }
-        Ok(())
+        self.callers.fill(async || connect(leader).await)
     }
 
     /// How many keys there are.
     pub(super) fn count(&self) -> anyhow::Result<u64> {
-        self.clients.count(self.leader()?)
+        self.callers.wait(ANSWER_TIME_MAX, client::count(self.leader()?))
     }
 }
 
@@ -112,9 +112,8 @@ impl Target for Etcd {
 
     /// All clients talk to the leader, which is looked up each time: a load on a follower takes a detour.
     fn load(&self, shape: Shape, requests: u64) -> anyhow::Result<Run> {
-        ensure!(shape.pipeline == 1, "a client of etcd has one request under way");
-        let load = Load { operation: shape.operation, clients: shape.connections, requests, key: random_key };
-        self.clients.run(self.leader()?, load)
+        let leader = self.leader()?;
+        self.callers.run(async || connect(leader).await, Load::random(shape, requests)?)
     }
 
     fn wait_applied(&self, time: Duration) -> anyhow::Result<()> {
@@ -132,8 +131,10 @@ mod tests {
     use testkit::process::data_dir;
 
     use super::*;
+    use crate::callers::PER_CONNECTION;
     use crate::cell::{Times, measure};
     use crate::disk::Device;
+    use crate::load::Operation;
 
     #[test]
     fn a_member_of_etcd_keeps_keys_and_is_measured() {
@@ -141,15 +142,10 @@ mod tests {
             return;
         };
         let dir = data_dir().unwrap();
-        let etcd = Etcd::start(&program, dir.path(), 1).unwrap();
+        let etcd = Etcd::start(&program, dir.path(), 1, Callers::new(PER_CONNECTION).unwrap()).unwrap();
         let leader = etcd.leader().unwrap();
-        let run = |operation, key| {
-            etcd.clients.run(leader, Load { operation, clients: 1, requests: 1, key }).map(|run| run.requests)
-        };
-        assert!(run(Operation::Get, keyspace::key).unwrap_err().to_string().contains("was read as []"));
-        assert_eq!(run(Operation::Set, keyspace::key).unwrap(), 1);
-        assert_eq!(run(Operation::Get, keyspace::key).unwrap(), 1);
-        assert_eq!(etcd.count().unwrap(), 1);
+        etcd.callers.check_operations(async || connect(leader).await);
+        assert_eq!(etcd.count().unwrap(), 40);
 
         let device = Device::of(dir.path()).unwrap();
         let times = Times { warm_up: Duration::from_millis(50), measured: Duration::from_millis(300) };
