@@ -129,6 +129,7 @@ impl Connector {
     /// # Errors
     /// The file cannot be read, or has no certificate.
     #[cfg(any(feature = "ring", feature = "aws-lc-rs"))]
+    #[cfg_attr(feature = "ring", allow(deprecated, reason = "the program has chosen ring"))]
     pub fn tls_ca(self, file: impl AsRef<std::path::Path>) -> Result<Connector, ConnectError> {
         #[cfg(feature = "aws-lc-rs")]
         use rustls::crypto::aws_lc_rs::default_provider;
