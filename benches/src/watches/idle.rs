@@ -12,7 +12,6 @@ use crate::callers::{Callers, Load, PER_CONNECTION};
 use crate::cell::{self, Cell, Target, Times};
 use crate::disk::Device;
 use crate::host;
-use crate::keyspace::{self, KEYS};
 use crate::load::{CONNECTIONS, Operation, Run, Shape};
 use crate::rounds::Results;
 use crate::verdict::Settings;
@@ -60,10 +59,10 @@ impl Node {
         Ok(Results { shapes: vec![format!("put_c{CONNECTIONS}")], tables })
     }
 
-    /// Measures one cell. The watched prefixes lie evenly among the written keys, so that each put must search them.
+    /// Measures one cell. The watched prefixes have four lengths, none above that of the written keys, so each put must search them.
     fn measure(&self, watches: u64, times: Times, device: &Device) -> anyhow::Result<Cell> {
         let map = self.engine.map()?;
-        let prefixes: Vec<String> = (0..watches).map(|at| keyspace::key(at * KEYS / watches) + "/").collect();
+        let prefixes: Vec<String> = (0..watches).map(|at| format!("{at}/")).collect();
         let watchers = self.callers.wait(WAIT, watch_all(&map, &prefixes))?;
         let cell = cell::measure(self, SHAPE, times, device)?;
         self.callers.wait(WAIT, wake_all(&map, &prefixes, watchers))?;
@@ -89,9 +88,7 @@ async fn watch_all(map: &Map, prefixes: &[String]) -> anyhow::Result<Watchers> {
             Ok(())
         });
     }
-    // A watch registers when it is first polled, and this task runs behind all of theirs.
-    let map = map.clone();
-    tokio::spawn(async move { map.revision().await }).await??;
+    map.revision().await?; // it is answered behind the watches' first questions
     Ok(watchers)
 }
 

@@ -127,13 +127,16 @@ impl QueryError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WatchError {
-    /// A group keeps its last 65,536 entries with changes, or 64 MiB of them, and a cluster that was restored has another past.
+    /// A group keeps its last 65,536 entries with changes, or 64 MiB of them.
     /// Ask for the present revision, read what there is, and watch after that revision.
     #[error("what changed up to revision {from} is not known any more")]
     TooOld {
         /// The first revision that one can watch after.
         from: u64,
     },
+    /// The client has reached another cluster, as after a restore. Go on as after [`WatchError::TooOld`].
+    #[error("another cluster answers now, as after a restore, and its revisions are not those of this watch")]
+    OtherCluster,
     /// The group cannot be asked.
     #[error(transparent)]
     Read(#[from] QueryError),

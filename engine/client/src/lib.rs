@@ -38,6 +38,9 @@ pub use machine::{
 };
 pub use map::{Batch, Lease, Lock, Map, MapError};
 pub use raft::{EntryId, GroupId, Index, Term};
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use remote::trust;
 #[doc(hidden)]
 pub use remote::wire;
 pub use remote::{Client, ConnectError, Connector};

@@ -47,7 +47,7 @@ pub enum ReplayError {
     /// The bytes are not from [`Test::log`].
     #[error("this is no whole log of a test")]
     NoLog,
-    /// The machine cannot read this entry, for this reason.
+    /// The machine cannot read this entry, or fire its timers, for this reason.
     #[error("entry {0}: {1}")]
     Unreadable(u64, String),
     /// The machine's writes for this entry are not those of the machine that made the log.
@@ -180,8 +180,10 @@ impl<M: Machine> TestLink<M> {
     }
 
     fn tick(&self) {
-        let tick = lock(&self.replica).runner.tick();
-        self.lead(tick).expect("a machine knows its own ticks");
+        let replica = lock(&self.replica);
+        let tick = replica.runner.tick(&replica.keys, self.unix_ms(), replica.versions);
+        drop(replica);
+        self.lead(tick).unwrap_or_else(|halt| panic!("{halt}"));
     }
 
     fn lead(&self, mut entry: Vec<u8>) -> Result<Vec<u8>, Halt> {

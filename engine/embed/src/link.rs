@@ -71,6 +71,7 @@ impl NodeLink {
             bytes,
             fallback: None,
             files: None,
+            is_urgent: false,
             deadline,
             patience: self.deadline,
             completer,
@@ -81,9 +82,13 @@ impl NodeLink {
 }
 
 impl Link for NodeLink {
-    fn call(&self, Sending { group, is_write, bytes, fallback, .. }: Sending) -> Completion<CallAnswer> {
+    fn call(
+        &self,
+        Sending { group, is_write, is_urgent, bytes, fallback, .. }: Sending,
+    ) -> Completion<CallAnswer> {
         self.ask_with(group, if is_write { Kind::Write } else { Kind::Read }, bytes, |call| Call {
             fallback,
+            is_urgent,
             ..call
         })
     }

@@ -8,7 +8,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
-use ringraft::{Builder, Client, Engine, Map, Ordered, Test};
+use futures_util::StreamExt;
+use ringraft::{Builder, Client, Engine, Map, Ordered, Table, Test};
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -24,6 +25,31 @@ async fn one_node(dir: &Path, peers: &str) -> Result<(), Failure> {
     assert_eq!(watch.recv().await?.changes, [("user/7".into(), Some("ada".into()))]);
     engine.shutdown_async().await?;
     Ok(())
+}
+
+async fn through_tls(root: &Path, peers: &str, address: SocketAddr) -> Result<(), Failure> {
+    let [dir, cert, key] = ["tls", "cert.pem", "key.pem"].map(|name| root.join(name));
+    let made = rcgen::generate_simple_self_signed([address.ip().to_string()])?;
+    std::fs::write(&cert, made.cert.pem())?;
+    std::fs::write(&key, made.signing_key.serialize_pem())?;
+
+    let node = Engine::embedded(1, dir).peers(peers).client(address).password(PASSWORD);
+    let node = node.options(|all| (all.tls_cert, all.tls_key) = (Some(cert.clone()), Some(key)));
+    let engine = node.start_async(Map::machine).await?;
+    let map = Client::to([address]).password(PASSWORD).tls_ca(&cert)?.connect().await?.map()?;
+
+    let office = map.campaign("scheduler", "10.0.0.7:80", Duration::from_secs(10)).await?;
+    let winner = map.next_holder("scheduler", 0).await?; // in any program
+    assert_eq!((winner.token, winner.value), (office.token(), "10.0.0.7:80".into()));
+
+    const RATES: Table<(String, u16), f64> = Table::new("rates");
+    let rates = map.table(RATES);
+    let mut changes = rates.watch(&("euro".to_owned(),), map.revision().await?);
+    rates.put(&("euro".into(), 2030), &1.5).await?;
+    let (_revision, rows) = changes.next().await.ok_or("the watch has ended")??;
+    assert_eq!(rows, [(("euro".into(), 2030), Some(1.5))]);
+    office.unlock().await?;
+    Ok(engine.shutdown_async().await?)
 }
 
 fn without_a_cluster() -> Result<(), Failure> {
@@ -64,11 +90,12 @@ async fn three_nodes(
     let deposit = first::Command::Deposit { to: "ada".into(), amount: 100 };
     assert_eq!(bank.propose_once("order 17", &deposit).await?, Ok(100));
     assert_eq!(bank.propose_once("order 17", &deposit).await?, Ok(100));
+    assert_eq!(bank.query(&"ada".into()).await?, Some(100));
 
     for (node, (dir, client)) in (1..=3).map(|node| (node, of(node))) {
         engines.remove(0).shutdown_async().await?;
         let engine = settings(node, &dir, peers, client).start_async(|_| Ordered::from(second::Bank)).await?;
-        engine.ready(Duration::from_secs(30)).await?;
+        engine.caught_up(Duration::from_secs(30)).await?;
         engines.push(engine);
         assert_eq!(bank.propose(&deposit).await?, Ok(100 + 100 * i64::from(node)));
     }
@@ -95,7 +122,7 @@ async fn restore(
 
     let joined =
         settings(2, &other_empty_dir, &format!("1={one},2={two}"), clients[1]).start_async(bank).await?;
-    joined.ready(Duration::from_secs(30)).await?;
+    joined.caught_up(Duration::from_secs(30)).await?;
     let balance = joined.handle::<second::Bank>()?.query(&"ada".into()).await?;
     println!("ada has {balance:?} in the restored cluster");
     assert_eq!(balance, Some(501));
@@ -110,6 +137,7 @@ pub async fn main() -> Result<(), Failure> {
         listeners.map(|listener| listener.and_then(|it| it.local_addr()).expect("a free port"));
     let (root, backup) = (root.path(), root.path().join("backup"));
     one_node(&root.join("map"), &format!("1={one}")).await?;
+    through_tls(root, &format!("1={one}"), clients[0]).await?;
     without_a_cluster()?;
     three_nodes(root, &format!("1={one},2={two},3={three}"), clients, &backup).await?;
     restore(root, [one, two], clients, &backup).await

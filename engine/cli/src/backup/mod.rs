@@ -83,8 +83,11 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
     }
     amount.clear();
     // It is asked last, as the version may have risen meanwhile.
-    let machine = status::machine(&look.addresses())?.map(|machine| machine.id);
-    let catalog = Catalog::new(cluster, machine, began, groups);
+    let machine = status::machine(&look.addresses())?;
+    for difference in machine.iter().flat_map(|machine| &machine.differs) {
+        eprintln!("ringraft: {difference}; the backup has the data of the present leader");
+    }
+    let catalog = Catalog::new(cluster, machine.map(|machine| machine.id), began, groups);
     catalog.write(&args.out).map_err(|error| failed(error, &args.out))?;
     report(&catalog, args, begun.elapsed())
 }

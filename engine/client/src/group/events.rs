@@ -2,15 +2,17 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
-use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use futures_util::stream::{self, BoxStream, Peekable, Stream, StreamExt};
 use machine::call::changes::Written;
 use machine::{FormatError, KEY_BYTES_MAX, Machine};
 
 use super::handle::Handle;
 use crate::error::{QueryError, WatchError};
 use crate::link::feed::{Note, Subscription};
+use crate::link::lock;
 
 /// What one entry has changed under the prefix of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,17 +42,31 @@ impl Event {
 /// Every change under a prefix, once and in order, as a `Stream`. It waits through changes of leader and times without a quorum,
 /// and ends after its first error.
 pub struct Events {
-    stream: BoxStream<'static, Result<Event, WatchError>>,
+    reading: Arc<Mutex<Reading>>,
     ended: Option<WatchError>,
+}
+
+/// The stream of a watch. Until the program reads it, a background task looks for its first event, so that the history does not
+/// move past it.
+struct Reading {
+    stream: Peekable<BoxStream<'static, Result<Event, WatchError>>>,
+    has_reader: bool,
 }
 
 impl Events {
     pub(super) fn new<M: Machine>(handle: Handle<M>, mut prefix: Vec<u8>, seen: u64) -> Events {
         prefix.truncate(KEY_BYTES_MAX + 1);
-        let notes = handle.group().subscribe(&prefix);
+        let (notes, tasks) = (handle.group().subscribe(&prefix), handle.group().tasks());
         let watcher = Watcher { handle, prefix, notes, seen, goal: 0, ready: VecDeque::new() };
         let stream = stream::unfold(watcher, async |mut watcher| Some((watcher.next().await, watcher)));
-        Events { stream: stream.boxed(), ended: None }
+        let reading = Arc::new(Mutex::new(Reading { stream: stream.boxed().peekable(), has_reader: false }));
+        let shared = Arc::downgrade(&reading);
+        tasks.spawn(std::future::poll_fn(move |context| {
+            let Some(shared) = shared.upgrade() else { return Poll::Ready(()) };
+            let Reading { stream, has_reader: false } = &mut *lock(&shared) else { return Poll::Ready(()) };
+            Pin::new(stream).poll_peek(context).map(drop)
+        }));
+        Events { reading, ended: None }
     }
 
     /// The next event. A future that is dropped loses none.
@@ -71,7 +87,10 @@ impl Stream for Events {
         if self.ended.is_some() {
             return Poll::Ready(None);
         }
-        let next = ready!(self.stream.poll_next_unpin(context));
+        let mut reading = lock(&self.reading);
+        reading.has_reader = true;
+        let next = ready!(reading.stream.poll_next_unpin(context));
+        drop(reading);
         self.ended = next.as_ref().and_then(|next| next.as_ref().err().cloned());
         Poll::Ready(next)
     }

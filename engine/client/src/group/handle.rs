@@ -27,12 +27,13 @@ const OWN_ID_BYTES: usize = 32;
 /// Its calls behave as those of [`Group`].
 pub struct Handle<M> {
     group: Group,
+    is_urgent: bool,
     machine: PhantomData<fn() -> M>,
 }
 
 impl<M> Clone for Handle<M> {
     fn clone(&self) -> Handle<M> {
-        Handle { group: self.group.clone(), machine: PhantomData }
+        Handle { group: self.group.clone(), ..*self }
     }
 }
 
@@ -45,7 +46,12 @@ impl<M: Machine> std::fmt::Debug for Handle<M> {
 impl<M: Machine> Handle<M> {
     /// A group that the engine was started with `M` for.
     pub fn new(group: Group) -> Handle<M> {
-        Handle { group, machine: PhantomData }
+        Handle { group, is_urgent: false, machine: PhantomData }
+    }
+
+    /// A handle whose calls go before those that wait.
+    pub(crate) fn urgent(&self) -> Handle<M> {
+        Handle { is_urgent: true, ..self.clone() }
     }
 
     /// The group itself.
@@ -183,8 +189,14 @@ impl<M: Machine> Handle<M> {
         postcard: impl FnOnce() -> Result<Vec<u8>, FormatError>,
     ) -> Sent {
         let fallback = self.group.link.wants_fallback().then(|| Arc::new(Fallback::new(postcard())));
-        let request =
-            Sending { group: self.group.id, is_write, is_typed: true, bytes, fallback: fallback.clone() };
+        let request = Sending {
+            group: self.group.id,
+            is_write,
+            is_typed: true,
+            is_urgent: self.is_urgent,
+            bytes,
+            fallback: fallback.clone(),
+        };
         Sent { answer: self.group.link.call(request), fallback }
     }
 }

@@ -99,7 +99,14 @@ impl Group {
     }
 
     fn call(&self, is_write: bool, bytes: Vec<u8>) -> Completion<CallAnswer> {
-        self.link.call(Sending { group: self.id, is_write, is_typed: false, bytes, fallback: None })
+        self.link.call(Sending {
+            group: self.id,
+            is_write,
+            is_typed: false,
+            is_urgent: false,
+            bytes,
+            fallback: None,
+        })
     }
 
     pub(crate) fn subscribe(&self, prefix: &[u8]) -> Subscription {

@@ -1,7 +1,7 @@
 //! The watchers of one replica, by their prefixes. A change costs only the watchers that it concerns.
 
-use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, Mutex};
 
 use machine::call::changes::{News, Written};
@@ -18,6 +18,8 @@ pub struct Hub(Arc<Mutex<Watchers>>);
 struct Watchers {
     /// By prefix and number.
     feeds: BTreeMap<Vec<u8>, BTreeMap<u64, Feed>>,
+    /// The number of watchers by the length and the checksum of their prefix. It spares most keys the search in `feeds`.
+    checksums: BTreeMap<usize, HashMap<u32, usize>>,
     count: u64,
     /// The last revision that was published.
     revision: u64,
@@ -33,12 +35,9 @@ impl Hub {
         watchers.count += 1;
         let number = watchers.count;
         watchers.feeds.entry(prefix.clone()).or_default().insert(number, feed.clone());
-        Subscription::new(feed, move || {
-            let all = &mut lock(&hub.0).feeds;
-            if all.get_mut(&prefix).is_some_and(|feeds| feeds.remove(&number).is_some() && feeds.is_empty()) {
-                all.remove(&prefix);
-            }
-        })
+        *watchers.checksums.entry(prefix.len()).or_default().entry(crc32fast::hash(&prefix)).or_default() +=
+            1;
+        Subscription::new(feed, move || lock(&hub.0).remove(&prefix, number))
     }
 
     /// Gives each watcher the changes under its prefix.
@@ -74,27 +73,39 @@ impl Hub {
 }
 
 impl Watchers {
+    fn remove(&mut self, prefix: &[u8], number: u64) {
+        if self.feeds.get_mut(prefix).is_some_and(|feeds| feeds.remove(&number).is_some() && feeds.is_empty())
+        {
+            self.feeds.remove(prefix);
+        }
+        let (counts, checksum) = (self.checksums.entry(prefix.len()).or_default(), crc32fast::hash(prefix));
+        match counts.remove(&checksum) {
+            Some(count @ 2..) => drop(counts.insert(checksum, count - 1)),
+            _ if counts.is_empty() => drop(self.checksums.remove(&prefix.len())),
+            _ => {}
+        }
+    }
+
     fn tell_all(&self, note: &Note) {
         self.feeds.values().flat_map(BTreeMap::values).for_each(|feed| feed.push(note.clone()));
     }
 
     /// Finds the watched prefixes that a change concerns.
     fn each_prefix<'w>(&'w self, change: Written<'_>, mut take: impl FnMut(&'w [u8])) {
-        let (Written::Key(mut key, _) | Written::Cleared(mut key, _)) = change;
+        let (Written::Key(key, _) | Written::Cleared(key, _)) = change;
         if let Written::Cleared(..) = change {
             let later =
                 self.feeds.range::<[u8], _>((Excluded(key), Unbounded)).map(|(prefix, _)| &prefix[..]);
             later.take_while(|prefix| change.concerns(prefix)).for_each(&mut take);
         }
-        // Each further prefix of the key is also one of the nearest watched prefix before it.
-        while let Some((prefix, _)) = self.feeds.range::<[u8], _>((Unbounded, Included(key))).next_back() {
-            let mut shared = std::iter::zip(prefix, key).take_while(|(one, other)| one == other).count();
-            if shared == prefix.len() {
+        let (mut hasher, mut hashed) = (crc32fast::Hasher::new(), 0);
+        for (&len, counts) in self.checksums.range(..=key.len()) {
+            hasher.update(&key[std::mem::replace(&mut hashed, len)..len]);
+            if counts.contains_key(&hasher.clone().finalize())
+                && let Some((prefix, _)) = self.feeds.get_key_value(&key[..len])
+            {
                 take(prefix);
-                let Some(shorter) = shared.checked_sub(1) else { return };
-                shared = shorter;
             }
-            key = &key[..shared];
         }
     }
 }
@@ -121,7 +132,8 @@ mod tests {
                 );
             }
             drop(subscriptions);
-            assert!(lock(&hub.0).feeds.is_empty());
+            let watchers = lock(&hub.0);
+            assert!(watchers.feeds.is_empty() && watchers.checksums.is_empty());
         }
     }
 }

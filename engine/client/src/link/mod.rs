@@ -22,6 +22,8 @@ pub struct Sending {
     pub is_write: bool,
     /// It is for a [`Machine`](machine::Machine), so a command can take an id.
     pub is_typed: bool,
+    /// It renews a lease, and goes before the calls that wait.
+    pub is_urgent: bool,
     /// The command or query.
     pub bytes: Vec<u8>,
     /// Its form below feature level 3.

@@ -30,6 +30,9 @@ pub enum MapError {
         /// The first entry that one can watch behind.
         from: u64,
     },
+    /// As [`WatchError::OtherCluster`].
+    #[error("{}", WatchError::OtherCluster)]
+    OtherCluster,
     /// A lease has ended, or was not renewed in time. Nothing was changed.
     #[error("the lease has ended")]
     LeaseLost,
@@ -58,6 +61,7 @@ impl From<WatchError> for MapError {
     fn from(error: WatchError) -> MapError {
         match error {
             WatchError::TooOld { from } => MapError::TooOld { from },
+            WatchError::OtherCluster => MapError::OtherCluster,
             WatchError::Read(error) => MapError::Read(error),
         }
     }

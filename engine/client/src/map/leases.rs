@@ -71,6 +71,7 @@ pub(super) fn grant(handle: Handle<MapMachine>, time: Duration, changes: Vec<Pai
             if tasks.now() + time / 2 > until {
                 until = tasks.now() + time;
                 handle
+                    .urgent()
                     .propose(&Commit::of(Clause::Renew(id)))
                     .await?
                     .then_some(())
@@ -102,7 +103,7 @@ async fn renew(handle: &Handle<MapMachine>, id: u64, time: Duration, holding: &M
         let until = lock(holding).until;
         tasks.until(until - time * 2 / 3).await;
         let sent = tasks.now();
-        let renewal = async { handle.propose(&Commit::of(Clause::Renew(id))).await };
+        let renewal = async { handle.urgent().propose(&Commit::of(Clause::Renew(id))).await };
         match select(pin!(tasks.until(until)), pin!(renewal)).await {
             Either::Right((Ok(true), _)) if tasks.now() < until => lock(holding).until = sent + time,
             Either::Right((Err(_), _)) => tasks.back_off().await,

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, StreamExt};
@@ -13,7 +13,6 @@ use super::writing::own;
 use super::{Answer, Change, Map, MapError, MapMachine, bytes, wrong_answer};
 use crate::group::{Event, Events, Handle};
 use crate::link::feed::Note;
-use crate::link::lock;
 
 /// The changes of a map under a prefix, as they come. As a `Stream` it is like [`Events`].
 #[derive(Debug)]
@@ -22,8 +21,8 @@ pub struct Watch {
     prefix: Vec<u8>,
     /// The revision up to which all changes were given out.
     seen: Arc<AtomicU64>,
-    /// The stream, once it is used. The mutex keeps a watch `Sync`.
-    events: Mutex<Option<Events>>,
+    /// The stream. [`Watch::changes`] drops it.
+    events: Option<Events>,
     /// The stream has given the error in `group`.
     has_ended: bool,
 }
@@ -36,13 +35,8 @@ impl Map {
         let is_parted =
             self.ranges.iter().any(|(first, _)| first.len() > prefix.len() && first.starts_with(&prefix));
         let group = if is_parted { Err(MapError::SeveralRanges) } else { self.place(&prefix).cloned() };
-        Watch {
-            group,
-            prefix,
-            seen: Arc::new(AtomicU64::new(after)),
-            events: Mutex::new(None),
-            has_ended: false,
-        }
+        let events = group.as_ref().ok().map(|group| group.watch(own(&prefix), after));
+        Watch { group, prefix, seen: Arc::new(AtomicU64::new(after)), events, has_ended: false }
     }
 }
 
@@ -60,7 +54,7 @@ impl Watch {
     ///
     /// An answer that is dropped loses nothing: the next one has its changes, too.
     pub fn changes(&mut self) -> Answer<Vec<Change>> {
-        *lock(&self.events) = None;
+        self.events = None;
         let (group, prefix, seen) = (self.group.clone(), self.prefix.clone(), Arc::clone(&self.seen));
         Answer::new(async move { next_changes(&group?, &prefix, &seen).await })
     }
@@ -72,8 +66,8 @@ impl Watch {
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Event, MapError>> {
         let group = self.group.as_ref().map_err(MapError::clone)?;
-        let begin = || group.watch(own(&self.prefix), self.seen());
-        let next = ready!(lock(&self.events).get_or_insert_with(begin).poll_next_unpin(context));
+        let begin = || group.watch(own(&self.prefix), self.seen.load(Ordering::Relaxed));
+        let next = ready!(self.events.get_or_insert_with(begin).poll_next_unpin(context));
         let next = next.expect("it is not polled after its error").map(of_program).map_err(MapError::from);
         match &next {
             Ok(event) => self.seen.store(event.revision, Ordering::Relaxed),

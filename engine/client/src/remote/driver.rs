@@ -1,5 +1,6 @@
 //! The thread of a client. It keeps a connection to one node, and turns to the next when that one closes it or falls silent.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,9 +18,9 @@ use crate::link::lock;
 
 /// The time between two looks at calls that wait, and between two rounds through all nodes.
 const TICK: Duration = Duration::from_millis(50);
-const PING_EVERY: Duration = Duration::from_millis(500);
+const PING_EVERY: Duration = Duration::from_millis(250);
 /// A node that leaves a ping unanswered for this long is given up.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const SILENCE_MAX: Duration = Duration::from_millis(1500);
 
 pub(super) const WAKER: Token = Token(0);
 const SOCKET: Token = Token(1);
@@ -59,17 +60,18 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn run(mut self) {
+        let mut addresses = VecDeque::from(self.connector.addresses.clone());
         for round in 0.. {
-            let mut addresses = self.connector.addresses.clone();
-            let learnt = self.known.iter().flat_map(|known| &known.addresses);
-            addresses.extend(learnt.filter(|address| !self.connector.addresses.contains(address)).cloned());
             let (mut reasons, mut is_final) = (Vec::new(), true);
-            for address in addresses {
+            while reasons.len() < addresses.len()
+                && let Some(address) = addresses.pop_front()
+            {
                 let Err(error) = self.serve(&address, round) else { return };
                 tracing::debug!(address, %error, "turns to the next node");
                 lock(&self.inbox.session).handle_loss(self.inbox.began.elapsed());
                 is_final &= matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput);
                 reasons.push(format!("{address}: {error}"));
+                self.learn(&mut addresses, address);
             }
             let is_late = self.inbox.began.elapsed() >= self.connector.timeout;
             if let Some(caller) = self.connecting.take_if(|_| is_final || is_late) {
@@ -83,6 +85,15 @@ impl Driver {
             }
             std::thread::park_timeout(if is_final { SILENCE_MAX } else { TICK });
         }
+    }
+
+    /// Brings the queue of addresses up to date with the last greeting. The address that has failed comes last.
+    fn learn(&self, addresses: &mut VecDeque<String>, failed: String) {
+        let learnt = self.known.as_ref().map_or(&[][..], |known| &known.addresses);
+        let new: Vec<_> =
+            learnt.iter().filter(|address| **address != failed && !addresses.contains(address)).collect();
+        addresses.extend(new.into_iter().cloned().chain([failed]));
+        addresses.retain(|address| learnt.contains(address) || self.connector.addresses.contains(address));
     }
 
     /// Uses one node until it fails, or until the client is over.
@@ -133,10 +144,11 @@ impl Driver {
                 let (before, received) = (socket.input.len(), socket.receive());
                 asked = asked.filter(|_| socket.input.len() == before || !is_greeted);
                 is_greeted |= self.handle_input(&mut socket.input)?;
-                is_readable = received?;
+                is_readable = received.map_err(|error| if is_greeted { error } else { ungreeted(error) })?;
             }
             if asked.is_some_and(|asked| now - asked >= SILENCE_MAX) {
-                return Err(io::Error::other("it does not answer"));
+                let silent = io::Error::other("it does not answer");
+                return Err(if is_greeted { silent } else { ungreeted(silent) });
             }
         }
     }
@@ -169,11 +181,21 @@ impl Driver {
     }
 }
 
+/// Adds the usual causes to the end of a connection that has brought no greeting.
+fn ungreeted(error: io::Error) -> io::Error {
+    if error.kind() == ErrorKind::PermissionDenied {
+        return error;
+    }
+    io::Error::other(format!(
+        "{error} (is this a node's client address, not that for its peers, and do both sides agree on TLS?)"
+    ))
+}
+
 /// A node's error. All but `TRYAGAIN` would come again.
 fn refusal(error: String) -> io::Error {
     match error.strip_prefix("TRYAGAIN ") {
         Some(reason) => io::Error::other(reason),
-        None if error.starts_with("ERR unknown command") => {
+        None if error.starts_with("ERR unknown command") || error.starts_with("ERR AUTH") => {
             refusal("it serves Redis, and no machine of the library".to_owned())
         }
         None => io::Error::new(ErrorKind::PermissionDenied, error),

@@ -3,6 +3,8 @@
 mod driver;
 mod session;
 mod socket;
+#[cfg(feature = "tls")]
+pub mod trust;
 pub mod wire;
 
 use std::fmt;
@@ -124,7 +126,7 @@ impl Connector {
         Connector { tls: Some(config), ..self }
     }
 
-    /// Speaks TLS, and trusts the authorities in a PEM file.
+    /// Speaks TLS, and trusts the authorities in a PEM file. That may be a node's self-signed certificate.
     ///
     /// # Errors
     /// The file cannot be read, or has no certificate.
@@ -140,13 +142,16 @@ impl Connector {
         let wrong =
             |cause: &dyn fmt::Display| ConnectError::Refused(format!("{}: {cause}", file.as_ref().display()));
         let all: Result<Vec<_>, _> = CertificateDer::pem_file_iter(&file).and_then(Iterator::collect);
-        let mut roots = rustls::RootCertStore::empty();
-        if roots.add_parsable_certificates(all.map_err(|error| wrong(&error))?).0 == 0 {
-            return Err(wrong(&"it has no certificate in PEM"));
-        }
-        let config = rustls::ClientConfig::builder_with_provider(default_provider().into());
-        let config = config.with_safe_default_protocol_versions().map_err(|error| wrong(&error))?;
-        Ok(self.tls(config.with_root_certificates(roots).with_no_client_auth().into()))
+        let (trusted, mut roots) = (all.map_err(|error| wrong(&error))?, rustls::RootCertStore::empty());
+        roots.add_parsable_certificates(trusted.iter().cloned());
+        let provider = Arc::new(default_provider());
+        let signed =
+            rustls::client::WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
+        let signed = signed.build().map_err(|_| wrong(&"it has no certificate in PEM"))?;
+        let config = rustls::ClientConfig::builder_with_provider(provider);
+        let config = config.with_safe_default_protocol_versions().map_err(|error| wrong(&error))?.dangerous();
+        let config = config.with_custom_certificate_verifier(Arc::new(trust::Verifier { signed, trusted }));
+        Ok(self.tls(config.with_no_client_auth().into()))
     }
 
     /// Connects to the first node that serves. On a plain thread, give the future to [`wait`](crate::wait).

@@ -20,17 +20,20 @@ const WAITING_MAX: (usize, usize) = (1 << 20, 256 << 20);
 /// No call is added to a longer buffer of unsent bytes.
 pub(super) const OUT_BYTES: usize = 256 << 10;
 
+/// Orders the calls that wait: whether a call is not urgent, and its number.
+type Rank = (bool, u64);
+
 #[derive(Default)]
 pub(super) struct Session {
     id: [u8; 16],
     timeout: Duration,
-    /// Numbers the calls and watches.
+    /// Numbers the calls, the watches, and the uses of slots.
     count: u64,
     calls: BTreeMap<u64, OpenCall>,
     bytes: usize,
-    unsent: BTreeSet<u64>,
+    unsent: BTreeSet<Rank>,
     /// Calls that are sent again at the next tick.
-    refused: Vec<u64>,
+    refused: Vec<Rank>,
     under_way: usize,
     /// The count of slots, and those that are free.
     slots: (u32, Vec<u32>),
@@ -52,6 +55,12 @@ struct OpenCall {
     /// An earlier sending may have been applied.
     is_in_doubt: bool,
     caller: Completer<CallAnswer>,
+}
+
+impl OpenCall {
+    fn rank(&self, id: u64) -> Rank {
+        (!self.request.is_urgent, id)
+    }
 }
 
 struct OpenWatch {
@@ -81,10 +90,8 @@ impl Session {
 
     pub(super) fn call(&mut self, now: Duration, request: Sending, caller: Completer<CallAnswer>) {
         let bytes = request.bytes.len();
-        if self.calls.len() >= WAITING_MAX.0
-            || self.bytes + bytes > WAITING_MAX.1
-            || bytes > raft::COMMAND_BYTES_MAX
-        {
+        let is_full = self.calls.len() >= WAITING_MAX.0 || self.bytes + bytes > WAITING_MAX.1;
+        if is_full && !request.is_urgent || bytes > raft::COMMAND_BYTES_MAX {
             return caller.complete((Outcome::Busy, Vec::new()));
         }
         (self.count, self.bytes) = (self.count + 1, self.bytes + bytes);
@@ -97,8 +104,8 @@ impl Session {
             is_in_doubt: false,
             caller,
         };
+        self.unsent.insert(call.rank(self.count));
         self.calls.insert(self.count, call);
-        self.unsent.insert(self.count);
     }
 
     pub(super) fn watch(&mut self, group: GroupId, prefix: &[u8], feed: Feed) -> u64 {
@@ -121,7 +128,7 @@ impl Session {
         out.append(&mut self.out);
         while out.len() < OUT_BYTES
             && self.under_way + self.refused.len() < CALLS_MAX
-            && let Some(id) = self.unsent.pop_first()
+            && let Some((_, id)) = self.unsent.pop_first()
         {
             let Some(OpenCall { request, slot, is_under_way, .. }) = self.calls.get_mut(&id) else {
                 continue;
@@ -130,7 +137,12 @@ impl Session {
                 let (count, free) = &mut self.slots;
                 *count += u32::from(free.is_empty());
                 let slot = slot.insert(free.pop().unwrap_or(*count));
-                request::add_id(&mut request.bytes, &[&self.id[..], &slot.to_le_bytes()].concat(), id);
+                self.count += 1;
+                request::add_id(
+                    &mut request.bytes,
+                    &[&self.id[..], &slot.to_le_bytes()].concat(),
+                    self.count,
+                );
             }
             let kind = if request.is_write { PacketKind::Write } else { PacketKind::Read };
             Packet { kind, id, number: request.group.0.into(), body: &request.bytes }.encode_request(out);
@@ -162,9 +174,9 @@ impl Session {
             now.saturating_sub(call.made) < self.timeout && (call.request.is_typed || !call.is_in_doubt);
         match outcome {
             Outcome::NotLeader | Outcome::Refused | Outcome::Unknown if may_repeat => {
-                return self.refused.push(id);
+                return self.refused.push(call.rank(id));
             }
-            Outcome::TooLong => return self.refused.push(id),
+            Outcome::TooLong => return self.refused.push(call.rank(id)),
             Outcome::Done => self.progress = now,
             _ => {}
         }
@@ -173,7 +185,7 @@ impl Session {
 
     fn finish(&mut self, id: u64, outcome: Outcome, body: &[u8]) {
         let Some(call) = self.calls.remove(&id) else { return };
-        self.unsent.remove(&id);
+        self.unsent.remove(&call.rank(id));
         self.slots.1.extend(call.slot);
         (self.bytes, self.under_way) =
             (self.bytes - call.bytes, self.under_way - usize::from(call.is_under_way));
@@ -209,9 +221,7 @@ impl Session {
 
     /// Another cluster answers, as after a restore. Its revisions are not those that the watches have seen.
     pub(super) fn handle_other_cluster(&mut self) {
-        self.watches
-            .drain()
-            .for_each(|(_, watch)| watch.feed.push(Note::End(WatchError::TooOld { from: 0 })));
+        self.watches.drain().for_each(|(_, watch)| watch.feed.push(Note::End(WatchError::OtherCluster)));
         self.out.clear();
     }
 }
@@ -228,11 +238,15 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(10);
 
     fn write(session: &mut Session, is_typed: bool) -> Completion<CallAnswer> {
+        write_as(session, is_typed, false)
+    }
+
+    fn write_as(session: &mut Session, is_typed: bool, is_urgent: bool) -> Completion<CallAnswer> {
         let (bytes, (caller, answer)) =
             (request::command::<MapMachine>(Format::Named, &Default::default()).unwrap(), completion());
         session.call(
             NOW,
-            Sending { group: GroupId(1), is_write: true, is_typed, bytes, fallback: None },
+            Sending { group: GroupId(1), is_write: true, is_typed, is_urgent, bytes, fallback: None },
             caller,
         );
         answer
@@ -242,6 +256,21 @@ mod tests {
         let mut out = Vec::new();
         session.poll_out(&mut out);
         out
+    }
+
+    #[test]
+    fn a_renewal_overtakes_and_the_numbers_of_its_slot_still_rise() {
+        let session = &mut Session::new([7; 16], TIMEOUT);
+        let _answers: Vec<_> = (0..=CALLS_MAX).map(|at| write_as(session, true, at == CALLS_MAX)).collect();
+        let (overtaken, renewal) = (CALLS_MAX as u64, CALLS_MAX as u64 + 1);
+        let slot_and_number =
+            |call: &OpenCall| (call.slot, u64::from_le_bytes(*call.request.bytes.last_chunk().unwrap()));
+        sent(session);
+        let first = slot_and_number(&session.calls[&renewal]);
+        session.handle_answer(NOW, renewal, Outcome::Done, &[]);
+        sent(session);
+        let second = slot_and_number(&session.calls[&overtaken]);
+        assert!((first.0, second.0) == (Some(1), Some(1)) && first.1 < second.1);
     }
 
     #[test]

@@ -66,7 +66,7 @@ pub struct Greeting {
     pub machine: String,
     /// The number of its groups.
     pub groups: u32,
-    /// Where its nodes serve clients.
+    /// Where its nodes serve clients. The greeting node is the last, as the list is needed when that one fails.
     pub addresses: Vec<String>,
 }
 
@@ -115,7 +115,9 @@ pub(super) fn encode_bulk(parts: &[&[u8]], out: &mut Vec<u8>) {
 /// The node's error, or that it speaks another protocol.
 pub(super) fn next_packet<'b>(input: &mut &'b [u8]) -> Result<Option<Packet<'b>>, String> {
     const LINE_BYTES_MAX: usize = 4096;
-    let foreign = || "it does not speak the protocol of ringraft's clients".to_owned();
+    let foreign = || {
+        "it does not speak the protocol of ringraft's clients: give a node's client address, not that for its peers".to_owned()
+    };
     *input = input.strip_prefix(b"+OK\r\n").unwrap_or(input);
     let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
         return if input.len() < LINE_BYTES_MAX { Ok(None) } else { Err(foreign()) };

@@ -11,6 +11,7 @@ use node::backup::catalog::{self, Catalog};
 use node::backup::{BackupError, disk_failed, prepare, sync, verify_file};
 use node::data_dir::ClusterId;
 use node::members::Ask;
+use node::observe::status::EngineStatus;
 use node::request::Kind;
 use node::request::calls::Call;
 use node::request::control::{FENCE_REQUEST, fence_in_answer};
@@ -64,6 +65,9 @@ impl Backup {
             .all()
             .map(|group| self.copy(&self.checkpoint(group)?, slots, out))
             .collect::<Result<_, _>>()?;
+        for of in EngineStatus::of(directory).groups.iter().filter(|of| of.differs_at.is_some()) {
+            tracing::warn!(group = %of.group, "the backup is of a replica that differs from its leader");
+        }
         let (cluster, machine) =
             (ClusterId(directory.nodes.cluster()), directory.machine.of_data().of_program());
         Catalog::new(cluster.to_string(), machine, began, groups).write(out).map_err(disk_failed(out))

@@ -12,6 +12,7 @@ use crate::link::NodeLink;
 use machine::call::Fallback;
 use machine::call::completion::{Completer, completion};
 use node::directory::Directory;
+use node::observe::status::EngineStatus;
 use node::request::calls::Call;
 use node::request::control::serves_request;
 use node::request::{Kind, Outcome};
@@ -35,6 +36,9 @@ pub enum ReadyError {
     /// Some groups have no leader that answers yet.
     #[error("not ready: {0}")]
     Waiting(Waiting),
+    /// This node lacks data or a vote. Only [`Engine::caught_up`] says so.
+    #[error("not ready: {0}")]
+    Behind(String),
     /// A group has stopped on this node, as its machine cannot apply an entry or is not the cluster's.
     #[error("group {0} has stopped on this node: {1}")]
     Stopped(GroupId, String),
@@ -51,18 +55,23 @@ pub struct Waiting {
     pub groups: Vec<GroupId>,
     /// The nodes that this one has no connection with.
     pub unreachable: Vec<NodeId>,
+    /// What this node knows of the reasons, as [`EngineStatus::waiting`] says it.
+    pub reasons: Option<String>,
 }
 
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Waiting { groups, unreachable } = self;
+        let Waiting { groups, unreachable, reasons } = self;
         let names: Vec<String> = groups.iter().take(GROUPS_NAMED).map(GroupId::to_string).collect();
         write!(f, "no leader answers yet for group {}", names.join(", "))?;
         if groups.len() > names.len() {
             write!(f, " and {} more", groups.len() - names.len())?;
         }
         let nodes: Vec<String> = unreachable.iter().map(NodeId::to_string).collect();
-        if nodes.is_empty() { Ok(()) } else { write!(f, "; no connection with node {}", nodes.join(", ")) }
+        if !nodes.is_empty() {
+            write!(f, "; no connection with node {}", nodes.join(", "))?;
+        }
+        reasons.iter().try_for_each(|reasons| write!(f, "; {reasons}"))
     }
 }
 
@@ -76,18 +85,19 @@ impl Engine {
     /// # Errors
     /// See [`ReadyError`]: it says which groups do not answer, and which nodes are missing.
     pub fn ready(&self, timeout: Duration) -> impl Future<Output = Result<(), ReadyError>> + Send + use<> {
-        let (completer, ready) = completion();
-        let asked = self.asked();
-        // A thread, as a future that any executor can poll has no clock.
-        let thread = std::thread::Builder::new().name("ringraft-ready".to_owned());
-        let started = thread.spawn(move || {
-            let outcome = asked.wait(timeout, &|| completer.is_awaited());
-            Completer::complete(completer, outcome);
-        });
-        if let Err(error) = started {
-            tracing::warn!(%error, "no thread to wait on");
-        }
-        async move { ready.await.unwrap_or(Err(ReadyError::Dead)) }
+        self.asked().wait_in_thread(timeout)
+    }
+
+    /// Waits as [`Engine::ready`] does, and then until this node has the data of every group and a vote in it. After a restart or
+    /// a join, wait for this before another node stops.
+    ///
+    /// # Errors
+    /// See [`ReadyError`].
+    pub fn caught_up(
+        &self,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), ReadyError>> + Send + use<> {
+        Asked { wants_data: true, ..self.asked() }.wait_in_thread(timeout)
     }
 
     /// [`Engine::ready`] for plain threads.
@@ -99,7 +109,11 @@ impl Engine {
     }
 
     fn asked(&self) -> Asked {
-        Asked { directory: Arc::clone(&self.running.directory), listed: self.running.listed.clone() }
+        Asked {
+            directory: Arc::clone(&self.running.directory),
+            listed: self.running.listed.clone(),
+            wants_data: false,
+        }
     }
 }
 
@@ -108,9 +122,25 @@ struct Asked {
     directory: Arc<Directory>,
     /// The nodes that the engine was started with: all it knows before the cluster has formed.
     listed: Vec<NodeId>,
+    /// The node must also have caught up, and have its votes.
+    wants_data: bool,
 }
 
 impl Asked {
+    fn wait_in_thread(self, timeout: Duration) -> impl Future<Output = Result<(), ReadyError>> + Send {
+        let (completer, ready) = completion();
+        // A thread, as a future that any executor can poll has no clock.
+        let thread = std::thread::Builder::new().name("ringraft-ready".to_owned());
+        let started = thread.spawn(move || {
+            let outcome = self.wait(timeout, &|| completer.is_awaited());
+            Completer::complete(completer, outcome);
+        });
+        if let Err(error) = started {
+            tracing::warn!(%error, "no thread to wait on");
+        }
+        async move { ready.await.unwrap_or(Err(ReadyError::Dead)) }
+    }
+
     fn wait(&self, timeout: Duration, is_awaited: &dyn Fn() -> bool) -> Result<(), ReadyError> {
         let start = Instant::now();
         let mut silent: Vec<GroupId> = (0..=self.directory.placement.groups).map(GroupId).collect();
@@ -122,14 +152,28 @@ impl Asked {
             silent = still_silent;
             let stopped = |id| Some(ReadyError::Stopped(id, self.directory.groups.stopped(id)?));
             (1..=self.directory.placement.groups).map(GroupId).find_map(stopped).map_or(Ok(()), Err)?;
+            let is_over = start.elapsed() >= timeout || !is_awaited();
             if silent.is_empty() {
-                return Ok(());
-            }
-            if start.elapsed() >= timeout || !is_awaited() {
-                return Err(ReadyError::Waiting(Waiting { groups: silent, unreachable: self.unreachable() }));
+                match self.wants_data.then(|| self.lack()).flatten() {
+                    None => return Ok(()),
+                    Some(lack) if is_over => return Err(ReadyError::Behind(lack)),
+                    Some(_) if self.directory.is_dead() => return Err(ReadyError::Dead),
+                    Some(_) => {}
+                }
+            } else if is_over {
+                let (unreachable, reasons) = (self.unreachable(), EngineStatus::of(&self.directory).waiting);
+                return Err(ReadyError::Waiting(Waiting { groups: silent, unreachable, reasons }));
             }
             std::thread::park_timeout(ASK_EVERY);
         }
+    }
+
+    /// A sentence about the data or the vote that this node lacks.
+    fn lack(&self) -> Option<String> {
+        let EngineStatus { node, groups, behind, .. } = EngineStatus::of(&self.directory);
+        let voteless =
+            groups.iter().find(|of| !of.config.voters.contains(&node) || !of.config.outgoing.is_empty());
+        behind.or(voteless.map(|of| format!("this node has no vote in group {} yet", of.group)))
     }
 
     /// Those of `groups` whose leader does not answer now.
@@ -175,7 +219,7 @@ mod tests {
         let waiting = |groups: u32, unreachable: &[u16]| {
             let groups = (1..=groups).map(GroupId).collect();
             let unreachable = unreachable.iter().copied().map(NodeId).collect();
-            ReadyError::Waiting(Waiting { groups, unreachable }).to_string()
+            ReadyError::Waiting(Waiting { groups, unreachable, reasons: None }).to_string()
         };
         assert_eq!(waiting(2, &[]), "not ready: no leader answers yet for group 1, 2");
         let long = "not ready: no leader answers yet for group 1, 2, 3, 4, 5, 6, 7, 8 and 3 more; no connection with node 2, 3";

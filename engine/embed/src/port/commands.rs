@@ -223,7 +223,8 @@ impl Asking {
             (_, Err(too_low)) => return client.dismiss(&format!("TRYAGAIN {too_low}")),
             _ => client.is_greeted = true,
         }
-        let nodes = directory.nodes.all();
+        let mut nodes = directory.nodes.all().to_vec();
+        nodes.sort_by_key(|node| (node.node <= directory.node, node.node));
         let addresses =
             nodes.iter().map(|node| Address { host: node.client_host.clone(), port: node.client_port });
         let greeting = Greeting {

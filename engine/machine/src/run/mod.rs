@@ -24,8 +24,10 @@ use serde::{Deserialize, Serialize};
 use crate::call::changes::{Written, encode_under};
 use crate::call::reply::{self, NoValue};
 use crate::call::request::{self, Logged, Query};
+use crate::call::{put_sized, take_sized};
 use crate::definition::{Entry, Machine};
 use crate::format::{Format, FormatError};
+use crate::state::reserved::Reserved;
 use crate::state::{Cursors, Keys, NotYet, Tx, View, Writes};
 use audit::Audit;
 use history::History;
@@ -49,6 +51,8 @@ struct Head {
     revision: u64,
     /// No timer has a smaller key. `None`: no timer is set.
     next_timer: Option<Arc<[u8]>>,
+    /// A tick of this time was skipped, and its timers have not all fired since. They fire only in a tick that its leader has tried.
+    skipped_ms: Option<u64>,
     history: History,
 }
 
@@ -60,6 +64,8 @@ pub struct Effect<'b> {
     pub changes: Vec<u8>,
     /// The reply for the caller.
     pub reply: Vec<u8>,
+    /// The name of the timer that a tick drops.
+    pub dropped_timer: Option<&'b [u8]>,
     head: Head,
     /// The running hash after the entry, if the machine was called.
     hash: Option<u32>,
@@ -76,6 +82,16 @@ pub enum Halt {
     /// This program cannot read it.
     #[error("the state machine does not know the command: {0}")]
     Unknown(#[from] FormatError),
+    /// The machine has panicked at a timer.
+    #[error("the state machine panicked at the timer \"{}\": {message}", name[..name.len().min(64)].escape_ascii())]
+    Timer {
+        /// The timer's time.
+        unix_ms: u64,
+        /// Its name.
+        name: Vec<u8>,
+        /// The text of the panic.
+        message: String,
+    },
 }
 
 fn foreign<M: Machine>() -> FormatError {
@@ -138,11 +154,35 @@ impl<M: Machine> Runner<M> {
         timers::due_ms(self.head.next_timer.as_deref()).min(self.audit.due_ms())
     }
 
-    /// Encodes a tick, which is still to be [stamped](request::stamp).
-    pub fn tick(&self) -> Vec<u8> {
-        let mut tick = request::tick::<M>();
-        self.audit.encode_hashes(&mut tick);
-        tick
+    /// Encodes a tick for this time. It drops the first timer of a skipped tick that still panics. The log says so, and therefore
+    /// a mended program does the same in a replay.
+    pub fn tick(&self, keys: &dyn Keys, unix_ms: u64, versions: Versions) -> Vec<u8> {
+        let tried_from = self.head.skipped_ms.and(self.head.next_timer.as_deref()).unwrap_or_default();
+        let encode = |dropped: &[u8]| {
+            let mut tick = request::tick::<M>();
+            request::stamp(&mut tick, unix_ms, self.in_force(versions));
+            put_sized(&mut tick, tried_from);
+            put_sized(&mut tick, dropped);
+            self.audit.encode_hashes(&mut tick);
+            tick
+        };
+        let (tick, next) =
+            (encode(b""), EntryId { index: raft::Index(self.head.revision + 1), ..EntryId::default() });
+        let Some(skipped_ms) = self.head.skipped_ms else { return tick };
+        match self.run(keys, next, &tick, versions) {
+            Err(Halt::Timer { unix_ms, name, .. }) if unix_ms <= skipped_ms => {
+                encode(&Reserved::Due.key(unix_ms, &name))
+            }
+            _ => tick,
+        }
+    }
+
+    /// Notes an entry that all replicas skip.
+    pub fn note_skip(&mut self, id: EntryId, bytes: &[u8]) {
+        if let Some(tick) = Logged::decode::<M>(bytes).filter(|logged| logged.is_tick) {
+            self.head = self.head.after(id.index.0, &tick);
+            self.head.skipped_ms = Some(self.head.unix_ms);
+        }
     }
 
     /// Works out the effect of an entry.
@@ -162,10 +202,18 @@ impl<M: Machine> Runner<M> {
         let (entry, cursors) = (Entry { id, unix_ms: head.unix_ms }, Cursors::new(keys));
         let mut tx = Tx::new(&cursors, head.version.unwrap_or(written_as), entry.unix_ms);
         tx.has_revisions = head.version.is_some();
-        let mut reply = Vec::new();
+        let (mut reply, mut dropped, mut hashes) = (Vec::new(), &[][..], &[][..]);
         let has_run = if logged.is_tick {
             versions::reader::<M>(written_as)?;
-            timers::fire(&self.machine, keys, &entry, &mut head.next_timer, &mut tx)?
+            hashes = logged.body;
+            let (tried_from, to_drop) =
+                take_sized(&mut hashes).zip(take_sized(&mut hashes)).ok_or_else(foreign::<M>)?;
+            let is_tried = head.next_timer.as_deref() == Some(tried_from);
+            dropped = if is_tried { to_drop } else { &[] };
+            let has_fired = (is_tried || head.skipped_ms.is_none() && tried_from.is_empty())
+                && timers::fire(&self.machine, keys, &entry, &mut head.next_timer, dropped, &mut tx)?;
+            head.skipped_ms.take_if(|skipped_ms| *skipped_ms < timers::due_ms(head.next_timer.as_deref()));
+            has_fired
         } else if ids::recall(keys, entry.unix_ms, logged.id, &mut reply)? {
             false
         } else {
@@ -186,14 +234,8 @@ impl<M: Machine> Runner<M> {
             }
             ids::forget(self.head.unix_ms, entry.unix_ms, &mut writes);
         }
-        Ok(Effect {
-            writes,
-            changes,
-            reply,
-            head,
-            hash,
-            hashes: if logged.is_tick { logged.body } else { &[] },
-        })
+        let dropped_timer = (!dropped.is_empty()).then(|| Reserved::parts(dropped).1);
+        Ok(Effect { writes, changes, reply, dropped_timer, head, hash, hashes })
     }
 
     /// Takes over the state behind an entry.

@@ -26,6 +26,9 @@ pub trait Keys {
 
     /// The keys of a range that is not empty.
     fn walk(&self, ends: Ends<'_>, descending: bool) -> Walk<'_>;
+
+    /// Counts one read or write of a machine. A replica pauses long work here.
+    fn count_step(&self) {}
 }
 
 impl Keys for BTreeMap<Vec<u8>, Vec<u8>> {

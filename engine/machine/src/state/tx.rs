@@ -43,6 +43,7 @@ impl<'a> View<'a> {
     }
 
     fn get_any(&self, key: &[u8]) -> Result<Option<&'a [u8]>, NotYet> {
+        self.source.keys().count_step();
         self.writes.get(key).map_or_else(|| self.source.keys().value(key), Ok)
     }
 
@@ -118,11 +119,13 @@ impl<'a> Tx<'a> {
             value_bytes <= VALUE_BYTES_MAX,
             "a value of the map has at most {VALUE_BYTES_MAX} bytes, not {value_bytes}"
         );
+        self.count_step();
         self.writes.keys.insert(key, Some(value.to_vec()));
     }
 
     /// Deletes a key, if it is there.
     pub fn delete(&mut self, key: impl Into<Vec<u8>>) {
+        self.count_step();
         self.writes.keys.extend(Some(key.into()).filter(|key| is_own(key)).map(|key| (key, None)));
     }
 
@@ -218,6 +221,10 @@ impl Keys for Tx<'_> {
 
     fn walk(&self, ends: Ends<'_>, descending: bool) -> Walk<'_> {
         Box::new(self.view().items(ends, descending))
+    }
+
+    fn count_step(&self) {
+        self.source.keys().count_step();
     }
 }
 

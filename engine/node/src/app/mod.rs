@@ -70,6 +70,9 @@ pub trait App: Storage + 'static {
     /// Applies a committed command and appends its reply. Unless the result is [`Ran::Done`], nothing has changed.
     fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran;
 
+    /// Notes a command that all replicas skip.
+    fn note_skip(&mut self, _entry: EntryId, _command: &[u8]) {}
+
     /// Answers a query, or returns [`Ran::NeedsTask`] for a long one that is not `in_task`.
     fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran;
 

@@ -13,7 +13,7 @@ use snapshot::{FileReference, Manifest};
 
 use super::catalog::{Catalog, CatalogError};
 use super::{BackupError, verify_file};
-use crate::data_dir::{Identity, MachineId, log_dir, snapshots_dir};
+use crate::data_dir::{Identity, MachineId, held, log_dir, snapshots_dir};
 
 /// What is restored.
 pub struct Source {
@@ -27,7 +27,7 @@ pub struct Source {
     pub group_count: u32,
     /// The groups that have anything, by id.
     pub groups: Vec<SourceGroup>,
-    /// Notes about data that is known to be missing.
+    /// Notes about data that is known to be missing or in doubt.
     pub notes: Vec<String>,
     /// It keeps a node from starting on its directory.
     _lock: Option<DirLock>,
@@ -147,6 +147,14 @@ impl Source {
             }
         }
         groups.sort_unstable_by_key(|group| group.id);
+        for at in held::read(dir).unwrap_or_default() {
+            if groups.iter().any(|group| group.id == at.group.0 && group.entry.index < at.entry.index) {
+                notes.push(format!(
+                    "group {} has stopped at or skipped entry {}, and the restore applies it",
+                    at.group, at.entry
+                ));
+            }
+        }
         let (name, machine) =
             (format!("node {} of cluster", identity.node), MachineId::read(dir).map_err(damaged)?);
         let machine = machine.and_then(MachineId::of_program);

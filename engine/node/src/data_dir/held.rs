@@ -16,7 +16,7 @@ pub(super) const FILE_NAME: &str = "held";
 const BYTES_MAX: u64 = 1 << 20;
 
 /// Reads the entries that were held when the node stopped.
-pub(super) fn read(dir: &Path) -> Result<Vec<GroupEntry>, DataDirError> {
+pub(crate) fn read(dir: &Path) -> Result<Vec<GroupEntry>, DataDirError> {
     let Some(bytes) = durable::read(dir, FILE_NAME, BYTES_MAX)? else { return Ok(Vec::new()) };
     let text = String::from_utf8(bytes).ok();
     let parts = text.as_ref().and_then(|text| text.strip_suffix('\n')?.rsplit_once(' '));

@@ -9,6 +9,7 @@
 //! DIR/lease                        there while leases may be promised (lease_reads)
 //! DIR/machine                      the state machine whose data are here, and its version
 //! DIR/held                         entries that groups have stopped at, or step over (members::skips)
+//! DIR/restored                     only if it is made from a backup: whether that has ended
 //! DIR/peers                        whether other nodes have the data, once that has changed
 //! DIR/shard-000/log                the shard's log
 //! DIR/shard-000/snapshots          the shard's snapshot files
@@ -18,7 +19,7 @@ mod durable;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
-mod held;
+pub(crate) mod held;
 mod identity;
 mod lease;
 mod machine;

@@ -243,7 +243,9 @@ fn write_machine(out: &mut String, directory: &Directory, status: &EngineStatus)
     write_text(out, Some(&machine.name))?;
     let first = machine.first.map_or("null".to_owned(), |first| first.to_string());
     let runs = status.runs.iter().map(|(node, version)| format!("{{\"node\":{node},\"version\":{version}}}"));
-    let differs = |of: &GroupStatus| Some(format!("{{\"group\":{},\"entry\":{}}}", of.group, of.differs_at?));
+    let differs = |of: &GroupStatus| {
+        Some(format!("{{\"node\":{},\"group\":{},\"entry\":{}}}", status.node, of.group, of.differs_at?))
+    };
     let (runs, differs) =
         (Vec::from_iter(runs).join(","), Vec::from_iter(status.groups.iter().filter_map(differs)).join(","));
     write!(

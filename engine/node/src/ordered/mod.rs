@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::cell::Cell;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -26,6 +27,11 @@ const RUNNER_HEAD: u8 = 2;
 /// The size of the row cache: none, as ranges are read from the files.
 const ROWS_BYTES_MAX: u64 = 0;
 
+/// A call of the machine does not pause in its first steps, so other groups see a short call as a whole.
+const UNPAUSED_STEPS: u32 = 20_000;
+/// The [units of work](runtime::pulse::UNIT) of each further step.
+const UNITS_PER_STEP: u64 = 4;
+
 const _: () = assert!(
     machine::KEY_BYTES_MAX == snapshot::KEY_BYTES_MAX
         && machine::VALUE_BYTES_MAX + 16 < snapshot::VALUE_BYTES_MAX
@@ -42,8 +48,8 @@ pub struct Ordered<M> {
     refusal: Option<String>,
 }
 
-/// A store without the byte in front of its values.
-struct Values(Store);
+/// A store without the byte in front of its values, and the steps that the present call has taken.
+struct Values(Store, Cell<u32>);
 
 impl Keys for Values {
     fn value(&self, key: &[u8]) -> Result<Option<&[u8]>, NotYet> {
@@ -51,13 +57,23 @@ impl Keys for Values {
     }
 
     fn walk(&self, ends: Ends<'_>, descending: bool) -> Walk<'_> {
-        Box::new(self.0.range(ends, descending).map(|item| item.map(|(key, value)| (key, &value[1..]))))
+        let items = self.0.range(ends, descending).inspect(|_| self.count_step());
+        Box::new(items.map(|item| item.map(|(key, value)| (key, &value[1..]))))
+    }
+
+    #[inline]
+    fn count_step(&self) {
+        match self.1.get() {
+            UNPAUSED_STEPS => runtime::pulse::work(UNITS_PER_STEP),
+            steps => self.1.set(steps + 1),
+        }
     }
 }
 
 impl<M: Machine> From<M> for Ordered<M> {
     fn from(machine: M) -> Ordered<M> {
-        let (store, news) = (Values(Store::new(ROWS_BYTES_MAX)), News { has_gap: true, entries: Vec::new() });
+        let (store, news) =
+            (Values(Store::new(ROWS_BYTES_MAX), Cell::new(0)), News { has_gap: true, entries: Vec::new() });
         Ordered { runner: Runner::new(machine), store, versions: None, news, refusal: None }
     }
 }
@@ -88,10 +104,16 @@ impl<M: Machine> Ordered<M> {
         shared.map_or(Versions::only(M::VERSION), |versions| versions.get())
     }
 
+    /// The keys, for a new call of the machine.
+    fn keys(&self) -> &Values {
+        self.store.1.set(0);
+        &self.store
+    }
+
     /// Runs an entry, and finds how the store deletes its ranges. Nothing changes.
     fn run<'b>(&self, id: EntryId, command: &'b [u8]) -> Result<(Effect<'b>, Changes), Halt> {
         let (effect, mut cleared) =
-            (self.runner.run(&self.store, id, command, self.versions())?, Changes::default());
+            (self.runner.run(self.keys(), id, command, self.versions())?, Changes::default());
         for (start, end) in &effect.writes.cleared {
             let ends =
                 (Bound::Included(&start[..]), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
@@ -124,7 +146,10 @@ impl<M: Machine> App for Ordered<M> {
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         let is_due = matches!(matter, Matter::Due(_)) && self.runner.due_ms(self.versions()) <= unix_ms;
-        is_due.then(|| Decided::own(self.runner.tick())).into_iter().collect()
+        is_due
+            .then(|| Decided::own(self.runner.tick(self.keys(), unix_ms, self.versions())))
+            .into_iter()
+            .collect()
     }
 
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
@@ -136,6 +161,9 @@ impl<M: Machine> App for Ordered<M> {
     }
 
     fn apply(&mut self, id: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
+        if !pass.in_task {
+            return Ran::NeedsTask; // only the machine knows how long it takes
+        }
         let mut restamped = runtime::mutant!("machine.read_as_own_version").then(|| command.to_vec());
         restamped.iter_mut().for_each(|command| _ = request::stamp(command, 0, M::VERSION));
         let command = restamped.as_deref().unwrap_or(command);
@@ -147,17 +175,21 @@ impl<M: Machine> App for Ordered<M> {
         let (mut effect, cleared) = match ran.map_or_else(|| self.run(id, command), Ok) {
             Ok(ran) => ran,
             Err(Halt::NotYet(_)) => panic!("all that a command reads is in memory by now, or is waited for"),
-            Err(unknown) => {
-                self.refusal = Some(unknown.to_string());
+            Err(halt) => {
+                self.refusal = Some(halt.to_string());
                 return Ran::Unknown;
             }
         };
         cleared.commit(&mut self.store.0, id.index);
-        for (key, value) in &effect.writes.keys {
+        for (key, value) in std::mem::take(&mut effect.writes.keys) {
+            self.store.count_step();
             match value {
-                Some(value) => self.store.0.put(key, (&[VALUE], value), |_| ()),
-                None => self.store.0.delete(key),
+                Some(value) => self.store.0.put(&key, (&[VALUE], &value), |_| ()),
+                None => self.store.0.delete(&key),
             }
+        }
+        if let Some(name) = effect.dropped_timer {
+            tracing::warn!(timer = %name.escape_ascii(), entry = %id, "drops a timer of a skipped entry, as it panics");
         }
         reply.extend_from_slice(&effect.reply);
         if self.versions.is_some() && !effect.changes.is_empty() {
@@ -167,9 +199,16 @@ impl<M: Machine> App for Ordered<M> {
         Ran::Done
     }
 
-    fn query(&self, query: &[u8], _in_task: bool, reply: &mut Vec<u8>) -> Ran {
+    fn note_skip(&mut self, id: EntryId, command: &[u8]) {
+        self.runner.note_skip(id, command);
+    }
+
+    fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran {
+        if !in_task {
+            return Ran::NeedsTask;
+        }
         // A missing block has been requested: the engine drops this answer, and asks again.
-        let _not_yet = self.runner.query(&self.store, query, self.versions(), reply);
+        let _not_yet = self.runner.query(self.keys(), query, self.versions(), reply);
         Ran::Done
     }
 

@@ -33,6 +33,8 @@ pub struct Call {
     pub fallback: Option<Arc<Fallback>>,
     /// What a backup asks of the shard's store, in place of a request to the group.
     pub files: Option<Box<snapshot::transfer::FilesAsk>>,
+    /// It renews a lease, and goes before the calls that wait.
+    pub is_urgent: bool,
     /// The time by which the shard must take the call.
     pub deadline: Time,
     /// The time that the call may take once the shard has taken it.
@@ -69,14 +71,18 @@ impl CallQueue {
         if state.is_closed {
             return;
         }
-        if state.waiting.len() >= CALLS_WAITING_MAX
-            || !state.waiting.is_empty() && state.bytes + call.bytes.len() > CALL_BYTES_WAITING_MAX
-        {
+        let is_full = state.waiting.len() >= CALLS_WAITING_MAX
+            || !state.waiting.is_empty() && state.bytes + call.bytes.len() > CALL_BYTES_WAITING_MAX;
+        if is_full && !call.is_urgent {
             drop(state);
             return call.completer.complete((Outcome::Busy, Vec::new()));
         }
         state.bytes += call.bytes.len();
-        state.waiting.push_back(call);
+        if call.is_urgent {
+            state.waiting.push_front(call)
+        } else {
+            state.waiting.push_back(call)
+        }
         drop(state);
         self.wake();
     }
@@ -143,6 +149,7 @@ mod tests {
             bytes,
             fallback: None,
             files: None,
+            is_urgent: false,
             deadline,
             patience,
             completer,

@@ -111,6 +111,7 @@ impl Alone {
             completer,
             fallback: None,
             files: None,
+            is_urgent: false,
             patience: Default::default(),
         })]);
         completion

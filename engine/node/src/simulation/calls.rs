@@ -75,6 +75,7 @@ impl<D: Disk> Node<D> {
                 bytes,
                 fallback: None,
                 files: None,
+                is_urgent: false,
                 deadline: now + PATIENCE,
                 patience: PATIENCE,
                 completer,

@@ -16,7 +16,12 @@ pub(super) fn restore(config: &Config) -> Result<(), StartError> {
         }
         (Some(Restoring::Done), _) => match Identity::read(data).map_err(|error| unusable(&error))? {
             Some(identity) if identity.cluster.is_none() => check_founding(config, identity.groups),
-            _ => Ok(()),
+            _ => {
+                if let Some(from) = &config.restore_from {
+                    tracing::info!(from = %from.display(), "restores nothing, as this directory has been restored before");
+                }
+                Ok(())
+            }
         },
         (_, Some(from)) => {
             let source = Source::open(from).map_err(|error| unusable(&error))?;

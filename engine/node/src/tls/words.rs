@@ -3,7 +3,7 @@
 use rustls::{AlertDescription, CertificateError, Error};
 
 /// Whether `error` is the certificate library's error `name`. rustls has no variant for some of those errors.
-pub fn is_named(error: &Error, name: &str) -> bool {
+pub(super) fn is_named(error: &Error, name: &str) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{other:?}").contains(name))
 }
 

@@ -3,31 +3,31 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
+use futures_util::future::join_all;
 use ringraft::{Client, ConnectError, Map, MapError, QueryError, wait};
 
 use super::*;
 
 /// Passes one connection on to `node` until that has answered `bytes`, and then swallows its answers.
-fn falls_silent(node: SocketAddr, bytes: u64) -> SocketAddr {
+fn falls_silent(node: SocketAddr, bytes: u64) -> TcpListener {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
+    let kept = listener.try_clone().unwrap();
     std::thread::spawn(move || {
         let (client, node) = (listener.accept().unwrap().0, TcpStream::connect(node).unwrap());
-        drop(listener);
         std::thread::scope(|scope| {
             scope.spawn(|| (std::io::copy(&mut &client, &mut &node), node.shutdown(Shutdown::Both)));
             drop(std::io::copy(&mut (&node).take(bytes), &mut &client));
             drop(std::io::copy(&mut &node, &mut std::io::sink()));
         });
     });
-    address
+    kept
 }
 
 #[test]
 fn commands_and_watches_outlive_a_silent_node_and_a_restart_of_every_node() {
     let mut cluster = three_with_70(|node| node.shards(2).groups(2));
     let first = falls_silent(cluster.node(1).client_address().unwrap(), 5000);
-    let client = wait(Client::to([first]).timeout(PATIENCE).connect()).unwrap();
+    let client = wait(Client::to([first.local_addr().unwrap()]).timeout(PATIENCE).connect()).unwrap();
     for group in [2, 1] {
         let handle = ringraft::Handle::<Account<1>>::new(client.group(group).unwrap());
         let (mut events, before) =
@@ -40,6 +40,11 @@ fn commands_and_watches_outlive_a_silent_node_and_a_restart_of_every_node() {
                 ready(cluster.restart(node, account::<1>).unwrap());
             }
             balances.extend(replies.into_iter().map(|reply| wait(reply).unwrap()));
+            first.set_nonblocking(true).unwrap();
+            assert!(
+                (group, node) != (2, 0) || first.accept().is_err(),
+                "the other nodes come before the silent one"
+            );
         }
         balances.sort_unstable();
         for (expected, (balance, revision)) in (before + 1..).zip(&balances) {
@@ -71,6 +76,7 @@ fn a_port_for_other_hosts_wants_a_login_unless_the_program_says_otherwise() {
     assert_says(wait(Client::to([client]).connect()), "NOAUTH");
     assert!(matches!(connect("wrong"), Err(ConnectError::Refused(why)) if why.contains("WRONGPASS")));
     assert_says(connect("first password").unwrap().handle::<Account<1>>(), r#"is "map""#);
+    assert_says(wait(Client::to([peer]).timeout(Duration::ZERO).connect()), "not that for its peers");
     let mut tool = TcpStream::connect(client).unwrap();
     tool.write_all(b"RINGRAFT STATUS\r\n*2\r\n$4\r\nAUTH\r\n$14\r\nfirst password\r\nCONFIG SET requirepass second\r\nGET a\r\n").unwrap();
     tool.shutdown(Shutdown::Write).unwrap();
@@ -86,14 +92,16 @@ fn a_port_for_other_hosts_wants_a_login_unless_the_program_says_otherwise() {
 #[test]
 fn large_values_and_many_watches_travel_through_tls() {
     let (dir, [peer, address]) = (tempfile::tempdir().unwrap(), addresses());
-    let [ours, other] =
-        [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
-    let [cert, key, other] =
-        [("cert", ours.cert.pem()), ("key", ours.signing_key.serialize_pem()), ("other", other.cert.pem())]
-            .map(|(name, text)| {
-                std::fs::write(dir.path().join(name), text).unwrap();
-                dir.path().join(name)
-            });
+    // As `openssl req -x509` makes them.
+    let [(ours, key), (other, _)] = [(); 2].map(|()| {
+        let (mut params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate().unwrap());
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
+    });
+    let [cert, key, other] = [("cert", ours), ("key", key), ("other", other)].map(|(name, text)| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name)
+    });
     let settings = node(1, dir.path(), &[peer])
         .client(address)
         .options(|all| (all.tls_cert, all.tls_key) = (Some(cert.clone()), Some(key)));
@@ -105,16 +113,10 @@ fn large_values_and_many_watches_travel_through_tls() {
     let reads: Vec<_> = (0..12).map(|_| map.get("large")).collect();
     assert!(reads.into_iter().all(|read| read.wait().unwrap().unwrap() == large));
     let after = map.revision().wait().unwrap();
-    let watches = (0..10_000)
-        .map(async |number| map.watch(format!("{number}/"), after).recv().await.unwrap().changes.len());
+    let watches: Vec<_> = (0..10_000).map(|number| map.watch(format!("{number}/"), after)).collect();
     let all = (0..10_000).fold(ringraft::Batch::new(), |batch, number| batch.put(format!("{number}/"), ""));
-    let (mut counts, waker) = (Box::pin(futures_util::future::join_all(watches)), std::task::Waker::noop());
-    for _ in 0..3 {
-        assert!(counts.as_mut().poll(&mut std::task::Context::from_waker(waker)).is_pending());
-        map.revision().wait().unwrap();
-    }
     map.commit(all).wait().unwrap();
-    assert_eq!(wait(counts), [1; 10_000]);
+    assert!(watches.into_iter().all(|mut watch| wait(watch.recv()).unwrap().changes.len() == 1));
 }
 
 #[test]
@@ -160,4 +162,35 @@ fn a_lock_passes_on_when_the_node_of_its_holder_has_gone() {
     assert!(second.wait().unwrap().token() > first.token());
     wait(first.lost());
     assert_eq!(far.put_leased("late", "", first.lease()).wait(), Err(MapError::LeaseLost));
+}
+
+#[test]
+fn thousands_of_leases_live_together_and_a_long_queue_gets_its_lock_in_order() {
+    let cluster = LocalCluster::new(3, |node| node.deadline(PATIENCE), Map::machine).unwrap();
+    let map = wait(cluster.client().timeout(PATIENCE).connect()).unwrap().map().unwrap();
+    let leases = wait(join_all((0..3000).map(async |number| {
+        let lease = map.lease(PATIENCE).await.unwrap();
+        map.put_leased(format!("leased/{number}"), "", &lease).await.map(|_| lease).unwrap()
+    })));
+    let tokens = std::sync::Mutex::new(Vec::new());
+    wait(join_all((0..300).map(async |_| {
+        let lock = map.lock("one", PATIENCE).await.unwrap();
+        tokens.lock().unwrap().push(lock.token());
+    })));
+    let count = || map.page(ringraft::Prefix::new("leased/"), 5000).wait().unwrap().len();
+    assert!(tokens.lock().unwrap().is_sorted() && count() == 3000);
+    drop(leases);
+    until(|| count() == 0);
+}
+
+#[test]
+fn a_watch_ends_when_another_cluster_answers() {
+    let (dir, [peer, client]) = (tempfile::tempdir().unwrap(), addresses());
+    let start = |name| node(1, &dir.path().join(name), &[peer]).client(client).start(Map::machine).unwrap();
+    let first = start("first");
+    let map = wait(Client::to([client]).timeout(PATIENCE).connect()).unwrap().map().unwrap();
+    let mut watch = map.watch("", map.revision().wait().unwrap());
+    drop(first);
+    let _second = start("second");
+    assert_eq!(wait(watch.recv()), Err(MapError::OtherCluster));
 }

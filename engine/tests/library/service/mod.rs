@@ -2,7 +2,9 @@
 
 mod clients;
 mod guide;
+mod long_work;
 mod operations;
+mod timers;
 mod versions;
 
 use std::net::SocketAddr;
@@ -130,6 +132,16 @@ fn checkpoint(engine: &Engine, index: u64) {
         engine.take_snapshots();
         engine.status().groups[1].snapshot.0 >= index
     });
+}
+
+/// Runs a tool in `dir`, and returns its output or its error.
+#[cfg(feature = "cli")]
+fn tool(dir: &Path, line: &str) -> Result<String, String> {
+    let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_ringraft"));
+    let output =
+        tool.args(line.split(' ')).env("RINGRAFT_PASSWORD", "a password").current_dir(dir).output().unwrap();
+    let [said, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    if output.status.success() { Ok(said + &error) } else { Err(error) }
 }
 
 #[track_caller]

@@ -57,6 +57,8 @@ fn one_surviving_directory_becomes_a_cluster_again() {
     assert!(left == 60 && index > reply.1, "version 1 is still in force, and indexes go on");
     first.add_member_blocking(2, peers[1]).unwrap();
     let second = node(2, new.path(), &peers[..2]).groups(3).start(account::<2>).unwrap();
+    wait(second.caught_up(PATIENCE)).unwrap();
+    assert!(second.status().groups.iter().all(|group| group.config.voters.len() == 2));
     until(|| first.status().members.iter().filter(|member| member.state == MemberState::Active).count() == 2);
     drop(first);
     let first = restored(&peers[..2]).start(account::<2>).unwrap();
@@ -65,6 +67,23 @@ fn one_surviving_directory_becomes_a_cluster_again() {
         [60; 2],
         "a later start restores nothing"
     );
+}
+
+#[test]
+fn a_node_that_is_not_ready_names_a_wrong_secret_or_list_of_peers() {
+    for (secret, listed, cause) in
+        [("another secret of the cluster", 2, "secret"), ("the secret of the cluster", 3, "list")]
+    {
+        let (dir, peers) = (tempfile::tempdir().unwrap(), addresses::<3>());
+        let one =
+            node(1, dir.path(), &peers[..2]).secret("the secret of the cluster").start(Map::machine).unwrap();
+        let two = node(2, dir.path(), &peers[..listed]).secret(secret).start(Map::machine).unwrap();
+        let said = |engine: &Engine| engine.ready_blocking(Duration::ZERO).unwrap_err().to_string();
+        testkit::poll::until(Instant::now() + PATIENCE, || {
+            said(&one).contains(cause) && said(&two).contains(cause)
+        });
+        [one, two].iter().for_each(|engine| assert_says(engine.ready_blocking(Duration::ZERO), cause));
+    }
 }
 
 #[derive(Default)]
@@ -120,17 +139,7 @@ fn the_tools_operate_a_cluster_of_a_program() {
     let (mut cluster, dir) =
         (three_with_70(|node| node.password("a password")), tempfile::tempdir().unwrap());
     let target = format!("--target={}", cluster.node(2).client_address().unwrap());
-    let run = |line: &str| {
-        let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_ringraft"));
-        let output = tool
-            .args(line.split(' '))
-            .env("RINGRAFT_PASSWORD", "a password")
-            .current_dir(&dir)
-            .output()
-            .unwrap();
-        let [said, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-        if output.status.success() { Ok(said) } else { Err(error) }
-    };
+    let run = |line: &str| tool(dir.path(), line);
     let ask = |line: &str| run(&format!("{line} {target}"));
     assert!(ask("status --check --wait=60s").unwrap().contains(r#"machine "account", version 1"#));
     assert_eq!(ask("member ls").unwrap().matches("active").count(), 3);

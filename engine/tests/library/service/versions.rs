@@ -46,11 +46,21 @@ fn a_replica_that_differs_is_named_with_its_entry_also_after_a_restart() {
     let [_, (_, entry), (_, last)] = replies.map(|reply| wait(reply).unwrap());
     until(|| wait(handle.revision()).unwrap() > last);
     let differs_at = |engine: &Engine| engine.status().groups[1].differs_at;
+    #[cfg(feature = "cli")]
+    let target = cluster.node(1).client_address().unwrap();
     let odd = cluster.restart(3, |_| Ordered::from(Account::<1>(5))).unwrap();
     until(|| differs_at(odd).is_some());
     let metric = odd.metrics().into_iter().find(|metric| metric.name == "ringraft_differing_entry").unwrap();
     assert_eq!((differs_at(odd), metric.value), (Some(Index(entry)), MetricValue::Gauge(entry)));
     assert!(odd.metrics_text().contains("\nringraft_differing_group 1\n"));
+    #[cfg(feature = "cli")]
+    {
+        let (dir, words) = (tempfile::tempdir().unwrap(), format!("on node 3 since entry {entry}"));
+        assert_says(tool(dir.path(), &format!("status --check --wait=60s --target={target}")), &words);
+        assert!(
+            tool(dir.path(), &format!("backup --out=backup --target={target}")).unwrap().contains(&words)
+        );
+    }
     checkpoint(odd, send(make_leader(odd), &Command::Charge).1);
     let odd = cluster.restart(3, account::<1>).unwrap();
     until(|| differs_at(odd) == Some(Index(entry)));

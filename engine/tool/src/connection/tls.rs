@@ -3,14 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::ClientConfig;
 use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
+use client::trust::Verifier;
 use node::tls::files::{certificates, private_key, roots};
-use node::tls::words::{in_words, is_named};
+use node::tls::words::in_words;
 
 /// Where Debian, Red Hat, SUSE and Alpine keep the system's authorities.
 const SYSTEM_BUNDLES: [&str; 4] = [
@@ -55,59 +54,11 @@ pub fn tool_config(
     }))
 }
 
-/// Accepts what the usual rules accept, and an authority's certificate that is itself trusted, as `openssl req -x509`
-/// makes it. Its names are not checked: the holder of its key could sign a certificate for any name.
-#[derive(Debug)]
-struct Verifier {
-    signed: Arc<WebPkiServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        shown: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let is_trusted = || self.trusted.iter().any(|trusted| trusted[..] == shown[..]);
-        match self.signed.verify_server_cert(shown, chain, name, ocsp, now) {
-            // The dates are checked before this error arises.
-            Err(error) if is_named(&error, "CaUsedAsEndEntity") && is_trusted() => {
-                Ok(ServerCertVerified::assertion())
-            }
-            verdict => verdict,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls12_signature(message, cert, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls13_signature(message, cert, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signed.supported_verify_schemes()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+    use rustls::client::danger::ServerCertVerifier;
+    use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
     use super::*;
 

@@ -43,10 +43,16 @@ pub fn run(args: &StatusArgs) -> Result<(), Failure> {
 /// Runs `ringraft status`, whose exit code answers `question`. Without one, `--wait` asks whether the node is ready.
 pub(crate) fn answer(args: &StatusArgs, question: Option<Question>) -> Result<(), Failure> {
     let targets = resolve(&args.target)?;
-    let (report, verdict) = match args.wait {
+    let (mut report, mut verdict) = match args.wait {
         None => look(&targets, question.unwrap_or(Question::Answers))?,
         Some(wait) => wait_for(&targets, question.unwrap_or(Question::Ready), wait, || false)?,
     };
+    gather_differences(&mut report);
+    if let (Some(Question::Serves), Some(difference)) =
+        (question, report.machine.as_ref().and_then(|machine| machine.differs.first()))
+    {
+        verdict = verdict.and(Err(Failure::failed(difference.to_string())));
+    }
     match question {
         _ if args.json => output::print_json(&report)?,
         Some(Question::MayStop(node)) if verdict.is_ok() => {
@@ -82,7 +88,24 @@ pub fn fetch(targets: &[SocketAddr]) -> Result<Status, Failure> {
 
 /// The machine of the first target that answers. `None`: it serves Redis.
 pub(crate) fn machine(targets: &[SocketAddr]) -> Result<Option<super::machine::MachineStatus>, Failure> {
-    look(targets, Question::Answers).map(|(report, _)| report.machine)
+    let (mut report, _) = look(targets, Question::Answers)?;
+    gather_differences(&mut report);
+    Ok(report.machine)
+}
+
+/// Adds the replicas that differ on the other nodes that answer. Each node knows only of its own.
+fn gather_differences(Report { status, machine, .. }: &mut Report) {
+    let Some(machine) = machine else { return };
+    for node in status.nodes.iter().filter(|node| node.reachable && node.id != status.node) {
+        let address =
+            node.client.as_deref().and_then(|client| Address::of_target(client).ok()?.resolve().ok());
+        let report = address
+            .and_then(|address| ask(address).ok())
+            .filter(|report| report.status.cluster == status.cluster);
+        machine
+            .differs
+            .extend(report.and_then(|report| report.machine).into_iter().flat_map(|theirs| theirs.differs));
+    }
 }
 
 /// A node's report, and the answer to a question: yes, or the reason for a no.

@@ -11,7 +11,7 @@ pub(crate) struct MachineStatus {
     #[serde(flatten)]
     pub(crate) id: MachineId,
     runs: Vec<NodeVersion>,
-    differs: Vec<Difference>,
+    pub(crate) differs: Vec<Difference>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -20,8 +20,10 @@ struct NodeVersion {
     version: u32,
 }
 
+/// A replica whose writes are not those of its leader.
 #[derive(Debug, Serialize, Deserialize)]
-struct Difference {
+pub(crate) struct Difference {
+    node: u16,
     group: u32,
     entry: u64,
 }
@@ -39,8 +41,16 @@ impl fmt::Display for MachineStatus {
         for NodeVersion { node, version } in self.runs.iter().filter(|_| !self.is_settled()) {
             write!(out, "; node {node} runs version {version}")?;
         }
-        self.differs.iter().try_for_each(|Difference { group, entry }| {
-            write!(out, "\ngroup {group} DIFFERS from its leader on this node since entry {entry}: the machine is not deterministic")
-        })
+        self.differs.iter().try_for_each(|difference| write!(out, "\n{difference}"))
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Difference { node, group, entry } = self;
+        write!(
+            out,
+            "group {group} DIFFERS from its leader on node {node} since entry {entry}: the machine is not deterministic"
+        )
     }
 }

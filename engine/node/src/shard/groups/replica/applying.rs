@@ -149,6 +149,7 @@ impl Replica {
                 if fate == EntryFate::Skip {
                     runtime::mark!("skip.over");
                     tracing::warn!(group = %self.group, entry = %entry.id, "steps over an entry, as all replicas do");
+                    self.machine.change(|machine| machine.note_skip(entry.id, entry.command));
                     answers.fail(to, Outcome::Refused);
                 } else if entry.kind == EntryKind::Membership {
                     let config = Config::decode(entry.command);
