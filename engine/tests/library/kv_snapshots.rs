@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -113,9 +114,11 @@ fn a_restart_finds_what_was_written_before_beside_and_after_every_image() {
     let mut rotten = saved();
     rotten.retain(|path| !path.file_name().unwrap().to_string_lossy().starts_with("g0-")); // the node directory is not written to
     for path in &rotten {
-        let Ok(mut bytes) = std::fs::read(path) else { continue }; // it is not needed any more
-        bytes[4096 + 9] ^= 1;
-        std::fs::write(path, bytes).unwrap();
+        // The node may delete the file at any moment, and a write by its name would make it again.
+        let Ok(file) = std::fs::File::options().read(true).write(true).open(path) else { continue };
+        let (mut byte, at) = ([0], 4096 + 9);
+        file.read_exact_at(&mut byte, at).unwrap();
+        file.write_all_at(&[byte[0] ^ 1], at).unwrap();
     }
     let deadline = Instant::now() + PATIENCE;
     let mut round = rounds;
