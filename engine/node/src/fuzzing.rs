@@ -10,7 +10,7 @@ use runtime::Disk;
 
 pub use crate::app::Apps;
 use crate::app::SharedSetup;
-use crate::base::wire::{Beat, Body, Call, Reply};
+use crate::base::wire::{Beat, Body, Call, Reply, read};
 use crate::compat::{Applied, StateMachine};
 use crate::members::Members;
 use crate::shard;
@@ -39,15 +39,15 @@ pub struct Opened {
 pub fn open_frame(body: &[u8], tail: &[u8]) -> Option<Opened> {
     let parcel = shard::peers::open_frame(body, tail)?;
     Some(Opened {
-        messages: parcel.messages,
-        calls: parcel.calls.into_iter().map(|(_, range)| range).collect(),
-        replies: parcel.replies.into_iter().map(|(_, _, range)| range).collect(),
+        messages: parcel.messages().collect(),
+        calls: parcel.calls().map(|(_, range)| range).collect(),
+        replies: parcel.replies().map(|(_, _, range)| range).collect(),
     })
 }
 
 /// A frame's body as it is written again after it was read; `None`: it was refused. `body` is 16-aligned.
 pub fn body_again(body: &[u8]) -> Option<Vec<u8>> {
-    Body::decode(body).map(|body| body.encode())
+    Body::access(body).map(|body| read::<Body>(body).encode(Vec::new()))
 }
 
 /// A frame's body: messages, calls and answers of given lengths, and a heartbeat.
@@ -75,7 +75,7 @@ pub fn body_of(messages: Vec<Message>, calls: &[u32], replies: &[u32]) -> Vec<u8
             setup_version: 0,
         }),
     };
-    body.encode()
+    body.encode(Vec::new())
 }
 
 /// The directory of nodes.

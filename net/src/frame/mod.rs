@@ -65,22 +65,31 @@ pub fn frame_header(spec: FrameSpec, body: &[u8], tail: &[Part]) -> [u8; FRAME_H
 ///
 /// # Panics
 /// As [`frame_header`].
-pub fn frame_parts(spec: FrameSpec, mut body: Vec<u8>, tail: Vec<Part>) -> Vec<Part> {
-    let header = frame_header(spec, &body, &tail);
-    body.resize(padded(body.len()), 0);
-    let tail_bytes: usize = tail.iter().map(|part| part.bytes().len()).sum();
-    let padding = padded(tail_bytes) - tail_bytes;
-
-    let mut parts = Vec::with_capacity(3 + tail.len());
-    parts.push(Part::Bytes(header.to_vec()));
-    if !body.is_empty() {
-        parts.push(Part::Bytes(body));
-    }
-    parts.extend(tail.into_iter().filter(|part| !part.bytes().is_empty()));
-    if padding > 0 {
-        parts.push(Part::Bytes(vec![0; padding]));
-    }
+pub fn frame_parts(spec: FrameSpec, body: Vec<u8>, tail: Vec<Part>) -> Vec<Part> {
+    let mut parts = unsealed(body, tail);
+    seal(spec, &mut parts);
     parts
+}
+
+/// The parts of a frame as [`seal`] takes them.
+pub(crate) fn unsealed(mut body: Vec<u8>, mut tail: Vec<Part>) -> Vec<Part> {
+    body.splice(..0, [0; FRAME_HEADER_BYTES]);
+    tail.insert(0, Part::Bytes(body));
+    tail
+}
+
+/// Completes a frame in its place. The first part has room for the header and then the body; the others are the tail.
+pub(crate) fn seal(spec: FrameSpec, parts: &mut Vec<Part>) {
+    let [Part::Bytes(front), tail @ ..] = &mut parts[..] else { panic!("a frame begins with its header") };
+    let (header, body) = front.split_at_mut(FRAME_HEADER_BYTES);
+    header.copy_from_slice(&frame_header(spec, body, tail));
+    front.resize(padded(front.len()), 0);
+    let tail_bytes: usize = tail.iter().map(|part| part.bytes().len()).sum();
+    match (padded(tail_bytes) - tail_bytes, tail.last_mut()) {
+        (0, _) => {}
+        (padding, Some(Part::Bytes(last))) => last.resize(last.len() + padding, 0),
+        (padding, _) => parts.push(Part::Bytes(vec![0; padding])),
+    }
 }
 
 /// A connection carries something that is no frame. It is closed: nothing tells where the next one starts.

@@ -2,7 +2,8 @@
 //! the frame's tail and are never archived.
 
 use raft::{GroupId, Message};
-use rkyv::rancor;
+use rkyv::api::low::LowDeserializer;
+use rkyv::rancor::{self, ResultExt};
 
 /// The body of a frame: everything one turn had for one peer shard.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Debug, Default)]
@@ -75,19 +76,21 @@ impl Body {
         self.beat = None;
     }
 
-    /// The archived bytes.
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let lists =
-            size_of_val(&self.messages[..]) + size_of_val(&self.calls[..]) + size_of_val(&self.replies[..]);
-        let out = Vec::with_capacity(size_of::<ArchivedBody>() + lists);
+    /// Appends the archive to `out`, whose length is a multiple of 16.
+    pub(crate) fn encode(&self, out: Vec<u8>) -> Vec<u8> {
         rkyv::api::high::to_bytes_in::<_, rancor::Error>(self, out)
             .expect("serializing into memory cannot fail")
     }
 
-    /// Reads a body whose checksum has been verified. `None`: not a body of this version; the caller closes
-    /// the link. `bytes` must be 16-aligned, as bodies in frames are.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Body> {
-        let archived = rkyv::access::<ArchivedBody, rancor::Error>(bytes).ok()?;
-        rkyv::deserialize::<Body, rancor::Error>(archived).ok()
+    /// Checks an archive whose checksum has been verified, and shows it in place. `None`: not a body of this version; the
+    /// caller closes the link. `bytes` must be 16-aligned, as bodies in frames are.
+    pub(crate) fn access(bytes: &[u8]) -> Option<&ArchivedBody> {
+        rkyv::api::low::access::<ArchivedBody, rancor::Failure>(bytes).ok()
     }
+}
+
+/// Reads one item of a checked archive onto the stack.
+#[inline]
+pub(crate) fn read<T>(archived: &impl rkyv::Deserialize<T, LowDeserializer<rancor::Panic>>) -> T {
+    rkyv::api::low::deserialize(archived).always_ok()
 }

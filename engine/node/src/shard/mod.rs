@@ -45,6 +45,7 @@ use net::link::{PeerShard, Received};
 use net::slot::Redirect;
 use raft::Time;
 use runtime::{Disk, SocketId};
+use smallvec::SmallVec;
 use snapshot::Pause;
 
 use crate::base::fatal::Fatal;
@@ -267,7 +268,7 @@ impl<D: Disk> Shard<D> {
                 Input::PeerAccepted { socket } => peers.accept(now, socket, &mut turn.actions),
                 Input::Connected { socket } => peers.connected(now, socket),
                 Input::NotConnected { socket, reason } => peers.not_connected(now, socket, reason),
-                Input::Sent { socket, .. } => peers.sent(now, socket),
+                Input::Sent { socket, parts } => peers.sent(now, socket, parts),
                 Input::Ended { socket, .. } => peers.ended(now, socket),
                 Input::PeerData { socket, buffer, filled } => peers
                     .handle_data(now, socket, buffer, filled)
@@ -321,33 +322,33 @@ impl<D: Disk> Shard<D> {
             return false;
         };
         let (now, was_lost) = (self.turn.now, self.peers.is_lost(link));
-        if let Some(beat) = frame.beat {
+        if let Some(beat) = frame.beat() {
             self.turn.directory.shard(self.turn.shard).beats.record(now, (peer.node, peer.shard), beat);
         }
-        if frame.beat.is_some_and(|beat| self.peers.handle_heartbeat(link, now, beat)) {
+        if frame.beat().is_some_and(|beat| self.peers.handle_heartbeat(link, now, beat)) {
             self.peer_is_lost(link);
         }
         let is_sender_lost = self.peers.is_lost(link);
         if was_lost && !is_sender_lost {
             self.link_is_up(link);
         }
-        for (message, range, configs) in frame.messages {
+        for (message, range, configs) in frame.messages() {
             self.turn.directory.groups.hear(&message);
             let incoming =
                 Incoming { from: peer.node, message, entries: &tail[range], configs, is_sender_lost };
             self.groups.step(now, &mut self.log, incoming, |log| self.store.lag(log).is_crowded);
             self.route_outputs();
         }
-        self.peers.note_answers(now, link, frame.replies.iter().map(|(_, _, range)| range.len()).sum());
-        for (sequence, outcome, range) in frame.replies {
+        self.peers.note_answers(now, link, frame.replies().map(|(_, _, range)| range.len()).sum());
+        for (sequence, outcome, range) in frame.replies() {
             if let Some(answered) = self.peers.handle_reply(link, sequence, outcome, &tail[range])
                 && !self.end_question(&answered.head, answered.outcome, &answered.bytes)
             {
                 self.intake().handle_reply(peer.node, answered);
             }
         }
-        let mut requests = Vec::new();
-        for (call, range) in frame.calls {
+        let mut requests = SmallVec::<[_; 32]>::with_capacity(frame.calls().len());
+        for (call, range) in frame.calls() {
             let (head, bytes) = (RequestHead::proxied(call, peer, now), &tail[range]);
             if admission::must_wait(&self.turn, &head) {
                 self.deferred.requests.push(Request { head, bytes: bytes.to_vec() });

@@ -32,6 +32,8 @@ pub(super) struct Socket {
     descriptor: Rc<OwnedFd>,
     connecting: Option<u32>,
     sending: Option<u32>,
+    /// The last send, whose memory serves the next.
+    sent: Option<Gathered>,
     /// The one receive in flight, pooled or into a buffer of the caller.
     receiving: Option<u32>,
     /// It has been asked to end.
@@ -48,6 +50,7 @@ impl Socket {
             descriptor: Rc::new(descriptor),
             connecting: None,
             sending: None,
+            sent: None,
             receiving: None,
             cancelled: false,
             pooled: false,
@@ -208,9 +211,10 @@ impl State {
     pub(super) fn send(&mut self, id: SocketId, parts: Vec<Part>) {
         let Some(socket) = self.sockets.get_mut(id.key()) else { return };
         assert!(socket.sending.is_none(), "a send is in flight");
-        let message = Gathered::new(parts);
+        let mut message = socket.sent.take().unwrap_or_else(|| Gathered::new(Vec::new()));
+        message.replace(parts);
         if message.is_done() {
-            self.events.push(Event::Sent { socket: id, parts: message.into_parts() });
+            self.events.push(Event::Sent { socket: id, parts: message.replace(Vec::new()) });
             return;
         }
         let operation = Operation::Send { socket: Rc::clone(&socket.descriptor), message };
@@ -345,7 +349,8 @@ impl State {
             }
         }
         if message.is_done() {
-            self.events.push(Event::Sent { socket: id, parts: message.into_parts() });
+            self.events.push(Event::Sent { socket: id, parts: message.replace(Vec::new()) });
+            socket.sent = Some(message);
         } else {
             let operation = Operation::Send { socket: descriptor, message };
             socket.sending = Some(self.uring.start(Target::Socket(id), operation));

@@ -95,9 +95,20 @@ impl Operation {
                 let bytes = operation_bytes(buffer.len() - from);
                 opcode::Recv::new(fd(socket), buffer.as_ptr(*from), bytes).build()
             }
-            Operation::Send { socket, message } => opcode::SendMsg::new(fd(socket), message.header.as_ptr())
-                .flags((libc::MSG_NOSIGNAL | libc::MSG_WAITALL).cast_unsigned())
-                .build(),
+            Operation::Send { socket, message } => {
+                let flags = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
+                match message.vectors[..] {
+                    // The kernel has no header and no vectors to copy for a single part.
+                    [only] => {
+                        opcode::Send::new(fd(socket), only.iov_base.cast(), operation_bytes(only.iov_len))
+                            .flags(flags)
+                            .build()
+                    }
+                    _ => opcode::SendMsg::new(fd(socket), message.header.as_ptr())
+                        .flags(flags.cast_unsigned())
+                        .build(),
+                }
+            }
             Operation::Read { file, buffer, from, bytes, offset } => {
                 assert!(from + bytes <= buffer.len(), "a read past its buffer");
                 let bytes = operation_bytes(*bytes);
@@ -157,8 +168,12 @@ impl Gathered {
         self.part == self.parts.len()
     }
 
-    pub(crate) fn into_parts(self) -> Vec<Part> {
-        self.parts
+    /// Begins a send of other parts with the same header and vectors, and returns the parts before.
+    pub(crate) fn replace(&mut self, parts: Vec<Part>) -> Vec<Part> {
+        let before = std::mem::replace(&mut self.parts, parts);
+        (self.part, self.offset) = (0, 0);
+        self.advance(0);
+        before
     }
 
     /// Takes note of `sent` more bytes and points the header at what is left. Only while no operation is in flight.
@@ -221,7 +236,7 @@ mod tests {
                 gathered.advance(now);
                 sent += now;
             }
-            assert_eq!((sent, gathered.into_parts().len()), (100, 6));
+            assert_eq!((sent, gathered.replace(Vec::new()).len()), (100, 6));
         }
     }
 

@@ -7,7 +7,7 @@ use runtime::Part;
 
 use super::{Link, Phase};
 use crate::forming::Forming;
-use crate::frame::{FrameHeader, FrameSpec, frame_parts};
+use crate::frame::{FrameHeader, FrameSpec, seal, unsealed};
 use crate::handshake::Message;
 use crate::link::{Lost, Received};
 
@@ -51,6 +51,15 @@ impl<S: Copy + Eq + Debug> Link<S> {
     /// # Panics
     /// If [`Link::can_send`] says no, or the frame is longer than `frame::frame_parts` takes.
     pub fn send_frame(&mut self, now: Time, durable_batch: u64, body: Vec<u8>, tail: Vec<Part>) {
+        self.send_in_place(now, durable_batch, unsealed(body, tail));
+    }
+
+    /// Sends a frame without a copy or an allocation. The first part has [room for the header](crate::frame::FRAME_HEADER_BYTES)
+    /// and then the body; the others are the tail.
+    ///
+    /// # Panics
+    /// As [`Link::send_frame`].
+    pub fn send_in_place(&mut self, now: Time, durable_batch: u64, mut parts: Vec<Part>) {
         assert!(self.can_send(), "a frame is made when the link can take it");
         let Phase::Up(up) = &mut self.phase else { return };
         let spec = FrameSpec {
@@ -61,7 +70,7 @@ impl<S: Copy + Eq + Debug> Link<S> {
         };
         up.frames_out += 1;
         self.counters.frames_out += 1;
-        let parts = frame_parts(spec, body, tail);
+        seal(spec, &mut parts);
         up.connection.send(now, parts, &mut self.outputs, &mut self.counters);
     }
 

@@ -1,16 +1,17 @@
-//! Frames to and from one shard of a peer. A frame is built from the replicas' messages and the outbox when
-//! the link can take one. A received frame is split into messages, requests and answers.
+//! Frames to one shard of a peer. A frame is built from the replicas' messages and the outbox when the link can take
+//! one, in the memory of an earlier frame.
 
-use std::ops::Range;
-
-use raft::{Check, Config, EntryKind, GroupId, Index, Message, NodeId, Raft, Time};
+use net::frame::FRAME_HEADER_BYTES;
+use raft::{Check, GroupId, Index, NodeId, Raft, Time};
 use raftlog::{Cached, Log};
 use runtime::{Buffer, Disk, Part};
 
-use super::long_answers::PIECE;
 use super::outbox::Outbox;
-use crate::base::wire::{Beat, Body, Call};
-use crate::request::{Kind, Outcome};
+use crate::base::wire::Body;
+
+/// The most buffers of sent frames that a shard keeps, and the size of the largest.
+const SPARES_MAX: usize = 32;
+const SPARE_BYTES_MAX: usize = 64 << 10;
 
 /// The most bytes of entries in a frame.
 /// With its body the frame stays below net's limit of 1 MiB, unless a single entry is larger.
@@ -34,6 +35,8 @@ pub(crate) struct FrameBuilder {
     tail: Vec<Part>,
     tail_bytes: usize,
     slices: Vec<Buffer>,
+    spare_bytes: Vec<Vec<u8>>,
+    spare_parts: Vec<Vec<Part>>,
     /// The Raft messages sent, for the simulator's checks.
     #[cfg(feature = "simulation")]
     pub(crate) said: Vec<crate::shard::inspection::Said>,
@@ -129,9 +132,11 @@ impl FrameBuilder {
 
     /// Adds requests and answers behind the entries.
     pub(crate) fn add_outbox(&mut self, outbox: &mut Outbox, now: Time) {
-        let mut tail = Vec::new();
+        let mut tail = self.spare_bytes.pop().unwrap_or_default();
         outbox.fill(&mut self.body, &mut tail, self.tail_bytes, now);
-        if !tail.is_empty() {
+        if tail.is_empty() {
+            self.spare_bytes.push(tail);
+        } else {
             self.tail_bytes += tail.len();
             self.tail.push(Part::Bytes(tail));
         }
@@ -151,86 +156,33 @@ impl FrameBuilder {
         self.tail_bytes == 0 || self.tail_bytes + bytes <= FRAME_ENTRY_BYTES_MAX
     }
 
-    /// Returns the frame's body and tail, and empties the builder.
-    pub(crate) fn finish(&mut self) -> (Vec<u8>, Vec<Part>) {
-        let body = self.body.encode();
+    /// Returns the frame's parts for [`net::link::Link::send_in_place`], and empties the builder.
+    pub(crate) fn finish(&mut self) -> Vec<Part> {
+        let mut front = self.spare_bytes.pop().unwrap_or_default();
+        front.resize(FRAME_HEADER_BYTES, 0);
+        let mut parts = self.spare_parts.pop().unwrap_or_default();
+        parts.push(Part::Bytes(self.body.encode(front)));
+        parts.append(&mut self.tail);
         self.body.clear();
         self.tail_bytes = 0;
-        (body, std::mem::take(&mut self.tail))
+        parts
     }
-}
 
-/// Configurations with the indexes of their entries.
-pub(crate) type Configs = Vec<(Index, Config)>;
-
-/// The parts of a received frame. All ranges are checked to lie inside its tail.
-pub(crate) struct ParsedFrame {
-    /// Each message with the range of its entries, and the configurations among them.
-    pub(crate) messages: Vec<(Message, Range<usize>, Configs)>,
-    pub(crate) calls: Vec<(Call, Range<usize>)>,
-    /// An answer without an outcome is a piece of a long one.
-    pub(crate) replies: Vec<(u64, Option<Outcome>, Range<usize>)>,
-    pub(crate) beat: Option<Beat>,
-}
-
-/// Splits a frame into its parts. `None`: it is malformed, and the link must be closed.
-pub(crate) fn open_frame(body: &[u8], tail: &[u8]) -> Option<ParsedFrame> {
-    let body = Body::decode(body)?;
-    let mut at = 0_usize;
-    let mut take = |bytes: usize, align: usize| {
-        let range = at..at.checked_add(bytes)?;
-        at = range.end.checked_next_multiple_of(align)?;
-        (range.end <= tail.len()).then_some(range)
-    };
-    let mut frame =
-        ParsedFrame { messages: Vec::new(), calls: Vec::new(), replies: Vec::new(), beat: body.beat };
-    for message in body.messages {
-        let bytes = match &message.body {
-            raft::Body::Append { entries_bytes, .. } => *entries_bytes as usize,
-            _ => 0,
-        };
-        let range = take(bytes, 1)?;
-        let configs = check_entries(&message, &tail[range.clone()])?;
-        frame.messages.push((message, range, configs));
-    }
-    for call in body.calls {
-        Kind::from_wire(call.kind)?;
-        frame.calls.push((call, take(call.bytes as usize, raft::ENTRY_ALIGN)?));
-    }
-    for reply in body.replies {
-        frame.replies.push((
-            reply.sequence,
-            (reply.outcome != PIECE).then(|| Outcome::from_wire(reply.outcome)),
-            take(reply.bytes as usize, 1)?,
-        ));
-    }
-    Some(frame)
-}
-
-/// Checks that `bytes` are exactly the entries that an append announces: group, indexes and terms.
-/// Returns the configurations among them. `None`: they differ, or a configuration is of a newer version.
-fn check_entries(message: &Message, bytes: &[u8]) -> Option<Configs> {
-    let mut configs = Vec::new(); // nearly always stays empty, and allocates nothing
-    let raft::Body::Append { prev, last, runs, .. } = &message.body else {
-        return bytes.is_empty().then_some(configs);
-    };
-    let mut next = prev.index.next();
-    let mut run = 0;
-    for entry in raft::entries(bytes, Check::Shape) {
-        let entry = entry.ok()?;
-        while runs.get(run + 1).is_some_and(|following| following.first <= next) {
-            run += 1;
+    /// Keeps the memory of a frame that is sent.
+    pub(crate) fn reuse(&mut self, mut parts: Vec<Part>) {
+        for part in parts.drain(..) {
+            if let Part::Bytes(mut bytes) = part
+                && bytes.capacity() <= SPARE_BYTES_MAX
+                && self.spare_bytes.len() < SPARES_MAX
+            {
+                bytes.clear();
+                self.spare_bytes.push(bytes);
+            }
         }
-        let term = runs.get(run).map(|run| run.term);
-        if entry.group != message.group || entry.id.index != next || Some(entry.id.term) != term {
-            return None;
+        if self.spare_parts.len() < SPARES_MAX {
+            self.spare_parts.push(parts);
         }
-        if entry.kind == EntryKind::Membership {
-            configs.push((entry.id.index, Config::decode(entry.command)?));
-        }
-        next = next.next();
     }
-    (next == last.next()).then_some(configs)
 }
 
 /// Whether the link between these two shards carries `group`: each of them must own it on its node.

@@ -12,6 +12,7 @@ mod long_answers;
 mod outbox;
 mod outgoing;
 mod questions;
+mod received;
 mod roles;
 #[cfg(test)]
 mod tests;
@@ -35,12 +36,13 @@ use crate::directory::Directory;
 use crate::request::{Encode, Outcome, RequestHead, Trace};
 use clocks::Clocks;
 pub(super) use clocks::{WallClock, WallTime};
-pub(crate) use frames::open_frame;
-pub(super) use frames::{Configs, Sender};
+pub(super) use frames::Sender;
 use frames::{FrameBuilder, shards_own};
 use heartbeats::Heartbeats;
 use link::PeerLink;
 pub(super) use outbox::Answered;
+pub(super) use received::Configs;
+pub(crate) use received::open_frame;
 
 /// An event of a link, for the shard to route.
 pub(super) enum LinkEvent {
@@ -306,7 +308,8 @@ impl Peers {
     }
 
     /// A send is done.
-    pub(super) fn sent(&mut self, now: Time, socket: SocketId) {
+    pub(super) fn sent(&mut self, now: Time, socket: SocketId, parts: Vec<runtime::Part>) {
+        self.builder.reuse(parts);
         if let Some(link) = self.link_of_socket(socket) {
             self.link(link).sent(now, socket);
         } else if let Some(incoming) = self.incoming.iter_mut().find(|incoming| incoming.socket() == socket) {

@@ -485,7 +485,7 @@ mod tests {
             assert!(tail.len() < 1 << 20);
             follower.note_answers(now, tail.len());
             for (sequence, outcome, range) in
-                super::super::open_frame(&aligned(&body), &tail).unwrap().replies
+                super::super::open_frame(&aligned(&body), &tail).unwrap().replies()
             {
                 let answered = follower.handle_answer(sequence, outcome, &tail[range]);
                 answers.extend(answered.map(|answered| (answered.sequence, answered.bytes.into_owned())));

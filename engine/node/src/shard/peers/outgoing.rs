@@ -86,7 +86,7 @@ impl Peers {
                 continue;
             }
             let to = state.peer.node;
-            let pending = std::mem::take(&mut state.pending);
+            let mut pending = std::mem::take(&mut state.pending);
             for replica in &pending {
                 state.is_pending[*replica] = false;
             }
@@ -120,18 +120,21 @@ impl Peers {
                     }
                 }
             }
-            for replica in pending {
+            for replica in pending.drain(..) {
                 self.builder.add_messages(&mut replicas[replica], now, to);
             }
             let state = &mut self.links[link];
+            if state.pending.is_empty() {
+                state.pending = pending; // its memory serves the next frame
+            }
             self.builder.add_outbox(&mut state.outbox, now);
             self.builder.body.beat = std::mem::take(&mut state.heartbeat_due).then_some(self.heartbeat);
             if !self.builder.is_empty() {
                 let metrics = self.directory.metrics(self.shard);
                 metrics.raft_messages_total.add(self.builder.body.messages.len() as u64);
                 metrics.beats_total.add(u64::from(self.builder.body.beat.is_some()));
-                let (body, tail) = self.builder.finish();
-                state.link.as_mut().expect("asked above").send_frame(now, log.durable().0, body, tail);
+                let parts = self.builder.finish();
+                state.link.as_mut().expect("asked above").send_in_place(now, log.durable().0, parts);
             }
         }
     }

@@ -1,14 +1,15 @@
 //! The peers of two nodes without their shards: the tests play the wire between them.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use net::link::{PeerShard, Received};
 use raft::{GroupId, NodeId};
 use runtime::{BufferMut, SocketId};
 
-use super::frames::{ParsedFrame, open_frame};
+use super::open_frame;
 use crate::base::io::Action;
-use crate::base::wire::Beat;
+use crate::base::wire::{Beat, Call};
 use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Trace};
 use crate::shard::fixtures::{Parts, START, cluster};
 
@@ -24,7 +25,8 @@ struct End {
     parts: Parts,
     unread: Vec<u8>,
     receive: Option<(BufferMut, usize)>,
-    frames: Vec<ParsedFrame>,
+    calls: Vec<(Call, Range<usize>)>,
+    replies: Vec<(u64, Option<Outcome>, Range<usize>)>,
 }
 
 /// Two members with a link that is up.
@@ -33,7 +35,8 @@ fn connected() -> [End; 2] {
         parts: Parts::new(node, 2),
         unread: Vec::new(),
         receive: None,
-        frames: Vec::new(),
+        calls: Vec::new(),
+        replies: Vec::new(),
     });
     let cluster = cluster(&[&ends[0].parts.turn.settings, &ends[1].parts.turn.settings]);
     for (end, other) in ends.iter_mut().zip([2, 1]) {
@@ -56,7 +59,7 @@ fn exchange(ends: &mut [End; 2]) {
     let mut accepted = Vec::new();
     for _ in 0..16 {
         ends.swap(0, 1);
-        let [End { parts: Parts { peers, log, groups, .. }, unread, receive, frames }, other] = ends;
+        let [End { parts: Parts { peers, log, groups, .. }, unread, receive, calls, replies }, other] = ends;
         let mut actions = std::mem::take(&mut accepted);
         peers.tick(START);
         peers.flush(START, log, groups.senders());
@@ -70,7 +73,7 @@ fn exchange(ends: &mut [End; 2]) {
                 }
                 Action::Send { parts, .. } => {
                     parts.iter().for_each(|part| other.unread.extend(part.bytes()));
-                    peers.sent(START, socket());
+                    peers.sent(START, socket(), parts);
                 }
                 Action::ReceiveInto { buffer, from, .. } => *receive = Some((buffer, from)),
                 _ => panic!("an action that a sound link does not need"),
@@ -83,7 +86,9 @@ fn exchange(ends: &mut [End; 2]) {
         }
         let (_, mut link) = peers.take_out(LINK);
         while let Some(Received::Frame(frame)) = link.next(START) {
-            frames.push(open_frame(frame.body, frame.tail).expect("a sound frame"));
+            let frame = open_frame(frame.body, frame.tail).expect("a sound frame");
+            calls.extend(frame.calls());
+            replies.extend(frame.replies());
         }
         peers.put_back(LINK, link);
     }
@@ -110,11 +115,11 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
             .is_some()
     );
     exchange(&mut ends);
-    let (call, range) = ends[1].frames.pop().expect("a frame").calls.remove(0);
+    let (call, range) = ends[1].calls.remove(0);
     assert_eq!((range.len(), call.time_left_us, call.term_tag, call.awaited), (7, 2_000_000, 5, 3));
     ends[1].parts.peers.reply(NodeId(1), 0, call.sequence, Outcome::Done, b"+OK"[..].into());
     exchange(&mut ends);
-    let (sequence, outcome, _) = ends[0].frames.pop().expect("a frame").replies.remove(0);
+    let (sequence, outcome, _) = ends[0].replies.remove(0);
     let peers = &mut ends[0].parts.peers;
     let mut answered =
         || peers.handle_reply(LINK, sequence, outcome, b"+OK").map(|answered| answered.head.reply_to);
