@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use net::resp::reply;
 
 use super::{NO_SCRIPT, Script, as_container, decided_by_all, eval};
-use crate::base::sha::{name_of, sha_of};
+use crate::base::sha::name_of;
 use crate::base::slot::key_slot;
 use crate::commands::everywhere::everywhere;
 use crate::entry::command::{Call, Command, List};
@@ -44,8 +44,7 @@ fn with_text(row: &Row) -> &'static [u8] {
 }
 
 fn keep(view: &dyn ClusterView, text: &[u8]) {
-    let sha = sha_of(text);
-    view.script_texts().iter_mut().for_each(|texts| texts.keep(sha, text));
+    view.script_texts().iter_mut().for_each(|texts| texts.keep(text));
 }
 
 fn is_stored(view: &dyn ClusterView) -> bool {

@@ -1,8 +1,8 @@
 //! A bounded cache of scripts by name.
 
-use std::collections::HashMap;
+use foldhash::HashMap;
 
-use super::Sha;
+use crate::base::sha::{Sha, sha_of};
 
 /// The scripts in a cache.
 const LEN_MAX: usize = 10_000;
@@ -21,11 +21,13 @@ pub(super) struct Cache<V, const BYTES_MAX: usize> {
     all: HashMap<Sha, Cached<V>>,
     bytes: usize,
     uses: u64,
+    /// The script that was used last.
+    last: Option<Sha>,
 }
 
 impl<V, const BYTES_MAX: usize> Default for Cache<V, BYTES_MAX> {
     fn default() -> Self {
-        Cache { all: HashMap::new(), bytes: 0, uses: 0 }
+        Cache { all: HashMap::default(), bytes: 0, uses: 0, last: None }
     }
 }
 
@@ -34,10 +36,16 @@ impl<V, const BYTES_MAX: usize> Cache<V, BYTES_MAX> {
         self.all.len()
     }
 
+    /// The name of a text. A client of EVAL sends the same text again and again, and comparing is faster than hashing.
+    pub(super) fn name_of(&self, text: &[u8], text_of: impl Fn(&V) -> &[u8]) -> Sha {
+        let is_it = |sha: &Sha| self.all.get(sha).is_some_and(|cached| text_of(&cached.value) == text);
+        self.last.filter(is_it).unwrap_or_else(|| sha_of(text))
+    }
+
     /// The script of a name, which counts as used.
     pub(super) fn get(&mut self, sha: &Sha) -> Option<&V> {
         let cached = self.all.get_mut(sha)?;
-        self.uses += 1;
+        (self.uses, self.last) = (self.uses + 1, Some(*sha));
         cached.used_at = self.uses;
         Some(&cached.value)
     }
@@ -67,7 +75,6 @@ impl<V, const BYTES_MAX: usize> Cache<V, BYTES_MAX> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::sha::sha_of;
 
     #[test]
     fn the_least_recently_used_go_at_either_bound() {

@@ -1,9 +1,8 @@
 //! One Lua state: its sandbox, its compiler, and the calls from scripts to the server.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 
-use mlua::{Function, IntoLuaMulti, Lua, LuaOptions, LuaString, RegistryKey, StdLib, Table, Value};
+use mlua::{Function, IntoLua, IntoLuaMulti, Lua, LuaOptions, LuaString, RegistryKey, StdLib, Table, Value};
 
 use super::hook::{COLLECTOR_UNITS, Hook};
 use super::json::Settings;
@@ -23,6 +22,9 @@ const PIECE_BYTES: usize = 1024;
 
 /// A machine keeps at most this much garbage between scripts, beside as much as it has in use. Each group has a machine.
 const GARBAGE_BYTES_MAX: usize = 4 << 20;
+
+/// A byte of an argument or of a reply takes at most this much of Lua's memory.
+const VALUE_BYTES_PER_BYTE_MAX: usize = 128;
 
 const SANDBOX: &str = include_str!("sandbox.lua");
 
@@ -151,35 +153,32 @@ impl Machine {
         shared.speaks_resp3.set(false);
         *shared.random.borrow_mut() = fastrand::Rng::with_seed(run.seed);
         *shared.json.borrow_mut() = Settings::default();
-        let (host, mut words, mut reply) = (RefCell::new(host), Words::default(), Vec::new());
+        let (mut words, mut reply) = (Words::default(), Vec::new());
         let answer = lua.scope(|scope| {
             budget.enter()?;
-            let call = scope.create_function_mut(|_, (raises, args, count): (bool, Table, usize)| {
-                self.call(raises, words.read(&args, count).as_deref(), *host.borrow_mut(), &mut reply)
-            })?;
-            let check = scope.create_function(|lua, (args, count): (Table, usize)| match Words::default()
-                .read(&args, count)
-                .and_then(|words| permits(&words, *host.borrow()))
-            {
-                Ok(permits) => (true, permits).into_lua_multi(lua),
-                Err(problem) => (false, problem).into_lua_multi(lua),
-            })?;
+            let ask = |lua: &Lua, (raises, args, count): (Option<bool>, Table, usize)| {
+                let words = words.read(&args, count);
+                let Some(raises) = raises else {
+                    return match words.and_then(|words| permits(&words, host)) {
+                        Ok(permits) => Ok((Value::Boolean(permits), false)),
+                        Err(problem) => Ok((problem.into_lua(lua)?, true)),
+                    };
+                };
+                self.call(raises, words.as_deref(), host, &mut reply)
+            };
             let strings = |all: &[&[u8]]| {
-                let table = lua.create_table()?;
+                let table = lua.create_table_with_capacity(all.len(), 0)?;
                 for text in all {
                     budget.spend_on(text.len())?;
                     table.raw_push(lua.create_string(text)?)?;
                 }
                 Ok::<_, mlua::Error>(table)
             };
-            self.run.call((
-                code,
-                self.role == Role::Functions,
-                strings(run.keys)?,
-                strings(run.args)?,
-                call,
-                check,
-            ))
+            let bytes = run.keys.iter().chain(run.args).map(|text| 1 + text.len()).sum();
+            let (keys, args, ask) = self.make_values(bytes, || {
+                Ok((strings(run.keys)?, strings(run.args)?, scope.create_function_mut(ask)?))
+            })?;
+            self.run.call((code, self.role == Role::Functions, keys, args, ask))
         });
         let reply = match self.outcome(answer) {
             Ok(value) => values::write(&self.lua, &value, self.shared.speaks_resp3.get()),
@@ -194,6 +193,18 @@ impl Machine {
         };
         self.collect_garbage();
         reply
+    }
+
+    /// Has `make` turn `bytes` into values. The limit on memory is lifted if they surely fit, because under a limit each value takes
+    /// a protected call.
+    fn make_values<R>(&self, bytes: usize, make: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
+        if self.lua.used_memory() + bytes * VALUE_BYTES_PER_BYTE_MAX > self.budget.lua_bytes_max() / 2 {
+            return make();
+        }
+        let limit = self.lua.set_memory_limit(0)?;
+        let made = make();
+        self.lua.set_memory_limit(limit)?;
+        made
     }
 
     /// Gives back the memory that a large script has left. Lua collects only while a script runs.
@@ -251,7 +262,8 @@ impl Machine {
         budget.look()?;
         let has_failed = reply.first() == Some(&b'-');
         // The command has had its effect, so the script must not go on without its reply.
-        let value = values::read(lua, budget, reply, shared.speaks_resp3.get())
+        let value = self
+            .make_values(reply.len(), || values::read(lua, budget, reply, shared.speaks_resp3.get()))
             .inspect_err(|_| budget.stop_for_memory())?;
         if let Value::Table(table) = &value
             && has_failed

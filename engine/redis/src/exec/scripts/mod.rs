@@ -20,9 +20,10 @@ mod values;
 mod words;
 
 use std::cell::{Cell, RefCell};
-use std::collections::hash_map::{Entry, HashMap};
+use std::collections::hash_map::Entry;
 use std::rc::Rc;
 
+use foldhash::HashMap;
 use mlua::{BorrowedBytes, Function, IntoLuaMulti, Lua, MultiValue, RegistryKey, Table, Value, Variadic};
 use net::resp::Proto;
 
@@ -251,7 +252,7 @@ impl Scripts {
     /// # Errors
     /// What Redis says of it.
     pub(crate) fn keep(&mut self, text: &[u8], budget: &Rc<Budget>) -> Result<Rc<Source>, String> {
-        let sha = sha_of(text);
+        let sha = self.sources.name_of(text, |source| source.text());
         if let Some(known) = self.find(&sha) {
             return Ok(known);
         }

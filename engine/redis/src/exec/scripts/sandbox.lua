@@ -253,8 +253,9 @@ local function result(is_done, ...)
     error((...), 0)
 end
 
--- The functions that carry out and check commands, while a script runs. A command travels as a table: it may fill the stack.
-local carry_out, permits
+-- The function that carries out commands while a script runs. Its first argument says whether an error will be raised; with `nil` it
+-- only checks the user's rights. A command travels as a table: it may fill the stack.
+local carry_out
 local redis = given.redis
 
 function redis.call(...)
@@ -268,7 +269,8 @@ function redis.pcall(...)
 end
 
 function redis.acl_check_cmd(...)
-    return result(permits({ ... }, select("#", ...)))
+    local answer, has_failed = carry_out(nil, { ... }, select("#", ...))
+    return result(not has_failed, answer)
 end
 
 for library, functions in pairs(fallible) do
@@ -302,14 +304,12 @@ behind[setmetatable(environment, visible)] = globals
 local function failed(what) return what end
 
 -- Runs a script, or a function of a library.
-local function run(code, is_function, keys, args, call, check)
-    visible.__index, carry_out, permits = globals, call, check
+local function run(code, is_function, keys, args, call)
+    visible.__index, carry_out = globals, call
     if is_function then return xpcall(function() return code(keys, args) end, failed) end
-    rawset(globals, "KEYS", keys)
-    rawset(globals, "ARGV", args)
+    globals.KEYS, globals.ARGV = keys, args
     local is_done, answer = xpcall(code, failed)
-    rawset(globals, "KEYS", nil)
-    rawset(globals, "ARGV", nil)
+    globals.KEYS, globals.ARGV = nil, nil
     return is_done, answer
 end
 

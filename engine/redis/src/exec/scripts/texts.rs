@@ -32,7 +32,8 @@ impl ScriptTexts {
         *self = ScriptTexts::default();
     }
 
-    pub(crate) fn keep(&mut self, sha: Sha, text: &[u8]) {
+    pub(crate) fn keep(&mut self, text: &[u8]) {
+        let sha = self.texts.name_of(text, |kept| kept);
         if !self.has(&sha) {
             self.texts.insert(sha, text.into(), text.len());
         }

@@ -11,8 +11,8 @@ const TOO_LONG: &str = "a command of a script has at most 32 MiB";
 /// The words of one command after the other. All calls of a script use the same memory.
 #[derive(Default)]
 pub(super) struct Words {
-    bytes: Vec<u8>,
-    ends: Vec<usize>,
+    bytes: SmallVec<[u8; 256]>,
+    ends: SmallVec<[usize; 16]>,
 }
 
 impl Words {
