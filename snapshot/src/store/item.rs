@@ -123,13 +123,18 @@ impl Item {
         self.set_number(4, narrow(end));
     }
 
-    /// Sets the value, or the mark that the key was deleted. Keeps the memory that is there where it fits well.
+    /// Has room for a value that ends there. Keeps the memory that is there where it fits well.
+    fn fit(&mut self, end: usize) {
+        self.make_room(end, (end..=2 * end + SPARE_BYTES_MAX).contains(&self.bytes.len()), end);
+    }
+
+    /// Sets the value, or the mark that the key was deleted.
     pub(super) fn set(&mut self, value: Option<Parts<'_>>) {
         self.mark(IS_DELETED, value.is_none());
         let (first, rest) = value.unwrap_or_default();
         let (at, middle) = (self.value_at(), self.value_at() + first.len());
         let end = middle + rest.len();
-        self.make_room(end, (end..=2 * end + SPARE_BYTES_MAX).contains(&self.bytes.len()), end);
+        self.fit(end);
         self.bytes[at..middle].copy_from_slice(first);
         self.bytes[middle..end].copy_from_slice(rest);
     }
@@ -158,10 +163,10 @@ impl ValueMut<'_> {
         &self.item.bytes[self.start..self.item.end()]
     }
 
-    /// Makes it longer or shorter. What grows again and again gets room for more.
-    fn resize(&mut self, end: usize) {
+    /// Makes it longer. What grows again and again gets room for one part in `parts` more.
+    fn grow(&mut self, end: usize, parts: usize) {
         let room = self.item.bytes.len();
-        self.item.make_room(end, end <= room, end.max(room + room / 2));
+        self.item.make_room(end, end <= room, end.max(room + room / parts));
     }
 
     /// Puts other bytes in the place of some.
@@ -169,18 +174,20 @@ impl ValueMut<'_> {
         let (at, behind, end) = (self.start + range.start, self.start + range.end, self.item.end());
         let new_end = end - range.len() + with.len();
         if new_end > end {
-            self.resize(new_end);
+            self.grow(new_end, 8);
         }
-        self.item.bytes.copy_within(behind..end, at + with.len());
+        if new_end != end {
+            self.item.bytes.copy_within(behind..end, at + with.len());
+        }
         self.item.bytes[at..at + with.len()].copy_from_slice(with);
-        self.resize(new_end);
+        self.item.fit(new_end);
     }
 
     /// Writes from an offset on. The value grows as far as it must, with zeros where nothing is written.
     pub fn write_at(&mut self, offset: usize, part: &[u8]) {
         let (at, end) = (self.start + offset, self.item.end());
         if at + part.len() > end {
-            self.resize(at + part.len());
+            self.grow(at + part.len(), 2);
         }
         if at > end {
             self.item.bytes[end..at].fill(0);

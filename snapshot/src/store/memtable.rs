@@ -4,6 +4,7 @@
 //! table would also stop the shard for 460 ms when it grows at 917,504 keys; a segment that is full is split in two, which takes some tens
 //! of microseconds.
 
+use std::cell::Cell;
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Bound;
 
@@ -25,6 +26,9 @@ pub(super) fn bytes_of_saved(items: u64, saved_bytes: u64) -> u64 {
 
 /// How many keys are [touched](Memtable::touch) at a time: with more, the first ones would be pushed out of the processor's caches again.
 const TOUCHED_MAX: usize = 16;
+
+/// The number of recent lookups whose segments are remembered.
+const HINTS: usize = 32;
 
 /// A key, hashed once for all layers.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +69,8 @@ pub(super) struct Memtable {
     /// Their prefixes: most searches end here.
     prefixes: Vec<u64>,
     segments: Vec<Segment>,
+    /// The segments of recent lookups, by their hashes. A command reads and writes the same few keys, which were touched before.
+    hints: [Cell<u32>; HINTS],
     len: usize,
     bytes: u64,
 }
@@ -97,7 +103,7 @@ impl Memtable {
     /// The item of a key.
     #[inline]
     pub(super) fn get(&self, sought: &Sought<'_>) -> Option<&Item> {
-        self.segments.get(self.segment(sought.spot.prefix, sought.key))?.get(sought.spot.hash, sought.key)
+        self.segments.get(self.segment_of(sought.spot, sought.key))?.get(sought.spot.hash, sought.key)
     }
 
     /// Has the items at these spots brought into the processor's caches, and leaves the spots that have none. One short
@@ -107,8 +113,11 @@ impl Memtable {
             return;
         }
         // Where several segments begin alike this may be another one: then nothing is gained.
-        let segment =
-            |spot: &Spot| self.prefixes.partition_point(|start| *start <= spot.prefix).saturating_sub(1);
+        let segment = |spot: &Spot| {
+            let at = self.prefixes.partition_point(|start| *start <= spot.prefix).saturating_sub(1);
+            self.hint(*spot).set(u32::try_from(at).unwrap_or(0));
+            at
+        };
         type Few<T> = SmallVec<[T; TOUCHED_MAX]>;
         let segments: Few<_> = spots.iter().map(|spot| (&self.segments[segment(spot)], spot.hash)).collect();
         segments.iter().for_each(|(segment, hash)| segment.touch(*hash));
@@ -122,7 +131,7 @@ impl Memtable {
 
     #[inline]
     fn edit<R>(&mut self, sought: &Sought<'_>, edit: impl FnOnce(&mut Item) -> R) -> Option<R> {
-        let at = self.segment(sought.spot.prefix, sought.key);
+        let at = self.segment_of(sought.spot, sought.key);
         self.with_segment(at, |segment| segment.edit(sought.spot.hash, sought.key, edit))?
     }
 
@@ -167,7 +176,7 @@ impl Memtable {
             self.prefixes.push(0);
             self.segments.push(Segment::new(std::iter::empty()));
         }
-        let mut at = self.segment(spot.prefix, item.key());
+        let mut at = self.segment_of(spot, item.key());
         if self.segments[at].len() == LEN_MAX {
             self.split(at);
             at = self.segment(spot.prefix, item.key());
@@ -177,7 +186,7 @@ impl Memtable {
 
     /// Takes a key out.
     pub(super) fn remove(&mut self, sought: &Sought<'_>) -> Option<Item> {
-        let at = self.segment(sought.spot.prefix, sought.key);
+        let at = self.segment_of(sought.spot, sought.key);
         let item = self.with_segment(at, |segment| segment.remove(sought.spot.hash, sought.key))??;
         if self.segments[at].len() == 0 {
             self.take_segments(at..at + 1);
@@ -263,8 +272,29 @@ impl Memtable {
         let of = &self.segments[segment];
         let order = of.order();
         let at = of.rank(order, key);
-        let is_there = is_behind && order.get(at).is_some_and(|place| of.item(*place).key() == key);
+        // A walk begins here. Its first items come to the processor's caches together, not one after the other.
+        order[at..].iter().take(TOUCHED_MAX).for_each(|place| of.item(place.slot()).touch());
+        let is_there = is_behind && order.get(at).is_some_and(|place| of.item(place.slot()).key() == key);
         Place { segment, at: at + usize::from(is_there) }
+    }
+
+    fn hint(&self, spot: Spot) -> &Cell<u32> {
+        &self.hints[spot.hash as usize % HINTS]
+    }
+
+    /// Like [`Memtable::segment`], without a search if the hint is right.
+    #[inline]
+    fn segment_of(&self, spot: Spot, key: &[u8]) -> usize {
+        let at = self.hint(spot).get() as usize;
+        if let Some([start, later @ ..]) = self.prefixes.get(at..)
+            && *start < spot.prefix
+            && later.first().is_none_or(|end| spot.prefix < *end)
+        {
+            return at;
+        }
+        let at = self.segment(spot.prefix, key);
+        self.hint(spot).set(u32::try_from(at).unwrap_or(0));
+        at
     }
 
     /// The segment whose range has a key; none has this number where there is no segment.
@@ -325,7 +355,7 @@ impl<'t> Iterator for Range<'t> {
             let end = if self.first.segment == self.end.segment { self.end.at } else { usize::MAX };
             if self.first.at < end.min(order.len()) {
                 self.first.at += 1;
-                return Some(segment.item(order[self.first.at - 1]));
+                return Some(segment.item(order[self.first.at - 1].slot()));
             }
             self.first = Place { segment: self.first.segment + 1, at: 0 };
         }
@@ -344,7 +374,7 @@ impl<'t> DoubleEndedIterator for Range<'t> {
             let first = if self.first.segment == self.end.segment { self.first.at } else { 0 };
             if at > first {
                 self.end.at = at - 1;
-                return Some(segment.item(order[at - 1]));
+                return Some(segment.item(order[at - 1].slot()));
             }
             let Some(before) = self.end.segment.checked_sub(1) else {
                 self.end.at = 0;

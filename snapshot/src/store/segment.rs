@@ -40,9 +40,27 @@ pub(super) struct Segment {
 #[derive(Debug)]
 struct Order {
     /// Ascending by key.
-    slots: Vec<u16>,
+    slots: Vec<Ranked>,
     /// Keys that came or went since the last walk.
     changes: Cell<u16>,
+}
+
+/// A slot below the first bits of its key, so that a search in the order reads few items.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ranked(u64);
+
+impl Ranked {
+    fn new(key: &[u8], slot: u16) -> Ranked {
+        Ranked(prefix(key) & !u64::from(SLOT_MASK) | u64::from(slot))
+    }
+
+    fn first_bits(self) -> u64 {
+        self.0 >> SLOT_BITS
+    }
+
+    pub(super) fn slot(self) -> u16 {
+        slot_of((self.0 & 0xffff) as u32)
+    }
 }
 
 fn slot_of(entry: u32) -> u16 {
@@ -163,7 +181,7 @@ impl Segment {
             self.slots.push(None);
             u16::try_from(self.slots.len() - 1).expect("a full segment is split")
         });
-        self.reorder(item.key(), |slots, rank| slots.insert(rank, slot));
+        self.reorder(item.key(), |slots, rank| slots.insert(rank, Ranked::new(item.key(), slot)));
         let (Ok(at) | Err(at)) = self.probe(hash, |_| false);
         self.index[at] = hash & !SLOT_MASK | u32::from(slot);
         self.bytes += bytes_of(&item);
@@ -199,27 +217,38 @@ impl Segment {
     }
 
     /// The slots in use, ascending by key.
-    pub(super) fn order(&self) -> &[u16] {
+    pub(super) fn order(&self) -> &[Ranked] {
         let order = self.order.get_or_init(|| {
-            let keys =
-                (0..).zip(&self.slots).filter_map(|(slot, item)| Some((prefix(item.as_ref()?.key()), slot)));
-            let mut keys: Vec<(u64, u16)> = keys.collect();
-            keys.sort_unstable_by(|a, b| {
-                a.0.cmp(&b.0).then_with(|| self.item(a.1).key().cmp(self.item(b.1).key()))
+            let mut slots = Vec::with_capacity(self.len());
+            slots.extend(
+                (0..)
+                    .zip(&self.slots)
+                    .filter_map(|(slot, item)| Some(Ranked::new(item.as_ref()?.key(), slot))),
+            );
+            let key = |ranked: &Ranked| self.item(ranked.slot()).key();
+            slots.sort_unstable_by(|a, b| {
+                a.first_bits().cmp(&b.first_bits()).then_with(|| key(a).cmp(key(b)))
             });
-            Order { slots: keys.iter().map(|(_, slot)| *slot).collect(), changes: Cell::new(0) }
+            Order { slots, changes: Cell::new(0) }
         });
         order.changes.set(0);
         &order.slots
     }
 
     /// How many keys of `order` stand before a key.
-    pub(super) fn rank(&self, order: &[u16], key: &[u8]) -> usize {
-        order.partition_point(|slot| self.item(*slot).key() < key)
+    pub(super) fn rank(&self, order: &[Ranked], key: &[u8]) -> usize {
+        let bits = Ranked::new(key, 0).first_bits();
+        order.partition_point(|other| {
+            if other.first_bits() == bits {
+                self.item(other.slot()).key() < key
+            } else {
+                other.first_bits() < bits
+            }
+        })
     }
 
     /// A key comes or goes: `change` gets the order and the key's rank, unless the order is given up.
-    fn reorder(&mut self, key: &[u8], change: impl FnOnce(&mut Vec<u16>, usize)) {
+    fn reorder(&mut self, key: &[u8], change: impl FnOnce(&mut Vec<Ranked>, usize)) {
         if let Some(mut order) = self.order.take().filter(|order| order.changes.get() < ORDERED_MAX) {
             let rank = self.rank(&order.slots, key);
             change(&mut order.slots, rank);

@@ -286,6 +286,12 @@ pub trait Keyspace: Parts {
     /// Sets or removes a part.
     fn put_part(&mut self, id: u64, number: u64, part: Option<&[u8]>);
 
+    /// Puts other bytes in the place of some in a part that the command has just read.
+    fn splice_part(&mut self, id: u64, number: u64, range: Range<usize>, with: &[u8]) {
+        let new = self.part(id, number).map(|old| [&old[..range.start], with, &old[range.end..]].concat());
+        self.put_part(id, number, new.as_deref());
+    }
+
     /// The next number of a counter that is alike on every replica and starts at 1: for ids, tickets and seeds.
     fn draw(&mut self) -> u64;
 

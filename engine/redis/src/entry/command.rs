@@ -106,7 +106,7 @@ impl<'a> Call<'a> {
     /// Its key and its first field or member, if it looks that up in a hash or a set.
     pub fn field(&self) -> Option<(&'a [u8], &'a [u8])> {
         let mut args = self.args.iter();
-        Registry::spec(self.number)?.looks_up_field.then(|| args.next().zip(args.next()))?
+        args.next().zip(args.nth(Registry::spec(self.number)?.field_at?))
     }
 
     /// The name, left empty, and the arguments.

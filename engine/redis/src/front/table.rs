@@ -114,7 +114,9 @@ impl Row {
         /// With the test for the cases in which it changes nothing.
         pub no_op(no_op: NoOp) => operation.no_op = Some(no_op);
         /// With a field or member as its second argument.
-        pub on_field() => operation.spec.looks_up_field = true;
+        pub on_field() => operation.spec.field_at = Some(0);
+        /// It looks up the member behind a score.
+        pub on_scored_member() => operation.spec.field_at = Some(1);
         /// With a reply that is always a status, a number or an error.
         pub(crate) short() => operation.spec.has_short_reply = |_| true;
         // Each of these sets a field that is described where it is declared.

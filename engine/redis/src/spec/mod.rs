@@ -88,8 +88,8 @@ pub struct Spec {
     pub since: &'static str,
     /// What it does, for people.
     pub summary: &'static str,
-    /// Its second argument is a field or member that it looks up. A replica fetches that ahead.
-    pub looks_up_field: bool,
+    /// The place, counted from 0 behind its key, of a field or member that it looks up. A replica fetches that ahead.
+    pub field_at: Option<usize>,
     /// The feature level that it needs. Beyond that, any [call](crate::Call) needs [`CALLS`](crate::CALLS).
     pub level: Level,
     /// Its [`Mark`]s, as bits.
@@ -124,7 +124,7 @@ impl Spec {
             group: "",
             since: "",
             summary: "",
-            looks_up_field: false,
+            field_at: None,
             level: Level::FIRST,
             marks: 0,
             cost: Cost::Unknown,

@@ -121,6 +121,10 @@ impl Keyspace for Kv {
         self.write_part(id, number, part);
     }
 
+    fn splice_part(&mut self, id: u64, number: u64, range: Range<usize>, with: &[u8]) {
+        self.change_part(id, number, range, with);
+    }
+
     fn draw(&mut self) -> u64 {
         self.databases.drawn = self.databases.drawn.saturating_add(1);
         self.databases.drawn

@@ -6,7 +6,7 @@
 //! | the same with the id 0, and a deleted value's id as the number | the number from which its parts are still to be freed |
 //! | `0xa0`, the key of a large value | its id, for a SET that does not read what it replaces |
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use redis::codec::FirstKey;
 use redis::{Keyspace, Parts, Type, Value};
@@ -37,11 +37,11 @@ type PartKey = SmallVec<[u8; 24]>;
 #[expect(clippy::big_endian_bytes, reason = "keys are compared as bytes")]
 fn part_key(id: u64, number: u64) -> PartKey {
     let zeros = u8::try_from(id.leading_zeros() / 8).expect("at most 8");
-    let (mut key, at) = ([0; 24], usize::from(9 - zeros));
-    key[0] = PARTS + 8 - zeros;
-    key[1..9].copy_from_slice(&id.wrapping_shl(8 * u32::from(zeros)).to_be_bytes());
-    key[at..at + 8].copy_from_slice(&number.to_be_bytes());
-    PartKey::from_buf_and_len(key, at + 8)
+    // The key is written in whole words, because a read across several recent writes stalls the processor.
+    let (mut key, both) = ([0; 24], (u128::from(id) << 64 | u128::from(number)) << (8 * zeros));
+    key[..16].copy_from_slice(&(u128::from(PARTS + 8 - zeros) << 120 | both >> 8).to_be_bytes());
+    key[16] = both.to_le_bytes()[0];
+    PartKey::from_buf_and_len(key, usize::from(17 - zeros))
 }
 
 fn owner_key(map_key: &[u8]) -> Vec<u8> {
@@ -116,6 +116,13 @@ impl Kv {
         }
     }
 
+    pub(super) fn change_part(&mut self, id: u64, number: u64, range: Range<usize>, with: &[u8]) {
+        pulse::work(LOOKUP_UNITS + units_of(with.len()));
+        let range = PART_HEAD.len() + range.start..PART_HEAD.len() + range.end;
+        let changed = self.store.change(&part_key(id, number), |mut part| part.splice(range, with));
+        assert!(matches!(changed, Ok(Some(()))), "the command has just read the part");
+    }
+
     /// The id of the large value under a key, or 0. The files' filters answer for nearly all other keys.
     pub(super) fn owned_id(&self, map_key: &[u8]) -> u64 {
         if self.databases.drawn == 0 {
@@ -188,6 +195,14 @@ mod tests {
     use super::*;
     use crate::kv::tests::fixture::FakeCluster;
     use node::compat::{Progress, StateMachine};
+
+    #[test]
+    fn the_key_of_a_part_has_its_id_without_zeros_and_its_whole_number() {
+        assert_eq!(part_key(0x0102, 3)[..], [0x82, 1, 2, 0, 0, 0, 0, 0, 0, 0, 3]);
+        for id in (0..64).map(|bits| 0xfedc_ba98_7654_3211 >> bits).chain([0]) {
+            assert_eq!(saved_part(&part_key(id, !id), PART_HEAD), Some((id, !id, &b""[..])));
+        }
+    }
 
     #[test]
     fn no_part_outlives_its_value_however_that_ends() {

@@ -57,6 +57,7 @@ pub(super) const ROWS: &[Row] =
         row("zadd", -4, GROWS_FAST, "RW update")
             .since("1.2.0", "Adds members, or sets their scores")
             .no_op(no_ops::add_scored)
+            .on_scored_member()
             .short()
             .work(122, Light, |job| add(job, Adding::default())),
         row("zcard", 2, READS_FAST, "RO").since("1.2.0", "How many members a sorted set has").work(
@@ -66,6 +67,7 @@ pub(super) const ROWS: &[Row] =
         ),
         row("zincrby", 4, GROWS_FAST, "RW access update")
             .since("1.2.0", "Adds to the score of a member")
+            .on_scored_member()
             .short()
             .work(124, Light, |job| add(job, Adding { increments: true, ..Adding::default() })),
         row("zmpop", -4, "write movablekeys", TAKES)

@@ -1,5 +1,7 @@
 //! The parts of one value.
 
+use std::ops::Range;
+
 use crate::base::pack::{Pack, put_number};
 use crate::data::keyspace::{Keyspace, Parts};
 
@@ -111,6 +113,13 @@ impl Writer<'_> {
         self.extent.pages = self.extent.pages.wrapping_add(1);
         // The store searches by the first bytes of a key.
         FIRST_PAGE | self.extent.pages.rotate_left(24)
+    }
+
+    /// Puts other bytes in the place of some in a part, which does not become empty.
+    pub(super) fn splice(&mut self, number: u64, range: Range<usize>, with: &[u8]) {
+        self.extent.bytes =
+            self.extent.bytes.saturating_add(with.len() as u64).saturating_sub(range.len() as u64);
+        self.keys.splice_part(self.extent.id, number, range, with);
     }
 
     /// Replaces a part that had `old_len` bytes. An empty part is an absent one.

@@ -52,9 +52,18 @@ impl<'p> Child<'p> {
         child
     }
 
+    /// Its page, if that and a page of `len` entries and `bytes` together are at most half full.
+    fn page_beside(self, parts: Reader<'_>, height: u8, (len, bytes): (usize, usize)) -> Option<&[u8]> {
+        let room = (PAGE_BYTES_MAX / 2).saturating_sub(bytes);
+        if room == 0 || height == 0 && len + self.len() > LEAF_LEN_MAX / 2 {
+            return None;
+        }
+        Some(parts.get(self.number())).filter(|page| page.len() <= room)
+    }
+
     /// Whether its first entry sorts before `key`. The page, which is of this height, is read only if the prefix ties.
     fn starts_before(self, parts: Reader<'_>, height: u8, key: &[u8]) -> bool {
-        match self.prefix().cmp(&key[..key.len().min(PREFIX_BYTES)]) {
+        match compare(self.prefix(), &key[..key.len().min(PREFIX_BYTES)]) {
             Ordering::Equal if key.len() > PREFIX_BYTES => {
                 let (_, leaf) = leaf_at(parts, parts.get(self.number()), height, 0..self.len(), 0);
                 Pack(leaf).next().is_some_and(|first| first < key)
@@ -66,6 +75,91 @@ impl<'p> Child<'p> {
 
 fn children(page: &[u8]) -> impl Iterator<Item = Child<'_>> {
     page.as_chunks().0.iter().map(Child)
+}
+
+/// Compares as slices do. The first eight bytes mostly tell, and need no call.
+#[inline]
+#[expect(clippy::big_endian_bytes, reason = "numbers compare as the bytes do")]
+fn compare(one: &[u8], other: &[u8]) -> Ordering {
+    match (one.first_chunk(), other.first_chunk()) {
+        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),
+        _ => one.cmp(other),
+    }
+}
+
+/// The place of the child that has a rank, or else of the last one, and the rank of its first entry.
+fn child_at(all: &[[u8; CHILD_BYTES]], rank: usize) -> (usize, usize) {
+    let (mut at, mut start) = (0, 0);
+    while at + 1 < all.len() && start + Child(&all[at]).len() <= rank {
+        start += Child(&all[at]).len();
+        at += 1;
+    }
+    (at, start)
+}
+
+/// Where the entries of some ranks stand in a leaf of `len` entries.
+fn bytes_in_leaf(leaf: &[u8], len: usize, ranks: &Range<usize>) -> Range<usize> {
+    let skip = |from: usize, count: usize, rank: usize| match rank == len {
+        true => leaf.len(),
+        false => from + Pack(&leaf[from..]).bytes_of(count),
+    };
+    let start = skip(0, ranks.start, ranks.start);
+    start..skip(start, ranks.len(), ranks.end)
+}
+
+/// The one child of a page that an edit concerns. Most edits split and join no page, and change the stored pages in place.
+struct Below {
+    /// Its place in its parent.
+    at: usize,
+    child: [u8; CHILD_BYTES],
+    sibling: Option<[u8; CHILD_BYTES]>,
+    height: u8,
+    /// The ranks of the edit within the child.
+    ranks: Range<usize>,
+}
+
+impl Below {
+    /// The child of a page of this height that has all of `ranks`.
+    fn find(page: &[u8], height: u8, ranks: &Range<usize>) -> Option<Below> {
+        let (height, all) = (height.checked_sub(1)?, page.as_chunks().0);
+        let (at, start) = child_at(all, ranks.start);
+        let (child, ranks) = (*all.get(at)?, ranks.start - start..ranks.end - start);
+        (ranks.end <= Child(&child).len()).then(|| Below {
+            at,
+            child,
+            sibling: all.get(at + 1).copied(),
+            height,
+            ranks,
+        })
+    }
+
+    /// Makes the edit, and returns the bytes that change in the parent. `None`: the tree needs another shape, and nothing has changed.
+    fn edit(self, parts: &mut Writer<'_>, new: New<'_>) -> Option<(Range<usize>, [u8; CHILD_BYTES])> {
+        let (number, old_len) = (Child(&self.child).number(), Child(&self.child).len());
+        let (page, len) = (parts.reader().get(number), old_len - self.ranks.len() + new.0);
+        let mut child = self.child;
+        child[..8].copy_from_slice(&(len as u64).to_le_bytes());
+        if self.height > 0 {
+            let (at, below) = Below::find(page, self.height, &self.ranks)?.edit(parts, new)?;
+            if at.start == 0 {
+                child = Child::encode(number, &below, len, self.height);
+            }
+            parts.splice(number, at, &below);
+        } else {
+            let at = bytes_in_leaf(page, old_len, &self.ranks);
+            let bytes = page.len() - at.len() + new.1.len();
+            let absorbs = |sibling| Child(&sibling).page_beside(parts.reader(), 0, (len, bytes)).is_some();
+            let fits = (1..=PAGE_BYTES_MAX).contains(&bytes) && len <= LEAF_LEN_MAX;
+            if page.is_empty() || !fits || bytes < page.len() && self.sibling.is_some_and(absorbs) {
+                return None;
+            }
+            if at.start == 0 {
+                child = Child::encode(number, if new.0 > 0 { new.1 } else { &page[at.end..] }, len, 0);
+            }
+            parts.splice(number, at, new.1);
+        }
+        Some((self.at * CHILD_BYTES..(self.at + 1) * CHILD_BYTES, child))
+    }
 }
 
 /// The leaf below a page that has the entry of a rank, with the ranks of its entries.
@@ -164,7 +258,7 @@ impl Sequence {
             rank += children(page).take(last).map(Child::len).sum::<usize>();
             page = parts.get(Child(&all[last]).number());
         }
-        (rank + Pack(page).take_while(|entry| *entry < key).count()).min(self.len)
+        (rank + Pack(page).take_while(|entry| compare(entry, key).is_lt()).count()).min(self.len)
     }
 
     /// How many entries of a sorted sequence stand before `prefix` or begin with it.
@@ -199,7 +293,19 @@ impl Sequence {
         if ranks.is_empty() && count == 0 {
             return;
         }
-        self.edit(parts, ranks, (count, &new), is_append);
+        if let Some((at, child)) =
+            Below::find(&self.page, self.height, &ranks).and_then(|below| below.edit(parts, (count, &new)))
+        {
+            self.page[at].copy_from_slice(&child);
+            self.len = self.len - ranks.len() + count;
+        } else {
+            self.edit(parts, ranks, (count, &new), is_append);
+        }
+        self.fit_root(parts, is_append);
+    }
+
+    /// Makes the tree higher while its root is too large, and lower while that has a single child.
+    fn fit_root(&mut self, parts: &mut Writer<'_>, is_append: bool) {
         while !self.fits() {
             let mut below = Children::new();
             self.write(parts, None, is_append, &mut below);
@@ -230,13 +336,8 @@ impl Sequence {
         if self.height > 0 {
             self.edit_children(parts, &ranks, new, is_append);
         } else {
-            let skip = |from: usize, count: usize, rank: usize| match rank == self.len {
-                true => self.page.len(),
-                false => from + Pack(&self.page[from..]).bytes_of(count),
-            };
-            let start = skip(0, ranks.start, ranks.start);
-            let end = skip(start, ranks.len(), ranks.end);
-            pack::replace(&mut self.page, start..end, new.1);
+            let bytes = bytes_in_leaf(&self.page, self.len, &ranks);
+            pack::replace(&mut self.page, bytes, new.1);
         }
         self.len = self.len - ranks.len() + new.0;
     }
@@ -249,11 +350,7 @@ impl Sequence {
         is_append: bool,
     ) {
         let all = self.page.as_chunks().0;
-        let (mut first, mut start) = (0, 0);
-        while first + 1 < all.len() && start + Child(&all[first]).len() <= ranks.start {
-            start += Child(&all[first]).len();
-            first += 1;
-        }
+        let (first, mut start) = child_at(all, ranks.start);
         let (mut next, mut written) = (first, Children::new());
         while let Some(child) = all.get(next).map(Child).filter(|_| next == first || start < ranks.end) {
             let within = |rank: usize| rank.saturating_sub(start).min(child.len());
@@ -270,16 +367,11 @@ impl Sequence {
         pack::replace(&mut self.page, first * CHILD_BYTES..next * CHILD_BYTES, written.as_flattened());
     }
 
-    /// Takes in the page behind it, if both together are at most half full.
+    /// Takes in the page behind it, if that has room.
     fn absorb(&mut self, parts: &mut Writer<'_>, sibling: Child<'_>) -> bool {
-        let room = (PAGE_BYTES_MAX / 2).saturating_sub(self.page.len());
-        if room == 0 || self.height == 0 && self.len + sibling.len() > LEAF_LEN_MAX / 2 {
+        let Some(page) = sibling.page_beside(parts.reader(), self.height, (self.len, self.page.len())) else {
             return false;
-        }
-        let page = parts.reader().get(sibling.number());
-        if page.len() > room {
-            return false;
-        }
+        };
         self.page.extend_from_slice(page);
         self.len += sibling.len();
         parts.put(sibling.number(), page.len(), &[]);
@@ -366,6 +458,37 @@ impl<'a> Iterator for Entries<'a> {
                 return entry;
             }
             self.read_leaf();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data::keyspace::Parts;
+    use crate::data::types::Extent;
+    use crate::test_keys::TestKeys;
+
+    /// Replicas of two releases must have the same pages, because the size of a value follows from them.
+    #[test]
+    fn an_edit_in_place_gives_the_pages_of_an_edit_by_copies() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let [mut one, mut other] = <[(TestKeys, Extent, Sequence); 2]>::default();
+        for step in 0..4000 {
+            let len = one.2.len();
+            let start = [0, len, rng.usize(..=len)][rng.usize(..3)];
+            let ranks = start..len.min(start + rng.usize(..if step < 2000 { 2 } else { 6 }));
+            let new: Vec<_> = (0..rng.usize(..3))
+                .map(|_| vec![rng.u8(..); [0, 5, 5, 30, 30, 250][rng.usize(..6)]])
+                .collect();
+            one.2.splice(&mut one.1.writer(&mut one.0), ranks.clone(), &new);
+            if !ranks.is_empty() || !new.is_empty() {
+                let parts = &mut other.1.writer(&mut other.0);
+                other.2.edit(parts, ranks, (new.len(), &pack::of(&new)), start == len);
+                other.2.fit_root(parts, start == len);
+            }
+            assert_eq!((one.1, one.2.len, &one.2.page), (other.1, other.2.len, &other.2.page), "{step}");
+            assert!(one.0.parts(one.1.id, 0).eq(other.0.parts(other.1.id, 0)), "{step}");
         }
     }
 }

@@ -70,6 +70,16 @@ pub(crate) fn needs_screening(command: &[u8]) -> bool {
     matches!(command, [op::SET_RANGE | op::CALL | op::BATCH | op::WAIT, ..])
 }
 
+/// Whether a leader's rehearsal of a write has the effect that its entry will have: it changes only keys, at the leader's time.
+#[doc(hidden)]
+pub fn can_be_rehearsed(write: &[u8]) -> bool {
+    matches!(
+        write,
+        [op::SET | op::SET_NX | op::GET_DEL | op::M_SET | op::DEL | op::APPEND | op::INCR_BY, ..]
+            | [op::CALL | op::BATCH, 0, 0, 0, 0, 0, 0, 0, 0, ..]
+    )
+}
+
 /// What a request looks up first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
@@ -100,7 +110,8 @@ pub fn first_key(request: &[u8]) -> Option<FirstKey<'_>> {
     let spec = Registry::spec(u16::from_le_bytes([low, high])).filter(|spec| spec.keys.is_one())?;
     let mut args = Reader::new(args);
     let key = args.bytes().ok()?;
-    Some(FirstKey { db, key, field: spec.looks_up_field.then(|| args.bytes().ok()).flatten() })
+    let field = spec.field_at.and_then(|at| std::iter::from_fn(|| args.bytes().ok()).nth(at));
+    Some(FirstKey { db, key, field })
 }
 
 /// A longer command may have arguments enough to take long.
@@ -115,10 +126,12 @@ pub fn may_take_long(request: &[u8]) -> bool {
         | [op::GET | op::TYPE | op::STR_LEN | op::GET_RANGE | op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => {
             false
         }
-        [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, ..] => {
+        [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, args, ..] => {
             let spec =
                 Registry::spec(u16::from_le_bytes([low, high])).filter(|_| request.len() <= BRIEF_BYTES_MAX);
-            !spec.is_some_and(|spec| matches!(spec.cost, Cost::Light) && spec.has(Flag::Fast))
+            !spec.is_some_and(|spec| {
+                matches!((spec.cost, args), (Cost::Light, _) | (Cost::Pops, 1)) && spec.has(Flag::Fast)
+            })
         }
         _ => true,
     }

@@ -212,8 +212,8 @@ mod tests {
             let call = Call { time_ms: 0, writes: true, db: 0, number, args: crate::List::slice(&args) };
             !crate::entry::codec::may_take_long(&crate::Command::Call(call).to_vec())
         };
-        assert!(["hset", "zadd", "sadd", "lpush", "zscore"].iter().all(|name| is_brief(name, 100)));
-        let long = ["linsert", "bitcount", "sintercard", "lpop", "hmget", "xadd", "flushall", "pfcount"];
+        assert!(["hset", "zadd", "sadd", "lpush", "lpop", "zscore"].iter().all(|name| is_brief(name, 100)));
+        let long = ["linsert", "bitcount", "sintercard", "lmpop", "hmget", "xadd", "flushall", "pfcount"];
         assert!(!long.iter().any(|name| is_brief(name, 100)) && !is_brief("hset", 2000));
     }
 }
