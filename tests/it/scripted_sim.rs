@@ -317,6 +317,11 @@ fn messages_keep_their_order() {
 }
 
 #[test]
+fn scripts_and_plain_commands_share_a_round() {
+    on_many_seeds(failover_scripts::scripts_and_plain_commands_share_a_round);
+}
+
+#[test]
 fn a_change_of_leader_is_no_event() {
     on_many_seeds(failover_scripts::a_change_of_leader_is_no_event);
 }

@@ -86,6 +86,36 @@ pub fn a_change_of_leader_is_no_event(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// Scripts see the plain commands before them in their round, and all agree on when a key has expired.
+pub fn scripts_and_plain_commands_share_a_round(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let call = |name: &str, key: &str| format!("EVAL \"return(redis.call('{name}',KEYS[1]))\" 1 {key}");
+    let (leader, bulk) = (calm_leader(&mut script), |count: i64| Value::Bulk(count.to_string().into()));
+    for step in 0..6 {
+        let (through, key) = (step % 3, format!("brief{step}"));
+        script.until_done(through, &format!("SET {key} 7 PX 20"));
+        script.pass(60_000);
+        let mut pipeline = vec![(call("exists", "set"), Value::Integer(1))];
+        pipeline.extend((step < 3).then(|| (format!("GET {key}"), Value::Null)));
+        pipeline.push((call("exists", "set"), Value::Integer(1)));
+        pipeline.extend([(format!("INCR {key}"), Value::Integer(1)), (call("get", &key), bulk(1))]);
+        let pipeline: (Vec<_>, Vec<_>) = pipeline.into_iter().unzip();
+        script.send(through, &pipeline.0);
+        claim_replies(&mut script, &pipeline, "the key's deadline");
+    }
+    let three_more = |count: i64| {
+        [
+            (call("incr", "n"), Value::Integer(count)),
+            ("GET n".into(), bulk(count)),
+            ("INCR n".into(), Value::Integer(count + 1)),
+        ]
+    };
+    let pipeline: (Vec<_>, Vec<_>) = (1..40).step_by(2).flat_map(three_more).unzip();
+    script.send(leader, &pipeline.0);
+    claim_replies(&mut script, &pipeline, "no event");
+    script.end();
+}
+
 /// A write through another node is answered within 0.15 s of the death of its leader, also in a group at rest.
 pub fn a_dead_leader_is_replaced_at_once(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace);

@@ -91,6 +91,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("no_op.read", Reached::ByTypedSeeds),
     ("task.paused", Reached::ByTypedSeeds),
     ("task.answered", Reached::ByTypedSeeds),
+    ("decide.plain_write_between", BySeeds),
     ("task.decided", Elsewhere("tests/it/long_work.rs: a long script")),
     ("task.flush_ended", Reached::ByTypedSeeds),
     ("task.replaced", Elsewhere("a snapshot must arrive during long work: few seeds have that")),

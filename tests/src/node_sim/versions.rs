@@ -73,6 +73,10 @@ macro_rules! passes_on_app {
             self.machine.decide(unix_ms, matter)
         }
 
+        fn rehearses(&self, write: &[u8]) -> bool {
+            self.machine.rehearses(write)
+        }
+
         fn tune(&mut self, conditions: &app::Conditions<'_>) {
             self.machine.tune(conditions);
         }

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | it is made, opened, or stops at an entry | [`App::share_versions`], [`App::objection`] |
 //! | a leader takes a write | [`App::prepare`], [`App::stamp`] |
-//! | a leader takes a script, or time has passed | [`App::decide`] |
+//! | a leader takes a script, or time has passed | [`App::rehearses`], [`App::decide`] |
 //! | entries are committed, or reads confirmed | [`App::tune`], [`App::look_ahead`], [`App::apply`], [`App::query`] |
 //! | after those | [`App::status`], [`App::take_events`] |
 //! | between turns | [`App::maintain`] |
@@ -59,6 +59,11 @@ pub trait App: Storage + 'static {
     /// Works out on a leader which entries follow from `matter`, without a change to the state.
     fn decide(&self, _unix_ms: u64, _matter: Matter<'_, '_>) -> Vec<Decided> {
         Vec::new()
+    }
+
+    /// Whether [`Matter::Commands`] may have this plain write, so that the commands behind it need not wait until it is applied.
+    fn rehearses(&self, _write: &[u8]) -> bool {
+        false
     }
 
     /// Takes the facts of its node. No replicated state may depend on them.
@@ -186,7 +191,8 @@ impl Verdict {
 /// What a leader has to decide.
 pub enum Matter<'m, 'c> {
     /// Commands whose effect only a leader can find out, each as if those before it were applied. The whole log is
-    /// applied. The first is always decided, and later ones may be left for the next call.
+    /// applied. The first is always decided, and later ones may be left for the next call. A
+    /// [plain write](App::rehearses) among them is appended as it is, whatever its result says.
     Commands {
         /// Their bytes.
         commands: &'m mut dyn Iterator<Item = &'c [u8]>,

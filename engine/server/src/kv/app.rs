@@ -70,6 +70,11 @@ impl App for Kv {
         }
     }
 
+    fn rehearses(&self, write: &[u8]) -> bool {
+        // A rehearsal reads what a write replaces, and would wait for blocks that the write itself does not need.
+        redis::codec::can_be_rehearsed(write) && self.store.is_resident()
+    }
+
     fn tune(&mut self, conditions: &Conditions<'_>) {
         let &Conditions { now, level, setup, dataset_bytes, some_can_spare, tells_changes, .. } = conditions;
         if let (receivers @ None, Some(facts)) = (&mut self.decider.get_mut().receivers, conditions.front) {

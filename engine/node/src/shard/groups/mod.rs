@@ -329,7 +329,11 @@ impl Groups {
         let mut writers = self.writing.iter().rev().take_while(|(batch, _)| *batch == log.building());
         let Some((_, number)) = writers.next() else { return false };
         let replica = &self.replicas[*number];
-        if !replica.raft.is_leader() || writers.any(|(_, other)| other != number) {
+        // No entry follows while a request waits for the whole log to be applied.
+        if !replica.raft.is_leader()
+            || replica.decisions.is_awaited
+            || writers.any(|(_, other)| other != number)
+        {
             return false;
         }
         let issued = log.visible(replica.group).0;

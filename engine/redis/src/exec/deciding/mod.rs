@@ -1,7 +1,8 @@
 //! A group's leader *decides* scripts and watched transactions: it alone finds out what they write.
 //!
 //! When its whole log is applied, it tries them on a [`Rehearsal`] of the keys. The log gets their writes as
-//! a batch of calls, which every replica applies alike. Their replies wait until that entry is committed.
+//! a batch of calls, which every replica applies alike. Their replies wait until that entry is committed. The plain writes
+//! between them are rehearsed too, so that all share one round.
 
 mod caller;
 
@@ -18,7 +19,7 @@ use crate::base::limits::{LIMITED_ENTRIES, refusal_in};
 use crate::base::sha::Sha;
 use crate::data::keyspace::Keyspace;
 use crate::data::scripts::Origin;
-use crate::entry::codec::Calls;
+use crate::entry::codec::{Calls, can_be_rehearsed};
 use crate::entry::command::{Batch, Call, Command, List};
 use crate::exec::broadcast::{Broadcast, Receivers, Sort};
 use crate::exec::calls::CallStatistics;
@@ -27,12 +28,9 @@ use crate::exec::operation::Operations;
 use crate::exec::rehearsal::Rehearsal;
 use crate::exec::scripts::{Budget, Functions, Scripts, Source, time_ms};
 use crate::exec::users::User;
-use crate::exec::work::{BATCH_REPLY_BYTES_MAX, execute_call};
+use crate::exec::work::{BATCH_REPLY_BYTES_MAX, execute, execute_call};
 use crate::spec::{Mark, Registry};
 pub(crate) use caller::{Caller, NOT_ALLOWED};
-
-/// The most commands that a leader decides in one round, during which its shard does nothing else.
-const ROUND_COMMANDS_MAX: usize = 256;
 
 /// After this time a leader proposes what it has decided, before it decides more.
 const ROUND_TIME_MAX: Duration = Duration::from_millis(50);
@@ -112,8 +110,17 @@ impl Decider {
         let (mut decided, began) = (Vec::new(), pulse::now());
         let (limits, mut replies_bytes) = (keys.limits(), 0);
         self.budget.limits.set(limits);
-        for command in commands.take(ROUND_COMMANDS_MAX) {
+        for command in commands {
+            if replies_bytes + rehearsal.taken_bytes() > ROUND_BYTES_MAX {
+                break;
+            }
             rehearsal.begin_request();
+            if !decided.is_empty() && can_be_rehearsed(command) {
+                let Some(plain) = rehearse_plain(&mut rehearsal, command) else { break };
+                replies_bytes += plain.reply.len() as u64;
+                decided.push(plain);
+                continue;
+            }
             self.budget.renew(time_ms(self.tuning.settings.script_ms));
             let mut decision = Decision::new(self, &mut rehearsal);
             let mut reply = Vec::new();
@@ -152,22 +159,36 @@ impl Decider {
                     let rank = self.ranking.next(keys.slots().start, decided.len());
                     Broadcast::Several(std::mem::take(&mut published), Some(rank))
                 });
-                let are_carried = has_called && self.carries_calls && reply.len() <= COUNTED_REPLY_BYTES_MAX;
-                let calls = self.calls.take_if(|_| are_carried).map(|calls| calls.encode());
-                if messages.is_some() || calls.is_some() {
-                    reply = Carrying { calls: &calls.unwrap_or_default(), messages, reply: &reply }.encode();
-                }
+                reply = self.carrying(reply, messages, has_called);
             }
             replies_bytes += reply.len() as u64;
             decided.push(Decided { reply, entry: entry.or_else(time), published });
-            if replies_bytes + rehearsal.taken_bytes() > ROUND_BYTES_MAX
-                || pulse::now() >= began + ROUND_TIME_MAX
-            {
+            if pulse::now() >= began + ROUND_TIME_MAX {
                 break;
             }
         }
         decided
     }
+
+    /// A reply with its messages, and with the counts of its calls if its client may be at another node.
+    fn carrying(&mut self, reply: Vec<u8>, messages: Option<Broadcast>, has_called: bool) -> Vec<u8> {
+        let are_carried = has_called && self.carries_calls && reply.len() <= COUNTED_REPLY_BYTES_MAX;
+        let calls = self.calls.take_if(|_| are_carried).map(|calls| calls.encode());
+        if messages.is_none() && calls.is_none() {
+            return reply;
+        }
+        Carrying { calls: &calls.unwrap_or_default(), messages, reply: &reply }.encode()
+    }
+}
+
+/// Makes the changes of a plain write, for the commands behind it. `None`: its entry may have another effect, so the round ends before it.
+fn rehearse_plain(keys: &mut Rehearsal<'_>, write: &[u8]) -> Option<Decided> {
+    let (command, mut reply) = (Command::decode(write).ok()?, Vec::new());
+    let is_known = runtime::mutant!("decide.skips_plain_write") || execute(keys, &command, &mut reply);
+    // An entry without a time may still find a key that has expired here.
+    let is_sure =
+        is_known && !keys.take_missed_expired() && !keys.is_exhausted() && refusal_in(&reply).is_none();
+    is_sure.then(|| Decided { reply, entry: Some(write.to_vec()), published: Vec::new() })
 }
 
 /// One command while its leader decides it.

@@ -4,10 +4,12 @@
 //! They wait until the whole log is applied, and so do later requests. Then the state machine runs several of
 //! them without changing its state, in a task. Their writes are proposed in one piece. If the task
 //! pauses, its requests stay held, and meet the decision when they are offered again.
+//!
+//! Plain requests between them share their *round*. The machine rehearses those that write, and all are led as they are.
 
 use std::iter;
 
-use raft::{EntryId, Index};
+use raft::EntryId;
 use runtime::{Disk, pulse};
 
 use super::Intake;
@@ -26,8 +28,13 @@ use crate::shard::turn::Turn;
 const UNITS_PER_TASK_MAX: u64 = 200_000;
 
 impl<D: Disk> Intake<'_, D> {
-    /// Decides on the requests at the front, and returns how many were taken.
-    pub(crate) fn decide(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+    /// Decides on the requests at the front, and returns how many were taken. `is_plain` tells the places of the plain ones.
+    pub(crate) fn decide(
+        &mut self,
+        number: usize,
+        requests: &[Offer<'_>],
+        is_plain: &dyn Fn(usize) -> bool,
+    ) -> usize {
         let replica = &mut self.groups.replicas[number];
         if !replica.has_applied_all() && !runtime::mutant!("decide.before_all_is_applied") {
             replica.decisions.is_awaited = true;
@@ -59,7 +66,7 @@ impl<D: Disk> Intake<'_, D> {
             self.groups.lacked_room = true;
             return 0;
         };
-        let decided = decided.filter(|decided| !decided.is_empty() && decided.len() <= some.len());
+        let decided = decided.filter(|decided| !decided.is_empty() && decided.len() <= commands.len());
         let Some(decided) = decided else {
             self.turn.answers.fail(head.reply_to, Outcome::Failed);
             return 1;
@@ -70,32 +77,46 @@ impl<D: Disk> Intake<'_, D> {
             self.turn.answers.fail(head.reply_to, Outcome::NoSpace);
             return 1;
         }
-        let count = self.propose_decided(number, unix_ms, some, iter::zip(commands, decided));
+        let last = replica.raft.last();
+        let count = self.propose_decided(number, unix_ms, (some, is_plain), iter::zip(commands, decided));
         // A group that only runs scripts is never idle, and must free keys all the same.
         let replica = &self.groups.replicas[number];
-        let has_written = count > 0 && !replica.decisions.answers.is_empty();
+        let has_written = replica.raft.last() > last;
         if has_written && let Some(time) = replica.time_command(unix_ms, iter::once(None)) {
             self.lead_plain(number, &[(&replica.time_head(self.turn.now), &time)]);
         }
         count
     }
 
-    /// Proposes the decided commands, each with its bytes: all of them or, for lack of room, none.
+    /// Leads requests as far as they are decided: all of those or, for lack of room, none. `decided` has the bytes and the result
+    /// of each that is no read.
     fn propose_decided(
         &mut self,
         number: usize,
         unix_ms: u64,
-        requests: &[Offer<'_>],
-        decided: impl ExactSizeIterator<Item = (Vec<u8>, Decided)>,
+        (requests, is_plain): (&[Offer<'_>], &dyn Fn(usize) -> bool),
+        mut decided: impl ExactSizeIterator<Item = (Vec<u8>, Decided)>,
     ) -> usize {
         let replica = &mut self.groups.replicas[number];
         let (count, term) = (decided.len(), replica.raft.term());
         let (mut commands, mut answers, mut published) =
-            (Vec::with_capacity(count), Vec::with_capacity(count), Vec::new());
+            (Vec::with_capacity(requests.len()), Vec::with_capacity(count), Vec::new());
         let (mut index, mut only_read) = (replica.raft.last(), Vec::new());
         annexes::prune(&mut replica.decisions.unlogged, requests);
         let unlogged_before = replica.decisions.unlogged.len();
-        for ((head, _), (asked, decided)) in requests.iter().zip(decided) {
+        for (at, (head, body)) in requests.iter().enumerate() {
+            if head.kind == Kind::Read {
+                only_read.push(None);
+                commands.push((**head, encoded(*body)));
+                continue;
+            }
+            let Some((asked, decided)) = decided.next() else { break };
+            if is_plain(at) {
+                runtime::mark!("decide.plain_write_between");
+                index = index.next();
+                commands.push((**head, asked));
+                continue;
+            }
             let (Decided::Write { reply: answer, .. } | Decided::Read { query: answer, .. }) = &decided;
             replica
                 .decisions
@@ -103,14 +124,14 @@ impl<D: Disk> Intake<'_, D> {
                 .extend(head.reply_to.origin().map(|origin| Unlogged::new(origin, answer)));
             let (kind, command) = match decided {
                 Decided::Write { command, reply, published } => {
-                    index = Index(index.0 + 1);
+                    index = index.next();
                     let asked = if head.proxied { Vec::new() } else { asked };
                     answers.push(Answer { entry: EntryId { term, index }, reply, published, command: asked });
                     (Kind::Write, command)
                 }
                 Decided::Read { query, published: more } => {
                     published.extend(more);
-                    only_read.push(asked);
+                    only_read.push(Some(asked));
                     (Kind::Read, query)
                 }
             };
@@ -124,18 +145,22 @@ impl<D: Disk> Intake<'_, D> {
         }
         replica.reads.note_commands(only_read);
         // The machine may have left some for later.
-        replica.decisions.is_awaited = count < requests.len();
+        replica.decisions.is_awaited = commands.len() < requests.len();
         replica.decisions.proposed += count as u64;
         replica.decisions.answers.extend(answers);
         replica.decisions.published.extend(published);
-        count
+        commands.len()
     }
 }
 
 impl Replica {
     /// The decision on the first of `requests`: the one that is ready, or a new one. `None`: they must wait.
     fn decision(&mut self, turn: &Turn, unix_ms: u64, requests: &[Offer<'_>]) -> Option<Decision> {
-        let commands: Vec<_> = requests.iter().map(|(_, body)| encoded(*body)).collect();
+        let commands: Vec<_> = requests
+            .iter()
+            .filter(|(head, _)| head.kind != Kind::Read)
+            .map(|(_, body)| encoded(*body))
+            .collect();
         let are_passed_on = requests.iter().any(|(head, _)| head.proxied);
         let (term, last) = (self.raft.term(), self.raft.last());
         if let Some(mut ready) = self.decisions.ready.take()

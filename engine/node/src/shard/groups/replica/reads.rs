@@ -86,10 +86,10 @@ impl ReadQueue {
         });
     }
 
-    /// Notes the decided commands that the newest reads answer.
-    pub(crate) fn note_commands(&mut self, commands: Vec<Vec<u8>>) {
+    /// Notes the decided commands that the newest reads answer. A plain read has none.
+    pub(crate) fn note_commands(&mut self, commands: Vec<Option<Vec<u8>>>) {
         for (read, command) in self.queue.iter_mut().rev().zip(commands.into_iter().rev()) {
-            read.command = Some(command.into());
+            read.command = command.map(Vec::into);
         }
     }
 
@@ -246,7 +246,7 @@ mod tests {
                 out.extend(query.bytes())
             });
         }
-        reads.note_commands(vec!["script 2".into()]);
+        reads.note_commands(vec![None, Some("script 2".into())]);
         let all = reads.take_all().into_iter().map(Unserved::into_request);
         let all: Vec<_> = all.map(|read| (read.head.kind, read.bytes)).collect();
         assert_eq!(all, [(Kind::Read, "answer 1".into()), (Kind::Decide, "script 2".into())]);

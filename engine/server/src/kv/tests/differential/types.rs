@@ -1,6 +1,9 @@
 //! Random commands on collections, small and large.
 
 use fastrand::Rng;
+use node::compat::{Applied, Decided, StateMachine};
+use raft::EntryId;
+use redis::{Plan, plan};
 
 use super::{FakeCluster, Redirect, Redis, parsed, show, sorted};
 
@@ -73,4 +76,42 @@ fn collections_answer_as_redis_does() {
             );
         }
     }
+}
+
+/// A script behind a plain write is decided on that write's rehearsal.
+#[test]
+fn plain_writes_have_the_replies_of_their_rehearsals() {
+    let more = [
+        "spop S",
+        "spop S P",
+        "pexpire H|L|S|Z|G P",
+        "set G N px 5",
+        "incr|getdel G",
+        "append|setnx G P",
+        "mset G N",
+    ];
+    let shapes: Vec<&str> = SHAPES.split("; ").chain(more).collect();
+    let (mut ours, mut rng, mut compared) = (FakeCluster::new(1, Redirect::Proxy), Rng::with_seed(4), 0);
+    for round in 1..400 {
+        let mut commands = Vec::new();
+        while commands.len() < 20 {
+            let shape = if commands.is_empty() { "eval return 0" } else { rng.choice(&shapes).unwrap() };
+            let mut words = Vec::new();
+            shape.split(' ').for_each(|shape| expand(shape, &mut rng, 20 * round, &mut words));
+            let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+            if let Plan::One(request) = plan(&mut ours.session, &args, &ours.view, &mut Vec::new()) {
+                commands.extend(request.may_write().then(|| request.command.to_vec()));
+            }
+        }
+        let (kv, unix_ms) = (&mut ours.groups[0], u64::from(round));
+        for decided in kv.decide(unix_ms, &mut commands.iter().map(Vec::as_slice)) {
+            let Decided::Write { mut command, reply, .. } = decided else { continue };
+            let mut applied = Vec::new();
+            kv.stamp(&mut command, unix_ms);
+            assert_eq!(kv.apply(EntryId::default(), &command, &mut applied), Applied::Done);
+            assert!(applied == reply, "round {round}: {}", command.escape_ascii());
+            compared += 1;
+        }
+    }
+    assert!(compared > 5000, "only {compared} writes were rehearsed");
 }
