@@ -63,7 +63,8 @@ pub struct Loader<D: Disk> {
     pub pause: Pause,
     /// No client is served yet, or flushes must keep up.
     pub hurries: Rc<Cell<bool>>,
-    pager: Pager,
+    /// Where the pages of the files come from.
+    pub pager: Pager,
 }
 
 type File = SortedFile<Bytes>;

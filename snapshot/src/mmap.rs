@@ -113,6 +113,19 @@ impl Map {
         populated.map_err(unreadable)
     }
 
+    /// Whether all pages of `range` are in the system's cache at this moment. It waits for no disk.
+    pub(crate) fn is_cached(&self, range: Range<usize>) -> bool {
+        let page_bytes = rustix::param::page_size();
+        let Some(bytes) = self.map.get(range.start / page_bytes * page_bytes..range.end) else {
+            return false;
+        };
+        let mut pages = vec![0_u8; bytes.len().div_ceil(page_bytes)];
+        // SAFETY: the range is within the mapping and begins at a page, and `pages` has a byte for each of its pages.
+        let refused =
+            unsafe { libc::mincore(bytes.as_ptr().cast_mut().cast(), bytes.len(), pages.as_mut_ptr()) };
+        refused == 0 && pages.iter().all(|page| page & 1 == 1)
+    }
+
     /// Begins to read the pages of `range`, and waits for nothing.
     ///
     /// # Errors

@@ -61,7 +61,8 @@ pub use host::{
 pub use ring::{Event, KEEPALIVE, Ring};
 pub use shard::{Context, REST, ShardPanicked, ShardSpec, ShardThread, spawn_shard};
 pub use sys::{
-    BLOCK_BYTES, Buffer, BufferMut, ListenerId, MapsLarge, Part, ReceivedBuffer, SocketId, end_on_sigbus,
+    BLOCK_BYTES, Buffer, BufferMut, ListenerId, MappedBytes, MapsLarge, Part, ReceivedBuffer, SocketId,
+    end_on_sigbus,
 };
 pub use wake::doorbell::Doorbell;
 pub use wake::mailbox::{Mailbox, MailboxSender, mailbox};

@@ -134,6 +134,15 @@ pub enum Pager {
     expect(unused_variables, reason = "the system has its own way to the disk")
 )]
 impl Pager {
+    /// The shard whose blocking thread reads real files.
+    pub(crate) fn context(&self) -> Option<&Context> {
+        match self {
+            Pager::System(context) => Some(context),
+            #[cfg(any(test, feature = "simulation"))]
+            Pager::Simulated => None,
+        }
+    }
+
     /// The bytes of a file, whose ends are on their way to memory.
     pub(crate) async fn open(&self, disk: &impl Disk, path: &Path) -> io::Result<Bytes> {
         let open = |path: PathBuf, copied_bytes_max| {

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use runtime::{Context, RealDisk, ShardSpec, spawn_shard};
+use runtime::{Context, Part, RealDisk, ShardSpec, spawn_shard};
 
 use super::{GROUP, Items, id, manifest, mixed_items, spec};
 use crate::transfer::{CHUNK_BYTES_MIN, Message, Offer, Progress, Receiver, Sender, Step, TransferId};
-use crate::{Builder, FileStream, Finished, Folder, Limits, Map, Room, SortedFile, Use};
+use crate::{Builder, FileStream, Finished, Folder, Limits, Map, Pager, Room, SortedFile, Use};
 
 async fn build(folder: &Folder<RealDisk>, context: &Context, items: &Items) -> Finished {
     let mut builder = Builder::create(folder.begin_build(GROUP, id(42)).unwrap(), spec()).await.unwrap();
@@ -22,19 +22,31 @@ async fn build(folder: &Folder<RealDisk>, context: &Context, items: &Items) -> F
 async fn send(
     from: &Folder<RealDisk>,
     to: &Folder<RealDisk>,
-    disk: &RealDisk,
+    context: &Context,
     file: &Finished,
 ) -> SortedFile<Map> {
     let name = file.reference.name;
     let guard = from.hold(name, Use::Sending).unwrap();
     let offer = Offer { transfer: TransferId(1), chunk_bytes: CHUNK_BYTES_MIN, meta: Vec::new() };
-    let mut sender = Sender::open(disk, &from.path(name), guard, &file.reference, offer).await.unwrap();
+    // The first chunk is in memory. The others are not, unless the file system has no direct writes.
+    let cached = Map::open(&from.path(name)).unwrap();
+    cached.populate(0..CHUNK_BYTES_MIN as usize).unwrap();
+    let mut sender = Sender::open(
+        (&context.disk(), &Pager::System(context.clone())),
+        &from.path(name),
+        guard,
+        &file.reference,
+        offer,
+    )
+    .await
+    .unwrap();
     let Step::Send(Message::Begin(begin)) = sender.step() else { panic!("a sender begins") };
     let slot = to.begin_receive(GROUP, id(42)).unwrap();
     let mut receiver = Receiver::create(slot, begin).await.unwrap();
     sender.receive(receiver.resume().unwrap()).unwrap();
     while let Some((Message::Chunk(header), data)) = sender.next_chunk().await.unwrap() {
-        let progress = receiver.chunk(header, &data).await.unwrap();
+        assert!(header.offset > 0 || matches!(data, Part::Mapped(_)));
+        let progress = receiver.chunk(header, data.bytes()).await.unwrap();
         assert_eq!(progress == Progress::Complete, sender.step() == Step::Wait);
     }
     let received = receiver.finish().await.unwrap();
@@ -56,7 +68,7 @@ async fn live(context: Context, dir: &Path) {
     let manifest = manifest(id(42), &[&finished]);
     from.publish(&manifest);
 
-    let run = send(&from, &to, &disk, &finished).await;
+    let run = send(&from, &to, &context, &finished).await;
     run.check_blocks().unwrap();
     let found: Items =
         run.items().map(|item| item.unwrap()).map(|item| (item.key.into(), item.value.into())).collect();

@@ -36,7 +36,14 @@ impl Ends {
         let guard = self.from_store.hold(name, Use::Sending).unwrap();
         let offer =
             Offer { transfer: TransferId(9), chunk_bytes: CHUNK_BYTES_MIN, meta: b"manifest".to_vec() };
-        run(Sender::open(&self.from, &self.from_store.path(name), guard, &self.reference, offer)).unwrap()
+        run(Sender::open(
+            (&self.from, &crate::Pager::Simulated),
+            &self.from_store.path(name),
+            guard,
+            &self.reference,
+            offer,
+        ))
+        .unwrap()
     }
 
     pub fn receiver(&self, begin: Begin) -> Receiver<FakeDisk> {
@@ -88,7 +95,7 @@ fn connect(
             Step::SendChunk => {
                 let (message, data) = run(sender.next_chunk()).unwrap().unwrap();
                 let Message::Chunk(header) = over_the_wire(&message) else { panic!("{message:?}") };
-                let mut data = data.to_vec();
+                let mut data = data.bytes().to_vec();
                 if lost(&mut data) {
                     sender.disconnected();
                     return None;
@@ -154,7 +161,7 @@ fn a_broken_connection_after_the_last_chunk_sends_nothing_again() {
     let mut receiver = ends.receiver(begin);
     sender.receive(receiver.resume().unwrap()).unwrap();
     while let Some((Message::Chunk(header), data)) = run(sender.next_chunk()).unwrap() {
-        run(receiver.chunk(header, &data)).unwrap();
+        run(receiver.chunk(header, data.bytes())).unwrap();
     }
     assert_eq!(sender.step(), Step::Wait);
     assert_eq!(receiver.resume(), None);
@@ -189,7 +196,7 @@ fn chunks_behind_a_refused_one_are_ignored() {
     sender.receive(receiver.resume().unwrap()).unwrap();
     let mut next = || -> (crate::transfer::ChunkHeader, Buffer) {
         let Some((Message::Chunk(header), data)) = run(sender.next_chunk()).unwrap() else { panic!() };
-        (header, data)
+        (header, data.bytes().to_vec())
     };
     let (first, second, third) = (next(), next(), next());
     assert_eq!(run(receiver.chunk(first.0, &first.1)).unwrap(), Progress::More);
@@ -236,7 +243,7 @@ fn a_lying_sender_is_found_out() {
     let mut receiver = ends.receiver(begin);
     sender.receive(receiver.resume().unwrap()).unwrap();
     while let Some((Message::Chunk(mut header), data)) = run(sender.next_chunk()).unwrap() {
-        let mut data = data.to_vec();
+        let mut data = data.bytes().to_vec();
         if header.offset > 0 {
             data[5] ^= 1;
             header.data_checksum = crc32fast::hash(&data);
@@ -287,7 +294,7 @@ fn a_crash_of_the_receiver_leaves_nothing_or_a_whole_file() {
             let mut receiver = Receiver::create(slot, begin).await?;
             sender.receive(receiver.resume().unwrap()).unwrap();
             while let Some((Message::Chunk(header), data)) = sender.next_chunk().await? {
-                match receiver.chunk(header, &data).await {
+                match receiver.chunk(header, data.bytes()).await {
                     Err(ReceiveError::Snapshot(error)) => return Err(error),
                     taken => drop(taken.unwrap()),
                 }

@@ -135,7 +135,7 @@ impl<'a> Net<'a> {
                 return false;
             }
             let (message, data) = run(self.sender.next_chunk()).unwrap().unwrap();
-            let mut data = data.to_vec();
+            let mut data = data.bytes().to_vec();
             damage(&mut data);
             self.window.sent(&message);
             self.chunks_sent += 1;

@@ -15,6 +15,7 @@
 //! in `meta`; it is installed when all its runs are here. Either side may say `Abort` at any time.
 
 mod backup;
+mod mapped;
 mod message;
 pub(crate) mod rate;
 mod receiver;

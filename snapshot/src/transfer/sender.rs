@@ -3,11 +3,13 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use runtime::{Buffer, Disk, File};
+use runtime::{Disk, File, Part};
 
+use super::mapped::MappedFile;
 use super::message::{Begin, ChunkHeader, META_BYTES_MAX, Message, TransferId};
 use super::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
 use crate::begun::Begun;
+use crate::cache::pager::Pager;
 use crate::error::SnapshotError;
 use crate::file::stream::FileStream;
 use crate::folder::Guard;
@@ -59,11 +61,12 @@ enum State {
 /// Sends one file, over as many connections as it takes. While it lives, the file does.
 pub struct Sender<F> {
     file: F,
+    mapped: Option<MappedFile>,
     path: PathBuf,
     begin: Begin,
     state: State,
     /// Chunks that are being read, by where they begin, which is one after the other.
-    reads: VecDeque<(u64, Begun<'static, Buffer>)>,
+    reads: VecDeque<(u64, Begun<'static, (Part, u32)>)>,
     _guard: Guard,
 }
 
@@ -79,7 +82,7 @@ impl<F: File> Sender<F> {
     /// When the guard is not for sending (alone, or beside another), `meta` is too long, or `chunk_bytes` is not whole pages between
     /// [`CHUNK_BYTES_MIN`] and [`CHUNK_BYTES_MAX`].
     pub async fn open<D: Disk<File = F>>(
-        disk: &D,
+        (disk, pager): (&D, &Pager),
         path: &Path,
         guard: Guard,
         reference: &FileReference,
@@ -97,6 +100,7 @@ impl<F: File> Sender<F> {
         let begin = Begin { transfer, name, file_bytes: bytes, checksum, chunk_bytes, meta };
         Ok(Sender {
             file,
+            mapped: MappedFile::open(pager, path.to_path_buf()).await,
             path: path.to_path_buf(),
             begin,
             state: State::Beginning,
@@ -135,11 +139,11 @@ impl<F: File> Sender<F> {
     /// # Errors
     ///
     /// `Io`, or `Corrupt` when the file has become shorter: abort the transfer.
-    pub async fn next_chunk(&mut self) -> Result<Option<(Message, Buffer)>, SnapshotError> {
+    pub async fn next_chunk(&mut self) -> Result<Option<(Message, Part)>, SnapshotError> {
         let State::Sending { offset } = self.state else { return Ok(None) };
         let data_bytes = self.next_chunk_bytes();
-        let data = self.read(offset).await?;
-        if u32::try_from(data.len()) != Ok(data_bytes) {
+        let (data, data_checksum) = self.read(offset).await?;
+        if u32::try_from(data.bytes().len()) != Ok(data_bytes) {
             let (path, problem) = (self.path.clone(), "the file is cut off");
             return Err(SnapshotError::Corrupt { path, offset, problem });
         }
@@ -151,13 +155,15 @@ impl<F: File> Sender<F> {
             offset,
             file_bytes: self.begin.file_bytes,
             data_bytes,
-            data_checksum: crc32fast::hash(&data),
+            data_checksum,
         };
         Ok(Some((Message::Chunk(header), data)))
     }
 
-    /// The chunk at `offset`. Begins to read those behind it.
-    async fn read(&mut self, offset: u64) -> Result<Buffer, SnapshotError> {
+    /// The chunk at `offset`, with its checksum. Begins to read those behind it.
+    ///
+    /// A chunk that is in memory comes from the mapping. Any other is read directly, which pushes nothing out of the system's cache.
+    async fn read(&mut self, offset: u64) -> Result<(Part, u32), SnapshotError> {
         if self.reads.front().is_none_or(|(at, _)| *at != offset) {
             self.reads.clear(); // of before the receiver asked for another chunk
         }
@@ -167,8 +173,16 @@ impl<F: File> Sender<F> {
             let bytes = u64::from(self.begin.chunk_bytes).min(left);
             let count = usize::try_from(bytes).expect("a chunk fits memory");
             let (file, path) = (self.file.clone(), self.path.clone());
+            let range = usize::try_from(next).ok().map(|start| start..start.saturating_add(count));
+            let mapped = self.mapped.clone().zip(range).filter(|(mapped, range)| mapped.has(range));
             let read = async move {
-                let read = file.read_at(next, count).await;
+                let read = match mapped {
+                    Some((mapped, range)) => mapped.chunk(range).await,
+                    None => file
+                        .read_at(next, count)
+                        .await
+                        .map(|data| (Part::Buffer(data.clone()), crc32fast::hash(&data))),
+                };
                 read.map_err(|error| SnapshotError::io(&path, "read", error))
             };
             self.reads.push_back((next, Begun::new(read).await));

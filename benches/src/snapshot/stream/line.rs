@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 
 use anyhow::{Context as _, bail};
 use net::frame::{FrameReader, FrameSpec, frame_parts};
-use runtime::{Buffer, Context, Event, Part, Ring, SocketId};
+use runtime::{Context, Event, Part, Ring, SocketId};
 use snapshot::transfer::Message;
 
 /// One end of it.
@@ -64,14 +64,14 @@ impl Line {
     }
 
     /// Sends a message with what belongs behind it, once the one before it is with the kernel.
-    pub(super) async fn say(&mut self, message: &Message, data: Option<Buffer>) -> anyhow::Result<()> {
+    pub(super) async fn say(&mut self, message: &Message, data: Option<Part>) -> anyhow::Result<()> {
         self.flush().await?;
         let mut body = Vec::new();
         message.encode(&mut body);
         let spec = FrameSpec { sequence: self.sequence, ..FrameSpec::default() };
         self.sequence += 1;
         self.sending = true;
-        let tail = data.map(Part::Buffer).into_iter().collect();
+        let tail = data.into_iter().collect();
         self.ring.send(self.socket, frame_parts(spec, body, tail));
         Ok(())
     }

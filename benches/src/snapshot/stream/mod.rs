@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use runtime::Context;
 use snapshot::transfer::{Message, Offer, Progress, Receiver, Sender, Step, TransferId, Window};
-use snapshot::{Manifest, RateLimit, Use};
+use snapshot::{Manifest, Pager, RateLimit, Use};
 
 use super::{Settings, files, forget_cache};
 use crate::host;
@@ -58,7 +58,9 @@ async fn send(
     let (began, cpu) = (Instant::now(), host::ring_thread_cpu_time()?);
     let offer = Offer { transfer: TransferId(1), chunk_bytes: CHUNK_BYTES, meta: manifest.encode() };
     let path = folder.path(reference.name);
-    let mut sender = Sender::open(&context.disk(), &path, guard, &reference, offer).await?;
+    let mut sender =
+        Sender::open((&context.disk(), &Pager::System(context.clone())), &path, guard, &reference, offer)
+            .await?;
     let mut line = Line::connect(context, address).await?;
     let mut window = Window::new(sender.transfer());
     loop {
@@ -193,13 +195,18 @@ pub(super) fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Vec<String>
     let (from, to) = (dir.join("from"), dir.join("to"));
     let (file, manifest) = build(&from, settings.keys)?;
     let bytes = std::fs::metadata(&file)?.len() as f64;
-    let mut rounds = Vec::new();
+    let (mut rounds, mut cached) = (Vec::new(), Vec::new());
     // The first round does not count.
     for round in 0..=settings.rounds {
+        forget_cache(&file)?;
         let sent = transfer(&from, &manifest, &to)?;
         std::fs::remove_dir_all(&to)?;
         let copied = cp(&file, &dir.join("copy"))?;
+        // The copy has left the file in memory, so it is sent from its mapping now.
+        let from_memory = transfer(&from, &manifest, &to)?.time.as_secs_f64();
+        std::fs::remove_dir_all(&to)?;
         if round > 0 {
+            cached.push((from_memory, copied.as_secs_f64() / from_memory));
             rounds.push((sent, copied));
         }
     }
@@ -212,6 +219,9 @@ pub(super) fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Vec<String>
     println!("{:<44} {:>8} {:>7}", format!("a file of {:.0} MiB", mib(1.0)), "MiB/s", "ratio");
     let ours = mib(median(rounds.iter().map(|(sent, _)| sent.time.as_secs_f64())));
     println!("{:<44} {ours:>8.0} {ratio:>7.2}", "over loopback, verified, durable");
+    let (ours, over_cp) =
+        (mib(median(cached.iter().map(|one| one.0))), median(cached.iter().map(|one| one.1)));
+    println!("{:<44} {ours:>8.0} {over_cp:>7.2}", "the same for a file in memory");
     let theirs = mib(median(rounds.iter().map(|(_, copied)| copied.as_secs_f64())));
     println!("{:<44} {theirs:>8.0} {:>7}", "cp, sync", "-");
     println!("CPU seconds per GiB: sender {sender:.2}, receiver {receiver:.2}");

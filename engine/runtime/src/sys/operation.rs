@@ -17,7 +17,12 @@ pub enum Part {
     Bytes(Vec<u8>),
     /// Shared bytes: entries of the log, pieces of a snapshot.
     Buffer(Buffer),
+    /// Resident bytes of a mapped file.
+    Mapped(Rc<dyn MappedBytes>),
 }
+
+/// A view of a mapped file, which stays mapped while the view lives.
+pub trait MappedBytes: AsRef<[u8]> + std::fmt::Debug {}
 
 impl Part {
     /// The bytes to send.
@@ -25,6 +30,7 @@ impl Part {
         match self {
             Part::Bytes(bytes) => bytes,
             Part::Buffer(buffer) => buffer,
+            Part::Mapped(mapped) => (**mapped).as_ref(),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use net::handshake::Kind;
 use net::link::{Link, Output, PeerShard, Received};
 use raft::{NodeId, Time};
-use runtime::{Buffer, Part, SocketId};
+use runtime::{Part, SocketId};
 use snapshot::transfer::Message;
 
 use crate::address_book::AddressBook;
@@ -71,11 +71,11 @@ impl Connection {
     }
 
     /// Sends a message and its data. The caller checks `link.can_send` first.
-    pub(super) fn send(&mut self, now: Time, durable_batch: u64, message: &Message, data: Option<Buffer>) {
+    pub(super) fn send(&mut self, now: Time, durable_batch: u64, message: &Message, data: Option<Part>) {
         let mut body = Vec::new();
         message.encode(&mut body);
         self.sent_at = now;
-        self.link.send_frame(now, durable_batch, body, data.map(Part::Buffer).into_iter().collect());
+        self.link.send_frame(now, durable_batch, body, data.into_iter().collect());
     }
 
     /// Sends a heartbeat if nothing was sent for [`HEARTBEAT_INTERVAL`].

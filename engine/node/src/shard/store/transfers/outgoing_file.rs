@@ -1,6 +1,6 @@
 //! One file that is being sent to a follower: its chunks that are read, sent and acknowledged.
 
-use runtime::{Buffer, File};
+use runtime::{File, Part};
 use snapshot::transfer::{CHUNKS_UNDER_WAY_MAX, Message, Sender, Step, TransferId, Window};
 
 /// The most messages that may queue while a chunk is read. A correct receiver rewinds once, or ends the
@@ -11,7 +11,7 @@ const INBOX_MAX: usize = CHUNKS_UNDER_WAY_MAX;
 pub(super) const CHUNK_BYTES: u32 = 512 << 10;
 
 /// A chunk's message and its data.
-pub(super) type Chunk = (Message, Buffer);
+pub(super) type Chunk = (Message, Part);
 
 /// A file, and its chunks in flight.
 pub(super) struct OutgoingFile<F> {

@@ -29,7 +29,9 @@ async fn sender() -> Sender<File> {
     folder.publish(&Manifest { group, id, membership: Vec::new(), runs: vec![reference], dead_bytes: 0 });
     let guard = folder.hold(reference.name, Use::Sending).unwrap();
     let offer = Offer { transfer: TRANSFER, chunk_bytes: CHUNK_BYTES, meta: Vec::new() };
-    Sender::open(&disk, &folder.path(reference.name), guard, &reference, offer).await.unwrap()
+    Sender::open((&disk, &snapshot::Pager::Simulated), &folder.path(reference.name), guard, &reference, offer)
+        .await
+        .unwrap()
 }
 
 fn resume(chunk: u64) -> Message {

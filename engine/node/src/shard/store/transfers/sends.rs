@@ -197,8 +197,9 @@ impl<D: Disk> Sends<D> {
         let offer = Offer { transfer, chunk_bytes: CHUNK_BYTES, meta: outgoing.manifest.encode() };
         outgoing.current = OutgoingFile::new(transfer);
         let (disk, path) = (cx.files().disk.clone(), cx.files().folder().path(reference.name));
+        let pager = cx.files().loader.pager.clone();
         self.jobs.spawn(async move {
-            let opened = Sender::open(&disk, &path, guard, &reference, offer).await;
+            let opened = Sender::open((&disk, &pager), &path, guard, &reference, offer).await;
             SendEnd { number, result: opened.map(|sender| Read { sender, chunk: None }) }
         });
         true
