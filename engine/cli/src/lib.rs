@@ -91,6 +91,7 @@ pub enum Command {
 /// All commands and flags. [`Cli`] lacks those that would add a field to a released struct.
 fn command_line() -> clap::Command {
     Cli::command()
+        .mut_subcommand("bench", bench::SweepArgs::add_flags)
         .mut_subcommand("status", status::Question::add_flags)
         .mut_subcommand("restore", <restore::directory::DirectoryArgs as clap::Args>::augment_args)
         .mut_subcommand("upgrade", <upgrade::MachineArgs as clap::Args>::augment_args)
@@ -167,7 +168,7 @@ fn run(Cli { log, access, command }: Cli, matches: &ArgMatches) -> Result<(), Fa
     access::set(&access::AccessArgs { tls, ..access })?;
     match command {
         Command::Serve(_) => unreachable!("it has returned"),
-        Command::Bench(args) => bench::run(&args),
+        Command::Bench(args) => bench::run_with(&args, added::<bench::SweepArgs>(matches)?.factor()),
         Command::Demo(args) => demo::run(&args),
         Command::Dev(args) => dev::run(&args),
         Command::Status(args) => status::answer(&args, status::Question::of(matches)),

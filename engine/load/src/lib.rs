@@ -15,6 +15,7 @@ mod plan;
 mod results;
 
 pub use driver::run::{LoadError, measure, run};
+pub use driver::sweep::sweep;
 #[doc(hidden)]
 pub use driver::{routes, run::probe};
 pub use plan::requests::Requests;
@@ -22,4 +23,4 @@ pub use plan::workload::{Bound, Pace, Phase, Progress, Workload};
 pub use plan::{commands, keys, ledger, schedule, verdict, workload, ycsb};
 pub use results::findings::Findings;
 pub use results::report::Report;
-pub use results::{findings, gaps, report, stats, timeline};
+pub use results::{curve, findings, gaps, report, stats, timeline};

@@ -36,6 +36,9 @@ fn mistakes_on_the_command_line_are_usage_errors() {
     fails(&["bench", "--command=PING", "--ratio=1:2"], 2, &["a share for each"]);
     fails(&["bench", "--command=PING", "--ratio=0"], 2, &["above 0"]);
     fails(&["bench", "--report=no/such/folder.html"], 2, &["--report no/such/folder.html"]);
+    fails(&["bench", "--sweep", "-n=5"], 2, &["--sweep", "--requests"]);
+    fails(&["bench", "--sweep-factor=2"], 2, &["required", "--sweep"]);
+    fails(&["bench", "--arrival=fixed"], 2, &["--rate", "--sweep"]);
     fails(&["serve", "--node=1", "--data=d"], 2, &["cluster is missing"]);
     fails(&["--log=a=b=c", "status"], 2, &["--log"]);
 }
@@ -254,4 +257,45 @@ fn a_report_shows_all_sides_and_no_password() {
         assert!(!page.contains(words), "{page} has {words:?}");
     }
     assert_eq!(page.matches("<polyline").count(), 4, "throughput and latency of each side");
+}
+
+#[test]
+fn a_report_leads_with_latency_only_at_a_fixed_rate() {
+    let Some(redis) = Redis::start() else { return };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (pace, is_fixed) in [("--rate=5000", true), ("-P=1", false)] {
+        let json = redis.bench(&[pace, "-n=100", "--report", file.path().to_str().unwrap()]);
+        let longest = |part: &Value| part["latency"]["max_us"].as_f64().unwrap();
+        assert_eq!(longest(&json), longest(&json["reads"]).max(longest(&json["writes"])));
+        let page = std::fs::read_to_string(&file).unwrap();
+        assert_eq!(page.contains("</strong> at p99"), is_fixed);
+        assert_eq!(page.find("<h2>Latency").unwrap() < page.find("<h2>Operations").unwrap(), is_fixed);
+    }
+}
+
+#[test]
+fn a_sweep_saturates_each_side_and_marks_its_knee() {
+    let Some(redis) = Redis::start() else { return };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let (versus, report) =
+        (format!("--versus=<b>={}", redis.address), format!("--report={}", file.path().display()));
+    let flags = ["--sweep", "--sweep-factor=8", "--arrival=fixed", "--duration=100ms", "-c=2", "-P=2"];
+    let json = redis.bench(&[&flags[..], &[&versus, &report]].concat());
+    let mut knees = 0;
+    for side in [&json, &json["versus"][0]] {
+        let steps = side["steps"].as_array().unwrap();
+        let rate = |step: &Value| step["offered_per_second"].as_f64();
+        assert!(steps.is_sorted_by_key(rate) && steps.last().unwrap()["saturated"] == true, "{side}");
+        let kept = steps.iter().rfind(|step| step["saturated"] == false).and_then(rate);
+        assert_eq!(side["kept_per_second"].as_f64(), kept);
+        assert!(side["knee"]["per_second"].as_f64() <= kept, "{side}");
+        knees += usize::from(kept.is_some());
+    }
+    let page = std::fs::read_to_string(&file).unwrap();
+    assert_eq!(["<circle", "<td>knee"].map(|mark| page.matches(mark).count()), [2 * knees, knees]);
+    assert!(page.contains("&lt;b&gt; at") && !page.contains("<b>") && !page.contains("NaN"), "{page}");
+
+    let target = format!("--target={}", redis.address);
+    fails(&["bench", &target, "--sweep", "--sweep-factor=1"], 2, &["factor", "1.01"]);
+    fails(&["bench", &target, "--sweep", "--duration=0s"], 2, &["duration", "above 0"]);
 }

@@ -1,9 +1,11 @@
 //! Line charts as inline SVG.
 
+use std::time::Duration;
+
 const HEIGHT: f64 = 280.0;
 /// The room around the plot, for labels.
 const LEFT: f64 = 72.0;
-const RIGHT: f64 = 30.0;
+const RIGHT: f64 = 40.0;
 const TOP: f64 = 12.0;
 const BOTTOM: f64 = 28.0;
 /// A linear axis has at most this many steps.
@@ -11,8 +13,29 @@ const STEPS_MAX: u32 = 6;
 /// The colours of the style sheet.
 const COLOURS: usize = 6;
 
-/// Points from left to right.
-pub(super) type Line = Vec<(f64, f64)>;
+type Point = (f64, f64);
+
+/// The line of one side.
+#[derive(Default)]
+pub(super) struct Line {
+    /// Points from left to right.
+    pub(super) points: Vec<Point>,
+    /// Further points, which a dashed line joins.
+    pub(super) dashed: Vec<Point>,
+    /// The point that gets a ring.
+    pub(super) knee: Option<Point>,
+}
+
+impl FromIterator<Point> for Line {
+    fn from_iter<I: IntoIterator<Item = Point>>(points: I) -> Line {
+        Line { points: points.into_iter().collect(), ..Line::default() }
+    }
+}
+
+/// The points of all lines.
+pub(super) fn points(lines: &[Line]) -> impl Iterator<Item = &Point> + Clone {
+    lines.iter().flat_map(|line| line.points.iter().chain(&line.dashed))
+}
 
 /// The style class that gives side number `side` its colour.
 pub(super) fn colour(side: usize) -> String {
@@ -44,6 +67,12 @@ impl Axis {
         Axis { ticks: values.map(|value| (value, label(value))).collect(), end }
     }
 
+    /// The upright axis of `lines` whose heights are logarithms of microseconds.
+    pub(super) fn latency(lines: &[Line]) -> Axis {
+        let time = |exponent| format!("{:?}", Duration::from_secs_f64(10_f64.powf(exponent) / 1e6));
+        Axis::decades(points(lines).map(|point| point.1), time)
+    }
+
     /// Where `value` lies, 0..=1.
     fn fraction(&self, value: f64) -> f64 {
         (value - self.ticks[0].0) / (self.end - self.ticks[0].0)
@@ -66,10 +95,21 @@ pub(super) fn svg(label: &'static str, width: f64, across: &Axis, up: &Axis, lin
         parts.push(format!(r#"<path d="M{LEFT} {y:.1}H{right}"/>"#));
         parts.push(format!(r#"<text x="{LEFT}" y="{y:.1}" dx="-8" dy="4" text-anchor="end">{text}</text>"#));
     }
-    for (side, line) in lines.iter().enumerate() {
+    let polyline = |class: &str, points: &mut dyn Iterator<Item = &Point>| {
         let points: Vec<String> =
-            line.iter().map(|point| format!("{:.1},{:.1}", x(point.0), y(point.1))).collect();
-        parts.push(format!(r#"<polyline class="{}" points="{}"/>"#, colour(side), points.join(" ")));
+            points.map(|point| format!("{:.1},{:.1}", x(point.0), y(point.1))).collect();
+        format!(r#"<polyline class="{class}" points="{}"/>"#, points.join(" "))
+    };
+    for (side, line) in lines.iter().enumerate() {
+        let colour = colour(side);
+        parts.push(polyline(&colour, &mut line.points.iter()));
+        if !line.dashed.is_empty() {
+            let mut points = line.points.last().into_iter().chain(&line.dashed);
+            parts.push(polyline(&format!("{colour} dashed"), &mut points));
+        }
+        if let Some((x, y)) = line.knee.map(|knee| (x(knee.0), y(knee.1))) {
+            parts.push(format!(r#"<circle class="{colour}" cx="{x:.1}" cy="{y:.1}" r="6"/>"#));
+        }
     }
     parts.join("\n") + "</svg>"
 }

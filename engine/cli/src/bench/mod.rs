@@ -1,11 +1,16 @@
 //! `ringraft bench`: load any RESP server and measure it.
 
 mod chart;
-mod page;
+mod html;
 mod setting;
 mod side;
+mod single;
+mod sweep;
 
 pub use side::Side;
+pub(crate) use sweep::SweepArgs;
+#[doc(hidden)]
+pub use {html::escape, setting::machine};
 
 use crate::arguments::settings::Address;
 use crate::process::progress::Bar;
@@ -17,8 +22,8 @@ use load::keys::Distribution;
 use load::ledger::VALUE_BYTES_MIN;
 use load::schedule::Arrival;
 use load::ycsb::{self, Core, Ycsb};
-use load::{self, Bound, LoadError, Pace, Requests, Workload};
-use side::Measured;
+use load::{self, Bound, LoadError, Pace, Progress, Requests, Workload};
+use side::{Measured, Outcome};
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -29,6 +34,10 @@ use tool::terminal::{output, quantity};
 
 /// The default number of unanswered requests per connection with a fixed rate.
 const PIPELINE_OPEN: usize = 64;
+
+/// The load client's way to measure one side, given an observer of its progress.
+type Method<'a, T> =
+    &'a dyn Fn(&Workload, &Requests, &mut dyn FnMut(&Progress) -> ControlFlow<()>) -> Result<T, LoadError>;
 
 /// Flags of `ringraft bench`.
 #[derive(Debug, Clone, Args)]
@@ -66,7 +75,7 @@ pub struct BenchArgs {
     /// Connections in all
     #[arg(long, short, default_value_t = 32)]
     pub connections: usize,
-    /// Unanswered requests per connection [default: 1; with --rate 64]
+    /// Unanswered requests per connection [default: 1; with --rate or --sweep 64]
     #[arg(long, short = 'P')]
     pub pipeline: Option<usize>,
     /// Requests per second, all connections together
@@ -202,6 +211,24 @@ impl BenchArgs {
 /// [`Exit::Usage`], [`Exit::Unavailable`]; [`Exit::Failed`] when the server refuses the load; and what
 /// [`Report::judge`](load::Report::judge) says.
 pub fn run(args: &BenchArgs) -> Result<(), Failure> {
+    run_with(args, None)
+}
+
+/// [`run`], as a sweep if there is a factor.
+pub(crate) fn run_with(args: &BenchArgs, sweep_factor: Option<f64>) -> Result<(), Failure> {
+    let Some(factor) = sweep_factor else { return compare(args, None, &load::measure) };
+    let args = BenchArgs { rate: args.rate.or(Some(sweep::FIRST_RATE)), ..args.clone() };
+    compare(&args, sweep_factor, &|workload, requests, observer| {
+        load::sweep(workload, requests, factor, observer)
+    })
+}
+
+/// Measures all sides by `method`, and reports them.
+fn compare<T: Outcome>(
+    args: &BenchArgs,
+    sweep_factor: Option<f64>,
+    method: Method<'_, T>,
+) -> Result<(), Failure> {
     let requests = args.requests()?;
     if let Some(path) = &args.report {
         try_writing(path).map_err(|error| Failure::usage(unwritable(path, &error)))?;
@@ -214,29 +241,32 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
         planned.push((side.title(&mut server), workload));
     }
     let mut sides = Vec::new();
-    let outcome = measure(&planned, &requests, &mut sides);
+    let outcome = measure(&planned, &requests, method, &mut sides);
     if !sides.is_empty() {
         print(&sides, args.json)?;
         if let Some(path) = &args.report {
             let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-            let page = page::render(&setting::command(arguments), &planned[0].1, &requests, &sides);
+            let title = setting::title(&planned[0].1, &requests);
+            let load = setting::load(&planned[0].1, &requests, sweep_factor);
+            let page = html::page(&title, &setting::command(arguments), &load, &T::body(&sides));
             std::fs::write(path, page).map_err(|error| Failure::failed(unwritable(path, &error)))?;
         }
     }
     outcome?;
-    sides.iter().try_for_each(|side| side.findings.report.judge())
+    sides.iter().try_for_each(|side| side.findings.judge())
 }
 
 /// Measures one side after the other into `sides`, until one fails or is interrupted.
-fn measure(
+fn measure<T>(
     planned: &[(String, Workload)],
     requests: &Requests,
-    sides: &mut Vec<Measured>,
+    method: Method<'_, T>,
+    sides: &mut Vec<Measured<T>>,
 ) -> Result<(), Failure> {
     let interrupted = signals::interrupted().exit(Exit::Failed)?;
     for (server, workload) in planned {
         let mut bar = Bar::new();
-        let outcome = load::measure(workload, requests, &mut |progress| {
+        let outcome = method(workload, requests, &mut |progress| {
             bar.show(progress);
             if interrupted.load(Ordering::Relaxed) {
                 ControlFlow::Break(())
@@ -254,12 +284,12 @@ fn measure(
 }
 
 /// Prints at least one side. As JSON the first one is the top level.
-fn print(sides: &[Measured], json: bool) -> Result<(), Failure> {
+fn print<T: Outcome>(sides: &[Measured<T>], json: bool) -> Result<(), Failure> {
     #[derive(serde::Serialize)]
-    struct Json<'a> {
+    struct Json<'a, T> {
         #[serde(flatten)]
-        first: &'a Measured,
-        versus: &'a [Measured],
+        first: &'a Measured<T>,
+        versus: &'a [Measured<T>],
     }
     let (first, versus) = (&sides[0], &sides[1..]);
     if json {
@@ -272,7 +302,11 @@ fn print(sides: &[Measured], json: bool) -> Result<(), Failure> {
     for side in versus {
         output::print(format!("\n{}\n{}", side.server, side.findings.text()))?;
         if let Some(ratio) = side.ratio_to(first) {
-            output::print(format!("{ratio:.2} times the throughput of {}", first.server))?;
+            output::print(format!(
+                "{ratio:.2} times the {} of {}",
+                side.findings.headline().0,
+                first.server
+            ))?;
         }
     }
     Ok(())

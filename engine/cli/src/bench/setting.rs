@@ -38,7 +38,7 @@ pub(super) fn title(workload: &Workload, requests: &Requests) -> String {
 }
 
 /// The load, defaults included.
-pub(super) fn load(workload: &Workload, requests: &Requests) -> Facts {
+pub(super) fn load(workload: &Workload, requests: &Requests, sweep_factor: Option<f64>) -> Facts {
     let distribution = match workload.distribution {
         Distribution::Uniform => "uniform".to_owned(),
         Distribution::Zipf { exponent } => format!("Zipf with exponent {exponent}"),
@@ -47,7 +47,10 @@ pub(super) fn load(workload: &Workload, requests: &Requests) -> Facts {
     let pace = match workload.pace {
         Pace::Closed => "closed loop; latency from the send".to_owned(),
         Pace::Open { per_second, arrival } => {
-            format!("{per_second} per second ({arrival:?}); latency from the due time")
+            let steps = sweep_factor
+                .map(|factor| format!(" at first, then steps by a factor of {factor}"))
+                .unwrap_or_default();
+            format!("{per_second} per second{steps} ({arrival:?}); latency from the due time")
         }
     };
     vec![
@@ -61,7 +64,7 @@ pub(super) fn load(workload: &Workload, requests: &Requests) -> Facts {
 }
 
 /// The machine of the load client, as far as the system tells.
-pub(super) fn machine() -> Facts {
+pub fn machine() -> Facts {
     let system = rustix::system::uname();
     let system = [system.sysname(), system.release(), system.machine()].map(|word| word.to_string_lossy());
     let kib =

@@ -6,6 +6,7 @@ use serde::Serialize;
 use std::str::FromStr;
 use tool::connection::client::Client;
 use tool::connection::resp::Reply;
+use tool::terminal::exit::Failure;
 
 /// Products by the field of INFO that holds their version. All of them have the last one.
 const PRODUCTS: [(&str, &str); 4] = [
@@ -52,18 +53,33 @@ fn product(server: &mut Client) -> Option<String> {
     })
 }
 
-/// A side that was measured.
-#[derive(Debug, Serialize)]
-pub(super) struct Measured {
-    pub(super) server: String,
-    #[serde(flatten)]
-    pub(super) findings: Findings,
+/// The result of one side: the findings of a run, or the curve of a sweep.
+pub(super) trait Outcome: Serialize + Sized {
+    /// The result for a terminal.
+    fn text(&self) -> String;
+
+    /// The name and the value of the figure by which sides are compared.
+    fn headline(&self) -> (&'static str, Option<f64>);
+
+    /// The failure, if any, with which the command ends.
+    fn judge(&self) -> Result<(), Failure>;
+
+    /// The cards, charts and tables of the report's page.
+    fn body(sides: &[Measured<Self>]) -> String;
 }
 
-impl Measured {
-    /// Its throughput over that of `first`; none if that answered nothing.
-    pub(super) fn ratio_to(&self, first: &Measured) -> Option<f64> {
-        let [own, first] = [self, first].map(|side| side.findings.report.requests_per_second);
-        (first > 0.0).then(|| own / first)
+/// A side that was measured.
+#[derive(Debug, Serialize)]
+pub(super) struct Measured<T = Findings> {
+    pub(super) server: String,
+    #[serde(flatten)]
+    pub(super) findings: T,
+}
+
+impl<T: Outcome> Measured<T> {
+    /// Its headline figure over that of `first`; none if that answered nothing.
+    pub(super) fn ratio_to(&self, first: &Measured<T>) -> Option<f64> {
+        let [own, first] = [self, first].map(|side| side.findings.headline().1);
+        Some(own? / first.filter(|first| *first > 0.0)?)
     }
 }

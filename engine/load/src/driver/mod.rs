@@ -6,6 +6,7 @@ mod fake;
 mod link;
 pub mod routes;
 pub(crate) mod run;
+pub(crate) mod sweep;
 #[cfg(test)]
 mod tests;
 mod worker;

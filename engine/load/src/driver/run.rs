@@ -10,7 +10,7 @@ use crate::plan::verdict::Verdict;
 use crate::plan::workload::{Bound, Pace, Phase, Progress, Workload};
 use crate::results::findings::{Findings, OperationReport};
 use crate::results::gaps::Gaps;
-use crate::results::report::{End, Measured, Report, per_second};
+use crate::results::report::{End, Measured, Percentiles, Report, per_second};
 use crate::results::stats::{self, Stats};
 use crate::results::timeline::Timeline;
 use std::io;
@@ -65,25 +65,7 @@ pub fn measure(
     requests: &Requests,
     observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
 ) -> Result<Findings, LoadError> {
-    let kinds = requests.kinds();
-    let workers = workers(workload, requests)?;
-    let mut run = Run { workload, workers, kinds: kinds.len(), clock: Instant::now(), end: End::default() };
-    let preload = workload.preload.then(|| run.phase(Phase::Preload, observer)).transpose()?;
-    if !workload.warmup.is_zero() {
-        run.phase(Phase::Warmup, observer)?;
-    }
-    let measured = run.phase(Phase::Measure, observer)?;
-    if workload.verify {
-        run.phase(Phase::ReadBack, observer)?;
-    }
-    let verdict = workload.verify.then(|| run.verdict());
-    Ok(Findings {
-        report: Report::new(workload, &measured, verdict, run.end),
-        operations: OperationReport::all(&kinds, &measured),
-        timeline: measured.timeline,
-        preload_per_second: preload.map(|preload| per_second(preload.stats.completed(), preload.elapsed)),
-        first_error: measured.first_error,
-    })
+    Run::new(workload, requests)?.measure(workload.pace, observer)
 }
 
 fn workers(workload: &Workload, requests: &Requests) -> Result<Vec<Worker>, LoadError> {
@@ -125,17 +107,50 @@ fn probe_one(target: SocketAddr, cluster: bool) -> Result<(Client, Owners), Clie
     Ok((client, owners))
 }
 
-struct Run<'a> {
-    workload: &'a Workload,
+/// The workers of a load, whose connections last over all its measurements.
+pub(super) struct Run {
+    workload: Workload,
     workers: Vec<Worker>,
-    /// The number of kinds of operations that the workers' drivers have.
-    kinds: usize,
+    /// The kinds of operations that the workers' drivers have.
+    kinds: Vec<String>,
     clock: Instant,
     /// Whether and why the run ends early. Later phases then do nothing.
     end: End,
 }
 
-impl Run<'_> {
+impl Run {
+    pub(super) fn new(workload: &Workload, requests: &Requests) -> Result<Run, LoadError> {
+        let (workers, kinds) = (workers(workload, requests)?, requests.kinds());
+        Ok(Run { workload: workload.clone(), workers, kinds, clock: Instant::now(), end: End::default() })
+    }
+
+    /// Runs all phases at `pace`. Only the first call preloads.
+    pub(super) fn measure(
+        &mut self,
+        pace: Pace,
+        observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
+    ) -> Result<Findings, LoadError> {
+        self.workload.pace = pace;
+        let preloads = std::mem::take(&mut self.workload.preload);
+        let preload = preloads.then(|| self.phase(Phase::Preload, observer)).transpose()?;
+        if !self.workload.warmup.is_zero() {
+            self.phase(Phase::Warmup, observer)?;
+        }
+        let measured = self.phase(Phase::Measure, observer)?;
+        if self.workload.verify {
+            self.phase(Phase::ReadBack, observer)?;
+        }
+        let verdict = self.workload.verify.then(|| self.verdict());
+        Ok(Findings {
+            report: Report::new(&self.workload, &measured, verdict, self.end.clone()),
+            latency: Percentiles::new(&measured.stats.latencies()),
+            operations: OperationReport::all(&self.kinds, &measured),
+            timeline: measured.timeline,
+            preload_per_second: preload.map(|preload| per_second(preload.stats.completed(), preload.elapsed)),
+            first_error: measured.first_error,
+        })
+    }
+
     fn phase(
         &mut self,
         phase: Phase,
@@ -154,7 +169,7 @@ impl Run<'_> {
             rejected: OnceLock::new(),
             first_error: OnceLock::new(),
         };
-        let mut kinds = vec![stats::Class::new(); self.kinds];
+        let mut kinds = vec![stats::Class::new(); self.kinds.len()];
         self.workers.iter_mut().for_each(|worker| worker.kinds.clone_from(&kinds));
         let mut timeline = Timeline::default();
         let outcomes = self.run_threads(phase, &shared, &mut |progress| {
@@ -172,7 +187,7 @@ impl Run<'_> {
             return Err(LoadError::Refused(format!("the server refuses the command: {error}")));
         }
         let elapsed = Duration::from_nanos(stats.ended_ns - start_ns);
-        let timeline = timeline.finish(progress(self.workload, phase, elapsed, &shared));
+        let timeline = timeline.finish(progress(&self.workload, phase, elapsed, &shared));
         let hopeless = shared.hopeless.into_inner().expect("no thread panics with it");
         match (phase, hopeless) {
             (Phase::Preload, Some(why)) => return Err(LoadError::Refused(why)),
@@ -200,7 +215,7 @@ impl Run<'_> {
         shared: &Shared,
         observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
     ) -> Vec<io::Result<Stats>> {
-        let workload = self.workload;
+        let workload = &self.workload;
         let (done, is_done) = mpsc::channel::<()>();
         std::thread::scope(|scope| {
             let mut handles = Vec::new();

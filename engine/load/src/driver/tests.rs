@@ -294,3 +294,30 @@ fn any_command_goes_to_the_owner_of_its_key() {
     let findings = measure(&workload, &requests, &mut |_| ControlFlow::Continue(())).unwrap();
     assert_eq!((findings.first_error, findings.operations[0].class.requests), (None, 5_000));
 }
+
+fn swept(fake: &Fake, step: Duration) -> Workload {
+    let pace = Pace::Open { per_second: 500.0, arrival: Arrival::Fixed };
+    Workload { pace, bound: Bound::Time(step), ..workload(fake) }
+}
+
+#[test]
+fn a_sweep_preloads_once_and_ends_at_a_server_that_refuses_everything() {
+    let fake = Fake::new(ALL, |asked| match asked {
+        Asked { number: ..500, .. } => Act::Serve,
+        Asked { is_write: true, .. } => Act::Refuse("ERR a second preload"),
+        _ => Act::Refuse("ERR no reads"),
+    });
+    let workload = Workload { preload: true, reads_percent: 100, ..swept(&fake, Duration::from_millis(100)) };
+    let curve = sweep(&workload, &Requests::Strings, 2.0, &mut |_| ControlFlow::Continue(())).unwrap();
+    assert!(matches!(&curve.steps[..], [step] if step.saturated), "{curve:?}");
+    assert_eq!(curve.sentences()[0], "no rate was kept");
+    assert_eq!(curve.rows()[0][..3], ["saturated", "500", "0"]);
+}
+
+#[test]
+fn an_interrupted_step_is_left_out_of_its_sweep() {
+    let fake = Fake::new(ALL, |_| Act::Serve);
+    let workload = swept(&fake, Duration::from_secs(600));
+    let curve = sweep(&workload, &Requests::Strings, 2.0, &mut |_| ControlFlow::Break(())).unwrap();
+    assert!(curve.interrupted && curve.steps.is_empty(), "{curve:?}");
+}

@@ -4,6 +4,7 @@ pub mod commands;
 pub(crate) mod encode;
 pub mod keys;
 pub mod ledger;
+pub(crate) mod rates;
 pub(crate) mod requests;
 pub mod schedule;
 pub(crate) mod source;

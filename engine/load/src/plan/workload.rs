@@ -5,6 +5,9 @@ use super::schedule::Arrival;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+/// Rates lie below this many requests per second.
+pub(crate) const RATE_MAX: f64 = 1e9;
+
 /// A description of the load of one run.
 #[derive(Debug, Clone)]
 pub struct Workload {
@@ -75,8 +78,7 @@ impl Default for Workload {
 impl Workload {
     /// The reason why the workload cannot run, if there is one.
     pub(crate) fn contradiction(&self) -> Option<&'static str> {
-        let rate_is_off =
-            matches!(self.pace, Pace::Open { per_second, .. } if !(per_second > 0.0 && per_second < 1e9));
+        let rate_is_off = matches!(self.pace, Pace::Open { per_second, .. } if !(per_second > 0.0 && per_second < RATE_MAX));
         let checks = [
             (self.targets.is_empty(), "there is no target"),
             (self.threads == 0, "there must be a thread"),

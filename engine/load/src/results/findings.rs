@@ -1,6 +1,6 @@
 //! A [`Report`] with its details: each kind of operation, and throughput over time.
 
-use super::report::{ClassReport, Measured, Report, whole};
+use super::report::{ClassReport, Measured, Percentiles, Report, micros, whole};
 use super::stats::Class;
 use super::timeline::Interval;
 use serde::Serialize;
@@ -18,6 +18,8 @@ pub struct Findings {
     /// The totals.
     #[serde(flatten)]
     pub report: Report,
+    /// The latency of all operations together; none without an answer.
+    pub latency: Option<Percentiles>,
     /// The kinds of operations that got at least one answer.
     pub operations: Vec<OperationReport>,
     /// Throughput over the measured part.
@@ -76,7 +78,7 @@ impl Findings {
         self.report.rows(self.operations.iter().map(|operation| (operation.name.as_str(), &operation.class)))
     }
 
-    /// The lines below that table.
+    /// The lines below that table. With a fixed rate, latency comes first.
     pub fn sentences(&self) -> Vec<String> {
         let mut lines = self.report.sentences();
         let preload = self.preload_per_second.map(|rate| format!("preload: {} keys per second", whole(rate)));
@@ -84,6 +86,16 @@ impl Findings {
             1..1,
             preload.into_iter().chain(self.first_error.iter().map(|text| format!("first error: {text}"))),
         );
+        if let Some((open, latency)) = self.report.open_loop.zip(self.latency) {
+            let [p50, p99, p999] = [latency.p50_us, latency.p99_us, latency.p999_us].map(micros);
+            lines.insert(
+                0,
+                format!(
+                    "p50 {p50}, p99 {p99}, p99.9 {p999} at {} offered per second",
+                    whole(open.per_second)
+                ),
+            );
+        }
         lines
     }
 }

@@ -1,5 +1,6 @@
 //! What a load has measured, and its report.
 
+pub mod curve;
 pub mod findings;
 pub mod gaps;
 pub mod report;

@@ -210,6 +210,11 @@ impl Report {
         self.gave_up.as_ref().map_or(Ok(()), |why| Err(Failure::timeout(why)))
     }
 
+    /// Requests that failed or have an unknown outcome.
+    pub(crate) fn failed(&self) -> u64 {
+        self.errors.values().chain(self.outcome_unknown.values()).sum()
+    }
+
     fn summary(&self) -> String {
         let seconds = Duration::from_micros(self.elapsed_us).as_secs_f64();
         let (requests, rate) = (grouped(self.requests), whole(self.requests_per_second));
@@ -267,15 +272,19 @@ impl ClassReport {
 
     fn row(&self, name: &str, shown: &Percentiles) -> Vec<String> {
         let mut row = vec![name.to_owned(), grouped(self.requests), whole(self.requests_per_second)];
-        let columns = [shown.p50_us, shown.p90_us, shown.p99_us, shown.p999_us, shown.max_us];
-        row.extend(columns.map(|us| latency(Duration::from_secs_f64(us / 1e6))));
+        row.extend(shown.columns());
         row
     }
 }
 
 impl Percentiles {
+    /// The last five columns of a table of latencies.
+    pub(crate) fn columns(&self) -> [String; 5] {
+        [self.p50_us, self.p90_us, self.p99_us, self.p999_us, self.max_us].map(micros)
+    }
+
     #[expect(clippy::cast_precision_loss, reason = "latencies lie far below 2^53 ns")]
-    fn new(latencies: &Latencies) -> Option<Percentiles> {
+    pub(crate) fn new(latencies: &Latencies) -> Option<Percentiles> {
         let us = |part| latencies.quantile_ns(part) as f64 / 1e3;
         (latencies.count() > 0).then(|| Percentiles {
             mean_us: latencies.mean_ns() / 1e3,
@@ -377,6 +386,11 @@ fn ratio(part: u64, of: u64) -> f64 {
 #[expect(clippy::cast_precision_loss, reason = "counts lie far below 2^53")]
 pub(crate) fn per_second(count: u64, elapsed: Duration) -> f64 {
     if elapsed.is_zero() { 0.0 } else { count as f64 / elapsed.as_secs_f64() }
+}
+
+/// A latency in microseconds for people.
+pub fn micros(us: f64) -> String {
+    latency(Duration::from_secs_f64(us / 1e6))
 }
 
 /// A rate for people: no digits behind the point.

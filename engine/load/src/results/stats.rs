@@ -161,6 +161,13 @@ impl Stats {
         self.ended_ns = self.ended_ns.max(other.ended_ns);
     }
 
+    /// The latencies of reads and writes together.
+    pub(crate) fn latencies(&self) -> Latencies {
+        let mut all = self.reads.latency.clone();
+        all.merge(&self.writes.latency);
+        all
+    }
+
     /// Requests that succeeded.
     pub fn completed(&self) -> u64 {
         self.reads.latency.count() + self.writes.latency.count()
