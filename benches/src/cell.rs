@@ -20,7 +20,7 @@ const FIRST_REQUESTS: u64 = 20_000;
 /// The most of them for each that is under way at once: few clients take long for many.
 const FIRST_REQUESTS_EACH: u64 = 500;
 /// Replicas that have not applied everything by then never will.
-const APPLY_TIME: Duration = Duration::from_secs(60);
+pub(crate) const APPLY_TIME: Duration = Duration::from_secs(60);
 
 /// A server, or a cluster, that takes a load.
 pub trait Target {
@@ -61,7 +61,7 @@ pub struct Times {
 }
 
 /// What a cell measured.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Cell {
     /// Operations per second, until the last replica has applied them.
     pub rate: f64,
@@ -73,6 +73,8 @@ pub struct Cell {
     pub client_core: f64,
     /// CPU microseconds of all server processes, per operation.
     pub cpu_micros: f64,
+    /// The part of `cpu_micros` that the first process used.
+    pub first_cpu_micros: f64,
     /// Flushes of the disk per operation, if it counts them.
     pub flushes: Option<f64>,
     /// Bytes written to the disk per operation.
@@ -151,18 +153,31 @@ pub fn account(
     device: &Device,
     load: impl FnOnce() -> anyhow::Result<Run>,
 ) -> anyhow::Result<Cell> {
-    let cpu_time = || target.processes().into_iter().map(host::cpu_time).sum::<anyhow::Result<Duration>>();
-    target.wait_applied(APPLY_TIME)?;
+    account_processes(&target.processes(), || target.wait_applied(APPLY_TIME), writes, device, load)
+}
+
+/// [`account`] for the `processes` of any server.
+pub fn account_processes(
+    processes: &[u32],
+    wait_applied: impl Fn() -> anyhow::Result<()>,
+    writes: bool,
+    device: &Device,
+    load: impl FnOnce() -> anyhow::Result<Run>,
+) -> anyhow::Result<Cell> {
+    let cpu_time = || processes.iter().copied().map(host::cpu_time).collect::<anyhow::Result<Vec<_>>>();
+    wait_applied()?;
     let (cpu, disk) = (cpu_time()?, device.work());
     let run = load()?;
     let ended = Instant::now();
     if writes {
-        target.wait_applied(APPLY_TIME)?;
+        wait_applied()?;
     }
     let requests = run.requests as f64;
     let loaded = requests / run.rate;
     let seconds = loaded + ended.elapsed().as_secs_f64();
-    let cpu = cpu_time()?.saturating_sub(cpu);
+    let micros =
+        |(after, before): (&Duration, Duration)| after.saturating_sub(before).as_secs_f64() * 1e6 / requests;
+    let cpu: Vec<f64> = cpu_time()?.iter().zip(cpu).map(micros).collect();
     let per_operation = |count: u64| count as f64 / requests;
     let worked = disk.zip(device.work());
     Ok(Cell {
@@ -170,7 +185,8 @@ pub fn account(
         p50_ms: run.p50_ms,
         p99_ms: run.p99_ms,
         client_core: run.client_cpu.as_secs_f64() / loaded,
-        cpu_micros: cpu.as_secs_f64() * 1e6 / requests,
+        cpu_micros: cpu.iter().sum(),
+        first_cpu_micros: cpu.first().copied().unwrap_or_default(),
         flushes: worked.map(|(before, after)| per_operation(after.flushes - before.flushes)),
         bytes: worked.map(|(before, after)| per_operation(after.bytes - before.bytes)),
     })

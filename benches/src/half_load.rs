@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use ringraft::cli::load::schedule::Arrival;
-use ringraft::cli::load::{self, Bound, Pace, Workload};
+use ringraft::cli::load::{Bound, Pace, Workload};
 
 use crate::keyspace::{KEYS, VALUE_BYTES};
 use crate::load::{CONNECTIONS, Operation};
+use crate::snapshot::nodes;
 
 /// The 99th percentile in milliseconds, from when each request was due, of `per_second` requests for `time`.
 pub fn p99_ms(
@@ -30,9 +31,7 @@ pub fn p99_ms(
         bound: Bound::Time(time),
         ..Workload::default()
     };
-    let report = load::run(&workload, &mut |_| ControlFlow::Continue(()))?;
-    let is_sound = report.errors.is_empty() && report.outcome_unknown.is_empty() && report.gave_up.is_none();
-    ensure!(is_sound, "the load met errors: {}", report.text());
+    let report = nodes::run(&workload, &mut || ControlFlow::Continue(()))?;
     let class = if is_read { report.reads } else { report.writes };
     Ok(class.latency.context("requests were answered")?.p99_us / 1e3)
 }

@@ -16,6 +16,7 @@ pub mod idle;
 pub mod keyspace;
 pub mod load;
 pub mod log;
+pub mod peers;
 pub mod redis;
 pub mod replication;
 pub mod rounds;

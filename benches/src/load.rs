@@ -1,6 +1,7 @@
 //! Load from `redis-benchmark`, unmodified, and latency of a single client.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -96,8 +97,13 @@ pub fn run_command(mut command: Command, requests: u64) -> anyhow::Result<Run> {
 
 /// `redis-benchmark` for a server, with the output that [`run_command`] reads.
 pub fn benchmark(address: SocketAddr) -> Command {
+    benchmark_with(Path::new("redis-benchmark"), address)
+}
+
+/// [`benchmark`] with the `redis-benchmark` at `program`.
+pub fn benchmark_with(program: &Path, address: SocketAddr) -> Command {
     let mut command = Command::new("timeout");
-    command.args([RUN_SECONDS_MAX, "redis-benchmark"]);
+    command.arg(RUN_SECONDS_MAX).arg(program);
     command.args(["-h", &address.ip().to_string(), "-p", &address.port().to_string(), "--csv"]);
     command
 }
@@ -123,7 +129,7 @@ pub fn command(address: SocketAddr, route: Route, shape: Shape, requests: u64) -
 /// Rate, median and 99th percentile from the lines of `--csv`, by the names of its columns.
 fn parse(text: &str) -> anyhow::Result<[f64; 3]> {
     let fields = |line: &str| -> Vec<String> {
-        line.split(',').map(|field| field.trim_matches('"').to_string()).collect()
+        line.split("\",\"").map(|field| field.trim_matches('"').to_string()).collect()
     };
     let mut lines = text.lines().filter(|line| line.starts_with('"')).map(fields);
     let names = lines.next().context("redis-benchmark printed no columns")?;
@@ -162,7 +168,7 @@ mod tests {
     fn the_report_is_read_by_column() {
         let text = "noise\n\"test\",\"rps\",\"avg_latency_ms\",\"min_latency_ms\",\"p50_latency_ms\",\
             \"p95_latency_ms\",\"p99_latency_ms\",\"max_latency_ms\"\n\
-            \"SET\",\"24330.90\",\"1.838\",\"0.232\",\"1.311\",\"4.943\",\"6.463\",\"8.103\"\n";
+            \"EVAL f(a, b)\",\"24330.90\",\"1.838\",\"0.232\",\"1.311\",\"4.943\",\"6.463\",\"8.103\"\n";
         assert_eq!(parse(text).unwrap(), [24330.90, 1.311, 6.463]);
         assert!(parse(&text.repeat(2)).is_err());
         assert!(parse("").is_err());

@@ -47,7 +47,7 @@ impl<'a> Rounds<'a> {
 
     /// What all rounds measured.
     pub fn finish(self) -> Results {
-        let tables = self.sides.into_iter().map(|(side, table)| (side.name(), table)).collect();
+        let tables = self.sides.into_iter().map(|(side, table)| (side.name().to_owned(), table)).collect();
         Results { shapes: self.shapes.into_iter().map(|(name, _)| name).collect(), tables }
     }
 }
@@ -55,7 +55,7 @@ impl<'a> Rounds<'a> {
 /// What all rounds measured, in the order of the sides.
 pub struct Results {
     pub(crate) shapes: Vec<String>,
-    pub(crate) tables: Vec<(&'static str, Table)>,
+    pub(crate) tables: Vec<(String, Table)>,
 }
 
 impl Results {

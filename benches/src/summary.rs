@@ -79,15 +79,7 @@ mod tests {
 
     #[test]
     fn a_row_marks_what_the_client_limited() {
-        let cell = Cell {
-            rate: 100.0,
-            p50_ms: 1.0,
-            p99_ms: 2.0,
-            client_core: 0.95,
-            cpu_micros: 3.0,
-            flushes: None,
-            bytes: Some(4.0),
-        };
+        let cell = Cell { client_core: 0.95, ..Cell::default() };
         assert!(row("get_p1", "redis", &[cell], None).ends_with("client-bound"));
         let slower = Cell { client_core: 0.5, ..cell };
         assert!(!row("get_p1", "redis", &[slower], Some(0.5)).contains("client-bound"));

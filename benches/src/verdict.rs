@@ -12,7 +12,7 @@ const QUIET_TIME: Duration = Duration::from_secs(180);
 /// How long a look at the disk takes.
 pub const PROBE_TIME: Duration = Duration::from_secs(3);
 /// A disk whose sync time moved by more than this share was somebody else's, too.
-const DRIFT_MAX: f64 = 0.2;
+pub const DRIFT_MAX: f64 = 0.2;
 
 /// How thorough a comparison is.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +41,17 @@ pub fn judge<R>(
     measure: impl FnOnce(&Device) -> anyhow::Result<R>,
     conclude: impl FnOnce(&R),
 ) -> anyhow::Result<Verdict> {
+    judge_with_drift(dir, load_max, DRIFT_MAX, measure, conclude)
+}
+
+/// [`judge`] with another limit for the change of the disk's sync time.
+pub fn judge_with_drift<R>(
+    dir: &Path,
+    load_max: f64,
+    drift_max: f64,
+    measure: impl FnOnce(&Device) -> anyhow::Result<R>,
+    conclude: impl FnOnce(&R),
+) -> anyhow::Result<Verdict> {
     let load = host::wait_until_quiet(load_max, QUIET_TIME)?;
     if load > load_max {
         return Ok(Verdict::Disturbed(format!("the load average is {load}, above {load_max}")));
@@ -51,7 +62,7 @@ pub fn judge<R>(
     let results = measure(&device)?;
     let after = disk::probe(dir, PROBE_TIME)?;
     let drift = after.as_secs_f64() / before.as_secs_f64() - 1.0;
-    if drift.abs() > DRIFT_MAX {
+    if drift.abs() > drift_max {
         let text = format!("the disk's sync took {before:?} at the start and {after:?} at the end");
         return Ok(Verdict::Disturbed(text));
     }

@@ -1,4 +1,4 @@
-//! `compare redis`, `compare types`, `compare etcd`, `compare watches`, `compare raft`, `compare log`, `compare snapshot` and `compare idle`: our figures beside somebody else's, measured alike.
+//! `compare`: our figures beside those of other programs, measured alike.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use ringraft_benches::cell::Times;
 use ringraft_benches::replication::ours::Ours;
 use ringraft_benches::replication::{Meter, Pass, Side, compare};
 use ringraft_benches::verdict::{Settings, Verdict};
-use ringraft_benches::{disk, etcd, idle, log, redis, snapshot, tls, types, watches};
+use ringraft_benches::{disk, etcd, idle, log, peers, redis, snapshot, tls, types, watches};
 
 /// Other load used the machine: nothing was concluded.
 const DISTURBED: u8 = 3;
@@ -40,6 +40,15 @@ struct Servers {
 
 #[derive(Subcommand)]
 enum What {
+    /// The README's numbers from one run, as tables and plots: beside Redis, Valkey, Kvrocks and etcd, over shards, and
+    /// with a delay between nodes. With the defaults it takes about half an hour.
+    Peers {
+        /// Where all data goes [default: a fresh directory below the current one].
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        #[command(flatten)]
+        settings: peers::Settings,
+    },
     /// Three ringraft nodes against one redis-server that syncs every write. With the defaults it takes
     /// about 20 minutes and 20 GB of disk.
     Redis {
@@ -186,6 +195,7 @@ fn exit_code(verdict: Verdict) -> ExitCode {
 
 fn main() -> anyhow::Result<ExitCode> {
     match Args::parse().what {
+        What::Peers { dir, settings } => return peers::run(fresh(dir)?.path(), &settings).map(exit_code),
         What::Redis { servers, seconds } => return servers.compare(seconds, redis::run),
         What::Tls { servers, seconds } => return servers.compare(seconds, tls::run),
         What::Types { dir, settings } => return types::run(fresh(dir)?.path(), &settings).map(exit_code),

@@ -25,14 +25,14 @@ struct Member {
 }
 
 /// A running cluster with default settings. Dropping it kills it.
-pub(super) struct Etcd {
+pub(crate) struct Etcd {
     members: Vec<Member>,
     callers: Callers,
 }
 
 impl Etcd {
     /// Starts members in a directory that the caller keeps, and waits for their leader.
-    pub(super) fn start(
+    pub(crate) fn start(
         program: &Path,
         dir: &Path,
         members: usize,
@@ -90,7 +90,7 @@ impl Etcd {
     }
 
     /// Writes every key, then reads all of them.
-    pub(super) fn fill(&self) -> anyhow::Result<()> {
+    pub(crate) fn fill(&self) -> anyhow::Result<()> {
         let leader = self.leader()?;
         self.callers.fill(async || connect(leader).await)
     }

@@ -14,19 +14,24 @@ pub(super) const READY: &str = "ready";
 /// The arguments of `compare map-node`.
 #[derive(clap::Args)]
 pub struct MapNode {
-    node: u16,
-    peers: String,
-    client: SocketAddr,
-    dir: PathBuf,
+    pub(super) node: u16,
+    pub(super) peers: String,
+    pub(super) client: SocketAddr,
+    pub(super) dir: PathBuf,
 }
 
 impl MapNode {
-    /// Serves until standard input closes, so that no node outlives its comparison.
-    pub fn serve(self) -> anyhow::Result<()> {
-        let engine = Engine::embedded(self.node, self.dir)
+    /// Starts the node in this process.
+    pub(super) fn start(self) -> anyhow::Result<Engine> {
+        Ok(Engine::embedded(self.node, self.dir)
             .peers(&self.peers)
             .client(self.client)
-            .start(Map::machine)?;
+            .start(Map::machine)?)
+    }
+
+    /// Serves until standard input closes, so that no node outlives its comparison.
+    pub fn serve(self) -> anyhow::Result<()> {
+        let engine = self.start()?;
         engine.ready_blocking(LEADER_TIME)?;
         println!("{READY}");
         io::copy(&mut io::stdin(), &mut io::sink())?;

@@ -17,8 +17,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use testkit::process::{Cluster, Options, find_program};
 
-use self::cluster::Etcd;
-use self::map_cluster::MapCluster;
+pub(crate) use self::cluster::Etcd;
+pub(crate) use self::map_cluster::{Access, MapCluster};
 pub use self::map_node::MapNode;
 use crate::callers::{Callers, PER_CONNECTION};
 use crate::calls;
@@ -30,7 +30,7 @@ use crate::rounds::{Results, Rounds};
 use crate::summary::{limit_line, ratio_line};
 use crate::verdict::{Settings, Verdict, judge};
 
-const MEMBERS: usize = 3;
+pub(crate) const MEMBERS: usize = 3;
 const LEADER_TIME: Duration = Duration::from_secs(30);
 /// For a single answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
@@ -118,7 +118,8 @@ fn measure(
     let etcd = Etcd::start(&program, dir.path(), MEMBERS, Callers::new(cells.per_connection)?)?;
     etcd.fill()?;
     if part == Part::Map {
-        let ours = MapCluster::start(dir.path(), MEMBERS, Callers::new(cells.per_connection)?)?;
+        let ours =
+            MapCluster::start(dir.path(), MEMBERS, Callers::new(cells.per_connection)?, Access::Remote)?;
         ours.fill()?;
         println!(
             "on both sides {} clients share a connection, and the watcher has its own",

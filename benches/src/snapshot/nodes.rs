@@ -92,7 +92,7 @@ pub(super) fn fill(cluster: &Cluster, keys: u64) -> anyhow::Result<()> {
 }
 
 /// Runs a load until its end, or until `observer`, which is asked ten times a second, breaks it off. All must be answered.
-pub(super) fn run(
+pub(crate) fn run(
     workload: &Workload,
     observer: &mut dyn FnMut() -> ControlFlow<()>,
 ) -> anyhow::Result<Report> {

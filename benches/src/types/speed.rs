@@ -78,7 +78,8 @@ pub(super) fn run(dir: &Path, device: &Device, settings: &Settings) -> anyhow::R
     // Two short rounds warm up and tell how many requests fill the time.
     let mut last = comparison.round(0, &[], time)?;
     last = comparison.round(0, &last, time / 4)?;
-    let mut tables = comparison.sides.each_ref().map(|side| (side.name, vec![Vec::new(); TESTS.len()]));
+    let mut tables =
+        comparison.sides.each_ref().map(|side| (side.name.to_owned(), vec![Vec::new(); TESTS.len()]));
     for round in 1..=settings.rounds {
         last = comparison.round(round as usize, &last, time)?;
         for (side, (_, table)) in tables.iter_mut().enumerate() {

@@ -43,7 +43,8 @@ impl Node {
         settings: Settings,
         device: &Device,
     ) -> anyhow::Result<Results> {
-        let mut tables = vec![("no watches", vec![Vec::new()]), ("idle watches", vec![Vec::new()])];
+        let mut tables =
+            vec![("no watches".into(), vec![Vec::new()]), ("idle watches".into(), vec![Vec::new()])];
         let mut turns = [(0, 0), (1, watches)];
         for round in 1..=settings.rounds {
             for (side, watches) in turns {

@@ -1,0 +1,114 @@
+//! The files of a report: a page of its own, or sections of the README and of the page of benchmarks.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use super::plot::{self, THEMES, Theme};
+use super::table::{self, MARKS};
+use super::{Report, Section};
+
+const NOTICE: &str = "<!-- `compare peers --write .` replaces this section. -->";
+
+/// A page of a checkout, and the heading of the section that a report replaces.
+struct Page {
+    path: &'static str,
+    heading: &'static str,
+}
+
+const README: Page = Page { path: "README.md", heading: "## Numbers" };
+const BENCHMARKS: Page = Page { path: "docs/BENCHMARKS.md", heading: "## Results beside today's servers" };
+
+impl Page {
+    /// The page's text with `body` between the heading and the next one of its level.
+    fn with(&self, checkout: &Path, body: &str) -> anyhow::Result<String> {
+        let (path, heading) = (checkout.join(self.path), self.heading);
+        let text = std::fs::read_to_string(&path).with_context(|| format!("--write: {}", path.display()))?;
+        let at = text
+            .find(&format!("\n{heading}\n"))
+            .with_context(|| format!("--write: {} has no heading `{heading}`", path.display()))?;
+        let (before, rest) = text.split_at(at + 1);
+        let after = rest.find("\n## ").map_or("", |next| &rest[next..]);
+        Ok(format!("{before}{heading}\n\n{NOTICE}\n\n{body}{after}"))
+    }
+}
+
+/// Checks that a checkout has both sections, so that a mistake costs no run.
+pub(crate) fn check(checkout: &Path) -> anyhow::Result<()> {
+    [README, BENCHMARKS].iter().try_for_each(|page| page.with(checkout, "").map(drop))
+}
+
+/// Replaces both sections of a checkout, and their plots.
+pub(crate) fn write_into(report: &Report, checkout: &Path) -> anyhow::Result<()> {
+    let (readme, benchmarks) =
+        (README.with(checkout, &brief(report))?, BENCHMARKS.with(checkout, &whole(report))?);
+    write_plots(report, &checkout.join("docs"))?;
+    write(&checkout.join(README.path), &readme)?;
+    write(&checkout.join(BENCHMARKS.path), &benchmarks)
+}
+
+/// Writes a page and its plots into `dir`, and returns the page's path.
+pub(crate) fn write_alone(report: &Report, dir: &Path) -> anyhow::Result<PathBuf> {
+    let path = dir.join("results.md");
+    write_plots(report, dir)?;
+    write(&path, &format!("{}\n\n{}", BENCHMARKS.heading, whole(report)))?;
+    Ok(path)
+}
+
+/// Every table and every plot.
+fn whole(report: &Report) -> String {
+    let sections: String = report
+        .sections
+        .iter()
+        .map(|section| format!("\n{}{}", section.text(), picture(section, "")))
+        .collect();
+    format!("{}\n{MARKS}\n\n{}{sections}", report.setting, table::summary(&report.sections))
+}
+
+/// The featured rows with the plot of their whole section, and the summary of all ratios.
+fn brief(report: &Report) -> String {
+    let mut text = format!("{}\n{MARKS}\n", report.setting);
+    for section in report.sections.iter().filter(|section| !section.featured.is_empty()) {
+        let table = section.table(section.featured.iter().copied(), &[]);
+        text += &format!("\n{}\n\n{table}{}", section.caption, picture(section, "docs/"));
+    }
+    let (summary, page) = (table::summary(&report.sections), BENCHMARKS.path);
+    format!(
+        "{text}\n{summary}\n[{page}]({page}) has every cell, the commands, the methods and further comparisons.\n"
+    )
+}
+
+/// The element that shows a section's plot in the reader's theme; empty if there is no plot.
+fn picture(section: &Section, folder: &str) -> String {
+    if section.ratios.is_empty() {
+        return String::new();
+    }
+    let [light, dark] = THEMES.map(|theme| plot_path(section, &theme));
+    format!(
+        r#"
+<picture>
+<source media="(prefers-color-scheme: dark)" srcset="{folder}{dark}">
+<img alt="{}: all ratios as bars" src="{folder}{light}">
+</picture>
+"#,
+        section.title
+    )
+}
+
+fn plot_path(section: &Section, theme: &Theme) -> String {
+    format!("plots/{}-{}.svg", section.stem, theme.name)
+}
+
+fn write_plots(report: &Report, dir: &Path) -> anyhow::Result<()> {
+    for section in report.sections.iter().filter(|section| !section.ratios.is_empty()) {
+        for theme in &THEMES {
+            write(&dir.join(plot_path(section, theme)), &plot::svg(section, theme))?;
+        }
+    }
+    Ok(())
+}
+
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+    let folder = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    folder.and_then(|()| std::fs::write(path, text)).with_context(|| path.display().to_string())
+}

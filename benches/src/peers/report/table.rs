@@ -1,0 +1,84 @@
+//! Markdown tables, padded so that they also read well in a terminal.
+
+use std::iter::once;
+
+use ringraft::cli::load::report::whole;
+
+use super::section::{Column, Figure, Section, Value};
+
+/// The meaning of the marks in tables and plots.
+pub(super) const MARKS: &str = "A ratio below 1 is bold in a table and orange in a plot. A dagger (†) marks a rate that the client limits.";
+
+impl Value {
+    /// The value as a rate, or else with two decimals.
+    pub(super) fn text(self, is_rate: bool) -> String {
+        let mark = if self.is_client_bound { "†" } else { "" };
+        match (self.is_known(), is_rate) {
+            (false, _) => "-".to_owned(),
+            (true, true) => whole(self.number) + mark,
+            (true, false) => format!("{:.2}{mark}", self.number),
+        }
+    }
+
+    fn ratio_text(self) -> String {
+        if self.is_loss() { format!("**{}**", self.text(false)) } else { self.text(false) }
+    }
+}
+
+impl Section {
+    /// The title, the caption and the whole table.
+    pub(crate) fn text(&self) -> String {
+        format!("### {}\n\n{}\n\n{}", self.title, self.caption, self.table(0..self.rows.len(), &self.ratios))
+    }
+
+    /// A table of `rows` with all sides and with `ratios`.
+    pub(super) fn table(&self, rows: impl Iterator<Item = usize>, ratios: &[Column]) -> String {
+        let unit = match self.figure {
+            Figure::Rate => "per second",
+            Figure::LeaderCpu => "µs per request",
+            Figure::Latency => "median in ms",
+        };
+        let names = self.sides.iter().chain(ratios).map(|column| column.name.as_str());
+        let row = |row: usize| {
+            let sides = self.sides.iter().map(|side| side.values[row].text(self.figure == Figure::Rate));
+            let ratios = ratios.iter().map(|ratio| ratio.values[row].ratio_text());
+            once(self.rows[row].clone()).chain(sides).chain(ratios).collect()
+        };
+        markdown(once(unit).chain(names), rows.map(row))
+    }
+}
+
+/// A row for each ratio of all sections, with its mean and its extremes.
+pub(super) fn summary(sections: &[Section]) -> String {
+    let row = |section: &Section, ratio: &Column| {
+        let mut cells: Vec<_> =
+            ratio.values.iter().zip(&section.rows).filter(|(value, _)| value.is_known()).collect();
+        cells.sort_by(|left, right| left.0.number.total_cmp(&right.0.number));
+        let [lowest, highest] =
+            [cells.first()?, cells.last()?].map(|(value, row)| format!("{} ({row})", value.ratio_text()));
+        let logarithm = cells.iter().map(|(value, _)| value.number.ln()).sum::<f64>() / cells.len() as f64;
+        let mean = Value { number: logarithm.exp(), is_client_bound: false }.ratio_text();
+        let losses = cells.iter().filter(|(value, _)| value.is_loss()).count();
+        let name = format!("{}: {}", section.title, ratio.name);
+        Some(vec![name, mean, lowest, highest, format!("{losses} of {}", cells.len())])
+    };
+    let rows = sections
+        .iter()
+        .flat_map(|section| section.ratios.iter().filter_map(move |ratio| row(section, ratio)));
+    markdown(["ratio", "geometric mean", "lowest", "highest", "below 1"].into_iter(), rows)
+}
+
+/// A table whose first column is aligned to the left, and the others to the right.
+fn markdown<'a>(heads: impl Iterator<Item = &'a str>, rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut rows: Vec<Vec<String>> = once(heads.map(str::to_owned).collect()).chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(3, usize::max);
+    let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
+    let rule = widths[1..].iter().map(|width| format!("{:->width$}", ":"));
+    rows.insert(1, once("-".repeat(widths[0])).chain(rule).collect());
+    let line = |row: &Vec<String>| {
+        let others: String =
+            row.iter().zip(&widths).skip(1).map(|(text, width)| format!(" {text:>width$} |")).collect();
+        format!("| {:<1$} |{others}\n", row[0], widths[0])
+    };
+    rows.iter().map(line).collect()
+}

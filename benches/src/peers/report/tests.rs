@@ -1,0 +1,77 @@
+//! Tables, plots and pages of invented results.
+
+use std::path::Path;
+
+use super::{Figure, Report, Section, pages, plot, table};
+use crate::cell::Cell;
+use crate::rounds::Results;
+
+/// A gain over one peer, a loss to the other one, which the client limits, and a run that was too short.
+fn section() -> Section {
+    let side = |name: &str, rates: [f64; 3], client_core| {
+        let rounds = |rate| {
+            [9.0, 1.0, 0.1].map(|noise| Cell { rate: rate * noise, client_core, ..Cell::default() }).into()
+        };
+        (name.to_owned(), rates.map(rounds).into())
+    };
+    let tables = vec![
+        side("ours", [8000.0, 100.0, f64::INFINITY], 0.5),
+        side("one", [1000.0, 50.0, 1.0], 0.5),
+        side("two", [500.0, 200.0, 1.0], 1.0),
+    ];
+    let results = Results { shapes: ["SET", "GET", "<&>"].map(str::to_owned).into(), tables };
+    Section::new("stem", "Title", "Caption.", Figure::Rate, &results)
+        .ratio("over the best", "ours", &["one", "two", "missing"])
+        .all_over("missing")
+        .featuring(|row| row == 0)
+}
+
+#[test]
+fn tables_show_medians_losses_and_the_limits_of_the_client() {
+    let expected = "\
+| per second |  ours |   one |  two | over the best |
+| ---------- | ----: | ----: | ---: | ------------: |
+| SET        | 8,000 | 1,000 | 500† |          8.00 |
+| GET        |   100 |    50 | 200† |     **0.50†** |
+| <&>        |     - |     1 |   1† |             - |
+";
+    assert_eq!(section().text(), format!("### Title\n\nCaption.\n\n{expected}"));
+    let summary = table::summary(&[section()]);
+    assert!(summary.ends_with(" 2.00 | **0.50†** (GET) | 8.00 (SET) |  1 of 2 |\n"), "{summary}");
+}
+
+#[test]
+fn a_plot_has_gains_to_the_right_and_losses_to_the_left_on_one_scale() {
+    let svg = plot::svg(&section(), &plot::THEMES[0]);
+    let (gain, loss) = (r#"x="215.0" y="25" width="495.0""#, r#"x="50.0" y="44" width="165.0""#);
+    for words in [gain, loss, ">0.50†<", ">&lt;&amp;&gt;<"] {
+        assert!(svg.contains(words), "{svg} lacks {words}");
+    }
+    assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");
+}
+
+#[test]
+fn a_report_replaces_only_its_sections_of_the_real_pages() {
+    let (real, copy) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), tempfile::tempdir().unwrap());
+    let (copy, names) = (copy.path(), ["README.md", "docs/BENCHMARKS.md"]);
+    std::fs::create_dir(copy.join("docs")).unwrap();
+    std::fs::write(copy.join(names[0]), "# Another project\n").unwrap();
+    assert!(pages::check(copy).unwrap_err().to_string().contains("has no heading `## Numbers`"));
+    for name in names {
+        std::fs::copy(real.join(name), copy.join(name)).unwrap();
+    }
+    for setting in ["Run A.", "Run B."] {
+        pages::write_into(&Report { setting: setting.into(), sections: vec![section()] }, copy).unwrap();
+    }
+    for name in names {
+        let [old, new] = [&real, copy].map(|root| std::fs::read_to_string(root.join(name)).unwrap());
+        assert_eq!(old.split("\n## ").count(), new.split("\n## ").count());
+        let changed: Vec<&str> = new.split("\n## ").filter(|section| !old.contains(section)).collect();
+        let [text] = changed[..] else { panic!("{changed:?}") };
+        assert!(text.contains("Run B.") && !text.contains("Run A.") && text.contains("**0.50†**"), "{text}");
+        let plots = text.split('"').filter(|word| word.ends_with(".svg"));
+        let plots: Vec<_> =
+            plots.map(|plot| std::fs::read(copy.join(name).with_file_name(plot)).unwrap()).collect();
+        assert!(matches!(&plots[..], [dark, light] if dark != light));
+    }
+}

@@ -1,0 +1,83 @@
+//! The order and the size of the runs: all rounds of one row before the next row, with the sides in turns.
+
+use std::time::Duration;
+
+use anyhow::Context;
+
+use crate::cell::{Cell, requests_for};
+use crate::rounds::Results;
+
+/// The requests of a side's first run of a row.
+const FIRST_REQUESTS: u64 = 50;
+/// A warm-up run has at most this many times the requests of the one before, as the rate of a short run says little.
+const GROWTH_MAX: u64 = 16;
+
+/// The number and the length of a cell's runs.
+#[derive(Clone, Copy)]
+pub(super) struct Turns {
+    pub(super) rounds: u32,
+    pub(super) time: Duration,
+}
+
+impl Turns {
+    /// Measures every row on every side. `run` gets the numbers of a row and a side, and the requests to send.
+    pub(super) fn measure(
+        self,
+        rows: Vec<String>,
+        sides: Vec<String>,
+        mut run: impl FnMut(usize, usize, u64) -> anyhow::Result<Cell>,
+    ) -> anyhow::Result<Results> {
+        let mut tables = vec![vec![Vec::<Cell>::new(); rows.len()]; sides.len()];
+        let mut order: Vec<usize> = (0..sides.len()).collect();
+        for (row, name) in rows.iter().enumerate() {
+            eprintln!("row {} of {}: {name}", row + 1, rows.len());
+            for _ in 0..self.rounds {
+                for &side in &order {
+                    let run = |requests| {
+                        run(row, side, requests).with_context(|| format!("{name} on {}", sides[side]))
+                    };
+                    let cells = &mut tables[side][row];
+                    let requests =
+                        cells.last().map_or(FIRST_REQUESTS, |cell| requests_for(cell.rate, self.time));
+                    cells.push(self.long_run(requests, run)?);
+                }
+                // The order turns round, so that no side always follows the same one.
+                order.reverse();
+            }
+        }
+        Ok(Results { shapes: rows, tables: sides.into_iter().zip(tables).collect() })
+    }
+
+    /// Makes growing runs until one has the requests for half of the time. The shorter ones are the warm-up.
+    fn long_run(
+        self,
+        mut requests: u64,
+        mut run: impl FnMut(u64) -> anyhow::Result<Cell>,
+    ) -> anyhow::Result<Cell> {
+        loop {
+            let cell = run(requests)?;
+            if requests >= requests_for(cell.rate, self.time / 2) {
+                return Ok(cell);
+            }
+            requests = requests_for(cell.rate, self.time).min(requests * GROWTH_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sides_warm_up_and_take_turns_with_requests_that_fill_the_time() {
+        let mut runs = Vec::new();
+        let run = |_, side: usize, requests| {
+            runs.push((side, requests));
+            Ok(Cell { rate: [100.0, 8000.0][side], ..Cell::default() })
+        };
+        let turns = Turns { rounds: 2, time: Duration::from_secs(1) };
+        let results = turns.measure(vec!["SET".into()], vec!["slow".into(), "fast".into()], run).unwrap();
+        assert_eq!(runs, [(0, 50), (1, 50), (1, 800), (1, 8000), (1, 8000), (0, 100)]);
+        assert_eq!(results.ratios(1).collect::<Vec<_>>(), [("SET", 80.0)]);
+    }
+}
