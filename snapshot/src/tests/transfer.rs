@@ -196,7 +196,7 @@ fn chunks_behind_a_refused_one_are_ignored() {
     sender.receive(receiver.resume().unwrap()).unwrap();
     let mut next = || -> (crate::transfer::ChunkHeader, Buffer) {
         let Some((Message::Chunk(header), data)) = run(sender.next_chunk()).unwrap() else { panic!() };
-        (header, data.bytes().to_vec())
+        (header, Buffer::copy_from(data.bytes()))
     };
     let (first, second, third) = (next(), next(), next());
     assert_eq!(run(receiver.chunk(first.0, &first.1)).unwrap(), Progress::More);
