@@ -102,8 +102,8 @@ fn the_tail_is_sent_without_a_copy() {
     let tail = Buffer::copy_from(&[7; 48]);
     let place = tail.as_ptr();
     let parts = frame_parts(FrameSpec::default(), vec![1; 16], vec![Part::Buffer(tail)]);
-    assert_eq!(parts.len(), 3);
-    assert_eq!(parts[2].bytes().as_ptr(), place);
+    assert_eq!(parts.len(), 2);
+    assert_eq!(parts[1].bytes().as_ptr(), place);
 }
 
 #[test]
