@@ -161,6 +161,10 @@ impl Decider {
                 });
                 reply = self.carrying(reply, messages, has_called);
             }
+            // Messages that no entry holds back leave at once, so they wait for a round without writes before them.
+            if entry.is_none() && !published.is_empty() && !decided.is_empty() && rehearsal.changes() > 0 {
+                break;
+            }
             replies_bytes += reply.len() as u64;
             decided.push(Decided { reply, entry: entry.or_else(time), published });
             if pulse::now() >= began + ROUND_TIME_MAX {

@@ -291,3 +291,14 @@ fn a_rehearsal_is_as_good_as_the_keys() {
         assert_eq!(rehearsed, done, "round {round}: {calls:?}");
     }
 }
+
+#[test]
+fn a_message_that_the_leader_sends_itself_does_not_overtake_a_write_of_its_round() {
+    let mut group = Group::default();
+    let publish = call(&[b"eval", b"redis.call('publish', 'news', 'written')", b"0"]);
+    let round = [publish.clone(), Command::IncrBy { key: b"n", by: 1 }.to_vec(), publish];
+    for (level, taken) in [(2, 2), (3, 3)] {
+        group.decider.tuning.level = Level(level);
+        assert_eq!(group.run(0, &round).len(), taken);
+    }
+}
