@@ -56,7 +56,7 @@ pub use clock::now;
 pub use disk::{Disk, File, ReadDisk, ReadFile, RealDisk, RealFile, SyncMode, is_unreadable};
 pub use host::{
     DirLock, HostReport, Limits, LockError, StartError, Usage, allowed_cpus, bind, check_host, lock_dir,
-    memory_available, raise_descriptor_limit, share_dir,
+    memory_available, prefer_cpus_of_disk, raise_descriptor_limit, share_dir,
 };
 pub use ring::{Event, KEEPALIVE, Ring};
 pub use shard::{Context, REST, ShardPanicked, ShardSpec, ShardThread, spawn_shard};

@@ -66,7 +66,8 @@ impl Running {
         let pages = pages.map(|address| serve_pages(address, &prepared.directory)).transpose()?;
         let clients = resolved("client", config.options.client.as_ref())?;
         let sentinels = resolved("sentinel", config.options.sentinel.as_ref())?;
-        let (shards, peer, cpus) = (prepared.shards, prepared.peer, runtime::allowed_cpus());
+        let (shards, peer, mut cpus) = (prepared.shards, prepared.peer, runtime::allowed_cpus());
+        runtime::prefer_cpus_of_disk(&mut cpus, &config.options.data);
         let listed = config.listed()?.into_iter().map(|(node, _)| node).collect();
         config.fit(shards);
         let apps = make_apps(prepared.identity.groups, config.budget(shards).state_bytes);
