@@ -27,6 +27,10 @@ const UNITS_PER_MEASURE: u64 = 16 << 10;
 /// The most that one call takes from the log's cache.
 const APPLY_SLICE_BYTES: usize = 256 << 10;
 
+/// The entries that a follower applies in one turn while it is at most [`FOLLOWER_LAG_MAX`] behind.
+const FOLLOWER_SHARE: u64 = 32;
+const FOLLOWER_LAG_MAX: u64 = 1024;
+
 /// Where applying stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Applying {
@@ -54,7 +58,7 @@ impl Replica {
         if let Some((id, _)) = self.raft.take_reads() {
             self.reads.confirm(id);
         }
-        let mut applied_bytes = 0;
+        let (mut applied_bytes, share_end) = (0, self.share_end());
         let stop = loop {
             if only_reads || self.skips.is_waiting() {
                 break Applying::Done;
@@ -75,8 +79,11 @@ impl Replica {
             if applied >= to {
                 break Applying::Done;
             }
+            if applied >= share_end {
+                break Applying::More;
+            }
             let next = Index(applied.0 + 1);
-            match log.cached(self.group, next, to, APPLY_SLICE_BYTES, slices) {
+            match log.cached(self.group, next, to.min(share_end), APPLY_SLICE_BYTES, slices) {
                 Cached::Hit { bytes, .. } => {
                     applied_bytes += bytes;
                     if !slices.drain(..).all(|slice| self.apply_entries(&slice, level, answers)) {
@@ -95,6 +102,17 @@ impl Replica {
             stop if all => stop,
             _ => Applying::More,
         }
+    }
+
+    /// The last entry that this turn may apply. A follower without requests of its own takes short steps, because the leader waits
+    /// for its next write and acknowledgement, which leave between turns.
+    fn share_end(&self) -> Index {
+        let (applied, committed) = (self.raft.applied_index(), self.raft.committed());
+        let yields = !self.raft.is_leader()
+            && committed.0 <= applied.0 + FOLLOWER_LAG_MAX
+            && self.route.passed.is_empty()
+            && !self.has_waiting();
+        if yields { Index(applied.0 + FOLLOWER_SHARE) } else { committed }
     }
 
     /// Applies the committed entries in `bytes` that follow the applied index. False: it stopped early,
