@@ -373,7 +373,7 @@ pub enum ListIter<'l, 'a> {
 impl<'a> Iterator for ListIter<'_, 'a> {
     type Item = &'a [u8];
 
-    #[inline]
+    #[inline(always)] // a loop then looks at the variant once
     fn next(&mut self) -> Option<&'a [u8]> {
         match self {
             Self::Slice(args) => args.next().copied(),

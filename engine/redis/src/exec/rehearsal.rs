@@ -2,12 +2,13 @@
 
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::rc::Rc;
 
-use foldhash::HashMap;
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
 use runtime::pulse;
 use smallvec::SmallVec;
 
@@ -66,20 +67,15 @@ const LOOKUP_UNITS: u64 = 6;
 struct Database<'k> {
     /// The database of the base that lies below it. `None`: it was emptied.
     base: Option<u8>,
-    /// Where in `changed` the keys of a position stand.
-    places: HashMap<Position, usize>,
-    changed: Vec<SmallVec<[Changed<'k>; 1]>>,
-    /// The same positions in their order, from the first walk on.
-    order: OnceCell<BTreeSet<Position>>,
+    /// `None`: the key was removed.
+    changed: IndexMap<Key, Option<Kept<'k>>, RandomState>,
+    /// The same keys by their positions, from the first walk on.
+    order: OnceCell<BTreeMap<Position, Vec<Key>>>,
     added: usize,
     removed: usize,
 }
 
-struct Changed<'k> {
-    key: Vec<u8>,
-    /// `None`: the key was removed.
-    value: Option<Kept<'k>>,
-}
+type Key = SmallVec<[u8; 32]>;
 
 struct Kept<'k> {
     kind: Type,
@@ -89,39 +85,18 @@ struct Kept<'k> {
 
 impl<'k> Database<'k> {
     fn new(base: Option<u8>) -> Database<'k> {
-        let (places, order) = Default::default();
-        Database { base, places, changed: Vec::new(), order, added: 0, removed: 0 }
+        Database { base, changed: IndexMap::default(), order: OnceCell::new(), added: 0, removed: 0 }
     }
 
-    /// The changed keys at a position.
-    fn at(&self, position: Position) -> &[Changed<'k>] {
-        self.places.get(&position).map_or(&[], |place| &self.changed[*place])
-    }
-
-    fn at_mut(&mut self, position: Position) -> &mut SmallVec<[Changed<'k>; 1]> {
-        let place = self.places.entry(position).or_insert_with(|| {
-            self.order.get_mut().map(|order| order.insert(position));
-            self.changed.push(SmallVec::new());
-            self.changed.len() - 1
-        });
-        &mut self.changed[*place]
-    }
-
-    fn find(&self, key: &[u8]) -> Option<&Changed<'k>> {
-        if self.changed.is_empty() {
-            return None;
-        }
-        self.at(Position::of(key)).iter().find(|changed| changed.key == key)
-    }
-
-    /// The positions with changed keys, in their order.
-    fn positions_from(&self, from: Position) -> impl Iterator<Item = Position> {
-        let order = self.order.get_or_init(|| {
-            let mut order = BTreeSet::new();
-            order.extend(self.places.keys().inspect(|_| pulse::work(LOOKUP_UNITS)));
+    fn order(&self) -> &BTreeMap<Position, Vec<Key>> {
+        self.order.get_or_init(|| {
+            let mut order = BTreeMap::<_, Vec<_>>::new();
+            for key in self.changed.keys() {
+                pulse::work(LOOKUP_UNITS);
+                order.entry(Position::of(key)).or_default().push(key.clone());
+            }
             order
-        });
-        order.range(from..).copied()
+        })
     }
 }
 
@@ -176,7 +151,7 @@ impl<'k> Rehearsal<'k> {
     pub(crate) fn is_unchanged(&self, token: u64) -> bool {
         let is_as_before = |watched: &Watched| {
             let database = &self.databases[usize::from(watched.db)];
-            let is_touched = database.find(&watched.key).is_some();
+            let is_touched = database.changed.contains_key(&watched.key[..]);
             database.base == Some(watched.db) && !is_touched && self.is_alive(watched.expires)
         };
         self.base.watched(token).is_some_and(|watched| watched.iter().all(is_as_before))
@@ -189,8 +164,8 @@ impl<'k> Rehearsal<'k> {
     /// What was written under a key. `None`: it is as in the base. `Some(None)`: it is gone.
     fn kept(&self, db: u8, key: &[u8]) -> Option<Option<&Kept<'k>>> {
         pulse::work(LOOKUP_UNITS);
-        let changed = self.databases[usize::from(db)].find(key)?;
-        Some(changed.value.as_ref().filter(|kept| self.is_alive(kept.expires)))
+        let changed = self.databases[usize::from(db)].changed.get(key)?;
+        Some(changed.as_ref().filter(|kept| self.is_alive(kept.expires)))
     }
 
     /// The value of a key that is still there.
@@ -212,23 +187,22 @@ impl<'k> Rehearsal<'k> {
         Some(value)
     }
 
-    fn set(&mut self, db: u8, key: &[u8], value: Option<Kept<'k>>) {
-        let (was_there, is_there) = (self.expires(db, key).is_some(), value.is_some());
+    fn set(&mut self, db: u8, key: &[u8], was_there: bool, value: Option<Kept<'k>>) {
+        let is_there = value.is_some();
         let bytes =
             |value: &Option<Kept<'_>>| -> u64 { value.as_ref().map_or(0, |kept| kept.value.len() as u64) };
         self.changes += 1;
         let database = &mut self.databases[usize::from(db)];
         database.added += usize::from(is_there && !was_there);
         database.removed += usize::from(was_there && !is_there);
-        let some = database.at_mut(Position::of(key));
-        match some.iter_mut().find(|changed| changed.key == key) {
-            Some(changed) => {
-                self.taken_bytes += bytes(&value).saturating_sub(bytes(&changed.value));
-                changed.value = value;
-            }
+        let new_bytes = bytes(&value);
+        match database.changed.insert(Key::from_slice(key), value) {
+            Some(old) => self.taken_bytes += new_bytes.saturating_sub(bytes(&old)),
             None => {
-                self.taken_bytes += KEY_BYTES + key.len() as u64 + bytes(&value);
-                some.push(Changed { key: key.to_vec(), value });
+                self.taken_bytes += KEY_BYTES + key.len() as u64 + new_bytes;
+                if let Some(order) = database.order.get_mut() {
+                    order.entry(Position::of(key)).or_default().push(Key::from_slice(key));
+                }
             }
         }
     }
@@ -240,11 +214,10 @@ impl<'k> Rehearsal<'k> {
         } else {
             let Value { kind, bytes, expires } =
                 self.of_base(self.databases[usize::from(db)].base?, key, false)?;
-            self.set(db, key, Some(Kept { kind, value: Patched::new(Cow::Borrowed(bytes)), expires }));
+            self.set(db, key, true, Some(Kept { kind, value: Patched::new(Cow::Borrowed(bytes)), expires }));
         }
         self.changes += 1;
-        let some = self.databases[usize::from(db)].at_mut(Position::of(key));
-        some.iter_mut().find(|changed| changed.key == key)?.value.as_mut()
+        self.databases[usize::from(db)].changed.get_mut(key)?.as_mut()
     }
 
     /// The keys at a position of a database of which some may have changed.
@@ -252,12 +225,12 @@ impl<'k> Rehearsal<'k> {
         let database = &self.databases[usize::from(db)];
         let is_left = |key: &&[u8]| {
             let of_base = || database.base.and_then(|base| self.of_base(base, key, false)).is_some();
-            database.find(key).is_none() && of_base()
+            !database.changed.contains_key(*key) && of_base()
         };
         let mut keys: KeysAt<'_> = base.into_iter().filter(is_left).collect();
-        for changed in database.at(position) {
-            if changed.value.as_ref().is_some_and(|kept| self.is_alive(kept.expires)) {
-                keys.push(&changed.key);
+        for key in database.order().get(&position).into_iter().flatten() {
+            if database.changed[key].as_ref().is_some_and(|kept| self.is_alive(kept.expires)) {
+                keys.push(key);
             }
         }
         keys.sort_unstable();
@@ -352,9 +325,15 @@ impl Keyspace for Rehearsal<'_> {
     }
 
     fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {
-        let expires = expires.or_before(|| self.expires(db, key).flatten());
+        let before = self.expires(db, key);
+        let expires = expires.or_before(|| before.flatten());
         pulse::work(bytes.len() as u64 / 64);
-        self.set(db, key, Some(Kept { kind, value: Patched::new(bytes.to_vec().into()), expires }));
+        self.set(
+            db,
+            key,
+            before.is_some(),
+            Some(Kept { kind, value: Patched::new(bytes.to_vec().into()), expires }),
+        );
     }
 
     fn put_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
@@ -415,7 +394,7 @@ impl Keyspace for Rehearsal<'_> {
     fn remove(&mut self, db: u8, key: &[u8]) -> bool {
         let is_there = self.expires(db, key).is_some();
         if is_there {
-            self.set(db, key, None);
+            self.set(db, key, true, None);
         }
         is_there
     }
@@ -443,7 +422,7 @@ impl Keyspace for Rehearsal<'_> {
         let database = &self.databases[usize::from(db)];
         let base = database.base.map(|base| self.base.walk(base, from)).into_iter().flatten();
         let mut base = base.peekable();
-        let mut changed = database.positions_from(from).peekable();
+        let mut changed = database.order().range(from..).map(|(position, _)| *position).peekable();
         Box::new(std::iter::from_fn(move || {
             let next = [base.peek().map(|(position, _)| *position), changed.peek().copied()];
             let position = next.into_iter().flatten().min()?;

@@ -68,7 +68,7 @@ impl Decision<'_, '_> {
         let answer =
             self.run_lua(db, args, &source.sha, source.flags, |run, host| scripts.run(&source, run, host));
         self.leader.scripts = scripts;
-        answer.map(|answer| out.extend(answer))
+        answer.map(|answer| if out.is_empty() { *out = answer } else { out.extend(answer) })
     }
 
     /// Runs the script or function `name` by `start`, for the command `args`.

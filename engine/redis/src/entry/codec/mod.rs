@@ -104,6 +104,12 @@ pub fn first_key(request: &[u8]) -> Option<FirstKey<'_>> {
         | [op::M_SET | op::DEL | op::M_GET | op::EXISTS, 1..0x80, rest @ ..] => return of_string(rest),
         [op::CALL | op::ASK, _, _, _, _, _, _, _, _, call @ ..]
         | [op::BATCH, _, _, _, _, _, _, _, _, 1..0x80, call @ ..] => call,
+        [op::RUN, _, _, _, _, _, _, _, _, db @ ..DATABASES, _, _, 3..0x80, args @ ..] => {
+            // A script or its name, the number of keys, the keys.
+            let mut args = Reader::new(args);
+            let key = std::iter::from_fn(|| args.bytes().ok()).nth(2)?;
+            return Some(FirstKey { db: *db, key, field: None });
+        }
         _ => return None,
     };
     let [db @ ..DATABASES, low, high, 1..0x80, ref args @ ..] = *call else { return None };

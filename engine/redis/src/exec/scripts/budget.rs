@@ -136,6 +136,13 @@ impl Budget {
         if self.units.get() >= UNITS_PER_LOOK { self.look() } else { self.stopped.get().map_or(Ok(()), Err) }
     }
 
+    /// Runs work that tells the pulse its own units, and counts those towards the next look.
+    pub(super) fn include(&self, work: impl FnOnce()) {
+        let before = pulse::counted();
+        work();
+        self.units.set(self.units.get().saturating_add(pulse::counted().saturating_sub(before)));
+    }
+
     /// Counts one step that has copied or scanned `bytes`.
     #[inline]
     pub(super) fn spend_on(&self, bytes: usize) -> Result<(), Stopped> {

@@ -7,7 +7,7 @@ use mlua::{Function, IntoLua, IntoLuaMulti, Lua, LuaOptions, LuaString, Registry
 use super::hook::{COLLECTOR_UNITS, Hook};
 use super::json::Settings;
 use super::registration::{self, Registered};
-use super::words::Words;
+use super::words::{FEW_WORDS, Words};
 use super::{
     Budget, Host, NO_MEMORY, Run, Shared, bits, budget_of, constants, first_line, helpers, json, msgpack,
     packing, random_numbers, strings, values,
@@ -96,6 +96,7 @@ impl Machine {
         given.set("string", strings::library(&lua)?)?;
         given.set("compile", compiler(&lua)?)?;
         given.set("budget", budget_functions(&lua)?)?;
+        given.set("few_words", FEW_WORDS)?;
         let libraries = lua.create_table()?;
         libraries.set("bit", bits::library(&lua)?)?;
         libraries.set("cjson", json::library(&lua, &shared.json)?)?;
@@ -156,8 +157,8 @@ impl Machine {
         let (mut words, mut reply) = (Words::default(), Vec::new());
         let answer = lua.scope(|scope| {
             budget.enter()?;
-            let ask = |lua: &Lua, (raises, args, count): (Option<bool>, Table, usize)| {
-                let words = words.read(&args, count);
+            let ask = |lua: &Lua, (raises, count, a, b, c, d): (Option<bool>, usize, _, _, _, _)| {
+                let words = words.read(&[a, b, c, d], count);
                 let Some(raises) = raises else {
                     return match words.and_then(|words| permits(&words, host)) {
                         Ok(permits) => Ok((Value::Boolean(permits), false)),
@@ -255,11 +256,10 @@ impl Machine {
         budget.spend(CALL_UNITS)?;
         reply.clear();
         match words {
-            Ok(words) => host.call(words, reply),
+            Ok(words) => budget.include(|| host.call(words, reply)),
             Err(problem) => *reply = values::error(&format!("ERR {problem}")),
         }
         budget.spend_on(words.unwrap_or_default().iter().map(|word| word.len()).sum())?;
-        budget.look()?;
         let has_failed = reply.first() == Some(&b'-');
         // The command has had its effect, so the script must not go on without its reply.
         let value = self

@@ -254,22 +254,33 @@ local function result(is_done, ...)
 end
 
 -- The function that carries out commands while a script runs. Its first argument says whether an error will be raised; with `nil` it
--- only checks the user's rights. A command travels as a table: it may fill the stack.
+-- only checks the user's rights. The number of words follows, and the words. Many travel as a table, because they may fill the stack.
 local carry_out
-local redis = given.redis
+local redis, FEW_WORDS = given.redis, given.few_words
+
+local function ask(raises, ...)
+    local count = select("#", ...)
+    if count > FEW_WORDS then return carry_out(raises, count, { ... }) end
+    return carry_out(raises, count, ...)
+end
 
 function redis.call(...)
-    local reply, has_failed = carry_out(true, { ... }, select("#", ...))
+    local count, reply, has_failed = select("#", ...)
+    if count > FEW_WORDS then
+        reply, has_failed = carry_out(true, count, { ... })
+    else
+        reply, has_failed = carry_out(true, count, ...)
+    end
     if has_failed then error(reply) end
     return reply
 end
 
 function redis.pcall(...)
-    return (carry_out(false, { ... }, select("#", ...)))
+    return (ask(false, ...))
 end
 
 function redis.acl_check_cmd(...)
-    local answer, has_failed = carry_out(nil, { ... }, select("#", ...))
+    local answer, has_failed = ask(nil, ...)
     return result(not has_failed, answer)
 end
 

@@ -1,12 +1,15 @@
 //! The name and the arguments of a command that a script calls.
 
-use mlua::{Table, Value};
+use mlua::Value;
 use net::resp::{INTEGER_BYTES_MAX, format_integer};
 use smallvec::SmallVec;
 
 use super::number_text;
 
 const TOO_LONG: &str = "a command of a script has at most 32 MiB";
+
+/// Up to this number of words are the arguments of a call from Lua. More come as a table in the first.
+pub(super) const FEW_WORDS: usize = 4;
 
 /// The words of one command after the other. All calls of a script use the same memory.
 #[derive(Default)]
@@ -16,25 +19,34 @@ pub(super) struct Words {
 }
 
 impl Words {
-    /// Takes the first `count` values of a table.
-    pub(super) fn read(&mut self, args: &Table, count: usize) -> Result<SmallVec<[&[u8]; 16]>, &'static str> {
+    /// Takes the `count` words of a call.
+    pub(super) fn read(
+        &mut self,
+        given: &[Value; FEW_WORDS],
+        count: usize,
+    ) -> Result<SmallVec<[&[u8]; 16]>, &'static str> {
         if count == 0 {
             return Err("Please specify at least one argument for this redis lib call");
         }
         self.bytes.clear();
         self.ends.clear();
-        for at in 1..=count {
-            match args.raw_get(at) {
-                Ok(Value::String(text)) => self.add(&text.as_bytes())?,
-                Ok(Value::Integer(number)) => {
-                    self.add(format_integer(number, &mut [0; INTEGER_BYTES_MAX]))?
-                }
-                Ok(Value::Number(number)) => self.add(number_text(number, 17).as_bytes())?,
-                _ => return Err("Lua redis lib command arguments must be strings or integers"),
+        match given {
+            [Value::Table(all), ..] if count > FEW_WORDS => {
+                (1..=count).try_for_each(|at| self.add_value(&all.raw_get(at).unwrap_or_default()))?
             }
+            few => few.iter().take(count).try_for_each(|word| self.add_value(word))?,
         }
         let starts = std::iter::once(&0).chain(&self.ends);
         Ok(starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end]).collect())
+    }
+
+    fn add_value(&mut self, word: &Value) -> Result<(), &'static str> {
+        match word {
+            Value::String(text) => self.add(&text.as_bytes()),
+            Value::Integer(number) => self.add(format_integer(*number, &mut [0; INTEGER_BYTES_MAX])),
+            Value::Number(number) => self.add(number_text(*number, 17).as_bytes()),
+            _ => Err("Lua redis lib command arguments must be strings or integers"),
+        }
     }
 
     fn add(&mut self, word: &[u8]) -> Result<(), &'static str> {

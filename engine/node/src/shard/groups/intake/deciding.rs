@@ -13,7 +13,7 @@ use raft::EntryId;
 use runtime::{Disk, pulse};
 
 use super::Intake;
-use crate::app::{Decided, Matter};
+use crate::app::{Ahead, Decided, Matter, PREFETCHED_MAX};
 use crate::base::health::Doing;
 use crate::request::{Kind, Offer, Outcome, RequestHead, encoded, offers};
 use crate::shard::answers::WALK_BLOCKS;
@@ -183,9 +183,19 @@ impl Replica {
         turn.health().does(doing);
         let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
             let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
-            let mut some = commands.iter().map(Vec::as_slice).take_while(|_| pulse::counted() < until);
-            let matter = Matter::Commands { commands: &mut some, are_passed_on, term, proposed };
-            let decide = || worker.machine.inspect(|machine| machine.decide(unix_ms, matter));
+            let decide = || {
+                worker.machine.inspect(|machine| {
+                    let mut some =
+                        (commands.chunks(PREFETCHED_MAX).map(|next| next.iter().map(Vec::as_slice)))
+                            .inspect(|next| machine.look_ahead(Ahead::Caches(&mut next.clone())))
+                            .flatten()
+                            .take_while(|_| pulse::counted() < until);
+                    machine.decide(
+                        unix_ms,
+                        Matter::Commands { commands: &mut some, are_passed_on, term, proposed },
+                    )
+                })
+            };
             let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide);
             Ended::Decided(Decision { term, last, unix_ms, commands, decided })
         });
