@@ -203,7 +203,7 @@ impl Parts {
                 Intake { turn, log, peers, groups }.retry_held(replica);
                 groups.persist(log, replica);
             }
-            log.end_turn(turn.now, |_| false);
+            log.end_turn(turn.now, None);
             log.spawn_jobs(turn);
             Applier { turn, log, peers, groups }.apply(None, false);
         }

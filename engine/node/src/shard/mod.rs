@@ -647,7 +647,7 @@ impl<D: Disk> Shard<D> {
         self.route_outputs();
         self.turn.fatal.take().map_or(Ok(()), Err)?;
         self.log.note_time(self.turn.read_clock());
-        self.log.end_turn(self.turn.now, |log| self.groups.expects_more(log));
+        self.log.end_turn(self.turn.now, self.groups.under_way(&self.log));
         self.log.spawn_jobs(&self.turn);
         Ok(())
     }

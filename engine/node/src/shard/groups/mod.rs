@@ -32,6 +32,7 @@ use raftlog::{BatchSeq, Log, RecoveredGroup};
 use runtime::{Buffer, Disk};
 
 use super::log::ShardLog;
+use super::log::UnderWay;
 use super::peers::{Configs, Peers};
 use super::settings::ShardSettings;
 use super::turn::Turn;
@@ -323,22 +324,25 @@ impl Groups {
         }
     }
 
-    /// Whether the open batch should wait: it has entries of one leader only, and fewer than are on their way
-    /// to a commit. So a lone client never waits. With several groups, waiting costs more than it saves.
-    pub(super) fn expects_more<D: Disk>(&self, log: &Log<D>) -> bool {
+    /// What is under way, if the open batch has entries of one leader only. With several groups, waiting costs more than it saves.
+    pub(super) fn under_way<D: Disk>(&self, log: &Log<D>) -> Option<UnderWay> {
         let mut writers = self.writing.iter().rev().take_while(|(batch, _)| *batch == log.building());
-        let Some((_, number)) = writers.next() else { return false };
+        let (_, number) = writers.next()?;
         let replica = &self.replicas[*number];
         // No entry follows while a request waits for the whole log to be applied.
         if !replica.raft.is_leader()
             || replica.decisions.is_awaited
             || writers.any(|(_, other)| other != number)
         {
-            return false;
+            return None;
         }
-        let issued = log.visible(replica.group).0;
-        let gathered = replica.raft.last().0.saturating_sub(issued);
-        0 < gathered && gathered < issued.saturating_sub(replica.raft.committed().0)
+        let issued = log.visible(replica.group);
+        (replica.raft.last() > issued).then(|| UnderWay {
+            gathered: replica.raft.last().0 - issued.0,
+            issued: issued.0.saturating_sub(replica.raft.committed().0),
+            gathered_connections: replica.waiters.connections_behind(issued),
+            connections: replica.waiters.connections_behind(replica.raft.applied_index()),
+        })
     }
 
     /// Ticks the cores whose deadlines have come.

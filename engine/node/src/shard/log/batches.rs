@@ -1,4 +1,4 @@
-//! The timing of the log's batches: how long a small one gathers entries, and how long the disk takes.
+//! How long the disk takes for the log's batches.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,32 +6,8 @@ use std::time::Duration;
 use raft::Time;
 use raftlog::BatchSeq;
 
-/// A batch of this size is written at once.
-const GATHER_BYTES_MAX: usize = 64 << 10;
-/// A batch waits no longer than this, because nothing commits while a quorum is slow or gone.
-const GATHER_TIME_MAX: Duration = Duration::from_millis(10);
 /// The most batches whose start is kept. Only the oldest decides, so later ones may be left out.
 const BATCHES_MAX: usize = 64;
-
-/// A small batch that waits for more entries. Each batch costs a write and a sync on every node.
-#[derive(Default)]
-pub(super) struct Gathering {
-    since: Option<Time>,
-}
-
-impl Gathering {
-    /// Whether a batch of `bytes` stays open after this turn.
-    pub(super) fn waits(&mut self, now: Time, bytes: usize, expects_more: impl FnOnce() -> bool) -> bool {
-        let waits = now < self.deadline() && bytes < GATHER_BYTES_MAX && expects_more();
-        self.since = waits.then(|| self.since.unwrap_or(now));
-        waits
-    }
-
-    /// When the batch is written at the latest.
-    pub(super) fn deadline(&self) -> Time {
-        self.since.map_or(Time::NEVER, |since| since + GATHER_TIME_MAX)
-    }
-}
 
 /// The start times of the batches in flight.
 pub(super) struct BatchClock {

@@ -4,6 +4,7 @@
 //! Outputs: the newest durable batch, entries read back from disk, damage.
 
 mod batches;
+mod gathering;
 mod loads;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,9 @@ use super::background::Spawner;
 use super::pacer::Chore;
 use super::turn::Turn;
 use crate::base::fatal::Fatal;
-use batches::{BatchClock, Gathering};
+use batches::BatchClock;
+use gathering::Gathering;
+pub(super) use gathering::UnderWay;
 use loads::Loads;
 pub(super) use loads::{Load, Loaded, Purpose};
 
@@ -83,9 +86,9 @@ impl<D: Disk> ShardLog<D> {
         self.batches.is_healthy(now, election_timeout / 2)
     }
 
-    /// Writes the turn's batch. A small one waits for more entries while `expects_more` says so.
-    pub(super) fn end_turn(&mut self, now: Time, expects_more: impl FnOnce(&Log<D>) -> bool) {
-        if !self.gathering.waits(now, self.log.building_bytes(), || expects_more(&self.log)) {
+    /// Writes the turn's batch. A small one may wait for more entries, by what is `under_way`.
+    pub(super) fn end_turn(&mut self, now: Time, under_way: Option<UnderWay>) {
+        if !self.gathering.waits(now, self.log.building_bytes(), under_way) {
             self.log.submit();
             self.batches.submitted(now, self.log.building());
         }

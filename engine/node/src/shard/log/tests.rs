@@ -24,11 +24,12 @@ fn at(millis: u64) -> Time {
 fn a_batch_that_expects_more_waits_ten_milliseconds_at_most() {
     let Parts { log, .. } = &mut Parts::new(1, 1);
     append(log, 1);
-    log.end_turn(at(0), |_| true);
+    let behind = Some(super::UnderWay { gathered: 1, issued: 2, ..Default::default() });
+    log.end_turn(at(0), behind);
     append(log, 2);
-    log.end_turn(at(9), |_| true);
+    log.end_turn(at(9), behind);
     assert_eq!((log.visible(GROUP), log.deadline()), (Index(0), at(10)));
-    log.end_turn(at(10), |_| true);
+    log.end_turn(at(10), behind);
     assert_eq!(log.visible(GROUP), Index(2));
 }
 
@@ -38,7 +39,7 @@ fn a_batch_is_durable_once_the_disk_answers_and_the_log_is_unhealthy_while_that_
     disk.hold(true);
     append(log, 1);
     let batch = log.building();
-    log.end_turn(at(0), |_| false);
+    log.end_turn(at(0), None);
     assert!(!log.poll_durable(0).unwrap() && log.durable() < batch);
     let timeout = std::time::Duration::from_secs(1);
     assert!(log.is_healthy(at(499), timeout) && !log.is_healthy(at(500), timeout));
@@ -52,11 +53,11 @@ fn a_batch_is_durable_once_the_disk_answers_and_the_log_is_unhealthy_while_that_
 fn entries_are_read_back_for_the_replica_that_asked() {
     let Parts { log, .. } = &mut Parts::new(1, 1);
     (1..=3).for_each(|index| append(log, index));
-    log.end_turn(at(0), |_| false);
+    log.end_turn(at(0), None);
     log.poll_durable(0).unwrap();
     log.load_to_apply(7, GROUP, Index(2), Index(3));
     assert!(log.take_loaded().is_empty(), "it has not started");
-    log.start_loads(false, |_| false);
+    log.start_loads(false, None);
     let (load, entries) = log.take_loaded().pop().expect("the disk answers at once");
     let bytes: usize = entries.unwrap().iter().map(|buffer| buffer.len()).sum();
     assert_eq!((load.replica, bytes), (7, 2 * raft::entry_bytes(0)));

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use raft::{EntryId, Index, Term, Time};
+use runtime::SocketId;
 
 use crate::request::ReplyTo;
 
@@ -16,10 +17,21 @@ pub(crate) struct Waiter {
     pub(crate) deadline: Time,
 }
 
+impl Waiter {
+    fn socket(&self) -> Option<SocketId> {
+        match self.to {
+            ReplyTo::Client { socket, .. } | ReplyTo::Mesh { socket, .. } => Some(socket),
+            _ => None,
+        }
+    }
+}
+
 /// The waiters of one group.
 #[derive(Default)]
 pub(crate) struct Waiters {
     list: VecDeque<Waiter>,
+    /// The entries at which the waiters of another connection begin.
+    arrivals: VecDeque<Index>,
     /// The deadlines of answered writes, until the latency metrics take them.
     answered: Vec<Time>,
 }
@@ -28,7 +40,19 @@ impl Waiters {
     /// Adds the waiter for the newest entry.
     pub(crate) fn add(&mut self, waiter: Waiter) {
         debug_assert!(self.list.back().is_none_or(|last| last.id.index < waiter.id.index));
+        if self.list.back().is_none_or(|last| last.socket() != waiter.socket()) {
+            let oldest = self.oldest().map_or(Index(u64::MAX), |oldest| oldest.index);
+            while self.arrivals.front().is_some_and(|index| *index < oldest) {
+                self.arrivals.pop_front();
+            }
+            self.arrivals.push_back(waiter.id.index);
+        }
         self.list.push_back(waiter);
+    }
+
+    /// About how many connections wait for entries behind `index`. Other nodes and the library count as one.
+    pub(crate) fn connections_behind(&self, index: Index) -> usize {
+        self.arrivals.len() - self.arrivals.partition_point(|arrival| *arrival <= index)
     }
 
     /// Takes the deadlines of the writes that were answered since the last call.
