@@ -1,5 +1,6 @@
 //! Reads and writes through the layers of a store.
 
+use std::ops::Bound::Included;
 use std::rc::Rc;
 
 use foldhash::fast::RandomState;
@@ -170,15 +171,30 @@ impl Store {
         change: impl FnOnce(ValueMut<'_>) -> R,
     ) -> Result<Option<R>, NotYet> {
         let sought = Sought::new(&self.hashes, key);
-        if self.memtable.get(&sought).is_none() {
-            let Some(value) = self.get(key)? else { return Ok(None) };
-            let mut item = sought.item(Some((value, b"")));
-            self.hidden_bytes += item_bytes(key, value);
-            item.set_covers();
-            self.rows.table.remove(&sought);
-            self.memtable.insert(sought.spot, item);
+        let mut change = Some(change);
+        let mut edit = |item: &mut Item| Some(change.take().filter(|_| item.is_live())?(item.value_mut()));
+        if let Some(changed) = self.memtable.edit(&sought, &mut edit) {
+            return Ok(changed);
         }
-        Ok(self.memtable.change(&sought, change))
+        let Some(value) = self.get(key)? else { return Ok(None) };
+        let mut item = sought.item(Some((value, b"")));
+        self.hidden_bytes += item_bytes(key, value);
+        item.set_covers();
+        let changed = edit(&mut item);
+        self.rows.table.remove(&sought);
+        self.memtable.insert(sought.spot, item);
+        Ok(changed)
+    }
+
+    /// The key and value that stand `count` places behind the first from a key on, if the memtable alone has all of these. It reads none
+    /// of the items between. `None`: only a [walk](Self::range) can tell.
+    pub fn nth_unflushed(&self, from: &[u8], count: usize) -> Option<(&[u8], &[u8])> {
+        if self.rows.files.is_some() || self.immutable.is_some() {
+            return None;
+        }
+        let item = self.memtable.nth(from, count)?;
+        let row = self.rows.table.range((Included(from), Included(item.key()))).next();
+        row.is_none().then_some((item.key(), item.value()?))
     }
 
     /// The keys of a range with their values, ascending or `descending`.
@@ -260,5 +276,32 @@ impl Store {
     /// The memory of the changes since the last flush began.
     pub fn memtable_bytes(&self) -> u64 {
         self.memtable.bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_is_found_by_counting_is_that_of_a_walk() {
+        let (mut rng, mut store) = (fastrand::Rng::with_seed(1), Store::new(u64::MAX));
+        let key = |number: u32| format!("{number:05}").into_bytes();
+        for number in (0..5000).step_by(50) {
+            let key = key(number);
+            store.rows.table.insert(store.spot(&key), Item::new(&key, Some((b"row", b""))));
+        }
+        let mut found = 0;
+        for _ in 0..10_000 {
+            store.put(&key(rng.u32(..10_000)), (b"new", b""), |_| ());
+            store.delete(&key(rng.u32(..10_000)));
+            let (from, count) = (key(rng.u32(..10_000)), rng.usize(..16));
+            if let Some(pair) = store.nth_unflushed(&from, count) {
+                let mut walk = store.range((Included(&from), std::ops::Bound::Unbounded), false);
+                assert_eq!(walk.nth(count), Some(Ok(pair)));
+                found += 1;
+            }
+        }
+        assert!((2000..8000).contains(&found), "{found}");
     }
 }

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 
-use super::item::{Item, Parts, ValueMut};
+use super::item::{Item, Parts};
 use super::segment::{ITEM_BYTES, LEN_MAX, Segment};
 use super::tombstones::Span;
 use crate::file::hash::prefix;
@@ -129,8 +129,9 @@ impl Memtable {
         spots.retain(|_| items.next().is_some_and(Option::is_none));
     }
 
+    /// Changes the item of a key, if there is one.
     #[inline]
-    fn edit<R>(&mut self, sought: &Sought<'_>, edit: impl FnOnce(&mut Item) -> R) -> Option<R> {
+    pub(super) fn edit<R>(&mut self, sought: &Sought<'_>, edit: impl FnOnce(&mut Item) -> R) -> Option<R> {
         let at = self.segment_of(sought.spot, sought.key);
         self.with_segment(at, |segment| segment.edit(sought.spot.hash, sought.key, edit))?
     }
@@ -143,15 +144,6 @@ impl Memtable {
         let result = change(segment);
         (self.len, self.bytes) = (len + segment.len(), bytes + segment.bytes());
         Some(result)
-    }
-
-    /// Changes the value of a key that has one.
-    pub(super) fn change<R>(
-        &mut self,
-        sought: &Sought<'_>,
-        change: impl FnOnce(ValueMut<'_>) -> R,
-    ) -> Option<R> {
-        self.edit(sought, |item| item.is_live().then(|| change(item.value_mut())))?
     }
 
     /// Sets the value of a key that has an item, and answers what `look` makes of the value before.
@@ -264,6 +256,22 @@ impl Memtable {
             ),
         };
         Range { segments: &self.segments, first, end }
+    }
+
+    /// The item that stands `count` places behind the first one from a key on. `None` also if tombstones may lie on the way.
+    pub(super) fn nth(&self, from: &[u8], mut count: usize) -> Option<&Item> {
+        let segments = self.segments.get(self.segment(prefix(from), from)..)?;
+        for segment in segments.iter().take_while(|segment| !segment.has_tombstones) {
+            let order = segment.order();
+            // The search would wait for one line of the processor's cache after the other.
+            order.iter().step_by(8).for_each(|place| _ = std::hint::black_box(*place));
+            let rest = &order[segment.rank(order, from)..];
+            match rest.get(count) {
+                Some(place) => return Some(segment.item(place.slot())),
+                None => count -= rest.len(),
+            }
+        }
+        None
     }
 
     /// Where a key stands, or would, or what is behind it.

@@ -34,6 +34,8 @@ pub(super) struct Segment {
     slots: Vec<Option<Item>>,
     free_slots: Vec<u16>,
     bytes: u64,
+    /// Some of its items may be tombstones.
+    pub(super) has_tombstones: bool,
     order: OnceCell<Order>,
 }
 
@@ -71,6 +73,20 @@ fn bytes_of(item: &Item) -> u64 {
     ITEM_BYTES + item.len() as u64
 }
 
+/// Compares keys. Those of the usual lengths need no call.
+#[inline(always)]
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    fn ends<const N: usize>(key: &[u8]) -> Option<([u8; N], [u8; N])> {
+        Some((*key.first_chunk()?, *key.last_chunk()?))
+    }
+    one.len() == other.len()
+        && match one.len() {
+            8..=16 => ends::<8>(one) == ends(other),
+            17..=32 => ends::<16>(one) == ends(other),
+            _ => one == other,
+        }
+}
+
 impl Segment {
     /// A segment of these items, each with its key's hash, and room for one more.
     pub(super) fn new(items: impl ExactSizeIterator<Item = (u32, Item)>) -> Segment {
@@ -81,6 +97,7 @@ impl Segment {
             slots: Vec::with_capacity(len.next_multiple_of(SLOTS_STEP)),
             free_slots: Vec::new(),
             bytes: 0,
+            has_tombstones: false,
             order: OnceCell::new(),
         };
         items.for_each(|(hash, item)| segment.insert(hash, item));
@@ -124,7 +141,7 @@ impl Segment {
     }
 
     /// The place in the index of the first entry with this hash whose slot `is_it`; `Err`: the vacant one behind all.
-    #[inline]
+    #[inline(always)]
     fn probe(&self, hash: u32, is_it: impl Fn(u16) -> bool) -> Result<usize, usize> {
         let mut at = self.home(hash);
         loop {
@@ -136,9 +153,9 @@ impl Segment {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn find(&self, hash: u32, key: &[u8]) -> Option<usize> {
-        self.probe(hash, |slot| self.item(slot).key() == key).ok()
+        self.probe(hash, |slot| is_same(self.item(slot).key(), key)).ok()
     }
 
     #[inline]
@@ -166,6 +183,7 @@ impl Segment {
         let before = bytes_of(item);
         let result = edit(item);
         self.bytes = self.bytes - before + bytes_of(item);
+        self.has_tombstones |= !item.is_live();
         Some(result)
     }
 
@@ -185,6 +203,7 @@ impl Segment {
         let (Ok(at) | Err(at)) = self.probe(hash, |_| false);
         self.index[at] = hash & !SLOT_MASK | u32::from(slot);
         self.bytes += bytes_of(&item);
+        self.has_tombstones |= !item.is_live();
         self.slots[usize::from(slot)] = Some(item);
     }
 

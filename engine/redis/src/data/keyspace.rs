@@ -121,6 +121,14 @@ pub trait Parts {
 
     /// The parts of a value from a number on, ascending.
     fn parts(&self, id: u64, from: u64) -> Box<dyn Iterator<Item = (u64, &[u8])> + '_>;
+
+    /// The part that stands `count` places behind the first of [those](Parts::parts).
+    fn nth_part(&self, id: u64, from: u64, count: usize) -> Option<(u64, &[u8])> {
+        self.parts(id, from).nth(count)
+    }
+
+    /// Fetches some parts into the processor's caches, where that is worth it.
+    fn prefetch_parts(&self, _id: u64, _numbers: &mut dyn Iterator<Item = u64>) {}
 }
 
 /// The keys at one position, sorted: nearly always one.

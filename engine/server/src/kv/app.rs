@@ -322,7 +322,7 @@ impl Kv {
             self.store.touch(firsts.iter().map(|first| self.spot_of_key(first.db, first.key)).collect());
         }
         if has_many_parts {
-            self.store.touch(firsts.iter().filter_map(|first| self.spot_of_field(first)).collect());
+            self.store.touch(self.spots_of_fields(&firsts));
         }
     }
 

@@ -47,9 +47,8 @@ impl Keyspace for Kv {
     }
 
     fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
-        let found = self.found(self.databases.position(db, key), key);
-        self.last_found.set(Some(found.is_some()));
-        found
+        pulse::work(LOOKUP_UNITS);
+        Some(self.found(db, key)?.1)
     }
 
     fn value(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
@@ -159,8 +158,8 @@ impl Keyspace for Kv {
     }
 
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {
-        let position = self.databases.position(db, key);
-        let old = self.found(position, key)?;
+        pulse::work(LOOKUP_UNITS);
+        let (position, old) = self.found(db, key)?;
         let (head_bytes, before) = (head_bytes(old.expires), Weight::of(key, old));
         pulse::work(units_of(part.len() + offset.saturating_sub(old.bytes.len())));
         let bytes = before.bytes + (offset + part.len()).saturating_sub(old.bytes.len()) as u64;
@@ -174,8 +173,8 @@ impl Keyspace for Kv {
     }
 
     fn expire(&mut self, db: u8, key: &[u8], at_ms: Option<NonZeroU64>) -> bool {
-        let position = self.databases.position(db, key);
-        let Some(old) = self.found(position, key) else { return false };
+        pulse::work(LOOKUP_UNITS);
+        let Some((position, old)) = self.found(db, key) else { return false };
         let (kind, before) = (old.kind, Weight::of(key, old));
         self.note_use(position);
         self.changed(db, key);
@@ -304,12 +303,20 @@ impl Kv {
     /// The value of a key. Records the use of the key, for eviction.
     #[inline]
     fn used(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
+        let (position, value) = self.found(db, key)?;
+        self.note_use(position);
+        Some(value)
+    }
+
+    /// The position and the value of a key, unless it has expired.
+    #[inline]
+    fn found(&self, db: u8, key: &[u8]) -> Option<(Position, Value<'_>)> {
         let mut last_key = self.last_key.borrow_mut();
         let (position, map_key) = last_key.locate(self.databases.space(db), key);
         let stored = self.store.get(map_key).ok()?;
         let found = stored.and_then(saved_value).filter(|found| self.databases.is_alive(found.expires));
         self.last_found.set(Some(found.is_some()));
-        found.inspect(|_| self.note_use(position))
+        Some((position, found?))
     }
 
     #[inline]
@@ -354,11 +361,6 @@ impl Kv {
     pub(super) fn stored(&self, position: Position, key: &[u8]) -> Option<Value<'_>> {
         pulse::work(LOOKUP_UNITS);
         self.store.get(&map_key(position, key)).ok().flatten().and_then(saved_value)
-    }
-
-    /// The value of a key, unless it has expired.
-    fn found(&self, position: Position, key: &[u8]) -> Option<Value<'_>> {
-        self.stored(position, key).filter(|found| self.databases.is_alive(found.expires))
     }
 
     /// Removes a key. Returns its deadline, if the key existed.

@@ -12,7 +12,7 @@ use redis::codec::FirstKey;
 use redis::{Keyspace, Parts, Type, Value};
 use runtime::pulse;
 use smallvec::SmallVec;
-use snapshot::Spot;
+use snapshot::Spots;
 
 use super::keys::{LOOKUP_UNITS, STEP_UNITS, units_of};
 use super::machine::Kv;
@@ -85,6 +85,20 @@ impl Parts for Kv {
                 .map(|(_, number, part)| (number, part)),
         )
     }
+
+    fn nth_part(&self, id: u64, from: u64, count: usize) -> Option<(u64, &[u8])> {
+        pulse::work(LOOKUP_UNITS);
+        let Some((key, value)) = self.store.nth_unflushed(&part_key(id, from), count) else {
+            return self.parts(id, from).nth(count);
+        };
+        saved_part(key, value).filter(|(of, ..)| *of == id).map(|(_, number, part)| (number, part))
+    }
+
+    fn prefetch_parts(&self, id: u64, numbers: &mut dyn Iterator<Item = u64>) {
+        if self.may_have_many_parts() {
+            self.store.touch(numbers.map(|number| self.store.spot(&part_key(id, number))).collect());
+        }
+    }
 }
 
 /// How far the parts of deleted values have been freed.
@@ -101,11 +115,19 @@ impl Kv {
         self.databases.drawn > 0 && self.store.bytes() > CACHED_BYTES && self.store.is_resident()
     }
 
-    /// Where the store has the field that a call looks up in a large value.
-    pub(super) fn spot_of_field(&self, first: &FirstKey<'_>) -> Option<Spot> {
-        let field = first.field?;
-        let id = Some(self.peek(first.db, first.key)?.extent().id).filter(|id| *id != 0)?;
-        Some(self.store.spot(&part_key(id, redis::types::first_number(field))))
+    /// Where the store has the fields that calls look up in large values.
+    pub(super) fn spots_of_fields(&self, firsts: &[FirstKey<'_>]) -> Spots {
+        let mut spots = Spots::new();
+        for alike in firsts.chunk_by(|one, next| (one.db, one.key) == (next.db, next.key)) {
+            let mut fields = alike.iter().filter_map(|first| first.field).peekable();
+            let value = fields.peek().and_then(|_| self.peek(alike[0].db, alike[0].key));
+            if let Some(id @ 1..) = value.map(|value| value.extent().id) {
+                spots.extend(
+                    fields.map(|field| self.store.spot(&part_key(id, redis::types::first_number(field)))),
+                );
+            }
+        }
+        spots
     }
 
     pub(super) fn write_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {

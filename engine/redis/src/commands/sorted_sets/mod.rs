@@ -227,14 +227,18 @@ fn take(
     room: Room,
     out: &mut Vec<u8>,
 ) -> Result<(), Stop> {
-    let ranks = end.ranks(count, set.len());
+    let (ranks, mut only) = (end.ranks(count, set.len()), None);
     room.each(out, set.range(keys, ranks.clone(), end), |out, (member, score)| {
+        only = (ranks.len() == 1).then(|| member.to_vec());
         out.extend_from_slice(before_each);
         reply::bulk(out, member);
         answer::score(out, Some(score));
     })?;
     if !ranks.is_empty() {
-        set.remove_range(keys, ranks);
+        match only {
+            Some(member) => set.pop(keys, end, &member),
+            None => set.remove_range(keys, ranks),
+        }
         set.save(keys, at, if end == Front { "zpopmin" } else { "zpopmax" });
     }
     Ok(())

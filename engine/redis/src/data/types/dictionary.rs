@@ -217,7 +217,11 @@ impl Dictionary {
         if !self.is_large() {
             return self.iter(parts).nth(nth(self.len)?);
         }
+        let nth = nth(self.len.min(CANDIDATES))?;
+        if let Some((number @ ..FIRST_PAGE, part)) = parts.nth(random >> 1, nth) {
+            return Some(Element::decode(number, part)?.pair);
+        }
         let around = [random >> 1, 0].into_iter().flat_map(|from| elements(parts, from));
-        around.map(|element| element.pair).nth(nth(self.len.min(CANDIDATES))?)
+        around.map(|element| element.pair).nth(nth)
     }
 }

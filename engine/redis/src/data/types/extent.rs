@@ -93,6 +93,10 @@ impl<'p> Reader<'p> {
         self.parts.part(self.id, number).unwrap_or_default()
     }
 
+    pub(super) fn nth(self, from: u64, count: usize) -> Option<(u64, &'p [u8])> {
+        self.parts.nth_part(self.id, from, count)
+    }
+
     pub(super) fn walk(self, from: u64) -> impl Iterator<Item = (u64, &'p [u8])> {
         self.parts.parts(self.id, from)
     }

@@ -62,6 +62,7 @@ impl<'p> Child<'p> {
     }
 
     /// Whether its first entry sorts before `key`. The page, which is of this height, is read only if the prefix ties.
+    #[inline]
     fn starts_before(self, parts: Reader<'_>, height: u8, key: &[u8]) -> bool {
         match compare(self.prefix(), &key[..key.len().min(PREFIX_BYTES)]) {
             Ordering::Equal if key.len() > PREFIX_BYTES => {
@@ -107,46 +108,92 @@ fn bytes_in_leaf(leaf: &[u8], len: usize, ranks: &Range<usize>) -> Range<usize> 
     start..skip(start, ranks.len(), ranks.end)
 }
 
+/// The entries below a page that an edit replaces.
+#[derive(Clone)]
+enum Target<'k> {
+    Ranks(Range<usize>),
+    /// In a sorted sequence: `len` entries, none or one, from the rank of `key` on. `is_last`: no page follows this one.
+    Sorted {
+        key: &'k [u8],
+        len: usize,
+        is_last: bool,
+    },
+}
+
+impl Target<'_> {
+    fn len(&self) -> usize {
+        match self {
+            Target::Ranks(ranks) => ranks.len(),
+            Target::Sorted { len, .. } => *len,
+        }
+    }
+
+    /// Where they stand in a leaf of `leaf_len` entries. `None`: they begin the next leaf.
+    fn bytes_in(&self, leaf: &[u8], leaf_len: usize) -> Option<Range<usize>> {
+        let (key, len, is_last) = match *self {
+            Target::Ranks(ref ranks) => return Some(bytes_in_leaf(leaf, leaf_len, ranks)),
+            Target::Sorted { key, len, is_last } => (key, len, is_last),
+        };
+        // The search would wait for one line of the processor's cache after the other.
+        std::hint::black_box(leaf.iter().step_by(64).fold(0, |all, byte| all ^ byte));
+        let (mut rest, mut start) = (Pack(leaf), 0);
+        while let Some(entry) = rest.next() {
+            let end = leaf.len() - rest.0.len();
+            if compare(entry, key).is_ge() {
+                return Some(start..if len == 0 { start } else { end });
+            }
+            start = end;
+        }
+        (is_last && len == 0).then_some(start..start)
+    }
+}
+
 /// The one child of a page that an edit concerns. Most edits split and join no page, and change the stored pages in place.
-struct Below {
+struct Below<'k> {
     /// Its place in its parent.
     at: usize,
     child: [u8; CHILD_BYTES],
     sibling: Option<[u8; CHILD_BYTES]>,
     height: u8,
-    /// The ranks of the edit within the child.
-    ranks: Range<usize>,
+    /// The target within the child.
+    target: Target<'k>,
 }
 
-impl Below {
-    /// The child of a page of this height that has all of `ranks`.
-    fn find(page: &[u8], height: u8, ranks: &Range<usize>) -> Option<Below> {
+impl<'k> Below<'k> {
+    /// The child of a page of this height that has all of a target.
+    #[inline]
+    fn find(parts: Reader<'_>, page: &[u8], height: u8, target: &Target<'k>) -> Option<Below<'k>> {
         let (height, all) = (height.checked_sub(1)?, page.as_chunks().0);
-        let (at, start) = child_at(all, ranks.start);
-        let (child, ranks) = (*all.get(at)?, ranks.start - start..ranks.end - start);
-        (ranks.end <= Child(&child).len()).then(|| Below {
-            at,
-            child,
-            sibling: all.get(at + 1).copied(),
-            height,
-            ranks,
-        })
+        let (at, target) = match *target {
+            Target::Ranks(ref ranks) => {
+                let (at, start) = child_at(all, ranks.start);
+                let ranks = ranks.start - start..ranks.end - start;
+                (ranks.end <= Child(all.get(at)?).len()).then_some((at, Target::Ranks(ranks)))?
+            }
+            Target::Sorted { key, len, is_last } => {
+                let at =
+                    all.get(1..)?.partition_point(|child| Child(child).starts_before(parts, height, key));
+                (at, Target::Sorted { key, len, is_last: is_last && at + 1 == all.len() })
+            }
+        };
+        Some(Below { at, child: all[at], sibling: all.get(at + 1).copied(), height, target })
     }
 
     /// Makes the edit, and returns the bytes that change in the parent. `None`: the tree needs another shape, and nothing has changed.
     fn edit(self, parts: &mut Writer<'_>, new: New<'_>) -> Option<(Range<usize>, [u8; CHILD_BYTES])> {
         let (number, old_len) = (Child(&self.child).number(), Child(&self.child).len());
-        let (page, len) = (parts.reader().get(number), old_len - self.ranks.len() + new.0);
+        let (page, len) = (parts.reader().get(number), old_len.checked_sub(self.target.len())? + new.0);
         let mut child = self.child;
         child[..8].copy_from_slice(&(len as u64).to_le_bytes());
         if self.height > 0 {
-            let (at, below) = Below::find(page, self.height, &self.ranks)?.edit(parts, new)?;
+            let (at, below) =
+                Below::find(parts.reader(), page, self.height, &self.target)?.edit(parts, new)?;
             if at.start == 0 {
                 child = Child::encode(number, &below, len, self.height);
             }
             parts.splice(number, at, &below);
         } else {
-            let at = bytes_in_leaf(page, old_len, &self.ranks);
+            let at = self.target.bytes_in(page, old_len)?;
             let bytes = page.len() - at.len() + new.1.len();
             let absorbs = |sibling| Child(&sibling).page_beside(parts.reader(), 0, (len, bytes)).is_some();
             let fits = (1..=PAGE_BYTES_MAX).contains(&bytes) && len <= LEAF_LEN_MAX;
@@ -293,15 +340,37 @@ impl Sequence {
         if ranks.is_empty() && count == 0 {
             return;
         }
-        if let Some((at, child)) =
-            Below::find(&self.page, self.height, &ranks).and_then(|below| below.edit(parts, (count, &new)))
-        {
-            self.page[at].copy_from_slice(&child);
-            self.len = self.len - ranks.len() + count;
-        } else {
+        if self.edit_in_place(parts, &Target::Ranks(ranks.clone()), (count, &new)).is_none() {
             self.edit(parts, ranks, (count, &new), is_append);
+            self.fit_root(parts, is_append);
         }
-        self.fit_root(parts, is_append);
+    }
+
+    /// Adds an entry to a sorted sequence.
+    pub(super) fn insert_sorted(&mut self, parts: &mut Writer<'_>, key: &[u8]) {
+        let target = Target::Sorted { key, len: 0, is_last: true };
+        if self.is_small() || self.edit_in_place(parts, &target, (1, &pack::of([key]))).is_none() {
+            let rank = self.rank(parts.reader(), key);
+            self.splice(parts, rank..rank, [key]);
+        }
+    }
+
+    /// Removes an entry that a sorted sequence has.
+    pub(super) fn remove_sorted(&mut self, parts: &mut Writer<'_>, key: &[u8]) {
+        if self.edit_in_place(parts, &Target::Sorted { key, len: 1, is_last: true }, (0, &[])).is_none() {
+            let rank = self.rank(parts.reader(), key);
+            self.remove(parts, rank..rank + 1);
+        }
+    }
+
+    /// Makes an edit that splits and joins no page. `None`: nothing has changed.
+    fn edit_in_place(&mut self, parts: &mut Writer<'_>, target: &Target<'_>, new: New<'_>) -> Option<()> {
+        let len = self.len.checked_sub(target.len())? + new.0;
+        let (at, child) = Below::find(parts.reader(), &self.page, self.height, target)?.edit(parts, new)?;
+        self.page[at].copy_from_slice(&child);
+        self.len = len;
+        self.fit_root(parts, false);
+        Some(())
     }
 
     /// Makes the tree higher while its root is too large, and lower while that has a single child.
@@ -486,6 +555,30 @@ mod tests {
                 let parts = &mut other.1.writer(&mut other.0);
                 other.2.edit(parts, ranks, (new.len(), &pack::of(&new)), start == len);
                 other.2.fit_root(parts, start == len);
+            }
+            assert_eq!((one.1, one.2.len, &one.2.page), (other.1, other.2.len, &other.2.page), "{step}");
+            assert!(one.0.parts(one.1.id, 0).eq(other.0.parts(other.1.id, 0)), "{step}");
+        }
+    }
+
+    #[test]
+    fn an_edit_by_key_gives_the_pages_of_an_edit_by_rank() {
+        let (mut rng, mut all) = (fastrand::Rng::with_seed(2), Vec::<Vec<u8>>::new());
+        let [mut one, mut other] = <[(TestKeys, Extent, Sequence); 2]>::default();
+        for step in 0..4000_usize {
+            let (by_key, by_rank) = (&mut one.1.writer(&mut one.0), &mut other.1.writer(&mut other.0));
+            if !all.is_empty() && rng.usize(..4) < if step < 2000 { 1 } else { 3 } {
+                let rank = rng.usize(..all.len());
+                one.2.remove_sorted(by_key, &all.remove(rank));
+                other.2.remove(by_rank, rank..rank + 1);
+            } else {
+                let (number, width) =
+                    ([step, rng.usize(..=step)][rng.usize(..2)], [4, 4, 30, 250][rng.usize(..4)]);
+                let key = format!("{number:0width$}-{step}").into_bytes();
+                let rank = all.binary_search(&key).unwrap_err();
+                one.2.insert_sorted(by_key, &key);
+                other.2.splice(by_rank, rank..rank, [&key]);
+                all.insert(rank, key);
             }
             assert_eq!((one.1, one.2.len, &one.2.page), (other.1, other.2.len, &other.2.page), "{step}");
             assert!(one.0.parts(one.1.id, 0).eq(other.0.parts(other.1.id, 0)), "{step}");

@@ -4,13 +4,16 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::dictionary::Dictionary;
+use super::dictionary::{Dictionary, first_number};
 use super::sequence::Sequence;
 use super::{Collection, End, Extent};
 use crate::base::pack::Pack;
 use crate::data::keyspace::{Keyspace, Parts, Type};
 
 const SIGN: u64 = 1 << 63;
+
+/// The number of members whose scores come into the processor's caches together.
+const POPS_PREFETCHED: usize = 16;
 
 /// A score and a member, as bytes that sort as they do. A byte of the score has seven of its bits and says whether more
 /// follow, so round numbers are short.
@@ -169,12 +172,10 @@ impl SortedSet {
     /// Gives a member a score. `old` is its [score](Self::score) until now.
     pub fn set(&mut self, keys: &mut dyn Keyspace, member: &[u8], old: Option<f64>, score: f64) {
         if let Some(old) = old.filter(|_| !runtime::mutant!("types.old_score_stays")) {
-            let rank = self.rank(keys, old, member);
-            self.order.remove(&mut self.extent.writer(keys), rank..rank + 1);
+            self.order.remove_sorted(&mut self.extent.writer(keys), &encode(old, member));
         }
         let entry = encode(score, member);
-        let rank = self.order.rank(self.extent.reader(keys), &entry);
-        self.order.splice(&mut self.extent.writer(keys), rank..rank, [&entry]);
+        self.order.insert_sorted(&mut self.extent.writer(keys), &entry);
         if self.is_indexed() {
             self.scores.set(&mut self.extent.writer(keys), member, split(&entry).0);
         } else {
@@ -185,11 +186,21 @@ impl SortedSet {
     /// Removes a member, and answers whether it was there.
     pub fn remove(&mut self, keys: &mut dyn Keyspace, member: &[u8]) -> bool {
         let Some(score) = self.score(keys, member) else { return false };
-        let rank = self.rank(keys, score, member);
         let parts = &mut self.extent.writer(keys);
         self.scores.remove(parts, member);
-        self.order.remove(parts, rank..rank + 1);
+        self.order.remove_sorted(parts, &encode(score, member));
         true
+    }
+
+    /// Removes `member`, which stands at an end. Now and then it prefetches the scores that the next pops remove.
+    pub(crate) fn pop(&mut self, keys: &mut dyn Keyspace, end: End, member: &[u8]) {
+        let (ranks, parts) = (end.ranks(1, self.len()), &mut self.extent.writer(keys));
+        self.scores.remove(parts, member);
+        self.order.remove(parts, ranks);
+        if self.is_indexed() && self.len().is_multiple_of(POPS_PREFETCHED) {
+            let next = self.range(keys, end.ranks(POPS_PREFETCHED, self.len()), end);
+            keys.prefetch_parts(self.extent.id, &mut next.map(|(member, _)| first_number(member)));
+        }
     }
 
     /// Removes the members of some ranks.
