@@ -1,4 +1,4 @@
-//! The memory of one node beside that of Redis, with the same small collections: whole processes, as the system counts them.
+//! The memory of one node beside that of Redis, with the same small values, and with one large one: whole processes, as the system counts them.
 //!
 //! Each type is written to a new node and a new Redis. Memory is `VmRSS` less `RssFile`.
 
@@ -14,19 +14,24 @@ use crate::summary::limit_line;
 use crate::{host, keyspace};
 
 const LIMIT: f64 = 1.2;
-/// Four elements of twelve or thirteen bytes each.
-const COLLECTIONS: [(&str, &str); 4] = [
+/// Elements have about twelve bytes, and a small collection has four.
+const FILLS: [(&str, &str); 9] = [
+    ("strings", "SET key:__key__ __rand_int__"),
     ("hashes", "HSET key:__key__ f1 __rand_int__ f2 __rand_int__ f3 __rand_int__ f4 __rand_int__"),
     ("lists", "RPUSH key:__key__ a__rand_int__ b__rand_int__ c__rand_int__ d__rand_int__"),
     ("sets", "SADD key:__key__ a__rand_int__ b__rand_int__ c__rand_int__ d__rand_int__"),
     ("sorted_sets", "ZADD key:__key__ 1 a__rand_int__ 2 b__rand_int__ 3 c__rand_int__ 4 d__rand_int__"),
+    ("one_hash", "HSET all __key__ __rand_int__"),
+    ("one_list", "RPUSH all __key__"),
+    ("one_set", "SADD all __key__"),
+    ("one_sorted_set", "ZADD all __rand_int__ __key__"),
 ];
 
 /// Prints the table and returns the lines of the ratios. Each type gets new processes.
 pub(super) fn run(dir: &Path, keys: u64) -> anyhow::Result<Vec<String>> {
-    println!("{:<24} ringraft    Redis", format!("{keys} keys, MiB"));
+    println!("{:<24} ringraft    Redis", format!("{keys} of each, MiB"));
     let mut lines = Vec::new();
-    for (name, command) in COLLECTIONS {
+    for (name, command) in FILLS {
         let dir = tempfile::tempdir_in(dir)?;
         let cluster = nodes::start(dir.path(), 1, &[])?;
         let redis = Redis::start().context("redis-server is needed")?;
@@ -38,7 +43,8 @@ pub(super) fn run(dir: &Path, keys: u64) -> anyhow::Result<Vec<String>> {
         }
         let [ours, theirs] = host::settled_mib([nodes::process(&cluster, 1)?, redis.id()])?;
         let counts = [keyspace::count(cluster.address(1))?, keyspace::count(redis.address())?];
-        ensure!(counts == [keys; 2], "{counts:?} {name} instead of {keys}");
+        let expected = if command.contains("key:") { keys } else { 1 };
+        ensure!(counts == [expected; 2], "{counts:?} keys of {name} instead of {expected}");
         println!("{name:<24} {ours:>8.0} {theirs:>8.0}");
         lines.push(limit_line(&format!("memory_{name}_over_redis"), ours / theirs, LIMIT));
     }

@@ -1,4 +1,4 @@
-//! `compare types`: all tests of `redis-benchmark`, and the memory of small collections, beside Redis.
+//! `compare types`: all tests of `redis-benchmark`, and the memory of each type, beside Redis.
 
 mod memory;
 mod speed;
@@ -12,7 +12,7 @@ use crate::verdict::{Verdict, judge};
 pub enum Part {
     /// Each test of redis-benchmark at pipeline 16: three nodes against one Redis that syncs every write.
     Speed,
-    /// Small hashes, lists, sets and sorted sets: one node against one Redis.
+    /// Many small values of each type, and one large one: one node against one Redis.
     Memory,
 }
 
@@ -31,7 +31,7 @@ pub struct Settings {
     /// The -r of redis-benchmark: this many keys, fields and members instead of one.
     #[arg(long)]
     random: Option<u64>,
-    /// Collections of each type whose memory is measured.
+    /// Small values of each type whose memory is measured, and elements of a large one.
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
     /// The load average above which no speed is measured.
