@@ -6,8 +6,8 @@ use raft::Time;
 
 /// A batch of this size is written at once.
 const BYTES_MAX: usize = 64 << 10;
-/// A batch waits no longer for earlier ones, because nothing commits while a quorum is slow or gone.
-const BEHIND_TIME_MAX: Duration = Duration::from_millis(10);
+/// A batch waits no longer for earlier ones, because a distant quorum would add its round trip once more.
+const BEHIND_TIME_MAX: Duration = Duration::from_millis(2);
 /// Fewer connections are not waited for.
 const CROWD_MIN: usize = 16;
 /// A batch waits no longer for connections.
@@ -103,7 +103,7 @@ mod tests {
     fn a_batch_waits_behind_larger_ones_for_a_while() {
         let gathering = &mut Gathering::default();
         assert!(waits(gathering, 0, 1, 4) && !waits(gathering, 10, 4, 4));
-        assert!(waits(gathering, 20, 1, 8) && !waits(gathering, 10_020, 1, 8));
+        assert!(waits(gathering, 20, 1, 8) && !waits(gathering, 2020, 1, 8));
         assert_eq!(gathering.deadline(), Time::NEVER);
     }
 }

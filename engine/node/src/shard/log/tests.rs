@@ -21,15 +21,15 @@ fn at(millis: u64) -> Time {
 }
 
 #[test]
-fn a_batch_that_expects_more_waits_ten_milliseconds_at_most() {
+fn a_batch_that_expects_more_waits_two_milliseconds_at_most() {
     let Parts { log, .. } = &mut Parts::new(1, 1);
     append(log, 1);
     let behind = Some(super::UnderWay { gathered: 1, issued: 2, ..Default::default() });
     log.end_turn(at(0), behind);
     append(log, 2);
-    log.end_turn(at(9), behind);
-    assert_eq!((log.visible(GROUP), log.deadline()), (Index(0), at(10)));
-    log.end_turn(at(10), behind);
+    log.end_turn(at(1), behind);
+    assert_eq!((log.visible(GROUP), log.deadline()), (Index(0), at(2)));
+    log.end_turn(at(2), behind);
     assert_eq!(log.visible(GROUP), Index(2));
 }
 
