@@ -57,7 +57,7 @@ fn entries_are_read_back_for_the_replica_that_asked() {
     log.poll_durable(0).unwrap();
     log.load_to_apply(7, GROUP, Index(2), Index(3));
     assert!(log.take_loaded().is_empty(), "it has not started");
-    log.start_loads(false, None);
+    log.start_loads(false, |_| false);
     let (load, entries) = log.take_loaded().pop().expect("the disk answers at once");
     let bytes: usize = entries.unwrap().iter().map(|buffer| buffer.len()).sum();
     assert_eq!((load.replica, bytes), (7, 2 * raft::entry_bytes(0)));
