@@ -49,7 +49,7 @@ impl<D: Disk> Applier<'_, D> {
         }
         let (doing, since) = (task.doing, *task.since.get_or_insert(self.turn.now));
         self.turn.health().does(doing);
-        let ended = task.resume(self.turn.answers.lookups());
+        let ended = task.resume();
         let now = self.turn.read_clock();
         replica.be_patient(now, self.turn);
         let (worker, ended) = ended?;

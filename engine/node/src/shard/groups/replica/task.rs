@@ -63,6 +63,7 @@ pub(crate) struct Decision {
 /// A task that has paused.
 pub(crate) struct Paused {
     task: Task<(Worker, Ended)>,
+    lookups: Lookups,
     look: PausedLook,
     pub(crate) doing: Doing,
     /// When it was first resumed.
@@ -85,16 +86,22 @@ pub(crate) fn start(
     });
     match task.resume() {
         Some(ended) => Ok(ended),
-        None => Err(Box::new(Paused { task, look: lookups.pause(), doing, since: None })),
+        None => Err(Box::new(Paused {
+            task,
+            lookups: lookups.clone(),
+            look: lookups.pause(),
+            doing,
+            since: None,
+        })),
     }
 }
 
 impl Paused {
     /// Runs the task until it ends or pauses again.
-    pub(crate) fn resume(&mut self, lookups: &Lookups) -> Option<(Worker, Ended)> {
-        lookups.resume(self.look);
+    pub(crate) fn resume(&mut self) -> Option<(Worker, Ended)> {
+        self.lookups.resume(self.look);
         let ended = self.task.resume();
-        self.look = lookups.pause();
+        self.look = self.lookups.pause();
         ended
     }
 
@@ -105,5 +112,12 @@ impl Paused {
             self.task.kill();
         }
         is_deciding
+    }
+}
+
+impl Drop for Paused {
+    /// Gives the task its look back, because a dropped task runs to its end and must still know of the blocks that it has missed.
+    fn drop(&mut self) {
+        self.lookups.resume(self.look);
     }
 }
