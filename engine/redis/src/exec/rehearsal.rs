@@ -251,15 +251,20 @@ impl Parts for Rehearsal<'_> {
         if self.is_exhausted() {
             return Box::new(std::iter::empty());
         }
-        let base =
-            self.base.parts(id, from).filter(move |(number, _)| !self.parts.contains_key(&(id, *number)));
-        let changed = self.parts.range((id, from)..=(id, u64::MAX));
-        let changed = changed.filter_map(|((_, number), part)| Some((*number, part.as_deref()?)));
-        let (mut base, mut changed) = (base.peekable(), changed.peekable());
+        let mut base = self.base.parts(id, from).peekable();
+        let mut changed = self.parts.range((id, from)..=(id, u64::MAX)).peekable();
         Box::new(std::iter::from_fn(move || {
-            pulse::work(1);
-            let end = changed.peek().map(|(number, _)| *number);
-            base.next_if(|(number, _)| end.is_none_or(|end| *number < end)).or_else(|| changed.next())
+            loop {
+                pulse::work(1);
+                let end = base.peek().map_or(u64::MAX, |(number, _)| *number);
+                let Some(((_, number), part)) = changed.next_if(|((_, number), _)| *number <= end) else {
+                    return base.next();
+                };
+                base.next_if(|(hidden, _)| hidden == number);
+                if let Some(part) = part {
+                    return Some((*number, &part[..]));
+                }
+            }
         }))
     }
 }
@@ -451,5 +456,25 @@ impl Keyspace for Rehearsal<'_> {
 
     fn watched(&self, token: u64) -> Option<Vec<Watched>> {
         self.base.watched(token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_keys::TestKeys;
+
+    #[test]
+    fn a_walk_passes_only_the_removed_parts_on_its_way() {
+        let mut keys = TestKeys::default();
+        (0..10_000).for_each(|number| keys.put_part(1, 2 * number, Some(b"old")));
+        let mut rehearsal = Rehearsal::new(&keys, 0);
+        (0..5000).for_each(|number| rehearsal.put_part(1, 4 * number, None));
+        [3, 6, 30_000].into_iter().for_each(|number| rehearsal.put_part(1, number, Some(b"new")));
+        let before = pulse::counted();
+        let first: Vec<_> = rehearsal.parts(1, 0).take(4).collect();
+        assert_eq!(first, [(2, &b"old"[..]), (3, b"new"), (6, b"new"), (10, b"old")]);
+        assert_eq!(pulse::counted() - before, 4 + 3, "a step for each part, also a removed one");
+        assert_eq!(rehearsal.parts(1, 0).count(), 5002);
     }
 }

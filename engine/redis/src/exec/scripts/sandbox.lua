@@ -188,12 +188,14 @@ end
 
 -- Checks the range first, because Lua's own count of results can overflow.
 function globals.unpack(list, first, last)
-    if first == nil and last == nil then return unpack(list) end -- each argument takes the room of a result
-    if type(list) == "table" then
-        local from, to = tonumber(first) or 1, tonumber(last) or #list
-        if from > to then return end
-        if not (to - from < 8000 and from >= -2^31 and to < 2^31) then error("too many results to unpack", 2) end
+    if type(list) ~= "table" then error("bad argument #1 to 'unpack' (table expected, got " .. type(list) .. ")", 2) end
+    if first == nil and last == nil then -- each argument takes the room of a result
+        if #list >= 8000 then error("too many results to unpack", 2) end
+        return unpack(list)
     end
+    local from, to = tonumber(first) or 1, tonumber(last) or #list
+    if from > to then return end
+    if not (to - from < 7997 and from >= -2^31 and to < 2^31) then error("too many results to unpack", 2) end
     return unpack(list, first, last)
 end
 

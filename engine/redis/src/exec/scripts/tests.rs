@@ -56,6 +56,8 @@ fn nothing_outlives_a_script() {
         ("table.insert(_G, 1)", "Attempt to modify a readonly table"),
         ("setfenv(0, {})", "nonexistent global variable 'setfenv'"),
         ("unpack({}, 0, 2^31 - 1)", "too many results to unpack"),
+        ("unpack(nil)", "user_script:1: bad argument #1"),
+        ("local t = {} for i = 1, 8000 do t[i] = i end unpack(t)", "user_script:1: too many results"),
         ("dofile('x')", "nonexistent global variable 'dofile'"),
         ("print('x')", "nonexistent global variable 'print'"),
         ("return loadstring(string.dump(function() end))()", "attempt to call a nil value"),
