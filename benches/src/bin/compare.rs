@@ -41,7 +41,7 @@ struct Servers {
 #[derive(Subcommand)]
 enum What {
     /// The README's numbers from one run, as tables and plots: beside Redis, Valkey, Kvrocks and etcd, over shards, and
-    /// with a delay between nodes. With the defaults it takes about half an hour.
+    /// with a delay between nodes. With the defaults it takes about 20 minutes.
     Peers {
         /// Where all data goes [default: a fresh directory below the current one].
         #[arg(long)]

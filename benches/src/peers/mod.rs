@@ -49,11 +49,15 @@ pub struct Settings {
     #[arg(long, value_name = "CHECKOUT")]
     write: Option<PathBuf>,
     /// The load average above which nothing is measured.
-    #[arg(long, default_value_t = 0.5)]
+    #[arg(long, default_value_t = 0.5, value_parser = parse_limit)]
     load_max: f64,
     /// The share by which the disk's sync time may change over a run that counts.
-    #[arg(long, default_value_t = DRIFT_MAX)]
+    #[arg(long, default_value_t = DRIFT_MAX, value_parser = parse_limit)]
     drift_max: f64,
+}
+
+fn parse_limit(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|limit| *limit >= 0.0).ok_or("give a number of at least 0")
 }
 
 fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
@@ -74,7 +78,8 @@ pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Verdict> {
     let turns = Turns { rounds: settings.rounds, time: settings.seconds };
     let cores = u16::try_from(std::thread::available_parallelism()?.get())?;
 
-    let mut report = Report { setting: describe(turns, &programs, &Device::of(dir)?), sections: Vec::new() };
+    let mut report =
+        Report { setting: describe(settings, &programs, &Device::of(dir)?), sections: Vec::new() };
     let measure = |device: &Device| {
         println!("{}\n", report.setting);
         for part in parts {
@@ -101,17 +106,23 @@ pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Verdict> {
 }
 
 /// The rounds, the machine and the versions of a run.
-fn describe(turns: Turns, programs: &Programs, device: &Device) -> String {
+fn describe(settings: &Settings, programs: &Programs, device: &Device) -> String {
     let machine: Vec<String> = bench::machine()
         .iter()
         .filter(|(name, _)| *name != "load client")
         .map(|(name, value)| format!("{name}: {value}"))
         .collect();
+    let Settings { parts, rounds, seconds, load_max, drift_max, .. } = settings;
+    let parts: String = parts
+        .iter()
+        .filter_map(Part::to_possible_value)
+        .map(|part| format!(" {}", part.get_name()))
+        .collect();
     format!(
-        "These figures come from one run of `compare peers --rounds {} --seconds {}`. \
+        "These figures come from one run of `compare peers{parts} --rounds {rounds} --seconds {} \
+        --load-max {load_max} --drift-max {drift_max}`.\n`cargo build --release --workspace` builds that program. \
         All servers and the client share one machine\n({}; disk: {}).\n{}",
-        turns.rounds,
-        turns.time.as_secs_f64(),
+        seconds.as_secs_f64(),
         machine.join("; "),
         device.describe(),
         programs.describe(),

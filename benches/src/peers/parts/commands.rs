@@ -35,9 +35,9 @@ pub(super) fn measure(setup: &Setup<'_>) -> anyhow::Result<Vec<Section>> {
         grouped(KEYS)
     );
     let rates = Section::new("commands", "Commands", &caption, Figure::Rate, &results)
-        .ratio("1 node over the fastest single peer", ONE, &SINGLE_PEERS)
+        .ratio("1 node over the fastest single server", ONE, &SINGLE_PEERS)
         .ratio("3 nodes over Valkey with 2 replicas", THREE, &[REPLICATED])
-        .ratio("3 nodes over the fastest single peer", THREE, &SINGLE_PEERS)
+        .ratio("3 nodes over the fastest single server", THREE, &SINGLE_PEERS)
         .featuring(|row| [SET.name, GET.name].contains(&rows[row].command.name));
     let caption =
         "The leader's CPU limits a cluster whose nodes have their own machines. These are the same runs.";

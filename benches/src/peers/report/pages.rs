@@ -74,7 +74,9 @@ fn brief(report: &Report) -> String {
     }
     let (summary, page) = (table::summary(&report.sections), BENCHMARKS.path);
     format!(
-        "{text}\n{summary}\n[{page}]({page}) has every cell, the commands, the methods and further comparisons.\n"
+        "{text}\n{summary}\nThe fastest single server is the best of Redis, Valkey and Kvrocks in each row. \
+        The parts from etcd on have loads of their own.\nShards gain only from cores that the client leaves free.\n\
+        [{page}]({page}) has every cell, the commands, the methods and further comparisons.\n"
     )
 }
 

@@ -15,6 +15,8 @@ const ROW_HEIGHT: f64 = 19.0;
 /// Further panels go into a band below.
 const PANELS_PER_BAND: usize = 3;
 
+const LEGEND: &str = "Ratios of rates, or of CPU where named, on a logarithmic scale. Right is better for ringraft. †: the client is the limit.";
+
 /// The colours of a plot.
 pub(super) struct Theme {
     pub(super) name: &'static str,
@@ -86,7 +88,7 @@ pub(super) fn svg(section: &Section, theme: &Theme) -> String {
         rectangle([0.0, 0.0, WIDTH, height], theme.back),
         format!(r#"<g font-family="Helvetica, Arial, sans-serif" font-size="12" fill="{}">"#, theme.text),
         format!(r#"<text x="{MARGIN}" y="23" font-size="16" font-weight="bold">{title}</text>"#),
-        text(WIDTH - MARGIN, 9.0, "end", "Bars start at 1, on a logarithmic scale. Right is better."),
+        text(WIDTH - MARGIN, 9.0, "end", LEGEND),
     ];
     for (band, ratios) in bands.enumerate() {
         let y = TITLE_HEIGHT + band as f64 * band_height;

@@ -7,7 +7,8 @@ use ringraft::cli::load::report::whole;
 use super::section::{Column, Figure, Section, Value};
 
 /// The meaning of the marks in tables and plots.
-pub(super) const MARKS: &str = "A ratio below 1 is bold in a table and orange in a plot. A dagger (†) marks a rate that the client limits.";
+pub(super) const MARKS: &str = "A ratio compares requests per second unless it names CPU, and above 1 favours ringraft. \
+    One below 1 is bold in a table and orange in a plot.\nA dagger (†) marks a rate that the client limits.";
 
 impl Value {
     /// The value as a rate, or else with two decimals.

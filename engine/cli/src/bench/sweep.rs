@@ -6,7 +6,7 @@ use super::side::{Measured, Outcome};
 use clap::builder::Resettable;
 use clap::{ArgGroup, Args};
 use load::curve::{COLUMNS, Curve};
-use load::report::{Percentiles, whole};
+use load::report::{Percentiles, Report, whole};
 use tool::terminal::exit::Failure;
 
 /// The first rate of a sweep without `--rate`.
@@ -44,12 +44,13 @@ impl Outcome for Curve {
     }
 
     fn headline(&self) -> (&'static str, Option<f64>) {
-        ("rate at the knee", self.knee.map(|knee| knee.per_second))
+        ("highest rate kept", self.kept_per_second)
     }
 
     fn judge(&self) -> Result<(), Failure> {
-        // A kept step of a very low rate may have had no request at all.
-        self.steps.iter().filter(|step| step.saturated).try_for_each(|step| step.findings.report.judge())
+        // A step of a very low rate or a very short time may have had no request at all.
+        let reports = self.steps.iter().filter(|step| step.saturated).map(|step| &step.findings.report);
+        reports.filter(|report| self.knee.is_none() || report.gave_up.is_some()).try_for_each(Report::judge)
     }
 
     fn body(sides: &[Measured<Curve>]) -> String {

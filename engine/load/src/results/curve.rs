@@ -118,7 +118,9 @@ impl Curve {
         );
         let error = self.steps.iter().find_map(|step| step.findings.first_error.as_ref());
         lines.extend(error.map(|text| format!("first error: {text}")));
-        lines.extend(self.interrupted.then(|| "interrupted before its end".to_owned()));
+        lines.extend(
+            self.interrupted.then(|| "interrupted before its end: the knee may lie higher".to_owned()),
+        );
         lines
     }
 }

@@ -205,7 +205,11 @@ impl Report {
             return Err(Failure::new(exit, anyhow::anyhow!(verified.sentence())));
         }
         if self.requests == 0 && !self.interrupted {
-            return Err(Failure::unavailable("not one request was answered as wanted"));
+            let was_none_due = self.failed() == 0
+                && self.gave_up.is_none()
+                && self.open_loop.is_some_and(|open| open.unsent == 0);
+            let cause = if was_none_due { ": none was due at this rate in this time" } else { "" };
+            return Err(Failure::unavailable(format!("not one request was answered as wanted{cause}")));
         }
         self.gave_up.as_ref().map_or(Ok(()), |why| Err(Failure::timeout(why)))
     }
