@@ -134,7 +134,7 @@ impl Target<'_> {
             Target::Ranks(ref ranks) => return Some(bytes_in_leaf(leaf, leaf_len, ranks)),
             Target::Sorted { key, len, is_last } => (key, len, is_last),
         };
-        // The search would wait for one line of the processor's cache after the other.
+        // Prefetches the leaf, whose cache lines the search would load one by one.
         std::hint::black_box(leaf.iter().step_by(64).fold(0, |all, byte| all ^ byte));
         let (mut rest, mut start) = (Pack(leaf), 0);
         while let Some(entry) = rest.next() {

@@ -14,6 +14,8 @@ const SIGN: u64 = 1 << 63;
 
 /// The number of members whose scores come into the processor's caches together.
 const POPS_PREFETCHED: usize = 16;
+/// Hashing a longer member costs more than its prefetch saves.
+const PREFETCHED_BYTES_MAX: usize = 128;
 
 /// A score and a member, as bytes that sort as they do. A byte of the score has seven of its bits and says whether more
 /// follow, so round numbers are short.
@@ -199,7 +201,8 @@ impl SortedSet {
         self.order.remove(parts, ranks);
         if self.is_indexed() && self.len().is_multiple_of(POPS_PREFETCHED) {
             let next = self.range(keys, end.ranks(POPS_PREFETCHED, self.len()), end);
-            keys.prefetch_parts(self.extent.id, &mut next.map(|(member, _)| first_number(member)));
+            let short = next.take_while(|(member, _)| member.len() <= PREFETCHED_BYTES_MAX);
+            keys.prefetch_parts(self.extent.id, &mut short.map(|(member, _)| first_number(member)));
         }
     }
 
