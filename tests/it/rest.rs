@@ -48,20 +48,21 @@ fn serves_again(cluster: &Cluster, node: u16, keys: u32) -> Duration {
 #[test]
 fn groups_at_rest_send_nothing_and_their_shards_beat() {
     let cluster = cluster_at_rest(2, 48);
-    let before = statuses(&cluster).expect("all nodes run");
-    // As long as it takes to hand leadership to preferred nodes, and many times an election timeout.
-    let passed = poll::until(Instant::now() + PATIENCE, || {
+    let facts = |status: &NodeStatus| {
+        (status.raft_messages_sent, status.groups.iter().map(|group| group.leader).collect::<Vec<_>>())
+    };
+    // A node that started late takes over its groups when they already rest, so the count begins anew at each message.
+    // 300 beats take longer than the wait for such a transfer, and many times an election timeout.
+    let mut before = statuses(&cluster).expect("all nodes run");
+    let was_quiet = poll::until(Instant::now() + 4 * PATIENCE, || {
         let now = statuses(&cluster).expect("all nodes run");
+        if !all_rest(&now) || now.iter().map(facts).ne(before.iter().map(facts)) {
+            before = now;
+            return false;
+        }
         now.iter().zip(&before).all(|(now, before)| now.beats_sent >= before.beats_sent + 300)
     });
-    assert!(passed, "shards beat ten times a second on each of their links");
-    let after = statuses(&cluster).expect("all nodes run");
-    assert!(all_rest(&after));
-    let leaders = |status: &NodeStatus| status.groups.iter().map(|group| group.leader).collect::<Vec<_>>();
-    for (before, after) in before.iter().zip(&after) {
-        assert_eq!(after.raft_messages_sent, before.raft_messages_sent, "nothing is said of groups at rest");
-        assert_eq!(leaders(after), leaders(before));
-    }
+    assert!(was_quiet, "shards beat, and nothing is said of groups at rest: {before:?}");
     // And they wake.
     assert!(serves_again(&cluster, 2, 200) < PATIENCE);
 }
