@@ -1,7 +1,7 @@
 //! A rehearsal: a throw-away overlay that shows a group's keys after commands that are not in its log.
 
 use std::borrow::Cow;
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::ops::Range;
@@ -43,6 +43,8 @@ pub struct Rehearsal<'k> {
     databases: [Database<'k>; DATABASES as usize],
     /// Changed parts, by id and number; `None`: removed.
     parts: BTreeMap<(u64, u64), Option<Vec<u8>>>,
+    /// Long stretches of removed parts that walks have met, and jump from then on: the last number, by id and first number.
+    removed: RefCell<BTreeMap<(u64, u64), u64>>,
     drawn: u64,
     libraries: Rc<[u8]>,
     scripts: StoredScripts,
@@ -62,6 +64,9 @@ const PART_BYTES: u64 = 96;
 
 /// The [work](pulse::work) of finding or changing one of them.
 const LOOKUP_UNITS: u64 = 6;
+
+/// The number of removed parts in a row from which a jump is cheaper than a walk.
+const STRETCH_PARTS_MIN: usize = 8;
 
 /// What has changed of a database.
 struct Database<'k> {
@@ -111,6 +116,7 @@ impl<'k> Rehearsal<'k> {
             now_ms,
             databases,
             parts: BTreeMap::new(),
+            removed: RefCell::default(),
             drawn: base.drawn(),
             libraries: Rc::clone(base.libraries()),
             scripts: base.scripts().clone(),
@@ -220,6 +226,13 @@ impl<'k> Rehearsal<'k> {
         self.databases[usize::from(db)].changed.get_mut(key)?.as_mut()
     }
 
+    /// Takes out the known stretch of removed parts around a number: its first and last number.
+    fn take_stretch(&self, id: u64, number: u64) -> Option<(u64, u64)> {
+        let mut removed = self.removed.borrow_mut();
+        let (&(_, first), &last) = removed.range((id, 0)..=(id, number)).next_back()?;
+        (number <= last).then(|| removed.remove(&(id, first)))?.map(|last| (first, last))
+    }
+
     /// The keys at a position of a database of which some may have changed.
     fn at<'s>(&'s self, db: u8, position: Position, base: KeysAt<'s>) -> KeysAt<'s> {
         let database = &self.databases[usize::from(db)];
@@ -251,20 +264,32 @@ impl Parts for Rehearsal<'_> {
         if self.is_exhausted() {
             return Box::new(std::iter::empty());
         }
-        let mut base = self.base.parts(id, from).peekable();
-        let mut changed = self.parts.range((id, from)..=(id, u64::MAX)).peekable();
+        let seek = move |from| {
+            (self.base.parts(id, from).peekable(), self.parts.range((id, from)..=(id, u64::MAX)).peekable())
+        };
+        let (mut base, mut changed) = seek(from);
         Box::new(std::iter::from_fn(move || {
-            loop {
+            let (mut first, mut last, mut passed) = (u64::MAX, 0, 0);
+            let found = loop {
                 pulse::work(1);
                 let end = base.peek().map_or(u64::MAX, |(number, _)| *number);
-                let Some(((_, number), part)) = changed.next_if(|((_, number), _)| *number <= end) else {
-                    return base.next();
+                let Some((&(_, number), part)) = changed.next_if(|((_, number), _)| *number <= end) else {
+                    break base.next();
                 };
-                base.next_if(|(hidden, _)| hidden == number);
+                base.next_if(|(hidden, _)| *hidden == number);
                 if let Some(part) = part {
-                    return Some((*number, &part[..]));
+                    break Some((number, &part[..]));
                 }
+                (first, last, passed) = (first.min(number), number, passed + 1);
+                if let Some((from, to)) = self.take_stretch(id, number) {
+                    (first, passed) = (first.min(from), STRETCH_PARTS_MIN);
+                    (base, changed) = seek(to);
+                }
+            };
+            if passed >= STRETCH_PARTS_MIN {
+                self.removed.borrow_mut().insert((id, first), last);
             }
+            found
         }))
     }
 }
@@ -345,6 +370,9 @@ impl Keyspace for Rehearsal<'_> {
         self.changes += 1;
         if self.is_exhausted() {
             return;
+        }
+        if part.is_some() {
+            self.take_stretch(id, number);
         }
         let bytes = part.map_or(0, <[u8]>::len) as u64;
         pulse::work(LOOKUP_UNITS + bytes / 64);
@@ -476,5 +504,21 @@ mod tests {
         assert_eq!(first, [(2, &b"old"[..]), (3, b"new"), (6, b"new"), (10, b"old")]);
         assert_eq!(pulse::counted() - before, 4 + 3, "a step for each part, also a removed one");
         assert_eq!(rehearsal.parts(1, 0).count(), 5002);
+    }
+
+    #[test]
+    fn a_stretch_of_removed_parts_is_jumped_until_a_part_comes_into_it() {
+        let mut keys = TestKeys::default();
+        (0..=1000).for_each(|number| keys.put_part(1, number, Some(b"old")));
+        let mut rehearsal = Rehearsal::new(&keys, 0);
+        (1..1000).for_each(|number| rehearsal.put_part(1, number, None));
+        let numbers = |of: &Rehearsal<'_>, from| of.parts(1, from).map(|part| part.0).collect::<Vec<_>>();
+        assert_eq!(numbers(&rehearsal, 500), [1000]);
+        assert_eq!(numbers(&rehearsal, 0), [0, 1000]);
+        let before = pulse::counted();
+        assert_eq!(numbers(&rehearsal, 0), [0, 1000]);
+        assert!(pulse::counted() - before < 10);
+        rehearsal.put_part(1, 700, Some(b"new"));
+        assert_eq!(numbers(&rehearsal, 0), [0, 700, 1000]);
     }
 }
