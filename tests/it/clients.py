@@ -58,7 +58,7 @@ if mode == "plain":
         assert sorted(pipeline.execute())[-1] == 10
         assert len(set(client.scan_iter("py:many:*", count=50))) == 200
         assert client.delete(*[f"py:many:{at}" for at in range(200)]) == 200
-        assert client.info("server")["redis_version"] == "7.0.15"
+        assert client.info("server")["redis_version"].startswith("7.")
         about = client.client_info()
         assert about["laddr"] == f"127.0.0.1:{ports[0]}", about
         assert about["addr"].startswith("127.0.0.1:") and about["addr"] != about["laddr"], about

@@ -8,7 +8,8 @@ use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    clock_scripts, failover_scripts, limit_scripts, message_scripts, redis_scripts, scripts, storage_scripts,
+    clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts, redis_scripts,
+    scripts, storage_scripts,
 };
 use testkit::needs::size;
 
@@ -414,4 +415,14 @@ fn a_replica_differs() {
 #[test]
 fn holders_never_overlap() {
     on_many_seeds(locks::holders_never_overlap);
+}
+
+#[test]
+fn expired_fields_go_on_all_replicas() {
+    on_many_seeds(deadline_scripts::expired_fields_go_on_all_replicas);
+}
+
+#[test]
+fn a_blocked_reader_claims_an_idle_entry() {
+    on_many_seeds(deadline_scripts::a_blocked_reader_claims_an_idle_entry);
 }

@@ -24,6 +24,7 @@
 //! commands: the row says all, with the methods in `front/table.rs`. A command on keys gets `.work(number, cost,
 //! function)` with the next free number, which stands in logs for ever and is pinned by a test in `registry.rs`. Its
 //! `.level(..)` is the feature level of the release that brings it. A new file joins `FILES` in `commands/mod.rs`.
+//! A released command may change what it does or answers only for a newer [`Dialect`].
 
 mod base;
 mod commands;
@@ -36,6 +37,7 @@ mod spec;
 #[cfg(test)]
 mod test_keys;
 
+pub use base::dialect::{Dialect, REDIS_VERSION, Version};
 pub use base::errors::{NOT_AN_INTEGER, OUT_OF_MEMORY, SYNTAX, Stop, TOO_LONG, WRONG_TYPE};
 pub use base::hash::Position;
 pub use base::limits::{
@@ -44,7 +46,7 @@ pub use base::limits::{
 pub use base::password::{Password, password_of};
 pub use base::proto::{LongReply, to_proto};
 pub use base::slot::{SLOT_COUNT, SlotMap, key_slot};
-pub use base::{REDIS_VERSION, events, glob, hash, pack, settings, slot};
+pub use base::{events, glob, hash, pack, settings, slot};
 pub use data::keyspace::{
     Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Usage, Value, Watched, copy_from,
 };
@@ -53,7 +55,7 @@ pub use entry::command::{Batch, Call, Command, Condition, List};
 pub use entry::{codec, codec::DecodeError, command};
 pub use exec::carrying::Carrying;
 pub use exec::deciding::{Decided, Decider};
-pub use exec::work::{Job, execute, knows, may_be_no_op, no_op_reply, read};
+pub use exec::work::{Job, PRUNED_MAX, execute, knows, may_be_no_op, no_op_reply, read};
 pub use exec::{broadcast::Broadcast, notice, rehearsal::rehearse, screen, scripts::ScriptTexts, users};
 pub use front::channels::{Channels, SubscriberCounts};
 pub use front::clients::{ClientFilter, ClientsAsk, line as client_line};

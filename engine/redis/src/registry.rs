@@ -5,6 +5,7 @@
 
 use crate::commands::FILES;
 pub use crate::commands::{client::clients_ask, docs::help};
+use crate::entry::command::REDIS_8;
 use crate::exec::operation::{Operation, Operations};
 use crate::front::table::{Row, Rows};
 use crate::spec::{Registry, Spec, Specs};
@@ -60,7 +61,7 @@ impl Rows for Registry {
 /// The command that has this number in logs.
 #[inline]
 pub fn by_number(number: u16) -> Option<&'static Row> {
-    let at = *NUMBERS.get(usize::from(number))?;
+    let at = *NUMBERS.get(usize::from(number & !REDIS_8))?;
     (at != NO_COMMAND).then(|| &COMMANDS[usize::from(at)])
 }
 
@@ -179,8 +180,8 @@ mod tests {
             COMMANDS.iter().map(|row| row.name).filter(|name| class(name) == ReplyClass::Short).collect();
         short.sort_unstable();
         let expected = "\
-append decr decrby del expire expireat geoadd hdel hincrby hmset hset hsetnx incr incrby incrbyfloat \
-lpush lrem ltrim mset msetnx multi persist pexpire pexpireat pfadd psetex publish restore rpush sadd \
+append decr decrby del delex delifeq expire expireat geoadd hdel hincrby hmset hset hsetex hsetnx incr incrby incrbyfloat \
+lpush lrem ltrim mset msetex msetnx multi persist pexpire pexpireat pfadd psetex publish restore rpush sadd \
 select set setbit setex setnx setrange spublish srem unlink xack xadd xdel zadd zincrby zrem";
         assert_eq!(short.join(" "), expected);
         assert_eq!(["GET k", "hgetall k"].map(class), [ReplyClass::Read; 2]);
@@ -217,7 +218,9 @@ select set setbit setex setnx setrange spublish srem unlink xack xadd xdel zadd 
 145 zrevrangebylex, 146 zrevrangebyscore, 147 zdiff, 148 zdiffstore, 149 zinter, 150 zintercard, 151 zinterstore, \
 152 zunion, 153 zunionstore, 154 xadd, 155 xdel, 156 xlen, 157 xrange, 158 xrevrange, 159 xsetid, 160 xtrim, \
 161 xread, 162 xreadgroup, 163 xgroup, 164 xack, 165 xautoclaim, 166 xclaim, 167 xpending, 168 xinfo, 169 sort, \
-170 sort_ro, 200 fcall, 201 fcall_ro, 202 function, 203 dump, 204 restore, 205 restore-asking, 206 migrate, \
+170 sort_ro, 171 hexpire, 172 hexpireat, 173 hpexpire, 174 hpexpireat, 175 httl, 176 hpttl, 177 hexpiretime, \
+178 hpexpiretime, 179 hpersist, 180 hgetex, 181 hsetex, 182 hgetdel, 183 delex, 184 delifeq, 185 digest, 186 msetex, \
+187 xdelex, 188 xackdel, 200 fcall, 201 fcall_ro, 202 function, 203 dump, 204 restore, 205 restore-asking, 206 migrate, \
 207 ringraft-replay, 208 pfadd, 209 pfcount, 210 pfmerge, 211 pfdebug, 212 geoadd, 213 geodist, 214 geohash, \
 215 geopos, 216 georadius, 217 georadius_ro, 218 georadiusbymember, 219 georadiusbymember_ro, 220 geosearch, \
 221 geosearchstore";

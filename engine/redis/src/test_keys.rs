@@ -39,10 +39,10 @@ impl TestKeys {
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> Vec<u8> {
         let row = crate::front::table::find(args[0]).unwrap();
         let ((number, work), mut out) = (row.work.unwrap(), Vec::new());
-        if let Err(words) = crate::exec::work::check(row.name, work, args) {
+        if let Err(words) = crate::exec::work::check(crate::Dialect::Redis8, row.name, work, args) {
             return format!("-{words}\r\n").into_bytes();
         }
-        let call = Call { time_ms: 0, writes: true, db: 0, number, args: List::slice(&args[1..]) };
+        let call = Call::writing(crate::Dialect::Redis8, 0, number, List::slice(&args[1..]));
         assert!(crate::exec::work::execute_call(&call, self, &mut out));
         out
     }

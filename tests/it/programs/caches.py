@@ -105,10 +105,7 @@ def client_side_cache():
     """redis-py keeps what it has read until the server says that it has changed."""
     import redis
     from redis.cache import CacheConfig
-    from redis.connection import CacheProxyConnection
 
-    # redis-py turns down servers that call themselves older than 7.4, Redis 7.0 too.
-    CacheProxyConnection.MIN_ALLOWED_VERSION = "7.0.0"
     reader, writer = redis.Redis("127.0.0.1", PORT, protocol=3, cache_config=CacheConfig()), redis.from_url(URL)
     for value in (b"1", b"2", b"3"):
         writer.set("tracked", value)

@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 
+use redis::Dialect;
 use ringraft::kv::{Call, Command, Condition, List, SlotMap, codec, key_slot};
 use testkit::client::read_reply;
 
@@ -39,11 +40,11 @@ fn testify(ledger: &Ledger, operations: &[Operation]) -> Witness {
     // Keys that expire are judged elsewhere.
     let judged = operations.iter().enumerate().filter(|(_, operation)| !operation.key.starts_with(b"e"));
     for (at, Operation { key, request, .. }) in judged {
-        let [plain, in_batch] = digests(key, request, at);
+        let [plain, batches @ ..] = digests(key, request, at);
         if *request == Request::Get {
             keys.insert(plain, key);
         } else {
-            writes.extend([(plain, at), (in_batch, at)]);
+            writes.extend(batches.into_iter().chain([plain]).map(|digest| (digest, at)));
         }
     }
     let entry = |((group, index), entry): (&(raft::GroupId, raft::Index), &super::witnessed::Entry)| {
@@ -64,8 +65,8 @@ fn testify(ledger: &Ledger, operations: &[Operation]) -> Witness {
     }
 }
 
-/// The digests of the commands that a request may become: by itself, and as what a script or a transaction does.
-fn digests(key: &[u8], request: &Request, at: usize) -> [u64; 2] {
+/// The digests of the commands that a request may become: by itself, and as what a script or a transaction does in each dialect.
+fn digests(key: &[u8], request: &Request, at: usize) -> [u64; 3] {
     let unused = unused_key(key, at);
     let keys = [key, &unused[..]];
     let command = match request {
@@ -82,8 +83,9 @@ fn digests(key: &[u8], request: &Request, at: usize) -> [u64; 2] {
     let row = redis::table::find(&words[0]).expect("it is a command");
     let args: Vec<&[u8]> = words[1..].iter().map(Vec::as_slice).collect();
     let (number, _) = row.work.expect("it is on keys");
-    let call = Call { time_ms: 0, writes: true, db: 0, number, args: List::slice(&args) };
-    [hash_of(command.to_vec()), hash_of(codec::encode_batch(std::iter::once(call)))]
+    let batch =
+        |dialect| codec::encode_batch(std::iter::once(Call::writing(dialect, 0, number, List::slice(&args))));
+    [command.to_vec(), batch(Dialect::Redis7), batch(Dialect::Redis8)].map(hash_of)
 }
 
 /// What a machine's answer to a request means.

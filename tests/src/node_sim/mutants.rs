@@ -8,8 +8,8 @@
 
 use super::library::{locks, updates};
 use super::{
-    clock_scripts, failover_scripts, full_disks, limit_scripts, long_work, message_scripts, redis_scripts,
-    scripts, storage_scripts,
+    clock_scripts, deadline_scripts, failover_scripts, full_disks, limit_scripts, long_work, message_scripts,
+    redis_scripts, scripts, storage_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -95,6 +95,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("time.stands_still", "a group's time waits for clocks that were set back"),
     ("time.jumps_with_clocks", "a group's time jumps ahead when clocks that were behind are put right"),
     ("decide.skips_plain_write", "a script does not see a plain write before it in its round"),
+    ("fields.bound_not_saved", "a checkpoint forgets that fields have deadlines"),
+    ("waiting.never_claims", "a blocked reader does not come back for entries that have become idle"),
     ("decide.read_skips_time", "a read between two scripts finds a key that has expired"),
     ("decide.before_all_is_applied", "a script runs on a state that lacks writes before it"),
     ("write.lost_is_refused", "a former leader refuses the writes whose entries were replaced"),
@@ -197,6 +199,8 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("setup.stale_at_leader", failover_scripts::a_new_leader_has_the_newest_settings),
     ("decide.skips_plain_write", failover_scripts::scripts_and_plain_commands_share_a_round),
     ("decide.read_skips_time", failover_scripts::scripts_and_plain_commands_share_a_round),
+    ("fields.bound_not_saved", deadline_scripts::expired_fields_go_on_all_replicas),
+    ("waiting.never_claims", deadline_scripts::a_blocked_reader_claims_an_idle_entry),
     ("address.first_only", scripts::snapshot_for_a_node_that_moved),
     ("machine.own_version_in_force", updates::a_version_counts_once_it_is_raised),
     ("machine.checked_as_own_version", updates::a_version_counts_once_it_is_raised),

@@ -29,8 +29,9 @@ impl Newer {
                 names_keys = true;
                 newer.changed.insert((db, key.to_vec()));
             });
-            newer.changes_all |= !names_keys && !matches!(command, Command::Time { .. });
-            newer.changes_all |= match command {
+            newer.changes_all |=
+                !names_keys && !matches!(command, Command::Time { .. } | Command::Prune { .. });
+            newer.changes_all |= match command.with_limits().0 {
                 Command::Call(call) => uses_unnamed_keys(call),
                 Command::Batch(batch) => batch.calls().any(|call| uses_unnamed_keys(&call)),
                 _ => false,

@@ -349,6 +349,7 @@ impl Status {
             bytes: 0,
             expiring: 0,
             evicted: 0,
+            expired_fields: 0,
             hits: 0,
             misses: 0,
             can_spare: false,
@@ -376,6 +377,8 @@ pub struct Dataset {
     pub expiring: u64,
     /// The keys that it has evicted.
     pub evicted: u64,
+    /// The fields of values that it has removed as they had expired.
+    pub expired_fields: u64,
     /// Queries that found their key.
     pub hits: u64,
     /// Queries that did not.

@@ -72,6 +72,7 @@ metrics! {
         keys_led: Gauge, "the same of the groups that it leads";
         expired_keys: Gauge, "keys that the states of this node have removed since its start as they had expired";
         evicted_keys: Gauge, "the same of keys that were evicted";
+        expired_fields: Gauge, "the same of fields of hashes that had expired";
         expiring_keys: Gauge, "keys that have a deadline";
         time_ahead_ms_max: Greatest, "how far a group's time is ahead of the clocks, since those were set back; below feature level 3 no key expires meanwhile";
         libraries: Greatest, "libraries of functions";

@@ -156,6 +156,7 @@ impl ShardMetrics {
             [&self.received_bytes_total, &self.sent_bytes_total, &self.hits_total, &self.misses_total];
         of_clients.into_iter().chain(others).for_each(Counter::reset);
         self.evicted_keys.set(0);
+        self.expired_fields.set(0);
         self.expired_before_reset.set(self.expired_keys.get());
     }
 

@@ -2,7 +2,9 @@
 
 use net::resp::{INTEGER_BYTES_MAX, Proto, format_integer, reply};
 
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
+use crate::base::floats::shortest;
 use crate::base::limits::Limits;
 
 /// The shortest bulk string.
@@ -14,13 +16,20 @@ pub(crate) const BULK_BYTES_MIN: usize = b"$0\r\n\r\n".len();
 pub(crate) struct Room {
     end: usize,
     pub(crate) limits: Limits,
+    pub(crate) dialect: Dialect,
 }
 
 impl Room {
     /// For a reply behind what a buffer has.
     #[inline]
     pub(crate) fn behind(out: &[u8], limits: Limits) -> Room {
-        Room { end: out.len() + limits.reply_bytes, limits }
+        Room { end: out.len() + limits.reply_bytes, limits, dialect: Dialect::default() }
+    }
+
+    /// For the reply to a call in a dialect.
+    #[inline]
+    pub(crate) fn speaking(self, dialect: Dialect) -> Room {
+        Room { dialect, ..self }
     }
 
     pub(crate) fn less(self, bytes: usize) -> Room {
@@ -87,7 +96,7 @@ impl Room {
         self.each(out, members, |out, (member, value)| {
             reply::bulk(out, member);
             if with_scores {
-                score(out, Some(value));
+                score(out, Some(value), self.dialect);
             }
         })
     }
@@ -119,12 +128,17 @@ pub(crate) fn number(out: &mut Vec<u8>, number: Option<impl TryInto<i64>>) {
 }
 
 /// Writes a score, or a null.
-pub(crate) fn score(out: &mut Vec<u8>, score: Option<f64>) {
+pub(crate) fn score(out: &mut Vec<u8>, score: Option<f64>, dialect: Dialect) {
     match score {
         #[expect(clippy::cast_possible_truncation, reason = "it is a whole number")]
         Some(whole) if whole.fract() == 0.0 && whole.abs() < 1e17 => {
             out.push(b',');
             out.extend_from_slice(format_integer(whole as i64, &mut [0; INTEGER_BYTES_MAX]));
+            out.extend_from_slice(b"\r\n");
+        }
+        Some(score) if dialect.is_8() => {
+            out.push(b',');
+            out.extend_from_slice(&shortest(score));
             out.extend_from_slice(b"\r\n");
         }
         Some(score) => reply::double(out, score, Proto::Resp3),

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use net::resp::parse_integer;
 
+use crate::base::dialect::Dialect;
 use crate::base::errors::{NOT_AN_INTEGER, SYNTAX, Stop};
+use crate::base::floats::hexadecimal;
 use crate::base::limits::{DATABASES, ELEMENT_BYTES_MAX};
 
 pub(crate) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
@@ -58,6 +60,11 @@ pub(crate) fn float(arg: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
+/// The same in a dialect: that of Redis 8 also has hexadecimal numbers.
+pub(crate) fn float_in(dialect: Dialect, arg: &[u8]) -> Option<f64> {
+    float(arg).or_else(|| hexadecimal(arg).filter(|_| dialect.is_8()))
+}
+
 /// The ranks from `first` to `last` among `len` elements. Negative ones count from the end; what lies outside is cut.
 pub(crate) fn ranks(first: i64, last: i64, len: usize) -> Range<usize> {
     let start = if first < 0 { len.saturating_sub(magnitude(first)) } else { magnitude(first) };
@@ -78,8 +85,8 @@ pub(crate) fn element(strings: &[&[u8]]) -> Result<(), Stop> {
 }
 
 /// A timeout in seconds; `None`: for ever.
-pub(crate) fn timeout(arg: &[u8]) -> Result<Option<Duration>, Stop> {
-    let seconds = float(arg).ok_or("ERR timeout is not a float or out of range")?;
+pub(crate) fn timeout(dialect: Dialect, arg: &[u8]) -> Result<Option<Duration>, Stop> {
+    let seconds = float_in(dialect, arg).ok_or("ERR timeout is not a float or out of range")?;
     if seconds < 0.0 {
         return Err("ERR timeout is negative".into());
     }

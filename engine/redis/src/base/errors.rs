@@ -11,6 +11,13 @@ pub enum Stop {
     Refused(Cow<'static, str>),
 }
 
+impl Stop {
+    /// The words of its error reply.
+    pub(crate) fn words(&self) -> &str {
+        if let Stop::Refused(words) = self { words } else { SYNTAX }
+    }
+}
+
 impl From<&'static str> for Stop {
     fn from(words: &'static str) -> Stop {
         Stop::Refused(words.into())

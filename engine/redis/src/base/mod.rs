@@ -2,8 +2,10 @@
 
 pub(crate) mod answer;
 pub(crate) mod args;
+pub(crate) mod dialect;
 pub(crate) mod errors;
 pub mod events;
+pub(crate) mod floats;
 pub mod glob;
 pub mod hash;
 pub(crate) mod limits;
@@ -14,6 +16,3 @@ pub mod settings;
 pub(crate) mod sha;
 
 pub use net::slot;
-
-/// The version of Redis whose commands and answers these are.
-pub const REDIS_VERSION: &str = "7.0.15";

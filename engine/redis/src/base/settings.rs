@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use crate::base::dialect::Version;
 use crate::base::events::Events;
 
 /// Which keys an eviction takes first.
@@ -90,6 +91,7 @@ settings! {
     policy: Option<Policy> = None, "maxmemory-policy", parse_policy, policy_name;
     samples: usize = 5, "maxmemory-samples", within(1..=64), usize::to_string;
     events: Events = Events(0), "notify-keyspace-events", parse_events, Events::to_string;
+    version: Version = Version::default(), "redis-version", Version::parse, Version::to_string;
     slow_us: i64 = 10_000, "slowlog-log-slower-than", within(-1..=i64::MAX), i64::to_string;
     slow_commands_max: usize = 128, "slowlog-max-len", within(0..=LOG_LEN_MAX), usize::to_string;
     keepalive_seconds: u64 = runtime::KEEPALIVE.as_secs(), "tcp-keepalive", within(0..=KEEPALIVE_MAX), u64::to_string;

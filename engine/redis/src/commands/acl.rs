@@ -8,6 +8,7 @@ use super::docs::named;
 use super::{ADMIN, help, sub};
 use crate::base::answer::{field, number};
 use crate::base::args::{is, text};
+use crate::base::dialect::Dialect;
 use crate::exec::users::{DEFAULT, Selector, bad_rule, inner_rules, join_selectors, without_password};
 use crate::front::plan::{Ask, Plan, container, misused, refuse, syntax_error, wrong_arity};
 use crate::front::session::{Login, Session};
@@ -25,7 +26,7 @@ pub(super) const ROWS: &[Row] = &[
             let change = SetupChange::default().and(Edit::DeleteUsers, &ask.args[2..]);
             ask.change_setup(change)
         })
-        .since("6.0.0", "Deletes users and ends their connections"),
+        .tips(super::ON_ALL).since("6.0.0", "Deletes users and ends their connections"),
         sub("acl|dryrun", -4, ADMIN, dry_run).since("7.0.0", "Whether a user may run a command"),
         sub("acl|genpass", -2, OPEN, generate_password).since("6.0.0", "A random password"),
         sub("acl|getuser", 3, ADMIN, get_user).since("6.0.0", "The rules of a user"),
@@ -42,12 +43,12 @@ pub(super) const ROWS: &[Row] = &[
         })
         .since("6.0.0", "Refused: users come from no file"),
         sub("acl|log", -2, ADMIN, log).since("6.0.0", "The last denials at this node"),
-        sub("acl|save", 2, ADMIN, |ask| ask.ok()).since("6.0.0", "Accepted: each change is saved"),
+        sub("acl|save", 2, ADMIN, |ask| ask.ok()).tips(super::ON_ALL).since("6.0.0", "Accepted: each change is saved"),
         sub("acl|setuser", -3, ADMIN, |ask| match set_user(&ask) {
             Ok(change) => ask.change_setup(change),
             Err(words) => refuse(ask.out, format_args!("{words}")),
         })
-        .since("6.0.0", "Makes or changes a user"),
+        .tips(super::ON_ALL).since("6.0.0", "Makes or changes a user"),
         sub("acl|users", 2, ADMIN, |ask| {
             strings(ask.out, ask.view.setup().users().map(|user| &user.name));
             Plan::Done
@@ -203,7 +204,7 @@ fn dry_run<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         return wrong_arity(ask.out, row.full_name);
     }
     let Some(denial) = user.denial(row, args) else { return ask.ok() };
-    reply::bulk(ask.out, denial.to_dry_run().as_bytes());
+    reply::bulk(ask.out, denial.to_dry_run(Dialect::at(ask.view.level()), ask.args[2]).as_bytes());
     Plan::Done
 }
 

@@ -11,7 +11,6 @@ use crate::front::table::Row;
 
 const SLOWLOG: &str = "admin loading stale";
 const OF_ALL: &str = "nondeterministic_output request_policy:all_nodes response_policy:special";
-const ON_ALL: &str = "request_policy:all_nodes response_policy:all_succeeded";
 
 pub(super) const ROWS: &[Row] = &[
     Row::new("latency", -2, container)
@@ -29,7 +28,9 @@ pub(super) const ROWS: &[Row] = &[
             sub("latency|latest", 2, ADMIN, latest)
                 .tips(OF_ALL)
                 .since("2.8.13", "The last spike and the highest"),
-            sub("latency|reset", -2, ADMIN, reset_spikes).tips(ON_ALL).since("2.8.13", "Forgets the spikes"),
+            sub("latency|reset", -2, ADMIN, reset_spikes)
+                .tips("request_policy:all_nodes response_policy:agg_sum")
+                .since("2.8.13", "Forgets the spikes"),
         ]),
     Row::new("monitor", 1, monitor).flags(ADMIN).about(
         "server",
@@ -51,7 +52,7 @@ pub(super) const ROWS: &[Row] = &[
             ask.view.journal().slow.clear();
             ask.ok()
         })
-        .tips(ON_ALL)
+        .tips(super::ON_ALL)
         .since("2.2.12", "Forgets them"),
     ]),
 ];

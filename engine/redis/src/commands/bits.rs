@@ -3,6 +3,7 @@
 use net::resp::{parse_integer, reply};
 
 use crate::base::answer::count;
+use crate::base::args::text;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::base::limits::VALUE_BYTES_MAX;
@@ -190,35 +191,66 @@ fn bit_pos(job: &mut Job<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Turns the first source of BITOP, which is as long as the longest, into the result.
+type Combine = fn(&mut [u8], &[&[u8]]);
+
+/// Combines `result` with one source after the other. A shorter source ends in zeros.
+fn fold(result: &mut [u8], sources: &[&[u8]], combine: impl Fn(u8, u8) -> u8) {
+    for source in sources {
+        runtime::pulse::work(result.len() as u64 / 64);
+        let (within, beyond) = result.split_at_mut(source.len());
+        within.iter_mut().zip(*source).for_each(|(byte, other)| *byte = combine(*byte, *other));
+        beyond.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
+    }
+}
+
+fn union(len: usize, sources: &[&[u8]]) -> Vec<u8> {
+    let mut union = vec![0; len];
+    fold(&mut union, sources, |a, b| a | b);
+    union
+}
+
+fn exactly_one(once: &mut [u8], others: &[&[u8]]) {
+    let mut seen = once.to_vec();
+    for source in others {
+        runtime::pulse::work(source.len() as u64 / 64);
+        for ((once, seen), byte) in once.iter_mut().zip(&mut seen).zip(*source) {
+            (*once, *seen) = (*once & !byte | byte & !*seen, *seen | byte);
+        }
+    }
+}
+
 fn bit_op(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, into) = (job.db, job.key(2)?);
-    let combine: fn(u8, u8) -> u8 = match job.args[1].to_ascii_uppercase().as_slice() {
-        b"AND" => |a, b| a & b,
-        b"OR" => |a, b| a | b,
-        b"XOR" => |a, b| a ^ b,
-        b"NOT" if job.args.len() > 4 => {
+    let (name, sources) = (text(job.args[1]).to_ascii_uppercase(), &job.args[3..]);
+    let combine: Combine = match &name[..] {
+        "NOT" if sources.len() > 1 => {
             return Err("ERR BITOP NOT must be called with a single source key.".into());
         }
-        b"NOT" => |_, b| !b,
+        "DIFF" | "DIFF1" | "ANDOR" if sources.len() < 2 => {
+            return Err(format!("ERR BITOP {name} must be called with at least two source keys.").into());
+        }
+        "NOT" => |first, _| first.iter_mut().for_each(|byte| *byte = !*byte),
+        "AND" => |first, others| fold(first, others, |a, b| a & b),
+        "OR" => |first, others| fold(first, others, |a, b| a | b),
+        "XOR" => |first, others| fold(first, others, |a, b| a ^ b),
+        "DIFF" => |first, others| fold(first, others, |a, b| a & !b),
+        "DIFF1" => |first, others| fold(first, &[&union(first.len(), others)], |a, b| !a & b),
+        "ANDOR" => |first, others| fold(first, &[&union(first.len(), others)], |a, b| a & b),
+        "ONE" => exactly_one,
         _ => return Err("ERR syntax error".into()),
     };
-    let sources = &job.args[3..];
+    if !matches!(&name[..], "NOT" | "AND" | "OR" | "XOR") {
+        job.needs(3)?;
+    }
     (3..job.args.len()).try_for_each(|at| job.key(at).map(drop))?;
-    let is_not = sources.len() == 1 && job.is(1, "NOT");
     let (keys, out) = job.write()?;
-    sources.iter().try_for_each(|key| keys.string(db, key).map(drop))?;
-    let value = |key: &[u8]| keys.get(db, key).unwrap_or_default();
-    let len = sources.iter().map(|key| value(key).len()).max().unwrap_or(0);
-    let mut result = value(sources[0]).to_vec();
+    let sources = sources.iter().map(|key| keys.string(db, key).map(Option::unwrap_or_default));
+    let sources = sources.collect::<Result<Vec<_>, _>>()?;
+    let (mut result, len) =
+        (sources[0].to_vec(), sources.iter().map(|source| source.len()).max().unwrap_or(0));
     result.resize(len, 0);
-    if is_not {
-        result.iter_mut().for_each(|byte| *byte = combine(0, *byte));
-    }
-    for source in &sources[1..] {
-        runtime::pulse::work(len as u64 / 16);
-        let source = value(source).iter().copied().chain(std::iter::repeat(0));
-        result.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, other));
-    }
+    combine(&mut result, &sources[1..]);
     if result.is_empty() {
         keys.delete(db, into);
     } else {

@@ -31,6 +31,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
     .with(&[
         row("client|caching", 3, tracking::caching)
             .since("6.0.0", "Whether the keys of the next command are tracked"),
+        row("client|capa", -3, |ask| ask.ok()).since("8.0.0", "Accepted: any node serves any command"),
         row("client|getredir", 2, |ask| {
             reply::integer(ask.out, ask.session.redirect());
             Plan::Done
@@ -87,6 +88,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         })
         .since("3.2.0", "Whether the connection gets replies"),
         row("client|setinfo", 4, |ask| set_info(ask.session, ask.args[2], ask.args[3], ask.out))
+            .tips(super::ON_ALL)
             .since("7.2.0", "Tells which library the client uses"),
         row("client|setname", 3, |ask| {
             if !is_valid_name(ask.args[2]) {
@@ -96,6 +98,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
             reply::ok(ask.out);
             Plan::Done
         })
+        .tips(super::ON_ALL)
         .since("2.6.9", "Names the connection"),
         row("client|tracking", -3, tracking::switch)
             .since("6.0.0", "Whether the connection hears of keys that change"),

@@ -10,16 +10,19 @@ use net::resp::{Proto, parse_integer, reply};
 use std::fmt::Write;
 
 const fn row(full_name: &'static str, arity: i8, front: Front) -> Row {
-    super::sub(full_name, arity, "stale", front)
+    super::sub(full_name, arity, "loading stale", front)
 }
 
 const CHANGES: &str = "nondeterministic_output";
 
 pub(super) const ROWS: &[Row] =
     &[Row::new("cluster", -2, container).about("cluster", "3.0.0", "Commands about the cluster").with(&[
-        row("cluster|countkeysinslot", 3, count_keys_in_slot).since("3.0.0", "How many keys a slot has"),
+        row("cluster|countkeysinslot", 3, count_keys_in_slot)
+            .flags("stale")
+            .since("3.0.0", "How many keys a slot has"),
         row("cluster|getkeysinslot", 4, get_keys_in_slot)
             .hints("", CHANGES)
+            .flags("stale")
             .since("3.0.0", "Some keys of a slot"),
         super::help("cluster|help", "5.0.0"),
         row("cluster|info", 2, |ask| {
@@ -33,11 +36,8 @@ pub(super) const ROWS: &[Row] =
             Plan::Done
         })
         .since("3.0.0", "The slot of a key"),
-        row("cluster|myid", 2, |ask| {
-            reply::bulk(ask.out, node_id(ask.view.cluster_id(), ask.view.own()).as_bytes());
-            Plan::Done
-        })
-        .since("3.0.0", "The identity of this port"),
+        row("cluster|myid", 2, my_id).since("3.0.0", "The identity of this port"),
+        row("cluster|myshardid", 2, my_id).since("7.2.0", "The same, as each port is a shard of its own"),
         row("cluster|nodes", 2, |ask| {
             reply::verbatim(ask.out, *b"txt", nodes(ask.view).as_bytes(), ask.session.proto);
             Plan::Done
@@ -57,6 +57,11 @@ pub(super) const ROWS: &[Row] =
         .hints("", CHANGES)
         .since("3.0.0", "Each range of slots with who leads it"),
     ])];
+
+fn my_id<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    reply::bulk(ask.out, node_id(ask.view.cluster_id(), ask.view.own()).as_bytes());
+    Plan::Done
+}
 
 fn count_keys_in_slot<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let Some(slot) = parse_integer(ask.args[2]) else {

@@ -42,12 +42,12 @@ const SCRIPT_TIME: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
 
 /// CONFIG GET shows the limit that is in force. The setting's own value is 0 until it is set.
 const CLIENTS_MAX: &str = "maxclients";
-/// The settings about connections, which release 0.2 cannot store.
-const OF_CONNECTIONS: [&str; 3] = [CLIENTS_MAX, "tcp-keepalive", "timeout"];
-const CONNECTION_SETTINGS: Feature = Feature { what: "this setting", needs: Level(3) };
+/// The settings that release 0.2 cannot store.
+const OF_LEVEL_3: [&str; 4] = [CLIENTS_MAX, "redis-version", "tcp-keepalive", "timeout"];
+const LEVEL_3_SETTINGS: Feature = Feature { what: "this setting", needs: Level(3) };
 
 /// Settings of things that are not there, with Redis's values. Setting them is accepted and changes nothing.
-const HARMLESS: [(&str, &str); 28] = [
+const HARMLESS: [(&str, &str); 30] = [
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
     ("auto-aof-rewrite-percentage", "100"),
@@ -69,6 +69,8 @@ const HARMLESS: [(&str, &str); 28] = [
     ("list-max-listpack-size", "-2"),
     ("list-max-ziplist-size", "-2"),
     ("set-max-intset-entries", "512"),
+    ("set-max-listpack-entries", "128"),
+    ("set-max-listpack-value", "64"),
     ("stream-node-max-bytes", "4096"),
     ("stream-node-max-entries", "100"),
     ("tracking-table-max-keys", "1000000"),
@@ -95,11 +97,12 @@ pub(super) const ROWS: &[Row] = &[Row::new("config", -2, container)
             reply::ok(ask.out);
             Plan::ResetStatistics
         })
+        .tips(super::ON_ALL)
         .since("2.0.0", "Starts the counters of INFO anew"),
-        row("config|rewrite", 2, |ask| ask.ok()).since("2.8.0", "Accepted: each change is saved"),
-        row("config|set", -4, set)
-            .hints("", "request_policy:all_nodes response_policy:all_succeeded")
-            .since("2.0.0", "Changes settings"),
+        row("config|rewrite", 2, |ask| ask.ok())
+            .tips(super::ON_ALL)
+            .since("2.8.0", "Accepted: each change is saved"),
+        row("config|set", -4, set).hints("", super::ON_ALL).since("2.0.0", "Changes settings"),
     ])];
 
 /// A setting asked for by its very name is answered under the name as it was asked for, like Redis does.
@@ -196,8 +199,8 @@ fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, S
         if *name == SCRIPT_TIME[0] && view.level() < Level(3) {
             continue;
         }
-        if OF_CONNECTIONS.contains(name)
-            && let Err(too_low) = CONNECTION_SETTINGS.allowed_at(view.level())
+        if OF_LEVEL_3.contains(name)
+            && let Err(too_low) = LEVEL_3_SETTINGS.allowed_at(view.level())
         {
             if is_current {
                 continue;

@@ -5,19 +5,31 @@ use std::time::Duration;
 use net::resp::{Proto, parse_integer, reply};
 
 use super::{acl, client};
-use crate::base::args::database;
+use crate::base::args::{NOT_POSITIVE, at_least, database, integer, timeout_ms};
 use crate::base::errors::Stop;
 use crate::data::keyspace::Keyspace;
 use crate::exec::deciding::{Caller, NOT_ALLOWED};
-use crate::front::plan::{Ask, Plan, refuse, refuse_bytes, syntax_error, wrong_arity};
+use crate::front::plan::{Ask, Plan, refuse, refuse_bytes, wrong_arity};
 use crate::front::sentinel::replicas;
 use crate::front::table::{InMulti, Row};
 use crate::front::view::Redirect;
 use crate::spec::Mark;
-use crate::{NOT_AN_INTEGER, REDIS_VERSION};
 
 const fn row(name: &'static str, arity: i8, front: crate::front::table::Front) -> Row {
     Row::new(name, arity, front).family("connection", "@connection")
+}
+
+const fn waits(name: &'static str, arity: i8) -> Row {
+    Row::new(name, arity, |ask| wait(ask.args, ask.out))
+        .flags("blocking")
+        .family("generic", "@connection")
+        .tips("request_policy:all_shards response_policy:agg_min")
+        .in_script(|_, args, out| {
+            if let Plan::Wait { .. } = wait(args, out) {
+                reply::integer(out, 0); // no replica has the script's writes yet
+            }
+            Ok(())
+        })
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -112,10 +124,8 @@ pub(super) const ROWS: &[Row] = &[
         Ok(())
     })
     .about("server", "2.6.0", "The time of day here"),
-    row("wait", 3, |ask| wait(ask.args, ask.out))
-        .flags("noscript")
-        .hints("@connection", "request_policy:all_shards response_policy:agg_min")
-        .about("generic", "3.0.0", "Waits until replicas hold the writes of this connection"),
+    waits("wait", 3).since("3.0.0", "Waits until replicas hold the writes of this connection"),
+    waits("waitaof", 4).since("7.2.0", "Waits until replicas have synced the writes of this connection"),
 ];
 
 /// PING and ECHO in a script.
@@ -200,7 +210,7 @@ fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         Redirect::Moved => "cluster",
         Redirect::Proxy => "standalone",
     };
-    for (key, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+    for (key, value) in [("server", "redis"), ("version", &view.redis_version())] {
         reply::bulk(out, key.as_bytes());
         reply::bulk(out, value.as_bytes());
     }
@@ -226,24 +236,26 @@ fn select<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
             ask.session.db = db;
             ask.ok()
         }
-        Err(Stop::Refused(words)) => refuse(ask.out, format_args!("{words}")),
-        Err(Stop::Checked) => syntax_error(ask.out),
+        Err(stop) => refuse(ask.out, format_args!("{}", stop.words())),
     }
 }
 
+/// WAIT and WAITAOF. An acknowledged write is always synced, and replicas count only what they have synced.
 fn wait<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
-    let Some(replicas) = parse_integer(args[1]) else {
-        return refuse(out, format_args!("{NOT_AN_INTEGER}"));
-    };
-    let Some(timeout) = parse_integer(args[2]) else {
-        return refuse(out, format_args!("ERR timeout is not an integer or out of range"));
-    };
-    match u64::try_from(timeout) {
-        Err(_) => refuse(out, format_args!("ERR timeout is negative")),
-        Ok(timeout) => {
-            let replicas = u64::try_from(replicas).unwrap_or(0);
-            let timeout = (timeout > 0).then(|| Duration::from_millis(timeout));
-            Plan::Wait { replicas, timeout }
+    let parse = || -> Result<_, Stop> {
+        match (integer(args[1])?, args.len()) {
+            (replicas, 3) => Ok((replicas.try_into().unwrap_or(0), timeout_ms(args[2])?)),
+            (0 | 1, _) => Ok((at_least(args[2], 0, NOT_POSITIVE)? as u64, timeout_ms(args[3])?)),
+            _ => Err("ERR value is out of range, value must between 0 and 1".into()),
         }
+    };
+    let (replicas, timeout) = match parse() {
+        Ok(parsed) => parsed,
+        Err(stop) => return refuse(out, format_args!("{}", stop.words())),
+    };
+    if args.len() == 4 {
+        reply::array_header(out, 2);
+        reply::integer(out, 1);
     }
+    Plan::Wait { replicas, timeout: Some(timeout).filter(|timeout| !timeout.is_zero()) }
 }

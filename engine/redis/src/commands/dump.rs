@@ -97,7 +97,7 @@ impl RestoreOptions {
 
 fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
     let (args, now_ms, at @ (db, key)) = (job.args, job.now_ms, job.key_in(1)?);
-    let options = RestoreOptions::parse(Options(&args[4..]))?;
+    let (options, dialect) = (RestoreOptions::parse(Options(&args[4..]))?, job.dialect());
     let (keys, out) = job.write()?;
     if !options.replaces && !options.adds_groups && keys.exists(db, key) {
         return Err("BUSYKEY Target key name already exists.".into());
@@ -109,7 +109,7 @@ fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
         _ => now_ms,
     };
     let deadline = NonZeroU64::new(start.saturating_add(ttl).min(i64::MAX.cast_unsigned()));
-    let value = Checked::new(Payload::open(args[3])?)?;
+    let value = Checked::new(Payload::open(args[3])?, dialect)?;
     reply::ok(out);
     if options.adds_groups {
         value.store_groups(keys, at)?;

@@ -57,7 +57,7 @@ pub(super) const ROWS: &[Row] = &[
         .plain(|args| Some(Command::Keys { pattern: args[1] })),
     Row::new("randomkey", 1, on_any)
         .flags("readonly")
-        .hints("@keyspace", "request_policy:all_shards nondeterministic_output")
+        .hints("@keyspace", "request_policy:all_shards response_policy:special nondeterministic_output")
         .about("generic", "1.0.0", "Any key")
         .work(43, Unknown, |job| {
             let db = job.db;
@@ -70,7 +70,7 @@ pub(super) const ROWS: &[Row] = &[
         }),
     Row::new("scan", -2, on_next)
         .flags("readonly")
-        .hints("@keyspace", "nondeterministic_output request_policy:special")
+        .hints("@keyspace", "nondeterministic_output request_policy:special response_policy:special")
         .about("generic", "2.8.0", "Goes through the keys")
         .work(46, Unknown, |job| {
             let (db, cursor, options) = (job.db, cursor(job.args[1])?, ScanOptions::parse(&job.args[2..])?);

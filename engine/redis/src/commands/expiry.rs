@@ -86,12 +86,25 @@ impl Unit {
         units.iter().find(|(name, _)| option.eq_ignore_ascii_case(name.as_bytes())).map(|(_, unit)| *unit)
     }
 
+    /// Its length in milliseconds.
+    pub(super) fn ms(self) -> u16 {
+        if matches!(self, Unit::Seconds | Unit::SecondsSince1970) { 1000 } else { 1 }
+    }
+
+    fn is_relative(self) -> bool {
+        matches!(self, Unit::Seconds | Unit::Milliseconds)
+    }
+
+    /// The milliseconds that a client is told of a deadline: from now on, or since 1970.
+    pub(super) fn shown_ms(self, keys: &dyn Keyspace, at: NonZeroU64, now_ms: u64) -> u64 {
+        if self.is_relative() { at.get().saturating_sub(now_ms) } else { keys.to_wall_ms(at.get()) }
+    }
+
     /// The time that a number asks for.
-    fn time(self, number: &[u8], name: &str) -> Result<AskedTime, Stop> {
+    pub(super) fn time(self, number: &[u8], name: &str) -> Result<AskedTime, Stop> {
         let number = parse_integer(number).ok_or(NOT_AN_INTEGER)?;
-        let factor = if matches!(self, Unit::Seconds | Unit::SecondsSince1970) { 1000 } else { 1 };
-        let ms = number.checked_mul(factor).ok_or_else(|| invalid(name))?;
-        Ok(AskedTime { ms, is_relative: matches!(self, Unit::Seconds | Unit::Milliseconds) })
+        let ms = number.checked_mul(self.ms().into()).ok_or_else(|| invalid(name))?;
+        Ok(AskedTime { ms, is_relative: self.is_relative() })
     }
 
     /// The same where it must lie ahead, or at least after 1970.
@@ -100,7 +113,7 @@ impl Unit {
     }
 }
 
-fn invalid(name: &str) -> Stop {
+pub(super) fn invalid(name: &str) -> Stop {
     format!("ERR invalid expire time in '{name}' command").into()
 }
 
@@ -126,7 +139,7 @@ pub(crate) fn deadline(keys: &mut (impl Keyspace + ?Sized), (db, key): (u8, &[u8
 
 /// The conditions of EXPIRE.
 #[derive(Default)]
-struct Conditions {
+pub(super) struct Conditions {
     never: bool,
     ever: bool,
     later: bool,
@@ -134,7 +147,7 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn parse(options: &[&[u8]]) -> Result<Conditions, Stop> {
+    pub(super) fn parse(options: &[&[u8]]) -> Result<Conditions, Stop> {
         let mut asked = Conditions::default();
         for option in options {
             match option.to_ascii_uppercase().as_slice() {
@@ -154,7 +167,7 @@ impl Conditions {
         Ok(asked)
     }
 
-    fn hold(&self, before: Option<NonZeroU64>, at: NonZeroU64) -> bool {
+    pub(super) fn hold(&self, before: Option<NonZeroU64>, at: NonZeroU64) -> bool {
         match before {
             None => !self.ever && !self.later,
             Some(before) => !self.never && (!self.later || at > before) && (!self.earlier || at < before),
@@ -194,13 +207,8 @@ fn tell(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
         None => -2,
         Some(None) => -1,
         Some(Some(at)) => {
-            let (left_ms, wall_ms) = (at.get().saturating_sub(now_ms), keys.to_wall_ms(at.get()));
-            let time = match unit {
-                Unit::Seconds => left_ms.saturating_add(500) / 1000,
-                Unit::Milliseconds => left_ms,
-                Unit::SecondsSince1970 => wall_ms.saturating_add(500) / 1000,
-                Unit::MillisecondsSince1970 => wall_ms,
-            };
+            let time =
+                unit.shown_ms(keys, at, now_ms).saturating_add((unit.ms() / 2).into()) / u64::from(unit.ms());
             i64::try_from(time).unwrap_or(i64::MAX)
         }
     };

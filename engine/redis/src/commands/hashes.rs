@@ -15,7 +15,7 @@ use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Gives, GivesEach, Light, Shows, Unknown};
 
-const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
+pub(super) const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("hash", "@hash")
 }
 
@@ -159,17 +159,18 @@ fn add(job: &mut Job<'_>) -> Result<(), Stop> {
     let (mut hash, at, keys, out) = job.edit::<Hash>()?;
     let before = hash.get(keys, field).map_or(Some(0), parse_integer);
     let sum = before.ok_or("ERR hash value is not an integer")?.checked_add(by).ok_or(OVERFLOW)?;
-    hash.set(keys, field, format_integer(sum, &mut [0; INTEGER_BYTES_MAX]));
+    hash.update(keys, field, format_integer(sum, &mut [0; INTEGER_BYTES_MAX]));
     hash.save(keys, at, "hincrby");
     reply::integer(out, sum);
     Ok(())
 }
 
 fn add_fraction(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (field, by) = (job.value(2)?, Decimal::increment(job.args[3], "ERR value is NaN or Infinity")?);
+    let (field, by) =
+        (job.value(2)?, Decimal::increment(job.dialect(), job.args[3], "ERR value is NaN or Infinity")?);
     let (mut hash, at, keys, out) = job.edit::<Hash>()?;
     let sum = by.added_to(hash.get(keys, field), "ERR hash value is not a float")?;
-    hash.set(keys, field, sum.as_bytes());
+    hash.update(keys, field, sum.as_bytes());
     hash.save(keys, at, "hincrbyfloat");
     reply::bulk(out, sum.as_bytes());
     Ok(())
@@ -195,8 +196,8 @@ pub(super) fn random<C: Collection>(
 }
 
 fn scan(job: &mut Job<'_>) -> Result<(), Stop> {
-    let scan = Scan::parse(job)?;
+    let (scan, dialect) = (Scan::parse(job, Some("NOVALUES"))?, job.dialect());
     let (hash, keys, out) = job.view::<Hash>()?;
-    scan.answer(hash.scan(keys, scan.cursor, scan.count), Some(reply::bulk), out);
+    scan.answer(hash.scan(keys, scan.cursor, scan.count, dialect), Some(reply::bulk), out);
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! INFO: the state of the server as text, in Redis's sections and under Redis's names.
 
+use crate::DATABASES;
 use crate::base::settings::{Settings, policy_name};
 use crate::exec::calls::CallStatistics;
 use crate::front::plan::{Ask, Plan};
 use crate::front::sentinel::replicas;
 use crate::front::table::Row;
 use crate::front::view::{ClusterView, Redirect, Statistics};
-use crate::{DATABASES, REDIS_VERSION};
 use net::resp::reply;
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -38,7 +38,7 @@ const SECTIONS: [&str; 13] = [
 fn info<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let Ask { args, view, session, out, .. } = ask;
     if session.is_sentinel {
-        let text = format!("# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\n");
+        let text = format!("# Server\r\nredis_version:{}\r\nredis_mode:sentinel\r\n", view.redis_version());
         reply::verbatim(out, *b"txt", text.as_bytes(), session.proto);
         return Plan::Done;
     }
@@ -115,7 +115,7 @@ fn call_lines(section: &str, statistics: &CallStatistics) -> Vec<String> {
     }
 }
 
-fn number(statistics: &Statistics, name: &str) -> u64 {
+pub(super) fn number(statistics: &Statistics, name: &str) -> u64 {
     statistics.metrics.iter().find(|(known, _)| *known == name).map_or(0, |(_, value)| *value)
 }
 
@@ -135,6 +135,7 @@ fn stats(statistics: &Statistics) -> Fields {
         ("total_net_input_bytes", statistics.received_bytes_total.to_string()),
         ("total_net_output_bytes", statistics.sent_bytes_total.to_string()),
         ("rejected_connections", statistics.rejected_total.to_string()),
+        ("expired_subkeys", metric(statistics, "ringraft_expired_fields")),
         ("expired_keys", statistics.expired_keys.to_string()),
         ("evicted_keys", metric(statistics, "ringraft_evicted_keys")),
         ("keyspace_hits", statistics.hits_total.to_string()),
@@ -239,7 +240,7 @@ fn server(statistics: &Statistics, view: &dyn ClusterView) -> Fields {
     let uptime = statistics.uptime.as_secs();
     let mode = if view.redirect() == Redirect::Moved { "cluster" } else { "standalone" };
     vec![
-        ("redis_version", REDIS_VERSION.into()),
+        ("redis_version", view.redis_version()),
         ("redis_git_sha1", "00000000".into()),
         ("redis_git_dirty", "0".into()),
         ("redis_mode", mode.into()),
@@ -262,7 +263,7 @@ fn seconds(time: Duration) -> String {
 }
 
 /// Bytes for people: `1.50M`.
-fn human(bytes: u64) -> String {
+pub(super) fn human(bytes: u64) -> String {
     let units = ["K", "M", "G", "T"];
     let mut unit_bytes = 1024_u64;
     let mut name = None;

@@ -5,6 +5,7 @@ use net::resp::{parse_integer, reply};
 use super::strings::on_many_keys;
 use crate::base::answer::{count, number, value};
 use crate::base::args::database;
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::{Expires, Keyspace, Type, Usage, Value};
@@ -27,7 +28,7 @@ const fn on_many(name: &'static str, flags: &'static str, key_flags: &'static st
 }
 
 /// A subcommand about the key behind it.
-const fn about_key(full_name: &'static str, arity: i8) -> Row {
+pub(super) const fn about_key(full_name: &'static str, arity: i8) -> Row {
     super::sub(full_name, arity, "readonly", on_keys).keys(Keys::SECOND, "RO")
 }
 
@@ -54,15 +55,6 @@ pub(super) const ROWS: &[Row] = &[
     on_many("exists", "readonly fast", "RO")
         .since("1.0.0", "How many of the keys exist")
         .work(32, Light, exists),
-    Row::new("memory", -2, crate::front::plan::container)
-        .about("server", "4.0.0", "What takes memory")
-        .work(56, Light, memory_usage)
-        .with(&[
-            super::help("memory|help", "4.0.0"),
-            about_key("memory|usage", -3)
-                .since("4.0.0", "About how many bytes of memory a key takes, its name aside")
-                .work(56, Light, memory_usage),
-        ]),
     Row::new("move", 3, on_two_databases)
         .flags("write fast")
         .keys(Keys::ONE, "RW access update")
@@ -240,7 +232,8 @@ const SHARED_INTEGERS: i64 = 10_000;
 const SHARED: i64 = i32::MAX as i64;
 
 /// Redis's name for the form that comes closest to a value's.
-fn encoding(keys: &dyn Keyspace, value: Value<'_>) -> &'static str {
+fn encoding(keys: &dyn Keyspace, value: Value<'_>, dialect: Dialect) -> &'static str {
+    let is_small = value.extent().id == 0;
     let are_integers = |set: Set| {
         set.len() <= super::sets::INTEGERS_MAX && set.iter(keys).all(|member| parse_integer(member).is_some())
     };
@@ -248,23 +241,29 @@ fn encoding(keys: &dyn Keyspace, value: Value<'_>) -> &'static str {
         Type::String if parse_integer(value.bytes).is_some() => "int",
         Type::String if value.bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
         Type::Set if Set::of(value).is_ok_and(are_integers) => "intset",
-        kind => kind.encoding(value.extent().id != 0),
+        Type::List | Type::Set if is_small && dialect.is_8() => "listpack",
+        Type::Hash if is_small && value.field_deadline().is_some() => "listpackex",
+        kind => kind.encoding(!is_small),
     }
 }
 
 fn object(job: &mut Job<'_>) -> Result<(), Stop> {
     let asked = ["encoding", "refcount", "freq", "idletime"].into_iter().find(|word| job.is(1, word));
     let asked = asked.filter(|_| job.args.len() == 3).ok_or(crate::SYNTAX)?;
-    let (db, key) = (job.db, job.key(2)?);
+    let (db, key, dialect) = (job.db, job.key(2)?, job.dialect());
     let (keys, out) = job.read()?;
     match (keys.peek(db, key), asked) {
         (None, ..) => value(None, out),
-        (Some(found), "encoding") => reply::bulk(out, encoding(keys, found).as_bytes()),
+        (Some(found), "encoding") => reply::bulk(out, encoding(keys, found, dialect).as_bytes()),
         (Some(found), "refcount") => {
             let integer = found.bytes_of(Type::String).ok().and_then(parse_integer);
             reply::integer(
                 out,
-                if integer.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number)) { SHARED } else { 1 },
+                if !dialect.is_8() && integer.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number)) {
+                    SHARED
+                } else {
+                    1
+                },
             );
         }
         _ => match (keys.usage(db, key), asked) {
@@ -278,19 +277,5 @@ fn object(job: &mut Job<'_>) -> Result<(), Stop> {
             _ => return Err("ERR An LRU maxmemory policy is not selected, idle time not tracked.".into()),
         },
     }
-    Ok(())
-}
-
-fn memory_usage(job: &mut Job<'_>) -> Result<(), Stop> {
-    let is_usage = job.is(1, "USAGE") && matches!(job.args.len(), 3 | 5);
-    if !is_usage || job.args.len() == 5 && !job.is(3, "SAMPLES") {
-        return Err("ERR syntax error".into());
-    }
-    if job.args.len() == 5 && job.integer(4)? < 0 {
-        return Err("ERR syntax error".into());
-    }
-    let (db, key) = (job.db, job.key(2)?);
-    let (keys, out) = job.read()?;
-    number(out, keys.peek(db, key).map(Value::memory_bytes));
     Ok(())
 }

@@ -11,6 +11,7 @@ use crate::base::answer::{BULK_BYTES_MIN, Room, count, no_array, number, value};
 use crate::base::args::{
     NOT_POSITIVE, Options, at_least, element, integer, magnitude, ranks, symmetric, timeout,
 };
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::{Expires, Keyspace, Type};
@@ -34,15 +35,19 @@ const fn moves(name: &'static str, arity: i8) -> Row {
 }
 
 const fn moves_blocking(name: &'static str, arity: i8) -> Row {
-    moves(name, arity).flags("write denyoom noscript blocking").blocks(|args| {
-        Ok(Some(Wants { keys: vec![(args[1], Want::Element)], timeout: timeout(args[args.len() - 1])? }))
+    moves(name, arity).flags("write denyoom blocking").blocks(|args| {
+        Ok(Some(Wants {
+            claims_after_ms: None,
+            keys: vec![(args[1], Want::Element)],
+            timeout: timeout(Dialect::Redis8, args[args.len() - 1])?,
+        }))
     })
 }
 
 const fn pops_blocking(name: &'static str) -> Row {
-    row(name, -3, "write noscript blocking", TAKES)
+    row(name, -3, "write blocking", TAKES)
         .on(Keys::BEFORE_ONE)
-        .blocks(|args| Ok(Pop::one(args, Front)?.wants(&Want::Element)))
+        .blocks(|args| Ok(Pop::one(Dialect::Redis8, args, Front)?.wants(&Want::Element)))
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -54,17 +59,17 @@ pub(super) const ROWS: &[Row] = &[
     row("blmpop", -5, "write blocking movablekeys", TAKES)
         .on(Keys::COUNTED)
         .since("7.0.0", "Takes elements from the first list that has some, or waits")
-        .blocks(|args| Ok(Pop::many_blocking(args, ENDS)?.wants(&Want::Element)))
-        .work(81, Takes, |job| pop_any(job, &Pop::many_blocking(job.args, ENDS)?)),
+        .blocks(|args| Ok(Pop::many_blocking(Dialect::Redis8, args, ENDS)?.wants(&Want::Element)))
+        .work(81, Takes, |job| pop_any(job, &Pop::many_blocking(job.dialect(), job.args, ENDS)?)),
     pops_blocking("blpop").since("2.0.0", "Takes the first element, or waits for one").work(
         82,
         Takes,
-        |job| pop_any(job, &Pop::one(job.args, Front)?),
+        |job| pop_any(job, &Pop::one(job.dialect(), job.args, Front)?),
     ),
     pops_blocking("brpop").since("2.0.0", "Takes the last element, or waits for one").work(
         83,
         Takes,
-        |job| pop_any(job, &Pop::one(job.args, Back)?),
+        |job| pop_any(job, &Pop::one(job.dialect(), job.args, Back)?),
     ),
     moves_blocking("brpoplpush", 4)
         .since("2.2.0", "Moves the last element to the front of a list, or waits for one")
@@ -226,7 +231,7 @@ fn move_as_told(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn move_element(job: &mut Job<'_>, (from_end, to_end): (End, End), timeout_at: usize) -> Result<(), Stop> {
-    job.args.get(timeout_at).map(|arg| timeout(arg)).transpose()?;
+    job.args.get(timeout_at).map(|arg| timeout(job.dialect(), arg)).transpose()?;
     let (from, to, room, is_skipped) = (job.key_in(1)?, job.key_in(2)?, job.room, job.skipped == [true]);
     let (keys, out) = job.write()?;
     let mut source = if is_skipped { List::default() } else { List::open(keys, from)? };

@@ -6,12 +6,14 @@ mod bitfields;
 mod bits;
 pub(crate) mod client;
 mod cluster;
+mod comparing;
 mod config;
 mod connection;
 pub(crate) mod docs;
 mod dump;
 mod everywhere;
 mod expiry;
+mod field_expiry;
 mod functions;
 mod geo;
 mod hashes;
@@ -20,6 +22,7 @@ mod info;
 mod keys;
 mod lcs;
 mod lists;
+mod memory;
 mod no_ops;
 mod numbers;
 mod pops;
@@ -52,12 +55,14 @@ pub(crate) const FILES: &[&[Row]] = &[
     bits::ROWS,
     client::ROWS,
     cluster::ROWS,
+    comparing::ROWS,
     config::ROWS,
     connection::ROWS,
     docs::ROWS,
     dump::ROWS,
     everywhere::ROWS,
     expiry::ROWS,
+    field_expiry::ROWS,
     functions::ROWS,
     geo::ROWS,
     hashes::ROWS,
@@ -65,6 +70,7 @@ pub(crate) const FILES: &[&[Row]] = &[
     info::ROWS,
     keys::ROWS,
     lists::ROWS,
+    memory::ROWS,
     numbers::ROWS,
     pubsub::ROWS,
     scripting::ROWS,
@@ -74,6 +80,7 @@ pub(crate) const FILES: &[&[Row]] = &[
     sorted_sets::ROWS,
     sorted_sets::combining::ROWS,
     sorted_sets::ranges::ROWS,
+    streams::deleting::ROWS,
     streams::entries::ROWS,
     streams::groups::ROWS,
     streams::info::ROWS,
@@ -95,6 +102,7 @@ const GROWS: &str = "write denyoom";
 const GROWS_FAST: &str = "write denyoom fast";
 
 /// Tips that many commands have.
+const ON_ALL: &str = "request_policy:all_nodes response_policy:all_succeeded";
 const RANDOM: &str = "nondeterministic_output";
 const UNORDERED: &str = "nondeterministic_output_order";
 

@@ -3,8 +3,10 @@
 use net::resp::{parse_integer, reply};
 
 use crate::base::args::{NOT_A_FLOAT, float};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
+use crate::base::floats::hexadecimal;
 use crate::data::keyspace::Expires;
 use crate::entry::command::Command;
 use crate::exec::strings::add;
@@ -54,7 +56,7 @@ fn add_to(job: &mut Job<'_>, by: i64) -> Result<(), Stop> {
 const NO_NUMBER: &str = "ERR increment would produce NaN or Infinity";
 
 fn add_fraction(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key, by) = (job.db, job.key(1)?, Decimal::increment(job.args[2], NO_NUMBER)?);
+    let (db, key, by) = (job.db, job.key(1)?, Decimal::increment(job.dialect(), job.args[2], NO_NUMBER)?);
     let (keys, out) = job.write()?;
     let sum = by.added_to(keys.string(db, key)?, NOT_A_FLOAT)?;
     keys.put(db, key, sum.as_bytes(), Expires::AsBefore);
@@ -81,8 +83,9 @@ impl Decimal {
     const ZERO: Decimal = Decimal::Exact(0);
 
     /// What a command is to add. An infinity is refused in these words.
-    pub(super) fn increment(arg: &[u8], infinite: &'static str) -> Result<Decimal, Stop> {
-        Decimal::parse(arg).ok_or_else(|| {
+    pub(super) fn increment(dialect: Dialect, arg: &[u8], infinite: &'static str) -> Result<Decimal, Stop> {
+        let in_hex = || Decimal::parse(hexadecimal(arg).filter(|_| dialect.is_8())?.to_string().as_bytes());
+        Decimal::parse(arg).or_else(in_hex).ok_or_else(|| {
             if float(arg).is_some_and(f64::is_infinite) { infinite } else { NOT_A_FLOAT }.into()
         })
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::SYNTAX;
 use crate::base::args::{Options, at_least, is, timeout};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Collection, End, KeyIn};
@@ -28,9 +29,9 @@ pub(super) struct Pop<'s, 'a> {
 
 impl<'s, 'a> Pop<'s, 'a> {
     /// As BLPOP has them: keys, and a timeout.
-    pub(super) fn one(args: &'s [&'a [u8]], end: End) -> Result<Pop<'s, 'a>, Stop> {
+    pub(super) fn one(dialect: Dialect, args: &'s [&'a [u8]], end: End) -> Result<Pop<'s, 'a>, Stop> {
         let (last, keys) = args[1..].split_last().ok_or(SYNTAX)?;
-        Ok(Pop { keys, timeout: timeout(last)?, end, count: None })
+        Ok(Pop { keys, timeout: timeout(dialect, last)?, end, count: None })
     }
 
     /// As LMPOP has them.
@@ -48,15 +49,20 @@ impl<'s, 'a> Pop<'s, 'a> {
     }
 
     /// The same behind a timeout.
-    pub(super) fn many_blocking(args: &'s [&'a [u8]], names: EndNames) -> Result<Pop<'s, 'a>, Stop> {
+    pub(super) fn many_blocking(
+        dialect: Dialect,
+        args: &'s [&'a [u8]],
+        names: EndNames,
+    ) -> Result<Pop<'s, 'a>, Stop> {
         let pop = Pop::many(&args[1..], names)?;
-        Ok(Pop { timeout: timeout(args[1])?, ..pop })
+        Ok(Pop { timeout: timeout(dialect, args[1])?, ..pop })
     }
 
     pub(super) fn wants(&self, want: &Want) -> Option<Wants<'a>> {
         Some(Wants {
             keys: self.keys.iter().map(|key| (*key, want.clone())).collect(),
             timeout: self.timeout,
+            claims_after_ms: None,
         })
     }
 

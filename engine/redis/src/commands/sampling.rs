@@ -74,16 +74,30 @@ pub(super) struct Scan<'a> {
     pub(super) cursor: u64,
     pub(super) count: usize,
     pattern: Option<&'a [u8]>,
+    is_bare: bool,
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn parse(job: &Job<'a>) -> Result<Scan<'a>, Stop> {
-        let (cursor, options) = (cursor(job.args[2])?, ScanOptions::parse(&job.args[3..])?);
+    /// `bare` is the option that leaves the values out.
+    pub(super) fn parse(job: &Job<'a>, bare: Option<&str>) -> Result<Scan<'a>, Stop> {
+        let (cursor, mut rest, mut pairs) = (cursor(job.args[2])?, Options(&job.args[3..]), Vec::new());
+        let mut is_bare = false;
+        while !rest.is_empty() {
+            if bare.is_some_and(|word| rest.flag(word)) {
+                job.needs(3)?;
+                is_bare = true;
+            } else if job.dialect().is_8() && rest.flag("NOVALUES") {
+                return Err("ERR NOVALUES option can only be used in HSCAN".into());
+            } else {
+                pairs.extend(rest.0.split_off(..rest.0.len().min(2)).unwrap_or_default());
+            }
+        }
+        let options = ScanOptions::parse(&pairs)?;
         if options.kind.is_some() {
             return Err(SYNTAX.into());
         }
         let pattern = options.pattern.filter(|pattern| pattern != b"*");
-        Ok(Scan { cursor, count: options.count.min(SCAN_COUNT_MAX) as usize, pattern })
+        Ok(Scan { cursor, count: options.count.min(SCAN_COUNT_MAX) as usize, pattern, is_bare })
     }
 
     /// Answers the next cursor and the elements that match, with their values if there is a way to write them.
@@ -93,6 +107,7 @@ impl<'a> Scan<'a> {
         value: Option<fn(&mut Vec<u8>, V)>,
         out: &mut Vec<u8>,
     ) {
+        let value = value.filter(|_| !self.is_bare);
         found.retain(|(name, _)| self.pattern.is_none_or(|pattern| glob::matches(pattern, name)));
         reply::array_header(out, 2);
         reply::bulk(out, next.to_string().as_bytes());

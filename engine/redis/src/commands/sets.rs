@@ -27,77 +27,71 @@ const fn combines(name: &'static str, summary: &'static str) -> Row {
     row(name, -2, READS, "RO access").on(Keys::ALL).tips(UNORDERED).since("1.0.0", summary)
 }
 
-const fn stores(name: &'static str, key_flags: &'static str, summary: &'static str) -> Row {
-    row(name, -3, GROWS, key_flags).on(Keys::ALL).since("1.0.0", summary)
+const fn stores(name: &'static str, summary: &'static str) -> Row {
+    row(name, -3, GROWS, "OW update; RO access").on(Keys::ALL).since("1.0.0", summary)
 }
 
-pub(super) const ROWS: &[Row] = &[
-    row("sadd", -3, GROWS_FAST, "RW insert")
-        .since("1.0.0", "Adds members")
-        .on_field()
-        .no_op(no_ops::add_members)
-        .short()
-        .work(102, Light, |job| change(job, Set::add)),
-    row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").work(
-        103,
-        Light,
-        length::<Set>,
-    ),
-    combines("sdiff", "The members that only the first set has")
-        .work(104, Shows, |job| show(job, difference)),
-    stores("sdiffstore", "OW update; RO access", "Stores the difference of sets")
-        .work(105, Stores, |job| store(job, difference)),
-    combines("sinter", "The members that all sets have").work(106, Shows, |job| show(job, intersection)),
-    row("sintercard", -3, "readonly movablekeys", "RO access")
-        .on(Keys::COUNTED_FIRST)
-        .since("7.0.0", "How many members all sets have")
-        .work(107, Light, count_common),
-    stores("sinterstore", "RW update; RO access", "Stores the intersection of sets").work(
-        108,
-        Stores,
-        |job| store(job, intersection),
-    ),
-    row("sismember", 3, READS_FAST, "RO").since("1.0.0", "Whether a set has a member").on_field().work(
-        109,
-        Light,
-        |job| contains(job, false),
-    ),
-    row("smembers", 2, READS, "RO access").tips(UNORDERED).since("1.0.0", "All members").work(
-        110,
-        Shows,
-        |job| show(job, difference),
-    ),
-    row("smismember", -3, READS_FAST, "RO access").since("6.2.0", "Which of some members a set has").work(
-        111,
-        Light,
-        |job| contains(job, true),
-    ),
-    row("smove", 4, WRITES_FAST, "RW access delete; RW insert")
-        .on(Keys::TWO)
-        .since("1.0.0", "Moves a member to another set")
-        .work(112, Light, move_member),
-    row("spop", -2, WRITES_FAST, "RW access delete")
-        .tips(RANDOM)
-        .since("1.0.0", "Takes random members")
-        .no_op(no_ops::pop)
-        .work(113, Pops, pop),
-    row("srandmember", -2, READS, "RO access")
-        .tips(RANDOM)
-        .since("1.0.0", "Random members")
-        .work(114, Unknown, random),
-    row("srem", -3, WRITES_FAST, "RW delete").since("1.0.0", "Removes members").on_field().short().work(
-        115,
-        Light,
-        |job| change(job, Set::remove),
-    ),
-    row("sscan", -3, READS, "RO access")
-        .tips(RANDOM)
-        .since("2.8.0", "Goes through a set")
-        .work(116, Shows, scan),
-    combines("sunion", "The members that any set has").work(117, Shows, |job| show(job, union)),
-    stores("sunionstore", "OW update; RO access", "Stores the union of sets")
-        .work(118, Stores, |job| store(job, union)),
-];
+pub(super) const ROWS: &[Row] =
+    &[
+        row("sadd", -3, GROWS_FAST, "RW insert")
+            .since("1.0.0", "Adds members")
+            .on_field()
+            .no_op(no_ops::add_members)
+            .short()
+            .work(102, Light, |job| change(job, Set::add)),
+        row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").work(
+            103,
+            Light,
+            length::<Set>,
+        ),
+        combines("sdiff", "The members that only the first set has")
+            .work(104, Shows, |job| show(job, difference)),
+        stores("sdiffstore", "Stores the difference of sets").work(105, Stores, |job| store(job, difference)),
+        combines("sinter", "The members that all sets have").work(106, Shows, |job| show(job, intersection)),
+        row("sintercard", -3, "readonly movablekeys", "RO access")
+            .on(Keys::COUNTED_FIRST)
+            .since("7.0.0", "How many members all sets have")
+            .work(107, Light, count_common),
+        stores("sinterstore", "Stores the intersection of sets")
+            .work(108, Stores, |job| store(job, intersection)),
+        row("sismember", 3, READS_FAST, "RO").since("1.0.0", "Whether a set has a member").on_field().work(
+            109,
+            Light,
+            |job| contains(job, false),
+        ),
+        row("smembers", 2, READS, "RO access").tips(UNORDERED).since("1.0.0", "All members").work(
+            110,
+            Shows,
+            |job| show(job, difference),
+        ),
+        row("smismember", -3, READS_FAST, "RO access")
+            .since("6.2.0", "Which of some members a set has")
+            .work(111, Light, |job| contains(job, true)),
+        row("smove", 4, WRITES_FAST, "RW access delete; RW insert")
+            .on(Keys::TWO)
+            .since("1.0.0", "Moves a member to another set")
+            .work(112, Light, move_member),
+        row("spop", -2, WRITES_FAST, "RW access delete")
+            .tips(RANDOM)
+            .since("1.0.0", "Takes random members")
+            .no_op(no_ops::pop)
+            .work(113, Pops, pop),
+        row("srandmember", -2, READS, "RO access")
+            .tips(RANDOM)
+            .since("1.0.0", "Random members")
+            .work(114, Unknown, random),
+        row("srem", -3, WRITES_FAST, "RW delete").since("1.0.0", "Removes members").on_field().short().work(
+            115,
+            Light,
+            |job| change(job, Set::remove),
+        ),
+        row("sscan", -3, READS, "RO access")
+            .tips(RANDOM)
+            .since("2.8.0", "Goes through a set")
+            .work(116, Shows, scan),
+        combines("sunion", "The members that any set has").work(117, Shows, |job| show(job, union)),
+        stores("sunionstore", "Stores the union of sets").work(118, Stores, |job| store(job, union)),
+    ];
 
 /// Redis keeps up to so many integers in their order, and programs have come to expect that.
 pub(super) const INTEGERS_MAX: usize = 512;
@@ -189,9 +183,9 @@ fn random(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn scan(job: &mut Job<'_>) -> Result<(), Stop> {
-    let scan = Scan::parse(job)?;
+    let (scan, dialect) = (Scan::parse(job, None)?, job.dialect());
     let (set, keys, out) = job.view::<Set>()?;
-    scan.answer(set.0.scan(keys, scan.cursor, scan.count), None, out);
+    scan.answer(set.0.scan(keys, scan.cursor, scan.count, dialect), None, out);
     Ok(())
 }
 

@@ -1,15 +1,15 @@
 //! Strings.
 
-use std::num::NonZeroU64;
-
 use net::resp::{parse_integer, reply};
 
-use super::expiry::{Unit, deadline};
+use super::comparing::Comparison;
+use super::expiry::{AskedTime, Unit, deadline};
 use crate::base::answer::{count, value};
+use crate::base::args::{at_least, is};
 use crate::base::errors::Stop;
 use crate::base::limits::VALUE_BYTES_MAX;
 use crate::base::slot::key_slot;
-use crate::data::keyspace::Expires;
+use crate::data::keyspace::{Expires, Keyspace};
 use crate::entry::command::{Command, Condition, List};
 use crate::exec::strings::{append_to, get_and_delete, offsets, put, put_new, store, write_range};
 use crate::exec::work::Job;
@@ -19,13 +19,13 @@ use crate::front::table::Row;
 use crate::front::view::Redirect;
 use crate::spec::Cost::{Edits, ExtendsBytes, Gives, Light, Unknown};
 use crate::spec::Keys;
-use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER, TOO_LONG};
+use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER, SYNTAX, TOO_LONG};
 use raft::GroupId;
 
 /// The longest string of Redis. Beyond it the error is in Redis's words.
 const REDIS_BYTES_MAX: u64 = 512 << 20;
 
-const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
+pub(super) const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     super::on_key(name, arity, flags, key_flags).family("string", "@string")
 }
 
@@ -79,10 +79,17 @@ pub(super) const ROWS: &[Row] = &[
             let is_plain = args[1..].iter().all(|arg| arg.len() <= VALUE_BYTES_MAX);
             is_plain.then(|| Command::MSet { pairs: List::slice(&args[1..]) })
         }),
+    row("msetex", -4, "write denyoom movablekeys", "OW update")
+        .on(Keys::COUNTED_PAIRS)
+        .tips("request_policy:multi_shard response_policy:all_succeeded")
+        .since("8.4.0", "Sets keys that expire together")
+        .short()
+        .level(3)
+        .work(186, Light, mset_ex),
     Row::new("msetnx", -3, on_pairs)
         .flags("write denyoom")
         .keys(Keys::PAIRS, "OW insert")
-        .hints("@string", "request_policy:multi_shard response_policy:agg_min")
+        .hints("@string", "")
         .about("string", "1.0.1", "Sets keys if none of them exists")
         .short()
         .work(15, Light, msetnx),
@@ -93,7 +100,10 @@ pub(super) const ROWS: &[Row] = &[
         .work(16, Light, |job| set_ex(job, Unit::Milliseconds)),
     row("set", -3, "write denyoom", "RW access update variable_flags")
         .since("1.0.0", "Sets a key")
-        .narrower_key_flags(|args| (!gets(args)).then_some("OW update"))
+        .narrower_key_flags(|args| {
+            let compares = Options::of_set(args).is_some_and(|options| options.comparison.is_some());
+            (!gets(args)).then_some(if compares { "RW update" } else { "OW update" })
+        })
         .short_if(|args| !gets(args))
         .overwrites(overwrites)
         .work(17, Gives, set)
@@ -136,73 +146,118 @@ fn plain_range<'a>(args: &'a [&'a [u8]]) -> Option<Command<'a>> {
 
 fn short_set<'a>(args: &'a [&'a [u8]]) -> Option<Command<'a>> {
     let value = plain_value(args[2])?;
-    let options = Options::parse(&args[3..], |_, _| None)?;
+    let options =
+        Options::of_set(args).filter(|options| options.expiry.is_none() && options.comparison.is_none())?;
     Some(Command::Set { key: args[1], value, condition: options.condition, get: options.get })
 }
 
-/// The options of SET.
-struct Options {
+/// The options of SET, MSETEX and GETEX.
+#[derive(Default)]
+struct Options<'a> {
     condition: Condition,
+    comparison: Option<(Comparison, &'a [u8])>,
     get: bool,
-    expires: Expires,
+    /// The option about the deadline. KEEPTTL and PERSIST have no time.
+    expiry: Option<Option<(Unit, &'a [u8])>>,
+    /// That option stands twice, which release 0.2 refuses.
+    is_repeated: bool,
 }
 
-impl Options {
-    /// `expiry` reads an option with its number; `None`: they make no sense.
-    fn parse<'a>(
-        options: &[&'a [u8]],
-        mut expiry: impl FnMut(&'a [u8], Option<&'a [u8]>) -> Option<Expires>,
-    ) -> Option<Options> {
-        let mut parsed = Options { condition: Condition::Always, get: false, expires: Expires::Never };
-        let mut options = options.iter();
-        while let Some(option) = options.next() {
-            let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-            if is("NX") && parsed.condition != Condition::Present {
+impl<'a> Options<'a> {
+    /// `timeless` is the command's option about the deadline that has no time. `None`: the options make no sense.
+    #[inline]
+    fn parse(mut words: &[&'a [u8]], timeless: &str) -> Option<Options<'a>> {
+        let mut parsed = Options::default();
+        while let Some(&word) = words.split_off_first() {
+            let unit = Unit::of_option(word);
+            if unit.is_some() || is(word, timeless) {
+                let time = if let Some(unit) = unit { Some((unit, *words.split_off_first()?)) } else { None };
+                let before = parsed.expiry.replace(time);
+                parsed.is_repeated = before.is_some();
+                before.is_none_or(|before| before.map(|(unit, _)| unit) == unit).then_some(())?;
+            } else if is(word, "NX") && parsed.condition != Condition::Present {
                 parsed.condition = Condition::Absent;
-            } else if is("XX") && parsed.condition != Condition::Absent {
+            } else if is(word, "XX") && parsed.condition != Condition::Absent {
                 parsed.condition = Condition::Present;
-            } else if is("GET") {
+            } else if is(word, "GET") {
                 parsed.get = true;
-            } else if parsed.expires != Expires::Never {
-                return None;
-            } else if is("KEEPTTL") {
-                parsed.expires = expiry(option, None)?;
             } else {
-                parsed.expires = expiry(option, Some(options.next()?))?;
+                let comparison =
+                    Comparison::of_option(word).filter(|_| parsed.condition == Condition::Always)?;
+                let before = parsed.comparison.replace((comparison, words.split_off_first()?));
+                before.is_none_or(|(before, _)| before == comparison).then_some(())?;
             }
         }
         Some(parsed)
     }
+
+    #[inline]
+    fn of_set(args: &[&'a [u8]]) -> Option<Options<'a>> {
+        Options::parse(args.get(3..)?, "KEEPTTL")
+    }
+
+    /// Whether they ask nothing about the key's present value.
+    fn are_blind(&self) -> bool {
+        self.condition == Condition::Always && self.comparison.is_none() && !self.get
+    }
+
+    /// Checks them for the cluster's level, and answers their time.
+    fn check(&self, job: &Job<'_>) -> Result<Option<AskedTime>, Stop> {
+        if self.is_repeated || self.comparison.is_some() {
+            job.needs(3)?;
+        }
+        self.expiry.flatten().map(|(unit, number)| unit.positive(number, job.name)).transpose()
+    }
+
+    fn expires(&self, asked: Option<AskedTime>, keys: &dyn Keyspace, name: &str) -> Result<Expires, Stop> {
+        match asked {
+            Some(asked) => asked.in_group(keys, name).map(Expires::At),
+            None => Ok(if self.expiry.is_some() { Expires::AsBefore } else { Expires::Never }),
+        }
+    }
 }
 
 fn set(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (key, value) = (job.key(1)?, job.value(2)?);
-    // The time is the log's, which nobody knows before: now only whether the numbers make sense.
-    let mut asked: Option<(Unit, &[u8])> = None;
-    let options = Options::parse(&job.args[3..], |option, number| match number {
-        None => Some(Expires::AsBefore),
-        Some(number) => {
-            asked = Some((Unit::of_option(option)?, number));
-            Some(Expires::At(NonZeroU64::MIN))
-        }
-    });
-    let options = options.ok_or("ERR syntax error")?;
-    let asked = asked.map(|(unit, number)| unit.positive(number, job.name)).transpose()?;
-    let (db, name) = (job.db, job.name);
+    let (db, name, key, new) = (job.db, job.name, job.key(1)?, job.value(2)?);
+    let options = Options::of_set(job.args).ok_or(SYNTAX)?;
+    let asked = options.check(job)?;
     let (keys, out) = job.write()?;
-    let expires = match asked {
-        Some(asked) => Expires::At(asked.in_group(keys, name)?),
-        None => options.expires,
-    };
-    put(keys, (db, key), value, options.condition, options.get, expires, out)
+    let expires = options.expires(asked, keys, name)?;
+    if let Some((comparison, given)) = options.comparison {
+        let old = keys.string(db, key)?;
+        if !comparison.holds(old, given)? {
+            value(old.filter(|_| options.get), out);
+            return Ok(());
+        }
+    }
+    put(keys, (db, key), new, options.condition, options.get, expires, out)
+}
+
+fn mset_ex(job: &mut Job<'_>) -> Result<(), Stop> {
+    const BAD_COUNT: &str = "ERR invalid numkeys value";
+    let (db, name, len) = (job.db, job.name, at_least(job.args[1], 1, BAD_COUNT)?);
+    i32::try_from(len).map_err(|_| BAD_COUNT)?;
+    let (words, options) =
+        job.args[2..].split_at_checked(2 * len).ok_or("ERR wrong number of key-value pairs")?;
+    let options =
+        Options::parse(options, "KEEPTTL").filter(|options| options.comparison.is_none() && !options.get);
+    let options = options.ok_or(SYNTAX)?;
+    (1..=len).try_for_each(|pair| job.key(2 * pair).and(job.value(2 * pair + 1)).map(drop))?;
+    let (asked, (pairs, _)) = (options.check(job)?, words.as_chunks());
+    let (keys, out) = job.write()?;
+    let (expires, must_exist) =
+        (options.expires(asked, keys, name)?, options.condition == Condition::Present);
+    let holds = options.are_blind() || pairs.iter().all(|[key, _]| keys.exists(db, key) == must_exist);
+    if holds {
+        pairs.iter().for_each(|[key, value]| store(keys, (db, key), value, expires));
+    }
+    count(out, holds.into());
+    Ok(())
 }
 
 /// Whether a SET stores its value whatever the key holds.
 fn overwrites(args: &[&[u8]]) -> bool {
-    let Some(options) = args.get(3..) else { return false };
-    // KEEPTTL has no number.
-    let options = Options::parse(options, |_, number| number.map(|_| Expires::At(NonZeroU64::MIN)));
-    options.is_some_and(|options| options.condition == Condition::Always && !options.get)
+    Options::of_set(args).is_some_and(|options| options.are_blind() && options.expiry != Some(None))
 }
 
 /// Whether a SET has the option GET.
@@ -249,18 +304,11 @@ fn get_del(job: &mut Job<'_>) -> Result<(), Stop> {
 
 fn get_ex(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key, name) = (job.db, job.key(1)?, job.name);
-    let asked = match job.args[2..] {
-        [] => None,
-        [persist] if persist.eq_ignore_ascii_case(b"PERSIST") => Some(None),
-        [option, number] => {
-            let unit = Unit::of_option(option).ok_or("ERR syntax error")?;
-            Some(Some(unit.positive(number, name)?))
-        }
-        _ => return Err("ERR syntax error".into()),
-    };
+    let options = Options::parse(&job.args[2..], "PERSIST").filter(Options::are_blind).ok_or(SYNTAX)?;
+    let asked = options.check(job)?;
     let (keys, out) = job.write()?;
     value(keys.string(db, key)?, out);
-    if let Some(asked) = asked {
+    if options.expiry.is_some() {
         let at = asked.map(|asked| asked.in_group(keys, name)).transpose()?;
         deadline(keys, (db, key), at);
     }

@@ -5,6 +5,7 @@
 
 use net::resp::reply;
 
+use crate::base::dialect::Dialect;
 use crate::base::slot::key_slot;
 use crate::entry::codec::{encode_batch, encode_exec};
 use crate::entry::command::{Call, Command, List};
@@ -78,7 +79,7 @@ fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         watch.is_broken = true;
         return refuse(ask.out, format_args!("{CROSSED}"));
     }
-    watch.token = token;
+    (watch.token, watch.keys) = (token, watch.keys + keys.len());
     let (db, keys) = (ask.session.db, List::slice(keys));
     let command = match previous {
         Some(previous) => Command::WatchMore { previous, token, db, keys },
@@ -134,6 +135,7 @@ fn plan_queued<'a>(
             let mut answer = Vec::new();
             answered.push(match plan(session, &args, view, &mut answer) {
                 Plan::Done => Some(answer),
+                Plan::Wait { .. } => Some([&answer[..], b":0\r\n"].concat()),
                 _ => error("ERR this command is not carried out within a transaction"),
             });
             continue;
@@ -163,12 +165,8 @@ fn plan_queued<'a>(
     }
     let words: Vec<Vec<&[u8]>> =
         calls.iter().map(|(_, _, words)| words[1..].iter().map(Vec::as_slice).collect()).collect();
-    let calls = calls.iter().zip(&words).map(|((number, db, _), args)| Call {
-        time_ms: 0,
-        writes: true,
-        db: *db,
-        number: *number,
-        args: List::slice(args),
+    let calls = calls.iter().zip(&words).map(|((number, db, _), args)| {
+        Call::writing(Dialect::at(view.level()), *db, *number, List::slice(args))
     });
     let (way, bytes) = match needs_leader {
         true => (Way::Run, encode_exec(watch.map_or(0, |watch| watch.token), calls)),

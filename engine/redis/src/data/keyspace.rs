@@ -11,7 +11,7 @@ use crate::base::events::Class;
 use crate::base::hash::Position;
 use crate::base::limits::Limits;
 use crate::base::pack::Pack;
-use crate::data::types::Extent;
+use crate::data::types::{Extent, Hash};
 
 /// The most bytes of all function libraries together. They stand in the head of each checkpoint.
 pub const LIBRARIES_BYTES_MAX: usize = 8 << 20;
@@ -98,6 +98,12 @@ impl<'k> Value<'k> {
         }
     }
 
+    /// The earliest deadline of a field, if it is a hash with one.
+    #[inline]
+    pub fn field_deadline(self) -> Option<NonZeroU64> {
+        if self.kind == Type::Hash { Hash::first_deadline(self.bytes) } else { None }
+    }
+
     /// About how much memory it takes with its parts, the key's name aside.
     #[inline]
     pub fn memory_bytes(self) -> u64 {
@@ -176,7 +182,7 @@ pub struct Watched {
     pub db: u8,
     /// The key.
     pub key: Vec<u8>,
-    /// When it expires, if it was there and does: then it changes.
+    /// When it or one of its fields expires, if it was there and does: then it changes.
     pub expires: Option<NonZeroU64>,
 }
 
@@ -208,6 +214,9 @@ pub trait Keyspace: Parts {
 
     /// Frees the memory of some of the keys that have expired.
     fn remove_expired(&mut self);
+
+    /// Counts expired fields that were removed, for INFO.
+    fn note_expired_fields(&mut self, _count: usize) {}
 
     /// What stands under a key, for a look at its type or its expiry.
     fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>>;

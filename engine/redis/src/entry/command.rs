@@ -1,5 +1,6 @@
 //! The commands of the key-value machine. They borrow their bytes from a request or from an entry.
 
+use crate::base::dialect::Dialect;
 use crate::base::limits::{DATABASES, Limits};
 pub use crate::base::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::entry::codec::Reader;
@@ -65,9 +66,14 @@ pub enum Command<'a> {
     Exec { watch: u64, batch: Batch<'a> },
     /// An encoded `Run` or `Exec` whose scripts have the rights of a user, and may find memory full.
     Restricted { user: &'a [u8], is_out_of_memory: bool, command: &'a [u8] },
+    /// An encoded `Run`, `Exec` or `Restricted` whose answer [carries](crate::Carrying) its scripts' commands, for MONITOR. It
+    /// needs feature level 3.
+    Monitored { command: &'a [u8] },
     /// `Time`, and the keys that the leader evicts, each behind a byte for its database. With `is_volatile` a
     /// key that has lost its deadline stays.
     Evict { ms: u64, is_volatile: bool, keys: List<'a> },
+    /// `Time`, and hashes that lose some of their expired fields, named as for `Evict`. It needs feature level 3.
+    Prune { ms: u64, keys: List<'a> },
     /// Advances the group's clock. A leader proposes it when a key expires.
     Time { ms: u64 },
     /// The group's time is `ms`, and runs `ahead_ms` ahead of the wall clock from here on. It needs feature level 3.
@@ -87,6 +93,9 @@ pub enum Command<'a> {
     Unwatch { token: u64 },
 }
 
+/// The bit of a call's number that names its dialect.
+pub(crate) const REDIS_8: u16 = 1 << 15;
+
 /// A command by its number in the [table](crate::table).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Call<'a> {
@@ -96,13 +105,30 @@ pub struct Call<'a> {
     pub writes: bool,
     /// The database.
     pub db: u8,
-    /// Which command.
+    /// Which command. The highest bit is set in the [dialect](Call::dialect) of Redis 8, and lookups ignore it.
     pub number: u16,
     /// The arguments behind its name.
     pub args: List<'a>,
 }
 
 impl<'a> Call<'a> {
+    /// A call that may write, before it has its time.
+    pub fn writing(dialect: Dialect, db: u8, number: u16, args: List<'a>) -> Call<'a> {
+        Call {
+            time_ms: 0,
+            writes: true,
+            db,
+            number: if dialect.is_8() { number | REDIS_8 } else { number },
+            args,
+        }
+    }
+
+    /// The release of Redis that it follows.
+    #[inline]
+    pub fn dialect(&self) -> Dialect {
+        if self.number & REDIS_8 == 0 { Dialect::Redis7 } else { Dialect::Redis8 }
+    }
+
     /// Its key and its first field or member, if it looks that up in a hash or a set.
     pub fn field(&self) -> Option<(&'a [u8], &'a [u8])> {
         let mut args = self.args.iter();
@@ -169,7 +195,10 @@ impl<'a> Batch<'a> {
 impl Command<'_> {
     /// Whether the group's leader [decides](crate::Decider) it, and logs only what it writes.
     pub fn is_run(&self) -> bool {
-        matches!(self, Command::Run(_) | Command::Exec { .. } | Command::Restricted { .. })
+        matches!(
+            self,
+            Command::Run(_) | Command::Exec { .. } | Command::Restricted { .. } | Command::Monitored { .. }
+        )
     }
 
     /// Whether it may change the state and so goes through the log.
@@ -195,6 +224,7 @@ impl Command<'_> {
                 | Command::Wait(_)
                 | Command::Limited { .. }
                 | Command::Evict { .. }
+                | Command::Prune { .. }
         )
     }
 }
@@ -232,7 +262,9 @@ impl<'a> Command<'a> {
             | Command::SetRange { key, .. }
             | Command::IncrBy { key, .. }
             | Command::GetDel { key } => name(0, key, true),
-            Command::Evict { keys, .. } => keys.in_databases().for_each(|(db, key)| name(db, key, true)),
+            Command::Evict { keys, .. } | Command::Prune { keys, .. } => {
+                keys.in_databases().for_each(|(db, key)| name(db, key, true))
+            }
             Command::Del { keys } => keys.iter().for_each(|key| name(0, key, true)),
             _ => {}
         }
@@ -247,7 +279,7 @@ impl<'a> Command<'a> {
             Command::Del { keys } | Command::MGet { keys } | Command::Exists { keys } => keys.len() > 1,
             Command::Batch(batch) => batch.len() > 1,
             Command::Call(call) => Registry::spec(call.number).is_some_and(|spec| !spec.keys.is_one()),
-            Command::Evict { .. } | Command::Limited { .. } => true,
+            Command::Evict { .. } | Command::Prune { .. } | Command::Limited { .. } => true,
             _ => false,
         }
     }
@@ -336,7 +368,7 @@ impl<'a> List<'a> {
         }
     }
 
-    /// The keys of an eviction, with their databases.
+    /// The keys of an `Evict` or a `Prune`, with their databases.
     pub fn in_databases(&self) -> impl Iterator<Item = (u8, &'a [u8])> {
         self.iter()
             .filter_map(<[u8]>::split_first)

@@ -11,6 +11,8 @@ const CARRIES: &[u8] = b"|more\r\n";
 pub struct Carrying<'a> {
     /// The commands that its scripts have called, for [the node's counts](crate::activity::CallStatistics::add_encoded).
     pub calls: &'a [u8],
+    /// The same for MONITOR: each as its database, and a pack of its words.
+    pub monitored: &'a [u8],
     /// The messages that the node sends, as [`Broadcast::Several`].
     pub messages: Option<Broadcast>,
     /// The reply.
@@ -20,7 +22,7 @@ pub struct Carrying<'a> {
 impl Carrying<'_> {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let messages = self.messages.as_ref().map(Broadcast::encode).unwrap_or_default();
-        [CARRIES, &pack::of([self.calls, &messages]), self.reply].concat()
+        [CARRIES, &pack::of([self.calls, self.monitored, &messages]), self.reply].concat()
     }
 
     /// Whether a group's answer is of this kind.
@@ -32,12 +34,12 @@ impl Carrying<'_> {
     /// Splits such an answer. `None`: it is malformed.
     pub fn decode(answer: &[u8]) -> Option<Carrying<'_>> {
         let mut pack = Pack(answer.strip_prefix(CARRIES)?);
-        let calls = pack.next()?;
+        let (calls, monitored) = (pack.next()?, pack.next()?);
         let messages = match pack.next()? {
             [] => None,
             bytes => Some(Broadcast::decode(bytes).filter(|all| matches!(all, Broadcast::Several(..)))?),
         };
-        (!Carrying::is_one(pack.0)).then_some(Carrying { calls, messages, reply: pack.0 })
+        (!Carrying::is_one(pack.0)).then_some(Carrying { calls, monitored, messages, reply: pack.0 })
     }
 }
 

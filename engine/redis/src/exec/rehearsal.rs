@@ -50,7 +50,7 @@ pub struct Rehearsal<'k> {
     scripts: StoredScripts,
     /// How often something was changed.
     changes: u64,
-    /// A lookup has skipped a key that expired after the log's time.
+    /// A lookup has skipped a key that expired after the log's time, or has found a hash with an expired field.
     missed_expired: Cell<bool>,
     /// The memory that the changes take, here or in a replica that applies them.
     taken_bytes: u64,
@@ -189,6 +189,9 @@ impl<'k> Rehearsal<'k> {
         if !self.is_alive(value.expires) {
             self.missed_expired.set(true);
             return None;
+        }
+        if !self.is_alive(value.field_deadline()) {
+            self.missed_expired.set(true);
         }
         Some(value)
     }

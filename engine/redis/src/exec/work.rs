@@ -7,15 +7,16 @@ use net::resp::{parse_integer, reply};
 use smallvec::SmallVec;
 
 use crate::base::answer::{Room, count, value};
+use crate::base::dialect::Dialect;
 use crate::base::errors::{NOT_AN_INTEGER, Stop, TOO_LONG};
 use crate::base::limits::{KEY_BYTES_MAX, Limits, VALUE_BYTES_MAX};
 use crate::data::keyspace::{Expires, Keyspace};
-use crate::data::types::{Collection, KeyIn};
+use crate::data::types::{Collection, Hash, KeyIn};
 use crate::entry::command::{Batch, Call, Command};
 use crate::entry::wait::WaiterAction;
 use crate::exec::operation::{Operation, Operations, Work};
 use crate::exec::strings;
-use crate::exec::waiting::Want;
+use crate::exec::waiting::Wants;
 use crate::exec::walks::{self, type_name};
 use crate::spec::{Registry, Specs};
 
@@ -24,6 +25,9 @@ pub(crate) const BATCH_REPLY_BYTES_MAX: usize = 24 << 20;
 
 /// Such a batch keeps this much of its reply free for the refusal of each call.
 const REFUSAL_BYTES: usize = 78;
+
+/// The most fields that one [`Command::Prune`] removes. Logs depend on this number.
+pub const PRUNED_MAX: usize = 512;
 
 enum Access<'j> {
     Check,
@@ -45,11 +49,11 @@ pub struct Job<'j> {
     /// The time in milliseconds since 1970: the log's, or when a question was asked. Keys expire by the
     /// log's.
     pub now_ms: u64,
-    /// How long the reply may get.
+    /// How long the reply may get, and its dialect.
     pub(crate) room: Room,
     /// For each key of a blocking command: whether the attempt skips it.
     pub(crate) skipped: &'j [bool],
-    /// The level that the arguments may ask for: the cluster's while they are checked, and else the newest.
+    /// The level that the arguments may ask for: the cluster's while they are checked, and else the dialect's last.
     level: Level,
     keys: Access<'j>,
     out: &'j mut Vec<u8>,
@@ -64,6 +68,11 @@ impl<'j> Job<'j> {
     pub fn needs(&self, level: u16) -> Result<(), Stop> {
         let feature = Feature { what: "this option", needs: Level(level) };
         feature.allowed_at(self.level).map_err(|too_low| format!("LEVEL {too_low}").into())
+    }
+
+    /// The release of Redis that the command follows.
+    pub(crate) fn dialect(&self) -> Dialect {
+        self.room.dialect
     }
 
     /// The keys, and where the reply goes.
@@ -164,9 +173,14 @@ pub(crate) fn key_too_long() -> Stop {
 
 type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// Checks the arguments for this release, and returns the error's words. `args` begins with the name.
-pub(crate) fn check(name: &'static str, work: Work, args: &[&[u8]]) -> Result<(), Cow<'static, str>> {
-    check_at(Level::NEWEST, name, work, args)
+/// Checks the arguments of a call, and returns the error's words. `args` begins with the name.
+pub(crate) fn check(
+    dialect: Dialect,
+    name: &'static str,
+    work: Work,
+    args: &[&[u8]],
+) -> Result<(), Cow<'static, str>> {
+    check_at(dialect.last_level(), name, work, args)
 }
 
 /// Checks the arguments of a command on its way to a log, in a cluster at `level`.
@@ -182,7 +196,7 @@ pub(crate) fn check_at(
         name,
         db: 0,
         now_ms: 0,
-        room: Room::behind(&out, Limits::RELEASED),
+        room: Room::behind(&out, Limits::RELEASED).speaking(Dialect::at(level)),
         skipped: &[],
         level,
         keys: Access::Check,
@@ -216,6 +230,9 @@ pub fn knows(command: &Command<'_>) -> bool {
         Command::Limited { command, .. } => knows(command),
         Command::Restricted { command, .. } => Command::decode(command)
             .is_ok_and(|inner| matches!(inner, Command::Run(_) | Command::Exec { .. }) && knows(&inner)),
+        Command::Monitored { command } => Command::decode(command).is_ok_and(|inner| {
+            inner.is_run() && !matches!(inner, Command::Monitored { .. }) && knows(&inner)
+        }),
         Command::Wait(wait) => {
             !matches!(&wait.step, WaiterAction::Attempt(_, call) if wants_of(call).is_none())
         }
@@ -225,7 +242,7 @@ pub fn knows(command: &Command<'_>) -> bool {
 
 fn knows_call(call: &Call<'_>) -> bool {
     let mut args = Args::new();
-    known(call, &mut args).is_some_and(|(row, work)| check(row.name, work, &args).is_ok())
+    known(call, &mut args).is_some_and(|(row, work)| check(call.dialect(), row.name, work, &args).is_ok())
 }
 
 /// Applies a call that may write. False: this version does not know it, and nothing was done.
@@ -234,12 +251,12 @@ pub(crate) fn execute_call(call: &Call<'_>, keys: &mut dyn Keyspace, out: &mut V
     run(call, Access::Write(keys), room, &[], out)
 }
 
-/// What a blocking command waits for under each of its keys. `None`: it is no such command.
-pub(crate) fn wants_of(call: &Call<'_>) -> Option<Vec<(Vec<u8>, Want)>> {
+/// What a blocking command waits for. `None`: it is no such command.
+pub(crate) fn wants_of<'a>(call: &Call<'a>) -> Option<Wants<'a>> {
     let mut args = Args::new();
     let (row, work) = known(call, &mut args)?;
-    check(row.name, work, &args).ok()?;
-    Some(row.blocks?(&args).ok()??.keys.into_iter().map(|(key, want)| (key.to_vec(), want)).collect())
+    check(call.dialect(), row.name, work, &args).ok()?;
+    row.blocks?(&args).ok()?
 }
 
 /// Applies a blocking command to the keys that are not skipped.
@@ -263,13 +280,13 @@ fn run(call: &Call<'_>, keys: Access<'_>, room: Room, skipped: &[bool], out: &mu
                 (Access::Write(keys), log_ms)
             }
         };
-        let (db, now_ms, level) = (call.db, call.time_ms.max(log_ms), Level::NEWEST);
+        let (db, now_ms, level) = (call.db, call.time_ms.max(log_ms), call.dialect().last_level());
         let mut job = Job {
             args: &args,
             name: row.name,
             db,
             now_ms,
-            room,
+            room: room.speaking(call.dialect()),
             skipped,
             level,
             keys,
@@ -320,6 +337,12 @@ pub fn execute<K: Keyspace>(keys: &mut K, command: &Command<'_>, out: &mut Vec<u
         Command::Time { ms } => {
             keys.advance(ms);
             keys.remove_expired();
+            reply::ok(out);
+        }
+        Command::Prune { ms, keys: ref some } => {
+            keys.advance(ms);
+            keys.remove_expired();
+            some.in_databases().fold(PRUNED_MAX, |most, at| most - Hash::prune(keys, at, most));
             reply::ok(out);
         }
         Command::Call(ref call) if call.writes => {

@@ -1,6 +1,5 @@
 //! What a shard is asked about its connections, and the line that describes one.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use net::resp::Proto;
@@ -22,7 +21,7 @@ pub struct ClientFilter {
     pub(crate) skipped: Option<u64>,
     /// Only subscribers, or only the others.
     pub(crate) listens: Option<bool>,
-    /// Connected for longer than this, in seconds.
+    /// Connected for at least this long, in seconds.
     pub(crate) age_min: Option<u64>,
 }
 
@@ -59,7 +58,7 @@ impl ClientFilter {
             && is(&self.address, session.address)
             && is(&self.local_address, session.local_address)
             && self.listens.is_none_or(|listens| listens != session.subscriptions.is_empty())
-            && self.age_min.is_none_or(|age| now.saturating_sub(session.since).as_secs() > age)
+            && self.age_min.is_none_or(|age| now.saturating_sub(session.since).as_secs() >= age)
     }
 
     pub(crate) fn of_kind(&mut self, kind: &[u8]) -> Result<(), Vec<u8>> {
@@ -79,10 +78,10 @@ pub fn line(session: &Session, now: Duration) -> String {
     let name = String::from_utf8_lossy(&session.name);
     let resp = if session.proto == Proto::Resp3 { 3 } else { 2 };
     let count = |sort| session.subscriptions.names(sort).len();
-    let mut line = format!(
-        "id={} addr={} laddr={} fd=0 name={name} age={age} idle=0 flags={} db={} sub={} psub={} ssub={} multi={} \
+    format!(
+        "id={} addr={} laddr={} fd=0 name={name} age={age} idle=0 flags={} db={} sub={} psub={} ssub={} multi={} watch={} \
          qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
-         user={} redir={} resp={resp}",
+         user={} redir={} resp={resp} lib-name={} lib-ver={}\n",
         session.id,
         session.address,
         session.local_address,
@@ -92,14 +91,11 @@ pub fn line(session: &Session, now: Duration) -> String {
         count(Sort::Pattern),
         count(Sort::Shard),
         session.transaction.as_ref().map_or(-1, Transaction::len),
+        session.watch.map_or(0, |watch| watch.keys),
         session.last_command,
         String::from_utf8_lossy(&session.user.name),
         session.redirect(),
-    );
-    let library = [("lib-name", &session.lib_name), ("lib-ver", &session.lib_version)];
-    for (field, value) in library.into_iter().filter(|(_, value)| !value.is_empty()) {
-        write!(line, " {field}={}", String::from_utf8_lossy(value)).expect("writing to memory cannot fail");
-    }
-    line.push('\n');
-    line
+        String::from_utf8_lossy(&session.lib_name),
+        String::from_utf8_lossy(&session.lib_version),
+    )
 }

@@ -57,7 +57,7 @@ enum Merge {
     Killed,
     /// WAIT: the least number of other nodes that have a write. The number stands for leaders that report
     /// none.
-    Replicas(u16, fn(&[u8], u16) -> u16),
+    Replicas(Vec<u8>, u16, fn(&[u8], u16) -> u16),
     /// The reply of the only part.
     Only,
     /// What the node directory or a leader answers, in words.
@@ -120,7 +120,12 @@ impl Gather {
     /// WAIT: `told` reads each leader's answer. At least `known` other nodes have all that a leader
     /// acknowledged.
     pub fn replicas(parts: usize, known: u16, told: fn(&[u8], u16) -> u16) -> Self {
-        Self::new(Merge::Replicas(known, told), parts)
+        Self::replicas_behind(Vec::new(), parts, known, told)
+    }
+
+    /// The same behind the beginning of a reply.
+    pub fn replicas_behind(before: Vec<u8>, parts: usize, known: u16, told: fn(&[u8], u16) -> u16) -> Self {
+        Self::new(Merge::Replicas(before, known, told), parts)
     }
 
     /// One of the keys that parts answer, any of them.
@@ -186,8 +191,9 @@ impl Gather {
 
     /// Writes the whole reply. Parts that never answered make it an error.
     pub fn finish(&self, proto: Proto, out: &mut Vec<u8>) {
-        if let Merge::Replicas(known, told) = self.merge {
+        if let Merge::Replicas(ref before, known, told) = self.merge {
             let counts = self.replies.iter().flatten().map(|reply| told(reply, known));
+            out.extend_from_slice(before);
             return reply::integer(out, counts.min().unwrap_or(known).into());
         }
         let error = self.replies.iter().flatten().find(|reply| reply.first() == Some(&b'-'));

@@ -5,6 +5,7 @@ pub(crate) mod activity;
 pub(crate) mod channels;
 pub(crate) mod clients;
 pub(crate) mod gather;
+mod left_out;
 pub(crate) mod migrate;
 pub(crate) mod plan;
 pub(crate) mod sentinel;

@@ -8,12 +8,14 @@ use net::resp::reply;
 use raft::GroupId;
 use snapshot::transfer::FilesAsk;
 
+use crate::base::dialect::Dialect;
 use crate::base::errors::OUT_OF_MEMORY;
 use crate::base::limits::KEY_BYTES_MAX;
 use crate::base::slot::key_slot;
+use crate::entry::codec;
 use crate::entry::command::{Call, Command, List};
 use crate::exec::broadcast::Broadcast;
-use crate::exec::users::{Denial, Denied, User};
+use crate::exec::users::{Denial, Denied};
 use crate::exec::waiting::Blocked;
 use crate::exec::work::check_at;
 use crate::front::clients::ClientsAsk;
@@ -45,7 +47,8 @@ pub enum Plan<'a> {
     /// A change of users or settings, for group 0. The client's next commands wait until it is in force on all nodes.
     ChangeSetup(SetupChange),
     /// WAIT: answer, as an integer, how many replicas besides the leader hold all writes of this connection, once
-    /// there are `replicas` of them or after `timeout` (none: wait for as long as it takes).
+    /// there are `replicas` of them or after `timeout` (none: wait for as long as it takes). For WAITAOF the
+    /// beginning of the reply is written.
     Wait {
         /// How many are asked for.
         replicas: u64,
@@ -149,7 +152,7 @@ pub fn plan<'a>(
     session.planned = None;
     let Some(row) = table::find_in(view, name) else {
         transaction::refused(session);
-        return unknown_command(args, out);
+        return unknown_command(args, Dialect::at(view.level()), out);
     };
     let row = match args.get(1) {
         Some(&sub) if !row.subcommands.is_empty() => match row.subcommand(sub) {
@@ -195,9 +198,15 @@ pub fn plan<'a>(
         tracking.note(row, args);
         tracking.end(row);
     }
-    match user {
-        Some(user) => restricted(plan, &user, is_out_of_memory),
+    let plan = match user {
+        Some(user) => wrapped(plan, |command| {
+            Command::Restricted { user: &user.encode(), is_out_of_memory, command }.to_vec()
+        }),
         None => plan,
+    };
+    match view.has_monitors() && MONITORED.allowed_at(view.level()).is_ok() {
+        true => wrapped(plan, |command| Command::Monitored { command }.to_vec()),
+        false => plan,
     }
 }
 
@@ -219,7 +228,8 @@ fn admit(
     }
     if !session.user.has_all_rights() {
         let context = if session.transaction.is_some() { "multi" } else { "toplevel" };
-        check_rights(session, row, args, view, context).map_err(Denial::to_client)?;
+        check_rights(session, row, args, view, context)
+            .map_err(|denial| denial.to_client(Dialect::at(view.level()), &session.user.name))?;
     }
     if row.level > Level::FIRST {
         row.allowed_at(view.level())?;
@@ -259,21 +269,19 @@ pub(crate) fn check_rights<'a>(
     Err(denial)
 }
 
-/// Tells the leader that decides a plan's scripts what they may not call.
-fn restricted<'a>(plan: Plan<'a>, user: &User, is_out_of_memory: bool) -> Plan<'a> {
+const MONITORED: Feature = Feature { what: "the commands of scripts in MONITOR", needs: Level(3) };
+
+/// Wraps the command of a plan that a leader decides, to tell that leader more about its client.
+fn wrapped(plan: Plan<'_>, wrap: impl FnOnce(&[u8]) -> Vec<u8>) -> Plan<'_> {
     let (group, command, gather) = match plan {
         Plan::One(Request { group, command, .. }) if command.is_run() => {
             (group, command.to_vec(), Gather::only())
         }
-        // RINGRAFT IN has planned its command already.
-        Plan::Ask(Asked { group, way: Way::Run, bytes }, gather)
-            if !matches!(Command::decode(&bytes), Ok(Command::Restricted { .. })) =>
-        {
-            (group, bytes, gather)
-        }
+        Plan::Ask(Asked { group, way: Way::Run, bytes }, gather) => (group, bytes, gather),
         other => return other,
     };
-    let bytes = Command::Restricted { user: &user.encode(), is_out_of_memory, command: &command }.to_vec();
+    // RINGRAFT IN has planned its command already.
+    let bytes = Some(wrap(&command)).filter(|bytes| codec::wraps_once(bytes, &command)).unwrap_or(command);
     Plan::Ask(Asked { group, way: Way::Run, bytes }, gather)
 }
 
@@ -372,17 +380,18 @@ impl<'a> Ask<'a, '_> {
     /// The command as a call with these of its arguments. `None`: it is refused, and the error is written.
     pub(crate) fn call(&mut self, args: List<'a>) -> Option<Call<'a>> {
         let (number, work) = self.row.work.expect("a command on keys has a number");
-        if let Err(words) = check_at(self.view.level(), self.row.name, work, self.args) {
+        let level = self.view.level();
+        if let Err(words) = check_at(level, self.row.name, work, self.args) {
             reply::error(self.out, format_args!("{words}"));
             return None;
         }
-        if let Err(too_low) = CALLS.allowed_at(self.view.level()) {
+        if let Err(too_low) = CALLS.allowed_at(level) {
             reply::error(self.out, format_args!("LEVEL {too_low}"));
             return None;
         }
-        let twin = crate::exec::screen::reading_twin(self.row, self.args);
+        let twin = crate::exec::screen::reading_twin(Dialect::at(level), self.row, self.args);
         let (number, writes) = (twin.unwrap_or(number), self.row.writes() && twin.is_none());
-        Some(Call { time_ms: 0, writes, db: self.session.db, number, args })
+        Some(Call { writes, ..Call::writing(Dialect::at(level), self.session.db, number, args) })
     }
 
     /// A plan for the group of a slot, or `-MOVED` if the client is to go to that group's leader.
@@ -443,7 +452,17 @@ fn cut(bytes: &[u8]) -> &[u8] {
     &bytes[..bytes.len().min(QUOTED_BYTES_MAX)]
 }
 
-fn unknown_command<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
+fn unknown_command<'a>(args: &[&[u8]], dialect: Dialect, out: &mut Vec<u8>) -> Plan<'a> {
+    if let Some(feature) = super::left_out::feature_of(args[0]) {
+        // Clients look for Redis's first words, and then do without the command.
+        return refuse_bytes(
+            out,
+            &[b"ERR unknown command '", cut(args[0]), b"': ringraft leaves out ", feature.as_bytes()],
+        );
+    }
+    if dialect.is_8() && args.len() == 1 {
+        return refuse_bytes(out, &[b"ERR unknown command '", cut(args[0]), b"'"]);
+    }
     let mut quoted = Vec::new();
     for arg in &args[1..] {
         if quoted.len() >= QUOTED_BYTES_MAX {

@@ -28,13 +28,15 @@ impl Transaction {
 pub struct Watch {
     pub(crate) group: GroupId,
     pub(crate) token: u64,
+    /// How many keys its calls of WATCH have named.
+    pub(crate) keys: usize,
     /// This node has refused a WATCH, so EXEC answers nil.
     pub(crate) is_broken: bool,
 }
 
 impl Watch {
     pub(crate) fn new(group: GroupId, token: u64) -> Watch {
-        Watch { group, token, is_broken: false }
+        Watch { group, token, keys: 0, is_broken: false }
     }
 
     /// The request that ends the watch. A leader of release 0.2.0 answers it with a harmless error.

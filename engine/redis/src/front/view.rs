@@ -92,6 +92,10 @@ pub trait ClusterView {
         let _ = id;
         true
     }
+    /// Whether a connection of this node is in MONITOR.
+    fn has_monitors(&self) -> bool {
+        false
+    }
     /// Whether the commands about connections cover all nodes.
     fn shares_clients(&self) -> bool {
         false
@@ -170,6 +174,11 @@ pub trait ClusterView {
 }
 
 impl dyn ClusterView + '_ {
+    /// The version of Redis that the cluster reports.
+    pub(crate) fn redis_version(&self) -> String {
+        self.setup().settings.version.at(self.level()).to_string()
+    }
+
     /// Notes a denial for ACL LOG.
     pub(crate) fn note_denial(&self, of: &Session, what: Denied) {
         self.journal().note_denial(&self.setup().settings, self.unix_time(), what, Some(of));

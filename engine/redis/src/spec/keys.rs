@@ -25,8 +25,8 @@ pub struct Keys {
 /// How a client finds keys whose places depend on the arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Movable {
-    /// Their number stands at this place, and they follow it.
-    Counted(i8),
+    /// Their number stands at this place, and they follow it by this step.
+    Counted(i8, i8),
     /// They follow a word.
     Keyword {
         /// The word.
@@ -67,12 +67,17 @@ impl Keys {
     /// Every other argument.
     pub const PAIRS: Keys = Keys::range(1, -1, 2);
     /// As many as the first argument says, behind it.
-    pub const COUNTED_FIRST: Keys = Keys::NONE.found_by(counted::<1>, &[Movable::Counted(1)]);
+    pub const COUNTED_FIRST: Keys = Keys::NONE.found_by(counted::<1>, &[Movable::Counted(1, 1)]);
     /// As many as the second argument says, behind it.
-    pub const COUNTED: Keys = Keys::NONE.found_by(counted::<2>, &[Movable::Counted(2)]);
-    /// The first argument, and those.
+    pub const COUNTED: Keys = Keys::NONE.found_by(counted::<2>, &[Movable::Counted(2, 1)]);
+    /// As many as the first argument says, behind it, each with a value.
+    pub const COUNTED_PAIRS: Keys = Keys::NONE.found_by(
+        |args| counted::<1>(args).iter().map(|at| 2 * (at - 1)).collect(),
+        &[Movable::Counted(1, 2)],
+    );
+    /// The first argument, and as many as the second says.
     pub const ONE_AND_COUNTED: Keys = Keys::ONE
-        .found_by(|args| [1].into_iter().chain(counted::<2>(args)).collect(), &[Movable::Counted(2)]);
+        .found_by(|args| [1].into_iter().chain(counted::<2>(args)).collect(), &[Movable::Counted(2, 1)]);
 
     /// Keys at fixed places.
     pub const fn range(first: i8, last: i8, step: i8) -> Keys {

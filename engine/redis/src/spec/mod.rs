@@ -1,6 +1,6 @@
 //! The facts about a command: its name, arity, flags, keys, level and cost. This layer carries nothing out.
 //!
-//! Names, arities, flags, key positions, categories and tips are those of Redis 7.0.15, so that clients that read
+//! Names, arities, flags, key positions, categories and tips are those of Redis 8.8, so that clients that read
 //! COMMAND treat these commands as they treat Redis's. A test compares them with a Redis server.
 
 mod cost;

@@ -5,6 +5,7 @@
 //! each turn would go to a waiter that has already left.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raft::{GroupId, Time};
 use redis::waiting::{Blocked, Home, News, Waiter, WaiterAction};
@@ -40,6 +41,8 @@ struct BlockedClient {
     command: Blocked,
     phase: Phase,
     ends_at: Option<Time>,
+    /// When it tries again without a turn.
+    retries_at: Option<Time>,
     /// The reply from CLIENT UNBLOCK. It ends the command as soon as no attempt can take an element.
     ending: Option<&'static [u8]>,
     /// Another attempt is due.
@@ -61,6 +64,10 @@ pub(super) struct Blocking {
     leaving: BTreeMap<GroupId, (Time, usize)>,
 }
 
+fn after(now: Time, span: Option<Duration>) -> Option<Time> {
+    Some(Time(now.0.saturating_add(span?.as_micros().try_into().ok()?)))
+}
+
 impl Blocking {
     pub(super) fn new(home: Home) -> Blocking {
         Blocking { home, waiters: BTreeMap::new(), last_number: 0, epoch: 0, leaving: BTreeMap::new() }
@@ -68,14 +75,14 @@ impl Blocking {
 
     /// Adds a client's blocking command and returns its waiter's number.
     pub(super) fn add(&mut self, connections: &Connections, index: usize, command: Blocked) -> u64 {
-        let timeout_us = command.timeout.and_then(|timeout| u64::try_from(timeout.as_micros()).ok());
-        let ends_at = timeout_us.map(|us| Time(connections.now.0.saturating_add(us)));
+        let ends_at = after(connections.now, command.timeout);
         let blocked = BlockedClient {
             index,
             socket: connections[index].socket,
             command,
             phase: Phase::Parked,
             ends_at,
+            retries_at: None,
             ending: None,
             is_due: true,
             has_turn: false,
@@ -97,6 +104,8 @@ impl Blocking {
         let is_over = blocked.ends_at.is_some_and(|at| at < now)
             && !blocked.has_turn
             && !self.leaving.get(&group).is_some_and(is_held);
+        blocked.is_due |=
+            blocked.retries_at.take_if(|at| *at < now).is_some() && !runtime::mutant!("waiting.never_claims");
         let has_left = client.ended && blocked.command.is_queued();
         let ending = blocked
             .ending
@@ -155,6 +164,7 @@ impl Blocking {
         connections.touch(blocked.index); // messages may have waited for this answer
         match outcome {
             Outcome::Done if blocked.command.waits_on(reply) => {
+                blocked.retries_at = after(connections.now, blocked.command.retries_after);
                 let gauge = &connections.metrics().blocked_clients;
                 gauge.set(gauge.get() + u64::from(blocked.command.is_queued() && !was_queued));
             }

@@ -7,7 +7,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use redis::{Broadcast, Carrying};
+use redis::activity::script_lines;
+use redis::{Broadcast, Carrying, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use super::Clients;
@@ -87,10 +88,15 @@ impl Clients {
     /// Takes an answer that carries counts or messages. The messages of a client that has left are sent at once, for its command has taken effect.
     #[cold]
     pub(super) fn on_carrying_answer(&mut self, socket: SocketId, reply: u64, part: u32, answer: &[u8]) {
-        let Some(Carrying { calls, messages, reply: rest }) = Carrying::decode(answer) else {
+        let Some(Carrying { calls, monitored, messages, reply: rest }) = Carrying::decode(answer) else {
             return self.on_answer(socket, reply, part, Outcome::Unknown, Cow::Borrowed(&[]));
         };
         self.shared.call_statistics(self.shard).add_encoded(calls);
+        if !monitored.is_empty() {
+            let mut lines = Vec::new();
+            script_lines(self.view.unix_time(), monitored, &mut lines);
+            self.connections.forward(ClientsAsk::Monitor(lines));
+        }
         let Some(messages) = messages else {
             return self.on_answer(socket, reply, part, Outcome::Done, Cow::Borrowed(rest));
         };

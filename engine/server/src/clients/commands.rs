@@ -228,7 +228,7 @@ impl Clients {
         }
         requests.reserve(parsed.commands.len());
         self.view.refresh(now, self.connections.service);
-        self.monitors.begin_lines(&self.directory);
+        self.monitors.lines = redis::ClusterView::has_monitors(&self.view).then(Vec::new);
         let deadline = Time(now.0 + self.connections.deadline_us);
         let mut commands = 0;
         for command in &parsed.commands {

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use redis::ClientsAsk;
 
 use super::connections::Connections;
-use node::directory::Directory;
 
 #[derive(Default)]
 pub(super) struct Monitors {
@@ -26,11 +25,6 @@ impl Monitors {
         if has_changed {
             connections.metrics().monitors.set(self.indexes.len() as u64);
         }
-    }
-
-    /// Starts collecting this turn's lines, if any shard has a monitor.
-    pub(super) fn begin_lines(&mut self, directory: &Directory) {
-        self.lines = directory.shards.iter().any(|shard| shard.metrics.monitors.get() > 0).then(Vec::new);
     }
 
     /// Forwards this turn's lines to all shards.

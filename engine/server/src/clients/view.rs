@@ -186,6 +186,10 @@ impl ClusterView for View {
     }
 
     /// Cluster clients ask each node themselves.
+    fn has_monitors(&self) -> bool {
+        self.directory.shards.iter().any(|shard| shard.metrics.monitors.get() > 0)
+    }
+
     fn shares_clients(&self) -> bool {
         self.redirect == Redirect::Proxy && self.directory.allows(&SHARED_CLIENTS).is_ok()
     }

@@ -1,4 +1,4 @@
-//! WAIT: how many other nodes have a client's writes.
+//! WAIT and WAITAOF: how many other nodes have a client's writes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use redis::Gather;
 
 impl Clients {
     /// Asks the leader of each group that the client has written to how many other nodes have its log. A
-    /// client that has written nothing gets the number of other reachable nodes.
+    /// client that has written nothing gets the number of other reachable nodes. The reply's beginning is in `scratch`.
     pub(super) fn wait_for_replicas(
         &mut self,
         index: usize,
@@ -32,7 +32,8 @@ impl Clients {
         let reply = client.replies.reserve();
         // An acknowledged write is on a quorum, so at least this many other nodes have it.
         let known = u16::try_from(nodes.len() / 2).unwrap_or(u16::MAX);
-        client.gathering.push((reply, Gather::replicas(groups.len(), known, replicas_in_answer)));
+        let gather = Gather::replicas_behind(self.scratch.clone(), groups.len(), known, replicas_in_answer);
+        client.gathering.push((reply, gather));
         for (part, group) in (0..).zip(groups) {
             let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
             let (deadline, bytes) = replicas_request(deadline, replicas, timeout);

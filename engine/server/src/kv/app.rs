@@ -159,6 +159,7 @@ impl App for Kv {
                 is_weighed: self.counting.unweighed == 0 && self.is_counted(),
                 expiring: self.counts.expiring(),
                 evicted: self.eviction.total,
+                expired_fields: self.expired_fields,
                 hits: self.hits.get(),
                 misses: self.misses.get(),
                 can_spare: self.can_spare(),
@@ -236,15 +237,16 @@ impl Kv {
     }
 
     fn due_ms(&self) -> u64 {
-        if self.due_eviction().is_some() { 0 } else { self.deadline_ms() }
+        if self.due_eviction().is_some() { 0 } else { self.deadline_ms().min(self.databases.first_field_ms) }
     }
 
-    /// The eviction or the time entry that is due before `request`, if one is.
+    /// The eviction, the pruning or the time entry that is due before `request`, if one is.
     fn due_before(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
         let time = || Command::Time { ms: unix_ms }.to_vec();
-        // What an idle leader proposes comes here again as a request, and gets the eviction in front of it.
+        // What an idle leader proposes comes here again as a request, and gets the eviction or pruning in front of it.
         let Some(request) = request else { return (self.due_ms() <= unix_ms).then(time) };
         self.choose_eviction(unix_ms)
+            .or_else(|| self.choose_pruning(request, unix_ms))
             .or_else(|| (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(time))
     }
 
@@ -281,6 +283,12 @@ impl Kv {
         let reads_all = level < ESTIMATES.needs || self.tuning.settings.dataset_bytes_max > 0;
         match command {
             Command::Time { ms } => self.look_at_due(*ms),
+            Command::Prune { ms, .. } => {
+                self.look_at_due(*ms);
+                self.first_field_deadline_ms();
+                self.limits.set(Limits::RELEASED);
+                redis::rehearse(self, command);
+            }
             Command::Evict { ms, keys, .. } => {
                 self.look_at_due(*ms);
                 for (db, key) in keys.in_databases() {
@@ -295,7 +303,7 @@ impl Kv {
                         has_collections |=
                             self.stored(position, key).is_some_and(|value| value.kind != redis::Type::String);
                     } else {
-                        self.owned_id(&map_key(position, key));
+                        self.owned(&map_key(position, key));
                     }
                 });
                 if has_collections {

@@ -27,10 +27,17 @@ const IS_AHEAD: u8 = 2;
 /// Saved flag, from feature level 3 on: the length and the stored scripts follow, then a head without this flag.
 const HAS_SCRIPTS: u8 = 3;
 
+/// Saved flag, from feature level 3 on: the lower bound of the fields' deadlines follows, then a head without this flag.
+const HAS_FIELD_DEADLINES: u8 = 4;
+
 /// Encodes the head, which is saved under the empty key. It ends with the key counts; the databases and their length
 /// precede them unless the databases are in their default state.
 pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
     let mut head = Vec::new();
+    if databases.first_field_ms < u64::MAX && !runtime::mutant!("fields.bound_not_saved") {
+        head.extend([DATABASES_TYPE, HAS_FIELD_DEADLINES]);
+        pack::put_number(&mut head, databases.first_field_ms);
+    }
     if !databases.scripts.is_unused() {
         head.extend([DATABASES_TYPE, HAS_SCRIPTS]);
         pack::put(&mut head, &databases.scripts.encode());
@@ -61,28 +68,27 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 /// # Errors
 /// This version does not know the head's form.
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
-    let [DATABASES_TYPE, HAS_SCRIPTS, rest @ ..] = bytes else { return restore_head_without_scripts(bytes) };
-    let mut rest = Pack(rest);
-    let scripts = rest.next().and_then(StoredScripts::decode).ok_or_else(wrong)?;
-    let (counts, databases) = restore_head_without_scripts(rest.0)?;
-    Ok((counts, Databases { scripts, ..databases }))
-}
-
-fn restore_head_without_scripts(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
-    let [DATABASES_TYPE, IS_AHEAD, rest @ ..] = bytes else { return restore_unshifted_head(bytes) };
-    let mut rest = Pack(rest);
-    let ahead_ms = rest.number().ok_or_else(wrong)?;
-    let (counts, databases) = restore_unshifted_head(rest.0)?;
-    Ok((counts, Databases { ahead_ms, ..databases }))
-}
-
-fn restore_unshifted_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
-    let [DATABASES_TYPE, HAS_MORE, rest @ ..] = bytes else { return restore_plain_head(bytes) };
-    let mut rest = Pack(rest);
-    let (drawn, libraries) = rest.number().zip(rest.next()).ok_or_else(wrong)?;
-    let queues = rest.next().and_then(Queues::decode).ok_or_else(wrong)?;
+    let rest = &mut Pack(bytes);
+    let first_field_ms = section(rest, HAS_FIELD_DEADLINES, Pack::number)?.unwrap_or(u64::MAX);
+    let scripts = section(rest, HAS_SCRIPTS, |rest| StoredScripts::decode(rest.next()?))?.unwrap_or_default();
+    let ahead_ms = section(rest, IS_AHEAD, Pack::number)?.unwrap_or(0);
+    let more = section(rest, HAS_MORE, |rest| {
+        Some((rest.number()?, rest.next()?.into(), Queues::decode(rest.next()?)?))
+    })?;
+    let (drawn, libraries, queues) = more.unwrap_or_default();
     let (counts, databases) = restore_plain_head(rest.0)?;
-    Ok((counts, Databases { drawn, libraries: libraries.into(), queues, ..databases }))
+    Ok((counts, Databases { first_field_ms, scripts, ahead_ms, drawn, libraries, queues, ..databases }))
+}
+
+/// Reads what follows a flag, if that flag comes next.
+fn section<'b, T>(
+    rest: &mut Pack<'b>,
+    flag: u8,
+    read: impl FnOnce(&mut Pack<'b>) -> Option<T>,
+) -> Result<Option<T>, RestoreError> {
+    let Some(behind) = rest.0.strip_prefix(&[DATABASES_TYPE, flag]) else { return Ok(None) };
+    rest.0 = behind;
+    read(rest).map(Some).ok_or_else(wrong)
 }
 
 fn restore_plain_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
@@ -109,6 +115,8 @@ pub(super) struct Databases {
     pub(super) ahead_ms: u64,
     /// A lower bound of all deadlines.
     pub(super) first_due: Position,
+    /// A lower bound of the deadlines of all fields. `u64::MAX`: no field has one.
+    pub(super) first_field_ms: u64,
     /// The last number that was [drawn](redis::Keyspace::draw).
     pub(super) drawn: u64,
     /// The libraries of functions, encoded.
@@ -130,6 +138,7 @@ impl Default for Databases {
             now_ms: 0,
             ahead_ms: 0,
             first_due: Position::END,
+            first_field_ms: u64::MAX,
             drawn: 0,
             libraries: Rc::default(),
             scripts: StoredScripts::default(),
@@ -163,6 +172,11 @@ impl Databases {
         expires.is_none_or(|at| at.get() > self.now_ms)
     }
 
+    /// Whether any value may [own](super::parts::Owned) entries of the store.
+    pub(super) fn may_have_owners(&self) -> bool {
+        self.drawn > 0 || self.first_field_ms < u64::MAX
+    }
+
     /// Records the position of a new deadline.
     pub(super) fn note_due(&mut self, deadline: Position) {
         self.first_due = self.first_due.min(deadline);
@@ -171,6 +185,7 @@ impl Databases {
     /// Resets the spaces and the first deadline after all keys were deleted.
     pub(super) fn clear(&mut self) {
         Self { first_due: self.first_due, spaces: self.spaces, dropped: self.dropped, .. } = Self::default();
+        self.first_field_ms = u64::MAX;
     }
 
     /// Gives a database an empty space, and queues its old space to be freed.

@@ -2,11 +2,12 @@
 
 use std::num::NonZeroU64;
 
-use redis::{Command, Type};
+use redis::{Command, Type, Value};
 
 use super::entry::{head, map_key};
 use super::hash::Position;
 use super::machine::Kv;
+use super::parts::Owned;
 
 /// The most expired keys that one time entry of the log removes, which takes under a millisecond. The leader appends
 /// further time entries while expired keys are left.
@@ -59,14 +60,23 @@ impl Kv {
 
     /// Whether a key that `request` reads expires by `unix_ms`, or may do so.
     pub(super) fn expires_for(&self, request: &[u8], unix_ms: u64) -> bool {
-        let Ok(command) = Command::decode(request) else { return false };
-        let (mut names_keys, mut expires) = (false, false);
         let is_due = |at: NonZeroU64| at.get() > self.databases.now_ms && at.get() <= unix_ms;
+        Command::decode(request)
+            .is_ok_and(|command| self.meets_due(&command, |_, _, found| found.expires.is_some_and(is_due)))
+    }
+
+    /// Whether `is_due` holds for a key that a command reads, or may do so. It gets each key's database, name and value.
+    pub(super) fn meets_due(
+        &self,
+        command: &Command<'_>,
+        mut is_due: impl FnMut(u8, &[u8], Value<'_>) -> bool,
+    ) -> bool {
+        let (mut names_keys, mut expires) = (false, false);
         let looked = self.store.resident_only(|| {
             command.for_each_key(|db, key| {
                 names_keys = true;
                 let found = self.stored(self.databases.position(db, key), key);
-                expires |= found.and_then(|found| found.expires).is_some_and(is_due);
+                expires |= found.is_some_and(|found| is_due(db, key, found));
             });
         });
         // Key counts include expired keys.
@@ -75,7 +85,7 @@ impl Kv {
         let is_sort = |call: &redis::Call<'_>| {
             redis::table::by_number(call.number).is_some_and(|row| row.name == "sort_ro")
         };
-        let has_patterns = matches!(&command, Command::Call(call) if is_sort(call));
+        let has_patterns = matches!(command, Command::Call(call) if is_sort(call));
         expires || looked.is_err() || has_patterns || !names_keys && !counts
     }
 
@@ -135,7 +145,7 @@ impl Kv {
         let look = || {
             let keys = self.values_from(from).take_while(|(position, _, _)| *position < end);
             let keys =
-                keys.map(|(position, key, value)| (position, key.to_vec(), value.expires, value.extent().id));
+                keys.map(|(position, key, value)| (position, key.to_vec(), value.expires, Owned::of(value)));
             keys.take((FREED_MAX >> rounds).max(1)).collect::<Vec<_>>()
         };
         // A scan that missed a block may have skipped keys, so it is retried with fewer keys.
@@ -149,10 +159,10 @@ impl Kv {
             return;
         };
         self.freeing = Some(Freeing { from: *last, rounds: 0 });
-        for (position, key, expires, id) in some {
-            if id != 0 {
-                self.set_owned_id(&map_key(position, &key), 0);
-                self.discard_later(id);
+        for (position, key, expires, owned) in some {
+            self.set_owned(&map_key(position, &key), owned, Owned::default());
+            if owned.id != 0 {
+                self.discard_later(owned.id);
             }
             self.store.delete(&map_key(position, &key));
             self.eviction.usages(|usages| usages.forget(position));

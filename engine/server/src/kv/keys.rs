@@ -14,7 +14,7 @@ use super::counting::{Change, Weight};
 use super::entry::{head, head_bytes, map_key, saved_value};
 use super::hash::Position;
 use super::machine::{Kv, TOUCHED_MAX};
-use super::parts::{PARTS, id_of};
+use super::parts::{Owned, PARTS};
 
 /// The [work](pulse::work) of finding a key or a part, with its share of the command.
 pub(super) const LOOKUP_UNITS: u64 = 8;
@@ -44,6 +44,10 @@ impl Keyspace for Kv {
 
     fn remove_expired(&mut self) {
         self.remove_some_expired();
+    }
+
+    fn note_expired_fields(&mut self, count: usize) {
+        self.expired_fields += count as u64;
     }
 
     fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
@@ -89,19 +93,19 @@ impl Keyspace for Kv {
         let expires = expires.or_before(|| may_expire.then(|| self.value(db, key)?.expires)?);
         self.changed(db, key);
         let (position, located) = self.last_key.get_mut().locate(self.databases.space(db), key);
-        let id = id_of(kind, bytes);
-        let (before, old_id) = self.store.put(located, (&head(kind, expires), bytes), |seen| {
+        let owned = Owned::of(Value { kind, bytes, expires });
+        let (before, old) = self.store.put(located, (&head(kind, expires), bytes), |seen| {
             match seen.map(|seen| seen.and_then(saved_value)) {
-                Ok(Some(old)) => (Change::Was(Weight::of(key, old)), Some(old.extent().id)),
-                Ok(None) => (Change::New, Some(0)),
+                Ok(Some(old)) => (Change::Was(Weight::of(key, old)), Some(Owned::of(old))),
+                Ok(None) => (Change::New, Some(Owned::default())),
                 Err(NotYet) => (Change::Unknown, None),
             }
         });
-        let old_id = old_id.unwrap_or_else(|| self.owned_id(&map_key(position, key)));
-        if old_id != id {
-            self.set_owned_id(&map_key(position, key), id);
-            if old_id != 0 {
-                self.discard(old_id);
+        let old = old.unwrap_or_else(|| self.owned(&map_key(position, key)));
+        if old != owned {
+            self.set_owned(&map_key(position, key), old, owned);
+            if old.id != 0 && old.id != owned.id {
+                self.discard(old.id);
             }
         }
         let had_expired = matches!(before, Change::Was(old) if !self.databases.is_alive(old.expires));
@@ -272,8 +276,9 @@ impl Keyspace for Kv {
         db: u8,
         keys: &mut dyn Iterator<Item = &[u8]>,
     ) -> Result<(), Stop> {
+        let changes_at = |value: Value<'_>| value.expires.into_iter().chain(value.field_deadline()).min();
         let watched =
-            |key: &[u8]| Watched { db, key: key.to_vec(), expires: self.expires(db, key).flatten() };
+            |key: &[u8]| Watched { db, key: key.to_vec(), expires: self.peek(db, key).and_then(changes_at) };
         let keys = keys.map(watched).collect();
         // A probe runs ahead of its turn, and a query that missed a block has not seen every deadline.
         if self.store.drops_result() {
@@ -379,16 +384,14 @@ impl Kv {
 
     /// Like `remove_key`, but keeps the value's parts and also returns their id.
     fn unlink(&mut self, db: u8, position: Position, key: &[u8]) -> Option<(Option<NonZeroU64>, u64)> {
-        let (before, id) =
-            self.stored(position, key).map(|value| (Weight::of(key, value), value.extent().id))?;
+        let (before, owned) =
+            self.stored(position, key).map(|value| (Weight::of(key, value), Owned::of(value)))?;
         self.eviction.usages(|usages| usages.forget(position));
         let map_key = map_key(position, key);
         self.store.delete(&map_key);
-        if id != 0 {
-            self.set_owned_id(&map_key, 0);
-        }
+        self.set_owned(&map_key, owned, Owned::default());
         self.count(db, position, Change::Was(before), None);
-        Some((before.expires, id))
+        Some((before.expires, owned.id))
     }
 
     /// The keys, or the deadlines, from a position on, each with when it expires.
@@ -401,7 +404,7 @@ impl Kv {
 
     /// The keys, or the deadlines, from a position on, each with its value.
     pub(super) fn values_from(&self, from: Position) -> impl Iterator<Item = (Position, &[u8], Value<'_>)> {
-        let has_parts_ahead = from < Position::DEADLINES && self.databases.drawn > 0;
+        let has_parts_ahead = from < Position::DEADLINES && self.databases.may_have_owners();
         let end = if has_parts_ahead { Bound::Excluded(&[PARTS][..]) } else { Bound::Unbounded };
         let found = self.store.range((Bound::Included(&from.to_saved()), end), false);
         found.map_while(Result::ok).filter_map(|(key, value)| {

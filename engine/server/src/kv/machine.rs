@@ -31,6 +31,8 @@ pub struct Kv {
     pub(super) random: Cell<u64>,
     /// Keys that were removed as they had expired.
     pub(super) expired_total: u64,
+    /// The same of the fields of hashes.
+    pub(super) expired_fields: u64,
     /// Whether the last key that was looked up exists. `None`: the query has looked up none.
     pub(super) last_found: Cell<Option<bool>>,
     /// Queries that found their key, and queries that did not.
@@ -68,6 +70,7 @@ impl Kv {
             databases: Databases::default(),
             random: Cell::new(0),
             expired_total: 0,
+            expired_fields: 0,
             last_found: Cell::new(None),
             hits: Cell::new(0),
             misses: Cell::new(0),
@@ -120,6 +123,11 @@ impl Kv {
             Command::Evict { ms, is_volatile, keys } => {
                 let is_known = redis::execute(self, &Command::Time { ms: *ms }, out);
                 self.evict(keys, *is_volatile);
+                is_known
+            }
+            Command::Prune { .. } => {
+                let is_known = redis::execute(self, command, out);
+                self.raise_first_field();
                 is_known
             }
             Command::Shift { ms, ahead_ms } => {

@@ -62,7 +62,7 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
 fn command() -> impl Strategy<Value = Vec<u8>> {
     let value = prop::collection::vec(prop::sample::select(&b"0123456789x"[..]), 0..6);
     let condition = prop::sample::select(vec![Condition::Always, Condition::Absent, Condition::Present]);
-    let timed = (0..40_u8, key(), key(), 0..300_u64, 0..2_u8).prop_map(|(kind, key, other, time, db)| {
+    let timed = (0..60_u8, key(), key(), 0..300_u64, 0..2_u8).prop_map(|(kind, key, other, time, db)| {
         let (key, other, at) = (&key[..], &other[..], (time + 40).to_string());
         let words: &[&[u8]] = match kind {
             0..=8 => &[b"set", key, b"12", b"PXAT", at.as_bytes()],
@@ -83,11 +83,24 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
             31 => &[b"scan", b"0", b"COUNT", b"1000"],
             32 => &[b"get", key],
             33 => &[b"keys", b"*"],
+            34..=41 => &[b"hsetex", key, b"PXAT", at.as_bytes(), b"FIELDS", b"1", other, b"1"],
+            42 | 43 => &[b"hsetex", key, b"PX", b"30", b"FIELDS", b"1", &[b'f'; 2100], other],
+            44 | 45 => &[b"hset", key, other, b"2"],
+            46..=48 => &[b"hgetall", key],
+            49..=53 => {
+                let keys = [key, other].map(|key| [&[db], key].concat());
+                return Command::Prune { ms: time, keys: List::slice(&[&keys[0], &keys[1]]) }.to_vec();
+            }
             _ => return Command::Time { ms: time }.to_vec(),
         };
         let row = redis::table::find(words[0]).unwrap();
         let (number, args) = (row.work.unwrap().0, List::slice(&words[1..]));
-        Command::Call(redis::Call { time_ms: time, writes: row.writes(), db, number, args }).to_vec()
+        Command::Call(redis::Call {
+            time_ms: time,
+            writes: row.writes(),
+            ..redis::Call::writing(redis::Dialect::Redis8, db, number, args)
+        })
+        .to_vec()
     });
     let plain = (0..40_u8, key(), key(), value, condition, any::<bool>()).prop_map(
         |(kind, key, other, value, condition, get)| {
@@ -183,8 +196,10 @@ impl Replica {
         }
         let is_ready =
             shelf.ready(|| self.kv.look_ahead_at(EntryId::default(), Level::NEWEST, command)).is_some();
-        let before = shelf.bytes();
+        let (before, drawn) = (shelf.bytes(), self.kv.databases.drawn);
         let reply = apply(&mut self.kv, command);
+        // The parts of a new id are not looked at ahead: the files' filters nearly always answer for them.
+        let is_ready = is_ready && drawn == self.kv.databases.drawn;
         assert!(!is_ready || before == shelf.bytes(), "{} looks elsewhere", command.escape_ascii());
         reply
     }

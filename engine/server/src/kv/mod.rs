@@ -14,6 +14,7 @@ mod function_counts;
 mod keys;
 mod machine;
 mod parts;
+mod pruning;
 mod released;
 mod removals;
 pub mod saved;

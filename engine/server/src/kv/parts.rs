@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `0x80` plus the id's length, the id, the part's number | the part |
 //! | the same with the id 0, and a deleted value's id as the number | the number from which its parts are still to be freed |
-//! | `0xa0`, the key of a large value | its id, for a SET that does not read what it replaces |
+//! | `0x90`, the earliest deadline among a hash's fields, its key | nothing: the index of `pruning.rs` |
+//! | `0xa0`, the key of a large value or of such a hash | that deadline if it has one, and its id, for a SET that does not read what it replaces |
 
+use std::num::NonZeroU64;
 use std::ops::{Bound, Range};
 
 use redis::codec::FirstKey;
-use redis::{Keyspace, Parts, Type, Value};
+use redis::{Keyspace, Parts, Value};
 use runtime::pulse;
 use smallvec::SmallVec;
 use snapshot::Spots;
@@ -19,11 +21,12 @@ use super::machine::Kv;
 
 /// The first byte of the parts, which sort after all keys.
 pub(super) const PARTS: u8 = 0x80;
+pub(super) const FIELD_DEADLINES: u8 = 0x90;
 const OWNERS: u8 = 0xa0;
 const DELETED_VALUES: u64 = 0;
 
 /// The byte in front of a part, at the offset where a key's value has its type.
-const PART_HEAD: &[u8] = &[9];
+pub(super) const PART_HEAD: &[u8] = &[9];
 
 /// The most parts that are freed at a time, with their value or in one slice of background work.
 const FREED_MAX: usize = 256;
@@ -62,10 +65,20 @@ pub(super) fn saved_part<'a>(key: &[u8], value: &'a [u8]) -> Option<(u64, u64, &
     Some((read(id), read(number), value.strip_prefix(PART_HEAD)?))
 }
 
-/// The id of a value's parts; 0: it has none.
-#[inline]
-pub(super) fn id_of(kind: Type, bytes: &[u8]) -> u64 {
-    Value { kind, bytes, expires: None }.extent().id
+/// What a value has in the store beside its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Owned {
+    /// The id of its parts; 0: it has none.
+    pub(super) id: u64,
+    /// Its place in the index of the fields' deadlines.
+    field_deadline: Option<NonZeroU64>,
+}
+
+impl Owned {
+    #[inline]
+    pub(super) fn of(value: Value<'_>) -> Owned {
+        Owned { id: value.extent().id, field_deadline: value.field_deadline() }
+    }
 }
 
 impl Parts for Kv {
@@ -145,21 +158,27 @@ impl Kv {
         assert!(matches!(changed, Ok(Some(()))), "the command has just read the part");
     }
 
-    /// The id of the large value under a key, or 0. The files' filters answer for nearly all other keys.
-    pub(super) fn owned_id(&self, map_key: &[u8]) -> u64 {
-        if self.databases.drawn == 0 {
-            return 0;
-        }
-        let owner = self.store.get(&owner_key(map_key)).ok().flatten();
-        owner.and_then(<[u8]>::last_chunk).map_or(0, |id| u64::from_le_bytes(*id))
+    /// What the value under a key owns, without a read of the key. The files' filters answer for nearly all keys that own nothing.
+    pub(super) fn owned(&self, map_key: &[u8]) -> Owned {
+        let owner =
+            self.databases.may_have_owners().then(|| self.store.get(&owner_key(map_key)).ok()?).flatten();
+        let mut numbers =
+            owner.unwrap_or_default().as_rchunks().1.iter().rev().copied().map(u64::from_le_bytes);
+        Owned { id: numbers.next().unwrap_or(0), field_deadline: numbers.next().and_then(NonZeroU64::new) }
     }
 
-    /// Records the id of the large value under a key; 0: none.
-    pub(super) fn set_owned_id(&mut self, map_key: &[u8], id: u64) {
-        match id {
-            0 => self.store.delete(&owner_key(map_key)),
-            id => self.store.put(&owner_key(map_key), (PART_HEAD, &id.to_le_bytes()), |_| ()),
+    /// Records what the value under a key owns.
+    pub(super) fn set_owned(&mut self, map_key: &[u8], before: Owned, after: Owned) {
+        if before == after {
+            return;
         }
+        self.move_field_deadline(map_key, before.field_deadline, after.field_deadline);
+        if after == Owned::default() {
+            return self.store.delete(&owner_key(map_key));
+        }
+        let numbers = after.field_deadline.map(u64::from).into_iter().chain([after.id]);
+        let bytes: SmallVec<[u8; 16]> = numbers.flat_map(u64::to_le_bytes).collect();
+        self.store.put(&owner_key(map_key), (PART_HEAD, &bytes), |_| ());
     }
 
     /// The numbers of the first parts in memory, and whether those are all.

@@ -13,6 +13,7 @@ pub(super) fn only_removes(command: &Command<'_>) -> bool {
         | Command::Flush
         | Command::Time { .. }
         | Command::Shift { .. }
+        | Command::Prune { .. }
         | Command::Evict { .. } => true,
         Command::Call(call) => adds_nothing(call),
         Command::Batch(batch) => batch.calls().all(|call| adds_nothing(&call)),

@@ -21,7 +21,7 @@ pub use child::{Process, Spec};
 pub use cluster::Cluster;
 pub use options::{Options, Place, Redirect};
 pub use ports::free_ports;
-pub use redis::{Redis, find_program};
+pub use redis::{REDIS_8, Redis, VALKEY_9, find_program};
 pub use status::{GroupStatus, NodeStatus};
 pub use tempfile::TempDir;
 pub use turns::Share;

@@ -9,6 +9,11 @@ use super::{Process, Spec, TempDir, data_dir, free_ports};
 use crate::client::{Client, Value};
 use crate::poll;
 
+/// The names under which `.ci/run` provides Redis 8.8 and Valkey 9.1.
+pub const REDIS_8: &str = "redis-server-8";
+/// See [`REDIS_8`].
+pub const VALKEY_9: &str = "valkey-server-9";
+
 /// A running `redis-server` on loopback.
 #[derive(Debug)]
 pub struct Redis {
@@ -32,7 +37,16 @@ impl Redis {
     ///
     /// If it is installed and does not start.
     pub fn start() -> Option<Redis> {
-        let program = crate::needs::program("redis-server")?;
+        Redis::start_named("redis-server")
+    }
+
+    /// The same with another program, such as [`REDIS_8`].
+    ///
+    /// # Panics
+    ///
+    /// If it is installed and does not start.
+    pub fn start_named(name: &str) -> Option<Redis> {
+        let program = crate::needs::program(name)?;
         let dir = data_dir().expect("a directory for Redis");
         let redis = Redis::start_in(&program, dir.path(), &["--save", "", "--appendonly", "no"]);
         redis.map(|redis| Redis { _dir: Some(dir), ..redis }).map_err(|error| panic!("{error}")).ok()

@@ -64,7 +64,10 @@ fn words(element: Element<'_>) -> Vec<String> {
     match element {
         Element::String(item) | Element::Item(item) | Element::Member(item) => vec![text(item)],
         Element::Scored(member, score) => vec![text(member), score.to_string()],
-        Element::Field(field, value) => vec![text(field), text(value)],
+        Element::Field(field, value, Some(at)) => {
+            vec![text(field), text(value), text(at.to_string().as_bytes())]
+        }
+        Element::Field(field, value, None) => vec![text(field), text(value)],
         Element::Entry(id, words) => {
             [id.to_string()].into_iter().chain(words.iter().copied().map(text)).collect()
         }

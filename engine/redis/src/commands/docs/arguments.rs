@@ -1,6 +1,6 @@
 //! The arguments in COMMAND DOCS, from which redis-cli makes its hints.
 //!
-//! `arguments.txt` has a line for each command, with the syntax that Redis 7.0 reports. An argument is `TOKEN` or
+//! `arguments.txt` has a line for each command, with its syntax. An argument is `TOKEN` or
 //! `[TOKEN=]name[:type]`, where a number is a key's specification. Its [`FLAGS`] follow, and then its parts in `( )` or
 //! its choices in `{ }`.
 

@@ -31,10 +31,10 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
             Plan::Done
         })
         .since("7.0.0", "What commands are for"),
-        row("command|getkeys", -4, |ask| get_keys(ask, false))
+        row("command|getkeys", -3, |ask| get_keys(ask, false))
             .hints("@connection", "")
             .since("2.8.13", "The keys in a command"),
-        row("command|getkeysandflags", -4, |ask| get_keys(ask, true))
+        row("command|getkeysandflags", -3, |ask| get_keys(ask, true))
             .tips("")
             .since("7.0.0", "The keys in a command, and what it does to each"),
         row("command|help", 2, help).hints("@connection", "").since("5.0.0", "Lists the subcommands"),
@@ -109,8 +109,8 @@ fn key_specs(row: &Row, proto: Proto, out: &mut Vec<u8>) {
         let (word, begin, find) = match number.checked_sub(fixed).map(|at| movable[at]) {
             None if number + 1 < fixed => (None, index(first), range(0, step, 0)),
             None => (None, index(first), range(if last < 0 { last } else { last - first }, step, 0)),
-            Some(Movable::Counted(at)) => {
-                (None, index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]))
+            Some(Movable::Counted(at, step)) => {
+                (None, index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", step)]))
             }
             Some(Movable::Keyword { word, from, last, limit }) => {
                 (Some(word), ("keyword", vec![("startfrom", from)]), range(last, 1, limit))

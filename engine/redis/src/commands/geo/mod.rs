@@ -9,6 +9,7 @@ use crate::SYNTAX;
 use crate::base::answer;
 use crate::base::answer::{count, value};
 use crate::base::args::{NOT_A_FLOAT, Options, element, float};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::data::types::{Collection, SortedSet};
 use crate::exec::work::Job;
@@ -32,7 +33,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(212, Light, add),
     row("geodist", -4, "3.2.0", "The distance between two places").work(213, Light, distance),
     row("geohash", -2, "3.2.0", "The standard geohashes of places").work(214, Light, |job| {
-        each_place(job, |out, point| value(point.map(Point::text).as_ref().map(|text| &text[..]), out))
+        each_place(job, |out, point, _| value(point.map(Point::text).as_ref().map(|text| &text[..]), out))
     }),
     row("geopos", -2, "3.2.0", "The coordinates of places")
         .work(215, Light, |job| each_place(job, write_point)),
@@ -72,10 +73,14 @@ fn unit(name: &[u8]) -> Result<f64, Stop> {
     }
 }
 
-fn write_point(out: &mut Vec<u8>, point: Option<Point>) {
+fn write_point(out: &mut Vec<u8>, point: Option<Point>, dialect: Dialect) {
     let Some(Point { longitude, latitude }) = point else { return answer::no_array(out) };
     reply::array_header(out, 2);
     for degrees in [longitude, latitude] {
+        if dialect.is_8() {
+            answer::score(out, Some(degrees), dialect);
+            continue;
+        }
         out.extend_from_slice(
             format!(",{degrees:.17}").trim_end_matches('0').trim_end_matches('.').as_bytes(),
         );
@@ -129,9 +134,11 @@ fn distance(job: &mut Job<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-fn each_place(job: &mut Job<'_>, write: fn(&mut Vec<u8>, Option<Point>)) -> Result<(), Stop> {
+fn each_place(job: &mut Job<'_>, write: fn(&mut Vec<u8>, Option<Point>, Dialect)) -> Result<(), Stop> {
     let (members, room) = (&job.args[2..], job.room);
     let (set, keys, out) = job.view::<SortedSet>()?;
     reply::array_header(out, members.len());
-    room.each(out, members.iter().map(|member| set.score(keys, member).map(Point::of)), write)
+    room.each(out, members.iter().map(|member| set.score(keys, member).map(Point::of)), |out, point| {
+        write(out, point, room.dialect)
+    })
 }

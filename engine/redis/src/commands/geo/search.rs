@@ -6,6 +6,7 @@ use super::sphere::{Point, Shape, hash_of};
 use super::{point, unit, write_distance, write_point};
 use crate::base::answer::{self, Room, count};
 use crate::base::args::{Options, at_least, float, integer};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::base::limits::pulsing;
 use crate::data::keyspace::Parts;
@@ -213,7 +214,7 @@ impl<'a> Query<'a> {
         Ok(found)
     }
 
-    fn write(&self, out: &mut Vec<u8>, found: &Found<'_>) {
+    fn write(&self, out: &mut Vec<u8>, found: &Found<'_>, dialect: Dialect) {
         let [with_distance, with_hash, with_point] = self.with;
         if self.with.contains(&true) {
             reply::array_header(out, 1 + self.with.into_iter().map(usize::from).sum::<usize>());
@@ -226,7 +227,7 @@ impl<'a> Query<'a> {
             answer::number(out, Some(hash_of(found.score)));
         }
         if with_point {
-            write_point(out, Some(Point::of(found.score)));
+            write_point(out, Some(Point::of(found.score)), dialect);
         }
     }
 }
@@ -238,7 +239,7 @@ pub(super) fn search(job: &mut Job<'_>) -> Result<(), Stop> {
         let (set, keys, out) = job.view::<SortedSet>()?;
         let found = query.find(&set, (keys, room), region)?;
         reply::array_header(out, found.len());
-        return room.each(out, &found, |out, found| query.write(out, found));
+        return room.each(out, &found, |out, found| query.write(out, found, room.dialect));
     };
     let (source, event) = if job.name == "geosearchstore" { (2, job.name) } else { (1, "georadiusstore") };
     let (source, destination) = (job.key_in(source)?, job.key_in(destination)?);

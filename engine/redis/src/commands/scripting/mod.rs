@@ -73,7 +73,7 @@ pub(super) const ROWS: &[Row] = &[
                 .hints("@scripting", "request_policy:all_shards response_policy:agg_logical_and")
                 .since("2.6.0", "Which scripts the server keeps"),
             script("script|flush", -2, on_scripts)
-                .hints("@scripting", "request_policy:all_nodes response_policy:all_succeeded")
+                .hints("@scripting", super::ON_ALL)
                 .since("2.6.0", "Forgets all scripts"),
             super::help("script|help", "5.0.0").hints("@scripting", ""),
             script("script|kill", 2, kill)
@@ -82,7 +82,7 @@ pub(super) const ROWS: &[Row] = &[
                 .since("2.6.0", "Ends the scripts that run, on any node; they change nothing"),
             script("script|load", 3, on_scripts)
                 .flags("noscript stale")
-                .hints("@scripting", "request_policy:all_nodes response_policy:all_succeeded")
+                .hints("@scripting", super::ON_ALL)
                 .since("2.6.0", "Keeps a script and answers its name"),
         ]),
 ];

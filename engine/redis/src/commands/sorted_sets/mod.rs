@@ -11,8 +11,10 @@ use super::sampling::{Sample, Scan};
 use super::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES_FAST, length, no_ops, on_key};
 use crate::SYNTAX;
 use crate::base::answer::{self, Room, count, header, no_array, number, value};
-use crate::base::args::{NOT_A_FLOAT, NOT_POSITIVE, Options, at_least, element, float};
+use crate::base::args::{NOT_A_FLOAT, NOT_POSITIVE, Options, at_least, element, float_in};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
+use crate::base::floats::shortest;
 use crate::base::proto::PAIRS;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::End::{self, Back, Front};
@@ -31,9 +33,9 @@ const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'st
 }
 
 const fn pops_blocking(name: &'static str) -> Row {
-    row(name, -3, "write noscript blocking fast", TAKES)
+    row(name, -3, "write blocking fast", TAKES)
         .on(Keys::BEFORE_ONE)
-        .blocks(|args| Ok(Pop::one(args, Front)?.wants(&Want::Member)))
+        .blocks(|args| Ok(Pop::one(Dialect::Redis8, args, Front)?.wants(&Want::Member)))
 }
 
 pub(super) const ROWS: &[Row] =
@@ -41,18 +43,18 @@ pub(super) const ROWS: &[Row] =
         row("bzmpop", -5, "write blocking movablekeys", TAKES)
             .on(Keys::COUNTED)
             .since("7.0.0", "Takes members from the first sorted set that has some, or waits")
-            .blocks(|args| Ok(Pop::many_blocking(args, ENDS)?.wants(&Want::Member)))
+            .blocks(|args| Ok(Pop::many_blocking(Dialect::Redis8, args, ENDS)?.wants(&Want::Member)))
             .mark(Mark::PopsMembers)
-            .work(119, Takes, |job| pop_any(job, &Pop::many_blocking(job.args, ENDS)?)),
+            .work(119, Takes, |job| pop_any(job, &Pop::many_blocking(job.dialect(), job.args, ENDS)?)),
         pops_blocking("bzpopmax").since("5.0.0", "Takes the highest member, or waits for one").work(
             120,
             Takes,
-            |job| pop_any(job, &Pop::one(job.args, Back)?),
+            |job| pop_any(job, &Pop::one(job.dialect(), job.args, Back)?),
         ),
         pops_blocking("bzpopmin").since("5.0.0", "Takes the lowest member, or waits for one").work(
             121,
             Takes,
-            |job| pop_any(job, &Pop::one(job.args, Front)?),
+            |job| pop_any(job, &Pop::one(job.dialect(), job.args, Front)?),
         ),
         row("zadd", -4, GROWS_FAST, "RW update")
             .since("1.2.0", "Adds members, or sets their scores")
@@ -91,7 +93,7 @@ pub(super) const ROWS: &[Row] =
             .tips(RANDOM)
             .since("6.2.0", "Random members")
             .work(129, Unknown, random),
-        row("zrank", 3, READS_FAST, "RO access").since("2.0.0", "How many members are lower than one").work(
+        row("zrank", -3, READS_FAST, "RO access").since("2.0.0", "How many members are lower than one").work(
             130,
             Light,
             |job| rank(job, Front),
@@ -100,7 +102,7 @@ pub(super) const ROWS: &[Row] =
             .since("1.2.0", "Removes members")
             .short()
             .work(131, Light, remove),
-        row("zrevrank", 3, READS_FAST, "RO access")
+        row("zrevrank", -3, READS_FAST, "RO access")
             .since("2.0.0", "How many members are higher than one")
             .work(132, Light, |job| rank(job, Back)),
         row("zscan", -3, READS, "RO access")
@@ -153,6 +155,7 @@ impl Adding {
     /// Adds members to the sorted set under the first argument, and answers as ZADD does.
     pub(super) fn add(self, job: &mut Job<'_>, members: &[(f64, &[u8])]) -> Result<(), Stop> {
         members.iter().try_for_each(|(_, member)| element(&[member]))?;
+        let dialect = job.dialect();
         let (mut set, at, keys, out) = job.edit::<SortedSet>()?;
         let (len, mut changed, mut last) = (set.len(), 0, None);
         for (given, member) in members {
@@ -167,7 +170,7 @@ impl Adding {
             set.save(keys, at, if self.increments { "zincr" } else { "zadd" });
         }
         match self.increments {
-            true => answer::score(out, last),
+            true => answer::score(out, last, dialect),
             false => count(out, if self.counts_changed { changed } else { set.len().saturating_sub(len) }),
         }
         Ok(())
@@ -188,7 +191,7 @@ fn add(job: &mut Job<'_>, mut adding: Adding) -> Result<(), Stop> {
         return Err("ERR INCR option supports a single increment-element pair".into());
     }
     let members: Option<SmallVec<[_; 2]>> =
-        pairs.iter().map(|[score, member]| Some((float(score)?, *member))).collect();
+        pairs.iter().map(|[score, member]| Some((float_in(job.dialect(), score)?, *member))).collect();
     adding.add(job, &members.ok_or(NOT_A_FLOAT)?)
 }
 
@@ -201,20 +204,36 @@ fn remove(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn scores(job: &mut Job<'_>, in_array: bool) -> Result<(), Stop> {
-    let members = &job.args[2..];
+    let (members, dialect) = (&job.args[2..], job.dialect());
     let (set, keys, out) = job.view::<SortedSet>()?;
     if in_array {
         reply::array_header(out, members.len());
     }
-    members.iter().for_each(|member| answer::score(out, set.score(keys, member)));
+    members.iter().for_each(|member| answer::score(out, set.score(keys, member), dialect));
     Ok(())
 }
 
 fn rank(job: &mut Job<'_>, from: End) -> Result<(), Stop> {
-    let member = job.args[2];
+    let (member, dialect, with_score) = (job.args[2], job.dialect(), job.args.len() > 3);
+    match job.args.len() {
+        3 => {}
+        4 if job.is(3, "WITHSCORE") => job.needs(3)?,
+        4 if dialect.is_8() => return Err(SYNTAX.into()),
+        _ => return Err(job.wrong_arity()),
+    }
     let (set, keys, out) = job.view::<SortedSet>()?;
-    let rank = set.score(keys, member).map(|score| set.rank(keys, score, member));
-    number(out, rank.map(|rank| if from == Front { rank } else { set.len().saturating_sub(rank + 1) }));
+    let score = set.score(keys, member);
+    let rank = score.map(|score| set.rank(keys, score, member));
+    let rank = rank.map(|rank| if from == Front { rank } else { set.len().saturating_sub(rank + 1) });
+    match (with_score, score) {
+        (false, _) => number(out, rank),
+        (true, None) => no_array(out),
+        (true, Some(_)) => {
+            reply::array_header(out, 2);
+            number(out, rank);
+            answer::score(out, score, dialect);
+        }
+    }
     Ok(())
 }
 
@@ -232,7 +251,7 @@ fn take(
         only = (ranks.len() == 1).then(|| member.to_vec());
         out.extend_from_slice(before_each);
         reply::bulk(out, member);
-        answer::score(out, Some(score));
+        answer::score(out, Some(score), room.dialect);
     })?;
     if !ranks.is_empty() {
         match only {
@@ -287,13 +306,13 @@ fn random(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn scan(job: &mut Job<'_>) -> Result<(), Stop> {
-    let scan = Scan::parse(job)?;
+    let scan = Scan::parse(job, Some("NOSCORES"))?;
+    let write: fn(&mut Vec<u8>, f64) = match job.dialect() {
+        Dialect::Redis7 => |out, score| reply::double(out, score, Proto::Resp2),
+        Dialect::Redis8 => |out, score| reply::bulk(out, &shortest(score)),
+    };
     let (set, keys, out) = job.view::<SortedSet>()?;
-    scan.answer(
-        set.scan(keys, scan.cursor, scan.count),
-        Some(|out, score| reply::double(out, score, Proto::Resp2)),
-        out,
-    );
+    scan.answer(set.scan(keys, scan.cursor, scan.count), Some(write), out);
     Ok(())
 }
 

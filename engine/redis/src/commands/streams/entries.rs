@@ -2,13 +2,15 @@
 
 use net::resp::reply;
 
-use super::{bound, id, ids, number, row, write_entry, write_id};
+use super::deleting::References;
+use super::{bound, id, number, row, write_entry, write_id};
 use crate::SYNTAX;
 use crate::base::answer::{no_array, value};
 use crate::base::args::{Options, element, integer, is, magnitude};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
-use crate::commands::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES, WRITES_FAST, length};
+use crate::commands::{GROWS_FAST, RANDOM, READS, READS_FAST, WRITES, length};
 use crate::data::keyspace::Keyspace;
 use crate::data::types::End::{self, Back, Front};
 use crate::data::types::{Collection, Stream, StreamId};
@@ -23,10 +25,6 @@ pub(in crate::commands) const ROWS: &[Row] =
             .since("5.0.0", "Appends an entry")
             .short()
             .work(154, MayTrim, add),
-        row("xdel", -3, WRITES_FAST, "RW delete")
-            .since("5.0.0", "Deletes entries")
-            .short()
-            .work(155, Light, delete),
         row("xlen", 2, READS_FAST, "RO").since("5.0.0", "The length of a stream").work(
             156,
             Light,
@@ -49,8 +47,11 @@ pub(in crate::commands) const ROWS: &[Row] =
             .work(160, Trims, trim),
     ];
 
-/// With `~` entries go so many at a time, as in a Redis with its default settings.
+/// With `~` entries go in batches of at most this length and size, as the nodes of a Redis with its default settings do.
 pub(super) const BATCH_LEN: usize = 100;
+const BATCH_BYTES: usize = 4096;
+/// What an entry takes in such a node beside its values.
+const ENTRY_BYTES: usize = 10;
 
 #[derive(Clone, Copy)]
 enum Keep {
@@ -64,15 +65,27 @@ struct Trim {
     keep: Option<Keep>,
     is_approximate: bool,
     limit: Option<usize>,
+    references: Option<References>,
+    dialect: Dialect,
 }
 
 impl Trim {
+    fn new(job: &Job<'_>) -> Trim {
+        Trim { dialect: job.dialect(), ..Trim::default() }
+    }
+
     /// Takes an option if one comes next.
     fn take(&mut self, options: &mut Options<'_, '_>) -> Result<bool, Stop> {
         let not_negative = |arg, name| {
             usize::try_from(integer(arg)?)
                 .map_err(|_| Stop::from(format!("ERR The {name} argument must be >= 0.")))
         };
+        if self.references.is_none()
+            && let Some(references) = References::take(options)
+        {
+            self.references = Some(references);
+            return Ok(true);
+        }
         if let Some([limit]) = options.take("LIMIT") {
             self.limit = Some(not_negative(limit, "LIMIT")?);
             return Ok(true);
@@ -99,7 +112,10 @@ impl Trim {
         Ok(true)
     }
 
-    fn check(&self, is_required: bool) -> Result<(), Stop> {
+    fn check(&self, job: &Job<'_>, is_required: bool) -> Result<(), Stop> {
+        if self.references.is_some() {
+            job.needs(3)?;
+        }
         Err(Stop::from(match (self.keep, self.limit) {
             (None, Some(1..)) => {
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
@@ -122,13 +138,52 @@ impl Trim {
         if self.is_approximate {
             let limit = self.limit.unwrap_or(100 * BATCH_LEN);
             excess = if limit == 0 { excess } else { excess.min(limit) };
-            if excess < stream.len() {
+        }
+        match self.references.unwrap_or_default() {
+            References::Kept if self.is_approximate && (1..stream.len()).contains(&excess) => {
                 let gone = usize::try_from(stream.entries_added).unwrap_or(0).saturating_sub(stream.len());
-                excess = excess.saturating_sub((gone + excess) % BATCH_LEN);
+                excess = excess.saturating_sub((gone + excess) % self.batch_len(stream, keys));
             }
+            References::Kept => {}
+            references => return self.release(references, stream, keys, excess),
         }
         stream.remove(keys, 0..excess);
         excess
+    }
+
+    /// How many entries of the size of the first one make a batch.
+    fn batch_len(&self, stream: &Stream, keys: &dyn Keyspace) -> usize {
+        let Some((_, fields)) = self.dialect.is_8().then(|| stream.outermost(keys, Front)).flatten() else {
+            return BATCH_LEN;
+        };
+        let bytes: usize = fields.pairs().map(|(_, value)| 2 + value.len()).sum();
+        (BATCH_BYTES / (ENTRY_BYTES + bytes)).clamp(1, BATCH_LEN)
+    }
+
+    /// Removes up to `excess` entries one by one. Under MAXLEN, those of one more batch stand in for entries that must stay.
+    fn release(
+        &self,
+        references: References,
+        stream: &mut Stream,
+        keys: &mut dyn Keyspace,
+        excess: usize,
+    ) -> usize {
+        let groups = references.groups(stream, keys);
+        let read_by_all =
+            groups.iter().map(|group| group.last_id).min().filter(|_| references == References::Respected);
+        let spare = if matches!(self.keep, Some(Keep::Len(_))) { BATCH_LEN } else { 0 };
+        let (mut kept, mut removed) = (0, 0);
+        while removed < excess && kept + removed < excess + spare {
+            let next = stream.range(keys, kept..kept + 1, Front).next().map(|(id, _)| id);
+            let Some(id) = next.filter(|id| read_by_all.is_none_or(|last| *id <= last)) else { break };
+            if references.release(stream, keys, &groups, id).is_some() {
+                stream.remove(keys, kept..kept + 1);
+                removed += 1;
+            } else {
+                kept += 1;
+            }
+        }
+        removed
     }
 }
 
@@ -147,7 +202,7 @@ fn next_id(last: StreamId, given: (Option<u64>, Option<u64>), now_ms: u64) -> Re
 }
 
 fn add(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (mut options, mut trim, mut creates) = (Options(&job.args[2..]), Trim::default(), true);
+    let (mut options, mut trim, mut creates) = (Options(&job.args[2..]), Trim::new(job), true);
     loop {
         if options.flag("NOMKSTREAM") {
             creates = false;
@@ -160,7 +215,7 @@ fn add(job: &mut Job<'_>) -> Result<(), Stop> {
         Some([ms @ .., b'-', b'*']) => (Some(number(ms)?), None),
         Some(whole) => id(whole).map(|id| (Some(id.ms), Some(id.seq)))?,
     };
-    trim.check(false)?;
+    trim.check(job, false)?;
     let fields = options.0.get(1..).filter(|fields| !fields.is_empty() && fields.len().is_multiple_of(2));
     let fields = fields.ok_or_else(|| job.wrong_arity())?;
     if given == (Some(0), Some(0)) {
@@ -184,28 +239,13 @@ fn add(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn trim(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (mut options, mut trim) = (Options(&job.args[2..]), Trim::default());
+    let (mut options, mut trim) = (Options(&job.args[2..]), Trim::new(job));
     while trim.take(&mut options)? {}
     options.end()?;
-    trim.check(true)?;
+    trim.check(job, true)?;
     let (mut stream, at, keys, out) = job.edit::<Stream>()?;
     let trimmed = trim.apply(&mut stream, keys);
     stream.save_counted(keys, at, "xtrim", trimmed, out);
-    Ok(())
-}
-
-fn delete(job: &mut Job<'_>) -> Result<(), Stop> {
-    let ids = ids(&job.args[2..])?;
-    let (mut stream, at, keys, out) = job.edit::<Stream>()?;
-    let mut deleted = 0;
-    for id in ids {
-        if let (rank, Some(_)) = stream.entry(keys, id) {
-            stream.remove(keys, rank..rank + 1);
-            stream.max_deleted_id = stream.max_deleted_id.max(id);
-            deleted += 1;
-        }
-    }
-    stream.save_counted(keys, at, "xdel", deleted, out);
     Ok(())
 }
 
@@ -231,7 +271,7 @@ fn range(job: &mut Job<'_>, from: End) -> Result<(), Stop> {
 
 fn set_id(job: &mut Job<'_>) -> Result<(), Stop> {
     let (at, last_id, mut options) = (job.key_in(1)?, id(job.args[2])?, Options(&job.args[3..]));
-    let (mut added, mut deleted) = (None, StreamId::MIN);
+    let (mut added, mut deleted, dialect) = (None, StreamId::MIN, job.dialect());
     while !options.is_empty() {
         if let Some([arg]) = options.take("ENTRIESADDED") {
             added = Some(u64::try_from(integer(arg)?).map_err(|_| "ERR entries_added must be positive")?);
@@ -243,6 +283,9 @@ fn set_id(job: &mut Job<'_>) -> Result<(), Stop> {
     }
     let (keys, out) = job.write()?;
     let mut stream = Stream::find(keys, at)?.ok_or("ERR no such key")?;
+    if dialect.is_8() && last_id < stream.max_deleted_id {
+        return Err("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id".into());
+    }
     if stream.outermost(keys, Back).is_some_and(|(top, _)| last_id < top) {
         return Err("ERR The ID specified in XSETID is smaller than the target stream top item".into());
     }

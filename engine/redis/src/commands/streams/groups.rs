@@ -2,7 +2,7 @@
 
 use net::resp::reply;
 
-use super::{active_consumer, bound, help, id, name, no_group, sub};
+use super::{bound, help, id, name, no_group, seen_consumer, sub};
 use crate::SYNTAX;
 use crate::base::answer::count;
 use crate::base::args::{Options, integer, text};
@@ -46,7 +46,9 @@ fn options(job: &Job<'_>) -> Result<(bool, Option<u64>), Stop> {
     while !options.is_empty() {
         if job.is(1, "CREATE") && options.flag("MKSTREAM") {
             creates = true;
-        } else if let Some([arg]) = options.take("ENTRIESREAD") {
+        } else if let Some([arg]) =
+            options.take("ENTRIESREAD").filter(|_| job.args.len() <= 8 || !job.dialect().is_8())
+        {
             read = Some(integer(arg)?)
                 .filter(|read| *read >= -1)
                 .ok_or("ERR value for ENTRIESREAD must be positive or -1")?;
@@ -68,8 +70,11 @@ fn change(job: &mut Job<'_>) -> Result<(), Stop> {
         .ok_or(SYNTAX)?;
     let (at, group_name, (creates, entries_read)) = (job.key_in(2)?, name(job.args[3])?, options(job)?);
     let arg = name(job.args.get(4).copied().unwrap_or_default())?;
+    let dialect = job.dialect();
     let (keys, out) = job.write()?;
     let mut stream = Stream::find(keys, at)?.or_else(|| creates.then(Stream::default)).ok_or(NO_KEY)?;
+    let entries_read =
+        entries_read.map(|read| if dialect.is_8() { read.min(stream.entries_added) } else { read });
     match (sub.name, stream.group(keys, group_name)) {
         ("create", known) => {
             let last_id = if arg == b"$" { stream.last_id } else { id(arg)? };
@@ -86,7 +91,11 @@ fn change(job: &mut Job<'_>) -> Result<(), Stop> {
         }
         (_, None) => return Err(no_group(at.1, group_name).into()),
         ("setid", Some(mut group)) => {
-            group.last_id = if arg == b"$" { stream.last_id } else { bound(arg, End::Front)? };
+            group.last_id = match arg {
+                b"$" => stream.last_id,
+                [b'(', ..] if dialect.is_8() => id(arg)?,
+                _ => bound(arg, End::Front)?,
+            };
             group.entries_read = entries_read;
             stream.put_group(keys, &group);
             stream.save(keys, at, "xgroup-setid");
@@ -94,7 +103,7 @@ fn change(job: &mut Job<'_>) -> Result<(), Stop> {
         }
         (sub, Some(group)) => match (sub, stream.consumer(keys, &group, arg)) {
             ("createconsumer", None) => {
-                active_consumer(&mut stream, keys, at, &group, arg);
+                seen_consumer(&mut stream, keys, at, &group, arg, false, dialect);
                 stream.put(keys, at, Expires::AsBefore);
                 count(out, 1);
             }

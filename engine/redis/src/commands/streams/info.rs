@@ -10,7 +10,7 @@ use crate::base::args::{integer, is, text};
 use crate::base::errors::Stop;
 use crate::commands::{RANDOM, READS};
 use crate::data::keyspace::Keyspace;
-use crate::data::types::{Collection, Consumer, ConsumerGroup, End, Stream, StreamId};
+use crate::data::types::{Activity, Collection, Consumer, ConsumerGroup, End, Stream, StreamId};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::Unknown;
@@ -75,11 +75,20 @@ impl Info<'_> {
         let consumers = self.stream.consumers(self.keys, group);
         reply::array_header(out, consumers.len());
         self.room.each(out, &consumers, |out, consumer| {
-            header(out, b'%', 3);
+            let Activity { seen_ms, active_ms } = consumer.activity;
+            header(out, b'%', 3 + usize::from(self.room.dialect.is_8()));
             reply::bulk(field(out, "name"), &consumer.name);
             count(field(out, "pending"), self.stream.pending_len(self.keys, group, Some(consumer)));
-            number(field(out, "idle"), Some(now_ms.saturating_sub(consumer.seen_ms)));
+            number(field(out, "idle"), Some(now_ms.saturating_sub(seen_ms)));
+            self.activity("inactive", active_ms.map(|ms| now_ms.saturating_sub(ms)), out);
         })
+    }
+
+    /// Writes a field about a consumer's last activity, which Redis 7.0 lacks.
+    fn activity(&self, name: &str, ms: Option<u64>, out: &mut Vec<u8>) {
+        if self.room.dialect.is_8() {
+            number(field(out, name), Some(ms.map_or(-1, i128::from)));
+        }
     }
 
     fn groups(&self, out: &mut Vec<u8>) -> Result<(), Stop> {
@@ -95,14 +104,9 @@ impl Info<'_> {
     }
 
     fn progress(&self, group: &ConsumerGroup, out: &mut Vec<u8>) {
-        let Info { stream, keys, .. } = self;
         write_id(field(out, "last-delivered-id"), group.last_id);
         number(field(out, "entries-read"), group.entries_read);
-        let read = group
-            .entries_read
-            .filter(|_| stream.entries_added > 0 && !stream.has_gap_from(*keys, group.last_id));
-        let read = read.or_else(|| stream.added_up_to(*keys, group.last_id));
-        number(field(out, "lag"), read.map(|read| i128::from(stream.entries_added) - i128::from(read)));
+        number(field(out, "lag"), self.stream.ends(self.keys, self.room.dialect).lag(group));
     }
 
     /// What both forms begin with. The radix tree is the one that Redis would have, about.
@@ -143,9 +147,11 @@ impl Info<'_> {
             let consumers = self.stream.consumers(self.keys, group);
             reply::array_header(field(out, "consumers"), consumers.len());
             for consumer in &consumers {
-                header(out, b'%', 4);
+                let Activity { seen_ms, active_ms } = consumer.activity;
+                header(out, b'%', 4 + usize::from(self.room.dialect.is_8()));
                 reply::bulk(field(out, "name"), &consumer.name);
-                number(field(out, "seen-time"), Some(self.keys.to_wall_ms(consumer.seen_ms)));
+                number(field(out, "seen-time"), Some(self.keys.to_wall_ms(seen_ms)));
+                self.activity("active-time", active_ms.map(|ms| self.keys.to_wall_ms(ms)), out);
                 self.pending(group, Some(consumer), most, out)?;
             }
         }

@@ -1,5 +1,6 @@
 //! Streams: what their commands share.
 
+pub(super) mod deleting;
 pub(super) mod entries;
 pub(super) mod groups;
 pub(super) mod info;
@@ -11,11 +12,12 @@ use net::resp::reply;
 use super::on_key;
 use crate::base::answer::no_array;
 use crate::base::args::text;
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::base::pack::Pack;
 use crate::data::keyspace::Keyspace;
-use crate::data::types::{Consumer, ConsumerGroup, End, KeyIn, Stream, StreamId};
+use crate::data::types::{Activity, Consumer, ConsumerGroup, End, KeyIn, Stream, StreamId};
 use crate::front::table::Row;
 use crate::spec::Keys;
 
@@ -89,7 +91,13 @@ fn write_entry(out: &mut Vec<u8>, (id, fields): (StreamId, Pack<'_>)) {
 fn write_entry_or_gap(out: &mut Vec<u8>, id: StreamId, fields: Option<Pack<'_>>) {
     reply::array_header(out, 2);
     write_id(out, id);
-    let Some(fields) = fields else { return no_array(out) };
+    match fields {
+        Some(fields) => write_fields(out, fields),
+        None => no_array(out),
+    }
+}
+
+fn write_fields(out: &mut Vec<u8>, fields: Pack<'_>) {
     reply::array_header(out, fields.clone().count());
     fields.for_each(|field| reply::bulk(out, field));
 }
@@ -102,16 +110,24 @@ fn no_group(key: &[u8], group: &[u8]) -> String {
     format!("NOGROUP No such consumer group '{}' for key name '{}'", text(group), text(key))
 }
 
-/// A consumer that is active now. It is created if it is new.
-fn active_consumer(
+/// A consumer that asks for entries now, and is active if it `gets` some to acknowledge. It is created if it is new.
+fn seen_consumer(
     stream: &mut Stream,
     keys: &mut dyn Keyspace,
     (db, key): KeyIn<'_>,
     group: &ConsumerGroup,
     name: &[u8],
+    gets: bool,
+    dialect: Dialect,
 ) -> Consumer {
-    let now_ms = keys.now_ms();
-    let (consumer, is_new) = stream.see_consumer(keys, group, name, now_ms);
+    let seen_ms = keys.now_ms();
+    let activity = |before: Option<Activity>| match dialect {
+        Dialect::Redis8 if !gets => {
+            Activity { seen_ms, active_ms: before.and_then(|before| before.active_ms) }
+        }
+        _ => Activity::at(seen_ms),
+    };
+    let (consumer, is_new) = stream.see_consumer(keys, group, name, activity);
     if is_new {
         keys.notify(Class::Stream, "xgroup-createconsumer", db, key);
     }

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use net::resp::{parse_integer, reply};
 
-use super::{active_consumer, bound, id, ids, name, no_key_or_group, row, write_entry_or_gap, write_id};
+use super::{bound, id, ids, name, no_key_or_group, row, seen_consumer, write_entry_or_gap, write_id};
 use crate::SYNTAX;
 use crate::base::answer::{Room, count, number};
 use crate::base::args::{Options, at_least, integer, magnitude, text};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::commands::{RANDOM, READS, WRITES_FAST};
 use crate::data::keyspace::{Expires, Keyspace};
@@ -105,6 +106,7 @@ fn list(job: &mut Job<'_>) -> Result<(), Stop> {
 #[derive(Default)]
 struct Claim<'j> {
     consumer: &'j [u8],
+    dialect: Dialect,
     now_ms: u64,
     least_idle_ms: u64,
     /// What claimed entries get: the time of their delivery, and their count unless it just goes on.
@@ -122,7 +124,14 @@ impl<'j> Claim<'j> {
         let invalid = || format!("ERR Invalid min-idle-time argument for {}", job.name.to_ascii_uppercase());
         let least_idle_ms = parse_integer(job.args[4]).ok_or_else(invalid)?.max(0).unsigned_abs();
         let (consumer, now_ms) = (name(job.args[3])?, job.now_ms);
-        Ok(Claim { consumer, now_ms, least_idle_ms, delivered_ms: now_ms, ..Claim::default() })
+        Ok(Claim {
+            consumer,
+            dialect: job.dialect(),
+            now_ms,
+            least_idle_ms,
+            delivered_ms: now_ms,
+            ..Claim::default()
+        })
     }
 
     fn consider(&mut self, stream: &Stream, keys: &dyn Keyspace, pending: &Pending) {
@@ -145,8 +154,9 @@ impl<'j> Claim<'j> {
         for id in self.gone {
             stream.acknowledge(keys, group, id);
         }
-        if !self.claimed.is_empty() {
-            let consumer = active_consumer(&mut stream, keys, at, group, self.consumer);
+        let gets = !self.claimed.is_empty();
+        if gets || self.dialect.is_8() {
+            let consumer = seen_consumer(&mut stream, keys, at, group, self.consumer, gets, self.dialect);
             for (id, before) in self.claimed {
                 let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.shows_ids).into()));
                 stream.deliver(keys, (group, &consumer), id, self.delivered_ms, deliveries);

@@ -2,6 +2,8 @@
 
 /// The version that is written: that of Redis 7.0.
 pub(super) const VERSION: u16 = 10;
+/// The version of Redis 7.4, which is written for values that Redis 7.0 cannot hold.
+pub(super) const VERSION_FIELD_DEADLINES: u16 = 12;
 /// The newest version whose types are known: that of Redis 8.8.
 pub(super) const VERSION_MAX: u16 = 14;
 /// The version of Valkey 9.

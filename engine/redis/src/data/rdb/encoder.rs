@@ -1,9 +1,11 @@
-//! Writes a value as a DUMP payload that Redis 7.0 and later read.
+//! Writes a value as a DUMP payload that Redis 7.0 and later read. Deadlines of fields, and consumers whose two times differ, need
+//! Redis 7.4.
 
 use std::collections::BTreeMap;
 
+use super::input::Input;
 use super::packed::Listpack;
-use super::{Delivery, Element, StreamId, StreamState, codes, output, payload};
+use super::{Activity, Delivery, Element, StreamId, StreamState, codes, output, payload};
 
 /// A node of a stream is closed at this size, which is Redis's default.
 const NODE_BYTES: usize = 4096;
@@ -37,9 +39,12 @@ struct Group {
     /// Name, last id and read count, encoded.
     head: Vec<u8>,
     pending: BTreeMap<StreamId, Delivery>,
-    /// Name and time, encoded, and the pending ids.
-    consumers: Vec<(Vec<u8>, Vec<StreamId>)>,
+    /// The consumers with their pending ids.
+    consumers: Vec<(Consumer, Vec<StreamId>)>,
 }
+
+/// A consumer's name and times.
+type Consumer = (Vec<u8>, Activity);
 
 impl Encoder {
     /// Adds the next element.
@@ -52,8 +57,15 @@ impl Encoder {
                 self.begin(codes::SORTED, member);
                 self.body.extend(score.to_le_bytes());
             }
-            Element::Field(field, value) => {
-                self.begin(codes::HASH, field);
+            Element::Field(field, value, at) => {
+                if at.is_some() && self.code != codes::HASH_TTLS {
+                    self.begin_deadlines();
+                }
+                let code = if self.code == codes::HASH_TTLS { self.code } else { codes::HASH };
+                if code == codes::HASH_TTLS {
+                    output::number(&mut self.body, at.map_or(0, u64::from));
+                }
+                self.begin(code, field);
                 output::string(&mut self.body, value);
             }
             Element::Entry(id, words) => self.entry(id, words),
@@ -68,15 +80,12 @@ impl Encoder {
                 output::number(&mut head, read.unwrap_or(u64::MAX));
                 self.groups.push(Group { head, ..Group::default() });
             }
-            Element::Consumer(name, seen_ms) => {
-                let mut head = Vec::new();
-                output::string(&mut head, name);
-                head.extend(seen_ms.to_le_bytes());
-                self.groups
-                    .last_mut()
-                    .expect("a consumer follows its group")
-                    .consumers
-                    .push((head, Vec::new()));
+            Element::Consumer(name, activity) => {
+                if activity != Activity::at(activity.seen_ms) {
+                    self.code = codes::STREAM_ACTIVE_TIMES;
+                }
+                let group = self.groups.last_mut().expect("a consumer follows its group");
+                group.consumers.push(((name.to_vec(), activity), Vec::new()));
             }
             Element::Pending(id, delivery) => {
                 let group = self.groups.last_mut().expect("a pending entry follows its group");
@@ -89,6 +98,18 @@ impl Encoder {
     fn begin(&mut self, code: u8, text: &[u8]) {
         (self.code, self.count) = (code, self.count + 1);
         output::string(&mut self.body, text);
+    }
+
+    /// Changes a hash to the form in which each field follows its deadline, or 0.
+    fn begin_deadlines(&mut self) {
+        let plain = std::mem::take(&mut self.body);
+        let mut input = Input::new(&plain[..]);
+        while let (Ok(field), Ok(value)) = (input.string(), input.string()) {
+            runtime::pulse::work(1);
+            output::number(&mut self.body, 0);
+            [field, value].iter().for_each(|text| output::string(&mut self.body, text));
+        }
+        self.code = codes::HASH_TTLS;
     }
 
     fn entry(&mut self, id: StreamId, words: &[&[u8]]) {
@@ -135,18 +156,21 @@ impl Encoder {
     /// The payload of the elements so far.
     pub fn payload(&self) -> Vec<u8> {
         let mut out = vec![self.code];
+        if self.code == codes::HASH_TTLS {
+            out.extend(1_u64.to_le_bytes()); // the deadlines count from here, plus one
+        }
         if self.code != codes::STRING {
             output::number(&mut out, self.count);
         }
         out.extend_from_slice(&self.body);
-        if self.code == codes::STREAM_COUNTERS {
+        if matches!(self.code, codes::STREAM_COUNTERS | codes::STREAM_ACTIVE_TIMES) {
             output::number(&mut out, self.entries);
             for id in [self.state.last, self.first.unwrap_or_default(), self.state.max_deleted] {
                 output::id(&mut out, id);
             }
             output::number(&mut out, self.state.added);
             output::number(&mut out, self.groups.len() as u64);
-            self.groups.iter().for_each(|group| group.write(&mut out));
+            self.groups.iter().for_each(|group| group.write(self.code, &mut out));
         }
         payload::seal(out)
     }
@@ -162,7 +186,7 @@ impl Encoder {
 }
 
 impl Group {
-    fn write(&self, out: &mut Vec<u8>) {
+    fn write(&self, code: u8, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.head);
         output::number(out, self.pending.len() as u64);
         for (id, delivery) in &self.pending {
@@ -171,8 +195,12 @@ impl Group {
             output::number(out, delivery.count);
         }
         output::number(out, self.consumers.len() as u64);
-        for (head, ids) in &self.consumers {
-            out.extend_from_slice(head);
+        for ((name, activity), ids) in &self.consumers {
+            output::string(out, name);
+            out.extend(activity.seen_ms.to_le_bytes());
+            if code == codes::STREAM_ACTIVE_TIMES {
+                out.extend(activity.active_ms.unwrap_or(u64::MAX).to_le_bytes());
+            }
             output::number(out, ids.len() as u64);
             out.extend(ids.iter().copied().flat_map(StreamId::to_bytes));
         }

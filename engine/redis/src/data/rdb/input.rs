@@ -108,6 +108,11 @@ impl<R: Read> Input<R> {
         Ok(u64::try_from(i64::from_le_bytes(self.array()?)).unwrap_or(0))
     }
 
+    /// A time that is -1 where there is none.
+    pub(super) fn optional_time(&mut self) -> Result<Option<u64>, RdbError> {
+        Ok(i64::from_le_bytes(self.array()?).try_into().ok())
+    }
+
     /// An id as two numbers.
     pub(super) fn id(&mut self) -> Result<StreamId, RdbError> {
         Ok(StreamId { ms: self.number()?, seq: self.number()? })

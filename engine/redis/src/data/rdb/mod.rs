@@ -26,7 +26,9 @@ pub use replay::{REPLAY, Replay};
 pub use stored::each_element;
 pub use url::Url;
 
-use crate::data::types::StreamId;
+use std::num::NonZeroU64;
+
+use crate::data::types::{Activity, StreamId};
 
 /// A part of a value. A stream is its entries, then its state, then each group with its consumers, each followed by its pending entries.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -39,16 +41,16 @@ pub enum Element<'a> {
     Member(&'a [u8]),
     /// A member of a sorted set, and its score.
     Scored(&'a [u8], f64),
-    /// A field of a hash, and its value.
-    Field(&'a [u8], &'a [u8]),
+    /// A field of a hash, its value, and when it expires.
+    Field(&'a [u8], &'a [u8], Option<NonZeroU64>),
     /// The next entry of a stream, with fields and values in turn.
     Entry(StreamId, &'a [&'a [u8]]),
     /// The counters of a stream.
     State(StreamState),
     /// A consumer group: its name, the last id delivered, and how many entries it has read, if that is known.
     Group(&'a [u8], StreamId, Option<u64>),
-    /// A consumer of the last group, and when it was last seen.
-    Consumer(&'a [u8], u64),
+    /// A consumer of the last group, and its times.
+    Consumer(&'a [u8], Activity),
     /// An entry that the last consumer has not acknowledged.
     Pending(StreamId, Delivery),
 }
@@ -79,7 +81,7 @@ impl Element<'_> {
         match self {
             Element::String(text) | Element::Item(text) | Element::Member(text) => text.len(),
             Element::Scored(name, _) | Element::Consumer(name, _) => name.len() + 8,
-            Element::Field(field, value) => field.len() + value.len(),
+            Element::Field(field, value, _) => field.len() + value.len(),
             Element::Entry(_, words) => 16 + words.iter().map(|word| word.len()).sum::<usize>(),
             Element::State(_) => 40,
             Element::Group(name, ..) => name.len() + 24,

@@ -26,6 +26,11 @@ impl<'a> Payload<'a> {
         values::read(&mut input, code, sink)
     }
 
+    /// The number of its value's type.
+    pub(super) fn code(self) -> Option<u8> {
+        self.0.first().copied()
+    }
+
     /// The code of each of its function libraries, or Redis's error.
     pub(crate) fn libraries(self) -> impl Iterator<Item = Result<Vec<u8>, &'static str>> {
         let mut input = Input::new(self.0);
@@ -50,7 +55,8 @@ impl<'a> Payload<'a> {
 
 /// Appends version and checksum.
 pub(super) fn seal(mut body: Vec<u8>) -> Vec<u8> {
-    body.extend(codes::VERSION.to_le_bytes());
+    let is_newer = matches!(body.first(), Some(&(codes::HASH_TTLS | codes::STREAM_ACTIVE_TIMES)));
+    body.extend(if is_newer { codes::VERSION_FIELD_DEADLINES } else { codes::VERSION }.to_le_bytes());
     body.extend(codes::CHECKSUM.checksum(&body).to_le_bytes());
     body
 }

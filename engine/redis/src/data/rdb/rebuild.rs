@@ -43,7 +43,21 @@ impl<'k, E, F: FnMut(&[&[u8]]) -> Result<(), E>> Rebuild<'k, F> {
             Element::Item(item) => self.push(b"RPUSH", &[item]),
             Element::Member(member) => self.push(b"SADD", &[member]),
             Element::Scored(member, score) => self.push(b"ZADD", &[format!("{score:e}").as_bytes(), member]),
-            Element::Field(field, value) => self.push(b"HSET", &[field, value]),
+            Element::Field(field, value, Some(at)) => {
+                self.flush()?; // a small hash keeps the order of its fields
+                let at = at.to_string();
+                return (self.send)(&[
+                    b"HSETEX",
+                    self.key,
+                    b"PXAT",
+                    at.as_bytes(),
+                    b"FIELDS",
+                    b"1",
+                    field,
+                    value,
+                ]);
+            }
+            Element::Field(field, value, None) => self.push(b"HSET", &[field, value]),
             Element::State(_) | Element::Group(..) | Element::Consumer(..) | Element::Pending(..) => {
                 self.groups.get_or_insert_default().add(element);
             }

@@ -1,6 +1,9 @@
 //! Stored values as elements, and back.
 
-use super::{Delivery, Element, Encoder, Payload, RdbError, Sink, StreamState};
+use std::num::NonZeroU64;
+
+use super::{Activity, Delivery, Element, Encoder, Payload, RdbError, Sink, StreamState, codes};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::data::keyspace::{Expires, Keyspace, Parts, Type, Value};
@@ -28,7 +31,7 @@ impl Element<'_> {
             | Element::Item(text)
             | Element::Member(text)
             | Element::Scored(text, _) => &[text][..],
-            Element::Field(field, value) => &[field, value],
+            Element::Field(field, value, _) => &[field, value],
             Element::Entry(_, words) => words,
             Element::Group(name, ..) | Element::Consumer(name, _) if name.len() > KEY_BYTES_MAX => {
                 return Err(RdbError::Unsupported(format!("a name of more than {KEY_BYTES_MAX} bytes")));
@@ -45,14 +48,28 @@ impl Element<'_> {
         Ok(())
     }
 
-    /// Converts its time, if it has one: when a stream's consumer was seen, or an entry delivered.
+    /// Converts its times: the deadline of a field, those of a stream's consumer, or when an entry was delivered.
     #[must_use]
-    pub fn with_time(self, convert: impl FnOnce(u64) -> u64) -> Self {
+    pub fn with_time(self, convert: impl Fn(u64) -> u64) -> Self {
         match self {
-            Element::Consumer(name, seen_ms) => Element::Consumer(name, convert(seen_ms)),
+            Element::Field(field, value, Some(at)) => {
+                Element::Field(field, value, NonZeroU64::new(convert(at.get()).max(1)))
+            }
+            Element::Consumer(name, Activity { seen_ms, active_ms }) => Element::Consumer(
+                name,
+                Activity { seen_ms: convert(seen_ms), active_ms: active_ms.map(convert) },
+            ),
             Element::Pending(id, delivery) => {
                 Element::Pending(id, Delivery { at_ms: convert(delivery.at_ms), ..delivery })
             }
+            other => other,
+        }
+    }
+
+    /// Leaves a consumer the one time that Redis 7.0 has.
+    fn without_active_time(self) -> Self {
+        match self {
+            Element::Consumer(name, activity) => Element::Consumer(name, Activity::at(activity.seen_ms)),
             other => other,
         }
     }
@@ -83,7 +100,7 @@ fn hand<T, E: From<RdbError>>(
     if count == len { Ok(()) } else { Err(RdbError::Damaged("a stored value lacks elements").into()) }
 }
 
-/// Hands the elements of a stored value to `sink`.
+/// Hands the elements of a stored value to `sink`, also expired fields that are not pruned yet.
 pub fn each_element<E: From<RdbError>>(
     value: Value<'_>,
     parts: &dyn Parts,
@@ -105,7 +122,9 @@ pub fn each_element<E: From<RdbError>>(
         }
         Type::Hash => {
             let hash: Hash = open(value)?;
-            hand(hash.len(), hash.iter(parts), |(field, value)| sink(Element::Field(field, value)))
+            hand(hash.len(), hash.iter(parts), |(field, value)| {
+                sink(Element::Field(field, value, hash.deadline(parts, field)))
+            })
         }
         Type::Stream => each_of_stream(&open(value)?, parts, sink),
     }
@@ -126,7 +145,7 @@ fn each_of_stream<E: From<RdbError>>(
     for group in stream.groups(parts) {
         sink(Element::Group(&group.name, group.last_id, group.entries_read))?;
         for consumer in stream.consumers(parts, &group) {
-            sink(Element::Consumer(&consumer.name, consumer.seen_ms))?;
+            sink(Element::Consumer(&consumer.name, consumer.activity))?;
             for pending in stream.pending(parts, &group, Some(&consumer), StreamId::MIN..=StreamId::MAX) {
                 sink(Element::Pending(
                     pending.id,
@@ -138,7 +157,7 @@ fn each_of_stream<E: From<RdbError>>(
     Ok(())
 }
 
-/// The payload of a stored value.
+/// The payload of a stored value. That of a stream is for Redis 7.0 too.
 pub(crate) fn dump(value: Value<'_>, keys: &dyn Keyspace) -> Result<Vec<u8>, Stop> {
     let (mut encoder, mut bytes, bytes_max) = (Encoder::default(), 0, keys.limits().reply_bytes);
     each_element::<Stop>(value, keys, &mut |element| {
@@ -146,7 +165,7 @@ pub(crate) fn dump(value: Value<'_>, keys: &dyn Keyspace) -> Result<Vec<u8>, Sto
         if bytes > bytes_max {
             return Err(format!("ERR the payload would be longer than {} MiB", bytes_max >> 20).into());
         }
-        encoder.add(element.with_time(|at| keys.to_wall_ms(at)));
+        encoder.add(element.with_time(|at| keys.to_wall_ms(at)).without_active_time());
         Ok(())
     })?;
     Ok(encoder.payload())
@@ -156,17 +175,22 @@ pub(crate) fn dump(value: Value<'_>, keys: &dyn Keyspace) -> Result<Vec<u8>, Sto
 pub(crate) struct Checked<'a> {
     payload: Payload<'a>,
     kind: Type,
+    dialect: Dialect,
     /// The counters of a stream without entries.
     bare_state: Option<StreamState>,
 }
 
 impl<'a> Checked<'a> {
-    pub(crate) fn new(payload: Payload<'a>) -> Result<Checked<'a>, Stop> {
+    pub(crate) fn new(payload: Payload<'a>, dialect: Dialect) -> Result<Checked<'a>, Stop> {
+        let too_new = || RdbError::Unsupported("a hash field with a time to live".to_owned());
+        if !dialect.is_8() && payload.code() == Some(codes::HASH_TTLS_VALKEY) {
+            return Err(too_new().into());
+        }
         let (mut checked, mut bytes) = (None, 0);
         payload.value(&mut |element| {
             runtime::pulse::work(2);
             let bare_state = if let Element::State(state) = element { Some(state) } else { None };
-            checked.get_or_insert(Checked { payload, kind: element.kind(), bare_state });
+            checked.get_or_insert(Checked { payload, kind: element.kind(), dialect, bare_state });
             bytes +=
                 element.bytes() + 8 * if let Element::Entry(_, words) = element { words.len() } else { 1 };
             if bytes > RESTORED_BYTES_MAX {
@@ -175,14 +199,17 @@ impl<'a> Checked<'a> {
                     RESTORED_BYTES_MAX >> 20
                 )));
             }
-            element.check()
+            match element {
+                Element::Field(.., Some(_)) if !dialect.is_8() => Err(too_new()),
+                _ => element.check(),
+            }
         })?;
         checked.ok_or(BAD_FORMAT.into())
     }
 
     fn each(&self, mut take: impl FnMut(Element<'_>)) {
         let read = self.payload.value::<RdbError>(&mut |element| {
-            take(element);
+            take(if self.dialect.is_8() { element } else { element.without_active_time() });
             Ok(())
         });
         read.expect("it was read before");
@@ -194,11 +221,14 @@ impl<'a> Checked<'a> {
             return self.extend(keys, Stream::default()).put(keys, at, expires);
         }
         let (mut list, mut set, mut sorted, mut hash) = <(List, Set, SortedSet, Hash)>::default();
-        self.each(|element| match element {
+        self.each(|element| match element.with_time(|at| keys.to_group_ms(at)) {
             Element::String(text) => keys.put(at.0, at.1, text, expires),
             Element::Item(item) => list.push(keys, End::Back, &[item]),
             Element::Member(member) => drop(set.add(keys, member)),
-            Element::Field(field, value) => drop(hash.set(keys, field, value)),
+            Element::Field(field, value, at) => {
+                hash.update(keys, field, value);
+                hash.set_deadline(keys, field, at);
+            }
             Element::Scored(member, score) => {
                 let old = sorted.score(keys, member);
                 sorted.set(keys, member, old, score);
@@ -235,8 +265,8 @@ impl<'a> Checked<'a> {
             (Element::Group(name, last, read), ..) => {
                 group = stream.group(keys, name).or_else(|| Some(stream.add_group(keys, name, last, read)));
             }
-            (Element::Consumer(name, seen_ms), Some(group), _) => {
-                consumer = Some(stream.see_consumer(keys, group, name, seen_ms).0)
+            (Element::Consumer(name, activity), Some(group), _) => {
+                consumer = Some(stream.see_consumer(keys, group, name, |_| activity).0)
             }
             (Element::Pending(id, delivery), Some(group), Some(consumer)) => {
                 stream.deliver(keys, (group, consumer), id, delivery.at_ms, delivery.count);

@@ -6,7 +6,7 @@ use std::io::Read;
 
 use super::input::Input;
 use super::packed::{Packed, Packing};
-use super::{Delivery, Element, RdbError, Sink, StreamId, StreamState, codes};
+use super::{Activity, Delivery, Element, RdbError, Sink, StreamId, StreamState, codes};
 
 /// The fields of one entry: with their values as many as a command has arguments.
 const FIELDS_MAX: i64 = 1 << 19;
@@ -114,18 +114,17 @@ fn consumers<E: From<RdbError>>(
         delivery.map(|delivery| Element::Pending(id, delivery))
     };
     for _ in 0..input.number()? {
-        let name = input.string()?;
-        sink(Element::Consumer(&name, input.time()?))?;
+        let (name, seen_ms) = (input.string()?, input.time()?);
+        let active_ms =
+            if code >= codes::STREAM_ACTIVE_TIMES { input.optional_time()? } else { Some(seen_ms) };
+        sink(Element::Consumer(&name, Activity { seen_ms, active_ms }))?;
         require(names.insert(name), "a consumer appears twice")?;
-        if code >= codes::STREAM_ACTIVE_TIMES {
-            input.time()?;
-        }
         (0..input.number()?).try_for_each(|_| sink(owned(input.fixed_id()?)?))?;
     }
     // Entries that XNACK has released have no owner. The consumer without a name gets them, so that others can claim them.
     let released = if code >= codes::STREAM_RELEASED { input.number()? } else { 0 };
     if released > 0 {
-        sink(Element::Consumer(b"", 0))?;
+        sink(Element::Consumer(b"", Activity::at(0)))?;
         (0..released).try_for_each(|_| sink(owned(input.fixed_id()?)?))?;
     }
     Ok(require(pending.is_empty(), "a pending entry has no consumer")?)

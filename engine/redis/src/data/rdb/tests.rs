@@ -37,7 +37,10 @@ fn show(element: Element<'_>) -> String {
             text.escape_ascii().to_string()
         }
         Element::Scored(member, score) => format!("{}={score}", member.escape_ascii()),
-        Element::Field(field, value) => format!("{}={}", field.escape_ascii(), value.escape_ascii()),
+        Element::Field(field, value, Some(at)) => {
+            format!("{}={}@{at}", field.escape_ascii(), value.escape_ascii())
+        }
+        Element::Field(field, value, None) => format!("{}={}", field.escape_ascii(), value.escape_ascii()),
         Element::Entry(id, words) => format!("{id}={}", words.join(&b',').escape_ascii()),
         Element::State(state) => format!("last={}", state.last),
         Element::Group(name, ..) => format!("group={}", name.escape_ascii()),
@@ -84,7 +87,6 @@ fn every_encoding_is_read_and_no_part_of_a_file_is_a_file() {
 fn what_cannot_be_stored_is_named() {
     for (value, words) in [
         (&b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03"[..], "the module type ReJSON-RL"),
-        (b"\x18\0\0\0\0\0\0\0\0\x01\x01\x01f\x01v", "a hash field with a time to live"),
         (b"\x63", "RDB type 99"),
         (b"\0\xc3\x01\x80\xff\xff\xff\xff", "a string of more than 64 MiB"),
     ] {

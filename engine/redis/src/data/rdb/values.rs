@@ -1,10 +1,12 @@
 //! Reads a value in any of its RDB encodings.
 
 use std::io::Read;
+use std::num::NonZeroU64;
 
 use super::input::Input;
 use super::packed::{Packed, Packing};
 use super::{Element, RdbError, Sink, codes, streams};
+use crate::base::limits::FIELD_DEADLINE_MS_MAX;
 
 /// Hands the elements of a value of type `code` to `sink`.
 pub(super) fn read<E: From<RdbError>>(
@@ -12,13 +14,16 @@ pub(super) fn read<E: From<RdbError>>(
     code: u8,
     sink: &mut Sink<'_, E>,
 ) -> Result<(), E> {
-    if matches!(code, codes::HASH_TTLS | codes::HASH_TTLS_LISTPACK) {
-        input.time()?; // the earliest deadline of a field
-    }
+    let has_earliest = matches!(code, codes::HASH_TTLS | codes::HASH_TTLS_LISTPACK);
+    let earliest_ms = if has_earliest { input.time()? } else { 0 };
     let packing = match code {
         codes::STRING => return sink(Element::String(&input.string()?)),
-        codes::LIST..=codes::SORTED | codes::LIST_ZIPLISTS | codes::LIST_LISTPACKS | codes::HASH_TTLS => {
-            return (0..input.number()?).try_for_each(|_| counted(input, code, sink));
+        codes::LIST..=codes::SORTED
+        | codes::LIST_ZIPLISTS
+        | codes::LIST_LISTPACKS
+        | codes::HASH_TTLS
+        | codes::HASH_TTLS_VALKEY => {
+            return (0..input.number()?).try_for_each(|_| counted(input, code, earliest_ms, sink));
         }
         codes::STREAM
         | codes::STREAM_COUNTERS
@@ -33,7 +38,6 @@ pub(super) fn read<E: From<RdbError>>(
         codes::SET_LISTPACK | codes::SORTED_LISTPACK | codes::HASH_LISTPACK | codes::HASH_TTLS_LISTPACK => {
             Packing::Listpack
         }
-        codes::HASH_TTLS_VALKEY => return Err(field_ttl().into()),
         codes::MODULE | codes::MODULE_OLD => {
             return Err(RdbError::Unsupported(format!("the module type {}", input.module_name()?)).into());
         }
@@ -42,10 +46,11 @@ pub(super) fn read<E: From<RdbError>>(
     unpack(&input.string()?, packing, code, sink)
 }
 
-/// Reads one of the parts that follow a count.
+/// Reads one of the parts that follow a count. The deadlines of Redis's fields count from `earliest_ms`.
 fn counted<E: From<RdbError>>(
     input: &mut Input<impl Read>,
     code: u8,
+    earliest_ms: u64,
     sink: &mut Sink<'_, E>,
 ) -> Result<(), E> {
     match code {
@@ -70,12 +75,15 @@ fn counted<E: From<RdbError>>(
             2 => unpack(&input.string()?, Packing::Listpack, code, sink),
             _ => Err(RdbError::Damaged("a list has an unknown kind of node").into()),
         },
-        _ => {
-            if code == codes::HASH_TTLS && input.number()? != 0 {
-                return Err(field_ttl().into());
-            }
-            sink(Element::Field(&input.string()?, &input.string()?))
+        codes::HASH_TTLS => {
+            let at = input.number()?.checked_sub(1).map(|ms| deadline(earliest_ms.saturating_add(ms)));
+            sink(Element::Field(&input.string()?, &input.string()?, at))
         }
+        codes::HASH_TTLS_VALKEY => {
+            let (field, value) = (input.string()?, input.string()?);
+            sink(Element::Field(&field, &value, input.optional_time()?.map(deadline)))
+        }
+        _ => sink(Element::Field(&input.string()?, &input.string()?, None)),
     }
 }
 
@@ -96,10 +104,11 @@ fn unpack<E: From<RdbError>>(
             codes::SORTED_ZIPLIST | codes::SORTED_LISTPACK => {
                 sink(Element::Scored(&first, score(parse_float(&packed.text()?))?))?
             }
-            _ => sink(Element::Field(&first, &packed.text()?))?,
-        }
-        if code == codes::HASH_TTLS_LISTPACK && packed.integer()? != 0 {
-            return Err(field_ttl().into());
+            codes::HASH_TTLS_LISTPACK => {
+                let (value, at) = (packed.text()?, packed.integer()?);
+                sink(Element::Field(&first, &value, (at != 0).then(|| deadline(at.try_into().unwrap_or(0)))))?
+            }
+            _ => sink(Element::Field(&first, &packed.text()?, None))?,
         }
     }
     Ok(())
@@ -113,6 +122,7 @@ fn score(number: Option<f64>) -> Result<f64, RdbError> {
     number.filter(|number| !number.is_nan()).ok_or(RdbError::Damaged("a score is not a number"))
 }
 
-fn field_ttl() -> RdbError {
-    RdbError::Unsupported("a hash field with a time to live".to_owned())
+/// A field's deadline, within what Redis takes. Valkey takes later ones.
+fn deadline(ms: u64) -> NonZeroU64 {
+    NonZeroU64::new(ms.min(FIELD_DEADLINE_MS_MAX)).unwrap_or(NonZeroU64::MIN)
 }

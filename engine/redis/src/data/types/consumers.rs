@@ -2,20 +2,23 @@
 //!
 //! | record | begins with | then |
 //! |---|---|---|
-//! | group | `G`, 0, its name | its number, the last id delivered, entries read plus one |
-//! | consumer | `C`, its group's number, its name | its number, when it was seen |
+//! | group | `G`, 0, its name | its number, the last id delivered, entries read plus one; 1 if it has the records by time |
+//! | consumer | `C`, its group's number, its name | its number, when it was seen; when it was active plus one, or 0, unless that is the same time |
 //! | pending entry | `P`, its group's number, its id | when and how often it was delivered, its consumer's name |
 //! | the same by consumer | `P`, its consumer's number, its id | |
+//! | the same by time, from the group's first `XREADGROUP CLAIM` on | `T`, its group's number, when it was delivered, its id | |
 
 use std::ops::{Range, RangeInclusive};
 
 use super::{Stream, StreamId};
+use crate::base::limits::pulsing;
 use crate::base::pack::{Pack, put_number};
 use crate::data::keyspace::{Keyspace, Parts};
 
 const GROUP: u8 = b'G';
 const CONSUMER: u8 = b'C';
 const PENDING: u8 = b'P';
+const BY_TIME: u8 = b'T';
 
 /// A group of consumers that share the entries of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +30,8 @@ pub struct ConsumerGroup {
     /// How many entries the stream ever had up to there, if that is known.
     pub entries_read: Option<u64>,
     number: u64,
+    /// Its pending entries also have records by time.
+    is_timed: bool,
 }
 
 /// A member of a group.
@@ -34,9 +39,25 @@ pub struct ConsumerGroup {
 pub struct Consumer {
     /// Its name.
     pub name: Vec<u8>,
-    /// When it last asked for entries, in milliseconds since 1970.
-    pub seen_ms: u64,
+    /// When it last asked for entries, and got some.
+    pub activity: Activity,
     number: u64,
+}
+
+/// The times of a consumer, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Activity {
+    /// When it last asked for entries.
+    pub seen_ms: u64,
+    /// When it last got one to acknowledge.
+    pub active_ms: Option<u64>,
+}
+
+impl Activity {
+    /// That of a consumer which got entries when it last asked. Redis 7.0 knows no other.
+    pub fn at(ms: u64) -> Activity {
+        Activity { seen_ms: ms, active_ms: Some(ms) }
+    }
 }
 
 /// An entry that was delivered and is not acknowledged.
@@ -90,13 +111,24 @@ fn pending_key(number: u64, id: StreamId) -> Vec<u8> {
     key
 }
 
+#[expect(clippy::big_endian_bytes, reason = "records are compared as bytes")]
+fn timed_key(group: &ConsumerGroup, delivered_ms: u64, id: StreamId) -> Vec<u8> {
+    let mut key = prefix(BY_TIME, group.number);
+    key.extend(delivered_ms.to_be_bytes());
+    key.extend(id.to_bytes());
+    key
+}
+
 fn decode_group((name, mut rest): (Vec<u8>, Pack<'_>)) -> Option<ConsumerGroup> {
     let (number, last_id) = (rest.number()?, StreamId::take(&mut rest)?);
-    Some(ConsumerGroup { name, number, last_id, entries_read: rest.number::<u64>()?.checked_sub(1) })
+    let entries_read = rest.number::<u64>()?.checked_sub(1);
+    Some(ConsumerGroup { name, number, last_id, entries_read, is_timed: !rest.0.is_empty() })
 }
 
 fn decode_consumer((name, mut rest): (Vec<u8>, Pack<'_>)) -> Option<Consumer> {
-    Some(Consumer { name, number: rest.number()?, seen_ms: rest.number()? })
+    let (number, seen_ms) = (rest.number()?, rest.number()?);
+    let active_ms = rest.number::<u64>().map_or(Some(seen_ms), |ms| ms.checked_sub(1));
+    Some(Consumer { name, number, activity: Activity { seen_ms, active_ms } })
 }
 
 fn decode_pending(id: StreamId, mut rest: Pack<'_>) -> Option<Pending> {
@@ -163,7 +195,8 @@ impl Stream {
         last_id: StreamId,
         entries_read: Option<u64>,
     ) -> ConsumerGroup {
-        let group = ConsumerGroup { name: name.to_vec(), last_id, entries_read, number: self.next_number() };
+        let number = self.next_number();
+        let group = ConsumerGroup { name: name.to_vec(), last_id, entries_read, number, is_timed: false };
         self.put_group(keys, &group);
         group
     }
@@ -172,13 +205,21 @@ impl Stream {
     pub fn put_group(&mut self, keys: &mut dyn Keyspace, group: &ConsumerGroup) {
         let read = group.entries_read.map_or(0, |read| read.saturating_add(1));
         let numbers = [group.number, group.last_id.ms, group.last_id.seq, read];
-        self.put_record(keys, named(GROUP, 0, &group.name), &numbers, b"");
+        self.put_record(
+            keys,
+            named(GROUP, 0, &group.name),
+            &numbers,
+            if group.is_timed { &[1] } else { &[] },
+        );
     }
 
     /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, keys: &mut dyn Keyspace, group: &ConsumerGroup) {
         for consumer in self.consumers(keys, group) {
             self.remove_records(keys, &prefix(PENDING, consumer.number));
+        }
+        if group.is_timed {
+            self.remove_records(keys, &prefix(BY_TIME, group.number));
         }
         for key in
             [prefix(PENDING, group.number), prefix(CONSUMER, group.number), named(GROUP, 0, &group.name)]
@@ -198,18 +239,21 @@ impl Stream {
         records.filter_map(split_name).filter_map(decode_consumer).collect()
     }
 
-    /// Notes when a consumer was seen, whose name is at most as long as a key. Answers it, and whether it is new.
+    /// Changes the times of a consumer, whose name is at most as long as a key. Answers it, and whether it is new.
     pub fn see_consumer(
         &mut self,
         keys: &mut dyn Keyspace,
         group: &ConsumerGroup,
         name: &[u8],
-        seen_ms: u64,
+        activity: impl FnOnce(Option<Activity>) -> Activity,
     ) -> (Consumer, bool) {
-        let known = self.consumer(keys, group, name).map(|known| known.number);
-        let number = known.unwrap_or_else(|| self.next_number());
-        self.put_record(keys, named(CONSUMER, group.number, name), &[number, seen_ms], b"");
-        (Consumer { name: name.to_vec(), seen_ms, number }, known.is_none())
+        let known = self.consumer(keys, group, name);
+        let number = known.as_ref().map_or_else(|| self.next_number(), |known| known.number);
+        let activity = activity(known.as_ref().map(|known| known.activity));
+        let numbers = [number, activity.seen_ms, activity.active_ms.map_or(0, |ms| ms.saturating_add(1))];
+        let len = if activity == Activity::at(activity.seen_ms) { 2 } else { 3 };
+        self.put_record(keys, named(CONSUMER, group.number, name), &numbers[..len], b"");
+        (Consumer { name: name.to_vec(), activity, number }, known.is_none())
     }
 
     /// Removes a consumer with its pending entries, and answers how many those were.
@@ -220,8 +264,8 @@ impl Stream {
         consumer: &Consumer,
     ) -> usize {
         let all = self.pending(keys, group, Some(consumer), StreamId::MIN..=StreamId::MAX);
-        let ids: Vec<StreamId> = all.map(|pending| pending.id).collect();
-        ids.iter().for_each(|id| self.remove_records(keys, &pending_key(group.number, *id)));
+        let ids: Vec<_> = all.map(|pending| (pending.delivered_ms, pending.id)).collect();
+        ids.iter().for_each(|(delivered_ms, id)| self.remove_pending(keys, group, *delivered_ms, *id));
         self.remove_records(keys, &prefix(PENDING, consumer.number));
         self.remove_records(keys, &named(CONSUMER, group.number, &consumer.name));
         ids.len()
@@ -273,6 +317,54 @@ impl Stream {
         self.acknowledge(keys, group, id);
         self.put_record(keys, pending_key(group.number, id), &[delivered_ms, deliveries], &consumer.name);
         self.put_record(keys, pending_key(consumer.number, id), &[], b"");
+        if group.is_timed {
+            self.put_record(keys, timed_key(group, delivered_ms, id), &[], b"");
+        }
+    }
+
+    /// Removes the group's records of a pending entry.
+    fn remove_pending(
+        &mut self,
+        keys: &mut dyn Keyspace,
+        group: &ConsumerGroup,
+        delivered_ms: u64,
+        id: StreamId,
+    ) {
+        self.remove_records(keys, &pending_key(group.number, id));
+        if group.is_timed {
+            self.remove_records(keys, &timed_key(group, delivered_ms, id));
+        }
+    }
+
+    /// The pending entries of a group that has no records by time, in the order of their last delivery.
+    fn sorted_by_time(&self, parts: &dyn Parts, group: &ConsumerGroup) -> Vec<(u64, StreamId)> {
+        let all = (!group.is_timed).then(|| self.pending(parts, group, None, StreamId::MIN..=StreamId::MAX));
+        let mut all: Vec<_> =
+            all.into_iter().flatten().map(|pending| (pending.delivered_ms, pending.id)).collect();
+        all.sort_unstable_by(pulsing(Ord::cmp));
+        all
+    }
+
+    /// Gives a group the records by time, unless it has them. The group must be [put](Self::put_group) afterwards.
+    pub(crate) fn keep_by_time(&mut self, keys: &mut dyn Keyspace, group: &mut ConsumerGroup) {
+        for (delivered_ms, id) in self.sorted_by_time(keys, group) {
+            self.put_record(keys, timed_key(group, delivered_ms, id), &[], b"");
+        }
+        group.is_timed = true;
+    }
+
+    /// The pending entries of a group that the stream still has, with their fields. The longest idle comes first.
+    pub(crate) fn claimable<'a>(
+        &'a self,
+        parts: &'a dyn Parts,
+        group: &'a ConsumerGroup,
+    ) -> impl Iterator<Item = (Pending, Pack<'a>)> {
+        let records = self.records_at(parts, self.ranks_under(parts, BY_TIME, group.number));
+        let ids = records.filter_map(|record| Some(StreamId::split(record.get(8..)?)?.0));
+        ids.chain(self.sorted_by_time(parts, group).into_iter().map(|(_, id)| id)).filter_map(move |id| {
+            let fields = self.entry(parts, id).1?;
+            Some((self.find_pending(parts, group, id)?, fields))
+        })
     }
 
     /// Ends an entry's being pending, and answers whether it was.
@@ -281,7 +373,7 @@ impl Stream {
         if let Some(consumer) = self.consumer(keys, group, &pending.consumer) {
             self.remove_records(keys, &pending_key(consumer.number, id));
         }
-        self.remove_records(keys, &pending_key(group.number, id));
+        self.remove_pending(keys, group, pending.delivered_ms, id);
         true
     }
 }

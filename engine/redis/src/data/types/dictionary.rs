@@ -12,6 +12,8 @@ const SMALL_LEN_MAX: usize = 128;
 /// Beyond this size it takes only short fields with short values, as Redis's compact form does.
 const SMALL_BYTES_MAX: usize = 2048;
 const SHORT_BYTES_MAX: usize = 128;
+/// Redis scans a dictionary in steps once it has a longer field or value.
+const COMPACT_BYTES_MAX: usize = 64;
 
 /// Fields of one hash have consecutive numbers. The 53 bits above these are a cursor, which a double holds exactly.
 const CHAIN_BITS: u32 = 10;
@@ -114,6 +116,12 @@ impl Dictionary {
         Some(Dictionary { len: pack.number::<isize>()?.unsigned_abs(), pack: pack::editable(pack.next()?) })
     }
 
+    /// Passes over an encoded one.
+    #[inline]
+    pub(super) fn skip(pack: &mut Pack<'_>) -> Option<()> {
+        pack.number::<u64>().and(pack.next()).map(drop)
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_number(out, self.len as u64);
         pack::put(out, &self.pack);
@@ -209,6 +217,16 @@ impl Dictionary {
             found.push(pair);
         }
         (0, found)
+    }
+
+    /// The same for a small dictionary with a string that is too long for Redis's compact form. `None`: it is no such one.
+    pub(super) fn scan_long(&self, cursor: u64, count: usize) -> Option<(u64, Vec<Pair<'_>>)> {
+        Pack(&self.pack).find(|string| string.len() > COMPACT_BYTES_MAX)?;
+        let cursor_of = |pair: &Pair<'_>| first_number(pair.0) >> CHAIN_BITS;
+        let mut found: Vec<_> = Pack(&self.pack).pairs().filter(|pair| cursor_of(pair) >= cursor).collect();
+        found.sort_by_cached_key(cursor_of);
+        let end = (count.max(1)..found.len()).find(|at| cursor_of(&found[at - 1]) < cursor_of(&found[*at]));
+        Some((end.map_or(0, |end| cursor_of(&found.split_off(end)[0])), found))
     }
 
     /// The field that a random number picks.

@@ -7,6 +7,7 @@
 //! again.
 
 mod consumers;
+mod deadlines;
 mod dictionary;
 mod extent;
 mod hash;
@@ -17,7 +18,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use consumers::{Consumer, ConsumerGroup, Pending};
+pub use consumers::{Activity, Consumer, ConsumerGroup, Pending};
 pub use dictionary::first_number;
 pub use extent::Extent;
 pub use hash::{Hash, Set};

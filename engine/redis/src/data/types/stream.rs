@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::sequence::Sequence;
-use super::{Collection, End, Extent};
+use super::{Collection, ConsumerGroup, End, Extent};
+use crate::base::dialect::Dialect;
 use crate::base::pack::{self, Pack, put_number};
 use crate::data::keyspace::{Keyspace, Parts, Type};
 
@@ -160,18 +161,64 @@ impl Stream {
         self.entries.remove(&mut self.extent.writer(keys), ranks);
     }
 
-    /// Whether XDEL may have left a gap at or behind an id.
-    pub(crate) fn has_gap_from(&self, parts: &dyn Parts, id: StreamId) -> bool {
-        let gap = self.max_deleted_id;
-        !self.is_empty() && gap != StreamId::MIN && id <= gap && self.first_id(parts) <= gap
+    /// Removes an entry and notes the gap. Answers whether it was there.
+    pub fn delete(&mut self, keys: &mut dyn Keyspace, id: StreamId) -> bool {
+        let (rank, Some(_)) = self.entry(keys, id) else { return false };
+        self.remove(keys, rank..rank + 1);
+        self.max_deleted_id = self.max_deleted_id.max(id);
+        true
     }
 
-    /// How many entries were ever added up to an id, where the stream's ends tell.
-    pub(crate) fn added_up_to(&self, parts: &dyn Parts, id: StreamId) -> Option<u64> {
-        if self.entries_added == 0 || id == self.last_id || self.is_empty() && id < self.last_id {
-            return Some(self.entries_added);
+    /// What its ends tell about the progress of its groups.
+    pub(crate) fn ends(&self, parts: &dyn Parts, dialect: Dialect) -> Ends {
+        let (first, len) = (self.first_id(parts), self.len() as u64);
+        Ends { first, last: self.last_id, gap: self.max_deleted_id, added: self.entries_added, len, dialect }
+    }
+}
+
+/// The ends and counters of a stream, from which Redis derives `entries-read` and `lag`.
+pub(crate) struct Ends {
+    first: StreamId,
+    last: StreamId,
+    /// The highest deleted id.
+    gap: StreamId,
+    added: u64,
+    len: u64,
+    dialect: Dialect,
+}
+
+impl Ends {
+    /// Whether XDEL may have left a gap at or behind an id.
+    fn has_gap_from(&self, id: StreamId) -> bool {
+        let counts = self.dialect.is_8() || self.first <= self.gap;
+        self.len > 0 && self.gap != StreamId::MIN && id <= self.gap && counts
+    }
+
+    /// How many entries were ever added up to an id, if that is known.
+    fn added_up_to(&self, id: StreamId) -> Option<u64> {
+        if self.added == 0 || id == self.last || self.len == 0 && id < self.last {
+            return Some(self.added);
         }
-        let (first, trimmed) = (self.first_id(parts), self.entries_added.saturating_sub(self.len() as u64));
-        (id <= first && self.max_deleted_id < first).then(|| trimmed + u64::from(id == first))
+        let trimmed = self.added.saturating_sub(self.len);
+        (id <= self.first && self.gap < self.first).then(|| trimmed + u64::from(id == self.first))
+    }
+
+    /// How many entries a group has read once it is given its next one, `id`.
+    pub(crate) fn read_with(&self, group: &ConsumerGroup, id: StreamId) -> Option<u64> {
+        let counts_on = match self.dialect {
+            Dialect::Redis7 => !self.has_gap_from(id),
+            Dialect::Redis8 => group.last_id >= self.first && !self.has_gap_from(group.last_id),
+        };
+        let read = group.entries_read.filter(|_| counts_on);
+        read.map(|read| read.saturating_add(1)).or_else(|| self.added_up_to(id))
+    }
+
+    /// How many entries a group has still to read, if that is known.
+    pub(crate) fn lag(&self, group: &ConsumerGroup) -> Option<i128> {
+        if self.dialect.is_8() && (self.len == 0 || group.last_id.max(self.gap) < self.first) {
+            return Some(self.len.into());
+        }
+        let read = group.entries_read.filter(|_| self.added > 0 && !self.has_gap_from(group.last_id));
+        Some(i128::from(self.added) - i128::from(read.or_else(|| self.added_up_to(group.last_id))?))
     }
 }

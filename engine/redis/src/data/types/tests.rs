@@ -76,7 +76,7 @@ fn a_hash_is_a_map_and_a_scan_finds_what_stays() {
         }
         hash = reopened(&keys, &hash);
         assert_eq!(hash.pick(&keys, rng.u64(..)).is_some(), !model.is_empty());
-        let (next, found) = hash.scan(&keys, cursor, 5);
+        let (next, found) = hash.scan(&keys, cursor, 5, crate::Dialect::Redis8);
         for (field, value) in found {
             assert_eq!(model[field], value);
             unseen.remove(field);

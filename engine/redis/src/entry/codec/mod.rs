@@ -43,10 +43,12 @@ mod op {
     pub const TIMED_LAST: u8 = 14;
     pub const LIMITED: u8 = 15;
     pub const SHIFT: u8 = 16;
+    pub const PRUNE: u8 = 17;
     /// The first one that no log has: a leader decides these, and logs what they write.
     pub const RUN: u8 = 32;
     pub const EXEC: u8 = 33;
     pub const RESTRICTED: u8 = 34;
+    pub const MONITORED: u8 = 35;
     pub const ASK: u8 = 76;
     pub const ANSWER: u8 = 77;
     pub const WATCH: u8 = 78;
@@ -78,6 +80,11 @@ pub fn can_be_rehearsed(write: &[u8]) -> bool {
         [op::SET | op::SET_NX | op::GET_DEL | op::M_SET | op::DEL | op::APPEND | op::INCR_BY, ..]
             | [op::CALL | op::BATCH, 0, 0, 0, 0, 0, 0, 0, 0, ..]
     )
+}
+
+/// Whether one command for a leader may stand around another. `Monitored` comes before `Restricted`, and each comes once.
+pub(crate) fn wraps_once(outer: &[u8], inner: &[u8]) -> bool {
+    outer.first() > inner.first()
 }
 
 /// What a request looks up first.
@@ -244,18 +251,13 @@ impl<'a> Command<'a> {
 
     fn write(&self, out: &mut impl Write) {
         match self {
-            Self::Time { ms } => {
-                out.put(&[op::TIME]);
-                out.put(&ms.to_le_bytes());
-            }
+            Self::Time { ms } => out.op_number(op::TIME, *ms),
             Self::Shift { ms, ahead_ms } => {
-                out.put(&[op::SHIFT]);
-                out.put(&ms.to_le_bytes());
+                out.op_number(op::SHIFT, *ms);
                 out.put(&ahead_ms.to_le_bytes());
             }
             Self::Call(call) if call.writes => {
-                out.put(&[op::CALL]);
-                out.put(&call.time_ms.to_le_bytes());
+                out.op_number(op::CALL, call.time_ms);
                 out.call(call);
             }
             Self::Batch(batch) => {
@@ -263,13 +265,11 @@ impl<'a> Command<'a> {
                 out.batch(batch);
             }
             Self::Run(call) => {
-                out.put(&[op::RUN]);
-                out.put(&call.time_ms.to_le_bytes());
+                out.op_number(op::RUN, call.time_ms);
                 out.call(call);
             }
             Self::Exec { watch, batch } => {
-                out.put(&[op::EXEC]);
-                out.put(&batch.time_ms.to_le_bytes());
+                out.op_number(op::EXEC, batch.time_ms);
                 out.put(&watch.to_le_bytes());
                 out.length(batch.len);
                 out.put(batch.bytes);
@@ -277,37 +277,35 @@ impl<'a> Command<'a> {
             Self::Wait(wait) => out.wait(wait),
             Self::Limited { reply_bytes, is_muted, command } => out.limited(*reply_bytes, *is_muted, command),
             Self::Evict { ms, is_volatile, keys } => {
-                out.put(&[op::EVICT]);
-                out.put(&ms.to_le_bytes());
+                out.op_number(op::EVICT, *ms);
                 out.op_list((*is_volatile).into(), keys);
             }
+            Self::Prune { ms, keys } => {
+                out.op_number(op::PRUNE, *ms);
+                out.list(keys);
+            }
+            Self::Monitored { command } => out.op_strings(op::MONITORED, &[command]),
             Self::Restricted { user, is_out_of_memory, command } => {
                 out.put(&[op::RESTRICTED, (*is_out_of_memory).into()]);
                 out.strings(&[user, command]);
             }
             Self::Call(call) => {
-                out.put(&[op::ASK]);
-                out.put(&call.time_ms.to_le_bytes());
+                out.op_number(op::ASK, call.time_ms);
                 out.call(call);
             }
             Self::Answer { reply } => out.op_strings(op::ANSWER, &[reply]),
             Self::Watch { token, db, keys } => {
-                out.put(&[op::WATCH]);
-                out.put(&token.to_le_bytes());
+                out.op_number(op::WATCH, *token);
                 out.put(&[*db]);
                 out.list(keys);
             }
             Self::WatchMore { previous, token, db, keys } => {
-                out.put(&[op::WATCH_MORE]);
-                out.put(&previous.to_le_bytes());
+                out.op_number(op::WATCH_MORE, *previous);
                 out.put(&token.to_le_bytes());
                 out.put(&[*db]);
                 out.list(keys);
             }
-            Self::Unwatch { token } => {
-                out.put(&[op::UNWATCH]);
-                out.put(&token.to_le_bytes());
-            }
+            Self::Unwatch { token } => out.op_number(op::UNWATCH, *token),
             released => released.write_v1(out),
         }
     }
@@ -344,6 +342,8 @@ impl<'a> Command<'a> {
             op::EVICT => {
                 Self::Evict { ms: reader.number()?, is_volatile: reader.flag()?, keys: reader.list()? }
             }
+            op::PRUNE => Self::Prune { ms: reader.number()?, keys: reader.list()? },
+            op::MONITORED => Self::Monitored { command: reader.bytes()? },
             op::RESTRICTED => Self::Restricted {
                 is_out_of_memory: reader.flag()?,
                 user: reader.bytes()?,
@@ -391,6 +391,12 @@ trait Write {
     fn op_strings(&mut self, op: u8, strings: &[&[u8]]) {
         self.put(&[op]);
         self.strings(strings);
+    }
+
+    #[inline]
+    fn op_number(&mut self, op: u8, number: u64) {
+        self.put(&[op]);
+        self.put(&number.to_le_bytes());
     }
 
     fn op_list(&mut self, op: u8, list: &List<'_>) {

@@ -102,15 +102,10 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
         args: &[&[u8]],
         out: &mut Vec<u8>,
     ) -> Result<(), String> {
+        self.decision.monitor(self.db, args);
         let Some((number, work)) = row.work else {
             return Ok(row.in_script.ok_or(NOT_ALLOWED)?(self, args, out)?);
         };
-        if row.is(Mark::ReadsBacklog) && asks_to_block(&args[1..]) {
-            return Err(format!(
-                "ERR {} command is not allowed with BLOCK option from scripts",
-                args[0].escape_ascii()
-            ));
-        }
         if let Some(decide) = row.decide {
             return decide(self.decision, self.db, args, out);
         }
@@ -124,7 +119,7 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
         }
         let existing = row.is(Mark::IgnoresMissingKeys).then(|| self.existing(&args[1..]));
         let args = List::slice(existing.as_deref().unwrap_or(&args[1..]));
-        self.decision.write(&Call { time_ms: 0, writes: true, db: self.db, number, args }, out);
+        self.decision.write(&Call::writing(self.decision.dialect(), self.db, number, args), out);
         Ok(())
     }
 
@@ -146,21 +141,6 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
             let denied = Denied::new(denial.reason.word(), "lua", denial.object, &user.name);
             self.decision.published.push(Broadcast::Denied(denied).encode());
         }
-        Err(denial.to_script())
+        Err(denial.to_script(self.decision.dialect(), &user.name))
     }
-}
-
-/// Whether XREAD or XREADGROUP has the option BLOCK.
-fn asks_to_block(mut options: &[&[u8]]) -> bool {
-    while let Some(option) = options.first() {
-        let len = match &option.to_ascii_lowercase()[..] {
-            b"block" => return true,
-            b"noack" => 1,
-            b"count" => 2,
-            b"group" => 3,
-            _ => break,
-        };
-        options = options.get(len..).unwrap_or_default();
-    }
-    false
 }

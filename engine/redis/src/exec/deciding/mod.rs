@@ -15,7 +15,9 @@ use net::level::{Feature, Level};
 use net::resp::reply;
 use runtime::pulse;
 
+use crate::base::dialect::Dialect;
 use crate::base::limits::{LIMITED_ENTRIES, refusal_in};
+use crate::base::pack;
 use crate::base::sha::Sha;
 use crate::data::keyspace::Keyspace;
 use crate::data::scripts::Origin;
@@ -43,6 +45,9 @@ const CARRIED_BYTES_MAX: usize = 16 << 20;
 
 /// The leader counts the calls of a script with a longer reply itself, so that the reply is not copied for them.
 const COUNTED_REPLY_BYTES_MAX: usize = 32 << 10;
+
+/// MONITOR shows the commands of one request's scripts up to about this many bytes.
+const MONITORED_BYTES_MAX: usize = 1 << 20;
 
 /// Answers that carry messages. The client's node sends these in the order of its connection.
 const CARRIED: Feature = Feature { what: "messages in the order of their connection", needs: Level(3) };
@@ -110,6 +115,8 @@ impl Decider {
         let (mut decided, began) = (Vec::new(), pulse::now());
         let (limits, mut replies_bytes) = (keys.limits(), 0);
         self.budget.limits.set(limits);
+        self.budget.dialect.set(Dialect::at(self.tuning.level));
+        self.budget.version.set(self.tuning.settings.version.at(self.tuning.level));
         for command in commands {
             if replies_bytes + rehearsal.taken_bytes() > ROUND_BYTES_MAX {
                 break;
@@ -126,16 +133,9 @@ impl Decider {
             let mut reply = Vec::new();
             decision.decide(command, &mut reply);
             decision.store_reused();
-            let Decision {
-                writes,
-                reply_bytes,
-                has_delivered,
-                has_called,
-                mut published,
-                published_bytes,
-                refused,
-                ..
-            } = decision;
+            let Decision { writes, reply_bytes, has_delivered, has_called, refused, monitored, .. } =
+                decision;
+            let Decision { mut published, published_bytes, .. } = decision;
             let refused = refused.or_else(|| (reply.len() > limits.reply_bytes).then(|| limits.too_long()));
             if let Some(words) = &refused {
                 reply = Vec::new();
@@ -159,7 +159,7 @@ impl Decider {
                     let rank = self.ranking.next(keys.slots().start, decided.len());
                     Broadcast::Several(std::mem::take(&mut published), Some(rank))
                 });
-                reply = self.carrying(reply, messages, has_called);
+                reply = self.carrying(reply, messages, has_called, &monitored.unwrap_or_default());
             }
             // Messages that no entry holds back leave at once, so they wait for a round without writes before them.
             if entry.is_none() && !published.is_empty() && !decided.is_empty() && rehearsal.changes() > 0 {
@@ -175,13 +175,20 @@ impl Decider {
     }
 
     /// A reply with its messages, and with the counts of its calls if its client may be at another node.
-    fn carrying(&mut self, reply: Vec<u8>, messages: Option<Broadcast>, has_called: bool) -> Vec<u8> {
+    fn carrying(
+        &mut self,
+        reply: Vec<u8>,
+        messages: Option<Broadcast>,
+        has_called: bool,
+        monitored: &[u8],
+    ) -> Vec<u8> {
+        let monitored = if reply.len() + monitored.len() <= CARRIED_BYTES_MAX / 2 { monitored } else { &[] };
         let are_carried = has_called && self.carries_calls && reply.len() <= COUNTED_REPLY_BYTES_MAX;
         let calls = self.calls.take_if(|_| are_carried).map(|calls| calls.encode());
-        if messages.is_none() && calls.is_none() {
+        if messages.is_none() && calls.is_none() && monitored.is_empty() {
             return reply;
         }
-        Carrying { calls: &calls.unwrap_or_default(), messages, reply: &reply }.encode()
+        Carrying { calls: &calls.unwrap_or_default(), monitored, messages, reply: &reply }.encode()
     }
 }
 
@@ -206,6 +213,8 @@ pub(crate) struct Decision<'a, 'k> {
     has_delivered: bool,
     /// One of its scripts has called a command.
     has_called: bool,
+    /// [Those commands](Carrying::monitored), if the client's node has asked for them.
+    monitored: Option<Vec<u8>>,
     published: Vec<Vec<u8>>,
     published_bytes: usize,
     /// The scripts that it has used and that are worth storing.
@@ -226,12 +235,28 @@ impl<'a, 'k> Decision<'a, 'k> {
             reply_bytes: 0,
             has_delivered: false,
             has_called: false,
+            monitored: None,
             published: Vec::new(),
             published_bytes: 0,
             reused: BTreeMap::new(),
             refused: None,
             user: None,
             is_out_of_memory: false,
+        }
+    }
+
+    /// The dialect of the commands that it composes.
+    fn dialect(&self) -> Dialect {
+        Dialect::at(self.leader.tuning.level)
+    }
+
+    /// Keeps a script's command for MONITOR, if that is asked for.
+    fn monitor(&mut self, db: u8, words: &[&[u8]]) {
+        if let Some(monitored) =
+            self.monitored.as_mut().filter(|monitored| monitored.len() < MONITORED_BYTES_MAX)
+        {
+            monitored.push(db);
+            pack::put(monitored, &pack::of(words));
         }
     }
 
@@ -243,6 +268,10 @@ impl<'a, 'k> Decision<'a, 'k> {
                 // Rules that cannot be read allow nothing.
                 (self.user, self.is_out_of_memory) =
                     (Some(User::decode(user).unwrap_or_default()), is_out_of_memory);
+                self.decide(command, out);
+            }
+            Ok(Command::Monitored { command }) if self.monitored.is_none() => {
+                self.monitored = Some(Vec::new());
                 self.decide(command, out);
             }
             _ => reply::error(out, format_args!("ERR no leader carries this out")),
@@ -324,10 +353,7 @@ impl<'a, 'k> Decision<'a, 'k> {
     pub(crate) fn write_own(&mut self, args: &[&[u8]]) {
         let (number, _) =
             Registry::operation_named(args).and_then(|(row, _)| row.work).expect("it stands in the table");
-        self.write(
-            &Call { time_ms: 0, writes: true, db: 0, number, args: List::slice(&args[1..]) },
-            &mut Vec::new(),
-        );
+        self.write(&Call::writing(self.dialect(), 0, number, List::slice(&args[1..])), &mut Vec::new());
     }
 
     /// Stores the scripts that this request has used again, where there is room. Only a request with an entry of its own does, so

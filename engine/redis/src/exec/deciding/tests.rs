@@ -233,6 +233,7 @@ fn messages_leave_with_what_the_log_gets() {
     group.decider.tuning.level = Level(3);
     let done = group.run(0, &[exec(0, &[&[b"set", b"a", b"2"], &[b"publish", b"news", b"hi"]])]);
     let carried = Carrying {
+        monitored: &[],
         calls: b"",
         messages: Some(Broadcast::Several(
             vec![message.encode()],

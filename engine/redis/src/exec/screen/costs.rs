@@ -5,6 +5,7 @@ use std::num::Saturating;
 use net::resp::parse_integer;
 
 use crate::base::args::is;
+use crate::base::dialect::Dialect;
 use crate::base::limits::{ELEMENT_BYTES_MAX, Limits, VALUE_BYTES_MAX};
 use crate::data::keyspace::Value;
 use crate::entry::command::Call;
@@ -67,10 +68,10 @@ fn cost_of(number: u16) -> Cost {
 
 /// The number of the reading command that does the same as `spec` with these arguments, if there is one.
 #[inline]
-pub(crate) fn reading_twin(spec: &Spec, args: &[&[u8]]) -> Option<u16> {
+pub(crate) fn reading_twin(dialect: Dialect, spec: &Spec, args: &[&[u8]]) -> Option<u16> {
     let twin = Registry::operation(spec.reading_twin?)?;
     let (number, work) = twin.work?;
-    (twin.takes(args.len()) && check(twin.name, work, args).is_ok()).then_some(number)
+    (twin.takes(args.len()) && check(dialect, twin.name, work, args).is_ok()).then_some(number)
 }
 
 /// Whether a command is light outside of a transaction, whatever its arguments are.
@@ -91,7 +92,7 @@ pub(super) fn is_light_alone(call: &Call<'_>) -> bool {
 
 /// Whether a command of [`Cost::MayTrim`] has MAXLEN or MINID.
 fn trims(call: &Call<'_>) -> bool {
-    call.args.iter().take(6).any(|arg| is(arg, "MAXLEN") || is(arg, "MINID"))
+    call.args.iter().take(7).any(|arg| is(arg, "MAXLEN") || is(arg, "MINID"))
 }
 
 fn magnitude(arg: &[u8]) -> u64 {
@@ -209,7 +210,7 @@ mod tests {
         let is_brief = |name: &str, bytes| {
             let (number, _) = crate::front::table::find(name.as_bytes()).unwrap().work.unwrap();
             let args = [&vec![0; bytes][..]];
-            let call = Call { time_ms: 0, writes: true, db: 0, number, args: crate::List::slice(&args) };
+            let call = Call::writing(crate::Dialect::Redis8, 0, number, crate::List::slice(&args));
             !crate::entry::codec::may_take_long(&crate::Command::Call(call).to_vec())
         };
         assert!(["hset", "zadd", "sadd", "lpush", "lpop", "zscore"].iter().all(|name| is_brief(name, 100)));

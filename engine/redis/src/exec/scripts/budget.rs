@@ -1,5 +1,6 @@
 //! The time that the scripts of one request may take, and why they were stopped.
 
+use crate::base::dialect::{Dialect, Version};
 use crate::base::limits::Limits;
 use std::cell::Cell;
 use std::time::Duration;
@@ -67,6 +68,9 @@ impl From<Stopped> for mlua::Error {
 pub(crate) struct Budget {
     /// The node's limits, for Lua's memory and the length of what a script returns.
     pub(crate) limits: Cell<Limits>,
+    /// The cluster's dialect, and the version that it reports.
+    pub(crate) dialect: Cell<Dialect>,
+    pub(crate) version: Cell<Version>,
     /// The bytes of the texts that nested calls of `string.gsub` are making outside of Lua's memory.
     pub(super) outside_bytes: Cell<usize>,
     /// `None`: no limit.

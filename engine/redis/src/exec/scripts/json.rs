@@ -28,7 +28,12 @@ pub(super) struct Settings {
     encode_invalid: Invalid,
     /// What JSON does not take for a number is read.
     decode_invalid: bool,
+    /// Decoded arrays get the [mark](ARRAY_MARK).
+    marks_arrays: bool,
 }
+
+/// A table with this field in its metatable is an array even when it is empty.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Invalid {
@@ -48,6 +53,7 @@ impl Default for Settings {
             sparse_from: 10,
             encode_invalid: Invalid::Refused,
             decode_invalid: true,
+            marks_arrays: false,
         }
     }
 }
@@ -81,14 +87,18 @@ pub(super) fn library(lua: &Lua, settings: &Rc<RefCell<Settings>>) -> mlua::Resu
     table.set("encode_invalid_numbers", with(encode_invalid_numbers)?)?;
     table.set(
         "decode_invalid_numbers",
-        with(|_, settings, args| {
-            if let Some(Value::Boolean(allowed)) = args.first() {
-                settings.decode_invalid = *allowed;
-            }
-            Ok(Value::Boolean(settings.decode_invalid).into())
-        })?,
+        with(|_, settings, args| Ok(set_flag(&mut settings.decode_invalid, args)))?,
+    )?;
+    table.set(
+        "decode_array_with_array_mt",
+        with(|_, settings, args| Ok(set_flag(&mut settings.marks_arrays, args)))?,
     )?;
     Ok(table)
+}
+
+fn set_flag(setting: &mut bool, args: &[Value]) -> Results {
+    *setting = args.first().and_then(Value::as_boolean).unwrap_or(*setting);
+    Value::Boolean(*setting).into()
 }
 
 fn set_number(setting: &mut usize, args: &[Value], least: usize, most: usize) -> Result<Results, Failed> {
@@ -257,10 +267,11 @@ fn array_len(table: &Table, settings: &Settings, budget: &Budget) -> Result<Opti
     let is_sparse = settings.sparse_ratio > 0
         && last > count.saturating_mul(settings.sparse_ratio)
         && last > settings.sparse_from;
+    let is_marked = || table.metatable().is_some_and(|meta| meta.raw_get(ARRAY_MARK).unwrap_or(false));
     match is_sparse {
         true if settings.sparse_as_object => Ok(None),
         true => Err("Cannot serialise table: excessively sparse array".into()),
-        false => Ok(Some(last).filter(|last| *last > 0)),
+        false => Ok(Some(last).filter(|last| *last > 0 || is_marked())),
     }
 }
 
@@ -352,6 +363,9 @@ impl Reader<'_> {
 
     fn array(&mut self, depth: usize) -> Result<Value, Failed> {
         let table = self.lua.create_table()?;
+        if self.settings.marks_arrays {
+            table.set_metatable(Some(self.lua.create_table_from([(ARRAY_MARK, true)])?))?;
+        }
         if self.takes(b"]") {
             return Ok(Value::Table(table));
         }

@@ -12,6 +12,7 @@ use super::{
     Budget, Host, NO_MEMORY, Run, Shared, bits, budget_of, constants, first_line, helpers, json, msgpack,
     packing, random_numbers, strings, values,
 };
+use crate::base::dialect::Version;
 use crate::spec::{Registry, Specs};
 
 /// The units of work of a command, beside its bytes and its keys.
@@ -49,6 +50,8 @@ impl Role {
 pub(super) struct Machine {
     lua: Lua,
     role: Role,
+    /// The version among its constants.
+    version: Version,
     shared: Rc<Shared>,
     budget: Rc<Budget>,
     /// The entrances of the sandbox.
@@ -69,7 +72,7 @@ impl Machine {
         budget: &Rc<Budget>,
         forget: impl FnOnce(),
     ) -> Result<&'p mut Machine, String> {
-        place.take_if(|machine| machine.is_spoiled);
+        place.take_if(|machine| machine.is_spoiled || machine.version != budget.version.get());
         match place {
             Some(machine) => Ok(machine),
             None => {
@@ -85,10 +88,11 @@ impl Machine {
     fn new(role: Role, budget: &Rc<Budget>) -> mlua::Result<Machine> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
         lua.set_app_data(Rc::clone(budget));
-        let shared = Rc::new(Shared::default());
+        let (shared, version) = (Rc::new(Shared::default()), budget.version.get());
         let given = lua.create_table()?;
         given.set("math", random_numbers(&lua, &shared)?)?;
-        given.set("redis", constants(&lua)?)?;
+        given.set("redis", constants(&lua, version)?)?;
+        given.set("clock", lua.create_function(|_, ()| Ok(runtime::pulse::now().as_secs_f64()))?)?;
         let cjson = lua.create_table()?;
         cjson.set("null", Value::NULL)?;
         cjson.set("_NAME", "cjson")?;
@@ -109,7 +113,7 @@ impl Machine {
         lua.set_globals(globals)?;
         lua.set_memory_limit(budget.lua_bytes_max())?;
         let (budget, kept_bytes) = (Rc::clone(budget), lua.used_memory());
-        Ok(Machine { lua, role, shared, budget, run, load, compile, is_spoiled: false, kept_bytes })
+        Ok(Machine { lua, role, version, shared, budget, run, load, compile, is_spoiled: false, kept_bytes })
     }
 
     /// Compiles code into the registry, because Lua has room for only eight thousand handles outside of it.
@@ -154,7 +158,7 @@ impl Machine {
         shared.speaks_resp3.set(false);
         *shared.random.borrow_mut() = fastrand::Rng::with_seed(run.seed);
         *shared.json.borrow_mut() = Settings::default();
-        let (mut words, mut reply) = (Words::default(), Vec::new());
+        let (mut words, mut reply) = (Words::new(self.budget.dialect.get()), Vec::new());
         let answer = lua.scope(|scope| {
             budget.enter()?;
             let ask = |lua: &Lua, (raises, count, a, b, c, d): (Option<bool>, usize, _, _, _, _)| {

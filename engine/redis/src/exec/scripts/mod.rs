@@ -27,14 +27,14 @@ use foldhash::HashMap;
 use mlua::{BorrowedBytes, Function, IntoLuaMulti, Lua, MultiValue, RegistryKey, Table, Value, Variadic};
 use net::resp::Proto;
 
-use crate::base::REDIS_VERSION;
+use crate::base::dialect::Version;
 use crate::base::sha::{Sha, sha_of};
 use crate::data::scripts::StoredScripts;
 pub(crate) use budget::{Budget, Stopped, time_ms};
 pub(crate) use functions::Functions;
 use json::Settings;
 use machine::{Machine, Role};
-use numbers::{general, whole};
+use numbers::general;
 pub(crate) use source::{Flags, Source};
 pub use texts::ScriptTexts;
 
@@ -202,10 +202,6 @@ fn text_at(args: &[Value], at: usize) -> Result<Text, Failed> {
     }
 }
 
-fn number_text(number: f64, digits: usize) -> String {
-    whole(number).map_or_else(|| general(number, digits), |whole| whole.to_string())
-}
-
 /// The input of a script or a function.
 pub(crate) struct Run<'r> {
     pub(crate) keys: &'r [&'r [u8]],
@@ -344,7 +340,7 @@ fn random_numbers(lua: &Lua, shared: &Rc<Shared>) -> mlua::Result<Table> {
     Ok(table)
 }
 
-fn constants(lua: &Lua) -> mlua::Result<Table> {
+fn constants(lua: &Lua, version: Version) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     for (name, number) in [
         ("LOG_DEBUG", 0),
@@ -359,9 +355,8 @@ fn constants(lua: &Lua) -> mlua::Result<Table> {
     ] {
         table.set(name, number)?;
     }
-    table.set("REDIS_VERSION", REDIS_VERSION)?;
-    let parts = REDIS_VERSION.split('.').map(|part| part.parse().unwrap_or(0));
-    table.set("REDIS_VERSION_NUM", parts.fold(0_u32, |number, part: u32| number << 8 | part))?;
+    table.set("REDIS_VERSION", version.to_string())?;
+    table.set("REDIS_VERSION_NUM", version.number())?;
     Ok(table)
 }
 

@@ -1,5 +1,13 @@
 //! Numbers as C writes them, which is what scripts expect.
 
+use crate::base::dialect::Dialect;
+use crate::base::floats::{Digits, shortest};
+
+/// A number with enough digits to read back as the same.
+pub(super) fn exact(number: f64, dialect: Dialect) -> Digits {
+    if dialect.is_8() { shortest(number) } else { general(number, 17).as_bytes().into() }
+}
+
 /// A number with at most `digits` significant digits: C's `%.{digits}g`.
 pub(super) fn general(number: f64, digits: usize) -> String {
     if number.is_nan() || number.is_infinite() {

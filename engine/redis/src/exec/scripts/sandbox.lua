@@ -46,6 +46,7 @@ end
 for _, name in pairs({ "coroutine", "math", "string", "table" }) do
     globals[name] = guard(lua[name])
 end
+globals.os = guard({ clock = given.clock })
 getmetatable("").__metatable = sealed
 
 function globals.setmetatable(of, meta)

@@ -3,7 +3,7 @@
 use mlua::{Lua, Table, Value};
 use net::resp::{Proto, reply};
 
-use super::numbers::{general, truncated};
+use super::numbers::{exact, truncated};
 use super::{Budget, as_float, budget_of, first_line};
 use crate::base::proto::{LongReply, is_plain, split, to_proto};
 
@@ -164,7 +164,7 @@ fn write_one(lua: &Lua, value: &Value, is_resp3: bool, out: &mut Vec<u8>) -> mlu
         Value::Number(number) => reply::integer(out, truncated(*number)),
         Value::Boolean(is) if is_resp3 => out.extend_from_slice(if *is { b"#t\r\n" } else { b"#f\r\n" }),
         Value::Boolean(true) => reply::integer(out, 1),
-        Value::Table(table) if write_scalar(table, out)? => {}
+        Value::Table(table) if write_scalar(lua, table, out)? => {}
         Value::Table(table) => return write_header(lua, table, out).map(Some),
         _ => reply::null(out, Proto::Resp2),
     }
@@ -172,7 +172,7 @@ fn write_one(lua: &Lua, value: &Value, is_resp3: bool, out: &mut Vec<u8>) -> mlu
 }
 
 /// Writes a table that stands for a single value.
-fn write_scalar(table: &Table, out: &mut Vec<u8>) -> mlua::Result<bool> {
+fn write_scalar(lua: &Lua, table: &Table, out: &mut Vec<u8>) -> mlua::Result<bool> {
     for (name, head) in [("err", b'-'), ("ok", b'+')] {
         if let Value::String(text) = table.raw_get(name)? {
             out.push(head);
@@ -182,7 +182,8 @@ fn write_scalar(table: &Table, out: &mut Vec<u8>) -> mlua::Result<bool> {
     }
     let double: Value = table.raw_get("double")?;
     if let Some(number) = double.as_number().or(double.as_integer().map(as_float)) {
-        out.extend_from_slice(format!(",{}\r\n", general(number, 17)).as_bytes());
+        out.push(b',');
+        put_line(&exact(number, super::budget_of(lua).dialect.get()), out);
         return Ok(true);
     }
     if let Value::String(number) = table.raw_get("big_number")? {

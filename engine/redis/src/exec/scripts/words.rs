@@ -4,7 +4,8 @@ use mlua::Value;
 use net::resp::{INTEGER_BYTES_MAX, format_integer};
 use smallvec::SmallVec;
 
-use super::number_text;
+use super::numbers::{exact, whole};
+use crate::base::dialect::Dialect;
 
 const TOO_LONG: &str = "a command of a script has at most 32 MiB";
 
@@ -12,13 +13,17 @@ const TOO_LONG: &str = "a command of a script has at most 32 MiB";
 pub(super) const FEW_WORDS: usize = 4;
 
 /// The words of one command after the other. All calls of a script use the same memory.
-#[derive(Default)]
 pub(super) struct Words {
+    dialect: Dialect,
     bytes: SmallVec<[u8; 256]>,
     ends: SmallVec<[usize; 16]>,
 }
 
 impl Words {
+    pub(super) fn new(dialect: Dialect) -> Words {
+        Words { dialect, bytes: SmallVec::new(), ends: SmallVec::new() }
+    }
+
     /// Takes the `count` words of a call.
     pub(super) fn read(
         &mut self,
@@ -44,7 +49,10 @@ impl Words {
         match word {
             Value::String(text) => self.add(&text.as_bytes()),
             Value::Integer(number) => self.add(format_integer(*number, &mut [0; INTEGER_BYTES_MAX])),
-            Value::Number(number) => self.add(number_text(*number, 17).as_bytes()),
+            Value::Number(number) => match whole(*number) {
+                Some(whole) => self.add_value(&Value::Integer(whole)),
+                None => self.add(&exact(*number, self.dialect)),
+            },
             _ => Err("Lua redis lib command arguments must be strings or integers"),
         }
     }

@@ -1,6 +1,7 @@
 //! Why a user may not run a command, in the words that Redis has for each place.
 
 use crate::base::args::text;
+use crate::base::dialect::Dialect;
 
 /// What is not allowed, in the order of the checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,9 +38,13 @@ pub struct Denial<'a> {
 }
 
 impl Denial<'_> {
-    pub(crate) fn to_client(self) -> String {
+    pub(crate) fn to_client(self, dialect: Dialect, user: &[u8]) -> String {
         let object = text(self.object);
         match self.reason {
+            Reason::Command if dialect.is_8() => format!("NOPERM {}", self.to_dry_run(dialect, user)),
+            Reason::Key | Reason::Channel if dialect.is_8() => {
+                format!("NOPERM No permissions to access a {}", self.reason.word())
+            }
             Reason::Command => format!("NOPERM this user has no permissions to run the '{object}' command"),
             Reason::SortOption => {
                 format!("ERR {object} option of SORT denied due to insufficient ACL permissions.")
@@ -51,22 +56,26 @@ impl Denial<'_> {
         }
     }
 
-    pub(crate) fn to_dry_run(self) -> String {
+    pub(crate) fn to_dry_run(self, dialect: Dialect, user: &[u8]) -> String {
         let verb = match self.reason {
             Reason::Command => "run",
             Reason::Key | Reason::Channel => "access",
-            Reason::SortOption => return self.to_client().split_off("ERR ".len()),
+            Reason::SortOption => return self.to_client(dialect, user).split_off("ERR ".len()),
         };
-        format!("This user has no permissions to {verb} the '{}' {}", text(self.object), self.reason.word())
+        let user = if dialect.is_8() { format!("User {}", text(user)) } else { "This user".into() };
+        format!("{user} has no permissions to {verb} the '{}' {}", text(self.object), self.reason.word())
     }
 
-    pub(crate) fn to_script(self) -> String {
+    pub(crate) fn to_script(self, dialect: Dialect, user: &[u8]) -> String {
         let what = match self.reason {
             Reason::Command => "run this command or subcommand",
             Reason::Key => "access at least one of the keys mentioned in the command arguments",
             Reason::Channel => "publish to the channel mentioned in the command",
-            Reason::SortOption => return self.to_client(),
+            Reason::SortOption => return self.to_client(dialect, user),
         };
+        if dialect.is_8() {
+            return self.to_client(dialect, user).replacen("NOPERM", "ERR ACL failure in script:", 1);
+        }
         format!("ERR The user executing the script can't {what}")
     }
 

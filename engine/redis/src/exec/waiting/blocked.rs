@@ -19,6 +19,8 @@ pub struct Blocked {
     pub timeout: Option<Duration>,
     /// See [`Wait::shares_keys`].
     pub(crate) shares_keys: bool,
+    /// When its last attempt wants the next one, even without a turn.
+    pub retries_after: Option<Duration>,
     db: u8,
     number: u16,
     args: Vec<Vec<u8>>,
@@ -32,7 +34,8 @@ impl Blocked {
     /// A command that has made no attempt yet.
     pub fn new(group: GroupId, call: &Call<'_>, timeout: Option<Duration>) -> Blocked {
         let args = call.args.iter().map(<[u8]>::to_vec).collect();
-        Blocked { group, timeout, shares_keys: false, db: call.db, number: call.number, args, ticket: 0 }
+        let Call { db, number, .. } = *call;
+        Blocked { group, timeout, shares_keys: false, retries_after: None, db, number, args, ticket: 0 }
     }
 
     /// Whether it has a place in the queues.
@@ -56,10 +59,12 @@ impl Blocked {
         let mut rest = Pack(rest);
         self.ticket = rest.number().unwrap_or(self.ticket);
         // The ids are XREAD's last arguments. `$` keeps the meaning that it had at the first attempt.
-        let ids: Vec<StreamId> = std::iter::from_fn(|| StreamId::take(&mut rest)).collect();
-        for (arg, id) in self.args.iter_mut().rev().zip(ids.iter().rev()) {
-            *arg = id.to_string().into_bytes();
+        let numbers: Vec<u64> = std::iter::from_fn(|| rest.number()).collect();
+        let (ids, retry_ms) = numbers.as_chunks();
+        for (arg, &[ms, seq]) in self.args.iter_mut().rev().zip(ids.iter().rev()) {
+            *arg = StreamId { ms, seq }.to_string().into_bytes();
         }
+        self.retries_after = retry_ms.first().copied().map(Duration::from_millis);
         true
     }
 }

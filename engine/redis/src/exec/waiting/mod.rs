@@ -43,12 +43,14 @@ pub enum Want {
 }
 
 /// What a command waits for, by its arguments.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wants<'a> {
     /// Its keys, in its order.
     pub keys: Vec<(&'a [u8], Want)>,
     /// `None`: for ever.
     pub timeout: Option<Duration>,
+    /// It also takes the pending entries of its group once they are idle for this long.
+    pub claims_after_ms: Option<u64>,
 }
 
 /// Reads a command's arguments. `None`: with these it does not block.
@@ -57,7 +59,8 @@ pub type Blocks = for<'a> fn(&[&'a [u8]]) -> Result<Option<Wants<'a>>, Stop>;
 /// As much as any number of waiters want.
 const PLENTY: usize = usize::MAX;
 
-/// The first byte of the reply to an attempt that has to wait. Its ticket and the ids of its streams follow.
+/// The first byte of the reply to an attempt that has to wait. Its ticket follows, and then the ids of its streams or, if it
+/// claims, the milliseconds until its next attempt.
 const WAITS: u8 = b'@';
 
 impl Want {
@@ -81,5 +84,20 @@ impl Want {
                 stream.behind(keys, stream.group(keys, name).ok_or(gone)?.last_id).len()
             }
         })
+    }
+}
+
+impl Wants<'_> {
+    /// How long it takes at least until there is an entry to claim. No entry of the log marks that moment.
+    fn claims_in_ms(&self, keys: &dyn Keyspace, db: u8) -> Option<u64> {
+        let after_ms = self.claims_after_ms?;
+        let idle_ms = |(key, want): &(&[u8], Want)| {
+            let (Want::EntryFor(name), Ok(stream)) = (want, Stream::open(keys, (db, key))) else {
+                return None;
+            };
+            let (oldest, _) = stream.claimable(keys, &stream.group(keys, name)?).next()?;
+            keys.now_ms().checked_sub(oldest.delivered_ms)
+        };
+        Some(after_ms.saturating_sub(self.keys.iter().filter_map(idle_ms).max().unwrap_or(0)))
     }
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use net::resp::reply;
 
-use super::{News, PLENTY, WAITS, Want};
+use super::{News, PLENTY, WAITS, Want, Wants};
+use crate::base::dialect::Dialect;
 use crate::base::limits::DATABASES;
 use crate::base::pack::{self, Pack, put_number};
 use crate::data::keyspace::Keyspace;
@@ -115,7 +116,7 @@ impl Queues {
         let Wait { time_ms, waiter, epoch, ref step, shares_keys } = *wait;
         let wants = match step {
             WaiterAction::Attempt(_, call) => wants_of(call),
-            WaiterAction::Leave | WaiterAction::Fence => Some(Vec::new()),
+            WaiterAction::Leave | WaiterAction::Fence => Some(Wants::default()),
         };
         let Some(wants) = wants else { return false };
         keys.advance(time_ms);
@@ -126,8 +127,14 @@ impl Queues {
                 self.news.push((waiter, News::Turn));
             }
             WaiterAction::Attempt(ticket, call) => {
-                let place = Place { waiter, db: call.db, wants, lapses_ms: 0, shares_keys };
+                let of_keys = wants.keys.iter().map(|(key, want)| (key.to_vec(), want.clone())).collect();
+                let place = Place { waiter, db: call.db, wants: of_keys, lapses_ms: 0, shares_keys };
                 self.attempt(keys, place, *ticket, call, out);
+                if self.tickets.contains_key(&waiter)
+                    && let Some(ms) = wants.claims_in_ms(keys, call.db)
+                {
+                    put_number(out, ms);
+                }
             }
             WaiterAction::Leave => {
                 self.remove(waiter);
@@ -166,7 +173,7 @@ impl Queues {
             (ticket, place.wants) = (Some(known), old.wants);
         }
         let start = out.len();
-        match self.skipped_keys(keys, &place, ticket) {
+        match self.skipped_keys(keys, &place, ticket, call.dialect()) {
             Ok(skipped) => attempt_call(call, keys, &skipped, out),
             Err(words) => reply::error(out, format_args!("{words}")),
         }
@@ -201,6 +208,7 @@ impl Queues {
         keys: &dyn Keyspace,
         place: &Place,
         ticket: Option<Ticket>,
+        dialect: Dialect,
     ) -> Result<Vec<bool>, &'static str> {
         let is_skipped = |(key, want): &(Vec<u8>, Want)| {
             let queue = self.queues.get(&place.db).and_then(|keys| keys.get(key)?.all.get(want));
@@ -211,7 +219,11 @@ impl Queues {
                     .is_some_and(|queue| supply().is_ok_and(|supply| (1..=queue.len()).contains(&supply))));
             };
             let is_first = queue.and_then(BTreeSet::first).is_none_or(|first| ticket < *first);
-            supply().map(|supply| supply == 0 || supply != PLENTY && !is_first)
+            match supply() {
+                // The command itself says what is gone.
+                Err(_) if dialect.is_8() => Ok(false),
+                supply => supply.map(|supply| supply == 0 || supply != PLENTY && !is_first),
+            }
         };
         place.wants.iter().map(is_skipped).collect()
     }

@@ -4,4 +4,4 @@ mod journal;
 mod words;
 
 pub use journal::Journal;
-pub use words::{monitor_line, put_shortened};
+pub use words::{monitor_line, put_shortened, script_lines};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::args::is;
-use crate::base::pack;
+use crate::base::pack::{self, Pack};
 use crate::front::session::Session;
 use crate::front::table::find;
 
@@ -51,8 +51,19 @@ pub(super) fn redact(mut words: &mut [&[u8]]) {
 
 /// Appends the line that MONITOR has for a command.
 pub fn monitor_line(at: Duration, of: &Session, words: &[&[u8]], out: &mut Vec<u8>) {
-    out.extend(format!("+{}.{:06} [{} {}]", at.as_secs(), at.subsec_micros(), of.db, of.address).bytes());
-    let mut words = words.to_vec();
+    line(at, of.db, &of.address, words.to_vec(), out);
+}
+
+/// Appends the lines for the commands that an answer [carries](crate::Carrying::monitored).
+pub fn script_lines(at: Duration, monitored: &[u8], out: &mut Vec<u8>) {
+    let mut rest = Pack(monitored);
+    while let Some((db, words)) = rest.number().zip(rest.next()) {
+        line(at, db, &"lua", Pack(words).collect(), out);
+    }
+}
+
+fn line(at: Duration, db: u8, sender: &dyn std::fmt::Display, mut words: Vec<&[u8]>, out: &mut Vec<u8>) {
+    out.extend(format!("+{}.{:06} [{db} {sender}]", at.as_secs(), at.subsec_micros()).bytes());
     redact(&mut words);
     for word in words {
         out.extend_from_slice(b" \"");

@@ -109,6 +109,13 @@ impl FakeCluster {
         Self { view, session, groups, closed: false }
     }
 
+    /// The same cluster at a feature level.
+    pub fn at_level(mut self, level: u16) -> Self {
+        self.view.level = Level(level);
+        self.groups.iter_mut().for_each(|kv| kv.tuning.level = Level(level));
+        self
+    }
+
     /// The reply to a request, as it goes to the client.
     pub fn run(&mut self, args: &[&[u8]]) -> Vec<u8> {
         let mut out = Vec::new();

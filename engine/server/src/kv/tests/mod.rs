@@ -1,6 +1,7 @@
 //! The commands on real machines: plans for both views of the cluster, and replies that differ from Redis's.
 
 mod differential;
+mod fields;
 pub(crate) mod fixture;
 mod limits;
 
@@ -351,7 +352,7 @@ fn info_says_what_tools_look_for() {
         Statistics { keys: 42, clients: 7, memory_bytes: 1 << 20, ..Statistics::default() };
     let info = cluster.line("INFO");
     for line in [
-        "redis_version:7.0.15",
+        "redis_version:7.4.0",
         "redis_mode:standalone",
         "ringraft_version:",
         "role:master",

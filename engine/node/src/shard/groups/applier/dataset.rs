@@ -19,6 +19,9 @@ impl<D: Disk> Applier<'_, D> {
         ] {
             sum.set(sum.get().wrapping_sub(before).wrapping_add(now));
         }
+        metrics
+            .expired_fields
+            .set(metrics.expired_fields.get() + now.expired_fields.saturating_sub(before.expired_fields));
         metrics.evicted_keys.set(metrics.evicted_keys.get() + now.evicted.saturating_sub(before.evicted));
         metrics.count_lookups(now.hits.saturating_sub(before.hits), now.misses.saturating_sub(before.misses));
     }

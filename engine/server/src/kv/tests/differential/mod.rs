@@ -1,6 +1,7 @@
 //! The same commands to a Redis server and to our code: the replies must be the same to the byte.
 //!
-//! Needs a `redis-server` of version 7.0 in the path; without one these tests say so and pass.
+//! A cluster at feature level 2 is compared with Redis 7.0, and one at level 3 with Redis 8.8. Without that server in the path a
+//! test says so and passes.
 
 mod generator;
 mod server;
@@ -45,11 +46,12 @@ fn show(args: &[&[u8]]) -> String {
     args.iter().map(|arg| format!("'{}' ", arg[..arg.len().min(200)].escape_ascii())).collect()
 }
 
-fn compare_random_commands(groups: u16, one_slot: bool, seeds: std::ops::Range<u64>) {
-    let Some(mut redis) = Redis::start() else { return };
+fn compare_random_commands(level: u16, groups: u16, one_slot: bool, seeds: std::ops::Range<u64>) {
+    let Some(mut redis) = Redis::start(level) else { return };
+    let mut differences = std::collections::BTreeMap::new();
     for seed in seeds {
         println!("{groups} groups, seed {seed}");
-        let mut ours = FakeCluster::new(groups, Redirect::Proxy);
+        let mut ours = FakeCluster::new(groups, Redirect::Proxy).at_level(level);
         let mut generator = Generator { rng: fastrand::Rng::with_seed(seed), one_slot };
         let hello: [&[u8]; 2] = [b"HELLO", if seed % 2 == 0 { b"2" } else { b"3" }];
         for args in [&hello[..], &[b"FLUSHALL"], &[b"SELECT", b"0"]] {
@@ -59,20 +61,23 @@ fn compare_random_commands(groups: u16, one_slot: bool, seeds: std::ops::Range<u
         for step in 0..3000 {
             let args = generator.command();
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-            let (theirs, ours) = (redis.run(&args), ours.run(&args));
+            let (theirs, answer) = (redis.run(&args), ours.run(&args));
             let unordered = ["keys", "scan"].iter().any(|name| args[0].eq_ignore_ascii_case(name.as_bytes()));
             if unordered && groups > 1 && args[0].eq_ignore_ascii_case(b"scan") {
                 continue; // comes in several steps, see below
             }
-            let same =
-                theirs == ours || unordered && sorted(parsed(&theirs), true) == sorted(parsed(&ours), true);
-            assert!(
-                same,
-                "seed {seed} step {step}: {}\nRedis: {}\nours:  {}",
-                show(&args),
-                theirs.escape_ascii(),
-                ours.escape_ascii()
-            );
+            let same = theirs == answer
+                || unordered && sorted(parsed(&theirs), true) == sorted(parsed(&answer), true);
+            if !same {
+                let words = format!(
+                    "seed {seed} step {step}: {}\nRedis: {}\nours:  {}\n",
+                    show(&args),
+                    show(&[&theirs]),
+                    show(&[&answer])
+                );
+                differences.entry(args[0].to_ascii_lowercase()).or_insert(words);
+                assert_eq!(redis.run(&[b"FLUSHALL"]), ours.run(&[b"FLUSHALL"]));
+            }
         }
         let pattern = generator.pattern();
         assert_eq!(
@@ -81,6 +86,7 @@ fn compare_random_commands(groups: u16, one_slot: bool, seeds: std::ops::Range<u
             "seed {seed}"
         );
     }
+    assert!(differences.is_empty(), "{}", differences.into_values().collect::<String>());
 }
 
 /// All keys that a whole SCAN finds.
@@ -107,20 +113,25 @@ fn scan(pattern: &[u8], mut run: impl FnMut(&[&[u8]]) -> Vec<u8>) -> Vec<Vec<u8>
 
 #[test]
 fn random_commands_answer_as_redis_does_with_one_group() {
-    compare_random_commands(1, false, 0..6);
+    compare_random_commands(2, 1, false, 0..6);
+}
+
+#[test]
+fn random_commands_answer_as_redis_8_does() {
+    compare_random_commands(3, 1, false, 6..12);
 }
 
 #[test]
 fn random_commands_answer_as_redis_does_with_many_groups() {
-    compare_random_commands(64, true, 100..104);
+    compare_random_commands(2, 64, true, 100..104);
 }
 
 #[test]
 fn scattered_commands_answer_as_redis_does() {
-    let Some(mut redis) = Redis::start() else { return };
+    let Some(mut redis) = Redis::start(2) else { return };
     for seed in 200..204 {
         println!("seed {seed}");
-        let mut ours = FakeCluster::new(16, Redirect::Proxy);
+        let mut ours = FakeCluster::new(16, Redirect::Proxy).at_level(2);
         let mut generator = Generator { rng: fastrand::Rng::with_seed(seed), one_slot: false };
         redis.run(&[b"FLUSHALL"]);
         redis.run(&[b"SELECT", b"0"]);
@@ -148,8 +159,8 @@ fn scattered_commands_answer_as_redis_does() {
 
 #[test]
 fn connections_are_answered_as_redis_does() {
-    let Some(mut redis) = Redis::start() else { return };
-    let mut ours = FakeCluster::new(3, Redirect::Proxy);
+    let Some(mut redis) = Redis::start(2) else { return };
+    let mut ours = FakeCluster::new(3, Redirect::Proxy).at_level(2);
     let Reply::Integer(id) = parsed(&redis.run(&[b"CLIENT", b"ID"])) else {
         panic!("CLIENT ID is an integer")
     };
@@ -182,12 +193,13 @@ fn unescape(word: &str) -> Vec<u8> {
 
 #[test]
 fn commands_are_described_as_redis_does() {
-    let Some(mut redis) = Redis::start() else { return };
+    let Some(mut redis) = Redis::start(3) else { return };
     let mut ours = FakeCluster::new(3, Redirect::Proxy);
     for hello in [&[&b"HELLO"[..], b"3"][..], &[b"HELLO", b"2"]] {
         redis.run(hello);
         ours.run(hello);
-        let is_of_redis = |name: &str| !name.starts_with("ringraft") && name != "sentinel";
+        let is_of_redis =
+            |name: &str| !name.starts_with("ringraft") && !["sentinel", "delifeq"].contains(&name);
         let rows: Vec<_> = redis::table::all(&ours.view).filter(|row| is_of_redis(row.name)).collect();
         for spec in rows {
             let described = |reply: &[u8]| match parsed(reply) {
@@ -201,7 +213,12 @@ fn commands_are_described_as_redis_does() {
                 other => panic!("{}: no array but {other:?}", spec.name),
             };
             let args: [&[u8]; 3] = [b"COMMAND", b"INFO", spec.name.as_bytes()];
-            let (their_subs, theirs) = described(&redis.run(&args));
+            let (their_subs, mut theirs) = described(&redis.run(&args));
+            if let (true, Reply::Array(flags) | Reply::Set(flags)) =
+                (spec.name.ends_with("subscribe"), &mut theirs[2])
+            {
+                flags.retain(|flag| *flag != parsed(b"+denyoom\r\n")); // only keys count for `maxmemory` here
+            }
             let (our_subs, our_row) = described(&ours.run(&args));
             let resp3 = hello[1] == b"3";
             assert_eq!(
@@ -230,16 +247,13 @@ fn without_notes(replies: Vec<Reply>) -> Vec<Reply> {
     kept
 }
 
-/// Checks that our subcommands are a subset of Redis's, except for two that are newer.
+/// Checks that our subcommands are a subset of Redis's, except for one of Valkey's.
 fn compare_subcommands(ours: Reply, theirs: &Reply, arrays: bool) {
     let (Reply::Array(ours) | Reply::Set(ours)) = ours else { panic!("subcommands are a list") };
     let (Reply::Array(theirs) | Reply::Set(theirs)) = theirs else { panic!("subcommands are a list") };
     for our_row in ours {
         let Reply::Array(row) = &our_row else { panic!("a subcommand is a row") };
-        if [&b"client|setinfo"[..], b"client|no-touch"]
-            .iter()
-            .any(|newer| row[0] == Reply::Bulk(newer.to_vec()))
-        {
+        if row[0] == Reply::Bulk(b"client|capa".to_vec()) {
             continue;
         }
         let their_row =

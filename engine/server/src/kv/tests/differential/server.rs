@@ -5,6 +5,7 @@ use redis::REDIS_VERSION;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
+use testkit::process::REDIS_8;
 
 /// A Redis server of our own on a free port, without any persistence.
 pub(super) struct Redis {
@@ -15,25 +16,28 @@ pub(super) struct Redis {
 }
 
 impl Redis {
-    /// Starts the server. `None`, with a notice, if `redis-server` is not available.
-    pub fn start() -> Option<Self> {
-        let version = Command::new("redis-server").arg("--version").output();
-        let found = version.is_ok_and(|output| {
-            String::from_utf8_lossy(&output.stdout).contains(&format!("v={REDIS_VERSION}"))
-        });
+    /// Starts the server that a cluster at a level answers like. `None`, with a notice, if it is not available.
+    pub fn start(level: u16) -> Option<Self> {
+        let (program, need, wanted) = match level {
+            ..3 => ("redis-server", "redis-7.0", REDIS_VERSION),
+            _ => (REDIS_8, REDIS_8, "8.8"),
+        };
+        let version = Command::new(program).arg("--version").output();
+        let found = version
+            .is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(&format!("v={wanted}")));
         if !found {
-            let why = format!("no redis-server {REDIS_VERSION} in the path");
-            testkit::needs::skip("redis-7.0", why);
+            let why = format!("no {program} {wanted} in the path");
+            testkit::needs::skip(need, why);
             return None;
         }
         // Another process may take the port between our look and the server's start: then look again.
-        (0..20).find_map(|_| Self::try_start()).or_else(|| panic!("redis-server does not start"))
+        (0..20).find_map(|_| Self::try_start(program)).or_else(|| panic!("redis-server does not start"))
     }
 
-    fn try_start() -> Option<Self> {
+    fn try_start(program: &str) -> Option<Self> {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let dir = tempfile::tempdir().unwrap();
-        let mut server = Command::new("redis-server")
+        let mut server = Command::new(program)
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
             .arg("--dir")
             .arg(dir.path())

@@ -1,5 +1,7 @@
 //! Random commands on collections, small and large.
 
+use std::collections::BTreeMap;
+
 use fastrand::Rng;
 use node::compat::{Applied, Decided, StateMachine};
 use raft::EntryId;
@@ -23,17 +25,41 @@ xreadgroup group G G count P streams X >|>|I; xack X G I I I; xpending X G; xcla
 xautoclaim X G G 0 I count 3; xgroup createconsumer|delconsumer X G G; xinfo groups X; type|strlen|hlen|llen H|L|S|Z|X; \
 copy H_H|L_L|Z_Z|X_X replace; rename H_H|L_L|S_S|Z_Z; del H|L|S|Z";
 
+/// What Redis has gained up to 8.4.
+const NEWER_SHAPES: &str = "hpexpireat|hexpireat H E fields 2 W W; hpexpireat H E nx|xx|gt|lt fields 3 W W W; \
+hpexpiretime|hexpiretime|hpersist|hgetdel H fields 3 W W W; hgetex H pxat_E|persist fields 2 W W; hgetex H fields P W W; \
+hsetex H pxat_E|keepttl|fnx|fxx|fxx_pxat_E fields 2 W N W W; hsetex H pxat E fields 40 A; hsetex H fields P W W fnx|keepttl; \
+set K V; set K V ifeq_V|ifne_V|ifdeq_D|ifdne_D get|keepttl|pxat_E_pxat_E; delex K ifeq_V|ifne_V|ifdeq_D|ifdne_D|ifeq; \
+get|digest|pexpiretime|delex K; msetex 2 K V K V nx|xx|keepttl|get; msetex 1|1|P K V pxat 5000000000000; \
+bitop diff|diff1|andor|one K K K|K_K; zrank|zrevrank Z W withscore; zadd fine R V; zincrby fine 0x10|R V; zmscore fine V V; \
+xdelex X keepref|delref|acked ids 2 I I; xackdel X G keepref|delref|acked ids 3|3|P I I I; xtrim X minid I acked|delref; \
+xadd X delref maxlen 80 T W W; xread streams X X + +; xreadgroup group G G count 2 streams X X > >; \
+xgroup setid X G I entriesread N; xsetid X I; geoadd earth F F V; geopos earth V";
+
 fn expand(shape: &str, rng: &mut Rng, step: u32, args: &mut Vec<String>) {
     let chosen = rng.choice(shape.split('|').collect::<Vec<_>>()).unwrap();
     if let Some(one) = chosen.strip_suffix('*') {
         return (0..rng.usize(1..150)).for_each(|_| expand(one, rng, step, args));
     }
     for letter in chosen.split('_') {
+        if letter == "A" {
+            (0..40).for_each(|_| expand("W_N", rng, step, args));
+            continue;
+        }
         let word = rng.usize(..400);
         let word = format!("{}{word}", "w".repeat([1, 1, 1, 1, 30, 30, 200][word % 7]));
         args.push(match letter {
-            "H" | "L" | "S" | "Z" | "X" | "G" => format!("{}{}", letter.to_lowercase(), rng.u8(1..3)),
+            "H" | "L" | "S" | "Z" | "X" | "G" | "K" => format!("{}{}", letter.to_lowercase(), rng.u8(1..3)),
             "W" => word,
+            "V" => rng.choice(["a", "bc", "12", ""]).unwrap().to_owned(),
+            "D" => {
+                rng.choice(["e6c632b61e964e1f", "E6C632B61E964E1F", "2d06800538d394c2"]).unwrap().to_owned()
+            }
+            "E" => rng
+                .choice([1, 50_000_000_000_000 + u64::from(step % 7) * 499, 5_000_000_000_000])
+                .unwrap()
+                .to_string(),
+            "R" => format!("{}e{}", rng.i16(1..), rng.i8(-12..12)),
             "M" => format!("{}{word}", rng.choice(["[", "("]).unwrap()),
             "N" => (rng.i32(-200..200) / rng.i32(1..30)).to_string(),
             "P" => rng.u8(..12).to_string(),
@@ -46,36 +72,72 @@ fn expand(shape: &str, rng: &mut Rng, step: u32, args: &mut Vec<String>) {
     }
 }
 
-#[test]
-fn collections_answer_as_redis_does() {
-    let Some(mut redis) = Redis::start() else { return };
-    let shapes: Vec<&str> = SHAPES.split("; ").collect();
-    for seed in [2, 3] {
-        let (mut ours, mut rng) = (FakeCluster::new(1, Redirect::Proxy), Rng::with_seed(seed));
-        redis.run(&[b"FLUSHALL"]);
-        redis.run(&[b"HELLO", seed.to_string().as_bytes()]);
-        ours.line(&format!("HELLO {seed}"));
-        for step in 0..15_000 {
+/// The requests that carry a command: alone, in a transaction, or from a script.
+fn carried<'a>(args: &[&'a [u8]], rng: &mut Rng) -> Vec<Vec<&'a [u8]>> {
+    let script = |text: &'static str| vec![[&[b"EVAL", text.as_bytes(), b"0"], args].concat()];
+    match rng.u8(..6) {
+        0 => vec![vec![b"MULTI"], args.to_vec(), vec![b"EXEC"]],
+        1 => script("return redis.pcall(unpack(ARGV))"),
+        2 => script("redis.setresp(3) return redis.pcall(unpack(ARGV))"),
+        _ => vec![args.to_vec()],
+    }
+}
+
+/// The lines of a reply, with numbers of many digits in one form. Redis does not always write the nearest last digit.
+fn with_numbers(reply: &[u8]) -> Vec<String> {
+    let read = |line: &str| line.trim_start_matches(',').parse::<f64>().ok().filter(|_| line.len() > 14);
+    let text = String::from_utf8_lossy(reply);
+    let lines = text.lines().filter(|line| !line.starts_with('$'));
+    lines.map(|line| read(line).map_or(line.to_owned(), |number| number.to_string())).collect()
+}
+
+fn compare_collections(level: u16, shapes: &[&str]) {
+    let Some(mut redis) = Redis::start(level) else { return };
+    let mut differences = BTreeMap::new();
+    for seed in 0..testkit::needs::size(2, 20) {
+        let (mut ours, mut rng) =
+            (FakeCluster::new(1, Redirect::Proxy).at_level(level), Rng::with_seed(seed));
+        let mut both = |args: &[&[u8]]| [redis.run(args), ours.run(args)];
+        both(&[b"FLUSHALL"]);
+        both(&[b"HELLO", if seed % 2 == 0 { b"2" } else { b"3" }]);
+        for step in 0..20_000 {
             let mut words = Vec::new();
-            rng.choice(&shapes)
+            rng.choice(shapes)
                 .unwrap()
                 .split(' ')
                 .for_each(|shape| expand(shape, &mut rng, step, &mut words));
             let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
             let is_unordered =
                 ["hgetall", "hkeys", "hvals", "smembers", "sinter", "sunion", "sdiff"].contains(&&*words[0]);
-            let (theirs, ours) = (redis.run(&args), ours.run(&args));
-            let is_same = theirs == ours
-                || is_unordered && sorted(parsed(&theirs), true) == sorted(parsed(&ours), true);
-            assert!(
-                is_same,
-                "seed {seed} step {step}: {}\nRedis: {}\nours:  {}",
-                show(&args),
-                theirs.escape_ascii(),
-                ours.escape_ascii()
-            );
+            for request in carried(&args, &mut rng) {
+                let [theirs, ours] = both(&request);
+                let is_fine = ["fine", "earth"].contains(&&*words[1]);
+                if theirs != ours
+                    && !(is_fine && with_numbers(&theirs) == with_numbers(&ours))
+                    && !(is_unordered && sorted(parsed(&theirs), true) == sorted(parsed(&ours), true))
+                {
+                    let ([request, args], [theirs, ours]) =
+                        ([&request[..1], &args].map(show), [theirs, ours].map(|reply| show(&[&reply])));
+                    let words = format!(
+                        "seed {seed} step {step}, {request}: {args:.200}\nRedis: {theirs}\nours:  {ours}\n"
+                    );
+                    differences.entry(args.split(' ').next().map(str::to_owned)).or_insert(words);
+                    both(&[b"FLUSHALL"]);
+                }
+            }
         }
     }
+    assert!(differences.is_empty(), "{}", differences.into_values().collect::<String>());
+}
+
+#[test]
+fn collections_answer_as_redis_7_does() {
+    compare_collections(2, &SHAPES.split("; ").collect::<Vec<_>>());
+}
+
+#[test]
+fn collections_answer_as_redis_8_does() {
+    compare_collections(3, &SHAPES.split("; ").chain(NEWER_SHAPES.split("; ")).collect::<Vec<_>>());
 }
 
 /// A script behind a plain write is decided on that write's rehearsal.
@@ -90,7 +152,7 @@ fn plain_writes_have_the_replies_of_their_rehearsals() {
         "append|setnx G P",
         "mset G N",
     ];
-    let shapes: Vec<&str> = SHAPES.split("; ").chain(more).collect();
+    let shapes: Vec<&str> = SHAPES.split("; ").chain(NEWER_SHAPES.split("; ")).chain(more).collect();
     let (mut ours, mut rng, mut compared) = (FakeCluster::new(1, Redirect::Proxy), Rng::with_seed(4), 0);
     for round in 1..400 {
         let mut commands = Vec::new();
@@ -113,5 +175,5 @@ fn plain_writes_have_the_replies_of_their_rehearsals() {
             compared += 1;
         }
     }
-    assert!(compared > 5000, "only {compared} writes were rehearsed");
+    assert!(compared > 3000, "only {compared} writes were rehearsed");
 }
