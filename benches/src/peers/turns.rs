@@ -56,6 +56,11 @@ impl Turns {
     ) -> anyhow::Result<Cell> {
         loop {
             let cell = run(requests)?;
+            // redis-benchmark reports a rate of 0 for a run of less than a millisecond.
+            if cell.rate == 0.0 {
+                requests *= GROWTH_MAX;
+                continue;
+            }
             if requests >= requests_for(cell.rate, self.time / 2) {
                 return Ok(cell);
             }
@@ -73,7 +78,7 @@ mod tests {
         let mut runs = Vec::new();
         let run = |_, side: usize, requests| {
             runs.push((side, requests));
-            Ok(Cell { rate: [100.0, 8000.0][side], ..Cell::default() })
+            Ok(Cell { rate: [100.0, if requests > 50 { 8000.0 } else { 0.0 }][side], ..Cell::default() })
         };
         let turns = Turns { rounds: 2, time: Duration::from_secs(1) };
         let results = turns.measure(vec!["SET".into()], vec!["slow".into(), "fast".into()], run).unwrap();
