@@ -66,6 +66,7 @@ fn wait_waits_for_the_other_nodes() {
     let (answer, took) = asked(&mut client, "WAIT 2 700");
     assert_eq!(answer, Value::Integer(1), "one of two is dead");
     assert!(took >= Duration::from_millis(700), "{took:?}");
+    assert_eq!(asked(&mut client, "WAITAOF 1 2 100").0, Value::Array(vec![Value::Integer(1); 2]));
 }
 
 #[test]

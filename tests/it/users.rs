@@ -37,7 +37,7 @@ fn rights_hold_at_once_on_all_nodes_in_scripts_and_after_a_restart() {
         refused(
             app,
             &format!("{start}EVAL redis.call('set','b',1) 0"),
-            "ERR The user executing the script can't access",
+            "ERR ACL failure in script: No permissions to access a key",
         );
     }
     lines(app, "MULTI; EVAL redis.call('set','b',1) 0; INCR a");

@@ -81,3 +81,32 @@ fn reads_of_all_types_count_as_hits_and_misses() {
     };
     assert_eq!((total("keyspace_hits:"), total("keyspace_misses:")), (6, 3));
 }
+
+#[test]
+fn each_node_shows_the_commands_of_its_clients_scripts() {
+    let cluster = start(Options { groups: Some(1), ..Options::default() });
+    lines(&mut connect(cluster.address(1)), "CONFIG SET redis-version 8.4; ACL SETUSER u on nopass ~k +@all");
+    for node in 1..=3 {
+        let [monitor, client] = &mut [node; 2].map(|node| connect(cluster.address(node)));
+        shows(client, "AUTH u any; INFO server", "redis_version:8.4.0");
+        lines(monitor, "MONITOR");
+        lines(client, "EVAL redis.call('hset','k',redis.REDIS_VERSION,0.1) 0");
+        let [_eval, call] = [(); 2].map(|()| flat(&monitor.receive().expect("a line")));
+        assert!(call.ends_with(r#"[0 lua] "hset" "k" "8.4.0" "0.1""#), "{call}");
+    }
+}
+
+#[test]
+fn a_blocked_client_that_has_lost_its_right_takes_nothing() {
+    let cluster = start(Options { groups: Some(1), ..Options::default() });
+    let [admin, worker] = &mut [1, 1].map(|node| connect(cluster.address(node)));
+    lines(admin, "ACL SETUSER u on nopass ~jobs +@all");
+    lines(worker, "AUTH u any");
+    worker.send(b"BLPOP jobs 0\r\n").expect("it is sent");
+    shows(admin, "INFO clients", "blocked_clients:1");
+    lines(admin, "ACL SETUSER u resetkeys; RPUSH jobs secret");
+    assert_eq!(worker.receive().expect("it ends").error_code(), Some("NOPERM"));
+    assert_eq!(lines(admin, "LLEN jobs"), Value::Integer(1));
+    refused(worker, "LPOP jobs", "NOPERM");
+    shows(admin, "INFO stats", "acl_access_denied_key:1");
+}

@@ -240,10 +240,11 @@ fn log<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         },
         _ => return misused(ask),
     };
+    let is_dated = Dialect::at(ask.view.level()).is_8();
     let (journal, out, proto) = (ask.view.journal(), ask.out, ask.session.proto);
     reply::array_header(out, wanted.min(journal.denials.len()));
     for entry in journal.denials.iter().take(wanted) {
-        reply::map_header(out, 7, proto);
+        reply::map_header(out, if is_dated { 10 } else { 7 }, proto);
         number(field(out, "count"), Some(entry.count));
         for (name, value) in ["reason", "context", "object", "username"].into_iter().zip(&entry.what.0) {
             reply::bulk(field(out, name), value);
@@ -254,6 +255,11 @@ fn log<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
             proto,
         );
         reply::bulk(field(out, "client-info"), &entry.client);
+        if is_dated {
+            number(field(out, "entry-id"), Some(entry.id));
+            number(field(out, "timestamp-created"), Some(entry.since.as_millis()));
+            number(field(out, "timestamp-last-updated"), Some(entry.at.as_millis()));
+        }
     }
     Plan::Done
 }

@@ -37,7 +37,9 @@ pub(super) const ROWS: &[Row] =
         })
         .since("3.0.0", "The slot of a key"),
         row("cluster|myid", 2, my_id).since("3.0.0", "The identity of this port"),
-        row("cluster|myshardid", 2, my_id).since("7.2.0", "The same, as each port is a shard of its own"),
+        row("cluster|myshardid", 2, my_id)
+            .tips(CHANGES)
+            .since("7.2.0", "The same, as each port is a shard of its own"),
         row("cluster|nodes", 2, |ask| {
             reply::verbatim(ask.out, *b"txt", nodes(ask.view).as_bytes(), ask.session.proto);
             Plan::Done

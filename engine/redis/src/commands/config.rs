@@ -47,7 +47,7 @@ const OF_LEVEL_3: [&str; 4] = [CLIENTS_MAX, "redis-version", "tcp-keepalive", "t
 const LEVEL_3_SETTINGS: Feature = Feature { what: "this setting", needs: Level(3) };
 
 /// Settings of things that are not there, with Redis's values. Setting them is accepted and changes nothing.
-const HARMLESS: [(&str, &str); 30] = [
+const HARMLESS: [(&str, &str); 31] = [
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
     ("auto-aof-rewrite-percentage", "100"),
@@ -68,6 +68,7 @@ const HARMLESS: [(&str, &str); 30] = [
     ("list-compress-depth", "0"),
     ("list-max-listpack-size", "-2"),
     ("list-max-ziplist-size", "-2"),
+    ("sanitize-dump-payload", "yes"),
     ("set-max-intset-entries", "512"),
     ("set-max-listpack-entries", "128"),
     ("set-max-listpack-value", "64"),
@@ -94,6 +95,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("config", -2, container)
             .since("2.0.0", "The values of settings"),
         super::help("config|help", "5.0.0"),
         row("config|resetstat", 2, |ask| {
+            ask.view.journal().denied_totals.clear();
             reply::ok(ask.out);
             Plan::ResetStatistics
         })

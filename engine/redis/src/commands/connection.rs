@@ -175,24 +175,25 @@ fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
             return refuse(out, format_args!("ERR Protocol version is not an integer or out of range"));
         }
     };
-    let mut options = args.get(2..).unwrap_or_default();
+    let (mut options, mut login, mut name) = (args.get(2..).unwrap_or_default(), None, None);
     while let [option, rest @ ..] = options {
         options = match rest {
             [user, password, rest @ ..] if option.eq_ignore_ascii_case(b"AUTH") => {
-                if let Err(words) = acl::log_in(session, view, user, password) {
-                    return refuse(out, format_args!("{words}"));
-                }
+                login = Some((user, password));
                 rest
             }
             [given, rest @ ..] if option.eq_ignore_ascii_case(b"SETNAME") => {
                 if !client::is_valid_name(given) {
                     return refuse(out, format_args!("{}", client::BAD_NAME));
                 }
-                session.name = given.to_vec();
+                name = Some(given);
                 rest
             }
             _ => return refuse_bytes(out, &[b"ERR Syntax error in HELLO option '", option, b"'"]),
         };
+    }
+    if let Some(Err(words)) = login.map(|(user, password)| acl::log_in(session, view, user, password)) {
+        return refuse(out, format_args!("{words}"));
     }
     if session.lacks_login(view.setup()) {
         return refuse(
@@ -204,6 +205,7 @@ fn hello<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         );
     }
     session.proto = proto;
+    name.inspect(|name| session.name = name.to_vec());
     reply::map_header(out, 7, proto);
     let mode = match view.redirect() {
         _ if session.is_sentinel => "sentinel",

@@ -1,7 +1,7 @@
 //! INFO: the state of the server as text, in Redis's sections and under Redis's names.
 
 use crate::DATABASES;
-use crate::base::settings::{Settings, policy_name};
+use crate::base::settings::policy_name;
 use crate::exec::calls::CallStatistics;
 use crate::front::plan::{Ask, Plan};
 use crate::front::sentinel::replicas;
@@ -148,8 +148,20 @@ fn stats(statistics: &Statistics) -> Fields {
     ]
 }
 
-fn memory(statistics: &Statistics, settings: &Settings) -> Fields {
+fn denials(view: &dyn ClusterView) -> Fields {
+    let reasons = [
+        ("acl_access_denied_auth", "auth"),
+        ("acl_access_denied_cmd", "command"),
+        ("acl_access_denied_key", "key"),
+        ("acl_access_denied_channel", "channel"),
+    ];
+    let totals = &view.journal().denied_totals;
+    reasons.map(|(name, reason)| (name, totals.get(reason.as_bytes()).unwrap_or(&0).to_string())).into()
+}
+
+fn memory(statistics: &Statistics, view: &dyn ClusterView) -> Fields {
     static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| runtime::Limits::of_process().memory_bytes);
+    let settings = &view.setup().settings;
     vec![
         ("used_memory", statistics.memory_bytes.to_string()),
         ("used_memory_human", human(statistics.memory_bytes)),
@@ -160,6 +172,7 @@ fn memory(statistics: &Statistics, settings: &Settings) -> Fields {
         ("total_system_memory", SYSTEM_BYTES.to_string()),
         ("total_system_memory_human", human(*SYSTEM_BYTES)),
         ("mem_fragmentation_ratio", "1.00".into()), // `used_memory` is the resident memory itself
+        ("number_of_cached_scripts", view.script_texts().map_or(0, |texts| texts.count()).to_string()),
         ("number_of_functions", metric(statistics, "ringraft_functions")),
         ("number_of_libraries", metric(statistics, "ringraft_libraries")),
         ("maxmemory", settings.dataset_bytes_max.to_string()),
@@ -181,7 +194,7 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
             ("blocked_clients", statistics.blocked_clients.to_string()),
             ("tracking_clients", metric(statistics, "ringraft_tracking_clients")),
         ],
-        "memory" => memory(statistics, &view.setup().settings),
+        "memory" => memory(statistics, view),
         "persistence" => vec![
             ("loading", "0".into()),
             // Every change is saved before its reply.
@@ -193,7 +206,7 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
             ("aof_rewrite_in_progress", "0".into()),
             ("aof_last_write_status", "ok".into()),
         ],
-        "stats" => stats(statistics),
+        "stats" => [stats(statistics), denials(view)].concat(),
         "replication" => vec![
             // Load balancers look for `role:master`.
             ("role", if view.turns_clients_away() { "alone" } else { "master" }.into()),

@@ -2,6 +2,7 @@
 
 use crate::exec::broadcast::{Broadcast, Sort};
 use crate::exec::users::User;
+use crate::exec::waiting::Blocked;
 use crate::front::channels::{Change, Subscriptions};
 use crate::front::setup::Setup;
 use crate::front::table::Row;
@@ -143,6 +144,11 @@ impl Session {
         let may_listen = |sort| self.subscriptions.names(sort).iter().all(|name| user.may_listen(sort, name));
         [Sort::Channel, Sort::Pattern, Sort::Shard].into_iter().all(may_listen)
             && (!self.is_monitor || user.permits(&[b"monitor"]))
+    }
+
+    /// The error for its blocked command, if its user has lost the right to that.
+    pub fn denial_of(&self, blocked: &Blocked) -> Option<&'static [u8]> {
+        blocked.denial(&self.user)
     }
 
     /// RESET: as the connection was when accepted, but for what its library is.

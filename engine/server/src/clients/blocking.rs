@@ -109,6 +109,7 @@ impl Blocking {
         let has_left = client.ended && blocked.command.is_queued();
         let ending = blocked
             .ending
+            .or_else(|| blocked.is_due.then(|| client.session.denial_of(&blocked.command))?)
             .or(client.is_dismissed.then_some(STOPPING))
             .or(has_left.then_some(Blocked::TIMED_OUT));
         match (&mut blocked.phase, ending) {

@@ -12,7 +12,7 @@ use super::{
     Budget, Host, NO_MEMORY, Run, Shared, bits, budget_of, constants, first_line, helpers, json, msgpack,
     packing, random_numbers, strings, values,
 };
-use crate::base::dialect::Version;
+use crate::base::dialect::{Dialect, Version};
 use crate::spec::{Registry, Specs};
 
 /// The units of work of a command, beside its bytes and its keys.
@@ -164,7 +164,7 @@ impl Machine {
             let ask = |lua: &Lua, (raises, count, a, b, c, d): (Option<bool>, usize, _, _, _, _)| {
                 let words = words.read(&[a, b, c, d], count);
                 let Some(raises) = raises else {
-                    return match words.and_then(|words| permits(&words, host)) {
+                    return match words.and_then(|words| permits(&words, host, self.budget.dialect.get())) {
                         Ok(permits) => Ok((Value::Boolean(permits), false)),
                         Err(problem) => Ok((problem.into_lua(lua)?, true)),
                     };
@@ -328,7 +328,10 @@ fn compiler(lua: &Lua) -> mlua::Result<Function> {
 }
 
 /// `redis.acl_check_cmd`.
-fn permits(words: &[&[u8]], host: &dyn Host) -> Result<bool, &'static str> {
-    Registry::named(words).ok_or("Invalid command passed to redis.acl_check_cmd()")?;
+fn permits(words: &[&[u8]], host: &dyn Host, dialect: Dialect) -> Result<bool, &'static str> {
+    let spec = Registry::named(words).ok_or("Invalid command passed to redis.acl_check_cmd()")?;
+    if dialect.is_8() && !spec.takes(words.len()) {
+        return Err("Wrong number of args for redis.acl_check_cmd()");
+    }
     Ok(host.permits(words))
 }

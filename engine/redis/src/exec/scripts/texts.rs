@@ -32,6 +32,10 @@ impl ScriptTexts {
         *self = ScriptTexts::default();
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.texts.len()
+    }
+
     pub(crate) fn keep(&mut self, text: &[u8]) {
         let sha = self.texts.name_of(text, |kept| kept);
         if !self.has(&sha) {

@@ -9,6 +9,8 @@ use crate::base::pack::Pack;
 use crate::data::types::StreamId;
 use crate::entry::command::{Call, Command, List};
 use crate::entry::wait::{Wait, Waiter, WaiterAction};
+use crate::exec::users::{Reason, User};
+use crate::spec::{Registry, Specs};
 
 /// A command that may have to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +43,17 @@ impl Blocked {
     /// Whether it has a place in the queues.
     pub fn is_queued(&self) -> bool {
         self.ticket != 0
+    }
+
+    /// Its error, if its user has lost the right to it.
+    pub(crate) fn denial(&self, user: &User) -> Option<&'static [u8]> {
+        let spec = Registry::spec(self.number).filter(|_| !user.has_all_rights())?;
+        let words: Vec<&[u8]> =
+            std::iter::once(spec.name.as_bytes()).chain(self.args.iter().map(Vec::as_slice)).collect();
+        Some(match user.denial(spec, &words)?.reason {
+            Reason::Key => b"-NOPERM No permissions to access a key\r\n",
+            _ => b"-NOPERM No permissions to run the command\r\n",
+        })
     }
 
     /// The entry of its next attempt.

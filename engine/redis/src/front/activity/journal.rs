@@ -1,6 +1,6 @@
 //! The last slow commands, spikes of latency and denials of a node.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -29,8 +29,11 @@ pub(crate) struct Slow {
 /// An entry of ACL LOG.
 #[derive(Debug)]
 pub(crate) struct Denials {
+    pub(crate) id: u64,
     pub(crate) what: Denied,
     pub(crate) count: u64,
+    /// When it came first, and last.
+    pub(crate) since: Duration,
     pub(crate) at: Duration,
     pub(crate) client: Vec<u8>,
 }
@@ -44,6 +47,9 @@ pub struct Journal {
     pub(crate) spikes: VecDeque<(u64, u64)>,
     pub(crate) highest_spike_ms: u64,
     pub(crate) denials: VecDeque<Denials>,
+    next_denial_id: u64,
+    /// All denials since the start or CONFIG RESETSTAT, by their reason.
+    pub(crate) denied_totals: BTreeMap<Vec<u8>, u64>,
 }
 
 impl Journal {
@@ -84,10 +90,21 @@ impl Journal {
     pub fn note_denial(&mut self, settings: &Settings, at: Duration, what: Denied, of: Option<&Session>) {
         let is_equal = |old: &Denials| old.what == what && at.saturating_sub(old.at) < MERGED.1;
         let place = self.denials.iter().take(MERGED.0).position(is_equal);
-        let count = 1 + place.and_then(|place| self.denials.remove(place)).map_or(0, |old| old.count);
+        let old = place.and_then(|place| self.denials.remove(place));
+        let (id, since, count) =
+            old.map_or((self.next_denial_id, at, 1), |old| (old.id, old.since, old.count + 1));
+        self.next_denial_id += u64::from(count == 1);
+        *self.denied_totals.entry(what.0[0].clone()).or_default() += 1;
         let client =
             of.map_or_else(|| "id=0 cmd=eval".into(), |session| crate::front::clients::line(session, at));
-        self.denials.push_front(Denials { what, count, at, client: cut(client.trim_end().as_bytes()) });
+        self.denials.push_front(Denials {
+            id,
+            what,
+            count,
+            since,
+            at,
+            client: cut(client.trim_end().as_bytes()),
+        });
         self.denials.truncate(settings.denials_max);
     }
 }

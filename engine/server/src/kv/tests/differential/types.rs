@@ -31,7 +31,7 @@ hpexpiretime|hexpiretime|hpersist|hgetdel H fields 3 W W W; hgetex H pxat_E|pers
 hsetex H pxat_E|keepttl|fnx|fxx|fxx_pxat_E fields 2 W N W W; hsetex H pxat E fields 40 A; hsetex H fields P W W fnx|keepttl; \
 set K V; set K V ifeq_V|ifne_V|ifdeq_D|ifdne_D get|keepttl|pxat_E_pxat_E; delex K ifeq_V|ifne_V|ifdeq_D|ifdne_D|ifeq; \
 get|digest|pexpiretime|delex K; msetex 2 K V K V nx|xx|keepttl|get; msetex 1|1|P K V pxat 5000000000000; \
-bitop diff|diff1|andor|one K K K|K_K; zrank|zrevrank Z W withscore; zadd fine R V; zincrby fine 0x10|R V; zmscore fine V V; \
+bitop diff|diff1|andor|one K K K|K_K; zrank|zrevrank Z W withscore; zadd fine R V; zincrby sums 0x10|R V; zmscore fine V V; \
 xdelex X keepref|delref|acked ids 2 I I; xackdel X G keepref|delref|acked ids 3|3|P I I I; xtrim X minid I acked|delref; \
 xadd X delref maxlen 80 T W W; xread streams X X + +; xreadgroup group G G count 2 streams X X > >; \
 xgroup setid X G I entriesread N; xsetid X I; geoadd earth F F V; geopos earth V";
@@ -59,7 +59,7 @@ fn expand(shape: &str, rng: &mut Rng, step: u32, args: &mut Vec<String>) {
                 .choice([1, 50_000_000_000_000 + u64::from(step % 7) * 499, 5_000_000_000_000])
                 .unwrap()
                 .to_string(),
-            "R" => format!("{}e{}", rng.i16(1..), rng.i8(-12..12)),
+            "R" => format!("{}e{}", rng.i16(1..100), rng.i8(-12..19)),
             "M" => format!("{}{word}", rng.choice(["[", "("]).unwrap()),
             "N" => (rng.i32(-200..200) / rng.i32(1..30)).to_string(),
             "P" => rng.u8(..12).to_string(),
@@ -83,9 +83,9 @@ fn carried<'a>(args: &[&'a [u8]], rng: &mut Rng) -> Vec<Vec<&'a [u8]>> {
     }
 }
 
-/// The lines of a reply, with numbers of many digits in one form. Redis does not always write the nearest last digit.
+/// The lines of a reply, with its numbers in one form. Redis does not always find the shortest digits.
 fn with_numbers(reply: &[u8]) -> Vec<String> {
-    let read = |line: &str| line.trim_start_matches(',').parse::<f64>().ok().filter(|_| line.len() > 14);
+    let read = |line: &str| line.trim_start_matches(',').parse::<f64>().ok();
     let text = String::from_utf8_lossy(reply);
     let lines = text.lines().filter(|line| !line.starts_with('$'));
     lines.map(|line| read(line).map_or(line.to_owned(), |number| number.to_string())).collect()
@@ -111,7 +111,7 @@ fn compare_collections(level: u16, shapes: &[&str]) {
                 ["hgetall", "hkeys", "hvals", "smembers", "sinter", "sunion", "sdiff"].contains(&&*words[0]);
             for request in carried(&args, &mut rng) {
                 let [theirs, ours] = both(&request);
-                let is_fine = ["fine", "earth"].contains(&&*words[1]);
+                let is_fine = ["sums", "earth"].contains(&&*words[1]);
                 if theirs != ours
                     && !(is_fine && with_numbers(&theirs) == with_numbers(&ours))
                     && !(is_unordered && sorted(parsed(&theirs), true) == sorted(parsed(&ours), true))
