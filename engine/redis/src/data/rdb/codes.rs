@@ -2,7 +2,9 @@
 
 /// The version that is written: that of Redis 7.0.
 pub(super) const VERSION: u16 = 10;
-/// The version of Redis 7.4, which is written for values that Redis 7.0 cannot hold.
+/// The version of Redis 7.2, which is written for consumers with two times.
+pub(super) const VERSION_ACTIVE_TIMES: u16 = 11;
+/// The version of Redis 7.4, which is written for fields with deadlines.
 pub(super) const VERSION_FIELD_DEADLINES: u16 = 12;
 /// The newest version whose types are known: that of Redis 8.8.
 pub(super) const VERSION_MAX: u16 = 14;
@@ -39,6 +41,7 @@ pub(super) const HASH_TTLS: u8 = 24;
 pub(super) const HASH_TTLS_LISTPACK: u8 = 25;
 pub(super) const STREAM_PRODUCERS: u8 = 26;
 pub(super) const STREAM_RELEASED: u8 = 27;
+pub(super) const ARRAY: u8 = 28;
 
 // Records of a file that are no keys.
 pub(super) const FIRST_RECORD: u8 = 240;

@@ -1,5 +1,5 @@
-//! Writes a value as a DUMP payload that Redis 7.0 and later read. Deadlines of fields, and consumers whose two times differ, need
-//! Redis 7.4.
+//! Writes a value as a DUMP payload that Redis 7.0 and later read. Consumers whose two times differ need Redis 7.2, and
+//! deadlines of fields need Redis 7.4 or Valkey 9.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,26 @@ use super::{Activity, Delivery, Element, StreamId, StreamState, codes, output, p
 /// A node of a stream is closed at this size, which is Redis's default.
 const NODE_BYTES: usize = 4096;
 
+/// The servers that written data is for.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum Format {
+    /// Redis 7.4 and later.
+    #[default]
+    Redis,
+    /// Valkey 9 and later.
+    Valkey,
+    /// Redis 7.0 and later, and every Valkey. Fields lose their deadlines, and a consumer has one time.
+    Redis70,
+}
+
 /// Collects the elements of one value.
 #[derive(Default, Debug)]
 pub struct Encoder {
+    format: Format,
     code: u8,
     /// The encoded elements; of a stream, the closed nodes.
-    body: Vec<u8>,
-    /// How many of them `body` has.
+    pub(super) body: Vec<u8>,
+    /// How many of them were encoded.
     count: u64,
     node: Option<Node>,
     entries: u64,
@@ -47,6 +60,20 @@ struct Group {
 type Consumer = (Vec<u8>, Activity);
 
 impl Encoder {
+    pub(super) fn new(format: Format) -> Encoder {
+        Encoder { format, ..Encoder::default() }
+    }
+
+    /// An encoder for the same elements that knows their type from the start, so that its body is only appended to.
+    pub(super) fn restarted(&self) -> Encoder {
+        Encoder { code: self.code, ..Encoder::new(self.format) }
+    }
+
+    /// The number of the value's type. `None`: there was no element.
+    pub(super) fn code(&self) -> Option<u8> {
+        (self.count > 0 || self.code != codes::STRING).then_some(self.code)
+    }
+
     /// Adds the next element.
     pub fn add(&mut self, element: Element<'_>) {
         match element {
@@ -58,15 +85,11 @@ impl Encoder {
                 self.body.extend(score.to_le_bytes());
             }
             Element::Field(field, value, at) => {
-                if at.is_some() && self.code != codes::HASH_TTLS {
+                if at.is_some() && self.format != Format::Redis70 && !self.has_deadlines() {
                     self.begin_deadlines();
                 }
-                let code = if self.code == codes::HASH_TTLS { self.code } else { codes::HASH };
-                if code == codes::HASH_TTLS {
-                    output::number(&mut self.body, at.map_or(0, u64::from));
-                }
-                self.begin(code, field);
-                output::string(&mut self.body, value);
+                self.count += 1;
+                self.field(field, value, at.map(u64::from));
             }
             Element::Entry(id, words) => self.entry(id, words),
             Element::State(state) => {
@@ -81,7 +104,7 @@ impl Encoder {
                 self.groups.push(Group { head, ..Group::default() });
             }
             Element::Consumer(name, activity) => {
-                if activity != Activity::at(activity.seen_ms) {
+                if activity != Activity::at(activity.seen_ms) && self.format != Format::Redis70 {
                     self.code = codes::STREAM_ACTIVE_TIMES;
                 }
                 let group = self.groups.last_mut().expect("a consumer follows its group");
@@ -100,16 +123,32 @@ impl Encoder {
         output::string(&mut self.body, text);
     }
 
-    /// Changes a hash to the form in which each field follows its deadline, or 0.
+    fn has_deadlines(&self) -> bool {
+        matches!(self.code, codes::HASH_TTLS | codes::HASH_TTLS_VALKEY)
+    }
+
+    /// Redis has the deadline or 0 before a field, and Valkey has the deadline or -1 behind its value.
+    fn field(&mut self, field: &[u8], value: &[u8], at: Option<u64>) {
+        match self.code {
+            codes::HASH_TTLS => output::number(&mut self.body, at.unwrap_or(0)),
+            codes::HASH_TTLS_VALKEY => {}
+            _ => self.code = codes::HASH,
+        }
+        [field, value].iter().for_each(|text| output::string(&mut self.body, text));
+        if self.code == codes::HASH_TTLS_VALKEY {
+            self.body.extend(at.unwrap_or(u64::MAX).to_le_bytes());
+        }
+    }
+
+    /// Changes a hash to the form in which each field has room for a deadline.
     fn begin_deadlines(&mut self) {
+        self.code = if self.format == Format::Valkey { codes::HASH_TTLS_VALKEY } else { codes::HASH_TTLS };
         let plain = std::mem::take(&mut self.body);
         let mut input = Input::new(&plain[..]);
         while let (Ok(field), Ok(value)) = (input.string(), input.string()) {
             runtime::pulse::work(1);
-            output::number(&mut self.body, 0);
-            [field, value].iter().for_each(|text| output::string(&mut self.body, text));
+            self.field(&field, &value, None);
         }
-        self.code = codes::HASH_TTLS;
     }
 
     fn entry(&mut self, id: StreamId, words: &[&[u8]]) {
@@ -155,14 +194,24 @@ impl Encoder {
 
     /// The payload of the elements so far.
     pub fn payload(&self) -> Vec<u8> {
-        let mut out = vec![self.code];
+        payload::seal([&[self.code][..], &self.head(), &self.body, &self.tail()].concat())
+    }
+
+    /// The bytes before the body.
+    pub(super) fn head(&self) -> Vec<u8> {
+        let mut out = Vec::new();
         if self.code == codes::HASH_TTLS {
             out.extend(1_u64.to_le_bytes()); // the deadlines count from here, plus one
         }
         if self.code != codes::STRING {
             output::number(&mut out, self.count);
         }
-        out.extend_from_slice(&self.body);
+        out
+    }
+
+    /// The bytes behind the body.
+    pub(super) fn tail(&self) -> Vec<u8> {
+        let mut out = Vec::new();
         if matches!(self.code, codes::STREAM_COUNTERS | codes::STREAM_ACTIVE_TIMES) {
             output::number(&mut out, self.entries);
             for id in [self.state.last, self.first.unwrap_or_default(), self.state.max_deleted] {
@@ -172,7 +221,7 @@ impl Encoder {
             output::number(&mut out, self.groups.len() as u64);
             self.groups.iter().for_each(|group| group.write(self.code, &mut out));
         }
-        payload::seal(out)
+        out
     }
 
     /// Forgets the groups of a stream, except the last group and its last consumer: later elements may belong to them.

@@ -74,7 +74,7 @@ impl<R: Read> File<R> {
                 }
                 codes::LIBRARY => return Ok(Some(Record::Library(input.string()?))),
                 codes::PROPERTY => return Ok(Some(Record::Property(input.string()?, input.string()?))),
-                codes::MODULE_DATA => return self.skip_module().map(Some),
+                codes::MODULE_DATA => return self.skip_module().map(|name| Some(Record::Module(name))),
                 codes::END => return self.verify().map(|()| None),
                 codes::DATABASE => self.db = input.number()?,
                 codes::EXPIRES_MS => expires_ms = Some(input.time()?),
@@ -100,12 +100,40 @@ impl<R: Read> File<R> {
         values::read(&mut self.input, key.code, sink)
     }
 
-    /// Skips a module's data, in which each field says its type.
-    fn skip_module(&mut self) -> Result<Record, RdbError> {
+    /// The same, but reads past a value that cannot be stored, if its end can be found. It then returns the reason, and the
+    /// elements that `sink` got are not the value.
+    pub fn value_or_skip<E: From<RdbError>>(
+        &mut self,
+        key: &Key,
+        sink: &mut Sink<'_, E>,
+    ) -> Result<Option<RdbError>, E> {
+        self.input.skips_long_strings = true;
+        let kind = match key.code {
+            codes::MODULE => Some(format!("the module type {}", self.skip_module()?)),
+            codes::ARRAY => self.skip_array().map(|()| Some("an array".to_owned()))?,
+            _ => self.value(key, sink).map(|()| None)?,
+        };
+        self.input.skips_long_strings = false;
+        Ok(kind.map(RdbError::Unsupported).or(self.input.skipped.take()))
+    }
+
+    /// Skips an array of Redis 8.8: a count, an optional cursor, and each element behind its index and its kind.
+    fn skip_array(&mut self) -> Result<(), RdbError> {
+        let (count, has_cursor) = (self.input.number()?, self.input.number()? != 0);
+        self.input.skip_numbers(has_cursor.into())?;
+        (0..count).try_for_each(|_| match (self.input.number()?, self.input.number()?) {
+            (_, 0 | 3) => self.input.string().map(drop),
+            (_, 1 | 2) => self.input.bytes(8).map(drop),
+            _ => Err(RdbError::Damaged("an array has an unknown kind of element")),
+        })
+    }
+
+    /// Skips a module's data, in which each field says its type. Returns the module's name.
+    fn skip_module(&mut self) -> Result<String, RdbError> {
         let name = self.input.module_name()?;
         loop {
             match self.input.number()? {
-                0 => return Ok(Record::Module(name)),
+                0 => return Ok(name),
                 1 | 2 => self.input.skip_numbers(1)?,
                 3 => drop(self.input.bytes(4)?),
                 4 => drop(self.input.bytes(8)?),

@@ -16,6 +16,10 @@ pub(crate) struct Input<R> {
     source: R,
     offset: u64,
     digest: crc::Digest<'static, u64, crc::Table<16>>,
+    /// Whether a string that is too long is skipped and read as empty, instead of being refused.
+    pub(super) skips_long_strings: bool,
+    /// Why such a string was skipped.
+    pub(super) skipped: Option<RdbError>,
 }
 
 impl Input<&[u8]> {
@@ -26,7 +30,7 @@ impl Input<&[u8]> {
 
 impl<R: Read> Input<R> {
     pub(crate) fn new(source: R) -> Input<R> {
-        Input { source, offset: 0, digest: CHECKSUM.digest() }
+        Input { source, offset: 0, digest: CHECKSUM.digest(), skips_long_strings: false, skipped: None }
     }
 
     pub(super) fn offset(&self) -> u64 {
@@ -57,9 +61,20 @@ impl<R: Read> Input<R> {
         Ok(self.array::<1>()?[0])
     }
 
+    /// The length of a string that takes `stored` bytes of the input. `None`: the string is too long, and was skipped.
+    fn admit(&mut self, len: u64, stored: u64) -> Result<Option<usize>, RdbError> {
+        const STEP: u64 = 64 << 10;
+        match bounded(len) {
+            Err(too_long) if self.skips_long_strings => self.skipped = Some(too_long),
+            len => return len.map(Some),
+        }
+        (0..stored / STEP).try_for_each(|_| self.bytes(STEP).map(drop))?;
+        self.bytes(stored % STEP).map(|_| None)
+    }
+
     /// Reads in steps, so that a false length takes no memory.
     pub(super) fn bytes(&mut self, len: u64) -> Result<Vec<u8>, RdbError> {
-        let (len, mut bytes) = (bounded(len)?, Vec::new());
+        let (len, mut bytes) = (self.admit(len, len)?.unwrap_or(0), Vec::new());
         while bytes.len() < len {
             let start = bytes.len();
             bytes.resize(len.min(start + (64 << 10)), 0);
@@ -94,7 +109,8 @@ impl<R: Read> Input<R> {
             0xc1 => i16::from_le_bytes(self.array()?).into(),
             0xc2 => i32::from_le_bytes(self.array()?),
             0xc3 => {
-                let (compressed, len) = (self.number()?, bounded(self.number()?)?);
+                let (compressed, len) = (self.number()?, self.number()?);
+                let Some(len) = self.admit(len, compressed)? else { return Ok(Vec::new()) };
                 return lzf::expand(&self.bytes(compressed)?, len)
                     .ok_or(RdbError::Damaged("a compressed string is malformed"));
             }

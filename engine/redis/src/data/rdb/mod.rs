@@ -1,7 +1,8 @@
 //! Redis's RDB format: files, and the payloads of DUMP and FUNCTION DUMP.
 //!
 //! A value passes as a sequence of [`Element`]s, so a value of any size needs little memory. [`File`] and [`Payload`] read elements,
-//! [`each_element`] takes them from a stored value, [`Encoder`] makes a payload of them and [`Rebuild`] makes commands.
+//! [`each_element`] takes them from a stored value, [`Encoder`] makes a payload of them, [`FileWriter`] a file, and
+//! [`Rebuild`] commands.
 
 mod codes;
 mod encoder;
@@ -17,14 +18,16 @@ pub(crate) mod stored;
 mod streams;
 mod url;
 mod values;
+mod writer;
 
-pub use encoder::Encoder;
+pub use encoder::{Encoder, Format};
 pub use file::{File, Key, Record};
 pub use payload::Payload;
 pub use rebuild::Rebuild;
 pub use replay::{REPLAY, Replay};
 pub use stored::each_element;
 pub use url::Url;
+pub use writer::{Elements, Encoded, FileWriter};
 
 use std::num::NonZeroU64;
 

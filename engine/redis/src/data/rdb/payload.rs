@@ -10,13 +10,23 @@ pub struct Payload<'a>(&'a [u8]);
 impl<'a> Payload<'a> {
     /// Checks version and checksum. The error is Redis's reply.
     pub fn open(bytes: &'a [u8]) -> Result<Payload<'a>, &'static str> {
-        const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
-        let (summed, checksum) = bytes.split_last_chunk().ok_or(WRONG)?;
-        let (body, version) = summed.split_last_chunk().ok_or(WRONG)?;
-        let is_known = matches!(u16::from_le_bytes(*version), 0..=codes::VERSION_MAX | codes::VERSION_VALKEY);
-        (is_known && codes::CHECKSUM.checksum(summed) == u64::from_le_bytes(*checksum))
-            .then_some(Payload(body))
-            .ok_or(WRONG)
+        match Payload::of_any_version(bytes) {
+            Some((payload, 0..=codes::VERSION_MAX | codes::VERSION_VALKEY)) => Ok(payload),
+            _ => Err("ERR DUMP payload version or checksum are wrong"),
+        }
+    }
+
+    /// Checks only the checksum, and also returns the version. An unknown type is refused when the value is read.
+    pub fn of_any_version(bytes: &'a [u8]) -> Option<(Payload<'a>, u16)> {
+        let (summed, checksum) = bytes.split_last_chunk()?;
+        let (body, version) = summed.split_last_chunk()?;
+        (codes::CHECKSUM.checksum(summed) == u64::from_le_bytes(*checksum))
+            .then_some((Payload(body), u16::from_le_bytes(*version)))
+    }
+
+    /// Whether its value is a hash whose fields may have deadlines.
+    pub fn has_field_deadlines(self) -> bool {
+        matches!(self.code(), Some(codes::HASH_TTLS | codes::HASH_TTLS_LISTPACK | codes::HASH_TTLS_VALKEY))
     }
 
     /// Hands the elements of its value to `sink`.
@@ -32,7 +42,7 @@ impl<'a> Payload<'a> {
     }
 
     /// The code of each of its function libraries, or Redis's error.
-    pub(crate) fn libraries(self) -> impl Iterator<Item = Result<Vec<u8>, &'static str>> {
+    pub fn libraries(self) -> impl Iterator<Item = Result<Vec<u8>, &'static str>> {
         let mut input = Input::new(self.0);
         std::iter::from_fn(move || {
             Some(match input.byte().ok()? {
@@ -53,10 +63,19 @@ impl<'a> Payload<'a> {
     }
 }
 
+/// The version of a payload that begins with this type.
+pub(super) fn version_of(code: Option<u8>) -> u16 {
+    match code {
+        Some(codes::STREAM_ACTIVE_TIMES) => codes::VERSION_ACTIVE_TIMES,
+        Some(codes::HASH_TTLS) => codes::VERSION_FIELD_DEADLINES,
+        Some(codes::HASH_TTLS_VALKEY) => codes::VERSION_VALKEY,
+        _ => codes::VERSION,
+    }
+}
+
 /// Appends version and checksum.
 pub(super) fn seal(mut body: Vec<u8>) -> Vec<u8> {
-    let is_newer = matches!(body.first(), Some(&(codes::HASH_TTLS | codes::STREAM_ACTIVE_TIMES)));
-    body.extend(if is_newer { codes::VERSION_FIELD_DEADLINES } else { codes::VERSION }.to_le_bytes());
+    body.extend(version_of(body.first().copied()).to_le_bytes());
     body.extend(codes::CHECKSUM.checksum(&body).to_le_bytes());
     body
 }

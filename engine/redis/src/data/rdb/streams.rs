@@ -23,13 +23,17 @@ pub(super) fn read<E: From<RdbError>>(
     let (mut len, mut newest) = (0, StreamId::MIN);
     for _ in 0..input.number()? {
         let base = Input::new(&input.string()?[..]).fixed_id()?;
-        node(base, &input.string()?, &mut |id, words| {
+        let entries = input.string()?;
+        if input.skipped.is_some() {
+            continue;
+        }
+        node(base, &entries, &mut |id, words| {
             require(id > newest, "the entries of a stream are out of order")?;
             (len, newest) = (len + 1, id);
             sink(Element::Entry(id, words))
         })?;
     }
-    require(input.number()? == len, "a stream has the wrong length")?;
+    require(input.number()? == len || input.skipped.is_some(), "a stream has the wrong length")?;
     let mut state = StreamState { last: input.id()?, max_deleted: StreamId::MIN, added: len };
     if code >= codes::STREAM_COUNTERS {
         input.id()?; // of the first entry

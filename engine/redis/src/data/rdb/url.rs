@@ -1,4 +1,4 @@
-//! The URL of a Redis server that data is imported from, or of a node.
+//! The URL of a Redis server that data is imported from or exported to, or of a node.
 
 use percent_encoding::percent_decode_str;
 
@@ -33,7 +33,7 @@ impl Url {
         let (user, password) = login.split_once(':').unwrap_or(("", login));
         let address = address.trim_end_matches('/');
         if address.contains('/') {
-            return Err("all databases are imported: leave out the part behind the port");
+            return Err("all databases are copied: leave out the part behind the port");
         }
         let (host, port) = match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
             Some((host, port)) => (host, port.parse().map_err(|_| FORM)?),

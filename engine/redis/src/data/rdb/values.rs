@@ -43,7 +43,7 @@ pub(super) fn read<E: From<RdbError>>(
         }
         _ => return Err(RdbError::Unsupported(format!("RDB type {code}")).into()),
     };
-    unpack(&input.string()?, packing, code, sink)
+    unpack(input, packing, code, sink)
 }
 
 /// Reads one of the parts that follow a count. The deadlines of Redis's fields count from `earliest_ms`.
@@ -69,10 +69,10 @@ fn counted<E: From<RdbError>>(
             };
             sink(Element::Scored(&member, score(number)?))
         }
-        codes::LIST_ZIPLISTS => unpack(&input.string()?, Packing::Ziplist, code, sink),
+        codes::LIST_ZIPLISTS => unpack(input, Packing::Ziplist, code, sink),
         codes::LIST_LISTPACKS => match input.number()? {
             1 => sink(Element::Item(&input.string()?)),
-            2 => unpack(&input.string()?, Packing::Listpack, code, sink),
+            2 => unpack(input, Packing::Listpack, code, sink),
             _ => Err(RdbError::Damaged("a list has an unknown kind of node").into()),
         },
         codes::HASH_TTLS => {
@@ -88,12 +88,16 @@ fn counted<E: From<RdbError>>(
 }
 
 fn unpack<E: From<RdbError>>(
-    bytes: &[u8],
+    input: &mut Input<impl Read>,
     packing: Packing,
     code: u8,
     sink: &mut Sink<'_, E>,
 ) -> Result<(), E> {
-    let mut packed = Packed::open(packing, bytes)?;
+    let bytes = input.string()?;
+    if input.skipped.is_some() {
+        return Ok(());
+    }
+    let mut packed = Packed::open(packing, &bytes)?;
     while packed.has_more() {
         let first = packed.text()?;
         match code {
