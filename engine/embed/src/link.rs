@@ -8,12 +8,11 @@ use client::link::hub::Hub;
 use client::link::tasks::Tasks;
 use client::link::{Link, Sending};
 use machine::call::CallAnswer;
-use machine::call::completion::{Completion, completion};
+use machine::call::completion::Completion;
 use node::directory::Directory;
 use node::request::Kind;
 use node::request::calls::Call;
-use node::request::control::serves_request;
-use raft::{GroupId, Time};
+use raft::GroupId;
 
 /// The room in a query's buffer for its answer. Most answers fit, and come back in that buffer.
 const ANSWER_BYTES: usize = 256;
@@ -24,16 +23,6 @@ pub(crate) type Hubs = Vec<Hub>;
 /// The watchers of a group. `None`: the node serves Redis.
 pub(crate) fn hub(directory: &Directory, group: GroupId) -> Option<&Hub> {
     directory.for_apps.get()?.downcast_ref::<Hubs>()?.get(group.0 as usize)
-}
-
-/// A request that a group answers only while it serves. An `Ordered` machine gets a query that it does not know, so a quorum has
-/// confirmed its leader.
-pub(crate) fn probe(directory: &Directory) -> (Kind, Vec<u8>) {
-    if directory.machine.has_versions && directory.takes_named() {
-        (Kind::Read, vec![0])
-    } else {
-        (Kind::Control, serves_request())
-    }
 }
 
 /// A node of this process.
@@ -51,7 +40,7 @@ impl NodeLink {
         self.ask_with(group, kind, bytes, |call| call)
     }
 
-    /// The same for a call that `change` has given a fallback, or a request about files.
+    /// The same for a call that `change` has given a fallback.
     pub(crate) fn ask_with(
         &self,
         group: GroupId,
@@ -62,22 +51,7 @@ impl NodeLink {
         if kind == Kind::Read {
             bytes.reserve(ANSWER_BYTES.saturating_sub(bytes.len()));
         }
-        let (completer, answer) = completion();
-        let deadline =
-            Time(runtime::now().saturating_add(self.deadline).as_micros().try_into().unwrap_or(u64::MAX));
-        let call = Call {
-            group,
-            kind,
-            bytes,
-            fallback: None,
-            files: None,
-            is_urgent: false,
-            deadline,
-            patience: self.deadline,
-            completer,
-        };
-        self.directory.shard(self.directory.placement.shard_of(group)).calls.push(change(call));
-        answer
+        self.directory.call(group, kind, bytes, self.deadline, change)
     }
 }
 

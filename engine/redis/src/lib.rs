@@ -41,7 +41,8 @@ pub use base::dialect::{Dialect, REDIS_VERSION, Version};
 pub use base::errors::{NOT_AN_INTEGER, OUT_OF_MEMORY, SYNTAX, Stop, TOO_LONG, WRONG_TYPE};
 pub use base::hash::Position;
 pub use base::limits::{
-    DATABASES, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, LIMITED_ENTRIES, Limits, VALUE_BYTES_MAX,
+    DATABASES, ELEMENT_BYTES_MAX, FIELD_DEADLINE_MS_MAX, KEY_BYTES_MAX, LIMITED_ENTRIES, Limits,
+    VALUE_BYTES_MAX,
 };
 pub use base::password::{Password, password_of};
 pub use base::proto::{LongReply, to_proto};
@@ -66,7 +67,7 @@ pub use front::plan::{
 pub use front::session::{Login, Session};
 pub use front::setup::{Setup, SetupChange, USERS_BYTES_MAX};
 pub use front::view::{ClusterView, Leader, Node, Place, Redirect, Statistics, moved, node_id};
-pub use front::{tracking::Tracking, transaction::Watch};
+pub use front::{tracking::Tracking, transaction::Watch, transfer};
 pub use registry::{clients_ask, help};
 pub use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 

@@ -15,10 +15,15 @@ const CHANGES: &str = "nondeterministic_output";
 /// The commands beyond Redis's.
 pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
     .about("server", "7.0.0", "Commands beyond Redis")
+    .secrets(&[("addsetup", 1)])
     .with(&[
+        row("addsetup", "ringraft|addsetup", 3, redis::transfer::add)
+            .about("", "7.0.0", "Adds the users and settings that RINGRAFT GETSETUP gave: SETUP"),
         row("files", "ringraft|files", 3, operate)
             .hints("", CHANGES)
             .about("", "7.0.0", "The snapshot files of a group of this shard, kept for RINGRAFT READ: GROUP"),
+        row("getsetup", "ringraft|getsetup", 2, redis::transfer::get)
+            .about("", "7.0.0", "The users and settings, for a backup"),
         row("help", "ringraft|help", 2, redis::help)
             .flags("loading stale")
             .about("", "7.0.0", "Lists the subcommands"),

@@ -7,6 +7,7 @@ mod admin;
 mod audience;
 mod clients;
 pub mod kv;
+pub mod saves;
 mod setup;
 
 pub use clients::protocol;

@@ -35,8 +35,6 @@ pub struct Engine {
     running: Running,
     link: Arc<NodeLink>,
     ending: Arc<Mutex<Ending>>,
-    /// Held during a backup, as a shard keeps the files of one at a time for the library.
-    backups: Arc<Mutex<()>>,
 }
 
 /// Why the node has ended by itself, and the futures that wait for that.
@@ -81,7 +79,7 @@ impl Engine {
             deadline: running.deadline,
             tasks: None,
         });
-        Ok(Engine { running, link, ending, backups: Arc::default() })
+        Ok(Engine { running, link, ending })
     }
 
     /// The settings of node `node` as a guest in a program, with its data in `data_dir`. A new node has one shard and one group,

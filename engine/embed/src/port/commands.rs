@@ -20,7 +20,7 @@ use raft::{GroupId, Time};
 
 use super::connection::{BUFFER_BYTES, PortClient};
 use super::watches::Woken;
-use crate::link::{hub, probe};
+use crate::link::hub;
 
 /// The most commands of one connection in a turn.
 const COMMANDS_PER_TURN: usize = 2048;
@@ -114,7 +114,7 @@ impl Asking {
             }
             [_, group] if is(0, "ringraft") && is(1, "check") => {
                 let ((kind, bytes), group) =
-                    (probe(directory), parse_integer(group).and_then(|group| self.group(group)));
+                    (directory.probe(), parse_integer(group).and_then(|group| self.group(group)));
                 let in_words = |_: &[u8], out: &mut Vec<u8>| pass_on(b"+OK\r\n", out);
                 group
                     .map(|group| Operation::Ask(group, kind, bytes, in_words))

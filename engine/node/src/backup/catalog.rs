@@ -16,7 +16,8 @@ use crate::data_dir::MachineId;
 
 /// The version of the backup's format. A program reads its own version and older ones.
 pub const FORMAT: u32 = 0;
-const FILE_NAME: &str = "backup.toml";
+/// The name of the catalog.
+pub const FILE_NAME: &str = "backup.toml";
 /// The prefix of the last line, which holds the CRC-32 of all earlier lines. Without it, a file that was cut between
 /// two groups would be a valid list of fewer groups.
 const CHECKSUM: &str = "# crc32 ";
@@ -126,7 +127,7 @@ impl Catalog {
         let (path, unfinished) = (dir.join(FILE_NAME), dir.join(format!("{FILE_NAME}.tmp")));
         let text = self.encode().map_err(io::Error::other)?;
         fs::File::open(dir)?.sync_all()?; // the groups' directories are there before the list that names them
-        let mut file = fs::File::create(&unfinished)?;
+        let mut file = super::create_file(&unfinished)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&unfinished, &path)?;

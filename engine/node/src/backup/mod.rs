@@ -3,14 +3,18 @@
 //! | file | job |
 //! |---|---|
 //! | `catalog.rs` | the list of a backup's files |
+//! | `setup.rs` | a backup's users and settings |
 //! | `source.rs` | a backup or a stopped node, as files and entries for each group |
 //! | `seeding.rs` | a new data directory with those |
 
 pub mod catalog;
 mod seeding;
+pub mod setup;
 pub mod source;
 
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
+use std::time::Duration;
 
 use runtime::ReadDisk;
 use snapshot::{FileReference, FileStream};
@@ -45,6 +49,12 @@ impl BackupError {
     }
 }
 
+/// The pause before a backup that has `waited` asks a node again. It grows, because a node takes frequent requests for load, and
+/// then saves slowly.
+pub fn pause_after(waited: Duration) -> Duration {
+    waited.clamp(Duration::from_millis(20), Duration::from_secs(1))
+}
+
 /// Names the file in an error of its disk.
 pub fn disk_failed(path: &Path) -> impl FnOnce(std::io::Error) -> BackupError {
     move |error| BackupError::Disk(format!("{}: {error}", path.display()))
@@ -55,9 +65,19 @@ pub fn sync(path: &Path) -> Result<(), BackupError> {
     std::fs::File::open(path).and_then(|open| open.sync_all()).map_err(disk_failed(path))
 }
 
+/// Makes a directory and its missing parents, for their owner alone.
+pub fn create_dir(path: &Path) -> std::io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Makes a new file, for its owner alone.
+pub fn create_file(path: &Path) -> std::io::Result<std::fs::File> {
+    std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)
+}
+
 /// Makes the directory of a new backup, durably, or finds it empty.
 pub fn prepare(out: &Path) -> Result<(), BackupError> {
-    std::fs::create_dir_all(out).map_err(disk_failed(out))?;
+    create_dir(out).map_err(disk_failed(out))?;
     if std::fs::read_dir(out).map_err(disk_failed(out))?.next().is_some() {
         return Err(BackupError::Directory(format!(
             "{} is not empty: a backup needs a directory of its own",

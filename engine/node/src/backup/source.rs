@@ -53,6 +53,10 @@ fn damaged(problem: impl ToString) -> BackupError {
     BackupError::Damaged(problem.to_string())
 }
 
+pub(super) fn is_of_node(dir: &Path) -> bool {
+    dir.join("node.toml").exists()
+}
+
 fn in_dir(dir: &Path, files: Vec<FileReference>) -> Vec<(PathBuf, FileReference)> {
     files.into_iter().map(|file| (dir.join(file.name.file_name()), file)).collect()
 }
@@ -87,7 +91,7 @@ pub fn inspect_log(dir: &Path, identity: &Identity, shard: u32) -> Result<Inspec
 impl Source {
     /// Opens a backup, or the data directory of a stopped node. Nothing in it is changed.
     pub fn open(dir: &Path) -> Result<Source, BackupError> {
-        if dir.join("node.toml").exists() {
+        if is_of_node(dir) {
             return Source::of_node(dir);
         }
         let catalog = Catalog::read(dir).map_err(|error| match error {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use super::error::DataDirError;
@@ -44,7 +45,7 @@ pub(super) fn sync_dir(dir: &Path) -> Result<(), DataDirError> {
     synced.map_err(|source| DataDirError::io("sync", dir, source))
 }
 
-/// Creates `dir` and its missing parents, durably.
+/// Creates `dir` and its missing parents, durably and for their owner alone.
 pub(super) fn create_dirs(dir: &Path) -> Result<(), DataDirError> {
     let mut missing: Vec<PathBuf> = Vec::new();
     let mut above = dir;
@@ -54,7 +55,7 @@ pub(super) fn create_dirs(dir: &Path) -> Result<(), DataDirError> {
         above = parent;
     }
     for dir in missing.iter().rev() {
-        match fs::create_dir(dir) {
+        match fs::DirBuilder::new().mode(0o700).create(dir) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(DataDirError::io("create", dir, error)),

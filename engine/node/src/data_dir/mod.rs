@@ -33,6 +33,7 @@ mod tests;
 pub use error::DataDirError;
 pub use identity::{ClusterId, FORMAT, Identity, Incarnation};
 pub use machine::MachineId;
+pub(crate) use opening::read_passwords;
 pub use opening::{DataDir, GROUPS_MAX, GROUPS_MIN, NODES_MAX, Random, SHARDS_MAX, Wanted};
 pub use opening::{is_new, shards_of, system_random};
 pub use record::RECORD_BYTES_MAX;

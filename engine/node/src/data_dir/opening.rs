@@ -306,7 +306,7 @@ const PASSWORDS_FILE_NAME: &str = "passwords";
 /// Twice the limit of a setup.
 const PASSWORDS_BYTES_MAX: u64 = 2 << 20;
 
-fn read_passwords(dir: &Path) -> Result<(u64, Vec<u8>), DataDirError> {
+pub(crate) fn read_passwords(dir: &Path) -> Result<(u64, Vec<u8>), DataDirError> {
     let Some(text) = durable::read(dir, PASSWORDS_FILE_NAME, PASSWORDS_BYTES_MAX)? else {
         return Ok((0, Vec::new()));
     };

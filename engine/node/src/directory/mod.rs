@@ -2,6 +2,7 @@
 
 mod alone;
 mod beats;
+mod calling;
 mod groups;
 mod lag;
 mod machine;
@@ -63,6 +64,8 @@ pub struct Directory {
     clients_max: AtomicU64,
     /// True once a shard cannot go on: every shard falls silent.
     dead: AtomicBool,
+    /// Held during a backup from within the process, because the shards keep files for only one.
+    pub(crate) backing_up: std::sync::Mutex<()>,
 }
 
 impl Directory {
@@ -87,6 +90,7 @@ impl Directory {
             level: AtomicU16::new(Level::FIRST.0),
             clients_max: AtomicU64::new(u64::MAX),
             dead: AtomicBool::new(false),
+            backing_up: Default::default(),
             address_book,
             access,
         }

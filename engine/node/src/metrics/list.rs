@@ -176,6 +176,7 @@ metrics! {
         snapshots_loaded_total: Counter, "9: all of it had come and was verified; behind `receiving`: transfers break, or bring garbage";
         snapshots_installed_total: Counter, "10: it was the follower's state, and the record of that durable";
         snapshots_collected_total: Counter, "11: files that nobody needed any more were deleted";
+        last_backup_timestamp_seconds: Greatest, "when the newest complete `ringraft backup` began, in seconds since 1970; 0: there was none";
     }
     "States"
     "Keys that are not saved yet are in memory. Where more is saved than `--state-memory-mib` holds, reads look into the files, block by block." {

@@ -80,7 +80,8 @@ impl Gauge {
 }
 
 impl Greatest {
-    pub(crate) fn set(&self, value: u64) {
+    /// Sets this shard's value.
+    pub fn set(&self, value: u64) {
         self.record(value);
     }
 }

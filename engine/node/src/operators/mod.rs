@@ -1,5 +1,6 @@
 //! The subcommands of `RINGRAFT`, which the operators' tools send to the client port of any node.
 
+pub mod backup;
 mod words;
 
 use net::handshake::Address;

@@ -19,7 +19,7 @@ pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX + 32 * 1024;
 
 /// The latest deadline of a hash's field that Redis takes, in the year 4199.
-pub(crate) const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
+pub const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 
 /// The longest result of an entry that names no limit: what one frame between nodes carries, and above the longest value.
 pub(crate) const RESULT_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;

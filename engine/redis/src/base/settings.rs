@@ -83,6 +83,7 @@ const LOG_LEN_MAX: i64 = 100_000;
 settings! {
     denials_max: usize = 128, "acllog-max-len", within(0..=LOG_LEN_MAX), usize::to_string;
     script_ms: u64 = 5000, "busy-reply-threshold", within(0..=i64::MAX), u64::to_string;
+    last_backup_unix_s: u64 = 0, "last-backup-time", within(0..=i64::MAX), u64::to_string;
     spike_ms: u64 = 0, "latency-monitor-threshold", within(0..=i64::MAX), u64::to_string;
     decay_minutes: u32 = 1, "lfu-decay-time", within(0..=i32::MAX.into()), u32::to_string;
     log_factor: u64 = 10, "lfu-log-factor", within(0..=i32::MAX.into()), u64::to_string;

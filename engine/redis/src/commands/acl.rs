@@ -69,8 +69,8 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 /// Commands of Redis that are missing here, or some of whose subcommands are. Rules that were written for Redis name them.
-const ABSENT: &str = "bgrewriteaof bgsave cluster debug failover lastsave lolwut memory module psync replconf replicaof save \
-shutdown slaveof sync";
+const ABSENT: &str =
+    "bgrewriteaof cluster debug failover lolwut memory module psync replicaof shutdown slaveof";
 
 fn strings(out: &mut Vec<u8>, strings: impl IntoIterator<Item = impl AsRef<[u8]>>) {
     let strings: Vec<_> = strings.into_iter().collect();

@@ -7,6 +7,7 @@ use crate::base::settings::Settings;
 use crate::front::plan::{Ask, CALLS, Plan, container, refuse, syntax_error};
 use crate::front::setup::{Edit, SetupChange};
 use crate::front::table::{Front, Row};
+use crate::front::transfer::LAST_BACKUP;
 use crate::front::view::{ClusterView, Redirect};
 use crate::{DATABASES, VALUE_BYTES_MAX};
 use net::level::{Feature, Level};
@@ -43,7 +44,7 @@ const SCRIPT_TIME: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
 /// CONFIG GET shows the limit that is in force. The setting's own value is 0 until it is set.
 const CLIENTS_MAX: &str = "maxclients";
 /// The settings that release 0.2 cannot store.
-const OF_LEVEL_3: [&str; 4] = [CLIENTS_MAX, "redis-version", "tcp-keepalive", "timeout"];
+const OF_LEVEL_3: [&str; 5] = [CLIENTS_MAX, LAST_BACKUP, "redis-version", "tcp-keepalive", "timeout"];
 const LEVEL_3_SETTINGS: Feature = Feature { what: "this setting", needs: Level(3) };
 
 /// Settings of things that are not there, with Redis's values. Setting them is accepted and changes nothing.

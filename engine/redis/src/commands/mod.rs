@@ -29,6 +29,7 @@ mod pops;
 mod pubsub;
 mod replay;
 mod sampling;
+mod saving;
 mod scripting;
 mod sentinel;
 mod sets;
@@ -73,6 +74,7 @@ pub(crate) const FILES: &[&[Row]] = &[
     memory::ROWS,
     numbers::ROWS,
     pubsub::ROWS,
+    saving::ROWS,
     scripting::ROWS,
     sentinel::ROWS,
     sets::ROWS,

@@ -55,6 +55,11 @@ impl StoredScripts {
         self.by_name.get(sha).map(|(origin, text)| (*origin, text))
     }
 
+    /// The texts that came by SCRIPT LOAD.
+    pub fn loaded(&self) -> impl Iterator<Item = &[u8]> {
+        self.by_name.values().filter(|(origin, _)| *origin == Origin::Loaded).map(|(_, text)| &**text)
+    }
+
     /// Whether there is room for another script, or else the error for a client.
     pub(crate) fn check_room(&self, origin: Origin, text: &[u8]) -> Result<(), String> {
         let others = self.by_name.values().filter(|(other, _)| *other == origin);

@@ -14,4 +14,5 @@ pub(crate) mod setup;
 pub(crate) mod table;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
+pub mod transfer;
 pub(crate) mod view;

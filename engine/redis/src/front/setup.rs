@@ -16,7 +16,7 @@ use crate::exec::users::{DEFAULT, User, bad_rule, has_spaces};
 /// The stored form of all users. Each change writes it whole.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
 /// The most bytes of one user, because each of its commands may go through all its rules.
-const USER_BYTES_MAX: usize = 32 << 10;
+pub(super) const USER_BYTES_MAX: usize = 32 << 10;
 
 /// Users and settings.
 #[derive(Clone, Debug, PartialEq, Eq)]

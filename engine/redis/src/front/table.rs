@@ -126,7 +126,8 @@ impl Row {
         pub(crate) other_database(find: ByArgs<Option<u8>>) => operation.spec.other_database = Some(find);
         pub(crate) narrower_key_flags(find: ByArgs<Option<&'static str>>) => operation.spec.narrower_key_flags = find;
         pub(crate) touches(touches: Touches) => operation.spec.touches = touches;
-        pub(crate) secrets(secrets: &'static [(&'static str, usize)]) => operation.spec.secrets = secrets;
+        /// Logs hide the given number of arguments behind each of these words.
+        pub secrets(secrets: &'static [(&'static str, usize)]) => operation.spec.secrets = secrets;
         pub(crate) in_script(answer: InScript) => operation.in_script = Some(answer);
         pub(crate) in_multi(in_multi: InMulti) => in_multi = in_multi;
     }

@@ -78,6 +78,10 @@ impl Clients {
     /// Puts a setup in force, and closes the connections that it does not allow.
     pub(super) fn put_in_force(&mut self, valid: &Valid, actions: &mut Vec<Action>) {
         self.view.adopt(valid);
+        self.connections
+            .metrics()
+            .last_backup_timestamp_seconds
+            .set(self.view.setup().settings.last_backup_unix_s);
         for index in self.connections.indexes() {
             let Some(client) = self.connections.get_mut(index) else { continue };
             match client.suspended {

@@ -330,6 +330,9 @@ impl Clients {
                 setup::begin_change(&mut self.connections, command.client, command.end, change)
             }
             Plan::Migrate(migration) => self.begin_migration(command, migration),
+            Plan::TakeSnapshots if self.connections[command.client].session.last_command == "sync" => {
+                self.begin_sync(command.client, command.end, previous)
+            }
             plan => self.carry_out(command, plan, is_speculative, deadline, requests),
         }
         if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
@@ -414,7 +417,9 @@ impl Clients {
                 if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
                     self.store_requests.push_front(StoreRequest::CheckpointAll);
                 }
-                net::resp::reply::simple(&mut self.scratch, "OK");
+                if self.scratch.is_empty() {
+                    net::resp::reply::simple(&mut self.scratch, "OK");
+                }
                 client.replies.push(&self.scratch, &mut client.out);
             }
             Plan::Files(ask) => {

@@ -168,6 +168,8 @@ pub(super) enum Suspension {
     Blocked(u64),
     /// MIGRATE. `None` while a thread talks to the target.
     Migrating(Option<Box<redis::rdb::migrate::Migration>>),
+    /// SYNC, whose reply a thread makes.
+    Syncing,
     /// A change of users or settings, on its way to group 0.
     ChangingSetup,
     /// A committed change on its way to all nodes, with the client's reply.

@@ -215,6 +215,7 @@ impl Front for Clients {
 
     fn flush(&mut self, host: &mut Host<'_>) {
         self.record_answered(|| host.read_clock());
+        self.advance_sync();
         self.send_replies(self.connections.now, host.actions());
     }
 

@@ -35,6 +35,7 @@ mod setup;
 mod shared;
 mod speculative;
 mod subscriptions;
+mod syncing;
 #[cfg(test)]
 mod tests;
 mod timings;
@@ -108,6 +109,7 @@ struct Clients {
     /// The subscriptions.
     channels: Channels<SocketId>,
     migrations: Migrations,
+    syncing: Option<syncing::Syncing>,
     monitors: Monitors,
     pause: Pause,
     rates: Rates,
@@ -148,6 +150,7 @@ impl Clients {
             caches: Caches::default(),
             channels: Channels::default(),
             migrations: Migrations::default(),
+            syncing: None,
             monitors: Monitors::default(),
             pause: Pause::default(),
             rates: Rates::default(),
@@ -186,6 +189,7 @@ impl Clients {
                     self.migrations.advance(connections, index, migration, step);
                 }
             }
+            Suspension::Syncing => {}
             Suspension::ChangingSetup => {
                 self.broadcasts.extend(setup::on_answer(connections, index, outcome, bytes))
             }

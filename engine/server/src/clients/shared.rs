@@ -15,6 +15,8 @@ pub(super) struct Shared {
     pub(super) audience: Arc<Audience>,
     /// Some client has sent a blocking command since the start.
     pub(super) has_workers: AtomicBool,
+    /// A thread serves a SYNC.
+    pub(super) is_syncing: AtomicBool,
     heard: Mutex<Heard>,
     master_names: Mutex<MasterNames>,
     journal: Mutex<Journal>,
@@ -40,6 +42,7 @@ impl Shared {
         Shared {
             audience: Arc::default(),
             has_workers: AtomicBool::new(false),
+            is_syncing: AtomicBool::new(false),
             heard: Mutex::default(),
             master_names: Mutex::default(),
             journal: Mutex::default(),

@@ -53,6 +53,11 @@ impl SavedKeys {
         &self.databases.libraries
     }
 
+    /// The scripts of the head that was read.
+    pub fn scripts(&self) -> &redis::StoredScripts {
+        &self.databases.scripts
+    }
+
     /// The key of the next entry, in the order saved. `None`: the entry is not a key, or its database was emptied.
     ///
     /// # Errors

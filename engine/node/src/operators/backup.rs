@@ -1,0 +1,160 @@
+//! A backup from within a node: its own snapshot files, once they have all that was acknowledged.
+
+use std::io::Write;
+use std::path::Path;
+use std::sync::PoisonError;
+use std::time::{Duration, Instant, SystemTime};
+
+use machine::call::Outcome;
+use net::slot::SlotMap;
+use raft::{GroupId, Index};
+use snapshot::Manifest;
+use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
+
+use crate::backup::catalog::{self, Catalog};
+use crate::backup::{
+    BackupError, create_dir, create_file, disk_failed, pause_after, prepare, setup, sync, verify_file,
+};
+use crate::data_dir::ClusterId;
+use crate::directory::Directory;
+use crate::members::Ask;
+use crate::observe::status::EngineStatus;
+use crate::request::Kind;
+use crate::request::calls::Call;
+use crate::request::control::{FENCE_REQUEST, fence_in_answer};
+use crate::request::files::FilesAnswer;
+
+/// How long a group may be without a leader.
+const LEADER_WAIT: Duration = Duration::from_secs(10);
+/// How long this node may take to catch up with a group and to save it.
+const SAVE_WAIT: Duration = Duration::from_secs(600);
+
+/// A backup by a thread that may block.
+pub struct Backup<'d> {
+    /// The node.
+    pub directory: &'d Directory,
+    /// How long one request to a group may take.
+    pub patience: Duration,
+}
+
+impl Backup<'_> {
+    /// Writes it into a directory that is empty or missing.
+    pub fn write(&self, out: &Path) -> Result<(), BackupError> {
+        let _one_at_a_time = self.directory.backing_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let (began, directory) = (SystemTime::now(), self.directory);
+        prepare(out)?;
+        let slots = SlotMap::new(
+            u16::try_from(directory.placement.groups).expect("the data directory bounds the groups"),
+        );
+        let groups = slots
+            .all()
+            .map(|group| self.copy(&self.checkpoint(group)?, slots, out))
+            .collect::<Result<_, _>>()?;
+        for of in EngineStatus::of(directory).groups.iter().filter(|of| of.differs_at.is_some()) {
+            tracing::warn!(group = %of.group, "the backup is of a replica that differs from its leader");
+        }
+        let (cluster, machine) =
+            (ClusterId(directory.nodes.cluster()), directory.machine.of_data().of_program());
+        if machine.is_none() {
+            setup::write(out, &directory.access.valid().setup.encode())?;
+        }
+        Catalog::new(cluster.to_string(), machine, began, groups).write(out).map_err(disk_failed(out))
+    }
+
+    /// Repeats a step until it gives something.
+    fn repeat<T>(
+        &self,
+        wait: Duration,
+        what: &str,
+        mut step: impl FnMut() -> Result<Option<T>, BackupError>,
+    ) -> Result<T, BackupError> {
+        let began = Instant::now();
+        loop {
+            match step()? {
+                Some(result) => return Ok(result),
+                None if began.elapsed() >= wait => {
+                    return Err(BackupError::Unavailable(format!("{what} after {wait:?}")));
+                }
+                None => std::thread::park_timeout(pause_after(began.elapsed())),
+            }
+        }
+    }
+
+    fn ask(&self, group: GroupId, (kind, bytes): (Kind, Vec<u8>)) -> Result<Option<Vec<u8>>, BackupError> {
+        let (outcome, answer) = self
+            .directory
+            .call(group, kind, bytes, self.patience, |call| call)
+            .wait()
+            .ok_or(BackupError::Dead)?;
+        Ok((outcome == Outcome::Done).then_some(answer))
+    }
+
+    fn ask_files(&self, ask: FilesAsk) -> Result<Option<Vec<u8>>, BackupError> {
+        if let Some(reason) = self.directory.groups.stopped(ask.group()) {
+            return Err(BackupError::Unavailable(format!(
+                "group {} has stopped on this node: {reason}",
+                ask.group()
+            )));
+        }
+        let asked = self.directory.call(ask.group(), Kind::Node, Vec::new(), self.patience, |call| Call {
+            files: Some(ask.into()),
+            ..call
+        });
+        FilesAnswer::decode(asked.wait().ok_or(BackupError::Dead)?.1).map_err(BackupError::Disk)
+    }
+
+    /// The end of the leader's log. The reads before it show that this node is not cut off with a deposed leader.
+    fn last_entry(&self, group: GroupId) -> Result<Index, BackupError> {
+        self.repeat(LEADER_WAIT, &format!("group {group} has no leader of this release"), || {
+            let is_led = self.ask(GroupId(0), (Kind::Read, Ask::List.encode()))?.is_some()
+                && self.ask(group, self.directory.probe())?.is_some();
+            let fence = if is_led { self.ask(group, (Kind::Control, FENCE_REQUEST.into()))? } else { None };
+            Ok(fence.as_deref().and_then(fence_in_answer))
+        })
+    }
+
+    /// Waits for a checkpoint with all acknowledged entries. Its files are kept from then on.
+    fn checkpoint(&self, group: GroupId) -> Result<Manifest, BackupError> {
+        let mut last = Index(u64::MAX);
+        self.repeat(SAVE_WAIT, &format!("this node has not saved group {group}"), || {
+            let listed =
+                self.ask_files(FilesAsk::List(group))?.and_then(|bytes| Manifest::decode(&bytes).ok());
+            let listed = listed.filter(|manifest| manifest.id.index >= last);
+            if self.directory.groups.get(group).is_none_or(|facts| facts.applied < last) {
+                last = last.min(self.last_entry(group)?); // the log of a new leader may be shorter
+            } else if listed.is_none() {
+                self.ask_files(FilesAsk::Save(group))?;
+            }
+            Ok(listed)
+        })
+    }
+
+    fn copy(
+        &self,
+        Manifest { group, id, runs, .. }: &Manifest,
+        slots: SlotMap,
+        out: &Path,
+    ) -> Result<catalog::Group, BackupError> {
+        let files = runs
+            .iter()
+            .map(|run| catalog::File { name: run.name.file_name(), bytes: run.bytes, checksum: run.checksum })
+            .collect();
+        let slots = vec![(slots.slots(*group).start, slots.slots(*group).end - 1)];
+        let listed = catalog::Group { id: group.0, slots, index: id.index.0, term: id.term.0, files };
+        let dir = listed.dir(out);
+        create_dir(&dir).map_err(disk_failed(&dir))?;
+        let paths = || runs.iter().map(|run| (dir.join(run.name.file_name()), run));
+        for (path, run) in paths() {
+            let mut file = create_file(&path).map_err(disk_failed(&path))?;
+            for offset in (0..run.bytes).step_by(READ_BYTES_MAX as usize) {
+                let read =
+                    || self.ask_files(FilesAsk::Read { name: run.name, offset, bytes: READ_BYTES_MAX });
+                file.write_all(&self.repeat(SAVE_WAIT, "other backups are still reading", read)?)
+                    .map_err(disk_failed(&path))?;
+            }
+        }
+        // The shard keeps the files only while they are read, so all are copied before any is synced.
+        paths().try_for_each(|(path, run)| sync(&path).and_then(|()| verify_file(&path, run)))?;
+        sync(&dir).map(|()| listed)
+    }
+}

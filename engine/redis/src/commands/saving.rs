@@ -1,0 +1,60 @@
+//! SAVE, BGSAVE and LASTSAVE on a server whose writes are on disk before their replies, and the SYNC of `redis-cli --rdb`.
+
+use net::resp::reply;
+
+use crate::base::args::is;
+use crate::front::plan::{Ask, Plan, refuse, syntax_error};
+use crate::front::table::{Front, InMulti, Row};
+
+const fn admin(name: &'static str, arity: i8, front: Front) -> Row {
+    Row::new(name, arity, front)
+        .flags("admin noscript")
+        .in_multi(InMulti::Refused("ERR Command not allowed inside a transaction"))
+        .level(3)
+}
+
+pub(super) const ROWS: &[Row] = &[
+    admin("bgsave", -1, save_in_background).about(
+        "server",
+        "1.0.0",
+        "Has this node take a snapshot of each group",
+    ),
+    Row::new("lastsave", 1, |ask| {
+        reply::integer(ask.out, ask.view.unix_time().as_secs().cast_signed());
+        Plan::Done
+    })
+    .flags("loading stale fast")
+    .hints("@admin @dangerous", super::RANDOM)
+    .level(3)
+    .about("server", "1.0.0", "The time up to which all acknowledged writes are on disk: now"),
+    admin("replconf", -1, configure).about("server", "3.0.0", "Prepares the SYNC of redis-cli --rdb"),
+    admin("save", 1, |ask| ask.ok()).about(
+        "server",
+        "1.0.0",
+        "Confirms that all acknowledged writes are on disk",
+    ),
+    admin("sync", 1, |_| Plan::TakeSnapshots).about(
+        "server",
+        "1.0.0",
+        "Sends all keys and functions as an RDB file",
+    ),
+];
+
+fn save_in_background<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    if ask.args.len() > 2 || ask.args.get(1).is_some_and(|word| !is(word, "schedule")) {
+        return syntax_error(ask.out);
+    }
+    reply::simple(ask.out, "Background saving started");
+    Plan::TakeSnapshots
+}
+
+fn configure<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let (pairs, []) = ask.args[1..].as_chunks() else { return syntax_error(ask.out) };
+    if pairs.iter().all(|[name, _]| is(name, "capa") || is(name, "rdb-only")) {
+        return ask.ok();
+    }
+    refuse(
+        ask.out,
+        format_args!("ERR REPLCONF takes only CAPA and RDB-ONLY: `ringraft export --follow` feeds a Redis"),
+    )
+}

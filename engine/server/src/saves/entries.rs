@@ -1,0 +1,33 @@
+//! The entries of a group's files, each key once.
+
+use node::backup::source::SourceGroup;
+use node::backup::{BackupError, open_file};
+use runtime::{ReadDisk, ReadFile};
+use snapshot::Merge;
+
+use crate::kv::{SavedKey, SavedKeys, key_slot};
+
+/// Visits the entries of the group's files, each with its decoded key if it is one.
+pub fn each_entry<E: From<BackupError>>(
+    group: &SourceGroup,
+    mut visit: impl FnMut(Option<SavedKey<'_>>, &[u8], &[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut keys = SavedKeys::default();
+    let mut scans = Vec::new();
+    for (path, reference) in &group.files {
+        scans.push(ReadDisk::answer(open_file(path, reference)?.scan()).map_err(BackupError::from)?);
+    }
+    let mut merge: Merge<ReadFile> = ReadDisk::answer(Merge::new(scans)).map_err(BackupError::from)?;
+    while let Some(item) = ReadDisk::answer(merge.peek()).map_err(BackupError::from)? {
+        let odd =
+            |what: &dyn std::fmt::Display| BackupError::Damaged(format!("{}: {what}", group.dir.display()));
+        let saved = keys.read(item.key, item.value).map_err(|error| odd(&error))?;
+        let slot = saved.map_or(group.slots[0].0, |saved| key_slot(saved.key));
+        if !group.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)) {
+            return Err(odd(&format!("a key of slot {slot}, which is not of group {}", group.id)).into());
+        }
+        visit(saved, item.key, item.value)?;
+        merge.pass();
+    }
+    Ok(())
+}

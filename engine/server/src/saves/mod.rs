@@ -1,0 +1,17 @@
+//! Reads the saved files of groups without a machine, for the operators' tools and for SYNC. All of it blocks.
+//!
+//! | file | job |
+//! |---|---|
+//! | `entries.rs` | the merged entries of a group's files |
+//! | `values.rs` | keys with whole values, made of those |
+//! | `parts.rs` | the parts of one large value |
+//! | `scratch.rs` | temporary room on a disk |
+
+mod entries;
+mod parts;
+pub mod scratch;
+mod values;
+
+pub use entries::each_entry;
+pub use parts::ValueParts;
+pub use values::{Code, Visit, each_value};
