@@ -7,12 +7,17 @@ use std::time::{Duration, Instant};
 
 use ringraft::cli::certificates::Certificates;
 use testkit::client::{Client, Value};
-use testkit::process::{Cluster, Options, Process, Redis, Spec, data_dir, free_ports};
+use testkit::process::{Cluster, Options, Process, REDIS_8, Redis, Spec, data_dir, free_ports};
 use testkit::{needs, poll};
 
 use super::backups::{refused, run, start, succeeded};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The field of XINFO that Redis 7.0 lacks.
+pub const NEWER: &[&str] = &["active-time"];
+/// The fields of XINFO that Redis does not replicate.
+pub const NOT_REPLICATED: &[&str] = &["seen-time", "active-time", "entries-read", "lag"];
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
 
@@ -44,7 +49,7 @@ pub fn lines(client: &mut Client, lines: &str) -> Value {
     replies.pop().expect("there is a command")
 }
 
-fn repeated(count: u32, each: impl FnMut(u32) -> String) -> String {
+pub fn repeated(count: u32, each: impl FnMut(u32) -> String) -> String {
     (1..=count).map(each).collect::<Vec<_>>().join(" ")
 }
 
@@ -70,6 +75,30 @@ pub fn fill_types(address: SocketAddr) {
         SELECT 5; SET n -300 PXAT 4000000000002; SADD s a b");
 }
 
+/// Writes a small and a large hash in which some fields have deadlines.
+pub fn fill_field_deadlines(address: SocketAddr) {
+    let fields = repeated(1500, |number| format!("f{number} {number:0900}"));
+    let some =
+        repeated(500, |number| format!("HPEXPIREAT carts 400000000{number:04} FIELDS 1 f{};", 3 * number));
+    lines(
+        &mut connect(address),
+        &format!("HSET carts {fields}; {some} HSET cart a 1 b 2; HPEXPIREAT cart 4000000000003 FIELDS 1 b"),
+    );
+}
+
+/// The fields of a hash that have deadlines, each followed by its deadline. Redis 7.0 has none.
+fn field_deadlines(client: &mut Client, key: &str) -> Value {
+    let fields = lines(client, &format!("HKEYS {key}"));
+    let names: Vec<_> = fields.items().expect("fields").iter().filter_map(Value::text).collect();
+    let times = client
+        .line(&format!("HPEXPIRETIME {key} FIELDS {} {}", names.len(), names.join(" ")))
+        .expect("a reply");
+    let pairs = fields.items().expect("fields").iter().zip(times.items().unwrap_or_default());
+    Value::Array(
+        pairs.filter(|(_, at)| **at != Value::Integer(-1)).flat_map(<[&Value; 2]>::from).cloned().collect(),
+    )
+}
+
 /// A reply without the named fields, at any depth.
 fn without(value: &Value, names: &[&str]) -> Value {
     let Some(items) = value.items() else { return value.clone() };
@@ -82,7 +111,8 @@ pub fn contents(address: SocketAddr, ignored: &[&str]) -> BTreeMap<String, Strin
     let client = &mut connect(address);
     let mut all =
         BTreeMap::from([("libraries".to_owned(), format!("{:?}", lines(client, "FUNCTION LIST WITHCODE")))]);
-    let ignored = [ignored, &["radix-tree-keys", "radix-tree-nodes"]].concat();
+    let of_some = "radix-tree-keys radix-tree-nodes idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates nacked-count";
+    let ignored: Vec<&str> = of_some.split(' ').chain(ignored.iter().copied()).collect();
     for db in [0, 5] {
         for key in lines(client, &format!("SELECT {db}; KEYS *"))
             .items()
@@ -101,7 +131,9 @@ pub fn contents(address: SocketAddr, ignored: &[&str]) -> BTreeMap<String, Strin
                 "string" => ask("GET #"),
                 "list" => ask("LRANGE # 0 -1"),
                 "set" => sorted(ask("SMEMBERS #"), 1),
-                "hash" => sorted(ask("HGETALL #"), 2),
+                "hash" => {
+                    Value::Array(vec![sorted(ask("HGETALL #"), 2), sorted(field_deadlines(client, &key), 2)])
+                }
                 "zset" => {
                     let pairs = ask("ZRANGE # 0 -1 WITHSCORES");
                     let score = |text: &Value| {
@@ -118,7 +150,10 @@ pub fn contents(address: SocketAddr, ignored: &[&str]) -> BTreeMap<String, Strin
                 }
                 _ => without(&ask("XINFO STREAM # FULL COUNT 0"), &ignored),
             };
-            all.insert(format!("{db} {key}"), format!("{:?} {value:?}", ask("PEXPIRETIME #")));
+            all.insert(
+                format!("{db} {key}"),
+                format!("{:?} {value:?}", lines(client, &format!("PEXPIRETIME {key}"))),
+            );
         }
     }
     all
@@ -138,10 +173,7 @@ pub fn assert_same(found: &BTreeMap<String, String>, wanted: &BTreeMap<String, S
 fn a_file_is_imported_whole_or_not_at_all() {
     let Some(redis) = Redis::start() else { return };
     fill_types(redis.address());
-    let dir = lines(&mut connect(redis.address()), "SAVE; CONFIG GET dir")
-        .items()
-        .and_then(|pair| pair[1].text())
-        .expect("a path");
+    let dir = saved(&redis).display().to_string();
     let (file, damaged) = (format!("{dir}/dump.rdb"), format!("{dir}/damaged.rdb"));
     let mut bytes = std::fs::read(&file).expect("it was saved");
     *bytes.last_mut().expect("a checksum") ^= 1;
@@ -155,7 +187,7 @@ fn a_file_is_imported_whole_or_not_at_all() {
     assert_eq!(succeeded(&import(&[&file]))["keys"], 14);
     refused(&import(&[&file]), 2, &["the target has 14 keys"]);
     succeeded(&import(&[&file, "--into-existing"]));
-    assert_same(&contents(cluster.address(1), &[]), &contents(redis.address(), &[]));
+    assert_same(&contents(cluster.address(1), NEWER), &contents(redis.address(), &[]));
 }
 
 #[test]
@@ -211,15 +243,15 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
         let (target, name) = (cluster.address(1).to_string(), folder.display().to_string());
         let again = run(&["import", "--into-existing", "--target", &target, &name]);
         refused(&again, 2, &["would act on the keys that the cluster has"]);
-        assert_same(&contents(cluster.address(1), &[]), &contents(redis.address(), &[]));
+        assert_same(&contents(cluster.address(1), NEWER), &contents(redis.address(), &[]));
         lines(&mut connect(cluster.address(1)), "FLUSHALL");
 
         let alone = dir.path().join(if preamble == "yes" { "renamed.rdb" } else { base });
         std::fs::copy(folder.join(base), &alone).expect("room for a copy");
         refused(&import(&alone), 2, &["one file of an append-only directory"]);
-        std::fs::write(&alone, b"\x1f\x8b\x08").expect("the directory is ours");
+        std::fs::write(&alone, b"BZh9").expect("the directory is ours");
         if preamble == "yes" {
-            refused(&import(&alone), 2, &["is compressed", "zcat"]);
+            refused(&import(&alone), 2, &["is compressed", "bzcat"]);
             let whole = std::fs::read(folder.join(base)).expect("Redis has written it");
             std::fs::write(folder.join(base), [&whole[..], b"\0", &sound[1..]].concat()).expect("it is ours");
             refused(&import(&folder), 5, &["damaged append-only data"]);
@@ -231,23 +263,61 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
 }
 
 /// Starts an import, and waits until it follows.
-fn follow(cluster: &Cluster, url: &str, dir: &Path) -> Process {
-    let targets: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
-    let args = ["import", "--from", url, "--target", &targets.join(",")].map(Into::into).into();
-    await_following(Spec {
-        name: "import".into(),
-        program: cluster.binary().into(),
-        args,
-        log: dir.join("import.log"),
-    })
+pub fn follow(cluster: &Cluster, url: &str, dir: &Path) -> Process {
+    await_following(tool(cluster, &["import", "--from", url], dir))
 }
 
-fn await_following(spec: Spec) -> Process {
+/// A tool with all nodes as its targets, and its log in `dir`.
+pub fn tool(cluster: &Cluster, args: &[&str], dir: &Path) -> Spec {
+    let targets = cluster.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    Spec {
+        name: args[0].into(),
+        program: cluster.binary().into(),
+        args: args.iter().chain(&["--target", &targets]).map(Into::into).collect(),
+        log: dir.join(format!("{}.log", args[0])),
+    }
+}
+
+/// Starts an import or an export, and waits until it has copied the keys.
+pub fn await_following(spec: Spec) -> Process {
     let log = spec.log.clone();
-    let import = Process::start(spec).expect("it starts");
-    let follows = || std::fs::read_to_string(&log).is_ok_and(|said| said.contains(", lag "));
-    assert!(poll::until(Instant::now() + PATIENCE, follows), "{}", import.explain("does not follow"));
-    import
+    let tool = Process::start(spec).expect("it starts");
+    await_words(&log, "press Ctrl-C");
+    tool
+}
+
+#[track_caller]
+pub fn await_words(log: &Path, words: &str) {
+    let said = || std::fs::read_to_string(log).unwrap_or_default();
+    assert!(
+        poll::until(Instant::now() + PATIENCE, || said().contains(words)),
+        "{words:?} is not in: {}",
+        said()
+    );
+}
+
+#[track_caller]
+pub fn assert_exits(tool: &mut Process, code: i32) {
+    let status = tool.wait_exit(Instant::now() + PATIENCE);
+    assert_eq!(status.and_then(|status| status.code()), Some(code), "{}", tool.explain("ends otherwise"));
+}
+
+/// Runs a shell's command line in `dir`, which is also its temporary directory. `$R` is ringraft.
+pub fn shell(dir: &Path, line: &str) -> std::process::Output {
+    let binary = testkit::process::find_ringraft().expect("the binary is there");
+    std::process::Command::new("sh")
+        .args(["-c", line])
+        .current_dir(dir)
+        .env("TMPDIR", dir)
+        .env("R", binary)
+        .output()
+        .expect("it runs")
+}
+
+/// Has Redis save, and returns its directory.
+pub fn saved(redis: &Redis) -> std::path::PathBuf {
+    let reply = lines(&mut connect(redis.address()), "SAVE; CONFIG GET dir");
+    reply.items().and_then(|pair| pair[1].text()).expect("a path").to_string().into()
 }
 
 #[test]
@@ -293,9 +363,7 @@ fn a_server_is_followed_through_a_broken_link_and_a_killed_node() {
         "{}",
         import.explain("fails")
     );
-    // Redis does not replicate these.
-    let ignored = ["seen-time", "entries-read", "lag"];
-    assert_same(&contents(cluster.address(2), &ignored), &contents(redis.address(), &ignored));
+    assert_same(&contents(cluster.address(2), NOT_REPLICATED), &contents(redis.address(), NOT_REPLICATED));
 }
 
 #[test]
@@ -387,18 +455,28 @@ fn payloads_travel_in_both_directions() {
                 ],
             );
         }
-        assert_same(&contents(to, &[]), &before);
+        assert_same(&contents(to, NEWER), &before);
+    }
+}
+
+/// A reply with its long decimals as numbers. Redis sometimes prints a digit more than a double needs.
+fn with_numbers(reply: Value) -> Value {
+    match (reply.text().filter(|text| text.len() > 16).and_then(|text| text.parse().ok()), reply) {
+        (Some(number), _) => Value::Double(number),
+        (None, Value::Array(items)) => Value::Array(items.into_iter().map(with_numbers).collect()),
+        (None, other) => other,
     }
 }
 
 #[test]
 fn hyperloglogs_and_places_are_those_of_redis() {
-    let Some(redis) = Redis::start() else { return };
+    let Some(redis) = Redis::start_named(REDIS_8) else { return };
     let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
     let (mut ours, mut theirs) = (connect(cluster.address(1)), connect(redis.address()));
     let mut same = |lines: &str| {
         for line in lines.split(';').map(str::trim) {
-            assert_eq!(ours.line(line).expect("a reply"), theirs.line(line).expect("a reply"), "{line:.200}");
+            let [ours, theirs] = [&mut ours, &mut theirs].map(|client| client.line(line).expect("a reply"));
+            assert_eq!(with_numbers(ours), with_numbers(theirs), "{line:.200}");
         }
     };
     for count in [1, 30, 900, 2500, 20_000] {

@@ -25,32 +25,37 @@ fn has_all(cluster: &Cluster, contents: &Contents, when: &str) {
     }
 }
 
+/// Unpacks an archive's nodes into `dir`, and returns the options that start them.
+pub fn unpacked(archive: &Archive, dir: &std::path::Path) -> Options {
+    let unpacked = archive.unpack(dir).unwrap();
+    let nodes = u16::try_from(fs::read_dir(&unpacked).unwrap().count()).unwrap();
+    for id in 1..=nodes {
+        fs::rename(unpacked.join(format!("n{id}")), dir.join(format!("node-{id}"))).unwrap();
+    }
+    let is_shard = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with("shard-");
+    let of_one = fs::read_dir(dir.join("node-1")).unwrap().flatten();
+    let shards = u16::try_from(of_one.filter(is_shard).count()).unwrap();
+    // A long deadline: the first read waits for the replay of the log.
+    let args = vec!["--deadline".to_owned(), "30s".to_owned()];
+    Options {
+        nodes,
+        shards,
+        args,
+        dir: Some(dir.to_path_buf()),
+        has_small_segments: false,
+        ..Options::default()
+    }
+}
+
 /// Starts an archive's nodes. Its log must replay to the same state at the release's level and at the newest.
 /// The short form starts a cluster of several nodes only once.
 fn open(archive: &Archive) {
     let (name, contents) = (&archive.name, archive.contents().unwrap());
     let dir = data_dir().unwrap();
-    let unpacked = archive.unpack(dir.path()).unwrap();
-    let nodes = u16::try_from(fs::read_dir(&unpacked).unwrap().count()).unwrap();
-    for id in 1..=nodes {
-        fs::rename(unpacked.join(format!("n{id}")), dir.path().join(format!("node-{id}"))).unwrap();
-    }
-    let is_shard = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with("shard-");
-    let of_one = fs::read_dir(dir.path().join("node-1")).unwrap().flatten();
-    let shards = u16::try_from(of_one.filter(is_shard).count()).unwrap();
-    // A long deadline: the first read waits for the replay of the log.
-    let args = vec!["--deadline".to_owned(), "30s".to_owned()];
-    let options = Options {
-        nodes,
-        shards,
-        args,
-        dir: Some(dir.path().to_path_buf()),
-        has_small_segments: false,
-        ..Options::default()
-    };
+    let options = unpacked(archive, dir.path());
     let mut cluster = Cluster::start(&options).unwrap();
     has_all(&cluster, &contents, &format!("{name} after the first start"));
-    if nodes > 1 && !needs::is_long() {
+    if options.nodes > 1 && !needs::is_long() {
         return;
     }
 

@@ -198,9 +198,7 @@ fn tools_take_urls_and_the_flags_of_redis_cli() {
         refused(&output, 2, &["(hidden)@"]);
         shows_no_password(&output);
     }
-    for (out, words) in
-        [("s3://bucket/monday", "elsewhere"), ("-", "standard output"), ("dump.rdb", "name of a file")]
-    {
+    for (out, words) in [("s3://bucket/monday", "elsewhere"), ("dump.rdb", "name of a file")] {
         refused(&run(&["backup", &nobody, "--out", out]), 2, &[words]);
     }
 }

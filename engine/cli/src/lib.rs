@@ -1,5 +1,5 @@
 //! The command line: what `ringraft serve | bench | demo | dev | status | member | transfer | upgrade | backup |
-//! restore | import | log | snapshot` do.
+//! restore | import | export | log | snapshot` do.
 //!
 //! Data goes to standard output, everything else to standard error; how a command ended is its
 //! [exit code](Exit). The load client in [`load`] shares no code with the server, so that a fault of one
@@ -9,8 +9,10 @@ mod arguments;
 pub mod backup;
 pub mod bench;
 mod cluster;
+mod export;
 pub mod import;
 mod inspect;
+mod link;
 mod local;
 mod process;
 pub mod restore;
@@ -76,7 +78,7 @@ pub enum Command {
     Upgrade(upgrade::UpgradeArgs),
     /// Have all replicas of a group step over an entry that no version applies, and at which it has stopped on every node
     Skip(member::SkipArgs),
-    /// Copy the state of a running cluster into a directory
+    /// Copy the state of a running cluster into a directory or a stream
     Backup(backup::BackupArgs),
     /// Write a backup into a running cluster, of any number of nodes, shards and groups, or into a new data directory
     Restore(restore::RestoreArgs),
@@ -88,9 +90,10 @@ pub enum Command {
     Import(import::ImportArgs),
 }
 
-/// All commands and flags. [`Cli`] lacks those that would add a field to a released struct.
+/// All commands and flags. [`Cli`] lacks those that would add a field or a variant to a released type.
 fn command_line() -> clap::Command {
     Cli::command()
+        .subcommand(export::ExportArgs::command())
         .mut_subcommand("bench", bench::SweepArgs::add_flags)
         .mut_subcommand("status", status::Question::add_flags)
         .mut_subcommand("restore", <restore::directory::DirectoryArgs as clap::Args>::augment_args)
@@ -108,11 +111,17 @@ pub fn main() -> ExitCode {
     let args = spellings::respell(&root, std::env::args_os().skip(1).collect());
     hidden::hide_secrets(&args);
     let matches = root.try_get_matches_from(std::env::args_os().take(1).chain(args));
-    let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
+    let parse = |matches: ArgMatches| {
+        let is_released = matches.subcommand_name().is_none_or(Command::has_subcommand);
+        let command = is_released.then(|| Command::from_arg_matches(&matches)).transpose()?;
+        Ok((access::AccessArgs::from_arg_matches(&matches)?, command, matches))
+    };
+    let (access, command, matches) = match matches.and_then(parse) {
         Ok(parsed) => parsed,
         Err(error) => return refuse(&error),
     };
-    let outcome = logging::start(&cli.log).and_then(|()| run(cli, &matches));
+    let log = matches.get_one::<String>("log").expect("it has a default");
+    let outcome = logging::start(log).and_then(|()| run(log, access, command, &matches));
     logging::flush();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -137,24 +146,32 @@ fn refuse(error: &clap::Error) -> ExitCode {
     Exit::Usage.into()
 }
 
-fn run(Cli { log, access, command }: Cli, matches: &ArgMatches) -> Result<(), Failure> {
+/// Runs a command. `None` is `export`, which [`Command`] lacks.
+fn run(
+    log: &str,
+    access: access::AccessArgs,
+    command: Option<Command>,
+    matches: &ArgMatches,
+) -> Result<(), Failure> {
     // Variables do not count: a node and its tools may share an environment.
     let given = |flags: &[&'static str]| -> Vec<&'static str> {
         let source = |flag: &str| matches.value_source(&flag[2..].replace('-', "_"));
         flags.iter().copied().filter(|flag| source(flag) == Some(ValueSource::CommandLine)).collect()
     };
-    if access.user.is_some() && matches!(command, Command::Serve(_) | Command::Dev(_) | Command::Demo(_)) {
+    if access.user.is_some()
+        && matches!(command, Some(Command::Serve(_) | Command::Dev(_) | Command::Demo(_)))
+    {
         return Err(Failure::usage("--user is for tools that log in to a cluster; ACL SETUSER makes users"));
     }
-    if let Command::Serve(args) = command {
+    if let Some(Command::Serve(args)) = command {
         // It has settings of its own under the names of the other shared flags.
         let beside = serve::Beside {
             tls_flags: given(&["--tls", "--tls-ca", "--tls-name"]),
-            log: logging::doubt(&log),
+            log: logging::doubt(log),
         };
         return serve::run_as_told(&args, &beside);
     }
-    if let Some(doubt) = logging::doubt(&log) {
+    if let Some(doubt) = logging::doubt(log) {
         eprintln!("ringraft: warning: {doubt}");
     }
     if !access.tls && access.tls_ca.is_none() && !given(&["--tls-name", "--tls-cert", "--tls-key"]).is_empty()
@@ -164,8 +181,9 @@ fn run(Cli { log, access, command }: Cli, matches: &ArgMatches) -> Result<(), Fa
         );
     }
     // `dev --tls` is about its nodes: itself it asks them without.
-    let tls = access.tls && !matches!(command, Command::Dev(_));
+    let tls = access.tls && !matches!(command, Some(Command::Dev(_)));
     access::set(&access::AccessArgs { tls, ..access })?;
+    let Some(command) = command else { return export::run(&added(matches)?) };
     match command {
         Command::Serve(_) => unreachable!("it has returned"),
         Command::Bench(args) => bench::run_with(&args, added::<bench::SweepArgs>(matches)?.factor()),

@@ -19,6 +19,11 @@ pub(crate) fn doubt(path: &Path) -> Option<&'static str> {
     }
 }
 
+/// The directory of a file.
+pub(crate) fn folder(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

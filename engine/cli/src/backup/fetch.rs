@@ -18,8 +18,6 @@ use tool::terminal::exit::{Exit, Failure};
 
 /// A node answers at once, unless its disk or its core is very busy.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the leader is asked whether the state is saved.
-const ASK_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the node is asked whether it still leads. Only a leader is sure to save its log to the end.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait while the leader refuses because other backups are running.
@@ -124,7 +122,7 @@ impl Waits {
                 }
             }
         }
-        std::thread::sleep(ASK_INTERVAL);
+        std::thread::sleep(node::backup::pause_after(self.busy_since.unwrap_or(self.begun).elapsed()));
         Ok(())
     }
 }
@@ -140,10 +138,10 @@ impl Arriving {
     pub(crate) fn begin(group: &Group, out: &Path) -> Result<Arriving, FetchError> {
         group.references().map_err(|what| FetchError::Again(Failure::failed(what)))?;
         let dir = group.dir(out);
-        fs::create_dir(&dir).map_err(disk_failed(&dir))?;
+        node::backup::create_dir(&dir).map_err(disk_failed(&dir))?;
         let create = |file: &node::backup::catalog::File| {
             let path = dir.join(&file.name);
-            let created = fs::File::create_new(&path).map_err(disk_failed(&path))?;
+            let created = node::backup::create_file(&path).map_err(disk_failed(&path))?;
             Ok((path, created))
         };
         let files = group.files.iter().map(create).collect::<Result<_, FetchError>>()?;

@@ -1,8 +1,10 @@
-//! `ringraft backup`: the snapshot files of every group of a running cluster, copied into a directory.
+//! `ringraft backup`: the snapshot files of every group of a running cluster, and its users and settings, as a directory or a stream.
 
+pub(crate) mod archive;
 pub mod copying;
 pub mod fetch;
 pub mod leaders;
+pub(crate) mod setup;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -15,13 +17,14 @@ use serde::Serialize;
 use crate::arguments::settings::Address;
 use crate::cluster::{member, status};
 use crate::process::progress::Amount;
+use crate::process::scratch::Scratch;
+use crate::process::streams;
 use fetch::FetchError;
 use leaders::{Leader, Look};
 use node::backup::catalog::{Catalog, Group};
 use node::backup::prepare;
 use node::base::address::without_login;
 use tool::terminal::exit::{Exit, Failure};
-use tool::terminal::output;
 use tool::terminal::quantity::{self, grouped};
 
 /// The most attempts for one group, whose leader may fail or change.
@@ -38,7 +41,7 @@ pub struct BackupArgs {
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6101")]
     #[arg(value_parser = Address::of_target)]
     pub target: Vec<Address>,
-    /// Where the backup goes: a directory that is empty, or not there yet
+    /// Where the backup goes: a directory that is empty, or not there yet; or - for a tar archive on standard output
     #[arg(long, value_name = "DIR")]
     pub out: PathBuf,
     /// How long one group may take to be saved; exit code 4 if it takes longer
@@ -71,15 +74,31 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
     check_place(&args.out)?;
     let targets = status::resolve(&args.target)?;
     let begun = Instant::now();
+    let catalog = if streams::is_standard(&args.out) {
+        let (out, scratch) = (streams::standard_output()?, Scratch::new()?);
+        let catalog = take(&targets, scratch.path(), args.wait)?;
+        archive::pack(scratch.path(), out).map_err(|error| failed(error, Path::new("standard output")))?;
+        catalog
+    } else {
+        take(&targets, &args.out, args.wait)?
+    };
+    if catalog.machine.is_none() {
+        setup::note_backup(&targets, catalog.began_unix_s);
+    }
+    report(&catalog, args, begun.elapsed())
+}
+
+/// Writes a backup into the directory `out`. Each group may take `wait` to be saved.
+pub(crate) fn take(targets: &[SocketAddr], out: &Path, wait: Duration) -> Result<Catalog, Failure> {
     let began = SystemTime::now();
-    let look = Look::of(&targets)?;
+    let look = Look::of(targets)?;
     let cluster = look.cluster().ok_or_else(|| Failure::unavailable("the cluster has not formed yet"))?;
-    prepare(&args.out)?;
+    prepare(out)?;
     let amount = Amount::new("copied");
     let mut groups = Vec::new();
     for group in look.groups() {
         let leader = look.leader(group).ok();
-        groups.push(back_up(group, leader, &targets, &cluster, args, &amount)?);
+        groups.push(back_up(group, leader, targets, &cluster, out, wait, &amount)?);
     }
     amount.clear();
     // It is asked last, as the version may have risen meanwhile.
@@ -87,9 +106,24 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
     for difference in machine.iter().flat_map(|machine| &machine.differs) {
         eprintln!("ringraft: {difference}; the backup has the data of the present leader");
     }
+    if machine.is_none() {
+        save_setup(&look, out)?;
+    }
     let catalog = Catalog::new(cluster, machine.map(|machine| machine.id), began, groups);
-    catalog.write(&args.out).map_err(|error| failed(error, &args.out))?;
-    report(&catalog, args, begun.elapsed())
+    catalog.write(out).map_err(|error| failed(error, out))?;
+    Ok(catalog)
+}
+
+/// Saves the users and settings as the leader of group 0 has them, or else any node.
+/// An older release, or a login without the right, gives none.
+fn save_setup(look: &Look, out: &Path) -> Result<(), Failure> {
+    let leader = look.leader(0).ok().map(|leader| leader.node_address);
+    match setup::fetch(&leader.into_iter().chain(look.addresses()).collect::<Vec<_>>()) {
+        Ok(setup) => node::backup::setup::write(out, &setup)?,
+        Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::Timeout) => return Err(failure),
+        Err(failure) => eprintln!("ringraft: warning: users and settings are left out: {:#}", failure.error),
+    }
+    Ok(())
 }
 
 fn failed(error: std::io::Error, path: &Path) -> Failure {
@@ -103,10 +137,8 @@ fn check_place(out: &Path) -> Result<(), Failure> {
     let is_file = |end: &std::ffi::OsStr| FILES.iter().any(|known| end.eq_ignore_ascii_case(known));
     let why = if let Some(why) = crate::arguments::places::doubt(out) {
         why
-    } else if text == "-" || text == "/dev/stdout" {
-        "cannot be standard output: write the backup, and pack it with tar"
     } else if out.extension().is_some_and(is_file) && !text.ends_with('/') && !out.is_dir() {
-        "looks like the name of a file, and a backup is neither RDB nor an archive: end the name with / to make such a directory"
+        "looks like the name of a file: `--out -` writes an archive, `ringraft export` an RDB file, and a / at the end makes such a directory"
     } else {
         return Ok(());
     };
@@ -122,7 +154,8 @@ fn back_up(
     mut leader: Option<Leader>,
     targets: &[SocketAddr],
     cluster: &str,
-    args: &BackupArgs,
+    out: &Path,
+    wait: Duration,
     amount: &Amount,
 ) -> Result<Group, Failure> {
     let mut attempt = 1;
@@ -132,7 +165,7 @@ fn back_up(
             None => find_leader(group, targets, cluster)?,
         };
         let before = amount.mark();
-        let failure = match fetch::fetch(group, &leader, &args.out, args.wait, amount) {
+        let failure = match fetch::fetch(group, &leader, out, wait, amount) {
             Ok(group) => return Ok(group),
             Err(FetchError::Failed(failure)) => return Err(failure),
             Err(FetchError::Again(failure)) if attempt == ATTEMPTS_MAX => return Err(failure),
@@ -146,8 +179,7 @@ fn back_up(
         {
             amount.say(&format!("group {group} stays with node {}: {:#}", leader.node, failure.error));
         }
-        let begun =
-            Group { id: group, slots: Vec::new(), index: 0, term: 0, files: Vec::new() }.dir(&args.out);
+        let begun = Group { id: group, slots: Vec::new(), index: 0, term: 0, files: Vec::new() }.dir(out);
         match fs::remove_dir_all(&begun) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error, &begun)),
             _ => attempt += 1,
@@ -187,12 +219,9 @@ fn report(catalog: &Catalog, args: &BackupArgs, took: Duration) -> Result<(), Fa
         seconds: took.as_secs_f64(),
         out: &args.out,
     };
-    if args.json {
-        return output::print_json(&summary);
-    }
     let Summary { cluster, groups, files, bytes, seconds, out } = summary;
     let (bytes, out) = (grouped(bytes), out.display());
-    output::print(format!(
-        "cluster {cluster}: {groups} groups, {files} files, {bytes} bytes in {seconds:.1} s: {out}"
-    ))
+    let words =
+        format!("cluster {cluster}: {groups} groups, {files} files, {bytes} bytes in {seconds:.1} s: {out}");
+    streams::summarize(args.json.then_some(&summary), words, streams::is_standard(&args.out))
 }

@@ -206,7 +206,7 @@ fn list(targets: &[SocketAddr]) -> Result<Vec<MemberStatus>, Failure> {
 }
 
 /// Asks the targets in turn, and returns the first answer.
-fn ask_any<T>(
+pub(crate) fn ask_any<T>(
     targets: &[SocketAddr],
     words: &[&[u8]],
     read: impl Fn(Reply<'_>) -> Result<T, String>,

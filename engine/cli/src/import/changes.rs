@@ -1,44 +1,19 @@
 //! Passes the commands of a replication stream or an append-only file to the groups that they concern.
 
+use redis::Dialect;
+use redis::rdb::Payload;
+
 use super::deadlines;
-use super::load::{database, number};
-use crate::restore::replayer::Replayer;
-use server::kv::{SlotMap, key_slot};
+use super::load::number;
+use super::sink::{Sink, database};
+use super::unsupported::named;
+use server::kv::key_slot;
 use tool::terminal::exit::Failure;
 
 /// A transaction waits in memory for its EXEC, so that an import that loses its server ends between transactions.
 const TRANSACTION_BYTES_MAX: usize = 1 << 30;
 
 type Words = Vec<Vec<u8>>;
-
-/// Where commands go.
-pub(super) struct Sink<'s, 't> {
-    pub(super) map: SlotMap,
-    /// `None`: the commands are only checked.
-    pub(super) target: Option<&'s mut Replayer<'t>>,
-}
-
-impl<'s, 't> Sink<'s, 't> {
-    pub(super) fn of(target: &'s mut Replayer<'t>) -> Sink<'s, 't> {
-        Sink { map: target.map, target: Some(target) }
-    }
-
-    fn add(&mut self, db: u8, key: &[u8], command: &[&[u8]]) -> Result<(), Failure> {
-        if key.len() > redis::KEY_BYTES_MAX {
-            return Err(Failure::failed(format!(
-                "a key of more than {} bytes is not supported",
-                redis::KEY_BYTES_MAX
-            )));
-        }
-        self.target.as_mut().map_or(Ok(()), |target| target.add(db, key, command))
-    }
-
-    fn add_to_all(&mut self, db: u8, command: &[&[u8]]) -> Result<(), Failure> {
-        self.target
-            .as_mut()
-            .map_or(Ok(()), |target| target.add_to_all(db, command).and_then(|()| target.flush()))
-    }
-}
 
 /// Says why the parser has refused a command.
 pub(super) fn refusal(error: &net::resp::ProtocolError) -> String {
@@ -63,6 +38,8 @@ impl Changes {
         command[0].make_ascii_lowercase();
         match (&command[0][..], &mut self.transaction) {
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"script", _) => {}
+            // The ids by which Redis detects a repeated XADD are left out, and so are the indexes of its search.
+            (b"xcfgset" | b"xidmprecord" | [b'f', b't', b'.', ..], _) => {}
             (b"multi", None) => self.transaction = Some(Default::default()),
             (b"exec", queued) => {
                 return queued
@@ -85,54 +62,93 @@ impl Changes {
     }
 
     fn pass(&mut self, mut command: Words, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
-        deadlines::hold(&mut command);
-        let words = in_redis_7(command.iter().map(Vec::as_slice).collect());
+        target.has_field_deadlines |= deadlines::hold(&mut command);
+        let dialect = Dialect::at(target.level);
+        let words = adapted(command.iter().map(Vec::as_slice).collect(), dialect);
         if let [b"select", db] = words[..] {
             self.db = number(db).unwrap_or(u64::MAX);
             return Ok(());
         }
         self.count += 1;
-        let db = database(self.db)?;
-        let refused = |why: &str| {
-            Failure::failed(format!("the source has {}, {why}", words[0].to_ascii_uppercase().escape_ascii()))
+        let (db, map) = (self.db, target.map);
+        let said =
+            |why: &str| format!("the source has {}, {why}", words[0].to_ascii_uppercase().escape_ascii());
+        let refused = |why: &str| Failure::failed(said(why));
+        let Some(row) = redis::table::find(words[0]).filter(|row| row.takes(words.len())) else {
+            let why = said("which is not supported");
+            return match words.get(1).filter(|_| !words[0].ends_with(b"flush") && words[0] != b"trimslots") {
+                Some(key) => target.leave_out(db, key, &why),
+                None => Err(Failure::failed(why)),
+            };
         };
-        let row = redis::table::find(words[0])
-            .filter(|row| row.takes(words.len()))
-            .ok_or_else(|| refused("which is not supported"))?;
-        if let Some(option) = newer_option(&words) {
-            let option = option.to_ascii_uppercase();
-            return Err(refused(&format!("whose option {} is not supported", option.escape_ascii())));
+        if let Some(why) = unsupported(&words, dialect) {
+            return target.leave_out(db, words[1], &said(&why));
         }
-        let (mut keys, map) = (row.keys.of(&words), target.map);
+        let mut keys = row.called(&words).keys.of(&words);
         match row.name {
             "del" | "unlink" => keys.try_for_each(|key| target.add(db, key, &[b"DEL", key])),
-            "mset" | "msetnx" => words[1..]
-                .chunks_exact(2)
-                .try_for_each(|pair| target.add(db, pair[0], &[b"SET", pair[0], pair[1]])),
-            "flushall" | "flushdb" | "swapdb" | "function" => target.add_to_all(db, &words),
+            "mset" | "msetnx" => set_each(db, &words[1..], &[], target),
+            "msetex" => {
+                let (pairs, options) = words[2..].split_at_checked(2 * keys.count()).unwrap_or_default();
+                set_each(db, pairs, options, target)
+            }
+            "swapdb" if target.summary.unsupported.count() > 0 => {
+                Err(refused("which may move keys that are left out"))
+            }
+            "flushdb" => database(db).map_or(Ok(()), |db| target.add_to_all(db, &words)),
+            "flushall" | "swapdb" | "function" => target.add_to_all(0, &words),
             "eval" | "evalsha" => {
                 Err(refused("and must give the effects of scripts instead, as Redis 5 and later do"))
             }
-            _ => {
-                let first = keys
-                    .next()
-                    .or_else(|| row.called(&words).keys.of(&words).next())
-                    .ok_or_else(|| refused("which names no key"))?;
-                if keys.any(|key| map.group(key_slot(key)) != map.group(key_slot(first))) {
+            name => {
+                row.allowed_at(target.level).map_err(|why| refused(&format!("which is refused: {why}")))?;
+                let keys: Vec<&[u8]> = keys.collect();
+                let first = *keys.first().ok_or_else(|| refused("which names no key"))?;
+                if keys.iter().any(|key| map.group(key_slot(key)) != map.group(key_slot(first))) {
                     return Err(refused(
                         "whose keys are in several groups: import into a cluster with one group",
                     ));
                 }
-                target.add(db, first, &words)
+                match keys.iter().find(|key| target.summary.unsupported.has(db, key)) {
+                    Some(key) if keys.len() > 1 || name == "move" => {
+                        Err(refused(&format!("which needs the {} that is left out", named(key))))
+                    }
+                    _ => target.add(db, first, &words),
+                }
             }
         }
     }
 }
 
-/// Redis 8 and Valkey 9 replicate HINCRBYFLOAT as HSETEX. An approximate trim comes as an exact one that keeps its LIMIT.
-fn in_redis_7(mut words: Vec<&[u8]>) -> Vec<&[u8]> {
+/// Sets each key by a command of its own. The source has judged the conditions.
+fn set_each(db: u64, pairs: &[&[u8]], options: &[&[u8]], target: &mut Sink<'_, '_>) -> Result<(), Failure> {
+    let options =
+        options.iter().filter(|word| !word.eq_ignore_ascii_case(b"nx") && !word.eq_ignore_ascii_case(b"xx"));
+    pairs.chunks_exact(2).try_for_each(|pair| {
+        let command: Vec<&[u8]> =
+            [b"SET", pair[0], pair[1]].into_iter().chain(options.clone().copied()).collect();
+        target.add(db, pair[0], &command)
+    })
+}
+
+/// Why a cluster cannot apply a known command to its first key.
+fn unsupported(words: &[&[u8]], dialect: Dialect) -> Option<String> {
+    if let [b"restore" | b"restore-asking", _, _, payload, ..] = words {
+        let error = Payload::open(payload).ok()?.value(&mut |element| element.check()).err()?;
+        return Some(format!("whose value is refused: {error}"));
+    }
+    let option = newer_option(words, dialect)?.to_ascii_uppercase();
+    let below = if dialect == Dialect::Redis7 { " below feature level 3" } else { "" };
+    Some(format!("whose option {} is not supported{below}", option.escape_ascii()))
+}
+
+/// A replicated command as a cluster takes it from a client. An approximate trim comes as an exact one that keeps its LIMIT.
+fn adapted(mut words: Vec<&[u8]>, dialect: Dialect) -> Vec<&[u8]> {
     match words[..] {
-        [b"hsetex", key, b"KEEPTTL", b"FIELDS", b"1", field, value] => vec![b"hset", key, field, value],
+        // Redis 8 and Valkey 9 replicate HINCRBYFLOAT in this form.
+        [b"hsetex", key, b"KEEPTTL", b"FIELDS", b"1", field, value] if dialect == Dialect::Redis7 => {
+            vec![b"hset", key, field, value]
+        }
         // As with RDB data, an imported library takes the place of the cluster's.
         [b"function", load, code] if load.eq_ignore_ascii_case(b"load") => {
             vec![b"function", load, b"REPLACE", code]
@@ -141,9 +157,10 @@ fn in_redis_7(mut words: Vec<&[u8]>) -> Vec<&[u8]> {
             let mut at = 2;
             while at < words.len() {
                 match &words[at].to_ascii_lowercase()[..] {
-                    b"limit" if at + 1 < words.len() => drop(words.drain(at..at + 2)),
+                    b"idmp" if at + 2 < words.len() => drop(words.drain(at..at + 3)),
+                    b"limit" | b"idmpauto" if at + 1 < words.len() => drop(words.drain(at..at + 2)),
                     b"keepref" => drop(words.remove(at)), // what Redis 7.0 does
-                    _ => match option_words(&words[at..]) {
+                    _ => match option_words(&words[at..], dialect) {
                         Some(count) => at += count,
                         None => break,
                     },
@@ -155,20 +172,21 @@ fn in_redis_7(mut words: Vec<&[u8]>) -> Vec<&[u8]> {
     }
 }
 
-/// The number of words in the leading option of XADD or XTRIM, if Redis 7.0 has that option.
-fn option_words(words: &[&[u8]]) -> Option<usize> {
+/// The number of words in the leading option of XADD or XTRIM, if the dialect has that option.
+fn option_words(words: &[&[u8]], dialect: Dialect) -> Option<usize> {
     match &words.first()?.to_ascii_lowercase()[..] {
         b"nomkstream" => Some(1),
+        b"delref" | b"acked" if dialect == Dialect::Redis8 => Some(1),
         b"maxlen" | b"minid" => Some(2 + usize::from(matches!(words.get(1), Some(&(b"=" | b"~"))))),
         _ => None,
     }
 }
 
-/// An option of XADD or XTRIM that Redis 7.0 lacks, and would take for a wrong id.
-fn newer_option<'w>(words: &[&'w [u8]]) -> Option<&'w [u8]> {
+/// An option of XADD or XTRIM that the dialect lacks, and would take for a wrong id.
+fn newer_option<'w>(words: &[&'w [u8]], dialect: Dialect) -> Option<&'w [u8]> {
     let [b"xadd" | b"xtrim", _, options @ ..] = words else { return None };
     let mut options = options;
-    while let Some(count) = option_words(options) {
+    while let Some(count) = option_words(options, dialect) {
         options = options.get(count..)?;
     }
     options.first().copied().filter(|word| word.first().is_some_and(u8::is_ascii_alphabetic))
@@ -179,15 +197,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_newer_option_of_a_stream_is_named() {
-        let take = |line: &str| {
-            let sink = &mut Sink { map: SlotMap::new(1), target: None };
+    fn what_needs_level_3_is_named_below_it() {
+        let take = |level, line: &str| {
+            let sink =
+                &mut Sink::new(redis::SlotMap::new(1), net::level::Level(level), None, Default::default());
             let outcome = Changes::default().apply(line.split(' ').map(Into::into).collect(), sink);
             outcome.map_err(|failure| failure.error.to_string())
         };
-        assert_eq!(take("XADD x KEEPREF MAXLEN = 1 LIMIT 9 1-1 acked 1"), Ok(()));
-        let refusal = take("XADD x ACKED MAXLEN 1 1-1 a 1").unwrap_err();
-        assert_eq!(refusal, "the source has XADD, whose option ACKED is not supported");
-        assert!(take("XTRIM x MINID = 5 DELREF").unwrap_err().contains("DELREF"));
+        assert_eq!(take(2, "XADD x KEEPREF MAXLEN = 1 LIMIT 9 1-1 acked 1"), Ok(()));
+        assert_eq!(take(2, "HSETEX h KEEPTTL FIELDS 1 f 1.5"), Ok(()));
+        for line in ["XADD x ACKED MAXLEN 1 1-1 a 1", "XTRIM x MINID = 5 DELREF", "HPERSIST h FIELDS 1 f"] {
+            assert!(take(2, line).unwrap_err().contains("level 3"), "{line}");
+            assert_eq!(take(3, line), Ok(()));
+        }
     }
 }

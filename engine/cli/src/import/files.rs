@@ -1,20 +1,19 @@
 //! Reads the files of a [`Source`]: RDB data, commands of an append-only file, or the one followed by the other.
 
 use std::io::{BufRead, BufReader, Read};
-use std::path::Path;
 
 use net::resp::{Limits, Parse, Parser};
 
-use super::Summary;
-use super::changes::{Changes, Sink, refusal};
-use super::load::{Loader, Role, at};
+use super::changes::{Changes, refusal};
+use super::load::{at, load};
+use super::sink::Sink;
 use super::source::Source;
 use crate::process::progress::Amount;
+use crate::process::streams;
 use tool::terminal::exit::{Exit, Failure};
 
-/// The first bytes of compressed files, and the programs that unpack them.
-const COMPRESSED: [(&[u8], &str); 6] = [
-    (b"\x1f\x8b", "zcat"),
+/// The first bytes of compressed files other than gzip, and the programs that unpack them.
+const COMPRESSED: [(&[u8], &str); 5] = [
     (b"\x28\xb5\x2f\xfd", "zstdcat"),
     (b"\xfd7zXZ", "xzcat"),
     (b"BZh", "bzcat"),
@@ -23,29 +22,29 @@ const COMPRESSED: [(&[u8], &str); 6] = [
 ];
 
 /// One pass over a source.
-pub(super) struct Pass<'p, 't> {
-    pub(super) sink: Sink<'p, 't>,
-    pub(super) summary: &'p mut Summary,
-    /// Deadlines were [held](super::deadlines), since a later command may extend one that has passed by now.
-    pub(super) holds_deadlines: bool,
+pub(super) struct Pass<'p, 's, 't> {
+    pub(super) sink: &'p mut Sink<'s, 't>,
     /// The cluster has keys, so commands are refused: an old FLUSHALL would delete them, a second import count twice.
     pub(super) refuses_commands: bool,
 }
 
-impl Pass<'_, '_> {
+impl Pass<'_, '_, '_> {
     pub(super) fn read(&mut self, source: &Source) -> Result<(), Failure> {
+        self.sink.holds_deadlines = source.is_listed;
         for (number, path) in (1..).zip(&source.files) {
-            self.file(path, source.is_listed, number == source.files.len())?;
+            let (name, amount) = (path.display().to_string(), Amount::new(self.sink.doing()));
+            let input =
+                streams::open(path, &amount).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
+            let outcome = self.file(&name, input, source.is_listed, number == source.files.len());
+            amount.clear();
+            outcome?;
         }
         Ok(())
     }
 
-    fn file(&mut self, path: &Path, is_listed: bool, is_last: bool) -> Result<(), Failure> {
-        let name = path.display().to_string();
-        let unreadable = |error| Failure::usage(format!("{name}: {error}"));
-        let file = std::fs::File::open(path).map_err(unreadable)?;
-        let bytes = file.metadata().map_or(0, |data| data.len());
-        let mut input = BufReader::with_capacity(1 << 20, file);
+    fn file(&mut self, name: &str, input: impl Read, is_listed: bool, is_last: bool) -> Result<(), Failure> {
+        let unreadable = |error| at(name.to_owned(), streams::unreadable(error));
+        let mut input = BufReader::with_capacity(1 << 20, input);
         let front = input.fill_buf().map_err(unreadable)?;
         if let Some((_, program)) = COMPRESSED.iter().find(|(magic, _)| front.starts_with(magic)) {
             return Err(Failure::usage(format!(
@@ -59,27 +58,16 @@ impl Pass<'_, '_> {
         }
         let is_commands = |front: &[u8]| matches!(front.first(), Some(b'*' | b'#'));
         if !(is_commands(front) || is_listed && front.is_empty()) {
-            let amount = Amount::new(if self.sink.target.is_some() { "imported" } else { "checked" });
-            amount.more(bytes);
-            let mut loader = Loader {
-                target: self.sink.target.as_deref_mut(),
-                summary: self.summary,
-                amount,
-                role: if is_listed { Role::Base } else { Role::Whole },
-            };
-            let outcome = loader.load(&name, &mut input);
-            let is_base = loader.role == Role::Base;
-            self.holds_deadlines |= is_base;
-            outcome?;
+            load(name, &mut input, self.sink)?;
             let rest = input.fill_buf().map_err(unreadable)?;
-            if rest.is_empty() || !is_base && !is_commands(rest) {
+            if rest.is_empty() || !self.sink.holds_deadlines && !is_commands(rest) {
                 return Ok(());
             }
         }
-        self.holds_deadlines = true;
+        self.sink.holds_deadlines = true;
         let mut changes = Changes::default();
         let is_whole = self.commands(&mut input, &mut changes);
-        self.summary.changes += changes.count;
+        self.sink.summary.changes += changes.count;
         match is_whole.map_err(|failure| at(format!("{name} after {} changes", changes.count), failure))? {
             true => {}
             false if !is_last => {
@@ -123,7 +111,7 @@ impl Pass<'_, '_> {
                         ));
                     }
                     Parse::Command { args, consumed } => {
-                        changes.apply(args.iter().map(|word| word.to_vec()).collect(), &mut self.sink)?;
+                        changes.apply(args.iter().map(|word| word.to_vec()).collect(), self.sink)?;
                         Some(consumed)
                     }
                     Parse::Refused { error, .. } => return Err(Failure::failed(refusal(&error))),
@@ -135,7 +123,7 @@ impl Pass<'_, '_> {
                 continue;
             }
             buffer.drain(..std::mem::take(&mut used));
-            if input.by_ref().take(1 << 20).read_to_end(&mut buffer).map_err(Failure::failed)? == 0 {
+            if input.by_ref().take(1 << 20).read_to_end(&mut buffer).map_err(streams::unreadable)? == 0 {
                 return Ok(buffer.is_empty() && !is_skipping && changes.transaction.is_none());
             }
         }

@@ -6,13 +6,12 @@ use std::time::{Duration, Instant};
 
 use net::resp::{Limits, Parse, Parser};
 
-use super::changes::{Changes, Sink, refusal};
-use super::link::{Link, Server};
-use super::load::{Loader, Role};
-use super::{Summary, deadlines};
+use super::changes::{Changes, refusal};
+use super::load::load;
+use super::sink::Sink;
+use crate::link::{Link, Server};
 use crate::process::progress::Amount;
 use crate::process::signals;
-use crate::restore::replayer::Replayer;
 use tool::terminal::exit::{Exit, ExitContext, Failure};
 use tool::terminal::quantity::grouped;
 
@@ -24,16 +23,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Imports from a server. After a signal it applies all that the server had at that time, and ends.
-pub(super) fn run(
-    server: &Server,
-    into_existing: bool,
-    target: &mut Replayer<'_>,
-    summary: &mut Summary,
-) -> Result<(), Failure> {
+pub(super) fn run(server: &Server, into_existing: bool, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
     let is_ending = signals::interrupted().exit(Exit::Failed)?;
     let mut follower = Follower::start(server).map_err(|error| server.failure(&error))?;
-    let outcome = follower.copy(target, summary).and_then(|()| follower.follow(target, &is_ending));
-    summary.changes = follower.changes.count;
+    target.holds_deadlines = true;
+    let outcome = follower.copy(target).and_then(|()| follower.follow(target, &is_ending));
+    target.summary.changes = follower.changes.count;
     drop(follower);
     let outcome = target.finish(outcome);
     match &outcome {
@@ -49,17 +44,19 @@ pub(super) fn run(
         }
         Err(_) => {}
     }
-    outcome.and(deadlines::release(target).map(|released| summary.deadlines = released))
+    outcome.and(target.release_deadlines())
 }
 
 /// Connects as a replica and asks for the stream `id` from byte `from` on. Also returns the server's reply.
 fn psync(server: &Server, id: &str, from: &str) -> io::Result<(Link, String)> {
     let mut link = server.connect()?;
-    // An old server refuses capabilities, and works without them.
-    if let Err(error) = link.ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])
-        && !error.to_string().starts_with("ERR")
-    {
-        return Err(error);
+    // Valkey sends the deadlines of fields only to a replica that names a version with them.
+    for offer in ["REPLCONF capa eof capa psync2", "REPLCONF version 9.1.0"] {
+        // A server that does not know an offer works without it.
+        match link.ask(&offer.split(' ').map(str::as_bytes).collect::<Vec<_>>()) {
+            Err(error) if !error.to_string().starts_with("ERR") => return Err(error),
+            _ => {}
+        }
     }
     link.wait_for(SILENCE_MAX)?;
     let reply = link.ask(&[b"PSYNC", id.as_bytes(), from.as_bytes()])?;
@@ -83,7 +80,12 @@ impl<'s> Follower<'s> {
     fn start(server: &'s Server) -> io::Result<Follower<'s>> {
         server.offset(None)?; // the end needs INFO
         eprintln!("ringraft: waiting for a snapshot of {server}");
-        let (link, reply) = psync(server, "?", "-1")?;
+        let (link, reply) = psync(server, "?", "-1").map_err(|error| match error.kind() {
+            kind @ ErrorKind::PermissionDenied => {
+                io::Error::new(kind, format!("{error}; --scan copies a server that takes no replica"))
+            }
+            _ => error,
+        })?;
         let start = reply.strip_prefix("+FULLRESYNC ").and_then(|rest| rest.split_once(' '));
         let start = start
             .and_then(|(id, offset)| Some((id.to_owned(), offset.parse::<i64>().ok()?.try_into().ok()?)));
@@ -102,13 +104,15 @@ impl<'s> Follower<'s> {
     }
 
     /// Copies the snapshot, which the server sends after its length or between two copies of a mark.
-    fn copy(&mut self, target: &mut Replayer<'_>, summary: &mut Summary) -> Result<(), Failure> {
+    fn copy(&mut self, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
         let server = self.server;
         let header = self.link.line().map_err(|error| server.failure(&error))?;
         let amount = Amount::new("imported");
         amount.more(header.trim_start_matches('$').parse().unwrap_or(0));
-        let mut loader = Loader { target: Some(target), summary, amount, role: Role::Base };
-        self.changes.db = loader.load(&format!("the snapshot of {server}"), &mut self.link.input)?;
+        let loaded =
+            load(&format!("the snapshot of {server}"), amount.counting(&mut self.link.input), target);
+        amount.clear();
+        self.changes.db = loaded?;
         let mark = header.strip_prefix("$EOF:").unwrap_or_default().as_bytes();
         let mut end = vec![0; mark.len()];
         self.link.input.read_exact(&mut end).map_err(|error| server.failure(&error))?;
@@ -118,13 +122,13 @@ impl<'s> Follower<'s> {
         target.flush()?;
         eprintln!(
             "ringraft: {} keys copied; to switch, stop the writers of {server} and press Ctrl-C",
-            grouped(summary.keys)
+            grouped(target.summary.keys)
         );
         self.heard_at = Instant::now();
         Ok(())
     }
 
-    fn follow(&mut self, target: &mut Replayer<'_>, is_ending: &AtomicBool) -> Result<(), Failure> {
+    fn follow(&mut self, target: &mut Sink<'_, '_>, is_ending: &AtomicBool) -> Result<(), Failure> {
         let (mut end, mut report_at, mut reported) = (None, Instant::now(), None);
         while end.is_none_or(|end| self.offset < end) || self.changes.transaction.is_some() {
             if let Err(error) = self.receive() {
@@ -173,7 +177,7 @@ impl<'s> Follower<'s> {
     }
 
     /// Writes the complete commands of the buffer into the cluster.
-    fn apply(&mut self, target: &mut Replayer<'_>) -> Result<(), Failure> {
+    fn apply(&mut self, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
         let (limits, mut used) = (Limits::default(), 0);
         loop {
             used += match self.parser.next(&self.buffer[used..], &limits) {
@@ -181,11 +185,9 @@ impl<'s> Follower<'s> {
                 Parse::Empty { consumed } | Parse::Skipped { consumed } => consumed,
                 Parse::Command { args, consumed } => self
                     .changes
-                    .apply(args.iter().map(|word| word.to_vec()).collect(), &mut Sink::of(target))
+                    .apply(args.iter().map(|word| word.to_vec()).collect(), target)
                     .map(|()| consumed)?,
-                Parse::Quoted { words, consumed } => {
-                    self.changes.apply(words, &mut Sink::of(target)).map(|()| consumed)?
-                }
+                Parse::Quoted { words, consumed } => self.changes.apply(words, target).map(|()| consumed)?,
                 Parse::Refused { error, .. } | Parse::Error(error) => {
                     return Err(Failure::failed(format!("{}: {}", self.server, refusal(&error))));
                 }

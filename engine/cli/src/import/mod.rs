@@ -4,9 +4,11 @@ mod changes;
 mod deadlines;
 mod files;
 mod follow;
-mod link;
 mod load;
+mod scan;
+mod sink;
 mod source;
+pub(crate) mod unsupported;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -16,27 +18,26 @@ use serde::Serialize;
 
 use crate::arguments::settings::Address;
 use crate::cluster::status;
-use crate::restore;
+use crate::link::{DEFAULT_AUTHORITIES, Flags, Server};
 use crate::restore::replayer::Replayer;
 use crate::restore::writer::Writer;
-use changes::Sink;
+use crate::restore::{self, Target};
 use files::Pass;
-use link::Server;
+use net::level::Level;
 use server::kv::SlotMap;
+use sink::Sink;
 use source::Source;
-use tool::terminal::exit::Failure;
+use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::output;
 use tool::terminal::quantity::grouped;
-
-/// The value of `--from-tls-ca` that stands for the system's authorities, wherever they are stored.
-const DEFAULT_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+use unsupported::{Handling, Unsupported};
 
 /// Flags of `ringraft import`.
 #[derive(Debug, Clone, Args)]
 #[command(group(ArgGroup::new("source").required(true)))]
 #[non_exhaustive]
 pub struct ImportArgs {
-    /// An RDB file of Redis or Valkey, an append-only file or directory, or - for standard input
+    /// An RDB file of Redis or Valkey, an append-only file or directory, or - for standard input; a file may be gzip
     #[arg(value_name = "FILE", group = "source")]
     pub file: Option<PathBuf>,
     /// A server to copy and then to follow until Ctrl-C: `redis://[[USER]:PASSWORD@]HOST[:PORT]`, or `rediss://` for TLS
@@ -57,6 +58,12 @@ pub struct ImportArgs {
     /// Its key
     #[arg(long, value_name = "FILE", requires = "from")]
     pub from_tls_key: Option<PathBuf>,
+    /// Copy that server by SCAN and DUMP and do not follow it: for servers without PSYNC. Stop its writers first
+    #[arg(long, conflicts_with_all = ["file", "release_deadlines"])]
+    pub scan: bool,
+    /// Leave out the keys that the cluster cannot take, and name each, instead of failing
+    #[arg(long, conflicts_with = "release_deadlines")]
+    pub skip_unsupported: bool,
     /// Only give keys their deadlines back, after an import from a server was killed
     #[arg(long, group = "source")]
     pub release_deadlines: bool,
@@ -64,8 +71,8 @@ pub struct ImportArgs {
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6101")]
     #[arg(value_parser = Address::of_target)]
     pub target: Vec<Address>,
-    /// Only check that the file can be imported; no cluster is asked
-    #[arg(long, conflicts_with_all = ["from", "release_deadlines", "into_existing"])]
+    /// Only check the file, or with --scan the server, and list all keys that cannot be imported; no cluster is asked
+    #[arg(long, conflicts_with_all = ["release_deadlines", "into_existing"])]
     pub check: bool,
     /// Write into a cluster that has keys already; imported keys take the place of theirs
     #[arg(long)]
@@ -80,10 +87,11 @@ struct Summary {
     keys: u64,
     /// Keys of a file that were left out, because their deadline has passed.
     expired: u64,
+    unsupported: Unsupported,
     libraries: u64,
     /// Commands that followed a server's snapshot, or stood in append-only files.
     changes: u64,
-    /// Keys that got their deadline back.
+    /// Keys and fields that got their deadline back.
     deadlines: u64,
     imported: bool,
     seconds: f64,
@@ -92,47 +100,27 @@ struct Summary {
 /// Runs `ringraft import`. When it succeeds, all data is on the disks of a majority.
 ///
 /// # Errors
-/// [`Exit::Usage`](tool::terminal::exit::Exit::Usage): the source cannot be opened or refuses the login, or the target has keys.
-/// [`Exit::Corruption`](tool::terminal::exit::Exit::Corruption): the RDB data is damaged. [`Exit::Failed`](tool::terminal::exit::Exit::Failed): a key or a
-/// command is not supported. [`Exit::Unavailable`](tool::terminal::exit::Exit::Unavailable) and [`Exit::Timeout`](tool::terminal::exit::Exit::Timeout): a
+/// [`Exit::Usage`]: the source cannot be opened or refuses the login, or the target has keys.
+/// [`Exit::Corruption`]: the RDB data is damaged. [`Exit::Failed`]: a key or a
+/// command is not supported. [`Exit::Unavailable`] and [`Exit::Timeout`]: a
 /// side does not answer.
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let begun = Instant::now();
-    let server = args.from.as_ref().map(|url| Server::new(url, args)).transpose()?;
+    let server = args.from.as_ref().map(|url| Server::new(url, args.flags())).transpose()?;
     let source = args.file.as_deref().map(Source::find).transpose()?;
-    let mut summary = Summary::default();
-    // A pipe can be read only once, and is checked as it is imported.
-    if let Some(source) = source.as_ref().filter(|source| args.check || source.can_be_checked()) {
-        summary = check(source, SlotMap::new(1), false)?;
+    if args.check && server.is_some() && !args.scan {
+        return Err(Failure::usage("--check reads a server only with --scan"));
     }
-    if !args.check {
-        let targets = status::resolve(&args.target)?;
-        let (map, keys) = restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
-        // Whether this cluster can take the commands is known only once its groups and keys are.
-        if let Some(source) =
-            source.as_ref().filter(|_| summary.changes > 0 && (map.groups() > 1 || keys > 0))
-        {
-            check(source, map, keys > 0)?;
-        }
-        let name = server
-            .as_ref()
-            .map(Server::to_string)
-            .or(args.file.as_ref().map(|path| path.display().to_string()));
-        let mut target = Replayer::new(Writer::new(&targets), map, name.unwrap_or_default());
-        summary = Summary { imported: true, ..Summary::default() };
-        match (&server, &source) {
-            (Some(server), _) => follow::run(server, args.into_existing, &mut target, &mut summary)?,
-            (None, Some(source)) => import(source, &mut target, &mut summary, keys > 0)?,
-            (None, None) => summary.deadlines = deadlines::release(&mut target)?,
-        }
-    }
+    let job = Job { args, server, source };
+    let mut summary = if args.check { job.check(any_target())? } else { job.import()? };
     summary.seconds = begun.elapsed().as_secs_f64();
     if args.json {
         return output::print_json(&summary);
     }
-    let Summary { keys, expired, libraries, changes, deadlines, imported, seconds } = summary;
+    let Summary { keys, expired, unsupported, libraries, changes, deadlines, imported, seconds } = summary;
     let more = [
         (expired, "expired keys left out"),
+        (unsupported.count(), "unsupported keys left out"),
         (libraries, "libraries"),
         (changes, "changes"),
         (deadlines, "deadlines released"),
@@ -150,33 +138,98 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     ))
 }
 
-/// Reads all of `source` as for a cluster with these groups, and writes nothing.
-fn check(source: &Source, map: SlotMap, refuses_commands: bool) -> Result<Summary, Failure> {
-    let mut summary = Summary::default();
-    Pass {
-        sink: Sink { map, target: None },
-        summary: &mut summary,
-        holds_deadlines: false,
-        refuses_commands,
+impl ImportArgs {
+    fn flags(&self) -> Flags<'_> {
+        Flags {
+            flag: "--from",
+            password_file: self.from_password_file.as_deref(),
+            ca: Some(&*self.from_tls_ca).filter(|path| path.as_os_str() != DEFAULT_AUTHORITIES),
+            name: self.from_tls_name.as_ref(),
+            cert: self.from_tls_cert.as_deref(),
+            key: self.from_tls_key.as_deref(),
+        }
     }
-    .read(source)?;
-    Ok(summary)
 }
 
-fn import(
-    source: &Source,
-    target: &mut Replayer<'_>,
-    summary: &mut Summary,
-    refuses_commands: bool,
-) -> Result<(), Failure> {
-    let mut pass = Pass { sink: Sink::of(target), summary, holds_deadlines: false, refuses_commands };
-    let (outcome, holds_deadlines) = (pass.read(source), pass.holds_deadlines);
-    match target.finish(outcome) {
-        outcome if !holds_deadlines => outcome,
-        Err(failure) if failure.exit == tool::terminal::exit::Exit::Timeout => {
-            eprintln!("ringraft: deadlines are still held: run `ringraft import --release-deadlines`");
-            Err(failure)
+/// The cluster that takes the most.
+fn any_target() -> Target {
+    Target { map: SlotMap::new(1), keys: 0, level: Level::NEWEST }
+}
+
+/// An import from a server or from files. With neither, it only releases deadlines.
+struct Job<'a> {
+    args: &'a ImportArgs,
+    server: Option<Server>,
+    source: Option<Source>,
+}
+
+impl Job<'_> {
+    /// Reads all data as for this cluster, and writes nothing.
+    fn check(&self, Target { map, keys, level }: Target) -> Result<Summary, Failure> {
+        let handling = match (self.args.skip_unsupported, self.args.check) {
+            (false, _) => Handling::List,
+            (true, true) => Handling::Skip,
+            (true, false) => Handling::SkipSilently,
+        };
+        let mut sink = Sink::new(
+            map,
+            level,
+            None,
+            Summary { unsupported: Unsupported::new(handling), ..Summary::default() },
+        );
+        self.read(&mut sink, keys > 0).map(|()| sink.summary)
+    }
+
+    fn import(&self) -> Result<Summary, Failure> {
+        let args = self.args;
+        // A pipe can be read only once, and is checked as it is imported.
+        let can_be_checked = self.source.as_ref().is_some_and(Source::can_be_checked);
+        let checked = can_be_checked.then(|| self.check(any_target())).transpose()?;
+        let targets = status::resolve(&args.target)?;
+        let cluster @ Target { map, keys, level } =
+            restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
+        // Whether this cluster can take the data is known only once its level, its groups and its keys are.
+        if checked
+            .is_some_and(|found| level < Level::NEWEST || found.changes > 0 && (map.groups() > 1 || keys > 0))
+        {
+            self.check(cluster)?;
         }
-        outcome => outcome.and(deadlines::release(target).map(|released| summary.deadlines = released)),
+        let name = self
+            .server
+            .as_ref()
+            .map(Server::to_string)
+            .or(args.file.as_ref().map(|path| path.display().to_string()));
+        let mut target = Replayer::new(Writer::new(&targets), map, name.unwrap_or_default());
+        let unsupported =
+            Unsupported::new(if args.skip_unsupported { Handling::Skip } else { Handling::Refuse });
+        let mut sink = Sink::new(
+            map,
+            level,
+            Some(&mut target),
+            Summary { imported: true, unsupported, ..Summary::default() },
+        );
+        if let Some(server) = self.server.as_ref().filter(|_| !args.scan) {
+            return follow::run(server, args.into_existing, &mut sink).map(|()| sink.summary);
+        }
+        (sink.holds_deadlines, sink.has_field_deadlines) = (args.release_deadlines, args.release_deadlines);
+        match self.read(&mut sink, keys > 0) {
+            outcome if !sink.holds_deadlines => outcome?,
+            Err(failure) if failure.exit == Exit::Timeout => {
+                eprintln!("ringraft: deadlines are still held: run `ringraft import --release-deadlines`");
+                return Err(failure);
+            }
+            outcome => outcome.and(sink.release_deadlines())?,
+        }
+        Ok(sink.summary)
+    }
+
+    /// Scans the server, or reads the files.
+    fn read(&self, sink: &mut Sink<'_, '_>, refuses_commands: bool) -> Result<(), Failure> {
+        let outcome = match (&self.server, &self.source) {
+            (Some(server), _) => scan::run(server, sink),
+            (None, Some(source)) => Pass { sink, refuses_commands }.read(source),
+            (None, None) => Ok(()),
+        };
+        sink.finish(outcome)
     }
 }

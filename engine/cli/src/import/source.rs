@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::arguments::places::folder;
+use crate::process::streams;
 use node::base::address::without_login;
 use tool::terminal::exit::Failure;
 
@@ -41,7 +43,11 @@ impl Source {
                 return Ok(Source { files: listed, is_listed: true });
             }
         }
-        if [".incr.aof", ".base.aof", ".base.rdb"].iter().any(|end| text.ends_with(end)) && path.exists() {
+        if [".incr.aof", ".base.aof", ".base.rdb"]
+            .iter()
+            .any(|end| text.trim_end_matches(".gz").ends_with(end))
+            && path.exists()
+        {
             return Err(only_a_part(&text));
         }
         Ok(Source { files: vec![path.to_owned()], is_listed: false })
@@ -97,7 +103,7 @@ impl Source {
 
     /// Whether the source can be read twice, which a pipe cannot.
     pub(super) fn can_be_checked(&self) -> bool {
-        self.files.iter().all(|path| path.is_file() || !path.exists())
+        self.files.iter().all(|path| !streams::is_standard(path) && (path.is_file() || !path.exists()))
     }
 }
 
@@ -107,10 +113,6 @@ pub(super) fn only_a_part(name: &str) -> Failure {
         "{name} is one file of an append-only directory, and lacks the writes in the others: import the whole directory with \
          its manifest, or have Redis load it and SAVE"
     ))
-}
-
-fn folder(file: &Path) -> &Path {
-    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn is_manifest(path: &Path) -> bool {

@@ -3,4 +3,6 @@
 pub mod logging;
 pub mod progress;
 pub mod ready;
+pub(crate) mod scratch;
 pub mod signals;
+pub(crate) mod streams;

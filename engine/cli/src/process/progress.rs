@@ -89,9 +89,19 @@ pub struct Amount {
 impl Amount {
     /// An empty bar with the label `doing`.
     pub fn new(doing: &'static str) -> Amount {
+        Amount::styled(
+            doing,
+            "{prefix:>10} [{bar:40}] {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}",
+        )
+    }
+
+    /// The same, counting keys in the place of bytes.
+    pub(crate) fn of_keys(doing: &'static str) -> Amount {
+        Amount::styled(doing, "{prefix:>10} [{bar:40}] {human_pos} of {human_len} keys")
+    }
+
+    fn styled(doing: &'static str, template: &str) -> Amount {
         let bar = ProgressBar::new(0).with_prefix(doing);
-        let template =
-            "{prefix:>10} [{bar:40}] {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}";
         let style = ProgressStyle::with_template(template).expect("a correct template");
         bar.set_style(style.progress_chars("=> "));
         Amount { bar }
@@ -113,6 +123,11 @@ impl Amount {
         self.bar.inc(bytes);
     }
 
+    /// Counts the bytes that are read from `input` as done.
+    pub(crate) fn counting<R: std::io::Read>(&self, input: R) -> impl std::io::Read + use<R> {
+        Counting { input, bar: self.bar.clone(), unshown: 0 }
+    }
+
     /// The current position and total, for [`Amount::back_to`].
     pub fn mark(&self) -> (u64, u64) {
         (self.bar.position(), self.bar.length().unwrap_or_default())
@@ -132,6 +147,22 @@ impl Amount {
     /// Takes the bar away.
     pub fn clear(&self) {
         self.bar.finish_and_clear();
+    }
+}
+
+/// An input that moves a bar, in steps so that small reads stay cheap.
+struct Counting<R> {
+    input: R,
+    bar: ProgressBar,
+    unshown: u64,
+}
+
+impl<R: std::io::Read> std::io::Read for Counting<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        if self.unshown >= 64 << 10 {
+            self.bar.inc(std::mem::take(&mut self.unshown));
+        }
+        self.input.read(buffer).inspect(|len| self.unshown += *len as u64)
     }
 }
 

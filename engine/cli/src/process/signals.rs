@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-const ENDING: [i32; 2] = [SIGINT, SIGTERM];
+pub(super) const ENDING: [i32; 2] = [SIGINT, SIGTERM];
 
 /// A flag that the first SIGINT or SIGTERM raises. A second one ends the process as if nothing were registered.
 ///

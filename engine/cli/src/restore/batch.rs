@@ -10,6 +10,8 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// An encoded request.
 struct Request {
+    /// Its place in the batch when it was added.
+    number: usize,
     slot: u16,
     request: Vec<u8>,
 }
@@ -50,7 +52,7 @@ impl Batch {
     /// Adds a request that may be applied twice. Returns whether the batch is full.
     pub(super) fn add_request(&mut self, slot: u16, request: Vec<u8>) -> bool {
         self.bytes += request.len();
-        self.left.push(Request { slot, request });
+        self.left.push(Request { number: self.left.len(), slot, request });
         self.left.len() >= BATCH_KEYS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
 
@@ -62,6 +64,11 @@ impl Batch {
     /// The hash slot of the key at a place.
     pub(crate) fn slot(&self, place: usize) -> u16 {
         self.left[place].slot
+    }
+
+    /// The place that the request at `place` had when it was added.
+    pub(super) fn number(&self, place: usize) -> usize {
+        self.left[place].number
     }
 
     /// The requests at these places, in this order.

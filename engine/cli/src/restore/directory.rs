@@ -9,7 +9,8 @@ use serde_json::json;
 use tool::terminal::exit::Failure;
 use tool::terminal::output;
 
-use super::RestoreArgs;
+use super::{Part, RestoreArgs};
+use crate::backup::{archive, setup};
 
 #[derive(Debug, Args)]
 pub(crate) struct DirectoryArgs {
@@ -23,18 +24,28 @@ pub(crate) struct DirectoryArgs {
     /// That node's shards
     #[arg(long, requires = "data", default_value_t = 1)]
     shards: u32,
+    /// Restore only this part of the backup
+    #[arg(long, value_name = "PART", conflicts_with = "data")]
+    only: Option<Part>,
 }
 
 /// Runs `ringraft restore`.
 pub(crate) fn run(
     args: &RestoreArgs,
-    DirectoryArgs { data, node, shards }: DirectoryArgs,
+    DirectoryArgs { data, node, shards, only }: DirectoryArgs,
 ) -> Result<(), Failure> {
-    let Some(data) = data else { return super::run(args) };
+    let Some(data) = data else { return super::run_part(args, only) };
     if let Some(why) = crate::arguments::places::doubt(&data) {
         return Err(Failure::usage(format!("a data directory is on this machine, and --data {why}")));
     }
-    restore(Source::open(&args.from)?, args, Some((data, node, shards)))
+    let (dir, _unpacked) = archive::directory_of(&args.from)?;
+    let source = Source::open(&dir)?;
+    if source.machine.is_none() && setup::read(&dir)?.is_some_and(|saved| !saved.is_empty()) {
+        eprintln!(
+            "ringraft: once the node runs, `ringraft restore --only setup` brings back the users and settings"
+        );
+    }
+    restore(source, args, Some((data, node, shards)))
 }
 
 /// Checks a source, and makes the directory of a node with its number of shards.

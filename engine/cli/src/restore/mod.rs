@@ -22,13 +22,16 @@ use redis::rdb::Rebuild;
 use serde::Serialize;
 
 use crate::arguments::settings::Address;
+use crate::backup::{archive, setup};
 use crate::cluster::status;
-use crate::inspect::snapshot::values::ValueParts;
+use crate::link::encoded;
 use crate::process::progress::Amount;
 use load::routes::owners;
+use net::level::{Feature, Level};
 use node::backup::source::Source;
 use replayer::Replayer;
 use server::kv::{SavedKey, SlotMap};
+use server::saves::ValueParts;
 use source::Content;
 use tool::connection::client::{Client, ClientError};
 use tool::connection::resp::Reply;
@@ -37,7 +40,7 @@ use tool::terminal::output;
 use tool::terminal::quantity::grouped;
 use writer::Writer;
 
-/// The groups that are restored at a time. Each holds a batch, one value and a megabyte of each file in memory.
+/// The groups that are restored at a time. Each holds a batch and some megabytes in memory.
 const WORKERS_MAX: usize = 4;
 /// How long the target may take to find its leaders, and later to count its keys.
 const TARGET_WAIT: Duration = Duration::from_secs(30);
@@ -47,15 +50,20 @@ const COUNT_WAIT: Duration = Duration::from_secs(10);
 const COUNTED_BYTES_PER_SECOND: u64 = 1 << 20;
 /// The interval between two counts. A node takes more frequent requests for load, and then counts slowly.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a new cluster may take to raise its feature level.
+const LEVEL_WAIT: Duration = Duration::from_secs(3);
 /// The interval between two attempts to reach the target.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// A node answers within its deadline of 2 s, or not at all.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
+pub(super) const FIELD_DEADLINES: Feature =
+    Feature { what: "a hash field with a time to live", needs: Level(3) };
+
 /// Flags of `ringraft restore`.
 #[derive(Debug, Clone, Args)]
 pub struct RestoreArgs {
-    /// The directory that `ringraft backup` wrote; or the data directory of a stopped node, for when a majority is lost
+    /// The directory that `ringraft backup` wrote, its archive, or - for standard input; or the data directory of a stopped node, for when a majority is lost
     #[arg(long, value_name = "DIR")]
     pub from: PathBuf,
     /// Client addresses of some nodes; the others are found through them
@@ -73,6 +81,15 @@ pub struct RestoreArgs {
     pub json: bool,
 }
 
+/// A part of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    /// Keys, functions and scripts
+    Data,
+    /// Users and settings
+    Setup,
+}
+
 #[derive(Serialize)]
 struct Summary<'a> {
     cluster: &'a str,
@@ -82,6 +99,7 @@ struct Summary<'a> {
     /// The bytes of keys and values.
     bytes: u64,
     libraries: usize,
+    scripts: usize,
     restored: bool,
     seconds: f64,
 }
@@ -98,23 +116,60 @@ struct Summary<'a> {
 /// [`Exit::Failed`](tool::terminal::exit::Exit::Failed): the target refuses a key, or has another number of keys at the
 /// end. After the last three some keys may be written: run it again with `--into-existing` to continue.
 pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
+    run_part(args, None)
+}
+
+fn run_part(args: &RestoreArgs, only: Option<Part>) -> Result<(), Failure> {
     let begun = Instant::now();
-    let source = Source::open(&args.from)?;
+    let (dir, _unpacked) = archive::directory_of(&args.from)?;
+    let source = Source::open(&dir)?;
     if source.machine.is_some() {
         return directory::restore(source, args, None);
     }
+    let (has_data, has_setup) = (only != Some(Part::Setup), only != Some(Part::Data));
+    let saved = if has_setup { setup::read(&dir)? } else { None };
+    if has_setup && saved.is_none() {
+        let lack = format!("{} holds no users and no settings", args.from.display());
+        if !has_data {
+            return Err(Failure::usage(lack));
+        }
+        eprintln!("ringraft: {lack}");
+    }
     let checked = Amount::new("checked");
-    let content = source::verify(&source, &checked)?;
+    let content = if has_data { source::verify(&source, &checked)? } else { Content::default() };
     checked.clear();
     if !args.check {
         let targets = status::resolve(&args.target)?;
-        restore(&source, &content, &targets, args.into_existing)?;
+        let target = open_target(&targets, args.into_existing || !has_data)?;
+        let missing = setup::missing(&saved.unwrap_or_default(), &targets, target.level);
+        let missing = match missing {
+            Err(Failure { exit: tool::terminal::exit::Exit::Failed, error }) if has_data => {
+                eprintln!(
+                    "ringraft: warning: users and settings are left out, and `--only setup` restores them later: {error:#}"
+                );
+                Vec::new()
+            }
+            missing => missing?,
+        };
+        if has_data {
+            restore(&source, &content, &targets, target)?;
+        }
+        // They come last, because a password or a limit on memory could stop the keys.
+        setup::add(&missing, &targets)?;
     }
     report(&source, &content, args, begun.elapsed())
 }
 
-/// Waits for the target's leaders. Returns its slot map and its number of keys.
-pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result<(SlotMap, u64), Failure> {
+/// A cluster before data is written into it.
+#[derive(Clone, Copy)]
+pub(super) struct Target {
+    pub(super) map: SlotMap,
+    pub(super) keys: u64,
+    pub(super) level: Level,
+}
+
+/// Waits for the target's leaders.
+pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result<Target, Failure> {
     status::fetch(targets)?; // an unreachable target is a different error than a missing leader
     let status = status::wait_for_leaders(targets, TARGET_WAIT, || false)?;
     if let Some(machine) = status::machine(targets)? {
@@ -131,19 +186,36 @@ pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result
             "the target has {keys} keys: give one that is empty, or --into-existing to write over what it has"
         )));
     }
-    Ok((SlotMap::new(groups), before))
+    Ok(Target { map: SlotMap::new(groups), keys: before, level: settled_level(targets)? })
+}
+
+/// The target's feature level. A cluster that has just formed gets time to reach the newest.
+fn settled_level(targets: &[SocketAddr]) -> Result<Level, Failure> {
+    let deadline = Instant::now() + LEVEL_WAIT;
+    loop {
+        let status = status::fetch(targets)?;
+        let may_rise = status.supports.iter().any(|support| support.level > status.level);
+        if !may_rise || Instant::now() >= deadline {
+            return Ok(Level(status.level));
+        }
+        thread::sleep(ASK_INTERVAL);
+    }
 }
 
 fn restore(
     source: &Source,
     content: &Content,
     targets: &[SocketAddr],
-    into_existing: bool,
+    Target { map, keys: before, level }: Target,
 ) -> Result<(), Failure> {
-    let (map, before) = open_target(targets, into_existing)?;
+    if content.expiring_hashes > 0 {
+        FIELD_DEADLINES.allowed_at(level).map_err(Failure::failed)?;
+    }
     let mut target = Replayer::new(Writer::new(targets), map, source.cluster.clone());
-    let loaded = content.libraries.values().try_for_each(|code| target.add_library(code));
+    let loaded = content.code.libraries.values().try_for_each(|code| target.add_library(code));
     target.finish(loaded)?;
+    let scripts = content.code.scripts.iter().map(|text| (0, encoded(&[b"SCRIPT", b"LOAD", text])));
+    target.writer.ask_all(scripts, |_, reply| matches!(reply, Reply::Bulk(_)))?;
     write_all(source, content, targets, map)?;
     let written_at = Instant::now();
     loop {
@@ -278,7 +350,8 @@ fn report(source: &Source, content: &Content, args: &RestoreArgs, took: Duration
         files: source.groups.iter().map(|group| group.files.len()).sum(),
         keys: content.keys,
         bytes: content.bytes,
-        libraries: content.libraries.len(),
+        libraries: content.code.libraries.len(),
+        scripts: content.code.scripts.len(),
         restored: !args.check,
         seconds: took.as_secs_f64(),
     };

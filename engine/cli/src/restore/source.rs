@@ -1,15 +1,14 @@
 //! A backup or a stopped node as a source of keys and values, each once.
 
 use node::backup::source::{Source, SourceGroup};
-use node::backup::{BackupError, open_file, verify_file};
-use runtime::{ReadDisk, ReadFile};
-use snapshot::{Merge, SnapshotError};
+use node::backup::verify_file;
+use redis::rdb::Element;
 
 use super::newer::Newer;
-use crate::inspect::snapshot::values::{Libraries, ValueParts, Visit, each_value};
 use crate::process::progress::Amount;
-use server::kv::{SavedKey, SavedKeys, key_slot};
-use tool::terminal::exit::{Exit, Failure};
+use server::kv::SavedKey;
+use server::saves::{Code, ValueParts, Visit, each_entry, each_value};
+use tool::terminal::exit::Failure;
 
 /// The totals of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,17 +16,19 @@ pub(crate) struct Content {
     pub(crate) keys: u64,
     /// The bytes of keys and values.
     pub(crate) bytes: u64,
-    /// Keys that have a deadline.
+    /// Keys that have a deadline, or a field with one.
     pub(super) expiring: u64,
-    /// The function libraries of all groups.
-    pub(super) libraries: Libraries,
+    /// Hashes that have a field with a deadline.
+    pub(crate) expiring_hashes: u64,
+    /// The libraries and scripts of all groups.
+    pub(crate) code: Code,
 }
 
 /// Checks every byte of every file, that each is the listed file, and that the files hold only valid keys and
 /// values of their own groups.
 ///
 /// # Errors
-/// [`Exit::Corruption`], with the file and the place in it, at the first damage. [`Exit::Failed`]: the disk does not answer.
+/// `Corruption`, with the file and the place in it, at the first damage. `Failed`: the disk does not answer.
 pub(crate) fn verify(source: &Source, amount: &Amount) -> Result<Content, Failure> {
     amount.more(source.groups.iter().flat_map(|group| &group.files).map(|(_, file)| file.bytes).sum());
     let mut content = Content::default();
@@ -36,32 +37,37 @@ pub(crate) fn verify(source: &Source, amount: &Amount) -> Result<Content, Failur
             verify_file(path, reference)?;
             amount.done(reference.bytes);
         }
-        let libraries = each_key(group, |saved, parts| {
+        let code = each_key(group, |saved, parts| {
+            let mut has_deadlines = false;
             content.keys += 1;
-            content.expiring += u64::from(saved.expires.is_some());
             content.bytes += saved.key.len() as u64;
-            parts.each_element(saved, &mut |element| {
+            parts.each_element::<Failure>(saved, &mut |element| {
+                has_deadlines |= matches!(element, Element::Field(.., Some(_)));
                 content.bytes += element.bytes() as u64;
                 Ok(())
-            })
+            })?;
+            content.expiring += u64::from(saved.expires.is_some() || has_deadlines);
+            content.expiring_hashes += u64::from(has_deadlines);
+            Ok(())
         })?;
-        content.libraries.extend(libraries);
+        content.code.libraries.extend(code.libraries);
+        content.code.scripts.extend(code.scripts);
     }
     Ok(content)
 }
 
-/// Hands out each key once, with its value, and returns the group's libraries. Memory holds a megabyte of each
-/// file, one value, and what its log may change.
+/// Hands out each key once, with its value, and returns the group's code. Memory holds a megabyte of each
+/// file, a few of one value, and what its log may change.
 ///
 /// # Errors
 /// As for [`verify`], and what `take` says.
 pub(crate) fn each_key(
     group: &SourceGroup,
     mut take: impl FnMut(SavedKey<'_>, &ValueParts) -> Result<(), Failure>,
-) -> Result<Libraries, Failure> {
+) -> Result<Code, Failure> {
     let is_live = |saved: &SavedKey<'_>| saved.is_live || runtime::mutant!("restore.deleted_keys_come_back");
     let Some(mut newer) = Newer::of(group)? else {
-        let pass = |visit: &mut Visit<'_>| each_entry(group, |_, key, value| visit(key, value));
+        let pass = |visit: &mut Visit<'_, Failure>| each_entry(group, |_, key, value| visit(key, value));
         return each_value(pass, is_live, take);
     };
     each_entry(group, |saved, key, value| match newer.takes(saved, key, value)? {
@@ -70,36 +76,4 @@ pub(crate) fn each_key(
     })?;
     let entries = newer.into_entries(group)?;
     each_value(|visit| entries.iter().try_for_each(|(key, value)| visit(key, value)), is_live, take)
-}
-
-/// Visits the entries of the group's files, each with its decoded key if it is one.
-fn each_entry(
-    group: &SourceGroup,
-    mut visit: impl FnMut(Option<SavedKey<'_>>, &[u8], &[u8]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut keys = SavedKeys::default();
-    let mut scans = Vec::new();
-    for (path, reference) in &group.files {
-        scans.push(ReadDisk::answer(open_file(path, reference)?.scan()).map_err(failure)?);
-    }
-    let mut merge: Merge<ReadFile> = ReadDisk::answer(Merge::new(scans)).map_err(failure)?;
-    while let Some(item) = ReadDisk::answer(merge.peek()).map_err(failure)? {
-        let odd = |what: &dyn std::fmt::Display| corrupt(format!("{}: {what}", group.dir.display()));
-        let saved = keys.read(item.key, item.value).map_err(|error| odd(&error))?;
-        let slot = saved.map_or(group.slots[0].0, |saved| key_slot(saved.key));
-        if !group.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)) {
-            return Err(odd(&format!("a key of slot {slot}, which is not of group {}", group.id)));
-        }
-        visit(saved, item.key, item.value)?;
-        merge.pass();
-    }
-    Ok(())
-}
-
-fn failure(error: SnapshotError) -> Failure {
-    BackupError::from(error).into()
-}
-
-fn corrupt(what: String) -> Failure {
-    Failure::new(Exit::Corruption, anyhow::anyhow!(what))
 }

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::batch::{Answer, Batch, answer};
+use crate::link::encoded;
 use load::routes::{moved, owners};
 use server::kv::{SLOT_COUNT, SavedKey, key_slot};
 use tool::connection::client::{Client, ClientError};
-use tool::connection::resp::{self, Reply};
+use tool::connection::resp::Reply;
 use tool::terminal::exit::Failure;
 
 /// The timeout for connecting and for CLUSTER SLOTS, which a node answers at once.
@@ -21,6 +22,9 @@ const REPEAT_FOR: Duration = Duration::from_secs(60);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long an unreachable node is avoided.
 const PASS_BY: Duration = Duration::from_secs(2);
+
+/// Judges the reply to the request with a [number](Batch::number).
+type Judge<'j> = dyn FnMut(usize, Reply<'_>) -> Answer + 'j;
 
 /// Writes into one cluster over connections of its own.
 pub(crate) struct Writer<'a> {
@@ -62,9 +66,7 @@ impl<'a> Writer<'a> {
 
     /// Adds a command whose first argument is its key.
     pub(super) fn command(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
-        let mut request = Vec::new();
-        resp::encode(&mut request, words);
-        self.request(key_slot(words[1]), request)
+        self.request(key_slot(words[1]), encoded(words))
     }
 
     /// Forgets the requests that are not acknowledged.
@@ -79,15 +81,39 @@ impl<'a> Writer<'a> {
         words: &[&[u8]],
         read: fn(Reply<'_>) -> Option<T>,
     ) -> Result<T, Failure> {
-        self.flush()?;
-        let (mut request, mut result) = (Vec::new(), None);
-        resp::encode(&mut request, words);
-        self.batch.add_request(slot, request);
-        self.flush_by(&mut |reply| {
+        let mut result = None;
+        self.ask_all([(slot, encoded(words))], |_, reply| {
             result = read(reply);
-            if result.is_some() { Answer::Stored } else { answer(reply) }
+            result.is_some()
         })?;
         result.ok_or_else(|| Failure::failed(format!("{} has an unexpected reply", words[0].escape_ascii())))
+    }
+
+    /// Sends encoded requests to the owners of their slots, each until `take` accepts its reply. `take` also gets the request's
+    /// index, and sees no error that a repetition cures.
+    pub(crate) fn ask_all(
+        &mut self,
+        requests: impl IntoIterator<Item = (u16, Vec<u8>)>,
+        mut take: impl FnMut(usize, Reply<'_>) -> bool,
+    ) -> Result<(), Failure> {
+        self.flush()?;
+        let (mut requests, mut first) = (requests.into_iter().peekable(), 0);
+        while let Some((slot, request)) = requests.next() {
+            if self.batch.add_request(slot, request) || requests.peek().is_none() {
+                let count = self.batch.len();
+                self.flush_by(&mut |number, reply| match matches!(reply, Reply::Error(_))
+                    .then(|| answer(reply))
+                {
+                    Some(again @ Answer::Again(_)) => again,
+                    _ if take(first + number, reply) => Answer::Stored,
+                    refusal => {
+                        refusal.unwrap_or_else(|| Answer::Refused("the reply is unexpected".to_owned()))
+                    }
+                })?;
+                first += count;
+            }
+        }
+        Ok(())
     }
 
     /// Returns once all keys are acknowledged, which means: on the disks of a majority.
@@ -96,10 +122,10 @@ impl<'a> Writer<'a> {
     /// [`Exit::Timeout`](tool::terminal::exit::Exit::Timeout): no progress for a minute.
     /// [`Exit::Failed`](tool::terminal::exit::Exit::Failed): the cluster refuses a key, and says why.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
-        self.flush_by(&mut answer)
+        self.flush_by(&mut |_, reply| answer(reply))
     }
 
-    fn flush_by(&mut self, judge: &mut dyn FnMut(Reply<'_>) -> Answer) -> Result<(), Failure> {
+    fn flush_by(&mut self, judge: &mut Judge<'_>) -> Result<(), Failure> {
         let mut deadline = Instant::now() + REPEAT_FOR;
         while self.batch.len() > 0 {
             let before = self.batch.len();
@@ -117,7 +143,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends the batch, and keeps the requests that are not acknowledged. `Some`: the reason why any are left.
-    fn write_once(&mut self, judge: &mut dyn FnMut(Reply<'_>) -> Answer) -> Result<Option<String>, Failure> {
+    fn write_once(&mut self, judge: &mut Judge<'_>) -> Result<Option<String>, Failure> {
         let mut parts: BTreeMap<SocketAddr, Vec<usize>> = BTreeMap::new();
         for place in 0..self.batch.len() {
             let address = self.address_of(self.batch.slot(place));
@@ -135,14 +161,15 @@ impl<'a> Writer<'a> {
         let (mut stored, mut refused) = (vec![false; self.batch.len()], None);
         for (address, places, mut client) in sent {
             let mut news = Vec::new();
-            let outcome = client.replies(places.len(), |at, reply| match judge(reply) {
-                Answer::Stored => stored[places[at]] = true,
-                Answer::Again(text) => {
-                    news.extend(moved(text.as_bytes(), address));
-                    why = Some(format!("{address}: {text}"));
-                }
-                Answer::Refused(text) => refused = Some(format!("{address}: {text}")),
-            });
+            let outcome =
+                client.replies(places.len(), |at, reply| match judge(self.batch.number(places[at]), reply) {
+                    Answer::Stored => stored[places[at]] = true,
+                    Answer::Again(text) => {
+                        news.extend(moved(text.as_bytes(), address));
+                        why = Some(format!("{address}: {text}"));
+                    }
+                    Answer::Refused(text) => refused = Some(format!("{address}: {text}")),
+                });
             match outcome {
                 Ok(()) => drop(self.links.insert(address, client)),
                 Err(error) => why = Some(self.failed(address, &error)),

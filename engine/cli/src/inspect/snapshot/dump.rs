@@ -9,9 +9,9 @@ use serde::Serialize;
 use snapshot::Merge;
 
 use super::files::{Files, Found, State, failure, missing};
-use super::values::{ValueParts, Visit, each_value};
 use crate::inspect::stopped::{Of, Stopped};
 use server::kv::{SavedKey, SavedKeys, key_slot};
+use server::saves::{ValueParts, Visit, each_value};
 use tool::terminal::exit::Failure;
 use tool::terminal::output;
 
@@ -90,7 +90,7 @@ impl Line {
             value_bytes: 0,
             ..Line::raw(group, key, value, values && is_string)
         };
-        parts.each_element(saved, &mut |element| {
+        parts.each_element::<Failure>(saved, &mut |element| {
             line.value_bytes += element.bytes();
             line.elements.extend((values && !is_string).then(|| words(element)));
             Ok(())
@@ -137,7 +137,7 @@ impl DumpArgs {
             true => Line { kind, ..Line::raw(group, key, value, self.values) }.show(self.of.json),
             false => Ok(()),
         };
-        let pass = |visit: &mut Visit<'_>| {
+        let pass = |visit: &mut Visit<'_, Failure>| {
             let mut keys = SavedKeys::default();
             passes += 1;
             each_entry(files, &mut |key, value| match passes == 1 && keys.read(key, value).is_err() {
@@ -145,17 +145,17 @@ impl DumpArgs {
                 false => visit(key, value),
             })
         };
-        let libraries = each_value(
+        let code = each_value(
             pass,
             |saved| saved.is_live && is_wanted(saved.key),
             |saved, parts| Line::of(group, saved, parts, self.values)?.show(self.of.json),
         )?;
-        libraries.iter().try_for_each(|(name, code)| show_raw("library", name, code))
+        code.libraries.iter().try_for_each(|(name, code)| show_raw("library", name, code))
     }
 }
 
 /// Visits the merged entries of `files`, which are given newest first.
-fn each_entry(files: &[&Found], visit: &mut Visit<'_>) -> Result<(), Failure> {
+fn each_entry(files: &[&Found], visit: &mut Visit<'_, Failure>) -> Result<(), Failure> {
     let mut scans = Vec::new();
     for found in files {
         if found.state == State::Missing {

@@ -4,7 +4,6 @@ mod dump;
 mod files;
 mod ls;
 mod take;
-pub(crate) mod values;
 mod verify;
 
 use clap::{Args, Subcommand};

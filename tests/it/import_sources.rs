@@ -1,0 +1,138 @@
+//! `ringraft import` from Redis 8 and Valkey 9, from packed files and without PSYNC, and the keys that cannot come.
+
+use std::time::Instant;
+
+use ringraft_tests::released::SECOND;
+use testkit::client::Value;
+use testkit::poll;
+use testkit::process::{Cluster, Options, REDIS_8, Redis, Share, VALKEY_9, data_dir};
+
+use super::backups::{refused, start, succeeded};
+use super::import::{
+    NOT_REPLICATED, PATIENCE, assert_exits, assert_same, await_following, await_words, call, connect,
+    contents, fill_field_deadlines, fill_types, follow, lines, repeated, saved, shell, tool,
+};
+
+pub fn one_node(groups: u32) -> Cluster {
+    start(Options { nodes: 1, groups: Some(groups), ..Options::default() })
+}
+
+#[test]
+fn the_newer_commands_of_redis_and_valkey_are_followed() {
+    let own = [
+        (REDIS_8, "DELEX m1 IFEQ 1; XDELEX stream DELREF IDS 1 1-1; XACKDEL stream g ACKED IDS 1 2-2; XADD x IDMP p 1 * a 1;
+            XADD x IDMPAUTO p * a 2; XCFGSET x IDMP-MAXSIZE 9; XADD x ACKED MAXLEN 2 * a 3; XTRIM stream MAXLEN ~ 150 DELREF;
+            SET {b}1 ab; BITOP ONE {b}2 {b}1 {b}3; INCREX hits EX 900"),
+        (VALKEY_9, "DELIFEQ m1 1; HSETEX fresh NX EX 900 FIELDS 1 a 1"),
+    ];
+    let cluster = one_node(3);
+    for (program, own) in own {
+        let Some(redis) = Redis::start_named(program) else { return };
+        let (source, dir) = (&mut connect(redis.address()), data_dir().expect("a directory"));
+        fill_types(redis.address());
+        fill_field_deadlines(redis.address());
+        lines(source, "CONFIG SET repl-diskless-sync no");
+        let mut import = follow(&cluster, &format!("redis://{}", redis.address()), dir.path());
+        // The first deadlines pass before the import hears of them.
+        import.pause();
+        lines(
+            source,
+            "MULTI; HSETEX t PX 200 FIELDS 3 brief 1 renewed 2 kept 3; HEXPIRE t 900 GT FIELDS 1 renewed; HPERSIST t FIELDS 1 kept; EXEC",
+        );
+        lines(source, "HINCRBYFLOAT cart b 0.5; HGETEX carts EX 700 FIELDS 2 f1 none; HGETEX carts PERSIST FIELDS 1 f3; HGETDEL carts FIELDS 1 f6;
+            HEXPIRE carts 800 LT FIELDS 1 f9; MSETEX 3 m1 1 m2 2 m3 ex NX EX 600; MSETEX 1 m2 4 KEEPTTL; SET m3 5 PXAT 4000000000009 IFEQ ex");
+        lines(source, own);
+        let Value::Bulk(payload) = lines(source, "DUMP cart") else { panic!("no payload") };
+        call(source, &[b"RESTORE", b"copy", b"0", &payload]);
+        assert!(poll::until(Instant::now() + PATIENCE, || lines(source, "HLEN t") == Value::Integer(2)));
+        import.resume();
+        import.terminate();
+        assert_exits(&mut import, 0);
+        assert_same(
+            &contents(cluster.address(1), NOT_REPLICATED),
+            &contents(redis.address(), NOT_REPLICATED),
+        );
+        lines(&mut connect(cluster.address(1)), "FLUSHALL");
+    }
+}
+
+#[test]
+fn gzip_a_pipe_and_a_server_without_psync_are_read() {
+    let Some(redis) = Redis::start_named(VALKEY_9) else { return };
+    let (cluster, from) = (one_node(2), redis.address());
+    fill_types(from);
+    fill_field_deadlines(from);
+    lines(
+        &mut connect(from),
+        &format!("ACL SETUSER default -psync; MSET {}", repeated(600, |key| format!("k{key} 1"))),
+    );
+    let (dir, wanted, import) =
+        (saved(&redis), contents(from, &[]), format!("$R import --json --target {}", cluster.address(1)));
+    refused(
+        &shell(&dir, &format!("gzip -k dump.rdb; head -c 9000 dump.rdb.gz > cut.gz; {import} cut.gz")),
+        5,
+        &["cut.gz"],
+    );
+    refused(&shell(&dir, &format!("{import} --from {from}")), 2, &["--scan"]);
+    for line in
+        ["# dump.rdb.gz", "cat dump.rdb.gz | # -", "# - < dump.rdb", &format!("# --scan --from {from}")]
+    {
+        assert_eq!(succeeded(&shell(&dir, &line.replace('#', &import)))["keys"], 616, "{line}");
+        assert_same(&contents(cluster.address(1), &[]), &wanted);
+        lines(&mut connect(cluster.address(1)), "FLUSHALL; FUNCTION FLUSH");
+    }
+}
+
+#[test]
+fn keys_that_cannot_come_are_listed_and_left_out() {
+    let Some(redis) = Redis::start_named(REDIS_8) else { return };
+    let (cluster, from, source) = (one_node(1), redis.address(), &mut connect(redis.address()));
+    lines(source, "CONFIG SET repl-diskless-sync no; SET a 1; RPUSH l x");
+    let wanted = contents(from, &[]);
+    lines(source, "ARSET array 3 7 1.5 x some-longer-text; ARINSERT array y; VADD vectors VALUES 2 1 0 v");
+    call(source, &[b"SET", &[b'k'; 70_000], b"1"]);
+    call(source, &[b"RPUSH", b"long", &[1; 200_000], b"2", &vec![3; 65 << 20], b"4"]);
+    let (dir, import) = (saved(&redis), format!("$R import --json --target {}", cluster.address(1)));
+    let names = ["\"array\"", "\"vectors\"", "\"kkk", "\"long\""];
+    for line in ["dump.rdb", "--check dump.rdb", &format!("--check --scan --from {from}")] {
+        refused(
+            &shell(&dir, &format!("{import} {line}")),
+            1,
+            &[&names[..], &["4 keys", "--skip-unsupported"]].concat(),
+        );
+    }
+    let output = shell(&dir, &format!("{import} --skip-unsupported dump.rdb"));
+    refused(&output, 0, &names);
+    assert_eq!(succeeded(&output)["unsupported"], 4);
+    assert_same(&contents(cluster.address(1), &[]), &wanted);
+
+    let args = ["import", "--skip-unsupported", "--into-existing", "--from", &from.to_string()];
+    let mut import = await_following(tool(&cluster, &args, &dir));
+    lines(source, "RPUSH long 5; ARSET later 0 1; EXPIRE later 900; SET b 1; DEL b array");
+    await_words(&dir.join("import.log"), "left out: key \"later\"");
+    lines(source, "RPOPLPUSH long l");
+    assert_exits(&mut import, 1);
+    assert!(import.explain("").contains("needs the key \"long\" that is left out"));
+    assert_same(&contents(cluster.address(1), &[]), &wanted);
+}
+
+#[test]
+fn a_cluster_below_level_3_gets_nothing_of_data_with_field_deadlines() {
+    let (dir, new) = (data_dir().expect("a directory"), one_node(1));
+    let archive =
+        SECOND.small_archives().into_iter().find(|archive| !archive.is_backup()).expect("a data directory");
+    let old =
+        Cluster::start(&Options { share: Share::Beside, ..super::released::unpacked(&archive, dir.path()) })
+            .expect("it starts");
+    lines(&mut connect(new.address(1)), "SET door:plain 1; HSETEX door:cart EX 900 FIELDS 1 a 1");
+    let line = format!(
+        "$R backup --target {} --out b >&2 && $R export --json --from b --for redis --out b.rdb",
+        new.address(1)
+    );
+    succeeded(&shell(dir.path(), &line));
+    for tool in ["import b.rdb", "restore --from b"] {
+        let output = shell(dir.path(), &format!("$R {tool} --into-existing --target {}", old.address(1)));
+        refused(&output, 1, &["a hash field with a time to live needs feature level 3", "ringraft upgrade"]);
+    }
+    assert_eq!(lines(&mut connect(old.address(1)), "EXISTS door:plain"), Value::Integer(0));
+}
