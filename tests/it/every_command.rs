@@ -315,7 +315,9 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
 fn send_every_command(options: Options, elements: usize, may_refuse: bool) {
     let cluster = start(Options { groups: Some(1), share: Share::Machine, ..options });
     assert_eq!(unknown_commands(&cluster), [""; 0], "add these to every_command.txt");
-    let (Some(redis), Some(target)) = (Redis::start_named(REDIS_8), Redis::start()) else { return };
+    let (Some(redis), Some(target)) = (Redis::start_named(REDIS_8), Redis::start_named(REDIS_8)) else {
+        return;
+    };
     let (cluster, redis, target) = (&cluster, &redis, &target);
     let mut pair = Pair { cluster, redis, target, elements, width: 0, may_refuse, failures: Vec::new() };
     let (addresses, is_done) = (cluster.addresses(), AtomicBool::new(false));

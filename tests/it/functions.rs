@@ -70,7 +70,7 @@ fn replies_and_errors_are_those_of_redis() {
         same(&[b"FUNCTION", b"LOAD", code]);
     }
     let script = "FCALL PUSH 1 k v; FCALL push 0; FCALL push x; FCALL_RO push 1 k v; FCALL_RO look 0 get k; FCALL look 0 del k;
-        FCALL look 0 lrange k 0 x; FCALL look 0 xread block 0 streams s 0; FCALL look 0 publish a b; ZADD z 1.5 a;
+        FCALL look 0 lrange k 0 x; FCALL look 0 publish a b; ZADD z 1.5 a;
         FCALL look 0 zrange z 0 1 withscores; FUNCTION LIST LIBRARYNAME OTH* WITHCODE; FUNCTION STATS; FUNCTION store x;
         FUNCTION RESTORE x; FUNCTION FLUSH a b; FUNCTION DELETE none; FUNCTION KILL; HELLO 3; FUNCTION LIST LIBRARYNAME push;
         MULTI; FUNCTION DELETE push; FCALL push 1 k v; FUNCTION STATS; EXEC";

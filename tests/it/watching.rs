@@ -110,3 +110,29 @@ fn a_blocked_client_that_has_lost_its_right_takes_nothing() {
     refused(worker, "LPOP jobs", "NOPERM");
     shows(admin, "INFO stats", "acl_access_denied_key:1");
 }
+
+#[test]
+fn a_script_leaves_only_the_keys_tracked_that_it_has_read() {
+    let cluster = start(Options { groups: Some(1), ..Options::default() });
+    let [cache, writer] = &mut [2, 1].map(|node| connect(cluster.address(node)));
+    lines(
+        cache,
+        "HELLO 3; CLIENT TRACKING on; GET before; EVAL redis.call('get','read') 3 before read unread",
+    );
+    lines(writer, "SET unread 1");
+    for key in ["before", "read"] {
+        lines(writer, &format!("SET {key} 1"));
+        assert_eq!(flat(&cache.receive().expect("a push")), format!("invalidate {key}"));
+    }
+}
+
+#[test]
+fn listeners_hear_of_replaced_values_and_expired_fields() {
+    let cluster = start(Options { groups: Some(1), ..Options::default() });
+    let [listener, writer] = &mut [2, 1].map(|node| connect(cluster.address(node)));
+    lines(listener, "CONFIG SET notify-keyspace-events Khoc; SUBSCRIBE __keyspace@0__:k");
+    lines(writer, "SET k 1; INCR k; SET k 3; HSET h a 1; RENAME h k; HPEXPIRE k 1 FIELDS 1 a");
+    for event in ["overwritten", "overwritten", "type_changed", "hexpire", "hexpired"] {
+        assert_eq!(flat(&listener.receive().expect("an event")), format!("message __keyspace@0__:k {event}"));
+    }
+}

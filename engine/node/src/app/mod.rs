@@ -349,6 +349,7 @@ impl Status {
             bytes: 0,
             expiring: 0,
             evicted: 0,
+            awaited: [0; 2],
             expired_fields: 0,
             hits: 0,
             misses: 0,
@@ -377,6 +378,8 @@ pub struct Dataset {
     pub expiring: u64,
     /// The keys that it has evicted.
     pub evicted: u64,
+    /// The keys on which clients wait, and those of them that have a consumer group among these.
+    pub awaited: [u64; 2],
     /// The fields of values that it has removed as they had expired.
     pub expired_fields: u64,
     /// Queries that found their key.

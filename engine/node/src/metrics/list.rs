@@ -74,6 +74,8 @@ metrics! {
         evicted_keys: Gauge, "the same of keys that were evicted";
         expired_fields: Gauge, "the same of fields of hashes that had expired";
         expiring_keys: Gauge, "keys that have a deadline";
+        awaited_keys: Gauge, "keys on which blocked clients of any node wait";
+        awaited_streams: Gauge, "those of them on which an XREADGROUP waits";
         time_ahead_ms_max: Greatest, "how far a group's time is ahead of the clocks, since those were set back; below feature level 3 no key expires meanwhile";
         libraries: Greatest, "libraries of functions";
         functions: Greatest, "functions in them";

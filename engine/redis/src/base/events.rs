@@ -15,6 +15,8 @@ pub enum Class {
     Evicted = b'e',
     Stream = b't',
     New = b'n',
+    Overwritten = b'o',
+    TypeChanged = b'c',
 }
 
 /// The setting `notify-keyspace-events`: a bit for each letter.
@@ -23,7 +25,7 @@ pub struct Events(pub u16);
 
 /// What `A` stands for, and the other letters, in the order that Redis prints.
 const ALL: &str = "g$lshzxetd";
-const OTHERS: &str = "nKEm";
+const OTHERS: &str = "nocKEm";
 
 fn bit(letter: u8) -> Option<u16> {
     ALL.bytes().chain(OTHERS.bytes()).position(|known| known == letter).map(|place| 1 << place)
@@ -43,6 +45,12 @@ impl Events {
     #[inline]
     pub fn wants(self, class: Class) -> bool {
         self.0 != 0 && self.has(class as u8) && (self.has(b'K') || self.has(b'E'))
+    }
+
+    /// Whether it names an event about a replaced value, which release 0.2 lacks.
+    #[inline]
+    pub fn has_replacements(self) -> bool {
+        self.0 != 0 && (self.has(b'o') || self.has(b'c'))
     }
 
     /// The channels of an event, each with its message.

@@ -1,6 +1,7 @@
 //! CONFIG: the settings that Redis's clients and tools ask for.
 
 use crate::base::args::{is, text};
+use crate::base::events::Events;
 use crate::base::glob;
 use crate::base::password::password_of;
 use crate::base::settings::Settings;
@@ -202,7 +203,8 @@ fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, S
         if *name == SCRIPT_TIME[0] && view.level() < Level(3) {
             continue;
         }
-        if OF_LEVEL_3.contains(name)
+        let events = Events::parse(&text(value)).filter(|_| *name == "notify-keyspace-events");
+        if (OF_LEVEL_3.contains(name) || events.is_some_and(Events::has_replacements))
             && let Err(too_low) = LEVEL_3_SETTINGS.allowed_at(view.level())
         {
             if is_current {

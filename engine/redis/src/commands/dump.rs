@@ -110,6 +110,7 @@ fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
     };
     let deadline = NonZeroU64::new(start.saturating_add(ttl).min(i64::MAX.cast_unsigned()));
     let value = Checked::new(Payload::open(args[3])?, dialect)?;
+    let old = keys.replaced_type(db, key).filter(|_| !options.adds_groups);
     reply::ok(out);
     if options.adds_groups {
         value.store_groups(keys, at)?;
@@ -120,6 +121,7 @@ fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
         value.store(keys, at, deadline.map_or(Expires::Never, Expires::At));
     }
     keys.notify(Class::Generic, "restore", db, key);
+    keys.notify_replaced(old, db, key);
     Ok(())
 }
 

@@ -137,6 +137,9 @@ fn stats(statistics: &Statistics) -> Fields {
         ("rejected_connections", statistics.rejected_total.to_string()),
         ("expired_subkeys", metric(statistics, "ringraft_expired_fields")),
         ("expired_keys", statistics.expired_keys.to_string()),
+        // Both counts are of what the leader has removed by itself.
+        ("expired_subkeys_active", metric(statistics, "ringraft_expired_fields")),
+        ("expired_keys_active", statistics.expired_keys.to_string()),
         ("evicted_keys", metric(statistics, "ringraft_evicted_keys")),
         ("keyspace_hits", statistics.hits_total.to_string()),
         ("keyspace_misses", statistics.misses_total.to_string()),
@@ -192,6 +195,8 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
             ("cluster_connections", "0".into()),
             ("maxclients", statistics.clients_max.to_string()),
             ("blocked_clients", statistics.blocked_clients.to_string()),
+            ("total_blocking_keys", metric(statistics, "ringraft_awaited_keys")),
+            ("total_blocking_keys_on_nokey", metric(statistics, "ringraft_awaited_streams")),
             ("tracking_clients", metric(statistics, "ringraft_tracking_clients")),
         ],
         "memory" => memory(statistics, view),

@@ -167,9 +167,11 @@ fn transfer(
     } else if kind != Type::String {
         bytes = Extent::duplicate(keys, &bytes);
     }
+    let replaced = keys.replaced_type(to.0, to.1);
     keys.put_value(to.0, to.1, kind, &bytes, expires.map_or(Expires::Never, Expires::At));
     leaves.into_iter().for_each(|event| keys.notify(Class::Generic, event, from.0, from.1));
     keys.notify(Class::Generic, arrives, to.0, to.1);
+    keys.notify_replaced(replaced, to.0, to.1);
 }
 
 fn copy(job: &mut Job<'_>) -> Result<(), Stop> {

@@ -4,17 +4,14 @@ use net::resp::reply;
 
 use crate::base::args::is;
 use crate::front::plan::{Ask, Plan, refuse, syntax_error};
-use crate::front::table::{Front, InMulti, Row};
+use crate::front::table::{Front, Row};
 
 const fn admin(name: &'static str, arity: i8, front: Front) -> Row {
-    Row::new(name, arity, front)
-        .flags("admin noscript")
-        .in_multi(InMulti::Refused("ERR Command not allowed inside a transaction"))
-        .level(3)
+    Row::new(name, arity, front).flags("admin noscript no_async_loading no_multi").level(3)
 }
 
 pub(super) const ROWS: &[Row] = &[
-    admin("bgsave", -1, save_in_background).about(
+    admin("bgsave", -1, save_in_background).flags("admin noscript no_async_loading").about(
         "server",
         "1.0.0",
         "Has this node take a snapshot of each group",
@@ -27,7 +24,11 @@ pub(super) const ROWS: &[Row] = &[
     .hints("@admin @dangerous", super::RANDOM)
     .level(3)
     .about("server", "1.0.0", "The time up to which all acknowledged writes are on disk: now"),
-    admin("replconf", -1, configure).about("server", "3.0.0", "Prepares the SYNC of redis-cli --rdb"),
+    admin("replconf", -1, configure).flags("admin noscript loading stale allow_busy").about(
+        "server",
+        "3.0.0",
+        "Prepares the SYNC of redis-cli --rdb",
+    ),
     admin("save", 1, |ask| ask.ok()).about(
         "server",
         "1.0.0",

@@ -320,6 +320,22 @@ pub trait Keyspace: Parts {
         let _ = (class, event, db, key);
     }
 
+    /// The type of a key that is about to be replaced, if this node tells of that. Only events may depend on it.
+    fn replaced_type(&self, _db: u8, _key: &[u8]) -> Option<Type> {
+        None
+    }
+
+    /// Tells that a value of [that type](Self::replaced_type) has been replaced.
+    #[inline]
+    fn notify_replaced(&mut self, old: Option<Type>, db: u8, key: &[u8]) {
+        if old.is_some() {
+            self.notify(Class::Overwritten, "overwritten", db, key);
+            if self.replaced_type(db, key).is_some_and(|new| Some(new) != old) {
+                self.notify(Class::TypeChanged, "type_changed", db, key);
+            }
+        }
+    }
+
     /// What this replica has noted of a key's use. It must not be written.
     fn usage(&self, db: u8, key: &[u8]) -> Usage {
         let _ = (db, key);

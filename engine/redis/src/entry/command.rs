@@ -66,7 +66,7 @@ pub enum Command<'a> {
     Exec { watch: u64, batch: Batch<'a> },
     /// An encoded `Run` or `Exec` whose scripts have the rights of a user, and may find memory full.
     Restricted { user: &'a [u8], is_out_of_memory: bool, command: &'a [u8] },
-    /// An encoded `Run`, `Exec` or `Restricted` whose answer [carries](crate::Carrying) its scripts' commands, for MONITOR. It
+    /// An encoded `Run`, `Exec` or `Restricted` whose answer [carries](crate::Carrying) its scripts' commands. It
     /// needs feature level 3.
     Monitored { command: &'a [u8] },
     /// `Time`, and the keys that the leader evicts, each behind a byte for its database. With `is_volatile` a

@@ -2,16 +2,20 @@
 
 use super::broadcast::{Broadcast, Rank};
 use crate::base::pack::{self, Pack};
+use crate::spec::{Flag, Registry, Specs};
 
 /// The start of such an answer. No reply begins like this.
 const CARRIES: &[u8] = b"|more\r\n";
+
+/// An answer carries the commands of its scripts up to about this many bytes.
+pub(crate) const MONITORED_BYTES_MAX: usize = 1 << 20;
 
 /// An answer that carries more than its reply.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Carrying<'a> {
     /// The commands that its scripts have called, for [the node's counts](crate::activity::CallStatistics::add_encoded).
     pub calls: &'a [u8],
-    /// The same for MONITOR: each as its database, and a pack of its words.
+    /// The same for MONITOR and CLIENT TRACKING: each as its database, and a pack of its words.
     pub monitored: &'a [u8],
     /// The messages that the node sends, as [`Broadcast::Several`].
     pub messages: Option<Broadcast>,
@@ -23,6 +27,22 @@ impl Carrying<'_> {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let messages = self.messages.as_ref().map(Broadcast::encode).unwrap_or_default();
         [CARRIES, &pack::of([self.calls, self.monitored, &messages]), self.reply].concat()
+    }
+
+    /// The database and the words of each [monitored](Self::monitored) command.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (u8, Vec<&[u8]>)> {
+        let mut rest = Pack(self.monitored);
+        std::iter::from_fn(move || Some((rest.number()?, Pack(rest.next()?).collect())))
+    }
+
+    /// The keys of the reading commands among those. `None`: the answer does not carry all commands.
+    pub fn read_keys(&self) -> Option<Vec<Vec<u8>>> {
+        let keys = |(_, words): (u8, Vec<&[u8]>)| {
+            let spec = Registry::named(&words).filter(|spec| spec.has(Flag::ReadOnly))?;
+            Some(spec.keys.of(&words).map(<[u8]>::to_vec).collect::<Vec<_>>())
+        };
+        let is_whole = (1..MONITORED_BYTES_MAX).contains(&self.monitored.len());
+        is_whole.then(|| self.commands().filter_map(keys).flatten().collect())
     }
 
     /// Whether a group's answer is of this kind.

@@ -19,7 +19,9 @@ pub(crate) fn store(
     value: &[u8],
     expires: Expires,
 ) {
+    let old = keys.replaced_type(db, key);
     keys.put(db, key, value, expires);
+    keys.notify_replaced(old, db, key);
     keys.notify(Class::String, "set", db, key);
     if let Expires::At(_) = expires {
         keys.notify(Class::Generic, "expire", db, key);

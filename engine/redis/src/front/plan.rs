@@ -205,7 +205,8 @@ pub fn plan<'a>(
         }),
         None => plan,
     };
-    match view.has_monitors() && MONITORED.allowed_at(view.level()).is_ok() {
+    let is_tracked = session.tracking.as_ref().is_some_and(|tracking| tracking.is_guess);
+    match (is_tracked || view.has_monitors()) && MONITORED.allowed_at(view.level()).is_ok() {
         true => wrapped(plan, |command| Command::Monitored { command }.to_vec()),
         false => plan,
     }
@@ -234,6 +235,9 @@ fn admit(
     }
     if row.level > Level::FIRST {
         row.allowed_at(view.level())?;
+    }
+    if row.has(Flag::NoMulti) && session.transaction.is_some() {
+        return Err("ERR Command not allowed inside a transaction".into());
     }
     if is_out_of_memory && transaction::runs_any(session, row, |row| row.has(Flag::DenyOom)) {
         return Err(OUT_OF_MEMORY.into());

@@ -31,6 +31,8 @@ pub struct Tracking {
     pub prefixes: Vec<Vec<u8>>,
     /// The keys that its last command has read. Its shard takes them.
     pub read: Vec<Vec<u8>>,
+    /// That command is a script, so these are the keys that it declares.
+    pub is_guess: bool,
     pub(crate) mode: Mode,
     /// NOLOOP: it does not hear of its own writes.
     pub has_no_loop: bool,
@@ -48,6 +50,7 @@ impl Tracking {
             Mode::OptIn => self.has_opted,
             Mode::Broadcast => false,
         };
+        self.is_guess = is_cached && row.has(Flag::NoMandatoryKeys);
         if is_cached && (row.has(Flag::ReadOnly) || row.has(Flag::NoMandatoryKeys)) {
             self.read.extend(row.keys.of(args).map(<[u8]>::to_vec));
         }

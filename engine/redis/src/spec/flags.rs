@@ -19,6 +19,8 @@ pub enum Flag {
     Fast,
     NoAuth,
     NoMandatoryKeys,
+    NoAsyncLoading,
+    NoMulti,
     MovableKeys,
     AllowBusy,
 }
@@ -40,6 +42,8 @@ const WORDS: [&str; Flag::AllowBusy as usize + 1] = [
     "fast",
     "no_auth",
     "no_mandatory_keys",
+    "no_async_loading",
+    "no_multi",
     "movablekeys",
     "allow_busy",
 ];

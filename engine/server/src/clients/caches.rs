@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redis::{Broadcast, ClientFilter, ClientsAsk, ClusterView};
+use redis::{Broadcast, Carrying, ClientFilter, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use super::connections::Connections;
@@ -23,25 +23,50 @@ pub(super) struct Caches {
     /// Keys with the ids of their readers. An invalidation removes the pair.
     read: BTreeSet<(Vec<u8>, u64)>,
     bytes: usize,
+    /// For each client whose last read is a script: the number of its reply, and the keys that are tracked only because it declares them.
+    guesses: BTreeMap<u64, (u64, Vec<Vec<u8>>)>,
 }
 
 impl Caches {
     /// Records a client's tracking mode and the keys that it read, after one of its commands.
     pub(super) fn track(&mut self, connections: &mut Connections, index: usize) {
-        let Some(session) = connections.get_mut(index).map(|client| &mut client.session) else { return };
-        let id = session.id;
-        let Some(tracking) = &mut session.tracking else { return self.untrack(connections, id) };
+        let Some(client) = connections.get_mut(index) else { return };
+        let (id, reply) = (client.session.id, client.replies.next().wrapping_sub(1));
+        let Some(tracking) = &mut client.session.tracking else { return self.untrack(connections, id) };
         self.indexes.insert(id, index);
         self.by_prefix.extend(tracking.prefixes.first().map(|_| id));
-        for key in tracking.read.drain(..) {
-            self.bytes += (KEY_BYTES + key.len()) * usize::from(self.read.insert((key, id)));
+        if std::mem::take(&mut tracking.is_guess) {
+            let new = tracking.read.drain(..).filter(|key| self.add(key.clone(), id)).collect();
+            self.guesses.insert(id, (reply, new));
+        } else if !tracking.read.is_empty() {
+            self.guesses.remove(&id);
+            tracking.read.drain(..).for_each(|key| _ = self.add(key, id));
         }
         connections.metrics().tracking_clients.set(self.indexes.len() as u64);
+    }
+
+    /// Tracks a key for a client, and answers whether that is new.
+    fn add(&mut self, key: Vec<u8>, id: u64) -> bool {
+        let (bytes, is_new) = (KEY_BYTES + key.len(), self.read.insert((key, id)));
+        self.bytes += bytes * usize::from(is_new);
+        is_new
+    }
+
+    fn remove(&mut self, reader: &(Vec<u8>, u64)) {
+        self.bytes -= (KEY_BYTES + reader.0.len()) * usize::from(self.read.remove(reader));
+    }
+
+    /// Forgets the keys that a script has declared and, by its answer, not read. They are tracked until then, so that no change is missed.
+    pub(super) fn correct_guess(&mut self, id: u64, reply: u64, answer: &Carrying<'_>) {
+        let Some((_, declared)) = self.guesses.remove(&id).filter(|(own, _)| *own == reply) else { return };
+        let Some(read) = answer.read_keys().map(BTreeSet::from_iter) else { return };
+        declared.into_iter().filter(|key| !read.contains(key)).for_each(|key| self.remove(&(key, id)));
     }
 
     /// Forgets a client. Its keys stay until they are invalidated or the last tracking client is gone.
     pub(super) fn untrack(&mut self, connections: &Connections, id: u64) {
         self.by_prefix.remove(&id);
+        self.guesses.remove(&id);
         if self.indexes.remove(&id).is_some() && self.indexes.is_empty() {
             *self = Caches::default();
         }
@@ -108,8 +133,7 @@ impl Caches {
         let readers = self.read.range((key.to_vec(), 0)..).take_while(|(read, _)| read == key);
         let readers: Vec<_> = readers.filter(|(_, id)| !is_loop(connections, *id, writer)).cloned().collect();
         for reader in readers {
-            self.read.remove(&reader);
-            self.bytes -= KEY_BYTES + key.len();
+            self.remove(&reader);
             self.invalidate(connections, view, reader.1, Some(vec![reader.0]));
         }
     }

@@ -88,15 +88,19 @@ impl Clients {
     /// Takes an answer that carries counts or messages. The messages of a client that has left are sent at once, for its command has taken effect.
     #[cold]
     pub(super) fn on_carrying_answer(&mut self, socket: SocketId, reply: u64, part: u32, answer: &[u8]) {
-        let Some(Carrying { calls, monitored, messages, reply: rest }) = Carrying::decode(answer) else {
+        let Some(carried) = Carrying::decode(answer) else {
             return self.on_answer(socket, reply, part, Outcome::Unknown, Cow::Borrowed(&[]));
         };
-        self.shared.call_statistics(self.shard).add_encoded(calls);
-        if !monitored.is_empty() {
+        self.shared.call_statistics(self.shard).add_encoded(carried.calls);
+        if !carried.monitored.is_empty() && self.view.has_monitors() {
             let mut lines = Vec::new();
-            script_lines(self.view.unix_time(), monitored, &mut lines);
+            script_lines(self.view.unix_time(), &carried, &mut lines);
             self.connections.forward(ClientsAsk::Monitor(lines));
         }
+        if let Some(index) = self.connections.find(socket).filter(|_| !carried.monitored.is_empty()) {
+            self.caches.correct_guess(self.connections[index].session.id, reply, &carried);
+        }
+        let Carrying { messages, reply: rest, .. } = carried;
         let Some(messages) = messages else {
             return self.on_answer(socket, reply, part, Outcome::Done, Cow::Borrowed(rest));
         };

@@ -159,6 +159,7 @@ impl App for Kv {
                 is_weighed: self.counting.unweighed == 0 && self.is_counted(),
                 expiring: self.counts.expiring(),
                 evicted: self.eviction.total,
+                awaited: self.databases.queues.awaited(),
                 expired_fields: self.expired_fields,
                 hits: self.hits.get(),
                 misses: self.misses.get(),
@@ -280,7 +281,9 @@ impl Kv {
 
     /// Reads what applying a command will read.
     fn look_at(&self, command: &Command<'_>, level: Level) {
-        let reads_all = level < ESTIMATES.needs || self.tuning.settings.dataset_bytes_max > 0;
+        let settings = &self.tuning.settings;
+        let reads_all =
+            level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements();
         match command {
             Command::Time { ms } => self.look_at_due(*ms),
             Command::Prune { ms, .. } => {

@@ -144,6 +144,11 @@ impl Keyspace for Kv {
         }
     }
 
+    #[inline]
+    fn replaced_type(&self, db: u8, key: &[u8]) -> Option<Type> {
+        self.tuning.settings.events.has_replacements().then(|| Some(self.peek(db, key)?.kind))?
+    }
+
     fn scripts(&self) -> &redis::StoredScripts {
         &self.databases.scripts
     }

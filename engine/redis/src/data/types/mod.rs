@@ -115,7 +115,9 @@ pub trait Collection: Default {
         if self.is_empty() {
             keys.delete(db, key);
         } else {
+            let old = keys.replaced_type(db, key);
             self.put(keys, (db, key), Expires::Never);
+            keys.notify_replaced(old, db, key);
             keys.notify(Self::TYPE.class(), event, db, key);
         }
     }

@@ -25,7 +25,7 @@ use crate::entry::codec::{Calls, can_be_rehearsed};
 use crate::entry::command::{Batch, Call, Command, List};
 use crate::exec::broadcast::{Broadcast, Receivers, Sort};
 use crate::exec::calls::CallStatistics;
-use crate::exec::carrying::{Carrying, Ranking};
+use crate::exec::carrying::{Carrying, MONITORED_BYTES_MAX, Ranking};
 use crate::exec::operation::Operations;
 use crate::exec::rehearsal::Rehearsal;
 use crate::exec::scripts::{Budget, Functions, Scripts, Source, time_ms};
@@ -45,9 +45,6 @@ const CARRIED_BYTES_MAX: usize = 16 << 20;
 
 /// The leader counts the calls of a script with a longer reply itself, so that the reply is not copied for them.
 const COUNTED_REPLY_BYTES_MAX: usize = 32 << 10;
-
-/// MONITOR shows the commands of one request's scripts up to about this many bytes.
-const MONITORED_BYTES_MAX: usize = 1 << 20;
 
 /// Answers that carry messages. The client's node sends these in the order of its connection.
 const CARRIED: Feature = Feature { what: "messages in the order of their connection", needs: Level(3) };
@@ -250,7 +247,7 @@ impl<'a, 'k> Decision<'a, 'k> {
         Dialect::at(self.leader.tuning.level)
     }
 
-    /// Keeps a script's command for MONITOR, if that is asked for.
+    /// Keeps a script's command for its answer, if that is asked for.
     fn monitor(&mut self, db: u8, words: &[&[u8]]) {
         if let Some(monitored) =
             self.monitored.as_mut().filter(|monitored| monitored.len() < MONITORED_BYTES_MAX)

@@ -364,7 +364,14 @@ impl Reader<'_> {
     fn array(&mut self, depth: usize) -> Result<Value, Failed> {
         let table = self.lua.create_table()?;
         if self.settings.marks_arrays {
-            table.set_metatable(Some(self.lua.create_table_from([(ARRAY_MARK, true)])?))?;
+            // Scripts get the sandbox's read-only table in its place, as they do for strings.
+            let sealed = self
+                .lua
+                .type_metatable::<mlua::LuaString>()
+                .map(|meta| meta.raw_get("__metatable"))
+                .transpose()?;
+            let fields = [(ARRAY_MARK, Value::Boolean(true)), ("__metatable", sealed.unwrap_or_default())];
+            table.set_metatable(Some(self.lua.create_table_from(fields)?))?;
         }
         if self.takes(b"]") {
             return Ok(Value::Table(table));

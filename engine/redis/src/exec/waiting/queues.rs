@@ -42,6 +42,12 @@ struct OfKey {
     sharers: usize,
 }
 
+impl OfKey {
+    fn has_consumers(&self) -> bool {
+        matches!(self.all.last_key_value(), Some((Want::EntryFor(_), _)))
+    }
+}
+
 /// What the current entry has changed of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Touched {
@@ -80,6 +86,8 @@ pub struct Queues {
     turns: BTreeSet<(u64, Ticket)>,
     bytes: usize,
     key_bytes: usize,
+    /// The number of keys on which a consumer of a group waits.
+    streams: usize,
     /// Keys whose value or queue the current entry has changed.
     touched: BTreeMap<Key, Touched>,
     news: Vec<(Waiter, News)>,
@@ -90,6 +98,11 @@ impl Queues {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.places.is_empty()
+    }
+
+    /// On how many keys clients wait, and on how many of them consumers of a group.
+    pub fn awaited(&self) -> [u64; 2] {
+        [self.queues.values().map(BTreeMap::len).sum(), self.streams].map(|count| count as u64)
     }
 
     /// When the next turn lapses.
@@ -245,6 +258,7 @@ impl Queues {
     fn insert(&mut self, ticket: Ticket, place: Place) {
         for (key, want) in &place.wants {
             let of_key = self.queues.entry(place.db).or_default().entry(key.clone()).or_default();
+            self.streams += usize::from(matches!(want, Want::EntryFor(_)) && !of_key.has_consumers());
             of_key.all.entry(want.clone()).or_default().insert(ticket);
             if place.shares_keys {
                 self.bytes += if of_key.sharers == 0 { shared_bytes(key) } else { 0 };
@@ -270,7 +284,9 @@ impl Queues {
         let of_db = self.queues.entry(place.db).or_default();
         for (key, want) in &place.wants {
             let Some(of_key) = of_db.get_mut(key) else { continue };
+            let had_consumers = of_key.has_consumers();
             dequeue(&mut of_key.all, want, ticket);
+            self.streams -= usize::from(had_consumers && !of_key.has_consumers());
             dequeue(&mut of_key.uncalled, want, ticket);
             if place.shares_keys {
                 of_key.sharers -= 1;

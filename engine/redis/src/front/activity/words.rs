@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::base::args::is;
-use crate::base::pack::{self, Pack};
+use crate::base::pack;
+use crate::exec::carrying::Carrying;
 use crate::front::session::Session;
 use crate::front::table::find;
 
@@ -54,12 +55,9 @@ pub fn monitor_line(at: Duration, of: &Session, words: &[&[u8]], out: &mut Vec<u
     line(at, of.db, &of.address, words.to_vec(), out);
 }
 
-/// Appends the lines for the commands that an answer [carries](crate::Carrying::monitored).
-pub fn script_lines(at: Duration, monitored: &[u8], out: &mut Vec<u8>) {
-    let mut rest = Pack(monitored);
-    while let Some((db, words)) = rest.number().zip(rest.next()) {
-        line(at, db, &"lua", Pack(words).collect(), out);
-    }
+/// Appends the lines for the commands that an answer [carries](Carrying::monitored).
+pub fn script_lines(at: Duration, answer: &Carrying<'_>, out: &mut Vec<u8>) {
+    answer.commands().for_each(|(db, words)| line(at, db, &"lua", words, out));
 }
 
 fn line(at: Duration, db: u8, sender: &dyn std::fmt::Display, mut words: Vec<&[u8]>, out: &mut Vec<u8>) {

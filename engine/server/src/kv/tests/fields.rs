@@ -100,6 +100,7 @@ fn what_release_0_2_cannot_apply_waits_for_level_3() {
     assert!(cluster.run(&[b"RESTORE", b"g", b"0", payload]).starts_with(b"-ERR Bad data format"));
     let lines = "HTTL h FIELDS 1 f;SET k v IFEQ v;SET k v EX 1 EX 1;GETEX k PERSIST PERSIST;MSETEX 1 k v;DELEX k;\
         BITOP ONE a b;ZRANK z a WITHSCORE;HSCAN h 0 NOVALUES;XREAD STREAMS x +;XTRIM x MAXLEN 1 ACKED;\
-        XADD x KEEPREF * a b;XREADGROUP GROUP g c CLAIM 1 STREAMS x >;XDELEX x IDS 1 1;CONFIG SET redis-version 8.4";
+        XADD x KEEPREF * a b;XREADGROUP GROUP g c CLAIM 1 STREAMS x >;XDELEX x IDS 1 1;CONFIG SET redis-version 8.4;\
+        CONFIG SET notify-keyspace-events Ko";
     lines.split(';').for_each(|line| assert!(cluster.line(line).starts_with("-LEVEL"), "{line}"));
 }

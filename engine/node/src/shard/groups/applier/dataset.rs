@@ -15,6 +15,8 @@ impl<D: Disk> Applier<'_, D> {
         for (sum, before, now) in [
             (&metrics.dataset_bytes, before.bytes, now.bytes),
             (&metrics.expiring_keys, before.expiring, now.expiring),
+            (&metrics.awaited_keys, before.awaited[0], now.awaited[0]),
+            (&metrics.awaited_streams, before.awaited[1], now.awaited[1]),
             (&metrics.groups_over_share, before.can_spare.into(), now.can_spare.into()),
         ] {
             sum.set(sum.get().wrapping_sub(before).wrapping_add(now));
