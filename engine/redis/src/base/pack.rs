@@ -61,7 +61,13 @@ impl<'a> Pack<'a> {
         N::try_from((*short).into()).ok()
     }
 
+    /// A number whose first byte says that more follow.
     fn long_number(&mut self) -> Option<u64> {
+        // The length of a small collection has two bytes, and every write reads it three times.
+        if let [low, high @ ..0x80, rest @ ..] = self.0 {
+            self.0 = rest;
+            return Some(u64::from(low & 0x7f) | u64::from(*high) << 7);
+        }
         let (mut number, mut shift) = (0, 0);
         while shift < u64::BITS {
             let (byte, rest) = self.0.split_first()?;

@@ -121,7 +121,9 @@ fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
         value.store(keys, at, deadline.map_or(Expires::Never, Expires::At));
     }
     keys.notify(Class::Generic, "restore", db, key);
-    keys.notify_replaced(old, db, key);
+    if let Some(old) = old {
+        keys.notify_replaced(old, db, key);
+    }
     Ok(())
 }
 

@@ -171,7 +171,9 @@ fn transfer(
     keys.put_value(to.0, to.1, kind, &bytes, expires.map_or(Expires::Never, Expires::At));
     leaves.into_iter().for_each(|event| keys.notify(Class::Generic, event, from.0, from.1));
     keys.notify(Class::Generic, arrives, to.0, to.1);
-    keys.notify_replaced(replaced, to.0, to.1);
+    if let Some(replaced) = replaced {
+        keys.notify_replaced(replaced, to.0, to.1);
+    }
 }
 
 fn copy(job: &mut Job<'_>) -> Result<(), Stop> {

@@ -101,13 +101,28 @@ impl<'k> Value<'k> {
     /// The earliest deadline of a field, if it is a hash with one.
     #[inline]
     pub fn field_deadline(self) -> Option<NonZeroU64> {
-        if self.kind == Type::Hash { Hash::first_deadline(self.bytes) } else { None }
+        self.outline().1
+    }
+
+    /// Its [parts](Self::extent) and the [deadline of a field](Self::field_deadline), from one pass over its head.
+    #[inline(always)] // a string then costs one comparison
+    pub fn outline(self) -> (Extent, Option<NonZeroU64>) {
+        let pack = &mut Pack(self.bytes);
+        let extent = if self.kind == Type::String { None } else { Extent::decode(pack) };
+        let has_fields = extent.is_some() && self.kind == Type::Hash;
+        (extent.unwrap_or_default(), if has_fields { Hash::first_deadline(pack) } else { None })
     }
 
     /// About how much memory it takes with its parts, the key's name aside.
     #[inline]
     pub fn memory_bytes(self) -> u64 {
-        self.extent().bytes.saturating_add(self.bytes.len() as u64 + BESIDES_BYTES)
+        self.memory_bytes_with(self.extent())
+    }
+
+    /// The same for a caller that has its extent at hand.
+    #[inline]
+    pub fn memory_bytes_with(self, extent: Extent) -> u64 {
+        extent.bytes.saturating_add(self.bytes.len() as u64 + BESIDES_BYTES)
     }
 }
 
@@ -326,13 +341,11 @@ pub trait Keyspace: Parts {
     }
 
     /// Tells that a value of [that type](Self::replaced_type) has been replaced.
-    #[inline]
-    fn notify_replaced(&mut self, old: Option<Type>, db: u8, key: &[u8]) {
-        if old.is_some() {
-            self.notify(Class::Overwritten, "overwritten", db, key);
-            if self.replaced_type(db, key).is_some_and(|new| Some(new) != old) {
-                self.notify(Class::TypeChanged, "type_changed", db, key);
-            }
+    #[cold]
+    fn notify_replaced(&mut self, old: Type, db: u8, key: &[u8]) {
+        self.notify(Class::Overwritten, "overwritten", db, key);
+        if self.replaced_type(db, key).is_some_and(|new| new != old) {
+            self.notify(Class::TypeChanged, "type_changed", db, key);
         }
     }
 

@@ -13,6 +13,7 @@ use crate::entry::command::Condition;
 pub(crate) const OVERFLOW: &str = "ERR increment or decrement would overflow";
 
 /// Puts a string under a key, and tells of it.
+#[inline(always)] // the path of every SET
 pub(crate) fn store(
     keys: &mut (impl Keyspace + ?Sized),
     (db, key): KeyIn<'_>,
@@ -21,7 +22,9 @@ pub(crate) fn store(
 ) {
     let old = keys.replaced_type(db, key);
     keys.put(db, key, value, expires);
-    keys.notify_replaced(old, db, key);
+    if let Some(old) = old {
+        keys.notify_replaced(old, db, key);
+    }
     keys.notify(Class::String, "set", db, key);
     if let Expires::At(_) = expires {
         keys.notify(Class::Generic, "expire", db, key);

@@ -24,7 +24,15 @@ pub(super) struct Weight {
 impl Weight {
     #[inline]
     pub(super) fn of(key: &[u8], value: redis::Value<'_>) -> Weight {
-        Weight { expires: value.expires, bytes: value.memory_bytes().saturating_add(key.len() as u64) }
+        Weight::with(key, value, value.extent())
+    }
+
+    #[inline]
+    pub(super) fn with(key: &[u8], value: redis::Value<'_>, extent: redis::types::Extent) -> Weight {
+        Weight {
+            expires: value.expires,
+            bytes: value.memory_bytes_with(extent).saturating_add(key.len() as u64),
+        }
     }
 }
 

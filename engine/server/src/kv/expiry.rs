@@ -144,8 +144,9 @@ impl Kv {
         let waits = rounds == ROUNDS_MAX;
         let look = || {
             let keys = self.values_from(from).take_while(|(position, _, _)| *position < end);
-            let keys =
-                keys.map(|(position, key, value)| (position, key.to_vec(), value.expires, Owned::of(value)));
+            let keys = keys.map(|(position, key, value)| {
+                (position, key.to_vec(), value.expires, Owned::weighed(key, value).1)
+            });
             keys.take((FREED_MAX >> rounds).max(1)).collect::<Vec<_>>()
         };
         // A scan that missed a block may have skipped keys, so it is retried with fewer keys.

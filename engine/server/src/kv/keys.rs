@@ -93,10 +93,13 @@ impl Keyspace for Kv {
         let expires = expires.or_before(|| may_expire.then(|| self.value(db, key)?.expires)?);
         self.changed(db, key);
         let (position, located) = self.last_key.get_mut().locate(self.databases.space(db), key);
-        let owned = Owned::of(Value { kind, bytes, expires });
+        let (weight, owned) = Owned::weighed(key, Value { kind, bytes, expires });
         let (before, old) = self.store.put(located, (&head(kind, expires), bytes), |seen| {
             match seen.map(|seen| seen.and_then(saved_value)) {
-                Ok(Some(old)) => (Change::Was(Weight::of(key, old)), Some(Owned::of(old))),
+                Ok(Some(old)) => {
+                    let (weight, owned) = Owned::weighed(key, old);
+                    (Change::Was(weight), Some(owned))
+                }
                 Ok(None) => (Change::New, Some(Owned::default())),
                 Err(NotYet) => (Change::Unknown, None),
             }
@@ -115,7 +118,7 @@ impl Keyspace for Kv {
         if had_expired || before == Change::New {
             self.notify(Class::New, "new", db, key);
         }
-        self.count(db, position, before, Some(Weight::of(key, Value { kind, bytes, expires })));
+        self.count(db, position, before, Some(weight));
         self.note_use(position);
         self.eviction.writes += 1;
     }
@@ -389,8 +392,7 @@ impl Kv {
 
     /// Like `remove_key`, but keeps the value's parts and also returns their id.
     fn unlink(&mut self, db: u8, position: Position, key: &[u8]) -> Option<(Option<NonZeroU64>, u64)> {
-        let (before, owned) =
-            self.stored(position, key).map(|value| (Weight::of(key, value), Owned::of(value)))?;
+        let (before, owned) = self.stored(position, key).map(|value| Owned::weighed(key, value))?;
         self.eviction.usages(|usages| usages.forget(position));
         let map_key = map_key(position, key);
         self.store.delete(&map_key);

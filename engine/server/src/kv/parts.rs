@@ -16,6 +16,7 @@ use runtime::pulse;
 use smallvec::SmallVec;
 use snapshot::Spots;
 
+use super::counting::Weight;
 use super::keys::{LOOKUP_UNITS, STEP_UNITS, units_of};
 use super::machine::Kv;
 
@@ -75,9 +76,11 @@ pub(super) struct Owned {
 }
 
 impl Owned {
-    #[inline]
-    pub(super) fn of(value: Value<'_>) -> Owned {
-        Owned { id: value.extent().id, field_deadline: value.field_deadline() }
+    /// The weight of a key, and what its value owns.
+    #[inline(always)] // every write asks twice
+    pub(super) fn weighed(key: &[u8], value: Value<'_>) -> (Weight, Owned) {
+        let (extent, field_deadline) = value.outline();
+        (Weight::with(key, value, extent), Owned { id: extent.id, field_deadline })
     }
 }
 

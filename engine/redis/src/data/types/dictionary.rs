@@ -112,6 +112,7 @@ fn remove_element(parts: &mut Writer<'_>, field: &[u8]) -> bool {
 }
 
 impl Dictionary {
+    #[inline(always)] // a call costs as much as the work
     pub(super) fn decode(pack: &mut Pack<'_>) -> Option<Dictionary> {
         Some(Dictionary { len: pack.number::<isize>()?.unsigned_abs(), pack: pack::editable(pack.next()?) })
     }
@@ -122,6 +123,7 @@ impl Dictionary {
         pack.number::<u64>().and(pack.next()).map(drop)
     }
 
+    #[inline(always)] // as for `decode`
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_number(out, self.len as u64);
         pack::put(out, &self.pack);

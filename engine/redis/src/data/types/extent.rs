@@ -48,7 +48,7 @@ impl Extent {
     }
 
     /// Begins a collection's encoded form, of which about `more_bytes` follow.
-    #[inline]
+    #[inline(always)] // a call costs as much as the work
     pub(super) fn encode(&self, more_bytes: usize) -> Vec<u8> {
         let mut out = Vec::with_capacity(32 + more_bytes);
         let numbers = if self.id == 0 { &[0][..] } else { &[self.id, self.bytes, self.pages] };

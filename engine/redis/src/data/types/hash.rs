@@ -32,6 +32,7 @@ pub struct Hash {
 impl Collection for Hash {
     const TYPE: Type = Type::Hash;
 
+    #[inline]
     fn decode(pack: &mut Pack<'_>) -> Option<Hash> {
         let (extent, fields) = (Extent::decode(pack)?, Dictionary::decode(pack)?);
         let deadlines = if pack.0.is_empty() { None } else { Some(Box::new(Deadlines::decode(pack)?)) };
@@ -60,11 +61,9 @@ impl Collection for Hash {
 }
 
 impl Hash {
-    /// The earliest deadline of a field in an encoded hash.
+    /// The earliest deadline of a field in an encoded hash, whose extent has been read.
     #[inline]
-    pub(crate) fn first_deadline(encoded: &[u8]) -> Option<NonZeroU64> {
-        let pack = &mut Pack(encoded);
-        Extent::decode(pack)?;
+    pub(crate) fn first_deadline(pack: &mut Pack<'_>) -> Option<NonZeroU64> {
         Dictionary::skip(pack).filter(|()| !pack.0.is_empty())?;
         pack.number()
     }

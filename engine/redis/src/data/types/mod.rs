@@ -74,6 +74,7 @@ pub trait Collection: Default {
     ///
     /// # Errors
     /// The key has another type.
+    #[inline(always)] // the caller decodes into its own variable
     fn open(keys: &dyn Keyspace, at: KeyIn<'_>) -> Result<Self, Stop> {
         Ok(Self::find(keys, at)?.unwrap_or_default())
     }
@@ -117,7 +118,9 @@ pub trait Collection: Default {
         } else {
             let old = keys.replaced_type(db, key);
             self.put(keys, (db, key), Expires::Never);
-            keys.notify_replaced(old, db, key);
+            if let Some(old) = old {
+                keys.notify_replaced(old, db, key);
+            }
             keys.notify(Self::TYPE.class(), event, db, key);
         }
     }
