@@ -40,7 +40,7 @@ impl NodeLink {
         self.ask_with(group, kind, bytes, |call| call)
     }
 
-    /// The same for a call that `change` has given a fallback.
+    /// Hands a call to the shard of its group, after `change` has given it a fallback.
     pub(crate) fn ask_with(
         &self,
         group: GroupId,

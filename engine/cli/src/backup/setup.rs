@@ -19,7 +19,7 @@ pub(crate) fn fetch(targets: &[SocketAddr]) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// The same of a backup or a stopped node, if it has them.
+/// The stored users and settings of a backup or a stopped node, if it has them.
 pub(crate) fn read(dir: &Path) -> Result<Option<Vec<u8>>, Failure> {
     let Some(stored) = node::backup::setup::read(dir)? else { return Ok(None) };
     let unknown =

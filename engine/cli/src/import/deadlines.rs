@@ -16,7 +16,8 @@ use tool::terminal::exit::Failure;
 /// The distance by which deadlines are moved: about 31,700 years. Triple that is still exact in a script's numbers.
 const HOLD_MS: u64 = 1_000_000_000_000_000;
 
-/// The same for fields: about 1,100 years. It is over half of the latest deadline, so one that was moved back is not held.
+/// The distance by which the deadlines of fields are moved: about 1,100 years.
+/// It is over half of the latest deadline, so one that was moved back is not held.
 const FIELD_HOLD_MS: u64 = 35_200_000_000_000;
 
 /// Moves the deadlines of one page of a scan back. It may run twice, because a deadline that was moved back is not held.
@@ -37,7 +38,7 @@ for _, key in ipairs(page[2]) do
 end
 return {page[1], count, hashes}";
 
-/// The same for one page of the fields of a hash.
+/// The script that moves the deadlines of one page of a hash's fields back.
 const RELEASE_FIELDS: &str = "
 redis.call('select', ARGV[1])
 if redis.call('type', KEYS[1]).ok ~= 'hash' then return {'0', 0, {}} end
@@ -57,7 +58,8 @@ pub(super) fn held(time: u64, unit_ms: u64) -> u64 {
     if time < 2 * hold { time + hold } else { time }
 }
 
-/// The same for a field. A deadline that cannot be moved so far becomes the latest one, and stays that.
+/// A field's deadline or time to live, moved into the future.
+/// A deadline that cannot be moved so far becomes the latest one, and stays that.
 pub(super) fn held_field(time: u64, unit_ms: u64) -> u64 {
     time.saturating_add(FIELD_HOLD_MS / unit_ms).min(FIELD_DEADLINE_MS_MAX / unit_ms)
 }

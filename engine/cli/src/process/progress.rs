@@ -95,7 +95,7 @@ impl Amount {
         )
     }
 
-    /// The same, counting keys in the place of bytes.
+    /// An empty bar that counts keys.
     pub(crate) fn of_keys(doing: &'static str) -> Amount {
         Amount::styled(doing, "{prefix:>10} [{bar:40}] {human_pos} of {human_len} keys")
     }

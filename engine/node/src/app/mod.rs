@@ -378,7 +378,7 @@ pub struct Dataset {
     pub expiring: u64,
     /// The keys that it has evicted.
     pub evicted: u64,
-    /// The keys on which clients wait, and those of them that have a consumer group among these.
+    /// The number of keys on which any client waits, and of keys on which an XREADGROUP waits.
     pub awaited: [u64; 2],
     /// The fields of values that it has removed as they had expired.
     pub expired_fields: u64,

@@ -60,7 +60,7 @@ pub(crate) fn float(arg: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
-/// The same in a dialect: that of Redis 8 also has hexadecimal numbers.
+/// A float as a dialect reads it. Redis 8 also has hexadecimal numbers.
 pub(crate) fn float_in(dialect: Dialect, arg: &[u8]) -> Option<f64> {
     float(arg).or_else(|| hexadecimal(arg).filter(|_| dialect.is_8()))
 }

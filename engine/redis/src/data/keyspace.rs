@@ -119,7 +119,7 @@ impl<'k> Value<'k> {
         self.memory_bytes_with(self.extent())
     }
 
-    /// The same for a caller that has its extent at hand.
+    /// The memory of the value and of the parts in `extent`. It saves decoding the extent again.
     #[inline]
     pub fn memory_bytes_with(self, extent: Extent) -> u64 {
         extent.bytes.saturating_add(self.bytes.len() as u64 + BESIDES_BYTES)

@@ -15,7 +15,7 @@ pub(crate) const MONITORED_BYTES_MAX: usize = 1 << 20;
 pub struct Carrying<'a> {
     /// The commands that its scripts have called, for [the node's counts](crate::activity::CallStatistics::add_encoded).
     pub calls: &'a [u8],
-    /// The same for MONITOR and CLIENT TRACKING: each as its database, and a pack of its words.
+    /// The scripts' commands for MONITOR and CLIENT TRACKING: each as its database, and a pack of its words.
     pub monitored: &'a [u8],
     /// The messages that the node sends, as [`Broadcast::Several`].
     pub messages: Option<Broadcast>,
@@ -35,7 +35,7 @@ impl Carrying<'_> {
         std::iter::from_fn(move || Some((rest.number()?, Pack(rest.next()?).collect())))
     }
 
-    /// The keys of the reading commands among those. `None`: the answer does not carry all commands.
+    /// The keys that the scripts have read. `None`: the answer does not carry all commands.
     pub fn read_keys(&self) -> Option<Vec<Vec<u8>>> {
         let keys = |(_, words): (u8, Vec<&[u8]>)| {
             let spec = Registry::named(&words).filter(|spec| spec.has(Flag::ReadOnly))?;

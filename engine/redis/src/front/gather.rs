@@ -123,7 +123,7 @@ impl Gather {
         Self::replicas_behind(Vec::new(), parts, known, told)
     }
 
-    /// The same behind the beginning of a reply.
+    /// Counts replicas as WAIT does, for a reply that begins with `before`.
     pub fn replicas_behind(before: Vec<u8>, parts: usize, known: u16, told: fn(&[u8], u16) -> u16) -> Self {
         Self::new(Merge::Replicas(before, known, told), parts)
     }

@@ -31,7 +31,7 @@ pub struct Tracking {
     pub prefixes: Vec<Vec<u8>>,
     /// The keys that its last command has read. Its shard takes them.
     pub read: Vec<Vec<u8>>,
-    /// That command is a script, so these are the keys that it declares.
+    /// Whether `read` holds the keys that a script declares, which it may not read.
     pub is_guess: bool,
     pub(crate) mode: Mode,
     /// NOLOOP: it does not hear of its own writes.

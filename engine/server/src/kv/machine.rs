@@ -31,7 +31,7 @@ pub struct Kv {
     pub(super) random: Cell<u64>,
     /// Keys that were removed as they had expired.
     pub(super) expired_total: u64,
-    /// The same of the fields of hashes.
+    /// Fields of hashes that were removed as they had expired.
     pub(super) expired_fields: u64,
     /// Whether the last key that was looked up exists. `None`: the query has looked up none.
     pub(super) last_found: Cell<Option<bool>>,

@@ -40,7 +40,7 @@ impl Redis {
         Redis::start_named("redis-server")
     }
 
-    /// The same with another program, such as [`REDIS_8`].
+    /// Starts a server from another program, such as [`REDIS_8`].
     ///
     /// # Panics
     ///

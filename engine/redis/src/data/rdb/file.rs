@@ -100,7 +100,9 @@ impl<R: Read> File<R> {
         values::read(&mut self.input, key.code, sink)
     }
 
-    /// The same, but reads past a value that cannot be stored, if its end can be found. It then returns the reason, and the
+    /// Hands the key's elements to `sink`.
+    ///
+    /// It reads past a value that cannot be stored, if its end can be found. It then returns the reason, and the
     /// elements that `sink` got are not the value.
     pub fn value_or_skip<E: From<RdbError>>(
         &mut self,

@@ -123,7 +123,7 @@ impl Dictionary {
         pack.number::<u64>().and(pack.next()).map(drop)
     }
 
-    #[inline(always)] // as for `decode`
+    #[inline(always)] // a call costs as much as the work
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_number(out, self.len as u64);
         pack::put(out, &self.pack);
@@ -221,7 +221,7 @@ impl Dictionary {
         (0, found)
     }
 
-    /// The same for a small dictionary with a string that is too long for Redis's compact form. `None`: it is no such one.
+    /// Scans a small dictionary in steps if it has a string that is too long for Redis's compact form. `None`: it has none.
     pub(super) fn scan_long(&self, cursor: u64, count: usize) -> Option<(u64, Vec<Pair<'_>>)> {
         Pack(&self.pack).find(|string| string.len() > COMPACT_BYTES_MAX)?;
         let cursor_of = |pair: &Pair<'_>| first_number(pair.0) >> CHAIN_BITS;
