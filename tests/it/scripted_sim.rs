@@ -9,7 +9,7 @@ use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
     clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts, redis_scripts,
-    scripts, storage_scripts,
+    scripts, stage_scripts, storage_scripts,
 };
 use testkit::needs::size;
 
@@ -425,4 +425,14 @@ fn expired_fields_go_on_all_replicas() {
 #[test]
 fn a_blocked_reader_claims_an_idle_entry() {
     on_many_seeds(deadline_scripts::a_blocked_reader_claims_an_idle_entry);
+}
+
+#[test]
+fn a_large_request_outlasts_its_leader() {
+    on_many_seeds(stage_scripts::a_large_request_outlasts_its_leader);
+}
+
+#[test]
+fn a_large_request_outlasts_a_flush() {
+    on_many_seeds(stage_scripts::a_large_request_outlasts_a_flush);
 }

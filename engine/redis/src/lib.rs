@@ -41,15 +41,15 @@ pub use base::dialect::{Dialect, REDIS_VERSION, Version};
 pub use base::errors::{NOT_AN_INTEGER, OUT_OF_MEMORY, SYNTAX, Stop, TOO_LONG, WRONG_TYPE};
 pub use base::hash::Position;
 pub use base::limits::{
-    DATABASES, ELEMENT_BYTES_MAX, FIELD_DEADLINE_MS_MAX, KEY_BYTES_MAX, LIMITED_ENTRIES, Limits,
-    VALUE_BYTES_MAX,
+    DATABASES, ELEMENT_BYTES_MAX, FIELD_DEADLINE_MS_MAX, KEY_BYTES_MAX, LIMITED_ENTRIES, LONG_STRINGS,
+    Limits, REQUEST_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
 };
 pub use base::password::{Password, password_of};
 pub use base::proto::{LongReply, to_proto};
 pub use base::slot::{SLOT_COUNT, SlotMap, key_slot};
 pub use base::{events, glob, hash, pack, settings, slot};
 pub use data::keyspace::{
-    Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Usage, Value, Watched, copy_from,
+    Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Usage, Value, Watched,
 };
 pub use data::{scripts::StoredScripts, types};
 pub use entry::command::{Batch, Call, Command, Condition, List};
@@ -91,6 +91,11 @@ pub mod rdb {
     pub mod migrate {
         pub use crate::front::migrate::{Fault, Migration, MigrationAction};
     }
+}
+
+/// Requests that are larger than one entry: their entries, and the steps of the client's node.
+pub mod stages {
+    pub use crate::{entry::stage::*, front::staging::*};
 }
 
 /// The table of commands: the facts and the functions of each.

@@ -84,7 +84,7 @@ impl Keyspace for TestKeys {
         self.keys.insert(place(db, key), (kind, bytes.to_vec(), at));
     }
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {
-        self.expires(db, key)?;
+        self.peek(db, key).filter(|value| value.kind == Type::String)?;
         let (_, value, _) = self.keys.get_mut(&place(db, key))?;
         value.resize(value.len().max(offset + part.len()), 0);
         value[offset..offset + part.len()].copy_from_slice(part);

@@ -128,6 +128,14 @@ impl Lookups {
         }
     }
 
+    /// Runs `look` with reads that wait for the disk.
+    pub(crate) fn waiting<R>(&self, look: impl FnOnce() -> R) -> R {
+        let before = self.0.ahead_blocks.take();
+        let result = look();
+        self.0.ahead_blocks.set(before);
+        result
+    }
+
     /// Runs `look` as a [probe](Self::probe), only to want the blocks that it misses.
     pub fn look_ahead<R>(&self, ahead_blocks: usize, look: impl FnOnce() -> Option<R>) {
         self.0.is_looking_ahead.set(true);

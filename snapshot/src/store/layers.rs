@@ -246,6 +246,14 @@ impl Store {
         }
     }
 
+    /// Runs `look` with reads that wait for the disk, and so miss no block.
+    pub fn waiting<R>(&self, look: impl FnOnce() -> R) -> R {
+        match &self.rows.files {
+            Some(files) => files.lookups.waiting(look),
+            None => look(),
+        }
+    }
+
     /// Whether the engine drops the result of the reads under way, and asks again.
     pub fn drops_result(&self) -> bool {
         self.rows.files.as_ref().is_some_and(|files| files.lookups.drops_result())

@@ -40,6 +40,7 @@ pub mod run;
 pub mod script;
 pub mod scripts;
 mod sockets;
+pub mod stage_scripts;
 pub mod storage_scripts;
 mod told;
 mod transactions;

@@ -9,7 +9,7 @@
 use super::library::{locks, updates};
 use super::{
     clock_scripts, deadline_scripts, failover_scripts, full_disks, limit_scripts, long_work, message_scripts,
-    redis_scripts, scripts, storage_scripts,
+    redis_scripts, scripts, stage_scripts, storage_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -95,6 +95,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("time.stands_still", "a group's time waits for clocks that were set back"),
     ("time.jumps_with_clocks", "a group's time jumps ahead when clocks that were behind are put right"),
     ("decide.skips_plain_write", "a script does not see a plain write before it in its round"),
+    ("stage.not_saved", "a checkpoint forgets the pieces of a large request"),
+    ("stage.outlives_flush", "a large request goes on after FLUSHALL has taken its first pieces"),
     ("fields.bound_not_saved", "a checkpoint forgets that fields have deadlines"),
     ("waiting.never_claims", "a blocked reader does not come back for entries that have become idle"),
     ("decide.read_skips_time", "a read between two scripts finds a key that has expired"),
@@ -199,6 +201,8 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("setup.stale_at_leader", failover_scripts::a_new_leader_has_the_newest_settings),
     ("decide.skips_plain_write", failover_scripts::scripts_and_plain_commands_share_a_round),
     ("decide.read_skips_time", failover_scripts::scripts_and_plain_commands_share_a_round),
+    ("stage.not_saved", stage_scripts::a_large_request_outlasts_its_leader),
+    ("stage.outlives_flush", stage_scripts::a_large_request_outlasts_a_flush),
     ("fields.bound_not_saved", deadline_scripts::expired_fields_go_on_all_replicas),
     ("waiting.never_claims", deadline_scripts::a_blocked_reader_claims_an_idle_entry),
     ("address.first_only", scripts::snapshot_for_a_node_that_moved),

@@ -102,6 +102,7 @@ impl World {
         });
         match started {
             Ok(mut node) => {
+                node.set_entry_bytes_max(self.profile.entry_bytes_max);
                 node.set_work_unit(std::time::Duration::from_micros(self.profile.work_unit_us));
                 self.say(|| format!("machine {machine}: a node starts"));
                 self.machines[machine].process = Process::Up(Box::new(node));

@@ -123,6 +123,8 @@ pub struct Profile {
     pub drift_ppm: u64,
     /// How long a unit of long work takes, in microseconds. With 0 the time of a turn does not depend on its work.
     pub work_unit_us: u64,
+    /// A longer request of a client travels in pieces.
+    pub entry_bytes_max: usize,
     /// The network.
     pub links: Links,
     /// How fast disks are.
@@ -306,6 +308,7 @@ impl Profile {
         profile.groups = profile.groups.min(4);
         profile.pace_us = profile.pace_us.max(10_000);
         profile.snapshot_after_bytes = profile.snapshot_after_bytes.min(64 << 10);
+        profile.entry_bytes_max = pick(&mut random.clone(), &[24, usize::MAX, usize::MAX, usize::MAX]);
         profile
     }
 
@@ -351,6 +354,7 @@ impl Profile {
             is_beyond: false,
             is_embedded: false,
             program: None,
+            entry_bytes_max: usize::MAX,
             types: Vec::new(),
         }
     }

@@ -134,7 +134,7 @@ fn set_each(db: u64, pairs: &[&[u8]], options: &[&[u8]], target: &mut Sink<'_, '
 /// Why a cluster cannot apply a known command to its first key.
 fn unsupported(words: &[&[u8]], dialect: Dialect) -> Option<String> {
     if let [b"restore" | b"restore-asking", _, _, payload, ..] = words {
-        let error = Payload::open(payload).ok()?.value(&mut |element| element.check()).err()?;
+        let error = Payload::open(payload).ok()?.value(&mut |element| element.check(dialect)).err()?;
         return Some(format!("whose value is refused: {error}"));
     }
     let option = newer_option(words, dialect)?.to_ascii_uppercase();

@@ -68,7 +68,7 @@ impl<'s> Scan<'s> {
             }
             payload => payload.map_err(|error| self.server.failure(&error))?,
         };
-        let (payload, _) = Payload::of_any_version(&payload).ok_or(DAMAGED)?;
+        let payload = Payload::open(&payload).map_err(|_| DAMAGED)?;
         payload.libraries().try_for_each(|code| sink.add_library(&code.map_err(Failure::failed)?))
     }
 
@@ -86,7 +86,7 @@ impl<'s> Scan<'s> {
                 let Some((payload, time)) = self.next_value().map_err(lost)? else { continue };
                 let expires_ms = time.map(|time| start_ms.saturating_add(time));
                 let added = sink.add_value((db, key), expires_ms, |take| {
-                    match Payload::of_any_version(&payload).ok_or(DAMAGED)?.0.value(take) {
+                    match Payload::open(&payload).map_err(|_| DAMAGED)?.value(take) {
                         Err(Failure { error, .. })
                             if matches!(error.downcast_ref(), Some(RdbError::Unsupported(_))) =>
                         {

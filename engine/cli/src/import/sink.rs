@@ -115,7 +115,7 @@ impl<'s, 't> Sink<'s, 't> {
                     *at = NonZeroU64::new(deadlines::held_field(at.get(), 1)).unwrap_or(*at);
                 }
             }
-            if let Err(error) = element.check() {
+            if let Err(error) = element.check(redis::Dialect::at(self.level)) {
                 refusal = Some(error.to_string());
             }
             rebuild.as_mut().filter(|_| refusal.is_none()).map_or(Ok(()), |rebuild| rebuild.add(element))

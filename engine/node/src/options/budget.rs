@@ -23,8 +23,8 @@ const SNAPSHOT_AFTER_BYTES_MAX: u64 = 256 << 20;
 /// The rounds of checkpoints by which a shard may lag before applying waits. From three on clients are slowed down.
 const ROUNDS_UNSAVED_MAX: u64 = 6;
 
-/// The longest reply of any node.
-pub(crate) const REPLY_BYTES_MAX: usize = 512 << 20;
+/// The longest reply of any node. It holds a string of 512 MiB with its key.
+pub(crate) const REPLY_BYTES_MAX: usize = (512 << 20) + (256 << 10);
 
 /// The longest reply of a node whose process may take `memory_bytes`: an eighth of that, and at least what one
 /// frame carries. Below the level of `LONG_REPLIES` a peer takes no more than one frame.

@@ -37,6 +37,8 @@ pub struct ShardSettings {
     pub deadline_us: u64,
     /// The units of long work between two looks at the clock. A simulator with slow processors has fewer.
     pub(crate) units_per_look: u64,
+    /// The longest request that a front sends as one entry if it has another way. A simulator has less.
+    pub entry_bytes_max: usize,
     /// The memory budget of the process, for all shards together.
     pub memory_bytes: u64,
     /// A checkpoint is due after this many bytes of log.

@@ -165,6 +165,15 @@ impl<D: Disk> Node<D> {
         self.unit = unit;
     }
 
+    /// Has longer requests of clients travel in pieces. It is called before the first visit.
+    pub fn set_entry_bytes_max(&mut self, bytes: usize) {
+        for slot in &mut self.shards {
+            if let Stage::Opening(settings, _) = &mut slot.stage {
+                settings.entry_bytes_max = bytes.min(settings.entry_bytes_max);
+            }
+        }
+    }
+
     /// How long the work of the last visit has taken. It is asked before any other node is visited.
     pub fn worked(&self) -> Duration {
         pulse::duration_of(pulse::counted_in_tasks() - self.now.get().1, self.unit)

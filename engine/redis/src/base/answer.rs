@@ -5,7 +5,7 @@ use net::resp::{INTEGER_BYTES_MAX, Proto, format_integer, reply};
 use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
 use crate::base::floats::shortest;
-use crate::base::limits::Limits;
+use crate::base::limits::{Limits, pulsing_slices};
 
 /// The shortest bulk string.
 pub(crate) const BULK_BYTES_MIN: usize = b"$0\r\n\r\n".len();
@@ -158,4 +158,11 @@ pub(crate) fn value(value: Option<&[u8]>, out: &mut Vec<u8>) {
         Some(value) => reply::bulk(out, value),
         None => reply::null(out, net::resp::Proto::Resp2),
     }
+}
+
+/// Writes a bulk string whose copying may take long.
+pub(crate) fn long_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
+    header(out, b'$', bytes.len());
+    out.reserve(bytes.len() + 2);
+    pulsing_slices(bytes).chain([&b"\r\n"[..]]).for_each(|slice| out.extend_from_slice(slice));
 }

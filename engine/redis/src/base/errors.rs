@@ -30,7 +30,7 @@ impl From<String> for Stop {
     }
 }
 
-/// Redis's words for a value that would get too long, with this server's limit. They have the length of Redis's: within a
+/// Redis's words for a value that would get too long, with the limit of release 0.2. They have the length of Redis's: within a
 /// released entry the length of one reply bears on the commands behind it.
 pub const TOO_LONG: &str = "ERR string exceeds maximum allowed size (16 MiB in ringraft)";
 /// Redis's words for what should be an integer and is not.

@@ -7,13 +7,23 @@ use std::cmp::Ordering;
 
 use net::level::{Feature, Level};
 
-use crate::base::errors::Stop;
+use crate::base::dialect::Dialect;
+use crate::base::errors::{Stop, TOO_LONG};
 
 /// Longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 * 1024;
 
-/// Longest value, in bytes, also as the result of a command.
+/// Longest value that stands whole under its key or in an element, in bytes. Below feature level 3 no string is longer.
 pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Longest string, in bytes, as in Redis.
+pub const STRING_BYTES_MAX: usize = 512 << 20;
+
+/// Longest command or transaction, in bytes. It holds the longest string with its key and options.
+pub const REQUEST_BYTES_MAX: usize = STRING_BYTES_MAX + (256 << 10);
+
+/// Strings beyond [`VALUE_BYTES_MAX`].
+pub const LONG_STRINGS: Feature = Feature { what: "a string of more than 16 MiB", needs: Level(3) };
 
 /// Longest element of a collection, in bytes: a member, a field with its value, an entry of a stream. It holds the longest value.
 pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX + 32 * 1024;
@@ -96,7 +106,7 @@ impl Limits {
 
     /// The refusal of a request that needs more memory.
     #[cold]
-    pub(crate) fn too_large(self) -> String {
+    pub fn too_large(self) -> String {
         let mib = self.memory_bytes >> 20;
         format!(
             "OOM the request needs more than {mib} MiB, which is what this node's memory allows one request; nothing was changed"
@@ -115,6 +125,23 @@ pub(crate) fn pulsing<T>(compare: impl Fn(&T, &T) -> Ordering) -> impl Fn(&T, &T
     move |a, b| {
         runtime::pulse::work(1);
         compare(a, b)
+    }
+}
+
+/// Long bytes in slices, each of which counts as [work](runtime::pulse::work).
+pub(crate) fn pulsing_slices(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.chunks(64 << 10).inspect(|slice| runtime::pulse::work(slice.len() as u64 / 64))
+}
+
+/// Refuses a string of `len` bytes if a dialect does not allow it.
+#[inline]
+pub(crate) fn check_string(dialect: Dialect, len: usize) -> Result<(), Stop> {
+    match dialect {
+        Dialect::Redis7 if len > VALUE_BYTES_MAX => Err(TOO_LONG.into()),
+        _ if len > STRING_BYTES_MAX => {
+            Err("ERR string exceeds maximum allowed size (proto-max-bulk-len)".into())
+        }
+        _ => Ok(()),
     }
 }
 

@@ -2,13 +2,13 @@
 
 use net::resp::{Proto, parse_integer, reply};
 
-use super::bits::row;
-use super::bits::{offset, write_bytes};
+use super::bits::{offset, row};
 use crate::NOT_AN_INTEGER;
 use crate::base::args::is;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::Keyspace;
+use crate::exec::strings::{length, write_bytes};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{ExtendsBits, Light};
@@ -181,10 +181,12 @@ fn write(job: &mut Job<'_>, fields: &[Field]) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let writes = fields.iter().filter(|field| !matches!(field.change, Change::None));
     let Some(end) = writes.map(|field| field.bytes().1).max() else { return read(job, fields) };
+    let dialect = job.dialect();
     let (keys, out) = job.write()?;
+    let mut len = length(keys, (db, key))?;
     // The string is long enough from the first field on, whatever comes of it.
-    if keys.read_at(db, key, 0, &mut [])?.is_none_or(|len| len < end) {
-        write_bytes(keys, (db, key), end - 1, &[0]);
+    if len < end {
+        len = write_bytes(keys, dialect, ((db, key), len), end - 1, &[0]);
     }
     keys.notify(Class::String, "setbit", db, key);
     reply::array_header(out, fields.len());
@@ -204,7 +206,7 @@ fn write(job: &mut Job<'_>, fields: &[Field]) -> Result<(), Stop> {
             None => reply::null(out, Proto::Resp2),
             Some(after) => {
                 let bytes = field.written(window, after);
-                keys.write_at(db, key, field.bytes().0, &bytes);
+                write_bytes(keys, dialect, ((db, key), len), field.bytes().0, &bytes);
                 integer(out, if matches!(field.change, Change::Set(_)) { before } else { after });
             }
         }

@@ -6,6 +6,8 @@ use super::{READS_FAST, WRITES_FAST};
 use crate::base::answer::{count, value};
 use crate::base::args::is;
 use crate::base::errors::Stop;
+use crate::data::keyspace::Parts;
+use crate::data::types::StoredString;
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::Edits;
@@ -26,7 +28,8 @@ pub(super) const ROWS: &[Row] = &[
         .work(184, Edits, |job| {
             let ((db, key), wanted) = (job.key_in(1)?, job.args[2]);
             let (keys, out) = job.write()?;
-            count(out, (keys.string(db, key)? == Some(wanted) && keys.delete(db, key)).into());
+            let is_equal = keys.string(db, key)?.is_some_and(|string| string.equals(keys, wanted));
+            count(out, (is_equal && keys.delete(db, key)).into());
             Ok(())
         }),
     row("digest", 2, READS_FAST, "RO access").since("8.4.0", "The XXH3 hash of a key's value").work(
@@ -35,14 +38,19 @@ pub(super) const ROWS: &[Row] = &[
         |job| {
             let (db, key) = job.key_in(1)?;
             let (keys, out) = job.read()?;
-            value(keys.string(db, key)?.map(digest).as_ref().map(String::as_bytes), out);
+            value(
+                keys.string(db, key)?.map(|string| digest(keys, string)).as_ref().map(String::as_bytes),
+                out,
+            );
             Ok(())
         },
     ),
 ];
 
-fn digest(string: &[u8]) -> String {
-    format!("{:016x}", xxhash_rust::xxh3::xxh3_64(string))
+fn digest(parts: &dyn Parts, string: StoredString<'_>) -> String {
+    let mut hasher = xxhash_rust::xxh3::Xxh3::new();
+    string.read(parts, 0..string.length(), |window| hasher.update(window));
+    format!("{:016x}", hasher.digest())
 }
 
 /// One of the options IFEQ, IFNE, IFDEQ and IFDNE.
@@ -59,13 +67,18 @@ impl Comparison {
     }
 
     /// Whether it holds between a key's string and the option's argument. A missing key equals nothing.
-    pub(super) fn holds(self, string: Option<&[u8]>, given: &[u8]) -> Result<bool, Stop> {
+    pub(super) fn holds(
+        self,
+        parts: &dyn Parts,
+        string: Option<StoredString<'_>>,
+        given: &[u8],
+    ) -> Result<bool, Stop> {
         let is_equal = match string {
             Some(_) if self.of_digest && given.len() != 16 => {
                 return Err("ERR must be exactly 16 hexadecimal characters".into());
             }
-            Some(string) if self.of_digest => is(given, &digest(string)),
-            string => string == Some(given),
+            Some(string) if self.of_digest => is(given, &digest(parts, string)),
+            string => string.is_some_and(|string| string.equals(parts, given)),
         };
         Ok(is_equal == self.wants_equal)
     }
@@ -85,9 +98,11 @@ fn delete_if(job: &mut Job<'_>) -> Result<(), Stop> {
             let string =
                 keys.get(db, key).ok_or("ERR Key should be of string type if conditions are specified")?;
             let comparison = Comparison::of_option(option);
-            comparison
-                .ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?
-                .holds(Some(string), given)?
+            comparison.ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?.holds(
+                keys,
+                Some(string),
+                given,
+            )?
         }
     };
     reply::integer(out, (holds && keys.delete(db, key)).into());

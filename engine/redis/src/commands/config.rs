@@ -137,6 +137,10 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         _ => (name, Cow::Borrowed(value)),
     });
     let databases = if view.redirect() == Redirect::Moved { 1 } else { DATABASES };
+    let bulk_bytes_max = match crate::LONG_STRINGS.allowed_at(view.level()) {
+        Ok(()) => view.request_bytes_max().min(crate::STRING_BYTES_MAX),
+        Err(_) => VALUE_BYTES_MAX,
+    };
     let variable = [
         ("databases", Cow::from(databases.to_string())),
         ("cluster-enabled", Cow::Borrowed(cluster)),
@@ -146,7 +150,7 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         ("port", port.to_string().into()),
         // Servers know digests only.
         (PASSWORD, if view.setup().default_user().passwords().is_empty() { "" } else { HIDDEN }.into()),
-        ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string().into()),
+        ("proto-max-bulk-len", bulk_bytes_max.to_string().into()),
     ];
     let replicated = view
         .setup()

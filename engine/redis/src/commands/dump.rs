@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use net::resp::reply;
 
 use super::scripting::decided_for;
-use crate::base::answer::value;
+use crate::base::answer::{long_bulk, value};
 use crate::base::args::{Options, integer};
 use crate::base::errors::Stop;
 use crate::base::events::Class;
@@ -18,7 +18,7 @@ use crate::front::plan::{Ask, Plan, refuse, syntax_error};
 use crate::front::table::Row;
 use crate::front::view::Redirect;
 use crate::spec::Cost::Unknown;
-use crate::spec::Keys;
+use crate::spec::{Keys, Mark};
 
 pub(super) const ROWS: &[Row] = &[
     super::on_key("dump", 2, "readonly", "RO access")
@@ -29,10 +29,12 @@ pub(super) const ROWS: &[Row] = &[
         .hints("@keyspace @dangerous", "")
         .about("generic", "2.6.0", "Makes a key of a payload")
         .short()
+        .mark(Mark::TakesLongStrings)
         .work(204, Unknown, restore),
     super::on_key("restore-asking", -4, "write denyoom asking", "OW update")
         .hints("@keyspace @dangerous", "")
         .about("server", "3.0.0", "RESTORE, as MIGRATE of a Redis Cluster sends it")
+        .mark(Mark::TakesLongStrings)
         .work(205, Unknown, restore),
     Row::new("migrate", -6, |ask| {
         migrate::Migration::plan(ask)
@@ -52,13 +54,17 @@ pub(super) const ROWS: &[Row] = &[
             "7.0.0",
             "Applies a numbered batch of commands once, for ringraft import and restore",
         )
+        .mark(Mark::TakesLongStrings)
         .decided(207, |decision, _, args, out| decision.replay(args, out)),
 ];
 
 fn dump(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = job.key_in(1)?;
     let (keys, out) = job.read()?;
-    value(keys.value(db, key).map(|found| stored::dump(found, keys)).transpose()?.as_deref(), out);
+    match keys.value(db, key) {
+        Some(found) => long_bulk(out, &stored::dump(found, keys)?),
+        None => value(None, out),
+    }
     Ok(())
 }
 
@@ -109,7 +115,7 @@ fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
         _ => now_ms,
     };
     let deadline = NonZeroU64::new(start.saturating_add(ttl).min(i64::MAX.cast_unsigned()));
-    let value = Checked::new(Payload::open(args[3])?, dialect)?;
+    let value = Checked::new(Payload::open_in(dialect, args[3])?, dialect, keys.limits())?;
     let old = keys.replaced_type(db, key).filter(|_| !options.adds_groups);
     reply::ok(out);
     if options.adds_groups {

@@ -155,7 +155,7 @@ fn remove(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn add(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (field, by) = (job.value(2)?, job.integer(3)?);
+    let (field, by) = (job.field(2)?, job.integer(3)?);
     let (mut hash, at, keys, out) = job.edit::<Hash>()?;
     let before = hash.get(keys, field).map_or(Some(0), parse_integer);
     let sum = before.ok_or("ERR hash value is not an integer")?.checked_add(by).ok_or(OVERFLOW)?;
@@ -167,7 +167,7 @@ fn add(job: &mut Job<'_>) -> Result<(), Stop> {
 
 fn add_fraction(job: &mut Job<'_>) -> Result<(), Stop> {
     let (field, by) =
-        (job.value(2)?, Decimal::increment(job.dialect(), job.args[3], "ERR value is NaN or Infinity")?);
+        (job.field(2)?, Decimal::increment(job.dialect(), job.args[3], "ERR value is NaN or Infinity")?);
     let (mut hash, at, keys, out) = job.edit::<Hash>()?;
     let sum = by.added_to(hash.get(keys, field), "ERR hash value is not a float")?;
     hash.update(keys, field, sum.as_bytes());

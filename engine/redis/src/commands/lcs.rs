@@ -39,10 +39,12 @@ pub(super) fn lcs(job: &mut Job<'_>) -> Result<(), Stop> {
     let string = |key| keys.string(db, key).map_err(|_| "ERR The specified keys must contain string values");
     let (a, b) = (string(a)?.unwrap_or_default(), string(b)?.unwrap_or_default());
     let cells_max = if keys.limits() == Limits::RELEASED { RELEASED_CELLS_MAX } else { CELLS_MAX };
-    if (a.len() + 1).saturating_mul(b.len() + 1) > cells_max {
+    if (a.length() + 1).saturating_mul(b.length() + 1) > cells_max {
         let limit = format!("the product of their lengths is {cells_max} at most");
         return Err(format!("ERR the values are too long for LCS: {limit}").into());
     }
+    keys.limits().reserve((a.length() + 3 * b.length()) as u64)?;
+    let (a, b) = (&a.bytes(keys)[..], &b.bytes(keys)[..]);
     let common = Common::of(a, b);
     if wants_len {
         count(out, common.len);

@@ -3,6 +3,7 @@
 mod acl;
 mod activity;
 mod bitfields;
+mod bitop;
 mod bits;
 pub(crate) mod client;
 mod cluster;

@@ -8,6 +8,7 @@ use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::base::floats::hexadecimal;
 use crate::data::keyspace::Expires;
+use crate::data::types::StoredString;
 use crate::entry::command::Command;
 use crate::exec::strings::add;
 use crate::exec::work::Job;
@@ -58,7 +59,7 @@ const NO_NUMBER: &str = "ERR increment would produce NaN or Infinity";
 fn add_fraction(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key, by) = (job.db, job.key(1)?, Decimal::increment(job.dialect(), job.args[2], NO_NUMBER)?);
     let (keys, out) = job.write()?;
-    let sum = by.added_to(keys.string(db, key)?, NOT_A_FLOAT)?;
+    let sum = by.added_to(keys.string(db, key)?.map(StoredString::for_parsing), NOT_A_FLOAT)?;
     keys.put(db, key, sum.as_bytes(), Expires::AsBefore);
     keys.notify(Class::String, "incrbyfloat", db, key);
     reply::bulk(out, sum.as_bytes());

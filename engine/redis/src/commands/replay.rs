@@ -10,7 +10,7 @@ impl Decision<'_, '_> {
     pub(super) fn replay(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
         let (number, steps) = crate::data::rdb::replay::parse(args).ok_or("ERR syntax error")?;
         let marker = args[1];
-        let last = self.keys.string(0, marker).ok().flatten().and_then(parse_integer);
+        let last = self.keys.get(0, marker).and_then(|last| parse_integer(last.for_parsing()));
         match last.and_then(|last| number.checked_sub(last)) {
             Some(0) => {}
             Some(1) => {

@@ -139,7 +139,14 @@ fn follow<'k>(keys: &'k dyn Keyspace, db: u8, pattern: &[u8], element: &'k [u8])
                 .into(),
         );
     }
-    let Some(arrow) = arrow else { return Ok(keys.get(db, &key).map(Cow::Borrowed)) };
+    let Some(arrow) = arrow else {
+        return match keys.get(db, &key) {
+            Some(string) if string.length() > crate::VALUE_BYTES_MAX => {
+                Err("ERR a pattern of SORT names a string of more than 16 MiB".into())
+            }
+            string => Ok(string.map(|string| string.bytes(keys))),
+        };
+    };
     let hash = Hash::open(keys, (db, &key)).unwrap_or_default();
     Ok(hash.get(keys, &rest[arrow + 2..]).map(|value| value.to_vec().into()))
 }

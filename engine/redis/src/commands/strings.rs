@@ -4,29 +4,29 @@ use net::resp::{parse_integer, reply};
 
 use super::comparing::Comparison;
 use super::expiry::{AskedTime, Unit, deadline};
-use crate::base::answer::{count, value};
+use crate::base::answer::count;
 use crate::base::args::{at_least, is};
+use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
-use crate::base::limits::VALUE_BYTES_MAX;
+use crate::base::limits::{VALUE_BYTES_MAX, check_string};
 use crate::base::slot::key_slot;
 use crate::data::keyspace::{Expires, Keyspace};
 use crate::entry::command::{Command, Condition, List};
-use crate::exec::strings::{append_to, get_and_delete, offsets, put, put_new, store, write_range};
+use crate::exec::strings::{
+    answer, append_to, get_and_delete, get_each, length, put, put_new, read_range, store, write_range,
+};
 use crate::exec::work::Job;
 use crate::front::gather::{Gather, Picked};
 use crate::front::plan::{Ask, CROSSED, Plan, Request, key_too_long, on_keys, refuse, wrong_arity};
 use crate::front::table::Row;
 use crate::front::view::Redirect;
-use crate::spec::Cost::{Edits, ExtendsBytes, Gives, Light, Unknown};
-use crate::spec::Keys;
-use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER, SYNTAX, TOO_LONG};
+use crate::spec::Cost::{Edits, ExtendsBytes, GivesStrings, Light, MayGiveString, Unknown};
+use crate::spec::{Keys, Mark};
+use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER, SYNTAX};
 use raft::GroupId;
 
-/// The longest string of Redis. Beyond it the error is in Redis's words.
-const REDIS_BYTES_MAX: u64 = 512 << 20;
-
 pub(super) const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
-    super::on_key(name, arity, flags, key_flags).family("string", "@string")
+    super::on_key(name, arity, flags, key_flags).family("string", "@string").mark(Mark::TakesLongStrings)
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -37,23 +37,23 @@ pub(super) const ROWS: &[Row] = &[
         .plain(|args| plain_value(args[2]).map(|value| Command::Append { key: args[1], value })),
     row("get", 2, "readonly fast", "RO access")
         .since("1.0.0", "The value of a key")
-        .work(4, Gives, get)
+        .work(4, GivesStrings, get)
         .plain(|args| Some(Command::Get { key: args[1] })),
     row("getdel", 2, "write fast", "RW access delete")
         .since("6.2.0", "The value of a key, which is deleted")
-        .work(5, Gives, get_del)
+        .work(5, GivesStrings, get_del)
         .plain(|args| Some(Command::GetDel { key: args[1] })),
     row("getex", -2, "write fast", "RW access update")
         .since("6.2.0", "The value of a key, and sets when it expires")
         .reading_twin(4)
-        .work(6, Gives, get_ex),
+        .work(6, GivesStrings, get_ex),
     row("getrange", 4, "readonly", "RO access")
         .since("2.4.0", "A part of the value of a key")
-        .work(7, Gives, get_range)
+        .work(7, GivesStrings, get_range)
         .plain(plain_range),
     row("getset", 3, "write denyoom fast", "RW access update")
         .since("1.0.0", "Sets a key and answers its old value")
-        .work(8, Gives, get_set)
+        .work(8, GivesStrings, get_set)
         .plain(|args| {
             let value = plain_value(args[2])?;
             Some(Command::Set { key: args[1], value, condition: Condition::Always, get: true })
@@ -67,10 +67,11 @@ pub(super) const ROWS: &[Row] = &[
         .keys(Keys::ALL, "RO access")
         .hints("@string", "request_policy:multi_shard")
         .about("string", "1.0.0", "The values of keys")
-        .work(13, Gives, mget),
+        .work(13, GivesStrings, mget),
     Row::new("mset", -3, on_pairs)
         .flags("write denyoom")
         .keys(Keys::PAIRS, "OW update")
+        .mark(Mark::TakesLongStrings)
         .hints("@string", "request_policy:multi_shard response_policy:all_succeeded")
         .about("string", "1.0.1", "Sets keys")
         .short()
@@ -89,6 +90,7 @@ pub(super) const ROWS: &[Row] = &[
     Row::new("msetnx", -3, on_pairs)
         .flags("write denyoom")
         .keys(Keys::PAIRS, "OW insert")
+        .mark(Mark::TakesLongStrings)
         .hints("@string", "")
         .about("string", "1.0.1", "Sets keys if none of them exists")
         .short()
@@ -106,7 +108,7 @@ pub(super) const ROWS: &[Row] = &[
         })
         .short_if(|args| !gets(args))
         .overwrites(overwrites)
-        .work(17, Gives, set)
+        .work(17, MayGiveString, set)
         .plain(short_set),
     row("setex", 4, "write denyoom", "OW update")
         .since("2.0.0", "Sets a key that expires after seconds")
@@ -123,8 +125,8 @@ pub(super) const ROWS: &[Row] = &[
         .short()
         .work(20, ExtendsBytes, set_range)
         .plain(|args| {
-            let (offset, value) = range_offset(args[2], args[3]).ok()?;
-            Some(Command::SetRange { key: args[1], offset, value })
+            let offset = range_offset(Dialect::Redis7, args[2], args[3]).ok()?;
+            Some(Command::SetRange { key: args[1], offset, value: args[3] })
         }),
     row("strlen", 2, "readonly fast", "RO")
         .since("2.2.0", "The length of the value of a key")
@@ -132,7 +134,7 @@ pub(super) const ROWS: &[Row] = &[
         .plain(|args| Some(Command::StrLen { key: args[1] })),
     row("substr", 4, "readonly", "RO access")
         .since("1.0.0", "A part of the value of a key")
-        .work(22, Gives, get_range)
+        .work(22, GivesStrings, get_range)
         .plain(plain_range),
 ];
 
@@ -218,16 +220,15 @@ impl<'a> Options<'a> {
 }
 
 fn set(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, name, key, new) = (job.db, job.name, job.key(1)?, job.value(2)?);
+    let (db, name, key, new) = (job.db, job.name, job.key(1)?, job.string(2)?);
     let options = Options::of_set(job.args).ok_or(SYNTAX)?;
     let asked = options.check(job)?;
     let (keys, out) = job.write()?;
     let expires = options.expires(asked, keys, name)?;
     if let Some((comparison, given)) = options.comparison {
         let old = keys.string(db, key)?;
-        if !comparison.holds(old, given)? {
-            value(old.filter(|_| options.get), out);
-            return Ok(());
+        if !comparison.holds(keys, old, given)? {
+            return answer(keys, old.filter(|_| options.get), out);
         }
     }
     put(keys, (db, key), new, options.condition, options.get, expires, out)
@@ -242,7 +243,7 @@ fn mset_ex(job: &mut Job<'_>) -> Result<(), Stop> {
     let options =
         Options::parse(options, "KEEPTTL").filter(|options| options.comparison.is_none() && !options.get);
     let options = options.ok_or(SYNTAX)?;
-    (1..=len).try_for_each(|pair| job.key(2 * pair).and(job.value(2 * pair + 1)).map(drop))?;
+    (1..=len).try_for_each(|pair| job.key(2 * pair).and(job.string(2 * pair + 1)).map(drop))?;
     let (asked, (pairs, _)) = (options.check(job)?, words.as_chunks());
     let (keys, out) = job.write()?;
     let (expires, must_exist) =
@@ -266,7 +267,7 @@ fn gets(args: &[&[u8]]) -> bool {
 }
 
 fn set_ex(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
-    let (key, value) = (job.key(1)?, job.value(3)?);
+    let (key, value) = (job.key(1)?, job.string(3)?);
     let asked = unit.positive(job.args[2], job.name)?;
     let (db, name) = (job.db, job.name);
     let (keys, out) = job.write()?;
@@ -277,7 +278,7 @@ fn set_ex(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
 }
 
 fn set_nx(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key, value) = (job.db, job.key(1)?, job.value(2)?);
+    let (db, key, value) = (job.db, job.key(1)?, job.string(2)?);
     let (keys, out) = job.write()?;
     put_new(keys, (db, key), value, out);
     Ok(())
@@ -286,12 +287,11 @@ fn set_nx(job: &mut Job<'_>) -> Result<(), Stop> {
 fn get(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let (keys, out) = job.read()?;
-    value(keys.string(db, key)?, out);
-    Ok(())
+    answer(keys, keys.string(db, key)?, out)
 }
 
 fn get_set(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key, value) = (job.db, job.key(1)?, job.value(2)?);
+    let (db, key, value) = (job.db, job.key(1)?, job.string(2)?);
     let (keys, out) = job.write()?;
     put(keys, (db, key), value, Condition::Always, true, Expires::Never, out)
 }
@@ -307,7 +307,7 @@ fn get_ex(job: &mut Job<'_>) -> Result<(), Stop> {
     let options = Options::parse(&job.args[2..], "PERSIST").filter(Options::are_blind).ok_or(SYNTAX)?;
     let asked = options.check(job)?;
     let (keys, out) = job.write()?;
-    value(keys.string(db, key)?, out);
+    answer(keys, keys.string(db, key)?, out)?;
     if options.expiry.is_some() {
         let at = asked.map(|asked| asked.in_group(keys, name)).transpose()?;
         deadline(keys, (db, key), at);
@@ -320,7 +320,7 @@ fn mget(job: &mut Job<'_>) -> Result<(), Stop> {
     (1..args.len()).try_for_each(|at| job.key(at).map(drop))?;
     let (keys, out) = job.read()?;
     reply::array_header(out, args.len() - 1);
-    room.each(out, &args[1..], |out, key| value(keys.get(db, key), out))
+    get_each(keys, db, args[1..].iter().copied(), room, out)
 }
 
 fn pairs<'j>(job: &Job<'j>) -> Result<impl Iterator<Item = (&'j [u8], &'j [u8])> + Clone + use<'j>, Stop> {
@@ -332,7 +332,7 @@ fn pairs<'j>(job: &Job<'j>) -> Result<impl Iterator<Item = (&'j [u8], &'j [u8])>
         if at % 2 == 1 {
             job.key(at)?
         } else {
-            job.value(at)?
+            job.string(at)?
         };
     }
     Ok(args[1..].chunks_exact(2).map(|pair| (pair[0], pair[1])))
@@ -358,45 +358,39 @@ fn msetnx(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn append(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key, value) = (job.db, job.key(1)?, job.value(2)?);
+    let (dialect, at, value) = (job.dialect(), job.key_in(1)?, job.string(2)?);
     let (keys, out) = job.write()?;
-    append_to(keys, (db, key), value, out)
+    append_to(keys, dialect, at, value, out)
 }
 
-fn range_offset<'a>(offset: &[u8], value: &'a [u8]) -> Result<(u64, &'a [u8]), Stop> {
+fn range_offset(dialect: Dialect, offset: &[u8], value: &[u8]) -> Result<u64, Stop> {
     let offset = parse_integer(offset).ok_or(NOT_AN_INTEGER)?;
-    let offset = u64::try_from(offset).map_err(|_| "ERR offset is out of range")?;
-    let end = offset.saturating_add(value.len() as u64);
-    if !value.is_empty() && end > REDIS_BYTES_MAX {
-        return Err("ERR string exceeds maximum allowed size (proto-max-bulk-len)".into());
+    let offset = usize::try_from(offset).map_err(|_| "ERR offset is out of range")?;
+    if !value.is_empty() {
+        // Beyond Redis's own limit the error has Redis's words.
+        check_string(Dialect::Redis8, offset + value.len())?;
+        check_string(dialect, offset + value.len())?;
     }
-    if value.len() > VALUE_BYTES_MAX || !value.is_empty() && end > VALUE_BYTES_MAX as u64 {
-        return Err(TOO_LONG.into());
-    }
-    Ok((offset, value))
+    Ok(offset as u64)
 }
 
 fn set_range(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key) = (job.db, job.key(1)?);
-    let (offset, value) = range_offset(job.args[2], job.args[3])?;
+    let (dialect, at, value) = (job.dialect(), job.key_in(1)?, job.args[3]);
+    let offset = range_offset(dialect, job.args[2], value)?;
     let (keys, out) = job.write()?;
-    write_range(keys, (db, key), offset, value, out)
+    write_range(keys, dialect, at, offset, value, out)
 }
 
 fn get_range(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key, start, end) = (job.db, job.key(1)?, job.integer(2)?, job.integer(3)?);
+    let (at, start, end) = (job.key_in(1)?, job.integer(2)?, job.integer(3)?);
     let (keys, out) = job.read()?;
-    let wanted = offsets(keys.read_at(db, key, 0, &mut [])?.unwrap_or(0), start, end);
-    let mut part = vec![0; wanted.len()];
-    keys.read_at(db, key, wanted.start, &mut part)?;
-    reply::bulk(out, &part);
-    Ok(())
+    read_range(keys, at, start, end, out)
 }
 
 fn str_len(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key) = (job.db, job.key(1)?);
+    let at = job.key_in(1)?;
     let (keys, out) = job.read()?;
-    count(out, keys.read_at(db, key, 0, &mut [])?.unwrap_or(0));
+    count(out, length(keys, at)?);
     Ok(())
 }
 

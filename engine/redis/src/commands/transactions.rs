@@ -168,12 +168,13 @@ fn plan_queued<'a>(
     let calls = calls.iter().zip(&words).map(|((number, db, _), args)| {
         Call::writing(Dialect::at(view.level()), *db, *number, List::slice(args))
     });
-    let (way, bytes) = match needs_leader {
+    let (way, bytes) = match needs_leader || transaction.is_large() {
         true => (Way::Run, encode_exec(watch.map_or(0, |watch| watch.token), calls)),
         false => (Way::Write, encode_batch(calls)),
     };
-    if bytes.len() > raft::COMMAND_BYTES_MAX {
-        return refuse(out, format_args!("EXECABORT the commands of one transaction have at most 32 MiB"));
+    if bytes.len() > view.request_bytes_max() {
+        let mib = view.request_bytes_max() >> 20;
+        return refuse(out, format_args!("EXECABORT the commands of one transaction have at most {mib} MiB"));
     }
     let group = group.unwrap_or_else(|| map.group(0));
     Plan::Ask(Asked { group, way, bytes }, Gather::transaction(answered, 1))

@@ -9,9 +9,9 @@ use smallvec::SmallVec;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::base::hash::Position;
-use crate::base::limits::Limits;
+use crate::base::limits::{Limits, VALUE_BYTES_MAX};
 use crate::base::pack::Pack;
-use crate::data::types::{Extent, Hash};
+use crate::data::types::{Extent, Hash, LargeString, StoredString};
 
 /// The most bytes of all function libraries together. They stand in the head of each checkpoint.
 pub const LIBRARIES_BYTES_MAX: usize = 8 << 20;
@@ -30,20 +30,30 @@ pub enum Type {
     Set = 6,
     SortedSet = 7,
     Stream = 8,
+    /// A string in parts. It needs feature level 3.
+    LargeString = 10,
 }
 
 impl Type {
     /// The type of a number.
     #[inline]
     pub fn of(number: u8) -> Option<Type> {
-        let all = [Type::String, Type::Hash, Type::List, Type::Set, Type::SortedSet, Type::Stream];
-        all.into_iter().find(|kind| *kind as u8 == number)
+        Some(match number {
+            1 => Type::String,
+            4 => Type::Hash,
+            5 => Type::List,
+            6 => Type::Set,
+            7 => Type::SortedSet,
+            8 => Type::Stream,
+            10 => Type::LargeString,
+            _ => return None,
+        })
     }
 
     /// Its name, its class of events, and Redis's names for its small and its large form.
     fn row(self) -> (&'static str, Class, [&'static str; 2]) {
         match self {
-            Type::String => ("string", Class::String, ["raw", "raw"]),
+            Type::String | Type::LargeString => ("string", Class::String, ["raw", "raw"]),
             Type::Hash => ("hash", Class::Hash, ["listpack", "hashtable"]),
             Type::List => ("list", Class::List, ["quicklist", "quicklist"]),
             Type::Set => ("set", Class::Set, ["hashtable", "hashtable"]),
@@ -73,7 +83,7 @@ impl Type {
 pub struct Value<'k> {
     /// Its type.
     pub kind: Type,
-    /// A string, or an encoded [collection](crate::data::types::Collection).
+    /// A small string, the head of a large one, or an encoded [collection](crate::data::types::Collection).
     pub bytes: &'k [u8],
     /// When it expires, in milliseconds since 1970.
     pub expires: Option<NonZeroU64>,
@@ -128,7 +138,7 @@ impl<'k> Value<'k> {
 
 /// Fills `part` with `bytes` from an offset on, and with zeros beyond their end.
 #[inline]
-pub fn copy_from(bytes: &[u8], offset: usize, part: &mut [u8]) {
+pub(crate) fn copy_from(bytes: &[u8], offset: usize, part: &mut [u8]) {
     let bytes = bytes.get(offset..).unwrap_or_default();
     let (known, beyond) = part.split_at_mut(bytes.len().min(part.len()));
     known.copy_from_slice(&bytes[..known.len()]);
@@ -245,8 +255,9 @@ pub trait Keyspace: Parts {
     ///
     /// # Errors
     /// The key has another type.
-    fn string(&self, db: u8, key: &[u8]) -> Result<Option<&[u8]>, Stop> {
-        self.value(db, key).map(|value| value.bytes_of(Type::String)).transpose()
+    #[inline(always)] // the path of every GET
+    fn string(&self, db: u8, key: &[u8]) -> Result<Option<StoredString<'_>>, Stop> {
+        self.value(db, key).map(StoredString::of).transpose()
     }
 
     /// Fills `part` with the bytes of a key's string from an offset on, and with zeros beyond its end. Answers its length.
@@ -255,8 +266,8 @@ pub trait Keyspace: Parts {
     /// The key has another type.
     fn read_at(&self, db: u8, key: &[u8], offset: usize, part: &mut [u8]) -> Result<Option<usize>, Stop> {
         let string = self.string(db, key)?;
-        copy_from(string.unwrap_or_default(), offset, part);
-        Ok(string.map(<[u8]>::len))
+        string.unwrap_or_default().read_at(self, offset, part);
+        Ok(string.map(StoredString::length))
     }
 
     /// Fetches what stands under some keys into the processor's caches, so that their lookups do not wait one after another.
@@ -270,7 +281,7 @@ pub trait Keyspace: Parts {
     }
 
     /// The string under a key; `None` also for another type.
-    fn get(&self, db: u8, key: &[u8]) -> Option<&[u8]> {
+    fn get(&self, db: u8, key: &[u8]) -> Option<StoredString<'_>> {
         self.string(db, key).ok().flatten()
     }
 
@@ -288,11 +299,16 @@ pub trait Keyspace: Parts {
     fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires);
 
     /// Puts a string under a key.
+    #[inline]
     fn put(&mut self, db: u8, key: &[u8], value: &[u8], expires: Expires) {
+        if value.len() > VALUE_BYTES_MAX {
+            return LargeString::new(self, value).put(self, (db, key), expires);
+        }
         self.put_value(db, key, Type::String, value, expires);
     }
 
-    /// Writes into the string under a key that exists, from an offset on; it grows with zeros as far as it must. Answers its length.
+    /// Writes into the small string under a key, from an offset on; it grows with zeros as far as it must. Answers its length, or `None`
+    /// if there is no such string.
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize>;
 
     /// Sets when a key expires. False: there is no such key.
@@ -344,7 +360,7 @@ pub trait Keyspace: Parts {
     #[cold]
     fn notify_replaced(&mut self, old: Type, db: u8, key: &[u8]) {
         self.notify(Class::Overwritten, "overwritten", db, key);
-        if self.replaced_type(db, key).is_some_and(|new| new != old) {
+        if self.replaced_type(db, key).is_some_and(|new| new.name() != old.name()) {
             self.notify(Class::TypeChanged, "type_changed", db, key);
         }
     }

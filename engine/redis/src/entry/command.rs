@@ -4,6 +4,7 @@ use crate::base::dialect::Dialect;
 use crate::base::limits::{DATABASES, Limits};
 pub use crate::base::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::entry::codec::Reader;
+use crate::entry::stage::Stage;
 use crate::entry::wait::{Wait, WaiterAction};
 use crate::spec::{Mark, Registry, Specs};
 use smallvec::SmallVec;
@@ -81,6 +82,10 @@ pub enum Command<'a> {
     /// A `Call`, `Batch` or `Wait` whose calls may each answer `reply_bytes`. With `is_muted` their replies are dropped: the
     /// leader has them from its rehearsal. It needs feature level 3.
     Limited { reply_bytes: usize, is_muted: bool, command: Box<Command<'a>> },
+    /// A step of a request that is larger than one entry. It needs feature level 3.
+    Stage(Stage<'a>),
+    /// Has the leader decide the request that fills a stage. It needs feature level 3.
+    Staged { id: u64 },
     /// An action of a blocked client.
     Wait(Box<Wait<'a>>),
     /// A decided reply, which waits for the proof that its leader still leads.
@@ -197,8 +202,19 @@ impl Command<'_> {
     pub fn is_run(&self) -> bool {
         matches!(
             self,
-            Command::Run(_) | Command::Exec { .. } | Command::Restricted { .. } | Command::Monitored { .. }
+            Command::Run(_)
+                | Command::Exec { .. }
+                | Command::Restricted { .. }
+                | Command::Monitored { .. }
+                | Command::Staged { .. }
         )
+    }
+
+    /// Whether it is a form of release 0.1 that cannot make or answer a long string.
+    #[inline]
+    pub(crate) fn needs_small_string(&self) -> bool {
+        use Command::{Append, GetDel, Set, SetRange};
+        matches!(self, Set { get: true, .. } | GetDel { .. } | Append { .. } | SetRange { .. })
     }
 
     /// Whether it may change the state and so goes through the log.
@@ -222,6 +238,7 @@ impl Command<'_> {
                 | Time { .. }
                 | Command::Shift { .. }
                 | Command::Wait(_)
+                | Command::Stage(_)
                 | Command::Limited { .. }
                 | Command::Evict { .. }
                 | Command::Prune { .. }

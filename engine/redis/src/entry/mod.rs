@@ -2,4 +2,5 @@
 
 pub mod codec;
 pub mod command;
+pub(crate) mod stage;
 pub(crate) mod wait;

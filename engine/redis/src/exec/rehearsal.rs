@@ -12,7 +12,7 @@ use indexmap::IndexMap;
 use runtime::pulse;
 use smallvec::SmallVec;
 
-use crate::base::errors::{Stop, WRONG_TYPE};
+use crate::base::errors::Stop;
 use crate::base::hash::Position;
 use crate::base::limits::{DATABASES, Limits};
 use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Usage, Value, Watched};
@@ -323,7 +323,11 @@ impl Keyspace for Rehearsal<'_> {
     fn read_at(&self, db: u8, key: &[u8], offset: usize, part: &mut [u8]) -> Result<Option<usize>, Stop> {
         let base = self.databases[usize::from(db)].base;
         match (self.kept(db, key), base) {
-            (Some(Some(kept)), _) if kept.kind != Type::String => Err(WRONG_TYPE.into()),
+            (Some(Some(kept)), _) if kept.kind != Type::String => {
+                let string = self.string(db, key)?.unwrap_or_default();
+                string.read_at(self, offset, part);
+                Ok(Some(string.length()))
+            }
             (Some(Some(kept)), _) => {
                 kept.value.read_at(offset, part);
                 Ok(Some(kept.value.len()))
@@ -414,7 +418,7 @@ impl Keyspace for Rehearsal<'_> {
     }
 
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {
-        let value = &mut self.edit(db, key)?.value;
+        let value = &mut self.edit(db, key).filter(|kept| kept.kind == Type::String)?.value;
         let before = value.len();
         value.write_at(offset, part);
         let len = value.len();

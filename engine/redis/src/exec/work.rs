@@ -6,13 +6,14 @@ use net::level::{Feature, Level};
 use net::resp::{parse_integer, reply};
 use smallvec::SmallVec;
 
-use crate::base::answer::{Room, count, value};
+use crate::base::answer::{Room, count};
 use crate::base::dialect::Dialect;
 use crate::base::errors::{NOT_AN_INTEGER, Stop, TOO_LONG};
-use crate::base::limits::{KEY_BYTES_MAX, Limits, VALUE_BYTES_MAX};
-use crate::data::keyspace::{Expires, Keyspace};
-use crate::data::types::{Collection, Hash, KeyIn};
+use crate::base::limits::{KEY_BYTES_MAX, Limits, VALUE_BYTES_MAX, check_string};
+use crate::data::keyspace::{Expires, Keyspace, Type, Value};
+use crate::data::types::{Collection, Hash, KeyIn, StoredString};
 use crate::entry::command::{Batch, Call, Command};
+use crate::entry::stage::StageAction;
 use crate::entry::wait::WaiterAction;
 use crate::exec::operation::{Operation, Operations, Work};
 use crate::exec::strings;
@@ -136,8 +137,13 @@ impl<'j> Job<'j> {
         if key.len() > KEY_BYTES_MAX { Err(key_too_long()) } else { Ok(key) }
     }
 
-    /// The value at a place.
-    pub fn value(&self, at: usize) -> Result<&'j [u8], Stop> {
+    /// The string at a place.
+    pub fn string(&self, at: usize) -> Result<&'j [u8], Stop> {
+        check_string(self.dialect(), self.args[at].len()).map(|()| self.args[at])
+    }
+
+    /// The field of a hash at a place.
+    pub fn field(&self, at: usize) -> Result<&'j [u8], Stop> {
         let value = self.args[at];
         if value.len() > VALUE_BYTES_MAX { Err(TOO_LONG.into()) } else { Ok(value) }
     }
@@ -225,7 +231,7 @@ fn known<'a>(call: &Call<'a>, args: &mut Args<'a>) -> Option<(&'static Operation
 pub fn knows(command: &Command<'_>) -> bool {
     match command {
         Command::Call(call) => knows_call(call),
-        Command::Batch(batch) | Command::Exec { batch, .. } => batch.calls().all(|call| knows_call(&call)),
+        Command::Batch(batch) | Command::Exec { batch, .. } => knows_batch(batch),
         Command::Run(call) => knows_call(call),
         Command::Limited { command, .. } => knows(command),
         Command::Restricted { command, .. } => Command::decode(command)
@@ -233,11 +239,17 @@ pub fn knows(command: &Command<'_>) -> bool {
         Command::Monitored { command } => Command::decode(command).is_ok_and(|inner| {
             inner.is_run() && !matches!(inner, Command::Monitored { .. }) && knows(&inner)
         }),
+        // Only the leader itself makes a splice.
+        Command::Stage(stage) => !matches!(stage.action, StageAction::Apply(_)),
         Command::Wait(wait) => {
             !matches!(&wait.step, WaiterAction::Attempt(_, call) if wants_of(call).is_none())
         }
         _ => true,
     }
+}
+
+fn knows_batch(batch: &Batch<'_>) -> bool {
+    batch.calls().inspect(|_| runtime::pulse::work(2)).all(|call| knows_call(&call))
 }
 
 fn knows_call(call: &Call<'_>) -> bool {
@@ -325,9 +337,11 @@ pub fn execute<K: Keyspace>(keys: &mut K, command: &Command<'_>, out: &mut Vec<u
             let removed = some.iter().filter(|key| keys.delete(0, key)).count();
             count(out, removed);
         }
-        Command::Append { key, value } => refused(strings::append_to(keys, (0, key), value, out), out),
+        Command::Append { key, value } => {
+            refused(strings::append_to(keys, Dialect::Redis7, (0, key), value, out), out)
+        }
         Command::SetRange { key, offset, value } => {
-            refused(strings::write_range(keys, (0, key), offset, value, out), out);
+            refused(strings::write_range(keys, Dialect::Redis7, (0, key), offset, value, out), out);
         }
         Command::IncrBy { key, by } => refused(strings::add(keys, (0, key), by, out), out),
         Command::Flush => {
@@ -372,7 +386,7 @@ enum Replies {
 
 /// Applies all calls, or none if one is unknown. The replies form one array.
 fn execute_batch<K: Keyspace>(keys: &mut K, batch: &Batch<'_>, replies: Replies, out: &mut Vec<u8>) -> bool {
-    if !batch.calls().all(|call| knows_call(&call)) {
+    if !knows_batch(batch) {
         return false;
     }
     keys.advance(batch.time_ms);
@@ -397,11 +411,17 @@ const NO_QUERY: &[u8] = b"-ERR a write was sent as a query\r\n";
 #[must_use]
 pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> bool {
     match *command {
-        Command::Get { key } => refused(keys.string(0, key).map(|found| value(found, out)), out),
+        Command::Get { key } => match keys.value(0, key) {
+            Some(Value { kind: Type::String, bytes, .. }) => reply::bulk(out, bytes),
+            other => {
+                let string = other.map(StoredString::of).transpose();
+                refused(string.and_then(|string| strings::answer(keys, string, out)), out);
+            }
+        },
         Command::MGet { keys: ref some } => {
             let (start, room) = (out.len(), Room::behind(out, keys.limits()));
             reply::array_header(out, some.len());
-            let done = room.each(out, some.iter(), |out, key| value(keys.get(0, key), out));
+            let done = strings::get_each(keys, 0, some.iter(), room, out);
             refused(done.inspect_err(|_| out.truncate(start)), out);
         }
         Command::Exists { keys: ref some } => {
@@ -410,12 +430,9 @@ pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> 
         Command::Type { key } => {
             reply::simple(out, type_name(keys.peek(0, key)));
         }
-        Command::StrLen { key } => {
-            refused(keys.string(0, key).map(|found| count(out, found.map_or(0, <[u8]>::len))), out)
-        }
+        Command::StrLen { key } => refused(strings::length(keys, (0, key)).map(|len| count(out, len)), out),
         Command::GetRange { key, start, end } => {
-            let found = keys.string(0, key).map(Option::unwrap_or_default);
-            refused(found.map(|found| reply::bulk(out, strings::range(found, start, end))), out);
+            refused(strings::read_range(keys, (0, key), start, end, out), out)
         }
         Command::Scan { cursor, then, count, pattern, kind } => {
             walks::scan(keys, 0, (cursor, then), count, (pattern, kind), out);

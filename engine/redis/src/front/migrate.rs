@@ -8,6 +8,7 @@ use std::time::Duration;
 use net::resp::{Reply, read_reply, reply};
 use raft::GroupId;
 
+use crate::base::answer::long_bulk;
 use crate::base::args::{Options, integer};
 use crate::base::errors::{SYNTAX, Stop};
 use crate::data::rdb::stored::dump;
@@ -85,7 +86,7 @@ pub(crate) fn work(job: &mut Job<'_>) -> Result<(), Stop> {
     found.into_iter().try_for_each(|(name, value)| {
         let ttl = value.expires.map_or(0, |at| at.get().saturating_sub(now_ms).max(1)).to_string();
         for word in [name, ttl.as_bytes(), &dump(value, keys)?[..]] {
-            reply::bulk(out, word);
+            long_bulk(out, word);
         }
         room.check(out)
     })

@@ -11,6 +11,7 @@ pub(crate) mod plan;
 pub(crate) mod sentinel;
 pub(crate) mod session;
 pub(crate) mod setup;
+pub(crate) mod staging;
 pub(crate) mod table;
 pub(crate) mod tracking;
 pub(crate) mod transaction;

@@ -10,7 +10,7 @@ use snapshot::transfer::FilesAsk;
 
 use crate::base::dialect::Dialect;
 use crate::base::errors::OUT_OF_MEMORY;
-use crate::base::limits::KEY_BYTES_MAX;
+use crate::base::limits::{KEY_BYTES_MAX, LONG_STRINGS};
 use crate::base::slot::key_slot;
 use crate::entry::codec;
 use crate::entry::command::{Call, Command, List};
@@ -152,14 +152,14 @@ pub fn plan<'a>(
     let Some(&name) = args.first() else { return Plan::Done };
     session.planned = None;
     let Some(row) = table::find_in(view, name) else {
-        transaction::refused(session);
+        session.note_refusal();
         return unknown_command(args, Dialect::at(view.level()), out);
     };
     let row = match args.get(1) {
         Some(&sub) if !row.subcommands.is_empty() => match row.subcommand(sub) {
             Some(found) => found,
             None => {
-                transaction::refused(session);
+                session.note_refusal();
                 let upper = row.name.to_ascii_uppercase();
                 return refuse_bytes(
                     out,
@@ -177,11 +177,12 @@ pub fn plan<'a>(
             let words = words.trim_start_matches("ERR ");
             return refuse(out, format_args!("EXECABORT Transaction discarded because of: {words}"));
         }
-        transaction::refused(session);
+        session.note_refusal();
         return refuse(out, format_args!("{words}"));
     }
     session.planned = Some((row, true));
-    if session.transaction.is_some() && transaction::queue(session, args, row, out) {
+    if session.transaction.is_some() && transaction::queue(session, args, row, view.request_bytes_max(), out)
+    {
         return Plan::Done;
     }
     session.asking = false;
@@ -376,6 +377,7 @@ impl<'a> Ask<'a, '_> {
         if self.session.db == 0
             && let Some(plain) = self.row.plain
             && let Some(command) = plain(self.args)
+            && !(command.needs_small_string() && self.view.level() >= LONG_STRINGS.needs)
         {
             return Some(command);
         }

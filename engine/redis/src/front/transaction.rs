@@ -13,11 +13,17 @@ use crate::entry::command::Command;
 pub(crate) struct Transaction {
     pub(crate) queued: Vec<(&'static Row, Vec<Vec<u8>>)>,
     bytes: usize,
+    words: usize,
     /// One of them was refused.
     pub(crate) is_broken: bool,
 }
 
 impl Transaction {
+    /// Whether it may be larger than one entry.
+    pub(crate) fn is_large(&self) -> bool {
+        self.bytes > raft::COMMAND_BYTES_MAX
+    }
+
     pub(crate) fn len(&self) -> i64 {
         i64::try_from(self.queued.len()).unwrap_or(i64::MAX)
     }
@@ -52,26 +58,58 @@ impl Session {
         self.watch
     }
 
+    /// The bytes of the commands that wait for EXEC.
+    #[inline]
+    pub fn queued_bytes(&self) -> usize {
+        self.transaction
+            .as_ref()
+            .filter(|transaction| !transaction.queued.is_empty())
+            .map_or(0, |transaction| transaction.bytes)
+    }
+
+    /// Notes that a command was refused before it was queued, so that EXEC fails.
+    pub fn note_refusal(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.is_broken = true;
+        }
+    }
+
     /// Whether MULTI has come, and no command is queued yet.
     pub fn has_begun_transaction(&self) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.queued.is_empty())
     }
 }
 
-/// Bytes of the commands of one transaction: as many as an entry has.
-const QUEUED_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
+/// What a queued word counts for beside its bytes.
+const WORD_BYTES: usize = 8;
+
+/// The words of one transaction. They bound the turn in which its node plans it.
+const WORDS_MAX: usize = raft::COMMAND_BYTES_MAX / WORD_BYTES;
 
 /// Queues or refuses a command after MULTI, and answers. False: the command is to be planned at once.
-pub(crate) fn queue(session: &mut Session, args: &[&[u8]], row: &'static Row, out: &mut Vec<u8>) -> bool {
+pub(crate) fn queue(
+    session: &mut Session,
+    args: &[&[u8]],
+    row: &'static Row,
+    bytes_max: usize,
+    out: &mut Vec<u8>,
+) -> bool {
     let Some(transaction) = &mut session.transaction else { return false };
     match row.in_multi {
         InMulti::AtOnce | InMulti::Executes => return false,
         InMulti::Refused(words) => reply::error(out, format_args!("{words}")),
         InMulti::Queued => {
-            transaction.bytes += args.iter().map(|arg| arg.len() + 8).sum::<usize>();
-            if transaction.bytes > QUEUED_BYTES_MAX {
+            transaction.bytes += args.iter().map(|arg| arg.len() + WORD_BYTES).sum::<usize>();
+            transaction.words += args.len();
+            if transaction.bytes > bytes_max || transaction.words > WORDS_MAX {
+                let mib = bytes_max >> 20;
                 (transaction.is_broken, transaction.queued) = (true, Vec::new());
-                reply::error(out, format_args!("ERR the commands of one transaction have at most 32 MiB"));
+                reply::error(
+                    out,
+                    format_args!(
+                        "ERR the commands of one transaction have at most {mib} MiB and {WORDS_MAX} arguments"
+                    ),
+                );
                 return true;
             }
             transaction.queued.push((row, args.iter().map(|arg| arg.to_vec()).collect()));
@@ -86,11 +124,4 @@ pub(crate) fn runs_any(session: &Session, row: &Row, is_wanted: impl Fn(&Row) ->
     let transaction = session.transaction.as_ref().filter(|_| row.is_exec());
     is_wanted(row)
         || transaction.is_some_and(|transaction| transaction.queued.iter().any(|(row, _)| is_wanted(row)))
-}
-
-/// Notes that a command was refused before it was queued, so that EXEC fails.
-pub(crate) fn refused(session: &mut Session) {
-    if let Some(transaction) = &mut session.transaction {
-        transaction.is_broken = true;
-    }
 }

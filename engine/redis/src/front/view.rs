@@ -161,6 +161,10 @@ pub trait ClusterView {
     }
     /// Grows whenever a leader or the nodes change.
     fn epoch(&self) -> u64;
+    /// The bytes of the longest command or transaction.
+    fn request_bytes_max(&self) -> usize {
+        raft::COMMAND_BYTES_MAX
+    }
     /// Bytes of commands that may wait on one connection.
     fn input_bytes_max(&self) -> u64 {
         1 << 30

@@ -13,7 +13,11 @@ pub(crate) enum Cost {
     ExtendsBits,
     /// It extends a HyperLogLog to the dense form.
     ExtendsSketch,
-    /// It answers a string or an element for each key.
+    /// It answers a string for each key.
+    GivesStrings,
+    /// It answers its key's string if it has the option GET.
+    MayGiveString,
+    /// It answers an element.
     Gives,
     /// It answers an element for each argument.
     GivesEach,

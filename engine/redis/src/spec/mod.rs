@@ -47,6 +47,8 @@ pub(crate) enum Mark {
     PopsMembers,
     /// It ignores missing keys, so the entry of a script leaves them out.
     IgnoresMissingKeys,
+    /// Its arguments behind the first may be longer than [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX).
+    TakesLongStrings,
 }
 
 /// What a user needs rights to, besides the command and its keys.

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use redis::{Carrying, LongReply};
 use runtime::SocketId;
 
+use super::connection::Suspension;
 use super::speculative::Repetition;
 use super::{Clients, carried, errors};
 use node::base::io::Action;
@@ -34,10 +35,16 @@ impl Clients {
         let Some(index) = self.connections.find(socket) else {
             return self.blocking.on_unwanted_answer(reply);
         };
-        let bytes = errors::for_outcome(outcome).map_or(bytes, Cow::Borrowed);
-        if self.connections[index].suspended.as_ref().is_some_and(|(of, _)| *of == reply) {
-            return self.on_step_answer(index, outcome, &bytes);
+        let error = errors::for_outcome(outcome);
+        match self.connections[index].suspended.as_ref().filter(|(of, _)| *of == reply) {
+            Some((_, Suspension::Staging(_))) => {
+                let Some(outcome) = self.connections.on_stage_answer(index, outcome, &bytes) else { return };
+                return self.on_answer(socket, reply, part, outcome, bytes);
+            }
+            Some(_) => return self.on_step_answer(index, outcome, error.unwrap_or(&bytes)),
+            None => {}
         }
+        let bytes = error.map_or(bytes, Cow::Borrowed);
         self.connections.touch(index);
         let client = &mut self.connections[index];
         if ReplyTo::is_speculative_part(part) {

@@ -18,8 +18,7 @@ use node::base::io::ClientData;
 use node::request::files::FilesRequest;
 use node::request::{ReplyTo, RequestHead};
 use node::shard::front::StoreRequest;
-use redis::Command;
-use redis::{Asked, Login, Plan, Request, Way, plan};
+use redis::{Asked, ClusterView, Command, Login, Plan, Request, Way, plan};
 
 /// The most words and commands that a turn makes room for before it parses.
 const EXPECTED_MAX: usize = 4096;
@@ -228,7 +227,7 @@ impl Clients {
         }
         requests.reserve(parsed.commands.len());
         self.view.refresh(now, self.connections.service);
-        self.monitors.lines = redis::ClusterView::has_monitors(&self.view).then(Vec::new);
+        self.monitors.lines = self.view.has_monitors().then(Vec::new);
         let deadline = Time(now.0 + self.connections.deadline_us);
         let mut commands = 0;
         for command in &parsed.commands {
@@ -273,10 +272,10 @@ impl Clients {
         if client.closing {
             return; // it follows a QUIT
         }
-        if let Some(error) = command.refused {
-            self.scratch.clear();
-            error.write(&mut self.scratch);
-            return client.replies.push(&self.scratch, &mut client.out);
+        let is_large = command.bytes > self.entry_bytes_max.min(limits::USUAL_COMMAND_BYTES_MAX);
+        let excess = || is_large.then(|| limits::excess(words, command.bytes, self.view.level()))?;
+        if let Some(error) = command.refused.or_else(excess) {
+            return client.refuse(error);
         }
         if is_http(words) {
             client.closing = true;
@@ -290,24 +289,14 @@ impl Clients {
         let must_be_speculative = match is_deep.then(|| ReplyClass::of(words)) {
             None => false,
             Some(ReplyClass::Short) if client.speculative.lets_writes_pass() => false,
-            Some(ReplyClass::Read) if client.may_read_speculatively() => true,
+            Some(ReplyClass::Read) if !is_large && client.may_read_speculatively() => true,
             Some(_) => return client.hold(command.end - command.bytes),
         };
         let previous = client.session.planned;
         self.scratch.clear();
         let mut plan = plan(&mut client.session, words, &self.view, &mut self.scratch);
-        let is_speculative = match &plan {
-            Plan::One(request) if must_be_speculative && !request.may_write() => true,
-            Plan::One(Request { command: Command::Call(call), .. }) if !call.writes => {
-                is_in_run(client, previous)
-            }
-            Plan::One(Request { command: Command::Get { .. }, .. }) => {
-                client.replies.len() >= INITIAL_WINDOW && is_in_run(client, previous)
-            }
-            Plan::Done => false,
-            // Planning a read has changed nothing.
-            _ if must_be_speculative => return client.hold(command.end - command.bytes),
-            _ => false,
+        let Some(is_speculative) = speculates(client, &plan, previous, must_be_speculative) else {
+            return client.hold(command.end - command.bytes); // planning a read has changed nothing
         };
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
         let (socket, changes) = (client.socket, client.session.take_subscription_changes());
@@ -315,9 +304,8 @@ impl Clients {
         if self.connections.service.is_interrupted && self.turn_away(command.client, &mut plan) {
             return;
         }
-        if let Some(error) = limits::refusal(&plan, command.bytes) {
-            error.clone_into(&mut self.scratch);
-            plan = Plan::Done;
+        if is_large || matches!(&plan, Plan::Ask(asked, _) if asked.bytes.len() > self.entry_bytes_max) {
+            plan = self.plan_large(plan, words, command.bytes);
         }
         begin_own_broadcast(&mut self.connections[command.client]);
         self.record_planned(command.client, words, &plan, is_wanted);
@@ -328,6 +316,9 @@ impl Clients {
             Plan::Block(blocked) => self.begin_blocking(command, *blocked),
             Plan::ChangeSetup(change) => {
                 setup::begin_change(&mut self.connections, command.client, command.end, change)
+            }
+            Plan::Ask(asked, gather) if self.needs_stage(&asked) => {
+                self.begin_staging(command.client, command.end, asked, gather)
             }
             Plan::Migrate(migration) => self.begin_migration(command, migration),
             Plan::TakeSnapshots if self.connections[command.client].session.last_command == "sync" => {
@@ -486,6 +477,28 @@ impl Clients {
             }
         }
     }
+}
+
+/// Whether a plan is carried out as a speculative read. `None`: it must be and cannot, and so it waits.
+#[inline(always)] // the path of every command
+fn speculates(
+    client: &Connection,
+    plan: &Plan<'_>,
+    previous: Option<(&Row, bool)>,
+    must: bool,
+) -> Option<bool> {
+    Some(match plan {
+        Plan::One(request) if must && !request.may_write() => true,
+        Plan::One(Request { command: Command::Call(call), .. }) if !call.writes => {
+            is_in_run(client, previous)
+        }
+        Plan::One(Request { command: Command::Get { .. }, .. }) => {
+            client.replies.len() >= INITIAL_WINDOW && is_in_run(client, previous)
+        }
+        Plan::Done => false,
+        _ if must => return None,
+        _ => false,
+    })
 }
 
 /// Whether the planned read continues a pipeline of reads. It is speculative then although it could be firm, which

@@ -134,7 +134,7 @@ pub(super) struct Usage {
     pub(super) requests: usize,
     /// Bytes of the large unanswered requests.
     pub(super) request_bytes: usize,
-    /// Bytes of unparsed input.
+    /// Bytes of unparsed input, of queued transactions and of requests that travel in pieces.
     pub(super) input_bytes: usize,
 }
 
@@ -168,6 +168,8 @@ pub(super) enum Suspension {
     Blocked(u64),
     /// MIGRATE. `None` while a thread talks to the target.
     Migrating(Option<Box<redis::rdb::migrate::Migration>>),
+    /// A request that travels in pieces.
+    Staging(Box<redis::stages::Staging>),
     /// SYNC, whose reply a thread makes.
     Syncing,
     /// A change of users or settings, on its way to group 0.
@@ -378,6 +380,15 @@ impl Connection {
         if let Some((_, Suspension::Blocked(number))) = self.suspended { Some(number) } else { None }
     }
 
+    /// Refuses a command that is too large. A transaction then fails whole.
+    #[cold]
+    pub(super) fn refuse(&mut self, error: net::resp::ProtocolError) {
+        let mut reply = Vec::new();
+        error.write(&mut reply);
+        self.replies.push(&reply, &mut self.out);
+        self.session.note_refusal();
+    }
+
     /// Sends only this error and closes, without reading anything.
     pub(super) fn reject(&mut self, error: &[u8]) {
         self.out.extend_from_slice(error);
@@ -427,12 +438,14 @@ impl Connection {
     }
 
     pub(super) fn usage(&self) -> Usage {
+        let staged_bytes =
+            if let Some((_, Suspension::Staging(staging))) = &self.suspended { staging.bytes() } else { 0 };
         Usage {
             unread_bytes: self.unread_bytes()
                 + self.gathering.iter().map(|(_, parts)| parts.bytes()).sum::<usize>(),
             requests: self.replies.len(),
             request_bytes: self.large.iter().map(|(_, bytes)| bytes).sum(),
-            input_bytes: self.input.len(),
+            input_bytes: self.input.len() + self.session.queued_bytes() + staged_bytes,
         }
     }
 

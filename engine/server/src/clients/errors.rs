@@ -70,9 +70,11 @@ pub(super) const NO_LOGIN: &[u8] =
 /// The connection limit is reached. The text is Redis's.
 pub(super) const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// The command does not fit in one entry of the log.
-pub(super) const TOO_LARGE: &[u8] =
-    b"-ERR the keys and values of one command have at most 32 MiB; nothing was applied\r\n";
+/// Refuses a command of more than `bytes_max`.
+pub(super) fn too_large(bytes_max: usize) -> Vec<u8> {
+    let mib = bytes_max >> 20;
+    format!("-ERR the keys and values of one command have at most {mib} MiB; nothing was applied\r\n").into()
+}
 
 /// The command is too large to be carried out in steps.
 pub(super) const STEP_TOO_LARGE: &[u8] =
@@ -92,7 +94,7 @@ pub(super) fn too_much_input(on: &str, bytes_max: usize) -> Vec<u8> {
     net::resp::reply::error(
         &mut error,
         format_args!(
-            "ERR more than {mib} MiB of commands wait on {on}, as replies are not read: this one and those behind it were not \
+            "ERR more than {mib} MiB of commands wait on {on}, as replies are not read or the commands are large: this one and those behind it were not \
 applied, and the connection ends; read replies while you send"
         ),
     );

@@ -9,6 +9,9 @@ use node::base::io::ClientData;
 /// A piece grows to this size at most. A larger command is joined into a piece of its own.
 const PIECE_BYTES: usize = 256 << 10;
 
+/// A longer piece gets room for the longest command, because moving it again would hold up its shard.
+const MOVED_BYTES_MAX: usize = 16 << 20;
+
 /// A mostly consumed piece is shrunk once more than this is consumed.
 const SPENT_BYTES_MAX: usize = 4 << 10;
 
@@ -57,8 +60,11 @@ pub(super) struct InputBuffer {
 
 impl InputBuffer {
     pub(super) fn push(&mut self, data: &[u8]) {
+        // A large command is joined as it arrives, and not in one turn at its end.
+        let joins = self.pieces.len() == 1 && self.bytes < self.need;
         self.bytes += data.len();
         match self.pieces.back_mut() {
+            Some(last) if joins && self.need > PIECE_BYTES => join(last, data),
             Some(last) if last.len() + data.len() <= PIECE_BYTES => last.extend_from_slice(data),
             _ => {
                 let mut piece = std::mem::take(&mut self.spare);
@@ -82,8 +88,7 @@ impl InputBuffer {
                 first.drain(..self.at);
                 self.at = 0;
             }
-            first.reserve_exact(self.need.saturating_sub(first.len()).max(next.len()));
-            first.extend_from_slice(&next);
+            join(&mut first, &next);
         }
         self.bytes -= first.len() - self.at;
         Some((first, std::mem::take(&mut self.at)))
@@ -130,6 +135,15 @@ impl InputBuffer {
     pub(super) fn len(&self) -> usize {
         self.bytes
     }
+}
+
+/// Appends to the piece of a large command.
+fn join(piece: &mut Vec<u8>, data: &[u8]) {
+    if piece.len() > MOVED_BYTES_MAX && piece.len() + data.len() > piece.capacity() {
+        // The room takes no memory until it is written. Where the system refuses it, the piece doubles.
+        let _refused = piece.try_reserve_exact(redis::REQUEST_BYTES_MAX);
+    }
+    piece.extend_from_slice(data);
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! The clients' queues, as the simulator checks them.
 
-use net::resp::Limits;
-
 use super::Clients;
 use super::connection::{Connection, UNANSWERED_REQUESTS_MAX};
 use super::limits::SHARD_REQUESTS_MAX;
@@ -10,7 +8,7 @@ impl Clients {
     /// The name, the size and the limit of each bounded queue.
     pub(super) fn queues(&self) -> Vec<(&'static str, usize, usize)> {
         let most = |count: fn(&Connection) -> usize| self.connections.iter().map(count).max().unwrap_or(0);
-        let input_max = Limits::default().command_bytes_max as usize;
+        let input_max = self.parser_limits.command_bytes_max as usize;
         Vec::from([
             ("requests of a client", most(|client| client.replies.len()), UNANSWERED_REQUESTS_MAX),
             ("unread bytes of all clients", self.usage.unread_bytes, self.reply_limits.unread_bytes),

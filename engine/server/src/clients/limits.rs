@@ -1,11 +1,13 @@
 //! The limits on all connections of a shard together, and on the size of a command. The back-pressure on a
 //! single connection is in `connection.rs`.
 
+use net::resp::{Limits, ProtocolError};
+
 use super::connection::{Connection, Room, Usage};
-use super::errors::{STEP_TOO_LARGE, TOO_LARGE, too_much_input};
+use super::errors::{STEP_TOO_LARGE, too_large, too_much_input};
 use node::base::level::Level;
 use node::options::budget;
-use redis::{Plan, Request};
+use redis::Plan;
 
 /// The least and the most firm requests of a connection.
 const FIRM_REQUESTS_MIN: usize = 4;
@@ -24,6 +26,9 @@ const INPUT_BYTES_ALLOWED: usize = 4 << 20;
 /// Buffered input of one connection, at most: more than clients send in one pipeline, and half of Redis's
 /// limit.
 const PIPELINE_BYTES_MAX: u64 = 512 << 20;
+
+/// A command up to this size as sent meets no limit on sizes.
+pub(super) const USUAL_COMMAND_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX / 8;
 
 /// The limits on buffered input.
 pub(super) struct InputLimits {
@@ -44,9 +49,13 @@ impl InputLimits {
 
     /// Ends the connection with an error if its input exceeds a limit.
     pub(super) fn enforce(&self, client: &mut Connection, shard: Usage) {
-        let input_bytes = client.input.len();
+        let input_bytes = client.input.len() + client.session.queued_bytes();
+        if input_bytes <= INPUT_BYTES_ALLOWED.min(self.connection_bytes) || client.closing {
+            return;
+        }
         let all_bytes = shard.input_bytes - client.counted.input_bytes + input_bytes;
-        if input_bytes > self.connection_bytes {
+        // The parser bounds the command that is still arriving.
+        if client.input.len().saturating_sub(client.input.need()) > self.connection_bytes {
             client.end_with(&too_much_input("one connection", self.connection_bytes));
         } else if all_bytes > self.shard_bytes && input_bytes > INPUT_BYTES_ALLOWED {
             client.end_with(&too_much_input("all connections of this port", self.shard_bytes));
@@ -83,22 +92,45 @@ impl ReplyLimits {
     }
 }
 
-/// The error for a command of `bytes` bytes that does not fit in an entry of the log.
-pub(super) fn refusal(plan: &Plan<'_>, bytes: usize) -> Option<&'static [u8]> {
+/// The longest command or transaction of a node: as long as its longest reply, so that RESTORE takes what DUMP gives.
+pub(super) fn request_bytes_max(memory_bytes: u64, level: Level) -> usize {
+    budget::reply_bytes_max(memory_bytes, level).min(redis::REQUEST_BYTES_MAX)
+}
+
+/// The parser's limits on a node.
+pub(super) fn of_parser(memory_bytes: u64) -> Limits {
+    redis::stages::parser_limits(request_bytes_max(memory_bytes, Level::NEWEST))
+}
+
+/// The error for a large command that the parser has taken, and that may not be so large. Only commands on keys may.
+#[cold]
+pub(super) fn excess(words: &[&[u8]], bytes: usize, level: Level) -> Option<ProtocolError> {
+    let usual = Limits::default();
+    if !redis::stages::takes_lengths(words, level) {
+        return Some(ProtocolError::BulkTooBig(usual.bulk_bytes_max));
+    }
+    let is_for_groups = redis::table::find(words[0]).is_some_and(|row| row.work.is_some());
+    (bytes > usual.command_bytes_max as usize && !is_for_groups)
+        .then_some(ProtocolError::RequestTooBig(usual.command_bytes_max))
+}
+
+/// The bytes of a plan's largest request.
+pub(super) fn request_bytes(plan: &Plan<'_>) -> usize {
+    match plan {
+        Plan::Ask(asked, _) => asked.bytes.len(),
+        Plan::One(request) => request.command.encoded_bytes(),
+        Plan::Scatter(requests, _) => {
+            requests.iter().map(|request| request.command.encoded_bytes()).max().unwrap_or(0)
+        }
+        _ => 0,
+    }
+}
+
+/// The error for the plan of a command of `bytes` as sent, if it has a request beyond `bytes_max`.
+pub(super) fn refusal(plan: &Plan<'_>, bytes: usize, bytes_max: usize) -> Option<Vec<u8>> {
     // A step adds some numbers to its command.
-    if matches!(plan, Plan::Block(_) | Plan::Migrate(_)) && bytes > raft::COMMAND_BYTES_MAX / 8 {
-        return Some(STEP_TOO_LARGE);
+    if matches!(plan, Plan::Block(_) | Plan::Migrate(_)) && bytes > USUAL_COMMAND_BYTES_MAX {
+        return Some(STEP_TOO_LARGE.to_vec());
     }
-    if matches!(plan, Plan::Ask(asked, _) if asked.bytes.len() > raft::COMMAND_BYTES_MAX) {
-        return Some(TOO_LARGE);
-    }
-    // A command's encoding is never larger than its RESP form, so only large commands are measured.
-    let is_too_large = |request: &Request<'_>| request.command.encoded_bytes() > raft::COMMAND_BYTES_MAX;
-    let is_too_large = bytes > raft::COMMAND_BYTES_MAX
-        && match plan {
-            Plan::One(request) => is_too_large(request),
-            Plan::Scatter(requests, _) => requests.iter().any(is_too_large),
-            _ => false,
-        };
-    is_too_large.then_some(TOO_LARGE)
+    (request_bytes(plan) > bytes_max).then(|| too_large(bytes_max))
 }

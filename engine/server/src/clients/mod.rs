@@ -34,6 +34,7 @@ mod sentinel;
 mod setup;
 mod shared;
 mod speculative;
+mod staging;
 mod subscriptions;
 mod syncing;
 #[cfg(test)]
@@ -89,6 +90,8 @@ struct Clients {
     accepted: u64,
     unauthenticated: Unauthenticated,
     parser_limits: Limits,
+    /// A longer request travels in pieces.
+    entry_bytes_max: usize,
     input_limits: InputLimits,
     reply_limits: ReplyLimits,
     /// The total of all connections, as of their last flush.
@@ -132,7 +135,8 @@ impl Clients {
             connections: Connections::new(settings, Arc::clone(&shared)),
             accepted: 0,
             unauthenticated: Unauthenticated::default(),
-            parser_limits: Limits::default(),
+            parser_limits: limits::of_parser(settings.memory_bytes),
+            entry_bytes_max: settings.entry_bytes_max,
             input_limits,
             reply_limits: ReplyLimits::new(settings.memory_bytes, settings.directory.placement.shards),
             usage: Usage::default(),
@@ -189,7 +193,7 @@ impl Clients {
                     self.migrations.advance(connections, index, migration, step);
                 }
             }
-            Suspension::Syncing => {}
+            Suspension::Syncing | Suspension::Staging(_) => {}
             Suspension::ChangingSetup => {
                 self.broadcasts.extend(setup::on_answer(connections, index, outcome, bytes))
             }
@@ -309,6 +313,7 @@ impl Clients {
         self.connections.publish_count();
         self.broadcasts.extend(client.carried.into_unsent().map(|messages| (messages, ReplyTo::Nobody)));
         let socket = client.socket;
+        self.connections.close_stage(socket, client.suspended);
         client.watches.into_all().for_each(|watch| self.connections.give_back(socket, watch));
     }
 

@@ -45,6 +45,7 @@ pub(super) struct View {
     /// When the turn began.
     now: Time,
     input_bytes_max: u64,
+    memory_bytes: u64,
     /// The users and settings that are in force on this shard.
     setup: Arc<Setup>,
     is_out_of_memory: bool,
@@ -67,6 +68,7 @@ impl View {
             started: runtime::now(),
             now: Time(0),
             input_bytes_max,
+            memory_bytes: settings.memory_bytes,
             setup: setup_of(&settings.directory.access.valid()),
             shared,
             is_out_of_memory: false,
@@ -253,6 +255,10 @@ impl ClusterView for View {
 
     fn epoch(&self) -> u64 {
         self.directory.epoch()
+    }
+
+    fn request_bytes_max(&self) -> usize {
+        super::limits::request_bytes_max(self.memory_bytes, self.level())
     }
 
     fn input_bytes_max(&self) -> u64 {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raft::EntryId;
+use redis::codec::staged_id;
 use redis::notice::{Notice, Tuning};
 use redis::screen::{self, Screen, Size};
 use redis::{Command, Limits};
@@ -24,6 +25,9 @@ use node::base::level::{ESTIMATES, Level};
 
 /// This number of keys stays in the processor's caches, and is not fetched ahead.
 const CACHED_KEYS: usize = 2048;
+
+/// The limits for a large string that is read outside of a task.
+const BRIEF: Limits = Limits::of_entry(1 << 20);
 
 const _: () = assert!(screen::GROWTH_PER_BYTE <= GROWTH_PER_BYTE);
 
@@ -132,6 +136,7 @@ impl App for Kv {
         }
         match &decoded {
             // The client's node counts these by their replies.
+            Ok(command @ Command::Get { .. }) if !in_task => return self.get_briefly(command, reply),
             Ok(command @ (Command::Get { .. } | Command::MGet { .. })) => self.read(command, reply),
             Ok(command) => self.read_and_count(command, reply),
             Err(error) => refuse(*error, reply),
@@ -232,9 +237,25 @@ impl Kv {
         self.tuning = tuning;
     }
 
-    /// When the next key expires, or the turn of a waiter lapses.
+    /// Answers a GET outside of a task, unless that is refused or takes many parts.
+    #[inline]
+    fn get_briefly(&self, get: &Command<'_>, reply: &mut Vec<u8>) -> Ran {
+        let start = reply.len();
+        self.read_within(BRIEF, get, reply);
+        if reply[start] != b'-' {
+            return Ran::Done;
+        }
+        reply.truncate(start);
+        Ran::NeedsTask
+    }
+
+    /// When the next key expires, or a stage or the turn of a waiter lapses.
     fn deadline_ms(&self) -> u64 {
-        self.databases.first_due.deadline_ms().min(self.databases.queues.due_ms())
+        self.databases
+            .first_due
+            .deadline_ms()
+            .min(self.databases.queues.due_ms())
+            .min(self.databases.stages.due_ms())
     }
 
     fn due_ms(&self) -> u64 {
@@ -270,7 +291,16 @@ impl Kv {
         let mut decider = std::mem::take(&mut *self.decider.borrow_mut());
         decider.tuning = self.tuning;
         self.limits.set(self.tuning.limits);
-        let decided = decider.decide(self, unix_ms, commands);
+        let first = commands.next();
+        let decided = match first.and_then(staged_id) {
+            Some(id) => self.decide_staged(&mut decider, unix_ms, id),
+            // An earlier command of its round could close a request's stage.
+            None => decider.decide(
+                self,
+                unix_ms,
+                &mut first.into_iter().chain(commands.take_while(|next| staged_id(next).is_none())),
+            ),
+        };
         *self.decider.borrow_mut() = decider;
         let to_command = |redis::Decided { reply, entry, published }| match entry {
             Some(command) => Decided::Write { command, reply, published },
@@ -299,17 +329,17 @@ impl Kv {
                 }
             }
             command => {
-                let mut has_collections = false;
+                let mut may_have_parts = false;
                 command.for_each_written(|db, key, is_read| {
                     let position = self.databases.position(db, key);
                     if is_read || reads_all {
-                        has_collections |=
+                        may_have_parts |=
                             self.stored(position, key).is_some_and(|value| value.kind != redis::Type::String);
                     } else {
                         self.owned(&map_key(position, key));
                     }
                 });
-                if has_collections {
+                if may_have_parts {
                     self.limits.set(command.with_limits().1);
                     redis::rehearse(self, command);
                 }

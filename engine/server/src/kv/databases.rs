@@ -13,6 +13,7 @@ use redis::{DATABASES, StoredScripts};
 
 use super::counts::Counts;
 use super::hash::Position;
+use super::stages::Stages;
 use node::compat::RestoreError;
 
 /// The type byte of the saved databases, at the offset where an entry has its type.
@@ -30,10 +31,17 @@ const HAS_SCRIPTS: u8 = 3;
 /// Saved flag, from feature level 3 on: the lower bound of the fields' deadlines follows, then a head without this flag.
 const HAS_FIELD_DEADLINES: u8 = 4;
 
+/// Saved flag, from feature level 3 on: the length and the open stages follow, then a head without this flag.
+const HAS_STAGES: u8 = 5;
+
 /// Encodes the head, which is saved under the empty key. It ends with the key counts; the databases and their length
 /// precede them unless the databases are in their default state.
 pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
     let mut head = Vec::new();
+    if !databases.stages.is_empty() && !runtime::mutant!("stage.not_saved") {
+        head.extend([DATABASES_TYPE, HAS_STAGES]);
+        pack::put(&mut head, &databases.stages.encode());
+    }
     if databases.first_field_ms < u64::MAX && !runtime::mutant!("fields.bound_not_saved") {
         head.extend([DATABASES_TYPE, HAS_FIELD_DEADLINES]);
         pack::put_number(&mut head, databases.first_field_ms);
@@ -69,6 +77,7 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 /// This version does not know the head's form.
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let rest = &mut Pack(bytes);
+    let stages = section(rest, HAS_STAGES, |rest| Stages::decode(rest.next()?))?.unwrap_or_default();
     let first_field_ms = section(rest, HAS_FIELD_DEADLINES, Pack::number)?.unwrap_or(u64::MAX);
     let scripts = section(rest, HAS_SCRIPTS, |rest| StoredScripts::decode(rest.next()?))?.unwrap_or_default();
     let ahead_ms = section(rest, IS_AHEAD, Pack::number)?.unwrap_or(0);
@@ -77,7 +86,10 @@ pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreE
     })?;
     let (drawn, libraries, queues) = more.unwrap_or_default();
     let (counts, databases) = restore_plain_head(rest.0)?;
-    Ok((counts, Databases { first_field_ms, scripts, ahead_ms, drawn, libraries, queues, ..databases }))
+    Ok((
+        counts,
+        Databases { stages, first_field_ms, scripts, ahead_ms, drawn, libraries, queues, ..databases },
+    ))
 }
 
 /// Reads what follows a flag, if that flag comes next.
@@ -124,6 +136,7 @@ pub(super) struct Databases {
     pub(super) scripts: StoredScripts,
     /// The blocked clients.
     pub(super) queues: Queues,
+    pub(super) stages: Stages,
     /// The space of each database.
     spaces: [u16; COUNT],
     /// Spaces whose keys are gone and not freed yet.
@@ -143,6 +156,7 @@ impl Default for Databases {
             libraries: Rc::default(),
             scripts: StoredScripts::default(),
             queues: Queues::default(),
+            stages: Stages::default(),
             spaces,
             dropped: Vec::new(),
         }

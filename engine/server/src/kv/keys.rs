@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use redis::events::Class;
 use redis::notice::Notice;
+use redis::types::StoredString;
 use redis::{Expires, KeysAt, Keyspace, Limits, Stop, Type, Value, Watched};
 use runtime::pulse;
 use snapshot::{NotYet, Spot, ValueMut};
@@ -44,6 +45,8 @@ impl Keyspace for Kv {
 
     fn remove_expired(&mut self) {
         self.remove_some_expired();
+        let now_ms = self.now_ms();
+        self.close_stages(|_, lapses_ms| lapses_ms <= now_ms);
     }
 
     fn note_expired_fields(&mut self, count: usize) {
@@ -68,10 +71,10 @@ impl Keyspace for Kv {
         offset: usize,
         part: &mut [u8],
     ) -> Result<Option<usize>, redis::Stop> {
-        let string = self.used(db, key).map(|value| value.bytes_of(Type::String)).transpose()?;
+        let string = self.used(db, key).map(StoredString::of).transpose()?;
         pulse::work(LOOKUP_UNITS + units_of(part.len()));
-        redis::copy_from(string.unwrap_or_default(), offset, part);
-        Ok(string.map(<[u8]>::len))
+        string.unwrap_or_default().read_at(self, offset, part);
+        Ok(string.map(StoredString::length))
     }
 
     fn prefetch(&self, db: u8, keys: &[&[u8]]) {
@@ -171,7 +174,7 @@ impl Keyspace for Kv {
 
     fn write_at(&mut self, db: u8, key: &[u8], offset: usize, part: &[u8]) -> Option<usize> {
         pulse::work(LOOKUP_UNITS);
-        let (position, old) = self.found(db, key)?;
+        let (position, old) = self.found(db, key).filter(|(_, old)| old.kind == Type::String)?;
         let (head_bytes, before) = (head_bytes(old.expires), Weight::of(key, old));
         pulse::work(units_of(part.len() + offset.saturating_sub(old.bytes.len())));
         let bytes = before.bytes + (offset + part.len()).saturating_sub(old.bytes.len()) as u64;
@@ -215,6 +218,8 @@ impl Keyspace for Kv {
 
     fn clear(&mut self, db: Option<u8>) {
         self.all_changed();
+        // A replica whose other databases are empty clears its whole store, so no replica keeps a stage.
+        self.close_stages(|_, _| !runtime::mutant!("stage.outlives_flush"));
         self.touch_watched(|of| db.is_none_or(|db| db == of));
         match db {
             // An estimated count may miss the keys of other databases.

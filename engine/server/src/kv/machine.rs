@@ -136,6 +136,7 @@ impl Kv {
                 reply::ok(out);
                 true
             }
+            Command::Stage(stage) => self.run_stage(*stage, out),
             Command::Wait(wait) => self.with_queues(|queues, keys| queues.apply(keys, wait, out)),
             _ => redis::execute(self, command, out),
         };
@@ -155,8 +156,13 @@ impl Kv {
 
     /// Answers a reading command. A writing one is refused and changes nothing.
     pub fn read(&self, command: &Command<'_>, out: &mut Vec<u8>) {
+        self.read_within(self.tuning.limits, command, out);
+    }
+
+    #[inline]
+    pub(super) fn read_within(&self, limits: Limits, command: &Command<'_>, out: &mut Vec<u8>) {
         self.eviction.usages(|usages| usages.last = None);
-        self.limits.set(self.tuning.limits);
+        self.limits.set(limits);
         if !redis::read(self, command, out) {
             refuse(DecodeError::Malformed { offset: 0 }, out);
         }

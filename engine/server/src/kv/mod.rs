@@ -18,6 +18,7 @@ mod pruning;
 mod released;
 mod removals;
 pub mod saved;
+mod stages;
 #[cfg(test)]
 pub(crate) mod tests;
 mod usage;

@@ -1,5 +1,6 @@
 //! The commands that a full disk still takes: those that Redis takes at `maxmemory`.
 
+use redis::stages::StageAction;
 use redis::table::{Flag, by_number};
 use redis::waiting::WaiterAction;
 use redis::{Call, Command};
@@ -15,6 +16,7 @@ pub(super) fn only_removes(command: &Command<'_>) -> bool {
         | Command::Shift { .. }
         | Command::Prune { .. }
         | Command::Evict { .. } => true,
+        Command::Stage(stage) => stage.action == StageAction::Close,
         Command::Call(call) => adds_nothing(call),
         Command::Batch(batch) => batch.calls().all(|call| adds_nothing(&call)),
         Command::Wait(wait) => match &wait.step {

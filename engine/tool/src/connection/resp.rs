@@ -58,7 +58,7 @@ pub struct BadReply(&'static str);
 /// The deepest nesting of arrays that is accepted. No server's reply is deeper.
 const DEPTH_MAX: usize = 8;
 /// Redis's limit for one bulk string.
-const BULK_BYTES_MAX: usize = 512 << 20;
+const BULK_BYTES_MAX: usize = 513 << 20;
 
 /// Decodes the reply at the front of `input` and says how many bytes it took; `None`: more must arrive first.
 ///

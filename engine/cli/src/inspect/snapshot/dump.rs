@@ -4,6 +4,7 @@ use std::num::NonZeroU64;
 
 use clap::Args;
 use redis::rdb::Element;
+use redis::types::StoredString;
 use runtime::ReadDisk;
 use serde::Serialize;
 use snapshot::Merge;
@@ -62,7 +63,9 @@ fn is_first(db: &u8) -> bool {
 fn words(element: Element<'_>) -> Vec<String> {
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
     match element {
-        Element::String(item) | Element::Item(item) | Element::Member(item) => vec![text(item)],
+        Element::String(item) | Element::Window(item, ..) | Element::Item(item) | Element::Member(item) => {
+            vec![text(item)]
+        }
         Element::Scored(member, score) => vec![text(member), score.to_string()],
         Element::Field(field, value, Some(at)) => {
             vec![text(field), text(value), text(at.to_string().as_bytes())]
@@ -81,14 +84,16 @@ fn words(element: Element<'_>) -> Vec<String> {
 impl Line {
     fn of(group: u32, saved: SavedKey<'_>, parts: &ValueParts, values: bool) -> Result<Line, Failure> {
         let SavedKey { db, key, kind, value, expires, .. } = saved;
-        let is_string = kind == redis::Type::String;
+        let string = StoredString::of(redis::Value { kind, bytes: value, expires }).ok();
+        let (is_string, shown) =
+            (string.is_some(), string.filter(|_| values).map(|string| string.bytes(parts)));
         let mut line = Line {
             slot: Some(key_slot(key)),
             db,
             expires_ms: expires.map(NonZeroU64::get),
             kind: kind.name(),
             value_bytes: 0,
-            ..Line::raw(group, key, value, values && is_string)
+            ..Line::raw(group, key, shown.as_deref().unwrap_or_default(), shown.is_some())
         };
         parts.each_element::<Failure>(saved, &mut |element| {
             line.value_bytes += element.bytes();

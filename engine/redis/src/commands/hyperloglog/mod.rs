@@ -8,7 +8,7 @@ use crate::base::args::text;
 use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::{Expires, Keyspace};
-use crate::data::types::KeyIn;
+use crate::data::types::{KeyIn, StoredString};
 use crate::exec::work::Job;
 use crate::front::plan::{Ask, Plan, on_keys, refuse};
 use crate::front::table::Row;
@@ -43,7 +43,7 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 fn open<'k>(keys: &'k dyn Keyspace, (db, key): KeyIn<'_>) -> Result<Sketch<'k>, Stop> {
-    Ok(Sketch::open(keys.string(db, key)?)?)
+    Ok(Sketch::open(keys.string(db, key)?.map(StoredString::for_parsing))?)
 }
 
 /// The registers of the union of some keys, and whether all of them are sparse.
@@ -119,7 +119,9 @@ fn merge(job: &mut Job<'_>) -> Result<(), Stop> {
 fn debug(job: &mut Job<'_>) -> Result<(), Stop> {
     let (at @ (db, key), subcommand) = (job.key_in(2)?, job.args[1]);
     let (keys, out) = job.write()?;
-    let sketch = Sketch::open(Some(keys.string(db, key)?.ok_or("ERR The specified key does not exist")?))?;
+    let sketch = Sketch::open(Some(
+        keys.string(db, key)?.ok_or("ERR The specified key does not exist")?.for_parsing(),
+    ))?;
     match &subcommand.to_ascii_lowercase()[..] {
         b"encoding" => reply::simple(out, if sketch.is_dense() { "dense" } else { "sparse" }),
         b"decode" if sketch.is_dense() => return Err("ERR HLL encoding is not sparse".into()),

@@ -31,6 +31,7 @@ pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL
 /// A command that calls Lua.
 pub(super) const fn lua(name: &'static str, front: Front) -> Row {
     Row::new(name, -3, front)
+        .mark(crate::spec::Mark::TakesLongStrings)
         .flags("noscript stale skip_monitor no_mandatory_keys movablekeys")
         .keys(Keys::COUNTED, "RW access update")
         .family("scripting", "@scripting")

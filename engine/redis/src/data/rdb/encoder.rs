@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::input::Input;
 use super::packed::Listpack;
 use super::{Activity, Delivery, Element, StreamId, StreamState, codes, output, payload};
+use crate::base::limits::pulsing_slices;
 
 /// A node of a stream is closed at this size, which is Redis's default.
 const NODE_BYTES: usize = 4096;
@@ -64,6 +65,11 @@ impl Encoder {
         Encoder { format, ..Encoder::default() }
     }
 
+    /// An encoder with room for elements of `bytes`.
+    pub(super) fn with_capacity(bytes: usize) -> Encoder {
+        Encoder { body: Vec::with_capacity(bytes + 16), ..Encoder::default() }
+    }
+
     /// An encoder for the same elements that knows their type from the start, so that its body is only appended to.
     pub(super) fn restarted(&self) -> Encoder {
         Encoder { code: self.code, ..Encoder::new(self.format) }
@@ -78,6 +84,13 @@ impl Encoder {
     pub fn add(&mut self, element: Element<'_>) {
         match element {
             Element::String(text) => self.begin(codes::STRING, text),
+            Element::Window(bytes, offset, len) => {
+                if offset == 0 {
+                    (self.code, self.count) = (codes::STRING, 1);
+                    output::number(&mut self.body, len as u64);
+                }
+                self.body.extend_from_slice(bytes);
+            }
             Element::Item(item) => self.begin(codes::LIST, item),
             Element::Member(member) => self.begin(codes::SET, member),
             Element::Scored(member, score) => {
@@ -194,7 +207,10 @@ impl Encoder {
 
     /// The payload of the elements so far.
     pub fn payload(&self) -> Vec<u8> {
-        payload::seal([&[self.code][..], &self.head(), &self.body, &self.tail()].concat())
+        let (mut all, tail) = ([&[self.code][..], &self.head()].concat(), self.tail());
+        all.reserve(self.body.len() + tail.len() + payload::SEAL_BYTES);
+        pulsing_slices(&self.body).chain([&tail[..]]).for_each(|slice| all.extend_from_slice(slice));
+        payload::seal(all)
     }
 
     /// The bytes before the body.

@@ -6,8 +6,8 @@ use std::io::{self, Read};
 use super::codes::CHECKSUM;
 use super::{RdbError, StreamId, lzf};
 
-/// The longest string that is read. It is above the limit of a value, because one string may pack several elements.
-const STRING_BYTES_MAX: usize = 64 << 20;
+/// The longest string that is read where no long string is expected. One string may pack several elements.
+pub(super) const PACKED_BYTES_MAX: usize = 64 << 20;
 
 const CUT_OFF: RdbError = RdbError::Damaged("it ends too early");
 
@@ -15,6 +15,7 @@ const CUT_OFF: RdbError = RdbError::Damaged("it ends too early");
 pub(crate) struct Input<R> {
     source: R,
     offset: u64,
+    string_bytes_max: usize,
     digest: crc::Digest<'static, u64, crc::Table<16>>,
     /// Whether a string that is too long is skipped and read as empty, instead of being refused.
     pub(super) skips_long_strings: bool,
@@ -30,7 +31,18 @@ impl Input<&[u8]> {
 
 impl<R: Read> Input<R> {
     pub(crate) fn new(source: R) -> Input<R> {
-        Input { source, offset: 0, digest: CHECKSUM.digest(), skips_long_strings: false, skipped: None }
+        Input {
+            source,
+            offset: 0,
+            string_bytes_max: PACKED_BYTES_MAX,
+            digest: CHECKSUM.digest(),
+            skips_long_strings: false,
+            skipped: None,
+        }
+    }
+
+    pub(super) fn with_strings_up_to(self, string_bytes_max: usize) -> Input<R> {
+        Input { string_bytes_max, ..self }
     }
 
     pub(super) fn offset(&self) -> u64 {
@@ -64,7 +76,7 @@ impl<R: Read> Input<R> {
     /// The length of a string that takes `stored` bytes of the input. `None`: the string is too long, and was skipped.
     fn admit(&mut self, len: u64, stored: u64) -> Result<Option<usize>, RdbError> {
         const STEP: u64 = 64 << 10;
-        match bounded(len) {
+        match bounded(len, self.string_bytes_max) {
             Err(too_long) if self.skips_long_strings => self.skipped = Some(too_long),
             len => return len.map(Some),
         }
@@ -78,6 +90,7 @@ impl<R: Read> Input<R> {
         while bytes.len() < len {
             let start = bytes.len();
             bytes.resize(len.min(start + (64 << 10)), 0);
+            runtime::pulse::work((bytes.len() - start) as u64 / 64);
             self.fill(&mut bytes[start..])?;
         }
         Ok(bytes)
@@ -147,7 +160,7 @@ impl<R: Read> Input<R> {
     }
 }
 
-fn bounded(len: u64) -> Result<usize, RdbError> {
-    let too_long = || RdbError::Unsupported(format!("a string of more than {} MiB", STRING_BYTES_MAX >> 20));
-    usize::try_from(len).ok().filter(|len| *len <= STRING_BYTES_MAX).ok_or_else(too_long)
+fn bounded(len: u64, bytes_max: usize) -> Result<usize, RdbError> {
+    let too_long = || RdbError::Unsupported(format!("a string of more than {} MiB", bytes_max >> 20));
+    usize::try_from(len).ok().filter(|len| *len <= bytes_max).ok_or_else(too_long)
 }

@@ -4,6 +4,7 @@
 pub(super) fn expand(mut input: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     while let Some(&head) = input.split_off_first() {
+        runtime::pulse::work(1);
         let (high, low) = (usize::from(head >> 5), usize::from(head & 31));
         if high == 0 {
             out.extend_from_slice(input.split_off(..=low)?);

@@ -38,6 +38,8 @@ use crate::data::types::{Activity, StreamId};
 pub enum Element<'a> {
     /// A whole string.
     String(&'a [u8]),
+    /// A window of a long string: its bytes, their offset, and the string's length. All windows come, in their order.
+    Window(&'a [u8], usize, usize),
     /// The next item of a list.
     Item(&'a [u8]),
     /// A member of a set.
@@ -82,7 +84,10 @@ impl Element<'_> {
     /// The bytes of its strings, and eight for each number.
     pub fn bytes(&self) -> usize {
         match self {
-            Element::String(text) | Element::Item(text) | Element::Member(text) => text.len(),
+            Element::String(text)
+            | Element::Window(text, ..)
+            | Element::Item(text)
+            | Element::Member(text) => text.len(),
             Element::Scored(name, _) | Element::Consumer(name, _) => name.len() + 8,
             Element::Field(field, value, _) => field.len() + value.len(),
             Element::Entry(_, words) => 16 + words.iter().map(|word| word.len()).sum::<usize>(),

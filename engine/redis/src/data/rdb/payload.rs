@@ -2,26 +2,30 @@
 
 use super::input::Input;
 use super::{RdbError, Sink, codes, output, values};
+use crate::base::dialect::Dialect;
+use crate::base::limits::{STRING_BYTES_MAX, pulsing_slices};
+
+/// The bytes of version and checksum.
+pub(super) const SEAL_BYTES: usize = 10;
 
 /// A payload whose version and checksum are right.
 #[derive(Clone, Copy, Debug)]
 pub struct Payload<'a>(&'a [u8]);
 
 impl<'a> Payload<'a> {
-    /// Checks version and checksum. The error is Redis's reply.
+    /// Checks the checksum. Any version is taken, because an unknown type is refused when the value is read. The error is Redis's reply.
     pub fn open(bytes: &'a [u8]) -> Result<Payload<'a>, &'static str> {
-        match Payload::of_any_version(bytes) {
-            Some((payload, 0..=codes::VERSION_MAX | codes::VERSION_VALKEY)) => Ok(payload),
-            _ => Err("ERR DUMP payload version or checksum are wrong"),
-        }
+        Payload::open_in(Dialect::Redis8, bytes)
     }
 
-    /// Checks only the checksum, and also returns the version. An unknown type is refused when the value is read.
-    pub fn of_any_version(bytes: &'a [u8]) -> Option<(Payload<'a>, u16)> {
-        let (summed, checksum) = bytes.split_last_chunk()?;
-        let (body, version) = summed.split_last_chunk()?;
-        (codes::CHECKSUM.checksum(summed) == u64::from_le_bytes(*checksum))
-            .then_some((Payload(body), u16::from_le_bytes(*version)))
+    /// Opens the payload of a call. The older dialect takes only the versions that release 0.2 knew.
+    pub(crate) fn open_in(dialect: Dialect, bytes: &'a [u8]) -> Result<Payload<'a>, &'static str> {
+        const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
+        let (summed, sum) = bytes.split_last_chunk().ok_or(WRONG)?;
+        let (body, version) = summed.split_last_chunk().ok_or(WRONG)?;
+        let is_taken = dialect.is_8()
+            || matches!(u16::from_le_bytes(*version), 0..=codes::VERSION_MAX | codes::VERSION_VALKEY);
+        (is_taken && checksum(summed) == u64::from_le_bytes(*sum)).then_some(Payload(body)).ok_or(WRONG)
     }
 
     /// Whether its value is a hash whose fields may have deadlines.
@@ -31,7 +35,16 @@ impl<'a> Payload<'a> {
 
     /// Hands the elements of its value to `sink`.
     pub fn value<E: From<RdbError>>(self, sink: &mut Sink<'_, E>) -> Result<(), E> {
-        let mut input = Input::new(self.0);
+        self.value_within(STRING_BYTES_MAX, sink)
+    }
+
+    /// Hands the elements to `sink` up to the first string that is longer than `string_bytes_max`.
+    pub(super) fn value_within<E: From<RdbError>>(
+        self,
+        string_bytes_max: usize,
+        sink: &mut Sink<'_, E>,
+    ) -> Result<(), E> {
+        let mut input = Input::new(self.0).with_strings_up_to(string_bytes_max);
         let code = input.byte()?;
         values::read(&mut input, code, sink)
     }
@@ -76,6 +89,12 @@ pub(super) fn version_of(code: Option<u8>) -> u16 {
 /// Appends version and checksum.
 pub(super) fn seal(mut body: Vec<u8>) -> Vec<u8> {
     body.extend(version_of(body.first().copied()).to_le_bytes());
-    body.extend(codes::CHECKSUM.checksum(&body).to_le_bytes());
+    body.extend(checksum(&body).to_le_bytes());
     body
+}
+
+fn checksum(bytes: &[u8]) -> u64 {
+    let mut digest = codes::CHECKSUM.digest();
+    pulsing_slices(bytes).for_each(|slice| digest.update(slice));
+    digest.finalize()
 }

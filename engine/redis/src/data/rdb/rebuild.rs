@@ -1,6 +1,7 @@
 //! Turns a value into commands of bounded size that write it, for `ringraft import` and `ringraft restore`.
 
 use super::{Element, Encoder};
+use crate::base::limits::VALUE_BYTES_MAX;
 
 /// A command is sent before its elements exceed this size. A single element may be larger.
 const PIECE_BYTES: usize = 128 << 10;
@@ -28,6 +29,13 @@ impl<'k, E, F: FnMut(&[&[u8]]) -> Result<(), E>> Rebuild<'k, F> {
 
     /// Adds the next element.
     pub fn add(&mut self, element: Element<'_>) -> Result<(), E> {
+        if let Element::String(text) = element
+            && text.len() > VALUE_BYTES_MAX
+        {
+            let mut windows = text.chunks(PIECE_BYTES).zip((0..).step_by(PIECE_BYTES));
+            return windows
+                .try_for_each(|(bytes, offset)| self.add(Element::Window(bytes, offset, text.len())));
+        }
         if !std::mem::replace(&mut self.has_begun, true) && !matches!(element, Element::String(_)) {
             (self.send)(&[b"DEL", self.key])?;
         }
@@ -36,6 +44,7 @@ impl<'k, E, F: FnMut(&[&[u8]]) -> Result<(), E>> Rebuild<'k, F> {
         }
         match element {
             Element::String(text) => return (self.send)(&[b"SET", self.key, text]),
+            Element::Window(bytes, offset, len) => return self.window(bytes, offset, len),
             Element::Entry(id, words) => {
                 let id = id.to_string();
                 return (self.send)(&[&[b"XADD", self.key, id.as_bytes()], words].concat());
@@ -64,6 +73,14 @@ impl<'k, E, F: FnMut(&[&[u8]]) -> Result<(), E>> Rebuild<'k, F> {
         }
         self.bytes += element.bytes() + ELEMENT_BYTES;
         Ok(())
+    }
+
+    /// Writes a window without the zeros around it. The string's last byte is written in any case, and gives it its length.
+    fn window(&mut self, bytes: &[u8], offset: usize, len: usize) -> Result<(), E> {
+        let mut needed = (0..bytes.len()).filter(|at| bytes[*at] != 0 || offset + at + 1 == len);
+        let Some(first) = needed.next() else { return Ok(()) };
+        let bytes = &bytes[first..=needed.next_back().unwrap_or(first)];
+        (self.send)(&[b"SETRANGE", self.key, (offset + first).to_string().as_bytes(), bytes])
     }
 
     fn push(&mut self, name: &'static [u8], words: &[&[u8]]) {

@@ -2,17 +2,22 @@
 
 use std::num::NonZeroU64;
 
+use super::input::PACKED_BYTES_MAX;
 use super::{Activity, Delivery, Element, Encoder, Payload, RdbError, Sink, StreamState, codes};
 use crate::base::dialect::Dialect;
 use crate::base::errors::Stop;
-use crate::base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::base::limits::{KEY_BYTES_MAX, Limits, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::data::keyspace::{Expires, Keyspace, Parts, Type, Value};
-use crate::data::types::{Collection, End, Hash, KeyIn, List, Set, SortedSet, Stream, StreamId};
+use crate::data::types::{
+    Collection, End, Hash, KeyIn, List, Set, SortedSet, StoredString, Stream, StreamId,
+};
 
-/// What the value of one payload may expand to.
+/// What the value of one payload may expand to in the older dialect.
 const RESTORED_BYTES_MAX: usize = 64 << 20;
 
 pub(crate) const BAD_FORMAT: &str = "ERR Bad data format";
+
+const UNKNOWN_FORM: RdbError = RdbError::Damaged("a stored value has an unknown form");
 
 impl From<RdbError> for Stop {
     fn from(error: RdbError) -> Stop {
@@ -24,9 +29,10 @@ impl From<RdbError> for Stop {
 }
 
 impl Element<'_> {
-    /// Refuses an element that is too long to be stored.
-    pub fn check(&self) -> Result<(), RdbError> {
+    /// Refuses an element that is too long to be stored in a dialect.
+    pub fn check(&self, dialect: Dialect) -> Result<(), RdbError> {
         let words = match *self {
+            Element::String(_) if dialect.is_8() => &[],
             Element::String(text)
             | Element::Item(text)
             | Element::Member(text)
@@ -40,10 +46,8 @@ impl Element<'_> {
         };
         if words.iter().any(|word| word.len() > VALUE_BYTES_MAX) || crate::base::args::element(words).is_err()
         {
-            return Err(RdbError::Unsupported(format!(
-                "a string or an element of more than {} MiB",
-                VALUE_BYTES_MAX >> 20
-            )));
+            let what = if dialect.is_8() { "an element" } else { "a string or an element" };
+            return Err(RdbError::Unsupported(format!("{what} of more than {} MiB", VALUE_BYTES_MAX >> 20)));
         }
         Ok(())
     }
@@ -76,7 +80,7 @@ impl Element<'_> {
 
     fn kind(&self) -> Type {
         match self {
-            Element::String(_) => Type::String,
+            Element::String(_) | Element::Window(..) => Type::String,
             Element::Item(_) => Type::List,
             Element::Member(_) => Type::Set,
             Element::Scored(..) => Type::SortedSet,
@@ -87,7 +91,7 @@ impl Element<'_> {
 }
 
 fn open<C: Collection>(value: Value<'_>) -> Result<C, RdbError> {
-    C::of(value).map_err(|_| RdbError::Damaged("a stored value has an unknown form"))
+    C::of(value).map_err(|_| UNKNOWN_FORM)
 }
 
 /// Hands on all of `len` elements.
@@ -108,6 +112,12 @@ pub fn each_element<E: From<RdbError>>(
 ) -> Result<(), E> {
     match value.kind {
         Type::String => sink(Element::String(value.bytes)),
+        Type::LargeString => {
+            let string = StoredString::of(value).map_err(|_| UNKNOWN_FORM)?;
+            string.each_window(parts, 0..string.length(), |at, bytes| {
+                sink(Element::Window(bytes, at, string.length()))
+            })
+        }
         Type::List => {
             let list: List = open(value)?;
             hand(list.len(), list.iter(parts), |item| sink(Element::Item(item)))
@@ -159,10 +169,12 @@ fn each_of_stream<E: From<RdbError>>(
 
 /// The payload of a stored value. That of a stream is for Redis 7.0 too.
 pub(crate) fn dump(value: Value<'_>, keys: &dyn Keyspace) -> Result<Vec<u8>, Stop> {
-    let (mut encoder, mut bytes, bytes_max) = (Encoder::default(), 0, keys.limits().reply_bytes);
+    let (known_bytes, bytes_max) =
+        (StoredString::of(value).map_or(0, StoredString::length), keys.limits().reply_bytes);
+    let (mut encoder, mut bytes) = (Encoder::with_capacity(known_bytes.min(bytes_max)), 0);
     each_element::<Stop>(value, keys, &mut |element| {
         bytes += element.bytes() + 1;
-        if bytes > bytes_max {
+        if bytes.max(known_bytes) > bytes_max {
             return Err(format!("ERR the payload would be longer than {} MiB", bytes_max >> 20).into());
         }
         encoder.add(element.with_time(|at| keys.to_wall_ms(at)).without_active_time());
@@ -181,27 +193,32 @@ pub(crate) struct Checked<'a> {
 }
 
 impl<'a> Checked<'a> {
-    pub(crate) fn new(payload: Payload<'a>, dialect: Dialect) -> Result<Checked<'a>, Stop> {
+    pub(crate) fn new(payload: Payload<'a>, dialect: Dialect, limits: Limits) -> Result<Checked<'a>, Stop> {
         let too_new = || RdbError::Unsupported("a hash field with a time to live".to_owned());
         if !dialect.is_8() && payload.code() == Some(codes::HASH_TTLS_VALKEY) {
             return Err(too_new().into());
         }
         let (mut checked, mut bytes) = (None, 0);
-        payload.value(&mut |element| {
+        let memory_bytes = usize::try_from(limits.memory_bytes).unwrap_or(usize::MAX);
+        let (bytes_max, string_bytes_max) = match dialect {
+            Dialect::Redis7 => (RESTORED_BYTES_MAX, PACKED_BYTES_MAX),
+            Dialect::Redis8 => (memory_bytes, STRING_BYTES_MAX.min(memory_bytes)),
+        };
+        payload.value_within(string_bytes_max, &mut |element| {
             runtime::pulse::work(2);
             let bare_state = if let Element::State(state) = element { Some(state) } else { None };
             checked.get_or_insert(Checked { payload, kind: element.kind(), dialect, bare_state });
             bytes +=
                 element.bytes() + 8 * if let Element::Entry(_, words) = element { words.len() } else { 1 };
-            if bytes > RESTORED_BYTES_MAX {
+            if bytes > bytes_max {
                 return Err(RdbError::Unsupported(format!(
                     "a payload that expands to more than {} MiB",
-                    RESTORED_BYTES_MAX >> 20
+                    bytes_max >> 20
                 )));
             }
             match element {
                 Element::Field(.., Some(_)) if !dialect.is_8() => Err(too_new()),
-                _ => element.check(),
+                _ => element.check(dialect),
             }
         })?;
         checked.ok_or(BAD_FORMAT.into())
@@ -240,7 +257,7 @@ impl<'a> Checked<'a> {
             Type::Set => set.put(keys, at, expires),
             Type::SortedSet => sorted.put(keys, at, expires),
             Type::Hash => hash.put(keys, at, expires),
-            Type::String | Type::Stream => {}
+            Type::String | Type::LargeString | Type::Stream => {}
         }
     }
 

@@ -27,10 +27,10 @@ pub(super) fn slice<T>(
     })
 }
 
-/// Which parts a value has. It stands at the front of every collection.
+/// Which parts a value has. It stands at the front of every collection and of a large string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
-    /// The id of the parts; 0: the value is small and has none.
+    /// The id of the parts; 0: the value has none.
     pub id: u64,
     /// What the parts take.
     pub bytes: u64,
@@ -69,6 +69,23 @@ impl Extent {
             parts.into_iter().for_each(|(number, part)| keys.put_part(new.id, number, Some(&part)));
         }
         [&new.encode(0), rest.0].concat()
+    }
+
+    /// Replaces a part that had `old_len` bytes. An empty part is an absent one.
+    #[inline]
+    pub(super) fn put_part(
+        &mut self,
+        keys: &mut (impl Keyspace + ?Sized),
+        number: u64,
+        old_len: usize,
+        part: &[u8],
+    ) {
+        if self.id == 0 {
+            self.id = keys.draw();
+        }
+        let bytes = |len: usize| if len == 0 { 0 } else { len as u64 + PART_BYTES };
+        self.bytes = self.bytes.saturating_add(bytes(part.len())).saturating_sub(bytes(old_len));
+        keys.put_part(self.id, number, Some(part).filter(|part| !part.is_empty()));
     }
 
     pub(super) fn reader<'p>(&self, parts: &'p dyn Parts) -> Reader<'p> {
@@ -126,14 +143,8 @@ impl Writer<'_> {
         self.keys.splice_part(self.extent.id, number, range, with);
     }
 
-    /// Replaces a part that had `old_len` bytes. An empty part is an absent one.
+    /// Replaces a part that had `old_len` bytes.
     pub(super) fn put(&mut self, number: u64, old_len: usize, part: &[u8]) {
-        if self.extent.id == 0 {
-            self.extent.id = self.keys.draw();
-        }
-        let bytes = |len: usize| if len == 0 { 0 } else { len as u64 + PART_BYTES };
-        self.extent.bytes =
-            self.extent.bytes.saturating_add(bytes(part.len())).saturating_sub(bytes(old_len));
-        self.keys.put_part(self.extent.id, number, Some(part).filter(|part| !part.is_empty()));
+        self.extent.put_part(self.keys, number, old_len, part);
     }
 }

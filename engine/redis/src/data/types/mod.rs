@@ -1,7 +1,7 @@
-//! Values that have elements: how they are stored, read and changed. docs/TYPES.md has the formats.
+//! Values: how they are stored, read and changed. docs/TYPES.md has the formats.
 //!
 //! A small value stands whole under its key. A large one keeps its elements in [parts](crate::Parts), and its key has
-//! their id. All types are made of two structures: a dictionary and a sequence.
+//! their id. All collections are made of two structures: a dictionary and a sequence.
 //!
 //! A part that is not in memory reads as absent. The command then comes to some end, its result is dropped, and it runs
 //! again.
@@ -15,6 +15,7 @@ mod list;
 mod sequence;
 mod sorted_set;
 mod stream;
+mod string;
 #[cfg(test)]
 mod tests;
 
@@ -26,10 +27,14 @@ pub(crate) use list::Tip;
 pub use list::{End, List};
 pub use sorted_set::SortedSet;
 pub use stream::{Stream, StreamId};
+pub use string::{LargeString, StoredString};
+pub(crate) use string::{SMALL_STRING_BYTES_MAX, STRING_PART_BYTES, WINDOW_BYTES};
 
 use crate::base::errors::Stop;
 use crate::base::pack::Pack;
 use crate::data::keyspace::{Expires, Keyspace, Type, Value};
+
+const UNKNOWN_FORM: &str = "ERR the stored value has an unknown form";
 
 /// A database and a key in it.
 pub type KeyIn<'k> = (u8, &'k [u8]);
@@ -59,7 +64,7 @@ pub trait Collection: Default {
     /// The value has another type.
     fn of(value: Value<'_>) -> Result<Self, Stop> {
         let bytes = value.bytes_of(Self::TYPE)?;
-        Self::decode(&mut Pack(bytes)).ok_or("ERR the stored value has an unknown form".into())
+        Self::decode(&mut Pack(bytes)).ok_or(UNKNOWN_FORM.into())
     }
 
     /// The collection under a key, if the key exists.

@@ -7,14 +7,19 @@
 //!
 //! Operations 1 to 9 and 64 to 75 are the forms of release 0.1 (`v1.rs`). From feature level 2 on, any
 //! command of the [table](crate::table) stands in a log as a [call](Call): database, number, arguments.
-//! Operations 10 to 14 and 76 begin with the time, which the leader [stamps](stamp). Keys expire only by the
+//! Operations 10 to 14, 18 and 76 begin with the time, which the leader [stamps](stamp). Keys expire only by the
 //! time in the log; the time of a question serves to say how long they have left.
 
+mod reader;
 mod v1;
+mod writer;
+
+pub use reader::Reader;
+use writer::{Length, Rest, Write};
 
 use crate::base::limits::DATABASES;
-use crate::entry::command::{Batch, Call, Command, List};
-use crate::entry::wait::{Home, Wait, Waiter, WaiterAction};
+use crate::entry::command::{Batch, Call, Command};
+use crate::entry::stage::{Splice, Stage, StageAction};
 use crate::spec::{Cost, Flag, Registry, Specs};
 
 /// Bytes are not a command of this version.
@@ -39,16 +44,18 @@ mod op {
     pub const BATCH: u8 = 12;
     pub const WAIT: u8 = 13;
     pub const EVICT: u8 = 14;
-    /// The last one that begins with the time.
+    /// The last one of release 0.2 that begins with the time.
     pub const TIMED_LAST: u8 = 14;
     pub const LIMITED: u8 = 15;
     pub const SHIFT: u8 = 16;
     pub const PRUNE: u8 = 17;
+    pub const STAGE: u8 = 18;
     /// The first one that no log has: a leader decides these, and logs what they write.
     pub const RUN: u8 = 32;
     pub const EXEC: u8 = 33;
     pub const RESTRICTED: u8 = 34;
     pub const MONITORED: u8 = 35;
+    pub const STAGED: u8 = 36;
     pub const ASK: u8 = 76;
     pub const ANSWER: u8 = 77;
     pub const WATCH: u8 = 78;
@@ -80,6 +87,13 @@ pub fn can_be_rehearsed(write: &[u8]) -> bool {
         [op::SET | op::SET_NX | op::GET_DEL | op::M_SET | op::DEL | op::APPEND | op::INCR_BY, ..]
             | [op::CALL | op::BATCH, 0, 0, 0, 0, 0, 0, 0, 0, ..]
     )
+}
+
+/// The stage of an encoded [`Command::Staged`].
+#[inline]
+#[doc(hidden)]
+pub fn staged_id(command: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(command.strip_prefix(&[op::STAGED])?.try_into().ok()?))
 }
 
 /// Whether one command for a leader may stand around another. `Monitored` comes before `Restricted`, and each comes once.
@@ -136,9 +150,7 @@ const BRIEF_BYTES_MAX: usize = 1024;
 pub fn may_take_long(request: &[u8]) -> bool {
     match *request {
         [op::SET | op::SET_NX | op::GET_DEL | op::APPEND | op::SET_RANGE | op::INCR_BY, ..]
-        | [op::GET | op::TYPE | op::STR_LEN | op::GET_RANGE | op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => {
-            false
-        }
+        | [op::GET | op::TYPE | op::STR_LEN | op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => false,
         [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, args, ..] => {
             let spec =
                 Registry::spec(u16::from_le_bytes([low, high])).filter(|_| request.len() <= BRIEF_BYTES_MAX);
@@ -154,7 +166,7 @@ pub fn may_take_long(request: &[u8]) -> bool {
 pub fn stamp(command: &mut [u8], unix_ms: u64) -> bool {
     let is_limited = command.len() > LIMITED_BYTES && command[0] == op::LIMITED;
     let command = &mut command[if is_limited { LIMITED_BYTES } else { 0 }..];
-    let [op::TIME..=op::TIMED_LAST | op::RUN | op::EXEC | op::ASK, place @ ..] = command else {
+    let [op::TIME..=op::TIMED_LAST | op::STAGE | op::RUN | op::EXEC | op::ASK, place @ ..] = command else {
         return false;
     };
     let Some(place) = place.first_chunk_mut() else { return false };
@@ -192,20 +204,31 @@ const CALL_BYTES_USUAL: usize = 128;
 
 /// Calls that become a [batch](Batch) one after the other.
 #[derive(Debug, Default)]
-pub(crate) struct Calls {
+pub(crate) struct Calls<'r> {
     len: usize,
-    bytes: Vec<u8>,
+    splice: Splice<'r>,
 }
 
-impl Calls {
+impl<'r> Calls<'r> {
+    /// For the calls of a staged request. Their batch is [spliced](Calls::spliced).
+    pub(crate) fn of_staged(request: &'r [u8]) -> Calls<'r> {
+        Calls { len: 0, splice: Splice::of(request) }
+    }
+
     pub(crate) fn add(&mut self, call: &Call<'_>) {
         self.len += 1;
-        self.bytes.reserve(CALL_BYTES_USUAL);
-        self.bytes.call(call);
+        self.splice.own.reserve(CALL_BYTES_USUAL);
+        if self.splice.is_plain() { self.splice.own.call(call) } else { self.splice.call(call) }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes.len()
+        self.splice.bytes()
+    }
+
+    /// Their [muted batch](Calls::muted_batch) as an entry that refers to the stage `id`.
+    pub(crate) fn spliced(&self, id: u64, time_ms: u64, reply_bytes: usize) -> Option<Vec<u8>> {
+        let splice = self.splice.encode(&self.muted_batch(time_ms, reply_bytes)?);
+        Some(Command::Stage(Stage { time_ms, id, action: StageAction::Apply(&splice) }).to_vec())
     }
 
     /// Their batch at `time_ms`. `None`: there are no calls.
@@ -220,7 +243,7 @@ impl Calls {
     }
 
     fn command(&self, time_ms: u64) -> Option<Command<'_>> {
-        (self.len > 0).then_some(Command::Batch(Batch { time_ms, len: self.len, bytes: &self.bytes }))
+        (self.len > 0).then_some(Command::Batch(Batch { time_ms, len: self.len, bytes: &self.splice.own }))
     }
 }
 
@@ -274,6 +297,8 @@ impl<'a> Command<'a> {
                 out.length(batch.len);
                 out.put(batch.bytes);
             }
+            Self::Stage(stage) => out.stage(stage),
+            Self::Staged { id } => out.op_number(op::STAGED, *id),
             Self::Wait(wait) => out.wait(wait),
             Self::Limited { reply_bytes, is_muted, command } => out.limited(*reply_bytes, *is_muted, command),
             Self::Evict { ms, is_volatile, keys } => {
@@ -337,6 +362,8 @@ impl<'a> Command<'a> {
                     (u64::from_le_bytes(reader.array()?), u64::from_le_bytes(reader.array()?));
                 Self::Exec { watch, batch: reader.batch(time_ms)? }
             }
+            op::STAGE => Self::Stage(reader.stage()?),
+            op::STAGED => Self::Staged { id: reader.number()? },
             op::LIMITED => reader.limited()?,
             op::WAIT => Self::Wait(Box::new(reader.wait()?)),
             op::EVICT => {
@@ -363,248 +390,6 @@ impl<'a> Command<'a> {
             _ => Self::decode_v1(op, reader)?,
         };
         if reader.rest.is_empty() { Ok(command) } else { Err(reader.malformed()) }
-    }
-}
-
-/// Where an encoder writes: a buffer, or a count of bytes, so that one function gives both.
-trait Write {
-    fn put(&mut self, bytes: &[u8]);
-
-    #[inline]
-    fn length(&mut self, mut value: usize) {
-        while value >= 0x80 {
-            self.put(&[value.to_le_bytes()[0] | 0x80]);
-            value >>= 7;
-        }
-        self.put(&[value.to_le_bytes()[0]]);
-    }
-
-    #[inline]
-    fn strings(&mut self, strings: &[&[u8]]) {
-        for string in strings {
-            self.length(string.len());
-            self.put(string);
-        }
-    }
-
-    #[inline]
-    fn op_strings(&mut self, op: u8, strings: &[&[u8]]) {
-        self.put(&[op]);
-        self.strings(strings);
-    }
-
-    #[inline]
-    fn op_number(&mut self, op: u8, number: u64) {
-        self.put(&[op]);
-        self.put(&number.to_le_bytes());
-    }
-
-    fn op_list(&mut self, op: u8, list: &List<'_>) {
-        self.put(&[op]);
-        self.list(list);
-    }
-
-    fn list(&mut self, list: &List<'_>) {
-        self.length(list.len());
-        for item in list.iter() {
-            self.strings(&[item]);
-        }
-    }
-
-    fn batch(&mut self, batch: &Batch<'_>) {
-        self.put(&batch.time_ms.to_le_bytes());
-        self.length(batch.len);
-        self.put(batch.bytes);
-    }
-
-    fn limited(&mut self, reply_bytes: usize, is_muted: bool, command: &Command<'_>)
-    where
-        Self: Sized,
-    {
-        self.put(&[op::LIMITED, is_muted.into()]);
-        self.put(&(reply_bytes as u64).to_le_bytes());
-        command.write(self);
-    }
-
-    fn wait(&mut self, Wait { time_ms, waiter, epoch, step, shares_keys }: &Wait<'_>) {
-        let Home { node, shard, start } = waiter.home;
-        self.put(&[op::WAIT]);
-        for number in [*time_ms, node, shard.into(), start, waiter.number, *epoch] {
-            self.put(&number.to_le_bytes());
-        }
-        match step {
-            WaiterAction::Attempt(ticket, call) => {
-                self.put(&[if *shares_keys { 3 } else { 0 }]);
-                self.put(&ticket.to_le_bytes());
-                self.call(call);
-            }
-            WaiterAction::Leave => self.put(&[1]),
-            WaiterAction::Fence => self.put(&[2]),
-        }
-    }
-
-    fn call(&mut self, call: &Call<'_>) {
-        let [low, high] = call.number.to_le_bytes();
-        self.put(&[call.db, low, high]);
-        self.list(&call.args);
-    }
-}
-
-struct Length(usize);
-
-impl Write for Length {
-    fn put(&mut self, bytes: &[u8]) {
-        self.0 += bytes.len();
-    }
-}
-
-struct Rest<'o>(&'o mut [u8]);
-
-impl Write for Rest<'_> {
-    #[inline]
-    fn put(&mut self, bytes: &[u8]) {
-        let (here, rest) = std::mem::take(&mut self.0).split_at_mut(bytes.len());
-        here.copy_from_slice(bytes);
-        self.0 = rest;
-    }
-}
-
-impl Write for Vec<u8> {
-    fn put(&mut self, bytes: &[u8]) {
-        self.extend_from_slice(bytes);
-    }
-}
-
-/// Reads encoded arguments; never beyond the end.
-#[derive(Clone, Debug)]
-pub struct Reader<'a> {
-    rest: &'a [u8],
-    size: usize,
-}
-
-impl<'a> Reader<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes, size: bytes.len() }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.rest.is_empty()
-    }
-
-    #[cold]
-    fn malformed(&self) -> DecodeError {
-        DecodeError::Malformed { offset: self.size - self.rest.len() }
-    }
-
-    #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let (array, rest) = self.rest.split_first_chunk().ok_or_else(|| self.malformed())?;
-        self.rest = rest;
-        Ok(*array)
-    }
-
-    #[inline]
-    fn byte(&mut self) -> Result<u8, DecodeError> {
-        self.array().map(|[byte]| byte)
-    }
-
-    fn flag(&mut self) -> Result<bool, DecodeError> {
-        let byte = self.byte()?;
-        if byte > 1 { Err(self.malformed()) } else { Ok(byte == 1) }
-    }
-
-    fn db(&mut self) -> Result<u8, DecodeError> {
-        let db = self.byte()?;
-        if db < DATABASES { Ok(db) } else { Err(self.malformed()) }
-    }
-
-    fn number<N: TryFrom<u64>>(&mut self) -> Result<N, DecodeError> {
-        let number = u64::from_le_bytes(self.array()?);
-        N::try_from(number).map_err(|_| self.malformed())
-    }
-
-    /// A length: at most 32 bits, in its shortest form.
-    #[inline]
-    fn length(&mut self) -> Result<usize, DecodeError> {
-        let length;
-        (length, self.rest) = match self.rest {
-            [short @ ..0x80, rest @ ..] => (usize::from(*short), rest),
-            [low, high @ 1..0x80, rest @ ..] => (usize::from(low & 0x7f) | usize::from(*high) << 7, rest),
-            _ => return self.long_length(),
-        };
-        Ok(length)
-    }
-
-    fn long_length(&mut self) -> Result<usize, DecodeError> {
-        let mut value = 0_u64;
-        for shift in (0..35).step_by(7) {
-            let byte = self.byte()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                let shortest = shift == 0 || byte != 0;
-                let value = u32::try_from(value).ok().filter(|_| shortest).ok_or_else(|| self.malformed())?;
-                return Ok(value as usize);
-            }
-        }
-        Err(self.malformed())
-    }
-
-    fn limited(&mut self) -> Result<Command<'a>, DecodeError> {
-        let (is_muted, reply_bytes) = (self.flag()?, self.number::<u32>()? as usize);
-        if !matches!(self.rest, [op::CALL | op::BATCH | op::WAIT, ..]) {
-            return Err(self.malformed());
-        }
-        let command = Box::new(Command::decode(std::mem::take(&mut self.rest))?);
-        Ok(Command::Limited { reply_bytes, is_muted, command })
-    }
-
-    fn wait(&mut self) -> Result<Wait<'a>, DecodeError> {
-        let time_ms = self.number()?;
-        let home = Home { node: self.number()?, shard: self.number()?, start: self.number()? };
-        let (waiter, epoch) = (Waiter { home, number: self.number()? }, self.number()?);
-        let action = self.byte()?;
-        let step = match action {
-            0 | 3 => WaiterAction::Attempt(self.number()?, self.call(true)?),
-            1 => WaiterAction::Leave,
-            2 => WaiterAction::Fence,
-            _ => return Err(self.malformed()),
-        };
-        Ok(Wait { time_ms, waiter, epoch, step, shares_keys: action == 3 })
-    }
-
-    /// One call.
-    pub(crate) fn call(&mut self, writes: bool) -> Result<Call<'a>, DecodeError> {
-        let [db, low, high] = self.array()?;
-        if db >= DATABASES {
-            return Err(self.malformed());
-        }
-        Ok(Call { time_ms: 0, writes, db, number: u16::from_le_bytes([low, high]), args: self.list()? })
-    }
-
-    fn batch(&mut self, time_ms: u64) -> Result<Batch<'a>, DecodeError> {
-        let len = self.length()?;
-        let start = self.rest;
-        for _ in 0..len {
-            self.call(true)?;
-        }
-        Ok(Batch { time_ms, len, bytes: &start[..start.len() - self.rest.len()] })
-    }
-
-    #[inline(always)] // its result would travel through memory
-    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
-        let len = self.length()?;
-        let (bytes, rest) = self.rest.split_at_checked(len).ok_or_else(|| self.malformed())?;
-        self.rest = rest;
-        Ok(bytes)
-    }
-
-    fn list(&mut self) -> Result<List<'a>, DecodeError> {
-        let len = self.length()?;
-        let start = self.rest;
-        for _ in 0..len {
-            self.bytes()?;
-        }
-        Ok(List::encoded(&start[..start.len() - self.rest.len()], len))
     }
 }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::entry::command::Condition;
+use crate::entry::command::{Condition, List};
 use proptest::prelude::*;
 use smallvec::smallvec;
 
@@ -37,6 +37,13 @@ fn commands<'a>(a: &'a [u8], b: &'a [u8], list: &'a [&'a [u8]], n: u64, flag: bo
         Command::Shift { ms: n, ahead_ms: n / 2 },
         Command::Call(Call { time_ms: n, writes: true, db: 15, number: slot, args: List::slice(list) }),
         Command::Call(Call { time_ms: n, writes: false, db: 0, number: 4, args: List::slice(list) }),
+        Command::Stage(Stage {
+            time_ms: n,
+            id: 0,
+            action: if flag { StageAction::Open } else { StageAction::Close },
+        }),
+        Command::Stage(Stage { time_ms: n, id: n / 2, action: StageAction::Add(small as usize, a) }),
+        Command::Stage(Stage { time_ms: n, id: n / 2, action: StageAction::Apply(a) }),
         Command::Answer { reply: a },
         Command::Watch { token: n, db: 15, keys: List::slice(list) },
         Command::WatchMore { previous: n / 2, token: n, db: 1, keys: List::slice(list) },
@@ -83,7 +90,7 @@ proptest! {
                 Command::MSet { .. } => vec![&a, b"c"],
                 Command::Del { keys } | Command::MGet { keys } | Command::Exists { keys } => keys.iter().collect(),
                 Command::Watch { keys, .. } | Command::WatchMore { keys, .. } => keys.iter().collect(),
-                Command::Unwatch { .. } | Command::Shift { .. } => vec![],
+                Command::Unwatch { .. } | Command::Shift { .. } | Command::Stage(_) => vec![],
                 Command::Call(call) if call.number == 4 => vec![&a],
                 Command::Call(_) | Command::Time { .. } | Command::Answer { .. } => continue,
                 Command::Flush | Command::Scan { .. } | Command::Keys { .. } | Command::RandomKey { .. } => vec![],
@@ -142,6 +149,8 @@ fn the_form_of_commands_is_pinned() {
     assert_eq!(Command::Time { ms: 258 }.to_vec(), b"\x0a\x02\x01\0\0\0\0\0\0");
     let shift = Command::Shift { ms: 258, ahead_ms: 3 };
     assert_eq!(shift.to_vec(), b"\x10\x02\x01\0\0\0\0\0\0\x03\0\0\0\0\0\0\0");
+    let add = Command::Stage(Stage { time_ms: 1, id: 2, action: StageAction::Add(3, b"p") });
+    assert_eq!(add.to_vec(), b"\x12\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\x03\0\0\0\0\0\0\0\x01p");
     let call = |writes| Call { time_ms: 0, writes, db: 3, number: 258, args: List::slice(&pair) };
     assert_eq!(Command::Call(call(true)).to_vec(), b"\x0b\0\0\0\0\0\0\0\0\x03\x02\x01\x02\x01a\0");
     assert_eq!(Command::Call(call(false)).to_vec(), b"\x4c\0\0\0\0\0\0\0\0\x03\x02\x01\x02\x01a\0");

@@ -80,6 +80,8 @@ pub struct Decider {
     /// The counts of a script's calls go with its reply, because its client may be at another node.
     carries_calls: bool,
     ranking: Ranking,
+    /// The stage of the request that is being decided.
+    stage: Option<u64>,
     pub(crate) scripts: Scripts,
     pub(crate) functions: Functions,
     pub(crate) budget: Rc<Budget>,
@@ -98,6 +100,20 @@ impl Decider {
     pub fn begin_round(&mut self, term: raft::Term, proposed: u64, are_passed_on: bool) {
         self.carries_calls = are_passed_on;
         self.ranking.begin_round(term.0, proposed);
+    }
+
+    /// Decides the request that fills the stage `id`, in a round of its own.
+    pub fn decide_staged(
+        &mut self,
+        keys: &dyn Keyspace,
+        unix_ms: u64,
+        id: u64,
+        request: &[u8],
+    ) -> Vec<Decided> {
+        self.stage = Some(id);
+        let decided = self.decide(keys, unix_ms, &mut std::iter::once(request));
+        self.stage = None;
+        decided
     }
 
     /// Decides commands in order, each on the effects of the earlier ones. It may return fewer results than
@@ -126,7 +142,7 @@ impl Decider {
                 continue;
             }
             self.budget.renew(time_ms(self.tuning.settings.script_ms));
-            let mut decision = Decision::new(self, &mut rehearsal);
+            let mut decision = Decision::new(self, &mut rehearsal, command);
             let mut reply = Vec::new();
             decision.decide(command, &mut reply);
             decision.store_reused();
@@ -146,10 +162,7 @@ impl Decider {
             let time = || tells_time.then(|| Command::Time { ms: now_ms }.to_vec());
             // Any other batch has the same effect in the released form.
             let is_large = rehearsal.taken_bytes().max(reply_bytes as u64) > ROUND_BYTES_MAX;
-            let entry = match (is_large || has_delivered) && self.tuning.level >= LIMITED_ENTRIES.needs {
-                true => writes.muted_batch(now_ms, limits.reply_bytes),
-                false => writes.batch(now_ms),
-            };
+            let entry = self.entry(&writes, now_ms, limits.reply_bytes, is_large || has_delivered);
             if CARRIED.allowed_at(self.tuning.level).is_ok() {
                 let fits = published_bytes <= CARRIED_BYTES_MAX.min(limits.reply_bytes - reply.len());
                 let messages = (published_bytes > 0 && fits).then(|| {
@@ -169,6 +182,23 @@ impl Decider {
             }
         }
         decided
+    }
+
+    /// The entry of a decision's writes, if there are any.
+    fn entry(
+        &self,
+        writes: &Calls<'_>,
+        now_ms: u64,
+        reply_bytes: usize,
+        needs_limit: bool,
+    ) -> Option<Vec<u8>> {
+        match self.stage {
+            Some(id) => writes.spliced(id, now_ms, reply_bytes),
+            None if needs_limit && self.tuning.level >= LIMITED_ENTRIES.needs => {
+                writes.muted_batch(now_ms, reply_bytes)
+            }
+            None => writes.batch(now_ms),
+        }
     }
 
     /// A reply with its messages, and with the counts of its calls if its client may be at another node.
@@ -203,7 +233,7 @@ fn rehearse_plain(keys: &mut Rehearsal<'_>, write: &[u8]) -> Option<Decided> {
 pub(crate) struct Decision<'a, 'k> {
     pub(crate) leader: &'a mut Decider,
     pub(crate) keys: &'a mut Rehearsal<'k>,
-    writes: Calls,
+    writes: Calls<'k>,
     /// The bytes of the replies to `writes`.
     reply_bytes: usize,
     /// One of them gave a consumer entries, as many as the limit on replies allows.
@@ -224,11 +254,11 @@ pub(crate) struct Decision<'a, 'k> {
 }
 
 impl<'a, 'k> Decision<'a, 'k> {
-    fn new(leader: &'a mut Decider, keys: &'a mut Rehearsal<'k>) -> Decision<'a, 'k> {
+    fn new(leader: &'a mut Decider, keys: &'a mut Rehearsal<'k>, request: &'k [u8]) -> Decision<'a, 'k> {
         Decision {
+            writes: if leader.stage.is_some() { Calls::of_staged(request) } else { Calls::default() },
             leader,
             keys,
-            writes: Calls::default(),
             reply_bytes: 0,
             has_delivered: false,
             has_called: false,
@@ -340,7 +370,7 @@ impl<'a, 'k> Decision<'a, 'k> {
             if self.reply_bytes > BATCH_REPLY_BYTES_MAX && self.leader.tuning.level < LIMITED_ENTRIES.needs {
                 self.refused = Some(crate::data::rdb::Replay::ANSWERS_TOO_MUCH.to_owned());
             }
-            if self.writes.bytes() > raft::COMMAND_BYTES_MAX - 64 {
+            if self.writes.bytes() > raft::COMMAND_BYTES_MAX - 128 {
                 self.refused = Some("ERR it writes more than 32 MiB; nothing was changed".to_owned());
             }
         }

@@ -6,8 +6,9 @@ use net::resp::parse_integer;
 
 use crate::base::args::is;
 use crate::base::dialect::Dialect;
-use crate::base::limits::{ELEMENT_BYTES_MAX, Limits, VALUE_BYTES_MAX};
+use crate::base::limits::{ELEMENT_BYTES_MAX, Limits, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::data::keyspace::Value;
+use crate::data::types::{SMALL_STRING_BYTES_MAX, STRING_PART_BYTES, StoredString};
 use crate::entry::command::Call;
 use crate::exec::operation::Operations;
 use crate::exec::work::check;
@@ -25,7 +26,7 @@ const CLAIMED_MIN: u64 = 1 << 18;
 pub struct Size {
     /// What stands under the key itself.
     pub head: u64,
-    /// That with its parts.
+    /// That with its parts. A large string counts with its zeros.
     pub all: u64,
 }
 
@@ -35,7 +36,8 @@ impl Size {
 
     /// The size of a value.
     pub fn of(value: Value<'_>) -> Size {
-        Size { head: value.bytes.len() as u64, all: value.memory_bytes() }
+        let length = StoredString::of(value).map_or(0, StoredString::length) as u64;
+        Size { head: value.bytes.len() as u64, all: value.memory_bytes().max(length) }
     }
 }
 
@@ -62,7 +64,7 @@ impl Need {
 }
 
 #[inline]
-fn cost_of(number: u16) -> Cost {
+pub(super) fn cost_of(number: u16) -> Cost {
     Registry::spec(number).map_or(Cost::Unknown, |spec| spec.cost)
 }
 
@@ -86,6 +88,7 @@ pub(super) fn is_light_alone(call: &Call<'_>) -> bool {
     match cost_of(call.number) {
         Cost::Pops | Cost::Takes | Cost::Claims | Cost::Delivers(_) => call.args.len() == 1,
         Cost::MayTrim => !trims(call),
+        Cost::MayGiveString => !gets(call),
         _ => is_always_light_alone(call.number),
     }
 }
@@ -93,6 +96,11 @@ pub(super) fn is_light_alone(call: &Call<'_>) -> bool {
 /// Whether a command of [`Cost::MayTrim`] has MAXLEN or MINID.
 fn trims(call: &Call<'_>) -> bool {
     call.args.iter().take(7).any(|arg| is(arg, "MAXLEN") || is(arg, "MINID"))
+}
+
+/// Whether a command of [`Cost::MayGiveString`] has GET.
+fn gets(call: &Call<'_>) -> bool {
+    call.args.iter().skip(2).any(|arg| is(arg, "GET"))
 }
 
 fn magnitude(arg: &[u8]) -> u64 {
@@ -122,7 +130,17 @@ fn extent(call: &Call<'_>, cost: Cost) -> u64 {
         Cost::ExtendsBytes => numbers.next().unwrap_or(0),
         _ => numbers.max().unwrap_or(0) / 8,
     };
-    offset.min(VALUE_BYTES_MAX as u64)
+    offset.min(string_bytes_max(call))
+}
+
+fn string_bytes_max(call: &Call<'_>) -> u64 {
+    (if call.dialect().is_8() { STRING_BYTES_MAX } else { VALUE_BYTES_MAX }) as u64
+}
+
+/// The memory for extending a string to `extent`. A large one takes only the parts that are written.
+fn extension_bytes(call: &Call<'_>, extent: u64) -> u64 {
+    let parts = SMALL_STRING_BYTES_MAX + STRING_PART_BYTES * call.args.len();
+    if call.dialect().is_8() { extent.min(parts as u64) } else { extent }
 }
 
 /// The bounds of a call whose keys may have grown by `pending` since `size_of` saw them.
@@ -132,12 +150,14 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
     let own = Need { reply: 128 + 64 * count, memory: written, growth: written, may_be_cut: false };
     let cost = match cost_of(call.number) {
         Cost::Light => return own,
-        Cost::Gives if call.overwrites() => return own,
+        Cost::MayGiveString if !gets(call) => return own,
         Cost::MayTrim if !trims(call) => return own,
         Cost::Swaps => return Need { growth: u64::MAX, ..own },
         Cost::Unknown => return Need { reply: u64::MAX, memory: u64::MAX, growth: u64::MAX, ..own },
         cost => cost,
     };
+    let gives_strings = matches!(cost, Cost::GivesStrings | Cost::MayGiveString);
+    let element_bytes_max = if gives_strings { string_bytes_max(call) } else { ELEMENT_BYTES_MAX as u64 };
     let [mut heads, mut applied, mut all, mut elements] = [Saturating(0_u64); 4];
     call.for_each_key(|db, key| {
         let size = size_of(db, key);
@@ -145,7 +165,7 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
         heads += size.head;
         applied += size.all;
         all += grown;
-        elements += grown.min(ELEMENT_BYTES_MAX as u64);
+        elements += grown.min(element_bytes_max);
     });
     let times = |bytes: Saturating<u64>, factor: u64| bytes * Saturating(factor);
     // An empty element takes a byte and has a reply of six.
@@ -154,9 +174,9 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
     let (reply, memory, growth) = match cost {
         Cost::ExtendsBytes | Cost::ExtendsBits | Cost::ExtendsSketch => {
             let extent = Saturating(extent(call, cost));
-            (none, heads.max(extent), extent - applied)
+            (none, heads + Saturating(extension_bytes(call, extent.0)), extent - applied)
         }
-        Cost::Gives => (elements, heads, none),
+        Cost::Gives | Cost::GivesStrings | Cost::MayGiveString => (elements, heads, none),
         Cost::GivesEach => (times(elements, count), heads, none),
         Cost::Shifts => (elements, elements, elements),
         Cost::Pops | Cost::Takes | Cost::Claims | Cost::Delivers(_) => {

@@ -14,7 +14,7 @@ use crate::base::limits::{LIMITED_ENTRIES, Limits};
 use crate::entry::command::{Call, Command};
 use crate::entry::wait::WaiterAction;
 use crate::exec::work::BATCH_REPLY_BYTES_MAX;
-use crate::spec::Mark;
+use crate::spec::{Cost, Mark};
 pub use costs::Size;
 pub(crate) use costs::reading_twin;
 use costs::{Need, is_light_alone};
@@ -54,10 +54,13 @@ pub fn is_light(command: &Command<'_>) -> bool {
     }
 }
 
-/// Whether an encoded write is [light](is_light) by its first bytes.
+/// Whether an encoded write is surely [light](is_light). Most tell by their first bytes.
 #[inline]
 pub fn looks_light(command: &[u8]) -> bool {
     match crate::entry::codec::call_number(command) {
+        Some(number) if matches!(costs::cost_of(number), Cost::MayGiveString) => {
+            Command::decode(command).is_ok_and(|command| is_light(&command))
+        }
         Some(number) => command.len() <= LIGHT_ARGS_MAX && costs::is_always_light_alone(number),
         None => !crate::entry::codec::needs_screening(command),
     }

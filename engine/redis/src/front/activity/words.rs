@@ -63,15 +63,21 @@ pub fn script_lines(at: Duration, answer: &Carrying<'_>, out: &mut Vec<u8>) {
 fn line(at: Duration, db: u8, sender: &dyn std::fmt::Display, mut words: Vec<&[u8]>, out: &mut Vec<u8>) {
     out.extend(format!("+{}.{:06} [{db} {sender}]", at.as_secs(), at.subsec_micros()).bytes());
     redact(&mut words);
+    let mut room = crate::base::limits::ELEMENT_BYTES_MAX;
     for word in words {
+        let (shown, rest) = word.split_at(word.len().min(room));
+        room -= shown.len();
         out.extend_from_slice(b" \"");
-        for byte in word {
+        for byte in shown {
             match byte {
                 b'\'' => out.push(*byte),
                 7 => out.extend_from_slice(b"\\a"),
                 8 => out.extend_from_slice(b"\\b"),
                 _ => out.extend(byte.escape_ascii()),
             }
+        }
+        if !rest.is_empty() {
+            out.extend(format!("... ({} more bytes)", rest.len()).bytes());
         }
         out.push(b'"');
     }
