@@ -23,8 +23,12 @@ pub(super) fn run(text: &str) -> String {
     run_with(text, &[b"one"])
 }
 
+/// Runs a script as a task, because the stack of a test's thread is too small for the deepest tables.
 fn run_with(text: &str, args: &[&[u8]]) -> String {
-    run_within(text, args, &Rc::default())
+    let (text, args) = (text.to_owned(), crate::base::pack::of(args));
+    let run = move || run_within(&text, &crate::base::pack::Pack(&args).collect::<Vec<_>>(), &Rc::default());
+    let pulse = runtime::pulse::Pulse::new(Default::default, runtime::pulse::UNITS_PER_LOOK);
+    pulse.task(run).resume().expect("no task pauses while its clock stands still")
 }
 
 pub(super) fn run_within(text: &str, args: &[&[u8]], budget: &Rc<Budget>) -> String {
