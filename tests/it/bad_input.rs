@@ -233,13 +233,17 @@ fn what_is_too_large_is_refused_and_the_rest_served() {
     assert_eq!(client.call(&[b"SET", &key, b"v"]).ok(), stored, "a key of the largest size");
     assert_eq!(client.call(&[b"GET", &key]).ok(), Some(Value::Bulk(b"v".to_vec())));
     let value = vec![b'v'; value_max];
-    assert_eq!(client.call(&[b"SET", b"large", &value]).ok(), stored, "a value of the largest size");
-    assert_eq!(client.line("STRLEN large").ok(), Some(Value::Integer(16 << 20)));
+    assert_eq!(
+        client.call(&[b"RPUSH", b"list", &value]).ok(),
+        Some(Value::Integer(1)),
+        "an element of the largest size"
+    );
+    assert_eq!(client.line("SETRANGE large 536870911 v").ok(), Some(Value::Integer(512 << 20)));
     let refused: [&[&[u8]]; 4] = [
         &[b"SET", &[key.as_slice(), b"k"].concat(), b"v"],
-        &[b"SET", b"larger", &[value.as_slice(), b"v"].concat()],
+        &[b"RPUSH", b"larger", &[value.as_slice(), b"v"].concat()],
         &[b"APPEND", b"large", b"v"],
-        &[b"SETRANGE", b"large", b"16777216", b"v"],
+        &[b"SETRANGE", b"large", b"536870912", b"v"],
     ];
     for args in refused {
         let mut client = connect(address);
@@ -250,7 +254,11 @@ fn what_is_too_large_is_refused_and_the_rest_served() {
         }
         assert_serves(address, "a request that is too large");
     }
-    assert_eq!(client.line("STRLEN large").ok(), Some(Value::Integer(16 << 20)), "the refused had no effect");
+    assert_eq!(
+        client.line("STRLEN large").ok(),
+        Some(Value::Integer(512 << 20)),
+        "the refused had no effect"
+    );
     assert_eq!(client.line("EXISTS larger").ok(), Some(Value::Integer(0)));
     let many: Vec<&[u8]> =
         std::iter::once(&b"DEL"[..]).chain(std::iter::repeat_n(&b"x"[..], 100_000)).collect();

@@ -141,7 +141,7 @@ impl Pair<'_> {
             ]),
             "geo" => vec![all("GEOADD g", &|number, element| format!("{} {element}", place(number)))],
             "stream" => numbers().map(|number| format!("XADD x {}-0 f {number}", number + 1)).collect(),
-            // The longest string has 16 MiB, so seven of them make the reply of that size.
+            // Seven strings of up to 16 MiB make the reply of that size.
             "string" => {
                 let bytes = (VALUE_BYTES / self.elements).min(700) * LOADED_AT_ONCE / 7;
                 let text = |seed: usize| {

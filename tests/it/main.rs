@@ -22,6 +22,7 @@ mod harness;
 mod import;
 mod import_sources;
 mod kill;
+mod large;
 mod limits;
 mod log_tool;
 mod long_work;

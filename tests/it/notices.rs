@@ -30,3 +30,24 @@ fn a_write_at_one_node_reaches_the_listeners_and_caches_of_another() {
     lines(&mut reader, &format!("GET k; CLIENT KILL ID {id}"));
     super::users::refused(&mut reader, &format!("CLIENT TRACKING ON REDIRECT {id}"), "ERR The client ID");
 }
+
+#[test]
+fn the_tracking_table_keeps_to_its_setting() {
+    use super::import::{connect, lines};
+    let cluster = super::import_sources::one_node(1);
+    let (client, other) = (&mut connect(cluster.address(1)), &mut connect(cluster.address(1)));
+    lines(other, "CLIENT TRACKING on; GET c");
+    for (line, keys, items) in [
+        ("CLIENT TRACKING on; MGET a b c", 3, 4),
+        ("CONFIG SET tracking-table-max-keys 1", 1, 2),
+        ("FLUSHALL", 0, 0),
+    ] {
+        lines(client, line);
+        lines(client, "DBSIZE");
+        let info = lines(client, "INFO stats").text().expect("text");
+        assert!(
+            info.contains(&format!("tracking_total_keys:{keys}\r\ntracking_total_items:{items}\r\n")),
+            "{line}: {info}"
+        );
+    }
+}

@@ -130,13 +130,15 @@ fn beyond_a_limit_the_error_names_it_and_arrives() {
     let address = cluster.address(1);
     let mut client = connect(address);
     let large = vec![b'v'; 20_000_000];
-    assert!(refused(&mut client, &[b"SET", b"big", &large]).contains("at most 16 MiB"));
+    assert!(refused(&mut client, &[b"PUBLISH", b"big", &large]).contains("at most 16 MiB"));
+    client
+        .pipeline(&[vec![b"MULTI"], vec![b"SET", b"half", b"1"], vec![b"RPUSH", b"big", &large]])
+        .expect("replies");
+    assert!(refused(&mut client, &[b"EXEC"]).starts_with("EXECABORT"));
     assert!(refused(&mut client, &[b"SET", &large[..(64 << 10) + 1], b"v"]).contains("65536 bytes"));
     let part = &large[..4 << 20];
-    let pairs = |count: usize| [vec![&b"MSET"[..]], [&b"{a}1"[..], part].repeat(count)].concat();
-    assert_eq!(client.call(&pairs(8)).ok(), Some(ok()), "as much as an entry holds");
-    assert!(refused(&mut client, &pairs(9)).contains("at most 32 MiB"));
-    assert!(refused(&mut client, &pairs(40)).contains("at most 64 MiB"));
+    let channels = [vec![&b"SUBSCRIBE"[..]], vec![part; 17]].concat();
+    assert!(refused(&mut client, &channels).contains("at most 64 MiB"));
     let many = [vec![&b"DEL"[..]], vec![&b"x"[..]; 1 << 20]].concat();
     assert!(refused(&mut client, &many).contains("at most 1048576 arguments"));
     // After an error in the protocol nothing can follow, but it is read before the end.
@@ -170,11 +172,11 @@ fn redis_tools_are_told_why_a_value_is_refused() {
         Some(out + &errors)
     };
     let large = vec![b'v'; 20_000_000];
-    if let Some(said) = run("redis-cli", &["-x", "set", "big"], &large) {
+    if let Some(said) = run("redis-cli", &["-x", "rpush", "big"], &large) {
         assert!(said.contains("at most 16 MiB"), "{said:?}");
     }
     if let Some(said) =
-        run("redis-benchmark", &["-t", "set", "-d", "20000000", "-n", "4", "-c", "2", "-q"], b"")
+        run("redis-benchmark", &["-t", "lpush", "-d", "20000000", "-n", "4", "-c", "2", "-q"], b"")
     {
         assert!(said.contains("at most 16 MiB"), "{said:?}");
     }

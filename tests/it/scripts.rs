@@ -180,3 +180,12 @@ fn a_script_drains_a_long_queue() {
     assert_eq!(call(client, &[b"EVAL", drain, b"1", b"wait"]), Value::Integer(jobs));
     assert_eq!(lines(client, "DBSIZE"), Value::Integer(0));
 }
+
+#[test]
+fn the_first_script_after_a_new_time_limit_has_it() {
+    let cluster = super::import_sources::one_node(1);
+    let client = &mut super::import::connect(cluster.address(1));
+    super::import::lines(client, "SET a 1; CONFIG SET busy-reply-threshold 501");
+    let reply = client.call(&[b"EVAL", b"while true do end", b"0"]).expect("a reply");
+    assert!(matches!(&reply, Value::Error(words) if words.contains("501 ms")), "{reply:?}");
+}

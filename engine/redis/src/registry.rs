@@ -220,8 +220,8 @@ select set setbit setex setnx setrange spublish srem unlink xack xadd xdel zadd 
 161 xread, 162 xreadgroup, 163 xgroup, 164 xack, 165 xautoclaim, 166 xclaim, 167 xpending, 168 xinfo, 169 sort, \
 170 sort_ro, 171 hexpire, 172 hexpireat, 173 hpexpire, 174 hpexpireat, 175 httl, 176 hpttl, 177 hexpiretime, \
 178 hpexpiretime, 179 hpersist, 180 hgetex, 181 hsetex, 182 hgetdel, 183 delex, 184 delifeq, 185 digest, 186 msetex, \
-187 xdelex, 188 xackdel, 200 fcall, 201 fcall_ro, 202 function, 203 dump, 204 restore, 205 restore-asking, 206 migrate, \
-207 ringraft-replay, 208 pfadd, 209 pfcount, 210 pfmerge, 211 pfdebug, 212 geoadd, 213 geodist, 214 geohash, \
+187 xdelex, 188 xackdel, 189 clusterscan, 200 fcall, 201 fcall_ro, 202 function, 203 dump, 204 restore, 205 restore-asking, \
+206 migrate, 207 ringraft-replay, 208 pfadd, 209 pfcount, 210 pfmerge, 211 pfdebug, 212 geoadd, 213 geodist, 214 geohash, \
 215 geopos, 216 georadius, 217 georadius_ro, 218 georadiusbymember, 219 georadiusbymember_ro, 220 geosearch, \
 221 geosearchstore";
 }

@@ -53,6 +53,9 @@ metrics! {
         blocking_commands: Gauge, "blocking commands that are under way";
         blocked_clients: Gauge, "those of them that have found nothing and wait";
         tracking_clients: Gauge, "connections with CLIENT TRACKING on";
+        tracked_keys: Gauge, "keys that those connections have read and may cache";
+        tracked_reads: Gauge, "pairs of such a key and its connection";
+        tracked_prefixes: Gauge, "prefixes that connections track";
         paused_clients: Gauge, "connections whose next command waits for the end of CLIENT PAUSE";
         monitors: Gauge, "connections in MONITOR";
         connections_total: Counter, "connections of clients that were accepted";

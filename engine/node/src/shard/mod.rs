@@ -671,14 +671,11 @@ impl<D: Disk> Shard<D> {
     /// Puts a new version of group 0 in force: its members, users and settings.
     fn adopt_members(&mut self, new: Arc<Members>) {
         if self.cluster.adopt(&mut self.turn, &mut self.peers, &mut self.groups, new) {
-            let had_limit = self.turn.has_dataset_limit;
             self.turn.adopt_setup();
             self.peers.tell_setup(&self.turn);
             self.turn.has_more = true; // a leader may have held requests for it
             self.with_front(|front, host| front.adopt_setup(host));
-            if had_limit || self.turn.has_dataset_limit {
-                self.applier().retune();
-            }
+            self.applier().retune();
         }
     }
 

@@ -83,6 +83,10 @@ const LOG_LEN_MAX: i64 = 100_000;
 settings! {
     denials_max: usize = 128, "acllog-max-len", within(0..=LOG_LEN_MAX), usize::to_string;
     script_ms: u64 = 5000, "busy-reply-threshold", within(0..=i64::MAX), u64::to_string;
+    large_replies_max: usize = 128, "commandlog-large-reply-max-len", within(0..=LOG_LEN_MAX), usize::to_string;
+    large_requests_max: usize = 128, "commandlog-large-request-max-len", within(0..=LOG_LEN_MAX), usize::to_string;
+    large_reply_bytes: i64 = 1 << 20, "commandlog-reply-larger-than", within(-1..=i64::MAX), i64::to_string;
+    large_request_bytes: i64 = 1 << 20, "commandlog-request-larger-than", within(-1..=i64::MAX), i64::to_string;
     last_backup_unix_s: u64 = 0, "last-backup-time", within(0..=i64::MAX), u64::to_string;
     spike_ms: u64 = 0, "latency-monitor-threshold", within(0..=i64::MAX), u64::to_string;
     decay_minutes: u32 = 1, "lfu-decay-time", within(0..=i32::MAX.into()), u32::to_string;
@@ -97,6 +101,7 @@ settings! {
     slow_commands_max: usize = 128, "slowlog-max-len", within(0..=LOG_LEN_MAX), usize::to_string;
     keepalive_seconds: u64 = runtime::KEEPALIVE.as_secs(), "tcp-keepalive", within(0..=KEEPALIVE_MAX), u64::to_string;
     idle_seconds: u64 = 0, "timeout", within(0..=i32::MAX.into()), u64::to_string;
+    tracked_keys_max: u64 = 1_000_000, "tracking-table-max-keys", within(0..=i64::MAX), u64::to_string;
 }
 
 fn within<N: TryFrom<i64>>(range: RangeInclusive<i64>) -> impl Fn(&str) -> Result<N, String> {

@@ -32,7 +32,8 @@ pub(super) const ROWS: &[Row] = &[
         sub("acl|getuser", 3, ADMIN, get_user).since("6.0.0", "The rules of a user"),
         help("acl|help", "6.0.0"),
         sub("acl|list", 2, ADMIN, |ask| {
-            let lines = ask.view.setup().users().map(|user| [b"user ", &user.name[..], b" ", &user.rules().join(&b' ')].concat());
+            let dialect = Dialect::at(ask.view.level());
+            let lines = ask.view.setup().users().map(|user| [b"user ", &user.name[..], b" ", &user.rules(dialect).join(&b' ')].concat());
             strings(ask.out, lines);
             Plan::Done
         })
@@ -164,9 +165,10 @@ fn get_user<'a>(Ask { args, view, session, out, .. }: Ask<'a, '_>) -> Plan<'a> {
             reply::bulk(field(out, name), &rules.join(&b' '));
         }
     };
+    let flags = || user.flags(Dialect::at(view.level()));
     reply::map_header(out, 6, session.proto);
-    reply::set_header(field(out, "flags"), user.flags().count(), session.proto);
-    user.flags().for_each(|flag| reply::bulk(out, flag.as_bytes()));
+    reply::set_header(field(out, "flags"), flags().count(), session.proto);
+    flags().for_each(|flag| reply::bulk(out, flag.as_bytes()));
     strings(field(out, "passwords"), user.passwords().iter().map(ToString::to_string));
     describe(out, &user.root);
     reply::array_header(field(out, "selectors"), user.selectors.len());

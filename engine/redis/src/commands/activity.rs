@@ -1,4 +1,4 @@
-//! SLOWLOG, LATENCY and MONITOR: what the clients of this node ask, and how long they wait.
+//! SLOWLOG, COMMANDLOG, LATENCY and MONITOR: what the clients of this node ask, and how long they wait.
 
 use net::resp::{parse_integer, reply};
 
@@ -6,10 +6,13 @@ use super::{ADMIN, help, sub};
 use crate::base::answer::{count, field, number};
 use crate::base::args::{is, text};
 use crate::base::pack::Pack;
+use crate::front::activity::CommandLog;
 use crate::front::plan::{Ask, Plan, container, misused, refuse};
 use crate::front::table::Row;
 
 const SLOWLOG: &str = "admin loading stale";
+const LOG_OF_ALL: &str = "request_policy:all_nodes nondeterministic_output";
+const SUM_OF_ALL: &str = "request_policy:all_nodes response_policy:agg_sum nondeterministic_output";
 const OF_ALL: &str = "nondeterministic_output request_policy:all_nodes response_policy:special";
 
 pub(super) const ROWS: &[Row] = &[
@@ -38,23 +41,31 @@ pub(super) const ROWS: &[Row] = &[
         "Shows the commands that come to this node",
     ),
     Row::new("slowlog", -2, container).about("server", "2.2.12", "Commands about slow commands").with(&[
-        sub("slowlog|get", -2, SLOWLOG, slow_commands)
-            .tips("request_policy:all_nodes nondeterministic_output")
+        sub("slowlog|get", -2, SLOWLOG, |ask| logged(ask, CommandLog::Slow))
+            .tips(LOG_OF_ALL)
             .since("2.2.12", "The last slow commands"),
         help("slowlog|help", "6.2.0"),
-        sub("slowlog|len", 2, SLOWLOG, |ask| {
-            count(ask.out, ask.view.journal().slow.len());
-            Plan::Done
-        })
-        .tips("request_policy:all_nodes response_policy:agg_sum nondeterministic_output")
-        .since("2.2.12", "How many are kept"),
-        sub("slowlog|reset", 2, SLOWLOG, |ask| {
-            ask.view.journal().slow.clear();
-            ask.ok()
-        })
-        .tips(super::ON_ALL)
-        .since("2.2.12", "Forgets them"),
+        sub("slowlog|len", 2, SLOWLOG, |ask| log_len(ask, CommandLog::Slow))
+            .tips(SUM_OF_ALL)
+            .since("2.2.12", "How many are kept"),
+        sub("slowlog|reset", 2, SLOWLOG, |ask| reset_log(ask, CommandLog::Slow))
+            .tips(super::ON_ALL)
+            .since("2.2.12", "Forgets them"),
     ]),
+    Row::new("commandlog", -2, container)
+        .about("server", "8.1.0", "Commands about slow or large commands")
+        .with(&[
+            sub("commandlog|get", 4, SLOWLOG, |ask| on_log(ask, logged))
+                .tips(LOG_OF_ALL)
+                .since("8.1.0", "The last commands of a log"),
+            help("commandlog|help", "8.1.0"),
+            sub("commandlog|len", 3, SLOWLOG, |ask| on_log(ask, log_len))
+                .tips(SUM_OF_ALL)
+                .since("8.1.0", "How many it keeps"),
+            sub("commandlog|reset", 3, SLOWLOG, |ask| on_log(ask, reset_log))
+                .tips(super::ON_ALL)
+                .since("8.1.0", "Empties it"),
+        ]),
 ];
 
 /// The one event of LATENCY.
@@ -65,7 +76,34 @@ fn monitor<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     ask.ok()
 }
 
-fn slow_commands<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+/// Answers a subcommand of SLOWLOG for the log that the last argument names.
+fn on_log<'a>(ask: Ask<'a, '_>, answer: fn(Ask<'a, '_>, CommandLog) -> Plan<'a>) -> Plan<'a> {
+    let (name, args) = ask.args.split_last().expect("the arity was checked");
+    let log = match &name.to_ascii_lowercase()[..] {
+        b"slow" => CommandLog::Slow,
+        b"large-request" => CommandLog::LargeRequest,
+        b"large-reply" => CommandLog::LargeReply,
+        _ => {
+            return refuse(
+                ask.out,
+                format_args!("ERR type should be one of the following: slow, large-request, large-reply"),
+            );
+        }
+    };
+    answer(Ask { args, ..ask }, log)
+}
+
+fn log_len<'a>(ask: Ask<'a, '_>, log: CommandLog) -> Plan<'a> {
+    count(ask.out, ask.view.journal().commands(log).len());
+    Plan::Done
+}
+
+fn reset_log<'a>(ask: Ask<'a, '_>, log: CommandLog) -> Plan<'a> {
+    ask.view.journal().commands(log).clear();
+    ask.ok()
+}
+
+fn logged<'a>(ask: Ask<'a, '_>, log: CommandLog) -> Plan<'a> {
     let wanted = match ask.args[2..] {
         [] => 10,
         [count] => match parse_integer(count).filter(|count| *count >= -1) {
@@ -74,15 +112,15 @@ fn slow_commands<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         },
         _ => return misused(ask),
     };
-    let (journal, out) = (ask.view.journal(), ask.out);
-    reply::array_header(out, wanted.min(journal.slow.len()));
-    for slow in journal.slow.iter().take(wanted) {
+    let (mut journal, out) = (ask.view.journal(), ask.out);
+    reply::array_header(out, wanted.min(journal.commands(log).len()));
+    for entry in journal.commands(log).iter().take(wanted) {
         reply::array_header(out, 6);
-        numbers(out, [slow.id, slow.at.as_secs(), slow.took_us]);
-        reply::array_header(out, Pack(&slow.words).count());
-        Pack(&slow.words).for_each(|word| reply::bulk(out, word));
-        reply::bulk(out, slow.address.to_string().as_bytes());
-        reply::bulk(out, &slow.client_name);
+        numbers(out, [entry.id, entry.at.as_secs(), entry.amount]);
+        reply::array_header(out, Pack(&entry.words).count());
+        Pack(&entry.words).for_each(|word| reply::bulk(out, word));
+        reply::bulk(out, entry.address.to_string().as_bytes());
+        reply::bulk(out, &entry.client_name);
     }
     Plan::Done
 }

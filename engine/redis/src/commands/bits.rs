@@ -136,7 +136,7 @@ fn edges((first, last): (u64, u64)) -> [(usize, u8); 2] {
 
 fn bit_count(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
-    if job.args.len() == 3 {
+    if job.args.len() == 3 && !job.dialect().is_8() {
         return Err("ERR syntax error".into());
     }
     let range = Range::parse(job, 2)?;

@@ -1,10 +1,10 @@
 //! CLIENT: what a connection is called, and what is known about it.
 
-use super::tracking;
+use super::{client_filters, tracking};
 use crate::base::args::is;
 use crate::exec::broadcast::Broadcast;
 use crate::front::channels::SubscriberCounts;
-use crate::front::clients::{ClientFilter, ClientsAsk, line};
+use crate::front::clients::{ClientFilter, ClientsAsk, Property, line};
 use crate::front::gather::Gather;
 use crate::front::plan::{Ask, Plan, container, refuse, refuse_bytes, syntax_error};
 use crate::front::session::Session;
@@ -31,7 +31,11 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
     .with(&[
         row("client|caching", 3, tracking::caching)
             .since("6.0.0", "Whether the keys of the next command are tracked"),
-        row("client|capa", -3, |ask| ask.ok()).since("8.0.0", "Accepted: any node serves any command"),
+        row("client|capa", -3, |ask| {
+            ask.session.follows_redirects |= ask.args.iter().any(|arg| is(arg, "redirect"));
+            ask.ok()
+        })
+        .since("8.0.0", "Accepted: any node serves any command"),
         row("client|getredir", 2, |ask| {
             reply::integer(ask.out, ask.session.redirect());
             Plan::Done
@@ -52,7 +56,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         })
         .since("5.0.0", "The number of the connection"),
         row("client|info", 2, |ask| {
-            ask.session.is_blocked = false;
+            (ask.session.is_blocked, ask.session.idle_seconds) = (false, 0);
             let line = line(ask.session, ask.view.unix_time());
             reply::verbatim(ask.out, *b"txt", line.as_bytes(), ask.session.proto);
             Plan::Done
@@ -139,10 +143,12 @@ fn pause_all<'a>(ms: u64, holds_reads: bool) -> Plan<'a> {
 fn about_clients<'a>(Ask { args, session, view, out, .. }: Ask<'a, '_>) -> Plan<'a> {
     let plan = on_node(session.id, args, out);
     let Plan::Clients(asked, _) = &plan else { return plan };
+    if let ClientsAsk::Kill(filter) | ClientsAsk::List(filter) = asked
+        && let Some(user) = filter.users().find(|user| view.setup().user(user).is_none())
+    {
+        return refuse_bytes(out, &[b"ERR No such user '", user, b"'"]);
+    }
     let gather = match asked {
-        ClientsAsk::Kill(ClientFilter { user: Some(user), .. }) if view.setup().user(user).is_none() => {
-            return refuse_bytes(out, &[b"ERR No such user '", user, b"'"]);
-        }
         _ if !view.shares_clients() => return plan,
         ClientsAsk::List(_) => Gather::listed(),
         ClientsAsk::Kill(_) if args.len() == 3 => Gather::words(SubscriberCounts::one_client),
@@ -154,8 +160,17 @@ fn about_clients<'a>(Ask { args, session, view, out, .. }: Ask<'a, '_>) -> Plan<
 
 fn on_node<'a>(asker: u64, args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
     match args {
-        [_, name, rest @ ..] if is(name, "LIST") => list(rest, out),
-        [_, name, rest @ ..] if is(name, "KILL") => kill(asker, rest, out),
+        [_, name, address] if is(name, "KILL") => Plan::Clients(
+            ClientsAsk::Kill(ClientFilter::having(Property::Address(address.to_vec()))),
+            Gather::killed,
+        ),
+        [_, name, rest @ ..] if is(name, "LIST") || is(name, "KILL") => {
+            match client_filters::parse(asker, rest, is(name, "KILL")) {
+                Ok(filter) if is(name, "KILL") => Plan::Clients(ClientsAsk::Kill(filter), Gather::sum),
+                Ok(filter) => Plan::Clients(ClientsAsk::List(filter), Gather::lines),
+                Err(stop) => refuse_bytes(out, &[stop.words().as_bytes()]),
+            }
+        }
         [_, _, id, rest @ ..] => unblock(id, rest, out),
         _ => syntax_error(out),
     }
@@ -208,65 +223,4 @@ fn set_info<'a>(session: &mut Session, name: &[u8], value: &[u8], out: &mut Vec<
     *field = value.to_vec();
     reply::ok(out);
     Plan::Done
-}
-
-fn list<'a>(args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
-    let mut filter = ClientFilter::default();
-    match *args {
-        [] => {}
-        [by, kind] if by.eq_ignore_ascii_case(b"TYPE") => {
-            if let Err(error) = filter.of_kind(kind) {
-                return refuse_bytes(out, &[&error]);
-            }
-        }
-        [by, ref ids @ ..] if by.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => {
-            filter.ids = ids.iter().map(|id| parse_integer(id)).collect();
-            if filter.ids.is_none() {
-                return refuse(out, format_args!("ERR Invalid client ID"));
-            }
-        }
-        _ => return syntax_error(out),
-    }
-    Plan::Clients(ClientsAsk::List(filter), Gather::lines)
-}
-
-/// CLIENT KILL: by its old form one connection by its address, and OK; else all that the filters take, and their number.
-fn kill<'a>(own: u64, args: &[&[u8]], out: &mut Vec<u8>) -> Plan<'a> {
-    if let [address] = *args {
-        let address = Some(String::from_utf8_lossy(address).into_owned());
-        return Plan::Clients(
-            ClientsAsk::Kill(ClientFilter { address, ..ClientFilter::default() }),
-            Gather::killed,
-        );
-    }
-    let mut filter = ClientFilter { skipped: Some(own), ..ClientFilter::default() };
-    if !args.len().is_multiple_of(2) {
-        return syntax_error(out);
-    }
-    for pair in args.chunks(2) {
-        let (name, value) = (pair[0].to_ascii_uppercase(), pair[1]);
-        let text = || Some(String::from_utf8_lossy(value).into_owned());
-        match name.as_slice() {
-            b"ID" => match parse_integer(value).filter(|id| *id > 0) {
-                Some(id) => filter.ids = Some(vec![id]),
-                None => return refuse(out, format_args!("ERR client-id should be greater than 0")),
-            },
-            b"ADDR" => filter.address = text(),
-            b"LADDR" => filter.local_address = text(),
-            b"TYPE" => {
-                if let Err(error) = filter.of_kind(value) {
-                    return refuse_bytes(out, &[&error]);
-                }
-            }
-            b"USER" => filter.user = Some(value.to_vec()),
-            b"MAXAGE" => match parse_integer(value).and_then(|age| u64::try_from(age).ok()) {
-                Some(age) => filter.age_min = Some(age),
-                None => return refuse(out, format_args!("ERR maxage is not an integer or out of range")),
-            },
-            b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => filter.skipped = Some(own),
-            b"SKIPME" if value.eq_ignore_ascii_case(b"no") => filter.skipped = None,
-            _ => return syntax_error(out),
-        }
-    }
-    Plan::Clients(ClientsAsk::Kill(filter), Gather::sum)
 }

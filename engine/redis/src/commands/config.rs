@@ -39,17 +39,25 @@ const PASSWORD: &str = "requirepass";
 /// What CONFIG GET shows in its place.
 const HIDDEN: &str = "(hidden)";
 
-/// The time of scripts, and its older name. Below level 3 setting it is accepted and changes nothing, as in release 0.2.
-const SCRIPT_TIME: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
+/// Other names of settings, each with the setting's own.
+const ALIASES: [(&str, &str); 3] = [
+    ("commandlog-execution-slower-than", "slowlog-log-slower-than"),
+    ("commandlog-slow-execution-max-len", "slowlog-max-len"),
+    ("lua-time-limit", "busy-reply-threshold"),
+];
+
+/// Below level 3, setting these is accepted and changes nothing, as in release 0.2.
+const HARMLESS_BELOW_LEVEL_3: [&str; 2] = ["busy-reply-threshold", "tracking-table-max-keys"];
 
 /// CONFIG GET shows the limit that is in force. The setting's own value is 0 until it is set.
 const CLIENTS_MAX: &str = "maxclients";
-/// The settings that release 0.2 cannot store.
-const OF_LEVEL_3: [&str; 5] = [CLIENTS_MAX, LAST_BACKUP, "redis-version", "tcp-keepalive", "timeout"];
+/// The settings that release 0.2 cannot store, by the beginnings of their names.
+const OF_LEVEL_3: [&str; 6] =
+    [CLIENTS_MAX, "commandlog-", LAST_BACKUP, "redis-version", "tcp-keepalive", "timeout"];
 const LEVEL_3_SETTINGS: Feature = Feature { what: "this setting", needs: Level(3) };
 
 /// Settings of things that are not there, with Redis's values. Setting them is accepted and changes nothing.
-const HARMLESS: [(&str, &str); 31] = [
+const HARMLESS: [(&str, &str); 30] = [
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
     ("auto-aof-rewrite-percentage", "100"),
@@ -76,7 +84,6 @@ const HARMLESS: [(&str, &str); 31] = [
     ("set-max-listpack-value", "64"),
     ("stream-node-max-bytes", "4096"),
     ("stream-node-max-entries", "100"),
-    ("tracking-table-max-keys", "1000000"),
     ("zset-max-listpack-entries", "128"),
     ("zset-max-listpack-value", "64"),
     ("zset-max-ziplist-entries", "128"),
@@ -144,7 +151,6 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
     let variable = [
         ("databases", Cow::from(databases.to_string())),
         ("cluster-enabled", Cow::Borrowed(cluster)),
-        (SCRIPT_TIME[1], view.setup().settings.script_ms.to_string().into()),
         (LOG_LEVEL, view.log_level().into()),
         (CLIENTS_MAX, view.statistics().clients_max.to_string().into()),
         ("port", port.to_string().into()),
@@ -152,13 +158,14 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         (PASSWORD, if view.setup().default_user().passwords().is_empty() { "" } else { HIDDEN }.into()),
         ("proto-max-bulk-len", bulk_bytes_max.to_string().into()),
     ];
-    let replicated = view
-        .setup()
-        .settings
-        .all()
-        .into_iter()
-        .filter(|(name, _)| *name != CLIENTS_MAX)
-        .map(|(name, value)| (name, value.into()));
+    let replicated =
+        view.setup().settings.all().into_iter().filter(|(name, _)| *name != CLIENTS_MAX).flat_map(
+            |(name, value)| {
+                let aliases =
+                    ALIASES.into_iter().filter(move |(_, own)| *own == name).map(|(alias, _)| alias);
+                aliases.chain([name]).map(move |name| (name, value.clone().into()))
+            },
+        );
     fixed.chain(variable).chain(replicated).collect()
 }
 
@@ -203,12 +210,13 @@ fn change(pairs: &[[&[u8]; 2]], view: &dyn ClusterView) -> Result<SetupChange, S
         {
             continue;
         }
-        let name = if SCRIPT_TIME.contains(name) { &SCRIPT_TIME[0] } else { name };
-        if *name == SCRIPT_TIME[0] && view.level() < Level(3) {
+        let name = ALIASES.iter().find(|(alias, _)| alias == name).map_or(name, |(_, own)| own);
+        if HARMLESS_BELOW_LEVEL_3.contains(name) && view.level() < Level(3) {
             continue;
         }
         let events = Events::parse(&text(value)).filter(|_| *name == "notify-keyspace-events");
-        if (OF_LEVEL_3.contains(name) || events.is_some_and(Events::has_replacements))
+        if (OF_LEVEL_3.iter().any(|start| name.starts_with(start))
+            || events.is_some_and(Events::has_replacements))
             && let Err(too_low) = LEVEL_3_SETTINGS.allowed_at(view.level())
         {
             if is_current {

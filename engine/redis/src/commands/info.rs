@@ -148,6 +148,9 @@ fn stats(statistics: &Statistics) -> Fields {
         ("pubsub_channels", metric(statistics, "ringraft_channels")),
         ("pubsub_patterns", metric(statistics, "ringraft_patterns")),
         ("pubsubshard_channels", metric(statistics, "ringraft_shard_channels")),
+        ("tracking_total_keys", metric(statistics, "ringraft_tracked_keys")),
+        ("tracking_total_items", metric(statistics, "ringraft_tracked_reads")),
+        ("tracking_total_prefixes", metric(statistics, "ringraft_tracked_prefixes")),
     ]
 }
 

@@ -6,7 +6,9 @@ mod bitfields;
 mod bitop;
 mod bits;
 pub(crate) mod client;
+mod client_filters;
 mod cluster;
+mod cluster_scan;
 mod comparing;
 mod config;
 mod connection;
@@ -57,6 +59,7 @@ pub(crate) const FILES: &[&[Row]] = &[
     bits::ROWS,
     client::ROWS,
     cluster::ROWS,
+    cluster_scan::ROWS,
     comparing::ROWS,
     config::ROWS,
     connection::ROWS,

@@ -51,6 +51,10 @@ impl StoredScripts {
         self.flushes
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Sha> {
+        self.by_name.keys()
+    }
+
     pub(crate) fn get(&self, sha: &Sha) -> Option<(Origin, &Arc<[u8]>)> {
         self.by_name.get(sha).map(|(origin, text)| (*origin, text))
     }

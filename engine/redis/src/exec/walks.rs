@@ -22,17 +22,33 @@ pub(crate) fn scan(
     db: u8,
     (cursor, then): (u64, u64),
     count: u32,
+    filters: (Option<&[u8]>, Option<&[u8]>),
+    out: &mut Vec<u8>,
+) {
+    scan_range(keys, db, cursor..u64::MAX, count, filters, |next| next.unwrap_or(then).to_string(), out);
+}
+
+/// Some keys from the start of a range of cursors. `next_cursor` gets the place where the scan goes on, if keys are left.
+pub(crate) fn scan_range(
+    keys: &(impl Keyspace + ?Sized),
+    db: u8,
+    cursors: std::ops::Range<u64>,
+    count: u32,
     (pattern, kind): (Option<&[u8]>, Option<&[u8]>),
+    next_cursor: impl FnOnce(Option<u64>) -> String,
     out: &mut Vec<u8>,
 ) {
     let pattern = pattern.filter(|pattern| pattern != b"*");
     let is_of_kind = |key| kind.is_none_or(|kind| crate::base::args::is(kind, type_name(keys.peek(db, key))));
     let mut left = count.clamp(1, SCAN_COUNT_MAX) as usize;
-    let mut next = then;
+    let mut next = None;
     let mut found = Array::new(keys.limits());
-    for (position, keys) in keys.walk(db, Position::from_cursor(cursor)) {
+    for (position, keys) in keys
+        .walk(db, Position::from_cursor(cursors.start))
+        .take_while(|(position, _)| position.cursor() < cursors.end)
+    {
         if left == 0 {
-            next = position.cursor();
+            next = Some(position.cursor());
             break;
         }
         left = left.saturating_sub(keys.len().max(1));
@@ -46,7 +62,7 @@ pub(crate) fn scan(
         return found.write(out);
     }
     reply::array_header(out, 2);
-    reply::bulk(out, next.to_string().as_bytes());
+    reply::bulk(out, next_cursor(next).as_bytes());
     found.write(out);
 }
 

@@ -11,18 +11,59 @@ use crate::exec::broadcast::Sort;
 /// Which connections of the node a command is about.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFilter {
-    pub(crate) ids: Option<Vec<i64>>,
-    pub(crate) address: Option<String>,
-    pub(crate) local_address: Option<String>,
-    pub(crate) user: Option<Vec<u8>>,
-    /// It names a type of client that this server never has, so it matches nothing.
-    pub(crate) is_empty: bool,
-    /// The id of a connection to leave out.
-    pub(crate) skipped: Option<u64>,
-    /// Only subscribers, or only the others.
-    pub(crate) listens: Option<bool>,
-    /// Connected for at least this long, in seconds.
-    pub(crate) age_min: Option<u64>,
+    /// Properties, each with whether a connection must have it or must lack it.
+    pub(crate) properties: Vec<(Property, bool)>,
+}
+
+/// What a filter may ask of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Property {
+    /// One of these ids.
+    Id(Vec<i64>),
+    Address(Vec<u8>),
+    LocalAddress(Vec<u8>),
+    Ip(Vec<u8>),
+    User(Vec<u8>),
+    Name(Vec<u8>),
+    LibraryName(Vec<u8>),
+    LibraryVersion(Vec<u8>),
+    Database(u8),
+    /// All of these letters.
+    Flags(Vec<u8>),
+    /// It has sent CLIENT CAPA REDIRECT.
+    FollowsRedirects,
+    /// It is a subscriber, or it is none.
+    Listens(bool),
+    /// It serves Redis's replication, as no connection does here.
+    Replicates,
+    /// At least these seconds.
+    Age(u64),
+    /// At least these seconds.
+    Idle(u64),
+}
+
+impl Property {
+    fn holds(&self, session: &Session, now: Duration) -> bool {
+        match self {
+            Property::Id(ids) => ids.contains(&session.id.cast_signed()),
+            Property::Address(address) => address == session.address.to_string().as_bytes(),
+            Property::LocalAddress(address) => address == session.local_address.to_string().as_bytes(),
+            Property::Ip(ip) => ip == session.address.ip().to_string().as_bytes(),
+            Property::User(name) => *name == session.user.name,
+            Property::Name(name) => *name == session.name,
+            Property::LibraryName(name) => *name == session.lib_name,
+            Property::LibraryVersion(version) => *version == session.lib_version,
+            Property::Database(db) => *db == session.db,
+            Property::Flags(letters) => {
+                letters.iter().all(|letter| session.flags().as_bytes().contains(letter))
+            }
+            Property::FollowsRedirects => session.follows_redirects,
+            Property::Listens(listens) => *listens == session.is_subscriber(),
+            Property::Replicates => false,
+            Property::Age(seconds) => now.saturating_sub(session.since).as_secs() >= *seconds,
+            Property::Idle(seconds) => session.idle_seconds >= *seconds,
+        }
+    }
 }
 
 /// What is asked of the clients of all shards.
@@ -43,32 +84,23 @@ pub enum ClientsAsk {
 impl ClientFilter {
     /// The connection of an id.
     pub fn of(id: u64) -> ClientFilter {
-        ClientFilter { ids: Some(vec![id.cast_signed()]), ..ClientFilter::default() }
+        ClientFilter::having(Property::Id(vec![id.cast_signed()]))
+    }
+
+    pub(crate) fn having(property: Property) -> ClientFilter {
+        ClientFilter { properties: vec![(property, true)] }
     }
 
     /// Whether a connection matches.
     pub fn takes(&self, session: &Session, now: Duration) -> bool {
-        let is = |wanted: &Option<String>, address: std::net::SocketAddr| {
-            wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())
-        };
-        !self.is_empty
-            && self.skipped != Some(session.id)
-            && self.ids.as_ref().is_none_or(|ids| ids.contains(&session.id.cast_signed()))
-            && self.user.as_ref().is_none_or(|name| *name == session.user.name)
-            && is(&self.address, session.address)
-            && is(&self.local_address, session.local_address)
-            && self.listens.is_none_or(|listens| listens != session.subscriptions.is_empty())
-            && self.age_min.is_none_or(|age| now.saturating_sub(session.since).as_secs() >= age)
+        self.properties.iter().all(|(property, is_wanted)| property.holds(session, now) == *is_wanted)
     }
 
-    pub(crate) fn of_kind(&mut self, kind: &[u8]) -> Result<(), Vec<u8>> {
-        let known = [&b"normal"[..], b"master", b"replica", b"slave", b"pubsub"];
-        if !known.iter().any(|known| kind.eq_ignore_ascii_case(known)) {
-            return Err([b"ERR Unknown client type '", kind, b"'"].concat());
-        }
-        self.is_empty |= kind.len() != 6; // replicas are no clients here
-        self.listens = Some(kind.eq_ignore_ascii_case(b"pubsub"));
-        Ok(())
+    /// The users that it names.
+    pub(crate) fn users(&self) -> impl Iterator<Item = &[u8]> {
+        self.properties.iter().filter_map(|(property, _)| {
+            if let Property::User(name) = property { Some(&name[..]) } else { None }
+        })
     }
 }
 
@@ -79,12 +111,13 @@ pub fn line(session: &Session, now: Duration) -> String {
     let resp = if session.proto == Proto::Resp3 { 3 } else { 2 };
     let count = |sort| session.subscriptions.names(sort).len();
     format!(
-        "id={} addr={} laddr={} fd=0 name={name} age={age} idle=0 flags={} db={} sub={} psub={} ssub={} multi={} watch={} \
+        "id={} addr={} laddr={} fd=0 name={name} age={age} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} \
          qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
          user={} redir={} resp={resp} lib-name={} lib-ver={}\n",
         session.id,
         session.address,
         session.local_address,
+        session.idle_seconds,
         session.flags(),
         session.db,
         count(Sort::Channel),

@@ -169,6 +169,7 @@ pub fn plan<'a>(
         },
         _ => row,
     };
+    session.last_command = row.full_name;
     let is_out_of_memory = view.is_out_of_memory();
     if let Err(words) = admit(session, row, args, view, is_out_of_memory) {
         session.planned = Some((row, false));
@@ -186,7 +187,6 @@ pub fn plan<'a>(
         return Plan::Done;
     }
     session.asking = false;
-    session.last_command = row.full_name;
     // A row's `front` makes its plan; for most commands it is `on_keys`.
     if session.tracking.is_none() && !row.is_decided() && !row.is_exec() {
         return (row.front)(Ask { row, args, session, view, out });

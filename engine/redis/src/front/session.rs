@@ -39,6 +39,10 @@ pub struct Session {
     pub is_monitor: bool,
     /// Whether it waits in a blocking command or a pause. Its shard says so for CLIENT LIST.
     pub is_blocked: bool,
+    /// For how long it has neither sent nor awaited anything. Its shard says so for CLIENT LIST.
+    pub idle_seconds: u64,
+    /// Set by CLIENT CAPA, for the filters of CLIENT LIST.
+    pub(crate) follows_redirects: bool,
     /// The command that was planned last, if it exists, and whether it was admitted.
     pub planned: Option<(&'static Row, bool)>,
     /// The protocol it speaks.
@@ -91,6 +95,8 @@ impl Session {
             is_sentinel: false,
             is_monitor: false,
             is_blocked: false,
+            idle_seconds: 0,
+            follows_redirects: false,
             planned: None,
             proto: Proto::Resp2,
             name: Vec::new(),

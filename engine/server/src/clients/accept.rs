@@ -78,6 +78,7 @@ impl Clients {
     /// Puts a setup in force, and closes the connections that it does not allow.
     pub(super) fn put_in_force(&mut self, valid: &Valid, actions: &mut Vec<Action>) {
         self.view.adopt(valid);
+        self.caches.trim(&mut self.connections, &self.view);
         self.connections
             .metrics()
             .last_backup_timestamp_seconds

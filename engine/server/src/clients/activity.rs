@@ -2,7 +2,7 @@
 //! LATENCY and the lines of MONITOR.
 
 use raft::Time;
-use redis::activity::{Ending, Journal, monitor_line};
+use redis::activity::{CommandLog, Ending, Journal, monitor_line};
 use redis::table::Flag;
 use redis::{ClusterView, Plan};
 
@@ -43,6 +43,21 @@ impl Clients {
         }
     }
 
+    /// Adds the command of a reply to a log of large commands.
+    #[cold]
+    pub(super) fn record_large(&self, index: usize, reply: u64, log: CommandLog, bytes: usize) {
+        let (client, settings) = (&self.connections[index], &self.view.setup().settings);
+        if let Some(words) = client.timings.words_of(reply) {
+            self.shared.journal().note_command(
+                settings,
+                self.view.unix_time(),
+                (log, bytes as u64),
+                words,
+                &client.session,
+            );
+        }
+    }
+
     /// Counts the commands whose replies leave in this turn. The clock `now` is read only if a connection was
     /// touched.
     pub(super) fn record_answered(&mut self, now: impl FnOnce() -> Time) {
@@ -66,10 +81,10 @@ impl Clients {
                         let own = words.split_off(..command.words_bytes).unwrap_or_default();
                         if took_us >= slow_us && slow_left > 0 && ending != Ending::Rejected {
                             slow_left -= 1;
-                            self.shared.journal().note_slow(
+                            self.shared.journal().note_command(
                                 settings,
                                 self.view.unix_time(),
-                                took_us,
+                                (CommandLog::Slow, took_us),
                                 own,
                                 &client.session,
                             );

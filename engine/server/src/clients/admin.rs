@@ -32,6 +32,13 @@ impl Clients {
                 return (Vec::new(), 0);
             }
         };
+        if matches!(ask, ClientsAsk::List(_) | ClientsAsk::Kill(_)) {
+            let turn = connections.now;
+            for client in connections.iter_mut() {
+                client.session.is_blocked = client.is_paused || client.waiter().is_some();
+                client.session.idle_seconds = client.idle_time(turn).as_secs();
+            }
+        }
         let is_selected = |client: &Connection| !client.closing && filter.takes(&client.session, now);
         let mut selected: Vec<usize> =
             connections.indexes().filter(|index| connections.get(*index).is_some_and(is_selected)).collect();
@@ -50,10 +57,7 @@ impl Clients {
     }
 
     /// The lines of CLIENT LIST for these connections.
-    fn list(&mut self, indexes: &[usize], now: Duration) -> Vec<u8> {
-        for client in self.connections.iter_mut() {
-            client.session.is_blocked = client.is_paused || client.waiter().is_some();
-        }
+    fn list(&self, indexes: &[usize], now: Duration) -> Vec<u8> {
         let lines: String =
             indexes.iter().map(|index| redis::client_line(&self.connections[*index].session, now)).collect();
         lines.into_bytes()

@@ -4,7 +4,8 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
-use redis::{Carrying, LongReply};
+use redis::activity::CommandLog;
+use redis::{Carrying, ClusterView, LongReply};
 use runtime::SocketId;
 
 use super::connection::Suspension;
@@ -65,6 +66,9 @@ impl Clients {
                 return;
             }
             self.connections.record_error(index, reply, &bytes);
+        }
+        if bytes.len() as u64 >= self.view.setup().settings.large_reply_bytes.cast_unsigned() {
+            self.record_large(index, reply, CommandLog::LargeReply, bytes.len());
         }
         if part == ReplyTo::LOOKUP && outcome == Outcome::Done {
             let is_missing = u64::from(*bytes == *b"$-1\r\n");

@@ -18,10 +18,13 @@ const KEY_BYTES: usize = 80;
 pub(super) struct Caches {
     /// The index of each client's connection, by client id.
     indexes: BTreeMap<u64, usize>,
-    /// The ids of the clients that track prefixes.
-    by_prefix: BTreeSet<u64>,
+    /// The ids of the clients that track prefixes, each with their number.
+    by_prefix: BTreeMap<u64, u64>,
     /// Keys with the ids of their readers. An invalidation removes the pair.
     read: BTreeSet<(Vec<u8>, u64)>,
+    /// The different keys among those.
+    keys: u64,
+    prefixes: u64,
     bytes: usize,
     /// For each client whose last read is a script: the number of its reply, and the keys that are tracked only because it declares them.
     guesses: BTreeMap<u64, (u64, Vec<Vec<u8>>)>,
@@ -34,7 +37,9 @@ impl Caches {
         let (id, reply) = (client.session.id, client.replies.next().wrapping_sub(1));
         let Some(tracking) = &mut client.session.tracking else { return self.untrack(connections, id) };
         self.indexes.insert(id, index);
-        self.by_prefix.extend(tracking.prefixes.first().map(|_| id));
+        if let count @ 1.. = tracking.prefixes.len() as u64 {
+            self.prefixes = self.prefixes + count - self.by_prefix.insert(id, count).unwrap_or(0);
+        }
         if std::mem::take(&mut tracking.is_guess) {
             let new = tracking.read.drain(..).filter(|key| self.add(key.clone(), id)).collect();
             self.guesses.insert(id, (reply, new));
@@ -42,18 +47,37 @@ impl Caches {
             self.guesses.remove(&id);
             tracking.read.drain(..).for_each(|key| _ = self.add(key, id));
         }
-        connections.metrics().tracking_clients.set(self.indexes.len() as u64);
+        self.publish(connections);
+    }
+
+    fn publish(&self, connections: &Connections) {
+        let metrics = connections.metrics();
+        metrics.tracking_clients.set(self.indexes.len() as u64);
+        metrics.tracked_keys.set(self.keys);
+        metrics.tracked_reads.set(self.read.len() as u64);
+        metrics.tracked_prefixes.set(self.prefixes);
+    }
+
+    /// Whether any client tracks the key of a pair.
+    fn has_key(&self, reader: &(Vec<u8>, u64)) -> bool {
+        let neighbours = [self.read.range(..reader).next_back(), self.read.range(reader..).next()];
+        neighbours.into_iter().flatten().any(|(key, _)| *key == reader.0)
     }
 
     /// Tracks a key for a client, and answers whether that is new.
     fn add(&mut self, key: Vec<u8>, id: u64) -> bool {
-        let (bytes, is_new) = (KEY_BYTES + key.len(), self.read.insert((key, id)));
+        let (bytes, reader) = (KEY_BYTES + key.len(), (key, id));
+        self.keys += u64::from(!self.has_key(&reader));
+        let is_new = self.read.insert(reader);
         self.bytes += bytes * usize::from(is_new);
         is_new
     }
 
     fn remove(&mut self, reader: &(Vec<u8>, u64)) {
-        self.bytes -= (KEY_BYTES + reader.0.len()) * usize::from(self.read.remove(reader));
+        if self.read.remove(reader) {
+            self.bytes -= KEY_BYTES + reader.0.len();
+            self.keys -= u64::from(!self.has_key(reader));
+        }
     }
 
     /// Forgets the keys that a script has declared and, by its answer, not read. They are tracked until then, so that no change is missed.
@@ -65,18 +89,20 @@ impl Caches {
 
     /// Forgets a client. Its keys stay until they are invalidated or the last tracking client is gone.
     pub(super) fn untrack(&mut self, connections: &Connections, id: u64) {
-        self.by_prefix.remove(&id);
+        self.prefixes -= self.by_prefix.remove(&id).unwrap_or(0);
         self.guesses.remove(&id);
         if self.indexes.remove(&id).is_some() && self.indexes.is_empty() {
             *self = Caches::default();
         }
-        connections.metrics().tracking_clients.set(self.indexes.len() as u64);
+        self.publish(connections);
     }
 
-    /// Invalidates keys until [`BYTES_MAX`] holds. It runs after the turn's reads have reserved their
+    /// Invalidates keys until [`BYTES_MAX`] and `tracking-table-max-keys` hold. It runs after the turn's reads have reserved their
     /// replies, so that no invalidation overtakes its read.
     pub(super) fn trim(&mut self, connections: &mut Connections, view: &View) {
-        while let Some((key, _)) = self.read.first().filter(|_| self.bytes > BYTES_MAX) {
+        while let Some((key, _)) = self.read.first().filter(|_| {
+            self.bytes > BYTES_MAX || (1..self.keys).contains(&view.setup().settings.tracked_keys_max)
+        }) {
             self.invalidate_readers(connections, view, &key.clone(), None);
         }
     }
@@ -90,7 +116,7 @@ impl Caches {
         keys: &BTreeMap<&[u8], Option<SocketId>>,
     ) {
         keys.iter().for_each(|(key, writer)| self.invalidate_readers(connections, view, key, *writer));
-        for &id in &self.by_prefix {
+        for &id in self.by_prefix.keys() {
             let tracking =
                 self.indexes.get(&id).and_then(|index| connections.get(*index)?.session.tracking.as_ref());
             for prefix in tracking.map(|tracking| tracking.prefixes.clone()).unwrap_or_default() {
@@ -107,7 +133,8 @@ impl Caches {
 
     /// Invalidates all keys for all tracking clients.
     pub(super) fn invalidate_all(&mut self, connections: &mut Connections, view: &View) {
-        (self.read, self.bytes) = Default::default();
+        (self.read, self.keys, self.bytes) = Default::default();
+        self.publish(connections);
         self.indexes.keys().for_each(|id| self.invalidate(connections, view, *id, None));
     }
 
@@ -134,7 +161,11 @@ impl Caches {
         let readers: Vec<_> = readers.filter(|(_, id)| !is_loop(connections, *id, writer)).cloned().collect();
         for reader in readers {
             self.remove(&reader);
-            self.invalidate(connections, view, reader.1, Some(vec![reader.0]));
+            self.publish(connections);
+            // A client that has changed to prefixes hears only of those.
+            if !self.by_prefix.contains_key(&reader.1) {
+                self.invalidate(connections, view, reader.1, Some(vec![reader.0]));
+            }
         }
     }
 

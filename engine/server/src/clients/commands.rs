@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use net::resp::{Limits, Parse, ProtocolError};
 use raft::Time;
+use redis::activity::CommandLog;
 use redis::table::{Flag, ReplyClass, Row};
 use runtime::SocketId;
 
@@ -309,6 +310,10 @@ impl Clients {
         }
         begin_own_broadcast(&mut self.connections[command.client]);
         self.record_planned(command.client, words, &plan, is_wanted);
+        if command.bytes as u64 >= self.view.setup().settings.large_request_bytes.cast_unsigned() {
+            let reply = self.connections[command.client].replies.next();
+            self.record_large(command.client, reply, CommandLog::LargeRequest, command.bytes);
+        }
         if !is_wanted && matches!(plan, Plan::Done) {
             return;
         }

@@ -41,6 +41,19 @@ impl Timings {
         self.commands.push(Timing { reply, row, since, ending, words_bytes: self.words.len() - before });
     }
 
+    /// The shortened words of the admitted command that has this reply.
+    pub(super) fn words_of(&self, reply: u64) -> Option<&[u8]> {
+        let mut words = &self.words[..];
+        let mut all = self
+            .commands
+            .iter()
+            .rev()
+            .map(|command| (command, words.split_off(words.len() - command.words_bytes..)));
+        all.find(|(command, _)| command.reply == reply)
+            .filter(|(command, _)| command.ending != Ending::Rejected)?
+            .1
+    }
+
     /// Marks the command of this reply as failed.
     pub(super) fn fail(&mut self, reply: u64) {
         let behind = self.commands.partition_point(|command| command.reply <= reply);

@@ -81,11 +81,12 @@ impl Kv {
         });
         // Key counts include expired keys.
         let counts = matches!(command, Command::DbSize | Command::SlotLen { .. } | Command::Flush);
-        // The patterns of SORT name keys that its arguments do not.
-        let is_sort = |call: &redis::Call<'_>| {
-            redis::table::by_number(call.number).is_some_and(|row| row.name == "sort_ro")
+        // CLUSTERSCAN, and the patterns of SORT, read keys that their arguments do not name.
+        let reads_others = |call: &redis::Call<'_>| {
+            redis::table::by_number(call.number)
+                .is_some_and(|row| matches!(row.name, "sort_ro" | "clusterscan"))
         };
-        let has_patterns = matches!(command, Command::Call(call) if is_sort(call));
+        let has_patterns = matches!(command, Command::Call(call) if reads_others(call));
         expires || looked.is_err() || has_patterns || !names_keys && !counts
     }
 

@@ -59,10 +59,8 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
     (0..24_u8).prop_map(|number| format!("{{{}}}{number}", number % 5).into_bytes())
 }
 
-fn command() -> impl Strategy<Value = Vec<u8>> {
-    let value = prop::collection::vec(prop::sample::select(&b"0123456789x"[..]), 0..6);
-    let condition = prop::sample::select(vec![Condition::Always, Condition::Absent, Condition::Present]);
-    let timed = (0..60_u8, key(), key(), 0..300_u64, 0..2_u8).prop_map(|(kind, key, other, time, db)| {
+fn timed_command() -> impl Strategy<Value = Vec<u8>> {
+    (0..68_u8, key(), key(), 0..300_u64, 0..2_u8).prop_map(|(kind, key, other, time, db)| {
         let (key, other, at) = (&key[..], &other[..], (time + 40).to_string());
         let words: &[&[u8]] = match kind {
             0..=8 => &[b"set", key, b"12", b"PXAT", at.as_bytes()],
@@ -87,6 +85,10 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
             42 | 43 => &[b"hsetex", key, b"PX", b"30", b"FIELDS", b"1", &[b'f'; 2100], other],
             44 | 45 => &[b"hset", key, other, b"2"],
             46..=48 => &[b"hgetall", key],
+            60..=63 => &[b"setrange", key, b"69630", other],
+            64 => &[b"setbit", key, at.as_bytes(), b"1"],
+            65 => &[b"bitop", b"xor", key, key, other],
+            66 | 67 => &[b"bitcount", key],
             49..=53 => {
                 let keys = [key, other].map(|key| [&[db], key].concat());
                 return Command::Prune { ms: time, keys: List::slice(&[&keys[0], &keys[1]]) }.to_vec();
@@ -101,7 +103,13 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
             ..redis::Call::writing(redis::Dialect::Redis8, db, number, args)
         })
         .to_vec()
-    });
+    })
+}
+
+fn command() -> impl Strategy<Value = Vec<u8>> {
+    let value = prop::collection::vec(prop::sample::select(&b"0123456789x"[..]), 0..6);
+    let condition = prop::sample::select(vec![Condition::Always, Condition::Absent, Condition::Present]);
+    let timed = timed_command();
     let plain = (0..40_u8, key(), key(), value, condition, any::<bool>()).prop_map(
         |(kind, key, other, value, condition, get)| {
             let (key, other, value): (&[u8], &[u8], &[u8]) = (&key, &other, &value);

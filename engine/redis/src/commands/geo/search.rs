@@ -2,7 +2,7 @@
 
 use net::resp::reply;
 
-use super::sphere::{Point, Shape, hash_of};
+use super::sphere::{Point, Polygon, Shape, hash_of};
 use super::{point, unit, write_distance, write_point};
 use crate::base::answer::{self, Room, count};
 use crate::base::args::{Options, at_least, float, integer};
@@ -62,10 +62,17 @@ fn rectangle([width, height, unit_name]: [&[u8]; 3]) -> Result<Area, Stop> {
     unit(unit_name).map(|metres| (Shape::Box { width: width * metres, height: height * metres }, metres))
 }
 
+fn polygon(count: &[u8], words: &mut Options<'_, '_>) -> Result<Polygon, Stop> {
+    const TOO_FEW: &str = "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices";
+    let corners = words.0.split_off(..at_least(count, 3, TOO_FEW)?.saturating_mul(2)).ok_or(TOO_FEW)?;
+    corners.chunks(2).map(|corner| point(corner[0], corner[1])).collect::<Result<_, _>>().map(Polygon)
+}
+
 #[derive(Default)]
 struct Query<'a> {
     centre: Option<Centre<'a>>,
     area: Option<Area>,
+    polygon: Option<Polygon>,
     /// WITHDIST, WITHHASH and WITHCOORD.
     with: [bool; 3],
     is_descending: Option<bool>,
@@ -139,6 +146,8 @@ impl<'a> Query<'a> {
             && let Some(sizes) = words.take("bybox")
         {
             self.area = Some(rectangle(sizes)?);
+        } else if let Some([count]) = words.take("bypolygon") {
+            self.polygon = Some(polygon(count, words)?);
         } else if self.destination.is_some() && words.flag("storedist") {
             self.stores_distances = true;
         } else {
@@ -169,8 +178,14 @@ impl<'a> Query<'a> {
         let missing = |options: &str| {
             format!("ERR exactly one of {options} can be specified for {}", job.args[0].escape_ascii())
         };
-        let centre = self.centre.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?;
-        let area = self.area.ok_or_else(|| missing("BYRADIUS and BYBOX"))?;
+        let (centre, area) = match self.polygon.as_ref().map(Polygon::bounds) {
+            Some(_) if self.centre.is_some() || self.area.is_some() => return Err(crate::SYNTAX.into()),
+            Some((centre, bounds)) => job.needs(3).map(|()| (Centre::Point(centre), (bounds, 1.0)))?,
+            None => (
+                self.centre.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?,
+                self.area.ok_or_else(|| missing("BYRADIUS and BYBOX"))?,
+            ),
+        };
         if self.takes_any && self.count.is_none() {
             return Err("ERR the ANY argument requires COUNT argument".into());
         }
@@ -197,6 +212,9 @@ impl<'a> Query<'a> {
         let inside = ranks
             .filter(|ranks| !ranks.is_empty())
             .flat_map(|ranks| set.range(parts, ranks, End::Front))
+            .filter(|(_, score)| {
+                self.polygon.as_ref().is_none_or(|polygon| polygon.contains(Point::of(*score)))
+            })
             .filter_map(|(member, score)| {
                 runtime::pulse::work(2);
                 Some(Found { member, score, distance: shape.distance(centre, Point::of(score))? / metres })

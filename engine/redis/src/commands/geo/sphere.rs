@@ -91,14 +91,25 @@ impl Point {
 /// An area around a point, in metres.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
-    Circle { radius: f64 },
-    Box { width: f64, height: f64 },
+    Circle {
+        radius: f64,
+    },
+    Box {
+        width: f64,
+        height: f64,
+    },
+    /// The bounds of a [`Polygon`], in degrees to either side.
+    Bounds {
+        east: f64,
+        north: f64,
+    },
 }
 
 impl Shape {
     /// The distance of a point from the centre, if it is inside.
     pub(super) fn distance(self, centre: Point, point: Point) -> Option<f64> {
         match self {
+            Shape::Bounds { .. } => Some(centre.distance(point)),
             Shape::Circle { radius } => Some(centre.distance(point)).filter(|distance| *distance <= radius),
             Shape::Box { width, height } => {
                 let corner = Point { longitude: centre.longitude, latitude: point.latitude };
@@ -113,6 +124,7 @@ impl Shape {
         /// Covers rounding errors.
         const MARGIN: f64 = 1e-5;
         let (east, north) = match self {
+            Shape::Bounds { east, north } => return (east + MARGIN, north + MARGIN),
             Shape::Circle { radius } => (radius / EARTH_RADIUS, radius / EARTH_RADIUS),
             Shape::Box { width, height } => (width / 2.0 / EARTH_RADIUS, height / 2.0 / EARTH_RADIUS),
         };
@@ -146,6 +158,42 @@ impl Shape {
         all.dedup();
         let scores = |tile: u64| (tile << (2 * shift)) as f64..((tile + 1) << (2 * shift)) as f64;
         all.into_iter().map(|(column, row)| scores(interleave(column, row))).collect()
+    }
+}
+
+/// The corners of an area whose edges are straight in longitude and latitude. No edge crosses the date line.
+pub(super) struct Polygon(pub(super) Vec<Point>);
+
+impl Polygon {
+    /// The mean of its corners on the sphere, and its bounds around that point.
+    pub(super) fn bounds(&self) -> (Point, Shape) {
+        let [x, y, z] = self.0.iter().fold([0.0; 3], |[x, y, z], corner| {
+            let (east, north) = (corner.longitude.to_radians(), corner.latitude.to_radians());
+            [
+                x + libm::cos(north) * libm::cos(east),
+                y + libm::cos(north) * libm::sin(east),
+                z + libm::sin(north),
+            ]
+        });
+        let centre = Point {
+            longitude: libm::atan2(y, x).to_degrees(),
+            latitude: libm::atan2(z, libm::hypot(x, y)).to_degrees(),
+        };
+        let reach = |of: fn(&Point) -> f64| {
+            self.0.iter().map(|corner| (of(corner) - of(&centre)).abs()).fold(0.0, f64::max)
+        };
+        (centre, Shape::Bounds { east: reach(|point| point.longitude), north: reach(|point| point.latitude) })
+    }
+
+    /// Whether an odd number of edges lies east of a point.
+    pub(super) fn contains(&self, point: Point) -> bool {
+        runtime::pulse::work(self.0.len() as u64 / 16);
+        let lies_east = |(a, b): &(&Point, &Point)| {
+            let share = (point.latitude - a.latitude) / (b.latitude - a.latitude);
+            (a.latitude > point.latitude) != (b.latitude > point.latitude)
+                && point.longitude < a.longitude + share * (b.longitude - a.longitude)
+        };
+        self.0.iter().zip(self.0.iter().cycle().skip(1)).filter(lies_east).count() % 2 == 1
     }
 }
 

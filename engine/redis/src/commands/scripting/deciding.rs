@@ -44,6 +44,10 @@ impl Decision<'_, '_> {
                     reply::integer(out, i64::from(is_known));
                 }
             }
+            Script::Show(name) => {
+                let source = self.source(name, true).map_err(|_| "NOSCRIPT No matching script.")?;
+                reply::bulk(out, source.text());
+            }
             Script::Flush => {
                 self.leader.scripts.forget();
                 self.reused.clear();

@@ -85,6 +85,10 @@ pub(super) const ROWS: &[Row] = &[
                 .flags("noscript stale")
                 .hints("@scripting", super::ON_ALL)
                 .since("2.6.0", "Keeps a script and answers its name"),
+            script("script|show", 3, on_scripts)
+                .hints("@scripting", "")
+                .level(3)
+                .since("8.0.0", "The text of a script"),
         ]),
 ];
 
@@ -138,6 +142,7 @@ pub(super) fn decided_for<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> 
 pub(crate) enum Script<'s> {
     Load(&'s [u8]),
     Exists(&'s [&'s [u8]]),
+    Show(&'s [u8]),
     Flush,
 }
 
@@ -156,6 +161,7 @@ impl<'s> Script<'s> {
         match rest {
             [text] if is("load") => Some(Script::Load(text)),
             [_, ..] if is("exists") => Some(Script::Exists(rest)),
+            [name] if is("show") => Some(Script::Show(name)),
             [] if is("flush") => Some(Script::Flush),
             [how] if is("flush") => {
                 let is_known = how.eq_ignore_ascii_case(b"ASYNC") || how.eq_ignore_ascii_case(b"SYNC");

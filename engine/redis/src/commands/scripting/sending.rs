@@ -64,13 +64,19 @@ fn follow(script: &Script<'_>, session: &mut Session, view: &dyn ClusterView) {
     }
 }
 
-/// SCRIPT LOAD, EXISTS and FLUSH, which go to the leaders of all groups.
+/// SCRIPT LOAD, EXISTS, SHOW and FLUSH, which go to the leaders of all groups.
 pub(super) fn on_scripts<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let (view, args) = (ask.view, ask.args);
     let Some(script) = Script::parse(&args[1..]) else {
         return refuse(ask.out, format_args!("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     };
     follow(&script, ask.session, view);
+    if let Script::Show(name) = script
+        && let Some(text) = name_of(name).and_then(|sha| view.script_texts()?.text(&sha))
+    {
+        reply::bulk(ask.out, &text);
+        return Plan::Done;
+    }
     let mut known = Vec::new();
     if let (Script::Exists(names), Some(mut texts)) = (&script, view.script_texts()) {
         known.extend(names.iter().map(|name| name_of(name).is_some_and(|sha| texts.has(&sha))));

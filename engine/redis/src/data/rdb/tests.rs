@@ -33,7 +33,7 @@ const VALUES: &[(&[u8], &str)] = &[
 
 fn show(element: Element<'_>) -> String {
     match element {
-        Element::String(text) | Element::Item(text) | Element::Member(text) => {
+        Element::String(text) | Element::Window(text, ..) | Element::Item(text) | Element::Member(text) => {
             text.escape_ascii().to_string()
         }
         Element::Scored(member, score) => format!("{}={score}", member.escape_ascii()),
@@ -88,7 +88,7 @@ fn what_cannot_be_stored_is_named() {
     for (value, words) in [
         (&b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03"[..], "the module type ReJSON-RL"),
         (b"\x63", "RDB type 99"),
-        (b"\0\xc3\x01\x80\xff\xff\xff\xff", "a string of more than 64 MiB"),
+        (b"\0\xc3\x01\x80\xff\xff\xff\xff", "a string of more than 512 MiB"),
     ] {
         assert_eq!(read(&file_of(value)).unwrap_err().to_string(), format!("{words} is not supported"));
     }

@@ -125,6 +125,7 @@ impl<'k> StoredString<'k> {
     /// How many bits are set in a range of its bytes.
     pub(crate) fn count_ones(self, parts: &dyn Parts, range: Range<usize>) -> usize {
         let ones = |bytes: &[u8]| {
+            pulse::work(1 + bytes.len() as u64 / 64);
             let (words, rest) = bytes.as_chunks();
             let words = words.iter().map(|word| u64::from_le_bytes(*word).count_ones());
             words.chain(rest.iter().map(|byte| byte.count_ones())).sum::<u32>() as usize

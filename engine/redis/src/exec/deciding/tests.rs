@@ -52,7 +52,7 @@ fn a_script_writes_and_the_log_gets_what_it_wrote() {
     let mut group = Group::default();
     let script = "redis.call('set', KEYS[1], ARGV[1], 'EX', 10) return redis.call('incrby', KEYS[1], 2)";
     assert_eq!(group.eval(script, &["a"], &["40"]), ":42|");
-    assert_eq!(group.keys.get(0, b"a"), Some(&b"42"[..]));
+    assert_eq!(group.keys.peek(0, b"a").map(|value| value.bytes), Some(&b"42"[..]));
     assert_eq!(group.keys.expires(0, b"a"), Some(NonZeroU64::new(11_000)));
     assert_eq!(
         group.eval("return {KEYS[1], ARGV[2], 1.9, false, {ok='fine'}}", &["k"], &["x", "y"]),
@@ -67,7 +67,7 @@ fn each_command_sees_what_those_before_it_came_to() {
     let replies: Vec<Vec<u8>> =
         group.run(0, &vec![incr; 3]).into_iter().map(|decided| decided.reply).collect();
     assert_eq!(replies, [b":1\r\n", b":2\r\n", b":3\r\n"]);
-    assert_eq!(group.keys.get(0, b"n"), Some(&b"3"[..]));
+    assert_eq!(group.keys.peek(0, b"n").map(|value| value.bytes), Some(&b"3"[..]));
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_script_beyond_its_time_changes_nothing() {
         let done = group.run(0, &[exec(0, &[&[b"set", b"a", b"1"], stopped, &[b"set", b"a", b"2"]])]);
         assert!(done[0].reply.ends_with(b"nothing was changed\r\n") && done[0].entry.is_none(), "{done:?}");
     }
-    assert_eq!(group.keys.get(0, b"a"), None);
+    assert_eq!(group.keys.peek(0, b"a").map(|value| value.bytes), None);
     assert_eq!(group.eval("return 1", &[], &[]), ":1|", "others run as before");
 }
 
@@ -145,7 +145,10 @@ fn the_log_gets_only_the_deleted_keys_that_existed() {
     let script =
         b"return {redis.call('del', 'job:logs', 'job', 'job', 'job:lock'), redis.call('unlink', 'job', 'x')}";
     let done = group.run(0, &[call(&[b"eval", script, b"0"])]);
-    assert_eq!((&done[0].reply[..], group.keys.get(0, b"job")), (&b"*2\r\n:1\r\n:0\r\n"[..], None));
+    assert_eq!(
+        (&done[0].reply[..], group.keys.peek(0, b"job").map(|value| value.bytes)),
+        (&b"*2\r\n:1\r\n:0\r\n"[..], None)
+    );
     assert!(!done[0].entry.as_ref().unwrap().contains(&b':'), "{done:?}");
 }
 

@@ -32,6 +32,10 @@ impl<V, const BYTES_MAX: usize> Default for Cache<V, BYTES_MAX> {
 }
 
 impl<V, const BYTES_MAX: usize> Cache<V, BYTES_MAX> {
+    pub(super) fn contains(&self, sha: &Sha) -> bool {
+        self.all.contains_key(sha)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.all.len()
     }

@@ -32,8 +32,14 @@ impl ScriptTexts {
         *self = ScriptTexts::default();
     }
 
+    /// How many scripts there are, with those of SCRIPT LOAD, which all groups have alike.
     pub(crate) fn count(&self) -> usize {
-        self.texts.len()
+        let loaded = self.stored.get(&GroupId(1)).into_iter().flat_map(StoredScripts::names);
+        self.texts.len() + loaded.filter(|sha| !self.texts.contains(sha)).count()
+    }
+
+    pub(crate) fn text(&mut self, sha: &Sha) -> Option<Arc<[u8]>> {
+        self.texts.get(sha).cloned()
     }
 
     pub(crate) fn keep(&mut self, text: &[u8]) {

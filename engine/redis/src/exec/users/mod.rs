@@ -14,6 +14,7 @@ pub use denial::{Denial, Denied, Reason};
 pub(crate) use selector::Selector;
 
 use crate::base::args::{is, text};
+use crate::base::dialect::Dialect;
 use crate::base::password::{Password, password_of};
 use crate::exec::broadcast::Sort;
 use crate::spec::{Registry, Spec, Specs};
@@ -190,22 +191,31 @@ impl User {
         self.all_selectors().any(|selector| selector.allows_channel(name, sort == Sort::Pattern))
     }
 
-    pub(crate) fn flags(&self) -> impl Iterator<Item = &'static str> {
+    /// Its flags as a dialect shows them. RESTORE checks the payloads of every user.
+    pub(crate) fn flags(&self, dialect: Dialect) -> impl Iterator<Item = &'static str> {
         std::iter::once(if self.is_on { "on" } else { "off" })
             .chain(self.takes_any_password.then_some("nopass"))
+            .chain(dialect.is_8().then_some("sanitize-payload"))
     }
 
     /// The rules that make this user of a new one.
-    pub(crate) fn rules(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn rules(&self, dialect: Dialect) -> Vec<Vec<u8>> {
         let passwords = self.passwords.iter().map(|password| format!("#{password}").into());
         let selectors =
             self.selectors.iter().map(|selector| [b"(", &selector.rules().join(&b' ')[..], b")"].concat());
-        self.flags().map(Vec::from).chain(passwords).chain(self.root.rules()).chain(selectors).collect()
+        self.flags(dialect)
+            .map(Vec::from)
+            .chain(passwords)
+            .chain(self.root.rules())
+            .chain(selectors)
+            .collect()
     }
 
     /// The name, `since` and the rules, parted by tabs.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        [vec![self.name.clone(), self.since.to_string().into()], self.rules()].concat().join(&b'\t')
+        [vec![self.name.clone(), self.since.to_string().into()], self.rules(Dialect::Redis7)]
+            .concat()
+            .join(&b'\t')
     }
 
     pub(crate) fn decode(line: &[u8]) -> Option<User> {

@@ -1,4 +1,4 @@
-//! The last slow commands, spikes of latency and denials of a node.
+//! The last slow or large commands, spikes of latency and denials of a node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -14,12 +14,23 @@ const SPIKES_MAX: usize = 160;
 /// A denial joins an equal one within this number of entries and this age.
 const MERGED: (usize, Duration) = (10, Duration::from_secs(60));
 
-/// An entry of SLOWLOG.
+/// The lists of COMMANDLOG. The first is SLOWLOG.
+#[derive(Clone, Copy, Debug)]
+pub enum CommandLog {
+    /// Commands with their microseconds.
+    Slow,
+    /// Commands with their bytes.
+    LargeRequest,
+    /// Commands with the bytes of their replies.
+    LargeReply,
+}
+
+/// An entry of a [`CommandLog`].
 #[derive(Debug)]
-pub(crate) struct Slow {
+pub(crate) struct Logged {
     pub(crate) id: u64,
     pub(crate) at: Duration,
-    pub(crate) took_us: u64,
+    pub(crate) amount: u64,
     /// A pack.
     pub(crate) words: Vec<u8>,
     pub(crate) address: SocketAddr,
@@ -38,11 +49,11 @@ pub(crate) struct Denials {
     pub(crate) client: Vec<u8>,
 }
 
-/// All three lists, each with the newest entry first. Times are since 1970.
+/// All lists, each with the newest entry first. Times are since 1970.
 #[derive(Debug, Default)]
 pub struct Journal {
-    pub(crate) slow: VecDeque<Slow>,
-    slow_total: u64,
+    /// For each [`CommandLog`]: its entries, and the id of the next.
+    commands: [(VecDeque<Logged>, u64); 3],
     /// A second, and the milliseconds of its slowest command.
     pub(crate) spikes: VecDeque<(u64, u64)>,
     pub(crate) highest_spike_ms: u64,
@@ -59,21 +70,36 @@ impl Journal {
         (u64::try_from(settings.slow_us).unwrap_or(u64::MAX), spike_us)
     }
 
-    /// Notes a slow command by its [shortened](super::put_shortened) words.
-    pub fn note_slow(&mut self, settings: &Settings, at: Duration, took_us: u64, words: &[u8], of: &Session) {
+    pub(crate) fn commands(&mut self, log: CommandLog) -> &mut VecDeque<Logged> {
+        &mut self.commands[log as usize].0
+    }
+
+    /// Notes a command by its [shortened](super::put_shortened) words, with the amount that its log measures.
+    pub fn note_command(
+        &mut self,
+        settings: &Settings,
+        at: Duration,
+        (log, amount): (CommandLog, u64),
+        words: &[u8],
+        of: &Session,
+    ) {
         let mut words: Vec<&[u8]> = Pack(words).collect();
         super::words::redact(&mut words);
-        let (id, words) = (self.slow_total, crate::base::pack::of(words));
-        self.slow.push_front(Slow {
-            id,
+        let ((entries, next_id), words) = (&mut self.commands[log as usize], crate::base::pack::of(words));
+        entries.push_front(Logged {
+            id: *next_id,
             at,
-            took_us,
+            amount,
             words,
             address: of.address,
             client_name: cut(&of.name),
         });
-        self.slow.truncate(settings.slow_commands_max);
-        self.slow_total += 1;
+        entries.truncate(match log {
+            CommandLog::Slow => settings.slow_commands_max,
+            CommandLog::LargeRequest => settings.large_requests_max,
+            CommandLog::LargeReply => settings.large_replies_max,
+        });
+        *next_id += 1;
     }
 
     /// Notes a spike.

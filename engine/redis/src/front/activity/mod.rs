@@ -3,5 +3,5 @@
 mod journal;
 mod words;
 
-pub use journal::Journal;
+pub use journal::{CommandLog, Journal};
 pub use words::{monitor_line, put_shortened, script_lines};

@@ -188,7 +188,13 @@ fn execute(groups: &mut [Kv], now: Duration, request: &Request<'_>) -> Vec<u8> {
     carry_out(groups, now, request.group, request.way(), request.command.to_vec())
 }
 
-fn carry_out(groups: &mut [Kv], now: Duration, group: GroupId, mut way: Way, mut bytes: Vec<u8>) -> Vec<u8> {
+pub(super) fn carry_out(
+    groups: &mut [Kv],
+    now: Duration,
+    group: GroupId,
+    mut way: Way,
+    mut bytes: Vec<u8>,
+) -> Vec<u8> {
     let kv = &mut groups[group.0 as usize - 1];
     let mut reply = Vec::new();
     let now_ms = u64::try_from(now.as_millis()).unwrap();

@@ -17,14 +17,14 @@ fn tune(cluster: &mut FakeCluster, level: u16, reply_bytes: usize, memory_bytes:
     cluster.groups[0].retune(Tuning { level: Level(level), limits, ..Tuning::default() });
 }
 
-fn cluster(level: u16, reply_bytes: usize) -> FakeCluster {
+pub(super) fn cluster(level: u16, reply_bytes: usize) -> FakeCluster {
     let mut cluster = FakeCluster::new(1, Redirect::Proxy);
     tune(&mut cluster, level, reply_bytes, 1 << 30);
     cluster
 }
 
 /// The reply to the last of some commands that are separated by semicolons. A script has no spaces.
-fn last(cluster: &mut FakeCluster, lines: &str) -> String {
+pub(super) fn last(cluster: &mut FakeCluster, lines: &str) -> String {
     let run = |line: &str| cluster.run(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>());
     String::from_utf8_lossy(&lines.split(';').map(run).last().unwrap()).into_owned()
 }
@@ -119,7 +119,8 @@ fn a_script_takes_no_more_memory_than_its_node_allows_a_request() {
 #[test]
 fn a_value_that_a_script_has_written_counts_as_work_like_any_other() {
     let mut cluster = cluster(3, 32 * MIB);
-    let script = "redis.call('setbit', 'b', 2^23, 1) for _ = 1, 20 do redis.call('bitcount', 'b') end";
+    let script =
+        "redis.call('append', 'b', ('x'):rep(2^20)) for _ = 1, 20 do redis.call('bitcount', 'b') end";
     let before = runtime::pulse::counted();
     cluster.run(&[b"EVAL", script.as_bytes(), b"0"]);
     assert!(runtime::pulse::counted() - before > 20 * MIB as u64 / 64);
@@ -243,7 +244,7 @@ const HEAVY: [&str; 27] = [
     "COPY h d REPLACE",
     "COPY x d REPLACE",
     "BITOP NOT d t",
-    "MULTI;SETRANGE d 90000 x;SETRANGE e 90000 x;SETBIT f 720000 1;EXEC",
+    "MULTI;SETRANGE d 60000 x;SETRANGE e 60000 x;SETBIT f 480000 1;EXEC",
     "MULTI;SET d 1;EXPIRE t 1000;EXEC",
     "EVAL",
     "SUNION s s",
@@ -332,6 +333,16 @@ fn bits_beyond_the_end_are_zero_and_errors_name_their_limit() {
         ("BITFIELD b GET u8 300000000 GET u2 134217727", "*2\r\n:0\r\n:2\r\n"),
         ("MULTI;BITFIELD b SET u1 0 1 GET u8 #400000000;EXEC", "*1\r\n*2\r\n:0\r\n:0\r\n"),
         ("GETBIT b 4294967296", "-ERR bit offset is not an integer or out of range\r\n"),
+        (
+            "SETBIT c 4294967295 1;APPEND c x",
+            "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n",
+        ),
+    ] {
+        assert_eq!(last(&mut cluster, line), expected, "{line}");
+    }
+    // A replica of release 0.2.0 would stop at such an entry.
+    tune(&mut cluster, 2, 32 * MIB, 1 << 30);
+    for (line, expected) in [
         ("SETBIT b 200000000 1", beyond),
         ("BITFIELD b SET u8 134217721 1", beyond),
         ("APPEND b x", too_long),
@@ -339,8 +350,6 @@ fn bits_beyond_the_end_are_zero_and_errors_name_their_limit() {
     ] {
         assert_eq!(last(&mut cluster, line), expected, "{line}");
     }
-    // A replica of release 0.2.0 would stop at such an entry.
-    tune(&mut cluster, 2, 32 * MIB, 1 << 30);
     for lines in ["BITFIELD b SET u1 0 1 GET u8 300000000", "MULTI;INCR n;GETBIT b 4000000000;EXEC"] {
         assert!(last(&mut cluster, lines).contains("LEVEL"), "{lines}");
     }

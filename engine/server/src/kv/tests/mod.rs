@@ -3,6 +3,7 @@
 mod differential;
 mod fields;
 pub(crate) mod fixture;
+mod large;
 mod limits;
 
 use std::collections::BTreeSet;
@@ -172,7 +173,7 @@ fn next_digits(cluster: &FakeCluster) -> usize {
 
 #[test]
 fn keys_and_values_have_limits() {
-    let mut cluster = FakeCluster::new(2, Redirect::Proxy);
+    let mut cluster = FakeCluster::new(2, Redirect::Proxy).at_level(2);
     let (key, long_key) = (vec![b'k'; KEY_BYTES_MAX], vec![b'k'; KEY_BYTES_MAX + 1]);
     let (value, long_value) = (vec![0; VALUE_BYTES_MAX], vec![0; VALUE_BYTES_MAX + 1]);
     assert_eq!(cluster.run(&[b"SET", &key, b"v"]), b"+OK\r\n");

@@ -62,7 +62,7 @@ impl<D: Disk> Applier<'_, D> {
         self.turn.has_more |= has_more;
     }
 
-    /// Tells all replicas of a new limit. None evicts until the sums say which groups can spare keys.
+    /// Tells all replicas of new settings or a new level. None evicts until the sums say which groups can spare keys.
     pub(crate) fn retune(&mut self) {
         let conditions = Conditions { dataset_bytes: 0, ..conditions(self.turn) };
         for replica in &mut self.groups.replicas {

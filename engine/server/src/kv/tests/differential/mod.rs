@@ -4,8 +4,10 @@
 //! test says so and passes.
 
 mod generator;
+mod large_strings;
 mod server;
 mod types;
+mod valkey;
 
 use super::fixture::FakeCluster;
 use generator::Generator;
@@ -198,8 +200,10 @@ fn commands_are_described_as_redis_does() {
     for hello in [&[&b"HELLO"[..], b"3"][..], &[b"HELLO", b"2"]] {
         redis.run(hello);
         ours.run(hello);
-        let is_of_redis =
-            |name: &str| !name.starts_with("ringraft") && !["sentinel", "delifeq"].contains(&name);
+        let is_of_redis = |name: &str| {
+            !name.starts_with("ringraft")
+                && !["sentinel", "delifeq", "commandlog", "clusterscan"].contains(&name)
+        };
         let rows: Vec<_> = redis::table::all(&ours.view).filter(|row| is_of_redis(row.name)).collect();
         for spec in rows {
             let described = |reply: &[u8]| match parsed(reply) {
@@ -247,13 +251,13 @@ fn without_notes(replies: Vec<Reply>) -> Vec<Reply> {
     kept
 }
 
-/// Checks that our subcommands are a subset of Redis's, except for one of Valkey's.
+/// Checks that our subcommands are a subset of Redis's, except for Valkey's.
 fn compare_subcommands(ours: Reply, theirs: &Reply, arrays: bool) {
     let (Reply::Array(ours) | Reply::Set(ours)) = ours else { panic!("subcommands are a list") };
     let (Reply::Array(theirs) | Reply::Set(theirs)) = theirs else { panic!("subcommands are a list") };
     for our_row in ours {
         let Reply::Array(row) = &our_row else { panic!("a subcommand is a row") };
-        if row[0] == Reply::Bulk(b"client|capa".to_vec()) {
+        if ["client|capa", "script|show"].iter().any(|name| row[0] == Reply::Bulk(name.as_bytes().to_vec())) {
             continue;
         }
         let their_row =

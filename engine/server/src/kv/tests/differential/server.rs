@@ -5,7 +5,7 @@ use redis::REDIS_VERSION;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
-use testkit::process::REDIS_8;
+use testkit::process::{REDIS_8, VALKEY_9};
 
 /// A Redis server of our own on a free port, without any persistence.
 pub(super) struct Redis {
@@ -18,10 +18,18 @@ pub(super) struct Redis {
 impl Redis {
     /// Starts the server that a cluster at a level answers like. `None`, with a notice, if it is not available.
     pub fn start(level: u16) -> Option<Self> {
-        let (program, need, wanted) = match level {
-            ..3 => ("redis-server", "redis-7.0", REDIS_VERSION),
-            _ => (REDIS_8, REDIS_8, "8.8"),
-        };
+        match level {
+            ..3 => Self::of_version("redis-server", "redis-7.0", REDIS_VERSION),
+            _ => Self::of_version(REDIS_8, REDIS_8, "8.8"),
+        }
+    }
+
+    /// Starts a Valkey, if it is available.
+    pub fn valkey() -> Option<Self> {
+        Self::of_version(VALKEY_9, VALKEY_9, "9.1")
+    }
+
+    fn of_version(program: &str, need: &str, wanted: &str) -> Option<Self> {
         let version = Command::new(program).arg("--version").output();
         let found = version
             .is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(&format!("v={wanted}")));

@@ -1,0 +1,67 @@
+//! Strings and requests that are larger than one entry, at real nodes.
+
+use std::net::SocketAddr;
+
+use testkit::client::Value;
+use testkit::process::{Options, REDIS_8, Redis, data_dir};
+
+use super::backups::{backup, restore, start, succeeded};
+use super::import::{call, connect, lines, saved, shell};
+use super::import_sources::one_node;
+
+fn noise() -> Vec<u8> {
+    let mut bytes = vec![0; 34 << 20];
+    fastrand::Rng::with_seed(1).fill(&mut bytes);
+    bytes
+}
+
+#[test]
+fn a_large_transaction_goes_through_a_follower_and_outlasts_a_crash() {
+    let (mut cluster, value) = (start(Options { groups: Some(1), ..Options::default() }), noise());
+    let client = &mut connect(cluster.address(2));
+    lines(client, "WATCH n; MULTI; INCR n");
+    call(client, &[b"SET", b"s", &value, b"EX", b"900"]);
+    let replies = client.pipeline(&[vec![b"EXEC"], vec![b"APPEND", b"s", b"!"]]).expect("replies");
+    assert_eq!(replies[0].items(), Some(&[Value::Integer(1), Value::Simple("OK".into())][..]));
+    assert_eq!(replies[1], Value::Integer((34 << 20) + 1));
+    assert_eq!(lines(client, "COMMANDLOG LEN large-request"), Value::Integer(1));
+    cluster.kill_all();
+    cluster.start_all().expect("the nodes start");
+    cluster.command("SET after 1", super::import::PATIENCE).expect("the log is applied");
+    let client = &mut connect(cluster.address(3));
+    assert!(lines(client, "GET s") == Value::Bulk([&value[..], b"!"].concat()));
+    assert_eq!(lines(client, "COMMANDLOG LEN large-reply"), Value::Integer(1));
+    assert!(matches!(lines(client, "TTL s"), Value::Integer(1..=900)));
+}
+
+fn digests(server: SocketAddr) -> Value {
+    lines(&mut connect(server), "MULTI; DIGEST dense; DIGEST sparse; DIGEST zeros; EXPIRETIME sparse; EXEC")
+}
+
+#[test]
+fn large_strings_come_in_and_go_out_by_every_way() {
+    let Some(redis) = Redis::start_named(REDIS_8) else { return };
+    let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
+    let (theirs, ours, out) = (redis.address(), cluster.address(1), dir.path().join("backup"));
+    call(&mut connect(theirs), &[b"SET", b"dense", &noise()]);
+    lines(
+        &mut connect(theirs),
+        "SETBIT sparse 7 1; SETBIT sparse 150000000 1; EXPIREAT sparse 4000000000; SETBIT zeros 140000000 0",
+    );
+    let wanted = digests(theirs);
+    succeeded(&shell(&saved(&redis), &format!("$R import --json --target {ours} dump.rdb")));
+    succeeded(&backup(ours, &out));
+    lines(&mut connect(ours), "FLUSHALL");
+    succeeded(&restore(ours, &out, &[]));
+    assert_eq!(digests(ours), wanted);
+    for (from, to) in [(ours, theirs), (theirs, ours)] {
+        for key in ["dense", "zeros"] {
+            lines(&mut connect(from), &format!("MIGRATE {} {} {key} 0 60000 REPLACE", to.ip(), to.port()));
+        }
+        assert_eq!(digests(to), wanted);
+    }
+    succeeded(&shell(dir.path(), &format!("$R export --json --target {ours} --for redis --out dump.rdb")));
+    let program = testkit::needs::program(REDIS_8).expect("it has started");
+    let loaded = Redis::start_in(&program, dir.path(), &["--save", ""]).expect("it loads the file");
+    assert_eq!(digests(loaded.address()), wanted);
+}
