@@ -6,6 +6,7 @@ use testkit::client::Value;
 use testkit::process::{Options, REDIS_8, Redis, data_dir};
 
 use super::backups::{backup, restore, start, succeeded};
+use super::containers::Limited;
 use super::import::{call, connect, lines, saved, shell};
 use super::import_sources::one_node;
 
@@ -64,4 +65,30 @@ fn large_strings_come_in_and_go_out_by_every_way() {
     let program = testkit::needs::program(REDIS_8).expect("it has started");
     let loaded = Redis::start_in(&program, dir.path(), &["--save", ""]).expect("it loads the file");
     assert_eq!(digests(loaded.address()), wanted);
+}
+
+#[test]
+fn a_small_node_takes_its_longest_requests_and_refuses_longer_ones() {
+    if testkit::needs::is_left_to_long_run() {
+        return;
+    }
+    let Some(limited) = Limited::new(400 << 20) else { return };
+    let cluster =
+        start(Options { nodes: 1, groups: Some(1), places: vec![limited.place()], ..Options::default() });
+    let (client, value) = (&mut connect(cluster.address(1)), noise().repeat(2));
+    for key in [b"a", b"b", b"a", b"c"] {
+        call(client, &[b"SET", key, &value[..49 << 20]]);
+        let Value::Bulk(payload) = call(client, &[b"DUMP", key]) else { panic!("no payload") };
+        lines(client, "MULTI");
+        call(client, &[b"RESTORE", b"copy", b"0", &payload, b"REPLACE"]);
+        assert_eq!(
+            lines(client, "STRLEN copy; EXEC").items().map(|replies| &replies[1]),
+            Some(&Value::Integer(49 << 20))
+        );
+    }
+    let reply = client.call(&[b"SET", b"a", &value]).expect("a reply");
+    assert!(matches!(&reply, Value::Error(words) if words.contains("at most 50 MiB")), "{reply:?}");
+    lines(client, "SETBIT sparse 4294967295 1");
+    super::users::refused(client, "GETDEL sparse", "ERR the result is longer than 50 MiB");
+    super::users::refused(client, "BITOP NOT dense sparse", "OOM");
 }

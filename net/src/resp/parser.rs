@@ -167,7 +167,7 @@ struct Span {
     end: u32,
 }
 
-/// Arguments beyond the limits are thrown away up to what Redis would take: so many, of so many bytes each, and together.
+/// Arguments beyond the limits are thrown away up to what Redis would take: their number, the bytes of one, and those of all.
 const SKIPPED_ARGS_MAX: i64 = i32::MAX as i64;
 const SKIPPED_ARG_BYTES_MAX: i64 = 512 << 20;
 const SKIPPED_BYTES_MAX: i64 = 1 << 30;
@@ -270,7 +270,7 @@ impl Progress {
             return Parse::Refused { error: skip.error, consumed };
         }
         let length = self.line(input, limits, ProtocolError::LengthTooBig).and_then(|line| {
-            let bytes = argument_bytes(line).map_err(Stop::Error)?;
+            let bytes = argument_bytes(line, limits).map_err(Stop::Error)?;
             Ok((line.len() + 2, bytes + 2))
         });
         match length {
@@ -348,7 +348,7 @@ impl Progress {
                     }
                     line => line?,
                 };
-                let bytes = argument_bytes(line).map_err(Stop::Error)?;
+                let bytes = argument_bytes(line, limits).map_err(Stop::Error)?;
                 self.end_line(line);
                 // The first moment the command can be known to be too long; nothing of it is kept.
                 let skip = |error| Stop::TooLarge(Skip { error, left: Some(bytes + 2), bytes });
@@ -430,11 +430,11 @@ impl Progress {
     }
 }
 
-/// The length of an argument, from its line: no more than Redis takes.
-fn argument_bytes(line: &[u8]) -> Result<i64, ProtocolError> {
+/// The length of an argument, from its line: no more than Redis or the limits take.
+fn argument_bytes(line: &[u8], limits: &Limits) -> Result<i64, ProtocolError> {
     match line {
         [b'$', digits @ ..] => parse_integer(digits)
-            .filter(|bytes| (0..=SKIPPED_ARG_BYTES_MAX).contains(bytes))
+            .filter(|bytes| (0..=SKIPPED_ARG_BYTES_MAX.max(limits.bulk_bytes_max.into())).contains(bytes))
             .ok_or(ProtocolError::InvalidLength),
         // An empty line: the byte in the dollar sign's place is its own end.
         _ => Err(ProtocolError::ExpectedDollar(line.first().copied().unwrap_or(b'\r'))),
