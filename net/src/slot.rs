@@ -23,27 +23,39 @@ static CRC16: [[u16; 256]; 8] = {
     tables
 };
 
-/// Eight bytes at a time: their lookups do not wait for each other.
-fn crc16(bytes: &[u8]) -> u16 {
+/// The checksum, and whether the bytes have a `{`. It takes eight bytes at a time: their lookups do not wait for each other.
+#[inline(always)] // a call costs as much as a word
+fn crc16(bytes: &[u8]) -> (u16, bool) {
+    const ONES: u64 = u64::MAX / 255;
     let (words, rest) = bytes.as_chunks::<8>();
-    let crc = words.iter().fold(0_u16, |crc, word| {
-        let word = (u64::from_le_bytes(*word) ^ u64::from(crc.swap_bytes())).to_le_bytes();
-        word.iter().zip(CRC16.iter().rev()).fold(0, |crc, (byte, table)| crc ^ table[usize::from(*byte)])
-    });
-    rest.iter().fold(crc, |crc, &byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)])
+    let (crc, braces) =
+        words.iter().map(|word| u64::from_le_bytes(*word)).fold((0_u16, 0), |(crc, braces), word| {
+            // A brace becomes a zero byte, which borrows in the subtraction.
+            let (others, bytes) =
+                (word ^ (ONES * u64::from(b'{')), (word ^ u64::from(crc.swap_bytes())).to_le_bytes());
+            let crc = bytes
+                .iter()
+                .zip(CRC16.iter().rev())
+                .fold(0, |crc, (byte, table)| crc ^ table[usize::from(*byte)]);
+            (crc, braces | others.wrapping_sub(ONES) & !others)
+        });
+    rest.iter().fold((crc, braces & (ONES << 7) != 0), |(crc, has_brace), &byte| {
+        ((crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)], has_brace | (byte == b'{'))
+    })
 }
 
 /// The slot of a key. Of a key with a `{tag}` only the tag counts: what stands between the first `{` and the
 /// next `}`, unless that is nothing.
 pub fn key_slot(key: &[u8]) -> u16 {
-    let tag = memchr::memchr(b'{', key).and_then(|open| {
-        let rest = &key[open + 1..];
-        match rest.iter().position(|&byte| byte == b'}') {
-            None | Some(0) => None,
-            Some(close) => Some(&rest[..close]),
-        }
-    });
-    crc16(tag.unwrap_or(key)) % SLOT_COUNT
+    let (crc, has_brace) = crc16(key);
+    (if has_brace { crc_of_tag(key).unwrap_or(crc) } else { crc }) % SLOT_COUNT
+}
+
+#[inline(never)] // keys without a tag then save no registers
+fn crc_of_tag(key: &[u8]) -> Option<u16> {
+    let rest = &key[key.iter().position(|&byte| byte == b'{')? + 1..];
+    let close = rest.iter().position(|&byte| byte == b'}').filter(|close| *close > 0)?;
+    Some(crc16(&rest[..close]).0)
 }
 
 /// How the slots are dealt to groups: `groups` even ranges, in order. Group 0 owns none (it keeps the cluster's
@@ -110,11 +122,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_tag_is_found_at_any_place() {
+        for (before, byte) in (0..20).flat_map(|before| [0, b'z', b'|', 0xfb].map(|byte| (before, byte))) {
+            assert_eq!(key_slot(&[&vec![byte; before][..], b"{a}"].concat()), key_slot(b"a"));
+        }
+    }
+
+    #[test]
     fn the_checksum_is_that_of_one_bit_after_the_other() {
         let bytes: Vec<u8> = (0..=255_u8).map(|byte| byte.wrapping_mul(167)).collect();
         let mut expected = 0_u16;
         for (len, byte) in bytes.iter().enumerate() {
-            assert_eq!(crc16(&bytes[..len]), expected, "{len} bytes");
+            assert_eq!(crc16(&bytes[..len]).0, expected, "{len} bytes");
             expected =
                 (0..8).fold(expected ^ (u16::from(*byte) << 8), |crc, _| (crc << 1) ^ ((crc >> 15) * 0x1021));
         }
@@ -123,7 +142,7 @@ mod tests {
     #[test]
     fn slots_are_those_of_the_cluster_protocol() {
         // CRC-16/XMODEM's check value, and slots that Redis documents.
-        assert_eq!(crc16(b"123456789"), 0x31c3);
+        assert_eq!(crc16(b"123456789").0, 0x31c3);
         assert_eq!(key_slot(b""), 0);
         assert_eq!(key_slot(b"foo"), 12182);
         assert_eq!(key_slot(b"somekey"), 11058);
@@ -134,10 +153,10 @@ mod tests {
     #[test]
     fn only_the_first_nonempty_tag_counts() {
         assert_eq!(key_slot(b"{user1000}.following"), key_slot(b"user1000"));
-        assert_eq!(key_slot(b"foo{}{bar}"), crc16(b"foo{}{bar}") % SLOT_COUNT);
+        assert_eq!(key_slot(b"foo{}{bar}"), crc16(b"foo{}{bar}").0 % SLOT_COUNT);
         assert_eq!(key_slot(b"foo{{bar}}zap"), key_slot(b"{bar"));
         assert_eq!(key_slot(b"foo{bar}{zap}"), key_slot(b"bar"));
-        assert_eq!(key_slot(b"foo{bar"), crc16(b"foo{bar") % SLOT_COUNT);
+        assert_eq!(key_slot(b"foo{bar"), crc16(b"foo{bar").0 % SLOT_COUNT);
     }
 
     #[test]

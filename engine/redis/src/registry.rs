@@ -41,15 +41,13 @@ impl Rows for Registry {
     }
 
     fn row(name: &[u8]) -> Option<&'static Row> {
-        let mut lower = [0; NAME_BYTES_MAX];
-        let lower = lower.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
         // A slot of the index has few names; most have one or none.
-        let mut at = INDEX[hash(lower)];
+        let mut at = INDEX[hash(name)];
         while at != NO_COMMAND {
             let row = &COMMANDS[usize::from(at)];
-            if row.name.as_bytes() == lower {
+            if row.name.len() == name.len()
+                && row.name.bytes().zip(name).all(|(own, byte)| own == byte.to_ascii_lowercase())
+            {
                 return Some(row);
             }
             at = NEXT[usize::from(at)];
@@ -92,19 +90,18 @@ impl Specs for Registry {
     }
 }
 
-const NAME_BYTES_MAX: usize = 24;
 const INDEX_LEN: usize = 2048;
 const NO_COMMAND: u16 = u16::MAX;
 /// Above the highest number of a command in logs.
 const NUMBERS_LEN: usize = 256;
 
-/// From a name's length and some of its letters: enough to keep most names apart.
+/// From a name's length and some of its letters in any case: enough to keep most names apart.
 const fn hash(name: &[u8]) -> usize {
     if name.is_empty() {
         return 0;
     }
-    let middle = name[name.len() / 2] as usize;
-    (name.len() * 7 + name[0] as usize * 331 + middle * 53 + name[name.len() - 1] as usize * 5) % INDEX_LEN
+    let [first, middle, last] = [name[0] | 0x20, name[name.len() / 2] | 0x20, name[name.len() - 1] | 0x20];
+    ((name.len() & 0xff) * 7 + first as usize * 331 + middle as usize * 53 + last as usize * 5) % INDEX_LEN
 }
 
 /// The first command of each hash, and for each command the next one of the same hash.
@@ -114,7 +111,6 @@ const TABLES: ([u16; INDEX_LEN], [u16; LEN]) = {
     let mut at = 0_u16;
     while (at as usize) < LEN {
         let name = COMMANDS[at as usize].operation.spec.name.as_bytes();
-        assert!(name.len() <= NAME_BYTES_MAX);
         let slot = hash(name);
         next[at as usize] = first[slot];
         first[slot] = at;

@@ -216,7 +216,7 @@ pub(crate) fn check_at(
 }
 
 /// The row and the work of a call, whose name and arguments go into `args`.
-#[inline]
+#[inline(always)] // the list is then known to be short
 fn known<'a>(call: &Call<'a>, args: &mut Args<'a>) -> Option<(&'static Operation, Work)> {
     let row = Registry::operation(call.number)?;
     let (_, work) = row.work?;

@@ -274,8 +274,10 @@ impl Clients {
             return; // it follows a QUIT
         }
         let is_large = command.bytes > self.entry_bytes_max.min(limits::USUAL_COMMAND_BYTES_MAX);
-        let excess = || is_large.then(|| limits::excess(words, command.bytes, self.view.level()))?;
-        if let Some(error) = command.refused.or_else(excess) {
+        if (is_large || command.refused.is_some())
+            && let Some(error) =
+                command.refused.or_else(|| limits::excess(words, command.bytes, self.view.level()))
+        {
             return client.refuse(error);
         }
         if is_http(words) {

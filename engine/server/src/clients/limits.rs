@@ -48,6 +48,7 @@ impl InputLimits {
     }
 
     /// Ends the connection with an error if its input exceeds a limit.
+    #[inline]
     pub(super) fn enforce(&self, client: &mut Connection, shard: Usage) {
         let input_bytes = client.input.len() + client.session.queued_bytes();
         if input_bytes <= INPUT_BYTES_ALLOWED.min(self.connection_bytes) || client.closing {

@@ -147,7 +147,8 @@ impl Dictionary {
         loop {
             let start = self.pack.len() - rest.0.len();
             let (name, value) = (rest.next()?, rest.next()?);
-            if name == field {
+            // The last byte tells most fields of one length apart, without a call.
+            if name.len() == field.len() && name.last() == field.last() && name == field {
                 return Some((start..self.pack.len() - rest.0.len(), value));
             }
         }

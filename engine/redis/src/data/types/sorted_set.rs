@@ -22,13 +22,16 @@ const PREFETCHED_BYTES_MAX: usize = 128;
 fn encode(score: f64, member: &[u8]) -> SmallVec<[u8; 64]> {
     let magnitude = score.abs().to_bits();
     let mut bits = if score < 0.0 { SIGN - magnitude } else { SIGN + magnitude };
-    let mut entry = SmallVec::new();
+    let (mut entry, mut len) = ([0; 64], 0);
     while bits != 0 {
-        entry.push((bits >> 56) as u8 & 0xfe | u8::from(bits << 7 != 0));
-        bits <<= 7;
+        entry[len] = (bits >> 56) as u8 & 0xfe | u8::from(bits << 7 != 0);
+        (bits, len) = (bits << 7, len + 1);
     }
-    entry.extend_from_slice(member);
-    entry
+    let Some(rest) = entry[len..].get_mut(..member.len()) else {
+        return [&entry[..len], member].concat().into();
+    };
+    rest.copy_from_slice(member);
+    SmallVec::from_buf_and_len(entry, len + member.len())
 }
 
 /// The bytes of an entry's score, and its member.

@@ -15,10 +15,11 @@ mod v1;
 mod writer;
 
 pub use reader::Reader;
+use smallvec::SmallVec;
 use writer::{Length, Rest, Write};
 
 use crate::base::limits::DATABASES;
-use crate::entry::command::{Batch, Call, Command};
+use crate::entry::command::{Batch, Call, Command, Condition};
 use crate::entry::stage::{Splice, Stage, StageAction};
 use crate::spec::{Cost, Flag, Registry, Specs};
 
@@ -188,9 +189,13 @@ pub(crate) fn encode_exec<'a>(watch: u64, calls: impl ExactSizeIterator<Item = C
 }
 
 fn encode_calls<'a>(head: &[u8], calls: impl ExactSizeIterator<Item = Call<'a>>) -> Vec<u8> {
-    let mut out = head.to_vec();
+    let (calls, mut length) = (calls.collect::<SmallVec<[_; 8]>>(), Length(head.len()));
+    length.length(calls.len());
+    calls.iter().for_each(|call| length.call(call));
+    let mut out = Vec::with_capacity(length.0);
+    out.put(head);
     out.length(calls.len());
-    calls.for_each(|call| out.call(&call));
+    calls.iter().for_each(|call| out.call(call));
     out
 }
 
@@ -249,9 +254,14 @@ impl<'r> Calls<'r> {
 
 impl<'a> Command<'a> {
     /// How many bytes [`encode`](Self::encode) writes.
+    #[inline]
     pub fn encoded_bytes(&self) -> usize {
         let mut length = Length(0);
-        self.write(&mut length);
+        match self {
+            // The most frequent command is measured without a call.
+            Self::Set { .. } => self.write_v1(&mut length),
+            _ => self.write(&mut length),
+        }
         length.0
     }
 
@@ -272,6 +282,7 @@ impl<'a> Command<'a> {
         out
     }
 
+    #[inline(never)] // or `encoded_bytes` would save its registers for a SET, too
     fn write(&self, out: &mut impl Write) {
         match self {
             Self::Time { ms } => out.op_number(op::TIME, *ms),
@@ -339,7 +350,25 @@ impl<'a> Command<'a> {
     ///
     /// # Errors
     /// The bytes are no command of this version: see [`DecodeError`].
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        // The most frequent commands are read without a call.
+        match bytes {
+            [op::SET, 0, rest @ ..] => {
+                let reader = &mut Reader::new(rest);
+                if let (Ok(key), Ok(value), true) = (reader.bytes(), reader.bytes(), reader.is_empty()) {
+                    return Ok(Self::Set { key, value, condition: Condition::Always, get: false });
+                }
+            }
+            [op::GET, len @ ..0x80, key @ ..] if usize::from(*len) == key.len() => {
+                return Ok(Self::Get { key });
+            }
+            _ => {}
+        }
+        Self::decode_any(bytes)
+    }
+
+    fn decode_any(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(bytes);
         let op = reader.byte()?;
         let command = match op {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::entry::command::{Condition, List};
+use crate::entry::command::List;
 use proptest::prelude::*;
 use smallvec::smallvec;
 

@@ -37,7 +37,7 @@ const SCAN_PATTERN: u8 = 1;
 const SCAN_KIND: u8 = 2;
 
 impl<'a> Command<'a> {
-    #[inline]
+    #[inline(always)] // a caller that knows the variant keeps only its arm
     pub(super) fn write_v1(&self, out: &mut impl Write) {
         match self {
             Self::Set { key, value, condition, get } => {

@@ -18,7 +18,7 @@ pub(super) trait Write {
         self.put(&[value.to_le_bytes()[0]]);
     }
 
-    #[inline]
+    #[inline(always)] // the loop over one or two strings then goes
     fn strings(&mut self, strings: &[&[u8]]) {
         for string in strings {
             self.length(string.len());
@@ -107,7 +107,7 @@ pub(super) struct Length(pub(super) usize);
 
 impl Write for Length {
     fn put(&mut self, bytes: &[u8]) {
-        self.0 += bytes.len();
+        self.0 = self.0.wrapping_add(bytes.len());
     }
 }
 
