@@ -7,7 +7,7 @@ use testkit::process::{Options, REDIS_8, Redis, data_dir};
 
 use super::backups::{backup, restore, start, succeeded};
 use super::containers::Limited;
-use super::import::{call, connect, lines, saved, shell};
+use super::import::{assert_exits, await_following, call, connect, lines, saved, shell, tool};
 use super::import_sources::one_node;
 
 fn noise() -> Vec<u8> {
@@ -91,4 +91,21 @@ fn a_small_node_takes_its_longest_requests_and_refuses_longer_ones() {
     lines(client, "SETBIT sparse 4294967295 1");
     super::users::refused(client, "GETDEL sparse", "ERR the result is longer than 50 MiB");
     super::users::refused(client, "BITOP NOT dense sparse", "OOM");
+}
+
+#[test]
+fn an_import_outlasts_its_only_target_and_splits_a_command_of_a_million_elements() {
+    let Some(redis) = Redis::start_named(REDIS_8) else { return };
+    let (mut cluster, dir) =
+        (start(Options { groups: Some(1), ..Options::default() }), data_dir().expect("a directory"));
+    let source = &mut connect(redis.address());
+    lines(source, "CONFIG SET repl-diskless-sync-delay 0");
+    let mut spec = tool(&cluster, &["import", "--from", &redis.address().to_string()], dir.path());
+    *spec.args.last_mut().expect("the targets") = cluster.address(1).to_string().into();
+    let mut import = await_following(spec);
+    cluster.kill(1);
+    call(source, &[vec![&b"RPUSH"[..], b"many"], vec![b"x"; 1_100_000]].concat());
+    import.terminate();
+    assert_exits(&mut import, 0);
+    assert_eq!(lines(&mut connect(cluster.address(2)), "LLEN many"), Value::Integer(1_100_000));
 }

@@ -149,6 +149,12 @@ fn ask_all(
     }
 }
 
+/// The targets and, behind them, the other nodes that answer now. A tool goes on at those if its targets fail.
+pub(crate) fn with_other_nodes(targets: &[SocketAddr]) -> Result<Vec<SocketAddr>, Failure> {
+    let others = Look::of(targets)?.addresses().into_iter().filter(|node| !targets.contains(node));
+    Ok(targets.iter().copied().chain(others).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

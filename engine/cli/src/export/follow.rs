@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use redis::rdb::{Encoded, Format, Payload, Sink};
@@ -17,7 +17,7 @@ use super::feed::Feed;
 use super::mirror::Mirror;
 use super::state::State;
 use super::{ExportArgs, Summary};
-use crate::backup::leaders::Look;
+use crate::backup::leaders::with_other_nodes;
 use crate::cluster::status;
 use crate::link::{Server, bulk, encoded};
 use crate::process::scratch::Scratch;
@@ -29,10 +29,7 @@ const ROUND: Duration = Duration::from_millis(250);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn run(args: &ExportArgs, server: &Server, format: Option<Format>) -> Result<Summary, Failure> {
-    let mut nodes = status::resolve(&args.target)?;
-    let others: Vec<_> =
-        Look::of(&nodes)?.addresses().into_iter().filter(|node| !nodes.contains(node)).collect();
-    nodes.extend(others);
+    let nodes = with_other_nodes(&status::resolve(&args.target)?)?;
     let mut cluster = Writer::new(&nodes);
     let own = cluster.ask(0, &[b"INFO", b"replication"], bulk)?;
     let (mirror, scratch) = (Mirror::open(server, format, &String::from_utf8_lossy(&own))?, Scratch::new()?);
@@ -47,10 +44,10 @@ pub(super) fn run(args: &ExportArgs, server: &Server, format: Option<Format>) ->
         libraries: Vec::new(),
         summary: Summary::default(),
     };
-    let state = export.state()?;
+    let (signal, state) = (scratch.outlive_signal(), export.state()?);
     state.list_lacks(export.mirror.format, &mut export.summary);
     export.copy(state)?;
-    export.follow().map(|()| export.summary)
+    export.follow(signal).map(|()| export.summary)
 }
 
 struct Export<'e> {
@@ -94,8 +91,8 @@ impl Export<'_> {
     }
 
     /// Runs rounds until a signal has come and a round after it has found no write.
-    fn follow(&mut self) -> Result<(), Failure> {
-        let (signal, server) = (self.scratch.outlive_signal(), self.mirror.server);
+    fn follow(&mut self, signal: &AtomicBool) -> Result<(), Failure> {
+        let server = self.mirror.server;
         eprintln!(
             "ringraft: {} keys copied; to switch, stop the writers of the cluster and press Ctrl-C",
             grouped(self.summary.keys)

@@ -15,6 +15,40 @@ const TRANSACTION_BYTES_MAX: usize = 1 << 30;
 
 type Words = Vec<Vec<u8>>;
 
+/// A command with more words is split. A cluster takes somewhat more, which leaves room for the words of its batch.
+const WORDS_MAX: usize = 1_000_000;
+
+/// The limits on a source's commands.
+pub(super) fn parser_limits() -> net::resp::Limits {
+    net::resp::Limits { args_max: u32::MAX, ..redis::stages::parser_limits(redis::REQUEST_BYTES_MAX) }
+}
+
+/// How many words stand before the elements of a command that can be split between any two pairs of words.
+fn words_before_elements(words: &[&[u8]]) -> Option<usize> {
+    let is_option = |word: &[u8]| {
+        [b"nx", b"xx", b"gt", b"lt", b"ch"].iter().any(|option| word.eq_ignore_ascii_case(*option))
+    };
+    match words[0] {
+        b"lpush" | b"rpush" | b"lpushx" | b"rpushx" | b"sadd" | b"srem" | b"hset" | b"hmset" | b"hdel"
+        | b"zrem" | b"pfadd" | b"xdel" => Some(2),
+        b"zadd" => Some(2 + words[2..].iter().take_while(|word| is_option(word)).count()),
+        _ => None,
+    }
+}
+
+/// Passes on a command of more than [`WORDS_MAX`] words in pieces, or leaves its key out.
+fn pass_split(db: u64, key: &[u8], words: &[&[u8]], target: &mut Sink<'_, '_>) -> Result<(), Failure> {
+    let Some((head, elements)) = words_before_elements(words).map(|count| words.split_at(count)) else {
+        let name = words[0].to_ascii_uppercase();
+        return target.leave_out(
+            db,
+            key,
+            &format!("the source has {} with over {WORDS_MAX} arguments", name.escape_ascii()),
+        );
+    };
+    elements.chunks(WORDS_MAX / 100).try_for_each(|some| target.add(db, key, &[head, some].concat()))
+}
+
 /// Says why the parser has refused a command.
 pub(super) fn refusal(error: &net::resp::ProtocolError) -> String {
     let mut words = Vec::new();
@@ -113,6 +147,7 @@ impl Changes {
                     Some(key) if keys.len() > 1 || name == "move" => {
                         Err(refused(&format!("which needs the {} that is left out", named(key))))
                     }
+                    _ if words.len() > WORDS_MAX => pass_split(db, first, &words, target),
                     _ => target.add(db, first, &words),
                 }
             }

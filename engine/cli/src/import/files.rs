@@ -3,7 +3,6 @@
 use std::io::{BufRead, BufReader, Read};
 
 use net::resp::{Parse, Parser};
-use redis::stages::parser_limits;
 
 use super::changes::{Changes, refusal};
 use super::load::{at, load};
@@ -86,7 +85,7 @@ impl Pass<'_, '_, '_> {
     /// Passes on all commands. Returns whether the input ended between two commands, outside a transaction.
     fn commands(&mut self, input: &mut impl Read, changes: &mut Changes) -> Result<bool, Failure> {
         let (mut parser, limits, mut buffer, mut used) =
-            (Parser::new(), parser_limits(redis::REQUEST_BYTES_MAX), Vec::new(), 0);
+            (Parser::new(), super::changes::parser_limits(), Vec::new(), 0);
         let mut is_skipping = false;
         loop {
             let rest = &buffer[used..];

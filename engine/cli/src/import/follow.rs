@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use net::resp::{Parse, Parser};
-use redis::stages::parser_limits;
 
 use super::changes::{Changes, refusal};
 use super::load::load;
@@ -179,7 +178,7 @@ impl<'s> Follower<'s> {
 
     /// Writes the complete commands of the buffer into the cluster.
     fn apply(&mut self, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
-        let (limits, mut used) = (parser_limits(redis::REQUEST_BYTES_MAX), 0);
+        let (limits, mut used) = (super::changes::parser_limits(), 0);
         loop {
             used += match self.parser.next(&self.buffer[used..], &limits) {
                 Parse::Incomplete { .. } => break,

@@ -17,6 +17,7 @@ use clap::{ArgGroup, Args};
 use serde::Serialize;
 
 use crate::arguments::settings::Address;
+use crate::backup::leaders::with_other_nodes;
 use crate::cluster::status;
 use crate::link::{DEFAULT_AUTHORITIES, Flags, Server};
 use crate::restore::replayer::Replayer;
@@ -134,7 +135,13 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     output::print(format!(
         "{} in {seconds:.1} s: {}",
         counts.join(", "),
-        if imported { "imported" } else { "can be imported" }
+        if args.release_deadlines {
+            "done"
+        } else if imported {
+            "imported"
+        } else {
+            "can be imported"
+        }
     ))
 }
 
@@ -199,7 +206,8 @@ impl Job<'_> {
             .as_ref()
             .map(Server::to_string)
             .or(args.file.as_ref().map(|path| path.display().to_string()));
-        let mut target = Replayer::new(Writer::new(&targets), map, name.unwrap_or_default());
+        let nodes = with_other_nodes(&targets)?;
+        let mut target = Replayer::new(Writer::new(&nodes), map, name.unwrap_or_default());
         let unsupported =
             Unsupported::new(if args.skip_unsupported { Handling::Skip } else { Handling::Refuse });
         let mut sink = Sink::new(

@@ -22,6 +22,7 @@ use redis::rdb::Rebuild;
 use serde::Serialize;
 
 use crate::arguments::settings::Address;
+use crate::backup::leaders::with_other_nodes;
 use crate::backup::{archive, setup};
 use crate::cluster::status;
 use crate::link::encoded;
@@ -141,6 +142,7 @@ fn run_part(args: &RestoreArgs, only: Option<Part>) -> Result<(), Failure> {
     if !args.check {
         let targets = status::resolve(&args.target)?;
         let target = open_target(&targets, args.into_existing || !has_data)?;
+        let targets = with_other_nodes(&targets)?;
         let missing = setup::missing(&saved.unwrap_or_default(), &targets, target.level);
         let missing = match missing {
             Err(Failure { exit: tool::terminal::exit::Exit::Failed, error }) if has_data => {

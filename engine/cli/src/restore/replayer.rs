@@ -121,6 +121,9 @@ impl<'a> Replayer<'a> {
     pub(crate) fn finish(&mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         let outcome = outcome.and_then(|()| self.flush());
         if outcome.as_ref().is_err_and(|failure| failure.exit == tool::terminal::exit::Exit::Timeout) {
+            eprintln!(
+                "ringraft: a key may hold only a part of its value: run the command again with --into-existing"
+            );
             return outcome;
         }
         self.writer.discard();
