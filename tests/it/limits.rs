@@ -139,14 +139,15 @@ fn restart(cluster: &mut Cluster) -> Client {
 fn short_commands_that_make_large_values_do_not_end_a_small_node() {
     let Some((mut cluster, limited)) = small_node() else { return };
     let mut client = connect(&cluster, 1);
-    let writes = (0..40).map(|key| format!("SETRANGE k{key} 16000000 x")).collect::<Vec<_>>().join(";");
+    client.line("SETRANGE sparse 16000000 x").unwrap();
+    let writes = (0..40).map(|key| format!("BITOP NOT k{key} sparse")).collect::<Vec<_>>().join(";");
     assert!(is_refusal(
         &last(&mut client, &format!("MULTI;{writes};EXEC")),
         "OOM the request needs more than 80 MiB"
     ));
-    let script = b"for key = 1, 1000 do redis.call('setrange', key, 16000000, 'x') end";
+    let script = b"for key = 1, 1000 do redis.call('bitop', 'not', key, 'sparse') end";
     assert!(is_refusal(&client.call(&[b"EVAL", script, b"0"]).unwrap(), "OOM the request needs more"));
-    assert_eq!(client.line("DBSIZE").unwrap(), Value::Integer(0));
+    assert_eq!(client.line("DBSIZE").unwrap(), Value::Integer(1));
     assert_eq!(pipeline(&mut client, &writes), vec![Value::Integer(16_000_001); 40]);
     assert_eq!(restart(&mut cluster).line("STRLEN k39").unwrap(), Value::Integer(16_000_001));
     drop((cluster, limited));

@@ -47,7 +47,7 @@ fn tools_see_the_commands_of_a_node_and_pause_those_of_all() {
     shows(tool, "INFO commandstats", "rejected_calls=1,failed_calls=1");
     shows(tool, "INFO errorstats", "errorstat_WRONGTYPE:count=1");
     shows(tool, "LATENCY HISTOGRAM lpush", "lpush calls");
-    shows(tool, "SETRANGE large 16000000 x; DEL large; LATENCY LATEST", "command");
+    shows(tool, "SETRANGE large 16000000 x; BITOP NOT large large; DEL large; LATENCY LATEST", "command");
 
     lines(tool, "CLIENT PAUSE 600000 WRITE");
     far.send(b"EXISTS k\r\nINCR n\r\nINCR n\r\n").expect("it is sent");

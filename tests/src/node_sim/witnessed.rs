@@ -103,8 +103,16 @@ pub fn asked(command: &[u8]) -> Vec<u8> {
         Ok(Command::Batch(batch)) if batch.len() == 1 => {
             ringraft::kv::codec::encode_batch(batch.calls().collect::<Vec<_>>().into_iter())
         }
+        Ok(Command::Call(call)) if is_append(&call) => {
+            ringraft::kv::codec::encode_batch(std::iter::once(call))
+        }
         _ => command.to_vec(),
     }
+}
+
+/// Whether a call is an APPEND. Of the writes to keys without a deadline, it alone becomes a call at feature level 3.
+fn is_append(call: &redis::Call<'_>) -> bool {
+    redis::table::by_number(call.number).is_some_and(|row| row.name == "append")
 }
 
 /// A machine with its witness.
@@ -197,10 +205,10 @@ impl<S: App> App for Witnessed<S> {
         if applied != Ran::Done {
             return applied; // the engine repeats the entry, or drops this machine
         }
-        let hangs_on_time = matches!(
-            Command::decode(command),
-            Ok(Command::Time { .. } | Command::Shift { .. } | Command::Call(_))
-        );
+        let hangs_on_time = match Command::decode(command) {
+            Ok(Command::Call(call)) => !is_append(&call),
+            other => matches!(other, Ok(Command::Time { .. } | Command::Shift { .. })),
+        };
         let (asked, command, reply) = (hash_of(asked(command)), hash_of(command), &reply[start..]);
         LEDGER.with_borrow_mut(|ledger| {
             let first = ledger.applied.entry((self.group, entry.index)).or_insert_with(|| Entry {

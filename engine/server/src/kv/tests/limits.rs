@@ -225,7 +225,7 @@ fn with_collections(level: u16) -> FakeCluster {
         );
         last(&mut cluster, &lines);
     }
-    last(&mut cluster, "SETRANGE t 300000 x");
+    cluster.run(&[b"SET", b"t", &vec![b'x'; 300_000]]);
     cluster
 }
 
@@ -268,7 +268,7 @@ fn run_heavy(cluster: &mut FakeCluster, lines: &str) -> String {
             cluster.run(&[b"RESTORE", b"d", b"0", payload, b"REPLACE"])
         }
         "EVAL" => {
-            cluster.run(&[b"EVAL", b"for i = 1, 9 do redis.call('setrange', 'd' .. i, 90000, 'x') end", b"0"])
+            cluster.run(&[b"EVAL", b"for i = 1, 9 do redis.call('setrange', 'd' .. i, 60000, 'x') end", b"0"])
         }
         lines => return last(cluster, lines),
     };
