@@ -10,9 +10,8 @@ use crate::base::pack::{self, Pack, put_number};
 use crate::data::keyspace::Parts;
 use crate::data::types::StoredString;
 
-/// The reply if a stage is gone: it was not used for too long, or a database was emptied.
-pub const LOST: &[u8] =
-    b"-TRYAGAIN the pieces of this large request were dropped, as by a FLUSHDB; nothing was applied\r\n";
+/// The answer if a stage is gone: it was not used for too long, or a database was emptied. No script can give this reply.
+pub const LOST: &[u8] = b"|lost\r\n";
 
 /// An entry about a stage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

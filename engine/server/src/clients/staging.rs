@@ -1,6 +1,6 @@
 //! Clients whose request is larger than one entry, and travels through a [stage](redis::stages).
 
-use redis::stages::{STAGES, Staging, for_leader};
+use redis::stages::{LOST, STAGES, Staging, for_leader};
 use redis::{Asked, ClusterView, Gather, Plan, Way};
 use runtime::SocketId;
 
@@ -74,7 +74,7 @@ impl Connections {
             self.ask_for_step(index, step);
             return None;
         }
-        let is_unapplied = outcome == Outcome::Unknown && !staging.is_deciding();
+        let is_unapplied = answer == LOST || outcome == Outcome::Unknown && !staging.is_deciding();
         let (socket, suspended) = (client.socket, client.suspended.take());
         self.close_stage(socket, suspended);
         Some(if is_unapplied { Outcome::Busy } else { outcome })

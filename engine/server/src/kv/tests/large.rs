@@ -85,6 +85,15 @@ fn a_staged_transaction_takes_effect_at_its_last_step_and_leaves_nothing() {
 }
 
 #[test]
+fn no_reply_of_a_staged_script_has_it_run_again() {
+    let mut cluster = cluster(3, 32 << 20);
+    for script in ["return{err='lost'}", "return{ok='|lost'}", "return{ok='OK'}", "return(1)"] {
+        let mut staging = staged(&mut cluster, &format!("EVAL {script} 0"));
+        assert!(!staging.hear(&ask(&mut cluster, staging.step())), "{script}");
+    }
+}
+
+#[test]
 fn the_stage_of_a_dead_node_lapses() {
     let mut cluster = cluster(3, 32 << 20);
     let mut staging = staged(&mut cluster, "MSET a 1 b 2");
