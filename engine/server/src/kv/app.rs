@@ -138,6 +138,12 @@ impl App for Kv {
             // The client's node counts these by their replies.
             Ok(command @ Command::Get { .. }) if !in_task => return self.get_briefly(command, reply),
             Ok(command @ (Command::Get { .. } | Command::MGet { .. })) => self.read(command, reply),
+            Ok(command @ Command::GetRange { .. }) if !in_task => {
+                if self.get_briefly(command, reply) == Ran::NeedsTask {
+                    return Ran::NeedsTask;
+                }
+                self.count_lookup();
+            }
             Ok(command) => self.read_and_count(command, reply),
             Err(error) => refuse(*error, reply),
         }
@@ -237,7 +243,7 @@ impl Kv {
         self.tuning = tuning;
     }
 
-    /// Answers a GET outside of a task, unless that is refused or takes many parts.
+    /// Answers a GET or GETRANGE outside of a task, unless that is refused or takes many parts.
     #[inline]
     fn get_briefly(&self, get: &Command<'_>, reply: &mut Vec<u8>) -> Ran {
         let start = reply.len();

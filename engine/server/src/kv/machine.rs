@@ -172,9 +172,14 @@ impl Kv {
     pub(super) fn read_and_count(&self, command: &Command<'_>, out: &mut Vec<u8>) {
         self.last_found.set(None);
         self.read(command, out);
-        let is_read =
-            !matches!(command, Command::Watch { .. } | Command::Call(redis::Call { writes: true, .. }));
-        if let Some(is_found) = self.last_found.get().filter(|_| is_read && !self.store.drops_result()) {
+        if !matches!(command, Command::Watch { .. } | Command::Call(redis::Call { writes: true, .. })) {
+            self.count_lookup();
+        }
+    }
+
+    /// Counts the last key that a query has looked up.
+    pub(super) fn count_lookup(&self) {
+        if let Some(is_found) = self.last_found.get().filter(|_| !self.store.drops_result()) {
             let count = if is_found { &self.hits } else { &self.misses };
             count.set(count.get() + 1);
         }

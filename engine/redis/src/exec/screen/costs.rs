@@ -233,7 +233,11 @@ mod tests {
             let call = Call::writing(crate::Dialect::Redis8, 0, number, crate::List::slice(&args));
             !crate::entry::codec::may_take_long(&crate::Command::Call(call).to_vec())
         };
-        assert!(["hset", "zadd", "sadd", "lpush", "lpop", "zscore"].iter().all(|name| is_brief(name, 100)));
+        assert!(
+            ["hset", "zadd", "sadd", "lpush", "lpop", "zscore", "setrange"]
+                .iter()
+                .all(|name| is_brief(name, 100))
+        );
         let long = ["linsert", "bitcount", "sintercard", "lmpop", "hmget", "xadd", "flushall", "pfcount"];
         assert!(!long.iter().any(|name| is_brief(name, 100)) && !is_brief("hset", 2000));
     }
