@@ -77,17 +77,17 @@ fn a_small_node_takes_its_longest_requests_and_refuses_longer_ones() {
         start(Options { nodes: 1, groups: Some(1), places: vec![limited.place()], ..Options::default() });
     let (client, value) = (&mut connect(cluster.address(1)), noise().repeat(2));
     for key in [b"a", b"b", b"a", b"c"] {
-        call(client, &[b"SET", key, &value[..49 << 20]]);
+        call(client, &[b"SET", key, &value[..33 << 20]]);
         let Value::Bulk(payload) = call(client, &[b"DUMP", key]) else { panic!("no payload") };
         lines(client, "MULTI");
         call(client, &[b"RESTORE", b"copy", b"0", &payload, b"REPLACE"]);
         assert_eq!(
             lines(client, "STRLEN copy; EXEC").items().map(|replies| &replies[1]),
-            Some(&Value::Integer(49 << 20))
+            Some(&Value::Integer(33 << 20))
         );
     }
     let reply = client.call(&[b"SET", b"a", &value]).expect("a reply");
-    assert!(matches!(&reply, Value::Error(words) if words.contains("at most 50 MiB")), "{reply:?}");
+    assert!(matches!(&reply, Value::Error(words) if words.contains("at most 33 MiB")), "{reply:?}");
     lines(client, "SETBIT sparse 4294967295 1");
     super::users::refused(client, "GETDEL sparse", "ERR the result is longer than 50 MiB");
     super::users::refused(client, "BITOP NOT dense sparse", "OOM");

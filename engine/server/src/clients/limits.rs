@@ -93,9 +93,9 @@ impl ReplyLimits {
     }
 }
 
-/// The longest command or transaction of a node: as long as its longest reply, so that RESTORE takes what DUMP gives.
+/// The longest command or transaction of a node: a twelfth of its memory, because RESTORE holds four copies beside the store's half.
 pub(super) fn request_bytes_max(memory_bytes: u64, level: Level) -> usize {
-    budget::reply_bytes_max(memory_bytes, level).min(redis::REQUEST_BYTES_MAX)
+    budget::reply_bytes_max(memory_bytes / 3 * 2, level).min(redis::REQUEST_BYTES_MAX)
 }
 
 /// The parser's limits on a node.
