@@ -54,6 +54,7 @@ mod service;
 mod service_backups;
 mod snapshot_life;
 mod snapshot_tool;
+mod spanning;
 mod tidy;
 mod truth;
 mod typed_input;

@@ -23,8 +23,13 @@ pub fn setting(need: &str, variable: &str) -> Option<PathBuf> {
     path
 }
 
-/// Runs the programs of a kind in both languages, each language through another node.
+/// Runs the programs of a kind with one group and with many.
 fn run(kind: &str) {
+    [1, 16].into_iter().for_each(|groups| run_with(kind, groups));
+}
+
+/// Runs the programs of a kind in both languages, each language through another node.
+fn run_with(kind: &str, groups: u32) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("it/programs").join(kind);
     let python = setting("python-packages", "RINGRAFT_PYTHON")
         .map(|python| [python, "-B".into(), file.with_extension("py")]);
@@ -35,8 +40,8 @@ fn run(kind: &str) {
     }
     // Other tests may stall the disk for so long that a leader is replaced.
     let args = ["--deadline", "20s"].map(String::from).into();
-    let cluster =
-        Cluster::start(&Options { args, ..Options::default() }).unwrap_or_else(|error| panic!("{error}"));
+    let cluster = Cluster::start(&Options { args, groups: Some(groups), ..Options::default() })
+        .unwrap_or_else(|error| panic!("{error}"));
     cluster.wait_leaders(Duration::from_secs(20)).unwrap_or_else(|error| panic!("{error}"));
     for (words, id) in python.into_iter().chain(node).zip(2..) {
         let mut command = Command::new("timeout");
@@ -44,7 +49,10 @@ fn run(kind: &str) {
         let output = command.env("FREE_PORT", free_ports(1).to_string()).output().expect("timeout runs");
         let (text, errors) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success() && text.ends_with("all good\n"), "{words:?}: {text}\n{errors}");
+        assert!(
+            output.status.success() && text.ends_with("all good\n"),
+            "{words:?}, {groups} groups: {text}\n{errors}"
+        );
         print!("{text}");
     }
 }

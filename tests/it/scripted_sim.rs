@@ -9,7 +9,7 @@ use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
     clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts, redis_scripts,
-    scripts, stage_scripts, storage_scripts,
+    scripts, spanning_scripts, stage_scripts, storage_scripts,
 };
 use testkit::needs::size;
 
@@ -435,4 +435,14 @@ fn a_large_request_outlasts_its_leader() {
 #[test]
 fn a_large_request_outlasts_a_flush() {
     on_many_seeds(stage_scripts::a_large_request_outlasts_a_flush);
+}
+
+#[test]
+fn a_leader_that_dies_amid_pipelines_is_no_event() {
+    on_many_seeds(spanning_scripts::a_leader_that_dies_amid_pipelines_is_no_event);
+}
+
+#[test]
+fn a_dead_coordinator_leaves_all_or_nothing() {
+    on_many_seeds(spanning_scripts::a_dead_coordinator_leaves_all_or_nothing);
 }

@@ -109,7 +109,12 @@ fn watches_that_have_ended_take_no_room() {
 
 #[test]
 fn a_watch_that_is_refused_lets_no_transaction_through() {
-    let cluster = start(Options { nodes: 1, groups: Some(2), ..Options::default() });
+    let cluster = start(Options {
+        nodes: 1,
+        groups: Some(2),
+        redirect: testkit::process::Redirect::Moved,
+        ..Options::default()
+    });
     let client = &mut connect(cluster.address(1));
     for before in ["PING", "WATCH a"] {
         lines(client, before);

@@ -26,6 +26,7 @@ pub mod power;
 pub mod probes;
 pub mod released;
 pub mod soak;
+pub mod spanning;
 pub mod switch;
 pub mod types;
 pub mod workload;

@@ -58,6 +58,7 @@ pub fn body_of(messages: Vec<Message>, calls: &[u32], replies: &[u32]) -> Vec<u8
         sequence: 7,
         kind: 0,
         awaited: 0,
+        lane: 0,
         time_left_us: 9,
         bytes,
     };

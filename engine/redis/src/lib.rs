@@ -93,6 +93,12 @@ pub mod rdb {
     }
 }
 
+/// Transactions over several groups: their steps, and the keys that they borrow.
+pub mod spanning {
+    pub use crate::entry::{claim::*, step::*};
+    pub use crate::exec::{borrowing::*, deciding::Reach};
+}
+
 /// Requests that are larger than one entry: their entries, and the steps of the client's node.
 pub mod stages {
     pub use crate::{entry::stage::*, front::staging::*};

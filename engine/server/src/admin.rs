@@ -12,6 +12,8 @@ const fn row(name: &'static str, full_name: &'static str, arity: i8, front: redi
 
 const CHANGES: &str = "nondeterministic_output";
 
+pub(crate) const MOMENT: &str = "ringraft|moment";
+
 /// The commands beyond Redis's.
 pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
     .about("server", "7.0.0", "Commands beyond Redis")
@@ -33,6 +35,9 @@ pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::containe
         row("member", "ringraft|member", -3, operate)
             .hints("", CHANGES)
             .about("", "7.0.0", "Adds, removes and lists nodes: ADD NODE=IP:PORT, REMOVE NODE, LIST"),
+        row("moment", MOMENT, 2, moment)
+            .hints("", CHANGES)
+            .about("", "7.0.0", "Saves all groups of this node at one moment, for RINGRAFT FILES on this connection"),
         row("read", "ringraft|read", 5, operate)
             .hints("", CHANGES)
             .about("", "7.0.0", "Bytes of a file that RINGRAFT FILES named: FILE OFFSET BYTES"),
@@ -70,6 +75,15 @@ fn within<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         ask.session.db = chosen;
     }
     plan
+}
+
+/// RINGRAFT MOMENT. It names no entries where no transactions span the groups.
+fn moment<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    if ask.view.spans_groups() {
+        return Plan::TakeSnapshots;
+    }
+    net::resp::reply::array_header(ask.out, 0);
+    Plan::Done
 }
 
 fn operate<'a>(ask: Ask<'a, '_>) -> Plan<'a> {

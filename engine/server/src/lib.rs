@@ -9,5 +9,6 @@ mod clients;
 pub mod kv;
 pub mod saves;
 mod setup;
+mod transactions;
 
 pub use clients::protocol;

@@ -83,7 +83,7 @@ mod injected {
             met_by
                 .and_then(|(_, seed)| live(Some(mutant), *seed, 1).filter(|_| live(None, *seed, 1).is_none()))
         };
-        let from = if met_by.is_some_and(|(_, seed)| *seed >= TYPED_FROM) { TYPED_FROM } else { 0 };
+        let from = met_by.map_or(0, |(_, seed)| seed - seed % TYPED_FROM);
         played(mutant).or_else(met).or_else(|| live(Some(mutant), from, count))
     }
 

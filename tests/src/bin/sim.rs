@@ -11,7 +11,7 @@ use ringraft_tests::core_sim::run::{self, Failure, Plan};
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim;
 use ringraft_tests::node_sim::marks::{MARKS, Reached};
-use ringraft_tests::node_sim::run::TYPED_FROM;
+use ringraft_tests::node_sim::run::{SPANNING_FROM, TYPED_FROM};
 
 /// Thousands of lives with aligned buffers: the C library's heap grows by megabytes with each of them.
 #[global_allocator]
@@ -74,6 +74,9 @@ struct Node {
     /// Lives typed lives, with hashes, sets, lists, sorted sets and streams: seeds count from 1000000000.
     #[arg(long, conflicts_with = "seed")]
     types: bool,
+    /// Lives spanning lives, with transactions over several groups: seeds count from 2000000000.
+    #[arg(long, conflicts_with_all = ["seed", "types"])]
+    spanning: bool,
     /// Lives seed after seed until one fails, and says how fast.
     #[arg(long, conflicts_with = "seed")]
     forever: bool,
@@ -84,7 +87,7 @@ struct Node {
 
 impl Node {
     fn first_seed(&self) -> u64 {
-        self.lives.from + if self.types { TYPED_FROM } else { 0 }
+        self.lives.from + u64::from(self.types) * TYPED_FROM + u64::from(self.spanning) * SPANNING_FROM
     }
 }
 
@@ -248,7 +251,11 @@ fn many_clusters(node: &Node) -> bool {
     summary.failures.iter().for_each(show_cluster);
     let seconds = started.elapsed().as_secs_f64();
     println!("{:?} in {seconds:.1} s, {:.1} seeds/s", summary.counts, summary.passed as f64 / seconds);
-    let lives = if node.first_seed() < TYPED_FROM { Reached::BySeeds } else { Reached::ByTypedSeeds };
+    let lives = match node.first_seed() {
+        ..TYPED_FROM => Reached::BySeeds,
+        TYPED_FROM..SPANNING_FROM => Reached::ByTypedSeeds,
+        _ => Reached::BySpanningSeeds,
+    };
     let unreached = unreached(&summary.marks, lives);
     if node.marks {
         summary.marks.iter().for_each(|(mark, count)| println!("mark {mark}: {count}"));

@@ -3,6 +3,7 @@
 //!
 //! - [`linearizable`]: any mix of requests on a key, by search.
 //! - [`append_list`]: keys that are only appended to and read, in linear time.
+//! - [`serial`]: transactions over several such keys, by a graph.
 //! - [`typed`]: hashes, sets, lists, sorted sets and streams, by the same search.
 //! - [`witness`]: everything, where the order of the log is known.
 
@@ -10,6 +11,7 @@ pub mod append_list;
 pub mod linearizable;
 mod prepare;
 mod search;
+pub mod serial;
 mod table;
 pub mod typed;
 mod values;

@@ -54,6 +54,7 @@ impl World {
         }
         self.begin_clients();
         self.end_typed();
+        self.end_spanning();
         self.wait_for_rest("the last reads began");
         // States are compared as they are saved.
         for machine in running {
@@ -104,8 +105,11 @@ impl World {
             let errands: Vec<_> = self.operator.errands().collect();
             return Some(format!("the operator waits: {errands:?}, {directory:?}"));
         }
-        if !self.clients.are_idle() {
+        if !self.clients.are_idle() || !self.spanning.is_idle() {
             return Some("clients wait for answers".into());
+        }
+        if self.has_transactions() {
+            return Some("transactions go on".into());
         }
         if let Some(request) = self.typed.awaited() {
             return Some(format!("a client waits for the answer to {request}"));

@@ -248,6 +248,7 @@ pub fn builder(profile: &Profile, machine: usize, node: u16, dir: PathBuf) -> Bu
         .deadline(Duration::from_micros(profile.deadline_us))
         .lease_reads(profile.lease_reads)
         .redirect(profile.redirect)
+        .pipeline_order(profile.spanning_clients > 0)
 }
 
 /// Makes the machines of the groups.

@@ -7,6 +7,8 @@ pub enum Reached {
     BySeeds,
     /// Some typed life of such a run.
     ByTypedSeeds,
+    /// Some spanning life of such a run.
+    BySpanningSeeds,
     /// Not by it, and why not; by which test instead.
     Elsewhere(&'static str),
 }
@@ -95,6 +97,14 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("task.decided", Elsewhere("tests/it/long_work.rs: a long script")),
     ("task.flush_ended", Reached::ByTypedSeeds),
     ("task.replaced", Elsewhere("a snapshot must arrive during long work: few seeds have that")),
+    ("locks.parked", Reached::BySpanningSeeds),
+    ("locks.wounded", Reached::BySpanningSeeds),
+    ("locks.rebuilt", Reached::BySpanningSeeds),
+    ("locks.removal_bounded", Reached::BySpanningSeeds),
+    ("spans.taken_back", Reached::BySpanningSeeds),
+    ("commit.piece", Reached::BySpanningSeeds),
+    ("commit.recovered", Reached::BySpanningSeeds),
+    ("commit.aborted_by_recovery", Reached::BySpanningSeeds),
     ("waiting.enqueued", Reached::ByTypedSeeds),
     ("waiting.turn_lapsed", Reached::ByTypedSeeds),
     ("cache.filters_loaded", BySeeds),

@@ -40,6 +40,8 @@ pub mod run;
 pub mod script;
 pub mod scripts;
 mod sockets;
+mod spanning;
+pub mod spanning_scripts;
 pub mod stage_scripts;
 pub mod storage_scripts;
 mod told;

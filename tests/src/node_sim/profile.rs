@@ -147,6 +147,8 @@ pub struct Profile {
     pub program: Option<super::library::Program>,
     /// The types that the clients of a typed life use; none in other lives.
     pub types: Vec<Type>,
+    /// The clients of a spanning life. Other lives do not order pipelines, so that each write has an entry for its witness.
+    pub spanning_clients: usize,
 }
 
 /// A good solid-state disk.
@@ -312,6 +314,22 @@ impl Profile {
         profile
     }
 
+    /// Draws a spanning life. It is short, and has more of the faults that part the steps of a transaction.
+    #[must_use]
+    pub fn draw_spanning(random: &mut fastrand::Rng) -> Profile {
+        let mut profile =
+            Profile { types: Vec::new(), redirect: Redirect::Proxy, ..Profile::draw_typed(random) };
+        profile.spanning_clients = pick(random, &[3, 6]);
+        profile.groups = pick(random, &[2, 2, 3, 4, 8]);
+        profile.entry_bytes_max = pick(random, &[400, usize::MAX, usize::MAX]);
+        profile.life_us = pick(random, &[5_000_000, 8_000_000]);
+        profile.pace_us = pick(random, &[20_000, 60_000]);
+        profile.work_unit_us = profile.work_unit_us.min(20);
+        let Faults { kill, reset, transfer, .. } = &mut profile.faults;
+        [kill, reset, transfer].into_iter().for_each(|weight| *weight += 2 * fault(random, 10));
+        profile
+    }
+
     /// A calm cluster of so many nodes.
     #[must_use]
     pub fn plain(founders: u16) -> Profile {
@@ -356,6 +374,7 @@ impl Profile {
             program: None,
             entry_bytes_max: usize::MAX,
             types: Vec::new(),
+            spanning_clients: 0,
         }
     }
 }

@@ -14,6 +14,9 @@ use crate::core_sim::trace::Trace;
 /// Seeds from this one on make typed lives: their clients use hashes, sets, lists, sorted sets and streams.
 pub const TYPED_FROM: u64 = 1_000_000_000;
 
+/// Seeds from this one on make spanning lives: their clients send pipelines, transactions and scripts over several groups.
+pub const SPANNING_FROM: u64 = 2 * TYPED_FROM;
+
 /// Lives the life of one seed.
 ///
 /// # Errors
@@ -53,8 +56,11 @@ pub fn script(seed: u64, trace: &Trace, play: impl FnOnce(fastrand::Rng, Trace))
 fn live(seed: u64, trace: Trace) -> Counts {
     super::witnessed::forget();
     let mut random = fastrand::Rng::with_seed(seed);
-    let profile =
-        if seed < TYPED_FROM { Profile::draw(&mut random) } else { Profile::draw_typed(&mut random) };
+    let profile = match seed {
+        ..TYPED_FROM => Profile::draw(&mut random),
+        TYPED_FROM..SPANNING_FROM => Profile::draw_typed(&mut random),
+        _ => Profile::draw_spanning(&mut random),
+    };
     trace.say(|| format!("seed {seed}: {profile:?}"));
     live_as(World::new(random, profile, trace))
 }
@@ -64,6 +70,7 @@ pub(super) fn live_as(mut world: World) -> Counts {
     world.begin();
     world.begin_clients();
     world.begin_typed();
+    world.begin_spanning();
     if world.profile.is_embedded {
         world.begin_embedder();
     }

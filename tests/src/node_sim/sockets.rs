@@ -7,6 +7,7 @@ use runtime::{Part, SocketId};
 
 use super::machine::{Process, client_address};
 use super::net::{Connection, End, Packet, Party, Reading};
+use super::spanning::Spanning;
 use super::world::{Happening, World};
 
 /// A packet that meets a cut link is sent again after this long.
@@ -265,9 +266,10 @@ impl World {
         match end.party {
             Party::Client(number) if number == self.clients.count() => self.operator_hears(connection, side),
             Party::Client(number) if self.is_caller(number) => self.caller_hears(connection, side),
-            Party::Client(number) => match self.typed_client(number) {
-                Some(at) => self.typed_hears(at, connection, side),
-                None => self.client_hears(number, connection, side),
+            Party::Client(number) => match (self.typed_client(number), Spanning::client(number)) {
+                (Some(at), _) => self.typed_hears(at, connection, side),
+                (_, Some(at)) => self.spanning_hears(at, connection, side),
+                _ => self.client_hears(number, connection, side),
             },
             Party::Shard { machine, shard } => {
                 let mut inputs = Vec::new();

@@ -111,7 +111,7 @@ impl World {
 
     /// Which typed client connects as client `number`, if one does.
     pub fn typed_client(&self, number: usize) -> Option<usize> {
-        number.checked_sub(self.caller_number() + 1)
+        number.checked_sub(self.caller_number() + 1).filter(|at| *at < CLIENTS)
     }
 
     fn plan_typed(&mut self, at: usize, after_us: u64) {

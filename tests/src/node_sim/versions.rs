@@ -61,6 +61,10 @@ impl<S> Versioned<S> {
 /// The methods of [`App`] that a wrapper passes on to its machine unchanged.
 macro_rules! passes_on_app {
     () => {
+        fn locks(&self) -> Option<&dyn app::Locks> {
+            self.machine.locks()
+        }
+
         fn prepare(&self, command: &[u8], intake: app::Intake) -> app::Verdict {
             self.machine.prepare(command, intake)
         }

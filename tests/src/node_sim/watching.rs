@@ -94,6 +94,7 @@ impl World {
             return self.check_replicas();
         }
         self.typed.check();
+        self.spanning.check();
         let (operations, durable) = self.clients.take_recorded();
         // A script has no clients that record: its operator writes what the witness could not place.
         if self.profile.clients > 0 {

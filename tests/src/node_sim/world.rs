@@ -18,6 +18,7 @@ use super::moves::Sites;
 use super::net::{Connection, Packet};
 use super::operator::Operator;
 use super::profile::Profile;
+use super::spanning::Spanning;
 use super::typed::Typed;
 use super::weather::Weather;
 use crate::core_sim::trace::Trace;
@@ -50,6 +51,8 @@ pub enum Happening {
     Client(usize),
     /// A client of a typed life goes on.
     Typed(usize),
+    /// A client of a spanning life goes on.
+    Spanning(usize),
     /// The program that embeds the nodes goes on.
     Embedder,
     /// The operator goes on.
@@ -160,6 +163,8 @@ pub struct World {
     pub clients: Clients,
     /// The clients of a typed life.
     pub typed: Typed,
+    /// The clients of a spanning life.
+    pub spanning: Spanning,
     /// The program that embeds the nodes, in lives without clients.
     pub embedder: Embedder,
     /// Who adds and removes nodes.
@@ -204,6 +209,7 @@ impl World {
             weather: Weather::new(&profile),
             clients: Clients::new(&profile),
             typed: Typed::new(&profile, random.get_seed()),
+            spanning: Spanning::new(&profile, random.get_seed()),
             embedder: Embedder::default(),
             operator: Operator::default(),
             backups: Backups::default(),
@@ -265,6 +271,7 @@ impl World {
             }
             Happening::Client(number) => self.client_goes_on(number),
             Happening::Typed(at) => self.typed_goes_on(at),
+            Happening::Spanning(at) => self.spanning_goes_on(at),
             Happening::Embedder => self.embedder_goes_on(),
             Happening::Operator => self.operator_goes_on(),
             Happening::Backup => self.backup_goes_on(),

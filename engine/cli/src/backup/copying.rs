@@ -160,7 +160,7 @@ fn files(reply: Reply<'_>) -> Option<(u64, u64, Vec<File>)> {
     Some((index, term, files.map(file).collect::<Option<_>>()?))
 }
 
-fn number(reply: Reply<'_>) -> Option<u64> {
+pub(super) fn number(reply: Reply<'_>) -> Option<u64> {
     let Reply::Integer(number) = reply else { return None };
     u64::try_from(number).ok()
 }

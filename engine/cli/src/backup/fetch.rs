@@ -17,7 +17,7 @@ use tool::connection::client::{Client, ClientError};
 use tool::terminal::exit::{Exit, Failure};
 
 /// A node answers at once, unless its disk or its core is very busy.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the node is asked whether it still leads. Only a leader is sure to save its log to the end.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait while the leader refuses because other backups are running.
@@ -52,6 +52,26 @@ pub(super) fn fetch(
     amount: &Amount,
 ) -> Result<Group, FetchError> {
     let mut client = Client::connect(leader.address, ANSWER_TIMEOUT)?;
+    let (group, arriving) =
+        copy(&mut client, group, leader, out, (patience, &|| still_leads(group, leader)), amount)?;
+    // The leader keeps the files only while they are read, so all are copied before any is synced.
+    drop(client);
+    arriving.map_or(Ok(()), |arriving| arriving.keep(&group, leader.node))?;
+    Ok(group)
+}
+
+/// How long a save may take, and the check that it can still come.
+type Patience<'p> = (Duration, &'p dyn Fn() -> Result<(), FetchError>);
+
+/// Copies the files of a group's checkpoint at or behind `leader.last`, without a sync.
+pub(super) fn copy(
+    client: &mut Client,
+    group: u32,
+    leader: &Leader,
+    out: &Path,
+    patience: Patience<'_>,
+    amount: &Amount,
+) -> Result<(Group, Option<Arriving>), FetchError> {
     let mut copy = GroupCopy::new(group, leader.slots.clone(), leader.last, READ_BYTES_MAX);
     let mut waits = Waits { begun: Instant::now(), looked: Instant::now(), busy_since: None };
     let mut arriving: Option<Arriving> = None;
@@ -78,11 +98,7 @@ pub(super) fn fetch(
         }
         waits.before(next, group, leader, patience)?;
     }
-    // The leader keeps the files only while they are read, so all are copied before any is synced.
-    drop(client);
-    let group = copy.into_group();
-    arriving.map_or(Ok(()), |arriving| arriving.keep(&group, leader.node))?;
-    Ok(group)
+    Ok((copy.into_group(), arriving))
 }
 
 /// How long the leader has been waited for.
@@ -99,7 +115,7 @@ impl Waits {
         next: Next,
         group: u32,
         leader: &Leader,
-        patience: Duration,
+        (patience, can_come): Patience<'_>,
     ) -> Result<(), FetchError> {
         match next {
             Next::Now => {
@@ -112,7 +128,7 @@ impl Waits {
             }
             Next::Saving if self.looked.elapsed() >= LOOK_INTERVAL => {
                 self.looked = Instant::now();
-                still_leads(group, leader)?;
+                can_come()?;
             }
             Next::Saving => {}
             Next::Busy => {

@@ -76,6 +76,15 @@ impl Look {
         self.nodes.values().map(|(address, _)| *address).collect()
     }
 
+    /// Those nodes with their addresses, the one that leads most groups first.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (u16, SocketAddr)> {
+        let mut all: Vec<_> = self.nodes.iter().collect();
+        all.sort_by_key(|(_, (_, status))| {
+            std::cmp::Reverse(status.groups.iter().filter(|group| group.role == Role::Leader).count())
+        });
+        all.into_iter().map(|(node, (address, _))| (*node, *address))
+    }
+
     /// The groups that hold keys.
     pub fn groups(&self) -> Vec<u32> {
         let all = self.nodes.values().flat_map(|(_, status)| &status.groups).map(|group| group.id);

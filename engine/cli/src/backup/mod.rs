@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub mod copying;
 pub mod fetch;
 pub mod leaders;
+mod moment;
 pub(crate) mod setup;
 
 use std::fs;
@@ -63,7 +64,7 @@ struct Summary<'a> {
 }
 
 /// Runs `ringraft backup`. Each group's state is one that existed, and holds every write that was acknowledged before the
-/// backup began; groups are copied one after the other, so that they are not of the same moment.
+/// backup began. Where transactions span the groups, all are of one moment.
 ///
 /// # Errors
 /// [`Exit::Usage`]: the directory is not empty, or the name means no directory. [`Exit::Unavailable`]: no node answers,
@@ -95,11 +96,12 @@ pub(crate) fn take(targets: &[SocketAddr], out: &Path, wait: Duration) -> Result
     let cluster = look.cluster().ok_or_else(|| Failure::unavailable("the cluster has not formed yet"))?;
     prepare(out)?;
     let amount = Amount::new("copied");
-    let mut groups = Vec::new();
-    for group in look.groups() {
-        let leader = look.leader(group).ok();
-        groups.push(back_up(group, leader, targets, &cluster, out, wait, &amount)?);
-    }
+    let from_leader = |group| back_up(group, look.leader(group).ok(), targets, &cluster, out, wait, &amount);
+    let is_redis = status::machine(&look.addresses())?.is_none();
+    let groups = match if is_redis { moment::back_up(&look, out, wait, &amount)? } else { None } {
+        Some(groups) => groups,
+        None => look.groups().into_iter().map(from_leader).collect::<Result<_, _>>()?,
+    };
     amount.clear();
     // It is asked last, as the version may have risen meanwhile.
     let machine = status::machine(&look.addresses())?;
@@ -179,11 +181,17 @@ fn back_up(
         {
             amount.say(&format!("group {group} stays with node {}: {:#}", leader.node, failure.error));
         }
-        let begun = Group { id: group, slots: Vec::new(), index: 0, term: 0, files: Vec::new() }.dir(out);
-        match fs::remove_dir_all(&begun) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error, &begun)),
-            _ => attempt += 1,
-        }
+        remove_begun(group, out)?;
+        attempt += 1;
+    }
+}
+
+/// Removes what a failed attempt has copied of a group.
+fn remove_begun(group: u32, out: &Path) -> Result<(), Failure> {
+    let begun = Group { id: group, slots: Vec::new(), index: 0, term: 0, files: Vec::new() }.dir(out);
+    match fs::remove_dir_all(&begun) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed(error, &begun)),
+        _ => Ok(()),
     }
 }
 

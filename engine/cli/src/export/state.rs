@@ -1,4 +1,4 @@
-//! The state that is exported: a backup, in which each group is of one moment.
+//! The state that is exported: a backup.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -38,10 +38,11 @@ impl State {
 
     /// Opens a backup or a stopped node, and checks all of it.
     pub(super) fn open(dir: &Path) -> Result<State, Failure> {
-        let source = Source::open(dir)?;
+        let mut source = Source::open(dir)?;
         if let Some(machine) = &source.machine {
             return Err(Failure::usage(format!("there are no keys of Redis: the cluster runs {machine}")));
         }
+        server::saves::finish_transactions(&mut source)?;
         source.notes.iter().for_each(|note| eprintln!("ringraft: {note}"));
         let checked = Amount::new("checked");
         let content = source::verify(&source, &checked)?;

@@ -123,10 +123,11 @@ pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
 fn run_part(args: &RestoreArgs, only: Option<Part>) -> Result<(), Failure> {
     let begun = Instant::now();
     let (dir, _unpacked) = archive::directory_of(&args.from)?;
-    let source = Source::open(&dir)?;
+    let mut source = Source::open(&dir)?;
     if source.machine.is_some() {
         return directory::restore(source, args, None);
     }
+    server::saves::finish_transactions(&mut source)?;
     let (has_data, has_setup) = (only != Some(Part::Setup), only != Some(Part::Data));
     let saved = if has_setup { setup::read(&dir)? } else { None };
     if has_setup && saved.is_none() {

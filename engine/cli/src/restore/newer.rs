@@ -1,5 +1,6 @@
 //! Applies what the log of a stopped node holds behind its snapshots.
 
+use redis::spanning::Step;
 use std::collections::HashSet;
 
 use raft::EntryKind;
@@ -24,6 +25,7 @@ impl Newer {
     pub(super) fn of(group: &SourceGroup) -> Result<Option<Newer>, Failure> {
         let mut newer = Newer { kv: Kv::new(0..SLOT_COUNT), changed: HashSet::new(), changes_all: false };
         each_command(group, |command| {
+            let Ok(command) = command else { return newer.changes_all = true };
             let mut names_keys = false;
             command.for_each_written(|db, key, _removes| {
                 names_keys = true;
@@ -63,7 +65,10 @@ impl Newer {
         let mut reply = Vec::new();
         each_command(group, |command| {
             reply.clear();
-            self.kv.execute(command, &mut reply);
+            match command {
+                Ok(command) => self.kv.execute(command, &mut reply),
+                Err(step) => _ = self.kv.run_step(step, &mut reply),
+            }
         })?;
         self.kv.forget_checkpoint(); // else the image has only what the log has changed
         let (mut image, mut entries) = (self.kv.begin_flush(), Entries::new());
@@ -79,10 +84,18 @@ fn uses_unnamed_keys(call: &redis::Call<'_>) -> bool {
         .is_none_or(|row| matches!(row.name, "sort" | "flushall" | "flushdb" | "swapdb"))
 }
 
-fn each_command(group: &SourceGroup, mut each: impl FnMut(&Command<'_>)) -> Result<(), Failure> {
+/// Hands out each entry behind the files: a command, or else the step of a transaction.
+fn each_command(
+    group: &SourceGroup,
+    mut each: impl FnMut(Result<&Command<'_>, &Step<'_>>),
+) -> Result<(), Failure> {
     for record in &group.log {
         for EntryView { id, kind, command } in entries(record)? {
             if kind != EntryKind::Command {
+                continue;
+            }
+            if let Some(step) = Step::decode(&command) {
+                each(Err(&step));
                 continue;
             }
             let command = Command::decode(&command).map_err(|error| {
@@ -91,8 +104,9 @@ fn each_command(group: &SourceGroup, mut each: impl FnMut(&Command<'_>)) -> Resu
                     group.id
                 ))
             })?;
-            each(&command);
+            each(Ok(&command));
         }
     }
+    group.due.iter().filter_map(|bytes| Step::decode(bytes)).for_each(|step| each(Err(&step)));
     Ok(())
 }

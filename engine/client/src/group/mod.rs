@@ -127,9 +127,10 @@ fn check_size(bytes: usize, spare: usize) -> Result<(), ProposeError> {
 fn propose_result(answer: Option<CallAnswer>) -> Result<Vec<u8>, ProposeError> {
     match answer {
         Some((Outcome::Done, bytes)) => Ok(bytes),
-        Some((Outcome::NotLeader | Outcome::Refused | Outcome::Stopping | Outcome::TooLong, _)) => {
-            Err(ProposeError::Unavailable)
-        }
+        Some((
+            Outcome::NotLeader | Outcome::Refused | Outcome::Stopping | Outcome::TooLong | Outcome::Spans,
+            _,
+        )) => Err(ProposeError::Unavailable),
         Some((Outcome::Busy, _)) => Err(ProposeError::Overloaded),
         Some((Outcome::Unknown | Outcome::Failed, _)) => Err(ProposeError::Unknown),
         Some((Outcome::NoSpace, _)) => Err(ProposeError::NoSpace),

@@ -339,6 +339,13 @@ impl Builder {
         self
     }
 
+    /// Whether the commands of a Redis client's pipeline take effect in their order across groups: `--pipeline-order`.
+    #[must_use]
+    pub fn pipeline_order(mut self, is_kept: bool) -> Builder {
+        self.config.options.pipeline_order = Some(is_kept);
+        self
+    }
+
     /// The groups are machines of this type.
     #[doc(hidden)]
     #[must_use]

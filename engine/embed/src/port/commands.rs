@@ -155,6 +155,7 @@ impl Asking {
             Operation::Files(ask) => {
                 client.operation = Some(pass_on);
                 let request = FilesRequest {
+                    moment: None,
                     ask,
                     client: Some((self.shard, client.socket)),
                     reply_to,

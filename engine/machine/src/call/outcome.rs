@@ -26,6 +26,8 @@ pub enum Outcome {
     Stopping = 9,
     /// A speculative read has a long answer, or follows one that has. Its connection repeats it.
     TooLong = 10,
+    /// Surely not applied: it needs keys of other groups, or follows such a request. Its connection takes it back.
+    Spans = 11,
 }
 
 impl Outcome {
@@ -50,6 +52,7 @@ impl Outcome {
             6 => Outcome::Stopped,
             7 => Outcome::Failed,
             10 => Outcome::TooLong,
+            11 => Outcome::Spans,
             _ => Outcome::Unknown,
         }
     }

@@ -6,6 +6,7 @@
 //! | when | the replica calls |
 //! |---|---|
 //! | it is made, opened, or stops at an entry | [`App::share_versions`], [`App::objection`] |
+//! | a leader takes any request | [`App::locks`] |
 //! | a leader takes a write | [`App::prepare`], [`App::stamp`] |
 //! | a leader takes a script, or time has passed | [`App::rehearses`], [`App::decide`] |
 //! | entries are committed, or reads confirmed | [`App::tune`], [`App::look_ahead`], [`App::apply`], [`App::query`] |
@@ -15,6 +16,7 @@
 //!
 //! The engine's own machines implement these methods. A program's machine reaches them through an adapter.
 
+mod locks;
 mod setup;
 mod storage;
 mod versions;
@@ -27,6 +29,7 @@ use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
 
 use crate::base::level::Level;
 
+pub use locks::{Arrival, LockCounts, Locks, Obstacle, Passage};
 pub use setup::{Admission, Setup, SharedSetup, Valid};
 pub use storage::{HEAD_KEY, Head, Storage, Stored};
 pub use versions::SharedVersions;
@@ -45,6 +48,11 @@ pub trait App: Storage + 'static {
 
     /// Why this program cannot go on from the present state, if it knows.
     fn objection(&self) -> Option<String> {
+        None
+    }
+
+    /// Its locks, if transactions can span its group and others.
+    fn locks(&self) -> Option<&dyn Locks> {
         None
     }
 
@@ -191,13 +199,15 @@ impl Verdict {
 /// What a leader has to decide.
 pub enum Matter<'m, 'c> {
     /// Commands whose effect only a leader can find out, each as if those before it were applied. The whole log is
-    /// applied. The first is always decided, and later ones may be left for the next call. A
+    /// applied. The first is decided unless it meets an [`Obstacle`], and later ones may be left for the next call. A
     /// [plain write](App::rehearses) among them is appended as it is, whatever its result says.
     Commands {
         /// Their bytes.
         commands: &'m mut dyn Iterator<Item = &'c [u8]>,
         /// Some come from the clients of other nodes, which the [events](App::take_events) of this replica do not reach.
         are_passed_on: bool,
+        /// Their clients can take back a script that needs other groups.
+        may_span: bool,
         /// The leader's term.
         term: Term,
         /// The count of this replica's decisions that were proposed. The others were dropped.

@@ -47,6 +47,8 @@ pub struct SourceGroup {
     pub files: Vec<(PathBuf, FileReference)>,
     /// The records of a node's log that are newer than the files.
     pub log: Vec<RecordView>,
+    /// The commands that a running cluster would add to that log, as a reader of the source has worked them out.
+    pub due: Vec<Vec<u8>>,
 }
 
 fn damaged(problem: impl ToString) -> BackupError {
@@ -105,7 +107,15 @@ impl Source {
         for group in catalog.groups {
             let (dir, entry) = (group.dir(dir), group.entry());
             let files = in_dir(&dir, group.references().map_err(damaged)?);
-            groups.push(SourceGroup { id: group.id, slots: group.slots, entry, dir, files, log: Vec::new() });
+            groups.push(SourceGroup {
+                id: group.id,
+                slots: group.slots,
+                entry,
+                dir,
+                files,
+                log: Vec::new(),
+                due: Vec::new(),
+            });
         }
         let (name, group_count) =
             ("backup of cluster".to_owned(), groups.iter().map(|group| group.id).max().unwrap_or(0));
@@ -147,6 +157,7 @@ impl Source {
                     files: in_dir(&dir, manifest.map(|manifest| manifest.runs).unwrap_or_default()),
                     dir,
                     log: log.entries_behind(known.group, known.snapshot_id.index),
+                    due: Vec::new(),
                 });
             }
         }

@@ -51,6 +51,8 @@ pub(crate) struct Call {
     /// What is left of its deadline, in microseconds.
     pub(crate) time_left_us: u32,
     pub(crate) bytes: u32,
+    /// Its [`crate::request::Lane`]. Older releases have padding here too.
+    pub(crate) lane: u16,
 }
 
 /// The answer to a [`Call`].

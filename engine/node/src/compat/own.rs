@@ -58,7 +58,13 @@ impl<A: App> StateMachine for A {
         App::decide(
             self,
             unix_ms,
-            Matter::Commands { commands, are_passed_on: false, term: raft::Term(0), proposed: 0 },
+            Matter::Commands {
+                commands,
+                are_passed_on: false,
+                may_span: false,
+                term: raft::Term(0),
+                proposed: 0,
+            },
         )
     }
 

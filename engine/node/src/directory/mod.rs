@@ -66,6 +66,8 @@ pub struct Directory {
     dead: AtomicBool,
     /// Held during a backup from within the process, because the shards keep files for only one.
     pub(crate) backing_up: std::sync::Mutex<()>,
+    /// When any backup last asked for files.
+    pub(crate) backup_asked_us: AtomicU64,
 }
 
 impl Directory {
@@ -91,6 +93,7 @@ impl Directory {
             clients_max: AtomicU64::new(u64::MAX),
             dead: AtomicBool::new(false),
             backing_up: Default::default(),
+            backup_asked_us: AtomicU64::new(0),
             address_book,
             access,
         }

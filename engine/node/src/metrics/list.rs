@@ -85,6 +85,19 @@ metrics! {
         groups_over_share: Gauge, "groups that are above their even share of `maxmemory` and have keys to evict";
         dataset_bytes: Gauge, "what all keys would take in memory: what `maxmemory` limits";
     }
+    "Transactions over groups"
+    "A node coordinates the transactions of its own clients, and has the locks of the groups that it leads." {
+        transactions_total: Counter, "transactions that this node has coordinated to their end; one carries many requests";
+        transaction_requests_total: Counter, "the requests that they carried";
+        transaction_retries_total: Counter, "transactions that began anew, because an older one or a new leader had ended their locks";
+        transactions_recovered_total: Counter, "transactions that this node has ended in the place of their coordinator";
+        open_transactions: Gauge, "transactions that it coordinates or recovers now";
+        transaction_parts: Gauge, "transactions that hold locks or are remembered, once for each group";
+        locked_keys: Gauge, "keys that are locked; the lock of a whole group counts as one";
+        stuck_keys: Gauge, "those of them that have waited 1.5 s for the outcome of their transaction: another of its groups has no quorum";
+        parked_requests: Gauge, "requests that wait for a lock";
+        lock_waits_total: Counter, "how often a request has had to wait for one";
+    }
     "Times"
     "Each with a count, the sum of all in microseconds, and the times that half of them and 99 of 100 were within, up to the next power of two. `/metrics` has them as histograms." {
         commit: Times, "a write, from when its leader's node received it until it was committed and applied there: what its client waits for, less the way";

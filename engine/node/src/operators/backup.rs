@@ -6,6 +6,7 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant, SystemTime};
 
 use machine::call::Outcome;
+use net::resp::{Reply, read_reply};
 use net::slot::SlotMap;
 use raft::{GroupId, Index};
 use snapshot::Manifest;
@@ -22,7 +23,7 @@ use crate::observe::status::EngineStatus;
 use crate::request::Kind;
 use crate::request::calls::Call;
 use crate::request::control::{FENCE_REQUEST, fence_in_answer};
-use crate::request::files::FilesAnswer;
+use crate::request::files::{FilesAnswer, MOMENT_QUESTION};
 
 /// How long a group may be without a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -46,10 +47,20 @@ impl Backup<'_> {
         let slots = SlotMap::new(
             u16::try_from(directory.placement.groups).expect("the data directory bounds the groups"),
         );
-        let groups = slots
-            .all()
-            .map(|group| self.copy(&self.checkpoint(group)?, slots, out))
-            .collect::<Result<_, _>>()?;
+        let (mut moment, mut copied) = (self.moment()?.into_iter(), Vec::new());
+        for group in slots.all() {
+            let manifest =
+                moment.next().map_or_else(|| self.checkpoint(group), |index| self.frozen(group, index))?;
+            copied.push((self.copy(&manifest, slots, out)?, manifest));
+        }
+        // The shards keep the files only while they are read, so all are copied before any is synced.
+        for (listed, manifest) in &copied {
+            let dir = listed.dir(out);
+            let mut paths = manifest.runs.iter().map(|run| (dir.join(run.name.file_name()), run));
+            paths.try_for_each(|(path, run)| sync(&path).and_then(|()| verify_file(&path, run)))?;
+            sync(&dir)?;
+        }
+        let groups = copied.into_iter().map(|(listed, _)| listed).collect();
         for of in EngineStatus::of(directory).groups.iter().filter(|of| of.differs_at.is_some()) {
             tracing::warn!(group = %of.group, "the backup is of a replica that differs from its leader");
         }
@@ -103,6 +114,35 @@ impl Backup<'_> {
         FilesAnswer::decode(asked.wait().ok_or(BackupError::Dead)?.1).map_err(BackupError::Disk)
     }
 
+    /// Has all groups saved at one moment, and returns the entry of each. None, if no transactions span them.
+    fn moment(&self) -> Result<Vec<Index>, BackupError> {
+        self.repeat(SAVE_WAIT, "this node has not saved its groups at one moment", || {
+            let answer = self.ask(GroupId(0), (Kind::Node, MOMENT_QUESTION.into()))?.unwrap_or_default();
+            let index = |reply| {
+                if let Reply::Integer(index) = reply { Some(Index(index.cast_unsigned())) } else { None }
+            };
+            match read_reply(&answer) {
+                Ok(Some((Reply::Array(indexes), _))) => Ok(indexes.into_iter().map(index).collect()),
+                _ if answer.is_empty() => Ok(Some(Vec::new())),
+                _ if answer.starts_with(b"-TRYAGAIN") => Ok(None),
+                _ => Err(BackupError::Unavailable(
+                    String::from_utf8_lossy(answer[1..].trim_ascii()).into_owned(),
+                )),
+            }
+        })
+    }
+
+    fn list(&self, group: GroupId) -> Result<Option<Manifest>, BackupError> {
+        Ok(self.ask_files(FilesAsk::List(group))?.and_then(|bytes| Manifest::decode(&bytes).ok()))
+    }
+
+    /// Waits for a group's checkpoint of that moment.
+    fn frozen(&self, group: GroupId, index: Index) -> Result<Manifest, BackupError> {
+        let what = format!("this node has not saved group {group}");
+        let manifest = self.repeat(SAVE_WAIT, &what, || self.list(group))?;
+        (manifest.id.index == index).then_some(manifest).ok_or(BackupError::Unavailable(what))
+    }
+
     /// The end of the leader's log. The reads before it show that this node is not cut off with a deposed leader.
     fn last_entry(&self, group: GroupId) -> Result<Index, BackupError> {
         self.repeat(LEADER_WAIT, &format!("group {group} has no leader of this release"), || {
@@ -117,9 +157,7 @@ impl Backup<'_> {
     fn checkpoint(&self, group: GroupId) -> Result<Manifest, BackupError> {
         let mut last = Index(u64::MAX);
         self.repeat(SAVE_WAIT, &format!("this node has not saved group {group}"), || {
-            let listed =
-                self.ask_files(FilesAsk::List(group))?.and_then(|bytes| Manifest::decode(&bytes).ok());
-            let listed = listed.filter(|manifest| manifest.id.index >= last);
+            let listed = self.list(group)?.filter(|manifest| manifest.id.index >= last);
             if self.directory.groups.get(group).is_none_or(|facts| facts.applied < last) {
                 last = last.min(self.last_entry(group)?); // the log of a new leader may be shorter
             } else if listed.is_none() {
@@ -143,8 +181,8 @@ impl Backup<'_> {
         let listed = catalog::Group { id: group.0, slots, index: id.index.0, term: id.term.0, files };
         let dir = listed.dir(out);
         create_dir(&dir).map_err(disk_failed(&dir))?;
-        let paths = || runs.iter().map(|run| (dir.join(run.name.file_name()), run));
-        for (path, run) in paths() {
+        for run in runs {
+            let path = dir.join(run.name.file_name());
             let mut file = create_file(&path).map_err(disk_failed(&path))?;
             for offset in (0..run.bytes).step_by(READ_BYTES_MAX as usize) {
                 let read =
@@ -153,8 +191,6 @@ impl Backup<'_> {
                     .map_err(disk_failed(&path))?;
             }
         }
-        // The shard keeps the files only while they are read, so all are copied before any is synced.
-        paths().try_for_each(|(path, run)| sync(&path).and_then(|()| verify_file(&path, run)))?;
-        sync(&dir).map(|()| listed)
+        Ok(listed)
     }
 }

@@ -80,7 +80,7 @@ pub(super) fn version_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
 /// Writes a shard's answer as the reply to FILES, READ or SNAPSHOT.
 pub fn files_in_words(answer: FilesAnswer<'_>, out: &mut Vec<u8>) {
     let error = match answer {
-        FilesAnswer::Requested => return reply::ok(out),
+        FilesAnswer::Requested | FilesAnswer::Frozen(_) => return reply::ok(out),
         FilesAnswer::Listed(manifest) => return write_manifest(manifest, out),
         FilesAnswer::Read(bytes) => return reply::bulk(out, bytes),
         FilesAnswer::NoCheckpoint(group) => {

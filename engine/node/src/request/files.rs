@@ -1,6 +1,6 @@
 //! What a backup asks about the files of a group, and the answers.
 
-use raft::GroupId;
+use raft::{GroupId, Index};
 use runtime::SocketId;
 use snapshot::transfer::FilesAsk;
 use snapshot::{Manifest, SnapshotName};
@@ -8,13 +8,27 @@ use snapshot::{Manifest, SnapshotName};
 use super::ReplyTo;
 
 /// A client: the shard that serves it, and its connection there. `None`: the library.
-pub(crate) type ClientId = Option<(u16, SocketId)>;
+pub type ClientId = Option<(u16, SocketId)>;
+
+/// What the library asks its node's front for a backup of one *moment*. The answer is the reply of RINGRAFT MOMENT.
+pub const MOMENT_QUESTION: &[u8] = b"moment";
+
+/// A step by which a front has all groups of its node saved at one moment. It is repeated until it is [done](FilesAnswer::Frozen).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MomentStep {
+    /// The shard begins no flush for a while, so that the group can begin one at once.
+    Pause,
+    /// The group begins a flush once it has applied this entry. The next list of its files, for the same client, is of that flush.
+    Freeze(Index),
+}
 
 /// A client's request about the files of a group.
 #[derive(Clone, Copy)]
 pub struct FilesRequest {
     /// What it asks.
     pub ask: FilesAsk,
+    /// What it asks of that group instead.
+    pub moment: Option<MomentStep>,
     /// The client, for which files are kept.
     pub client: ClientId,
     /// Where the answer goes.
@@ -25,9 +39,10 @@ pub struct FilesRequest {
 
 impl FilesRequest {
     /// A request whose answer [`FilesAnswer::decode`] reads.
-    pub(crate) fn of_library(ask: FilesAsk, reply_to: ReplyTo) -> FilesRequest {
+    pub fn of_library(ask: FilesAsk, reply_to: ReplyTo) -> FilesRequest {
         let encode = |answer: FilesAnswer<'_>, out: &mut Vec<u8>| match answer {
             FilesAnswer::Listed(manifest) => out.extend(manifest.encode().into_iter().chain([BYTES])),
+            FilesAnswer::Frozen(index) => out.extend(index.0.to_le_bytes().into_iter().chain([BYTES])),
             FilesAnswer::Read(bytes) => out.extend(bytes.iter().chain(&[BYTES])),
             FilesAnswer::Requested | FilesAnswer::NoCheckpoint(_) | FilesAnswer::Later(_) => {}
             FilesAnswer::Failed(reason) => out.extend(reason.bytes()),
@@ -35,7 +50,7 @@ impl FilesRequest {
                 out.extend(format!("{} is kept no longer", name.file_name()).bytes())
             }
         };
-        FilesRequest { ask, client: None, reply_to, encode }
+        FilesRequest { ask, moment: None, client: None, reply_to, encode }
     }
 }
 
@@ -60,6 +75,8 @@ impl FilesAnswer<'_> {
 pub enum FilesAnswer<'a> {
     /// A checkpoint will be taken.
     Requested,
+    /// A step of a moment is done, and the group has applied this entry.
+    Frozen(Index),
     /// The files of the group's checkpoint, which are kept now.
     Listed(&'a Manifest),
     /// Bytes of a file.

@@ -4,6 +4,7 @@ pub mod calls;
 pub mod control;
 pub mod files;
 pub(crate) mod handover;
+pub(crate) mod lane;
 pub(crate) mod origin;
 
 use std::time::Duration;
@@ -14,6 +15,7 @@ use runtime::SocketId;
 use smallvec::SmallVec;
 
 use crate::base::wire::Call;
+pub use lane::{Lane, taken_back};
 pub use machine::call::{CallAnswer, Outcome};
 pub use origin::Trace;
 
@@ -65,6 +67,7 @@ impl ReplyTo {
     /// The client's connection, with its shard if that is another one.
     pub(crate) fn connection(self) -> Option<(Option<u16>, SocketId)> {
         match self {
+            ReplyTo::Client { part: ReplyTo::STEP, .. } | ReplyTo::Mesh { part: ReplyTo::STEP, .. } => None,
             ReplyTo::Client { socket, .. } => Some((None, socket)),
             ReplyTo::Mesh { shard, socket, .. } => Some((Some(shard), socket)),
             _ => None,
@@ -183,7 +186,8 @@ impl RequestHead {
     /// The head of a request that a shard of another node has passed on.
     pub(crate) fn proxied(call: Call, from: PeerShard, now: Time) -> RequestHead {
         let kind = Kind::from_wire(call.kind).expect("checked when the frame was opened");
-        let (sequence, trace) = (call.sequence, Trace { term_tag: call.term_tag, awaited: call.awaited });
+        let (sequence, trace) =
+            (call.sequence, Trace { term_tag: call.term_tag, awaited: call.awaited, lane: Lane(call.lane) });
         let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, trace };
         let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
         RequestHead { group: call.group, kind, reply_to, deadline, proxied: true }
@@ -228,7 +232,7 @@ pub trait Encode {
 }
 
 /// Encodes `body` into a buffer of its own.
-pub(crate) fn encoded(body: &dyn Encode) -> Vec<u8> {
+pub fn encoded(body: &dyn Encode) -> Vec<u8> {
     let mut bytes = vec![0; body.encoded_bytes()];
     body.encode(&mut bytes);
     bytes

@@ -32,13 +32,15 @@ pub struct Trace {
     pub(crate) term_tag: u32,
     /// How far its number is beyond that of the oldest request to its group whose answer its origin awaits. It is 0 without one.
     pub(crate) awaited: u16,
+    /// Its lane at its origin.
+    pub(crate) lane: super::Lane,
 }
 
 impl Trace {
     /// The trace of a request for `term`, or none.
     pub(crate) fn new(term: Option<Term>, awaited: u16) -> Trace {
         let tag = |term: Term| u32::try_from(term.0 & u64::from(u32::MAX)).expect("masked");
-        term.map_or(Trace::default(), |term| Trace { term_tag: tag(term), awaited })
+        term.map_or(Trace::default(), |term| Trace { term_tag: tag(term), awaited, ..Trace::default() })
     }
 
     #[inline]

@@ -24,8 +24,8 @@ use crate::directory::Directory;
 use crate::request::files::FilesRequest;
 use crate::request::{Offer, Outcome, ReplyTo};
 
-/// Clusters that began at this level or later close connections by default.
-const CLOSES_FROM: Level = Level(3);
+/// Clusters that began at this level or later close connections and order pipelines by default.
+const NEW_FROM: Level = Level(3);
 
 /// Makes the front of each shard of one node.
 pub type Fronts = Arc<dyn Fn(&ShardSettings) -> Box<dyn Front> + Send + Sync>;
@@ -66,7 +66,7 @@ pub trait Front {
     /// Handles a message from the front of another shard.
     fn handle_message(&mut self, _host: &mut Host<'_>, _message: Box<dyn Any + Send>) {}
 
-    /// Handles a question from the front of another node. False: it is unknown.
+    /// Handles a question from the front of another node, or from the library. False: it is unknown.
     fn handle_question(&mut self, _host: &mut Host<'_>, _question: &[u8], _reply_to: ReplyTo) -> bool {
         false
     }
@@ -179,13 +179,33 @@ impl Host<'_> {
 
     /// Whether this node closes its clients' connections when it cannot serve them, or refuses their commands.
     pub fn closes_connections(&self) -> bool {
-        let ShardSettings { options, directory, born, .. } = &self.turn.settings;
-        options.close_connections.unwrap_or_else(|| {
-            let members = directory.members();
-            let others = members.nodes.iter().filter_map(|node| members.release(node, None));
-            let mut levels = others.map(|release| release.born).chain([*born, directory.level()]);
-            options.redirect == Redirect::Proxy && levels.all(|level| level >= CLOSES_FROM)
-        })
+        let options = &self.turn.settings.options;
+        options
+            .close_connections
+            .unwrap_or_else(|| options.redirect == Redirect::Proxy && self.is_new_cluster())
+    }
+
+    /// Whether the commands of a connection keep their order across groups.
+    pub fn orders_pipelines(&self) -> bool {
+        self.turn.settings.options.pipeline_order.unwrap_or_else(|| self.is_new_cluster())
+    }
+
+    fn is_new_cluster(&self) -> bool {
+        let ShardSettings { directory, born, .. } = &self.turn.settings;
+        let members = directory.members();
+        let others = members.nodes.iter().filter_map(|node| members.release(node, None));
+        let mut levels = others.map(|release| release.born).chain([*born, directory.level()]);
+        levels.all(|level| level >= NEW_FROM)
+    }
+
+    /// The time that the clocks of a quorum agree on, in milliseconds since 1970.
+    pub fn unix_ms(&self) -> Option<u64> {
+        self.peers.wall_time(self.turn.now).map(|wall| wall.ms)
+    }
+
+    /// The pulse for the front's long work.
+    pub fn pulse(&self) -> &runtime::pulse::Pulse {
+        &self.turn.pulse
     }
 
     /// The work at the sockets, which the driver does after the turn.

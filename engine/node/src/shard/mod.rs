@@ -498,6 +498,12 @@ impl<D: Disk> Shard<D> {
                 let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
                 store.answer_backup(turn, groups, FilesRequest::of_library(*ask, reply_to));
             }
+            ShardMessage::Call(Call { kind: Kind::Node, bytes, completer, .. }) => {
+                let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
+                if !self.with_front(|front, host| front.handle_question(host, &bytes, reply_to)) {
+                    self.turn.answers.fail(reply_to, Outcome::NotKnown);
+                }
+            }
             ShardMessage::Call(call) => return self.calls.take(call),
             ShardMessage::Reply { socket, reply, part, outcome, bytes } => {
                 turn.answers.push_bytes(ReplyTo::Client { socket, reply, part }, outcome, bytes.into());
@@ -621,6 +627,7 @@ impl<D: Disk> Shard<D> {
         self.applier().measure();
         self.with_front(|front, host| front.review(host));
         self.applier().evict_if_due();
+        self.intake().review_locks();
         self.intake().propose_times();
     }
 

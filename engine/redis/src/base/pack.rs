@@ -10,6 +10,12 @@ pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
     out.push((number & 0x7f) as u8);
 }
 
+/// Appends several numbers.
+#[inline]
+pub fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
+    numbers.into_iter().for_each(|number| put_number(out, number));
+}
+
 /// Appends a string.
 #[inline]
 pub fn put(out: &mut Vec<u8>, string: &[u8]) {
@@ -79,6 +85,16 @@ impl<'a> Pack<'a> {
             shift += 7;
         }
         None
+    }
+
+    /// The next number as a truth value.
+    pub fn flag(&mut self) -> Option<bool> {
+        self.number::<u8>().map(|number| number != 0)
+    }
+
+    /// The next number as a database.
+    pub(crate) fn db(&mut self) -> Option<u8> {
+        self.number().filter(|db| *db < super::limits::DATABASES)
     }
 
     /// The strings two by two.

@@ -13,7 +13,7 @@ use crate::exec::walks::{keys, pick, scan};
 use crate::exec::work::Job;
 use crate::front::gather::Gather;
 use crate::front::plan;
-use crate::front::plan::{Ask, Plan, Request, refuse};
+use crate::front::plan::{Ask, Plan, Request, across, refuse};
 use crate::front::table::Row;
 use crate::front::view::{ClusterView, Redirect};
 use crate::spec::Cost::{Light, Swaps, Unknown};
@@ -128,6 +128,9 @@ pub(super) fn everywhere<'a>(
 }
 
 fn on_all<'a>(mut ask: Ask<'a, '_>, gather: fn(usize) -> Gather) -> Plan<'a> {
+    if ask.row.writes() && ask.view.spans_groups() {
+        return ask.call(List::slice(&ask.args[1..])).map_or(Plan::Done, |call| across(Command::Call(call)));
+    }
     // A cluster of the first release has one database, and all there is in it.
     let is_only = ask.row.name == "flushall" && ask.view.level() == net::level::Level::FIRST;
     let command = match how_to_flush(&ask.args[1..]) {

@@ -9,6 +9,10 @@ use crate::exec::scripts::Host;
 impl Decision<'_, '_> {
     pub(super) fn replay(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
         let (number, steps) = crate::data::rdb::replay::parse(args).ok_or("ERR syntax error")?;
+        if self.is_borrowed {
+            return Err("ERR a replayed batch is for one group alone".to_owned());
+        }
+        self.reach = None; // each group gets its own FLUSHDB, and the batch has waited for all locks
         let marker = args[1];
         let last = self.keys.get(0, marker).and_then(|last| parse_integer(last.for_parsing()));
         match last.and_then(|last| number.checked_sub(last)) {

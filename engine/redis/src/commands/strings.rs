@@ -17,7 +17,7 @@ use crate::exec::strings::{
 };
 use crate::exec::work::Job;
 use crate::front::gather::{Gather, Picked};
-use crate::front::plan::{Ask, CROSSED, Plan, Request, key_too_long, on_keys, refuse, wrong_arity};
+use crate::front::plan::{Ask, CROSSED, Plan, Request, across, key_too_long, on_keys, refuse, wrong_arity};
 use crate::front::table::Row;
 use crate::front::view::Redirect;
 use crate::spec::Cost::{Edits, ExtendsBytes, GivesStrings, Light, MayGiveString, Unknown};
@@ -417,6 +417,9 @@ pub(super) fn on_many_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
     if one_slot || args[1..].iter().all(|key| map.group(key_slot(key)) == group) {
         let Some(command) = ask.on_list(List::slice(&args[1..])) else { return Plan::Done };
         return ask.at_slot(slot, command);
+    }
+    if ask.row.writes() && ask.view.spans_groups() {
+        return ask.on_list(List::slice(&args[1..])).map_or(Plan::Done, across);
     }
     let parts = by_group(args, |key| map.group(key_slot(key)));
     let gather = match ask.row.name {

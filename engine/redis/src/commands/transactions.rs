@@ -3,14 +3,17 @@
 //! The commands wait in the connection. EXEC sends those on keys to their group: as a [batch](crate::Batch)
 //! for its log, or for its leader to [decide](crate::Decider). The node answers the others itself.
 
+use std::collections::BTreeMap;
+
 use net::resp::reply;
 
 use crate::base::dialect::Dialect;
 use crate::base::slot::key_slot;
 use crate::entry::codec::{encode_batch, encode_exec};
 use crate::entry::command::{Call, Command, List};
+use crate::entry::step::ACROSS;
 use crate::exec::work::check_at;
-use crate::front::gather::{Answered, Gather};
+use crate::front::gather::{Answered, Gather, Picked};
 use crate::front::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, check_rights, plan, refuse};
 use crate::front::session::Session;
 use crate::front::table::{Front, InMulti, Row, find};
@@ -69,23 +72,37 @@ fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let group = map.group(slot);
     let is_elsewhere = |key: &&[u8]| map.group(key_slot(key)) != group;
     let token = ask.session.next_token();
-    let previous = ask.session.watch.map(|watch| watch.token);
+    let previous = ask.session.watch().map(|watch| watch.token);
     let watch = ask.session.watch.get_or_insert(Watch::new(group, token));
     if let Err(too_low) = CALLS.allowed_at(ask.view.level()) {
         watch.is_broken = true; // the level may rise before EXEC
         return refuse(ask.out, format_args!("LEVEL {too_low}"));
     }
-    if keys.iter().any(is_elsewhere) || watch.group != group {
+    let spans = keys.iter().any(is_elsewhere) || watch.groups[..] != [group];
+    if spans && !ask.view.spans_groups() {
         watch.is_broken = true;
         return refuse(ask.out, format_args!("{CROSSED}"));
     }
     (watch.token, watch.keys) = (token, watch.keys + keys.len());
-    let (db, keys) = (ask.session.db, List::slice(keys));
-    let command = match previous {
+    let db = ask.session.db;
+    let command = |previous, keys| match previous {
         Some(previous) => Command::WatchMore { previous, token, db, keys },
         None => Command::Watch { token, db, keys },
     };
-    Plan::One(Request { group, slot, command })
+    if !spans {
+        return Plan::One(Request { group, slot, command: command(previous, List::slice(keys)) });
+    }
+    // The groups of the earlier calls get the new token too.
+    let mut parts: BTreeMap<_, _> =
+        watch.groups.iter().map(|group| (*group, (previous, Picked::new()))).collect();
+    (0..).zip(keys).for_each(|(at, key)| parts.entry(map.group(key_slot(key))).or_default().1.push(at));
+    watch.groups = parts.keys().copied().collect();
+    let request = |(group, (previous, picked))| Request {
+        group,
+        slot: map.slots(group).start,
+        command: command(previous, List::picked(keys, picked)),
+    };
+    Plan::Scatter(parts.into_iter().map(request).collect(), Gather::ok(watch.groups.len()))
 }
 
 fn error(words: &str) -> Option<Vec<u8>> {
@@ -103,26 +120,26 @@ fn exec<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if transaction.is_broken {
         return refuse(out, format_args!("EXECABORT Transaction discarded because of previous errors."));
     }
-    if watch.is_some_and(|watch| watch.is_broken) && CALLS.allowed_at(view.level()).is_ok() {
+    if watch.as_ref().is_some_and(|watch| watch.is_broken) && CALLS.allowed_at(view.level()).is_ok() {
         reply::null_array(out, session.proto);
         return Plan::Done;
     }
     if let Err(words) = super::scripting::prepare_transaction(session, view, &mut transaction.queued) {
         return refuse(out, format_args!("{words}"));
     }
-    plan_queued(&transaction, watch, session, view, out)
+    plan_queued(&transaction, watch.as_ref(), session, view, out)
 }
 
 /// Answers the commands of a transaction that need no group, and sends the others to theirs.
 fn plan_queued<'a>(
     transaction: &Transaction,
-    watch: Option<Watch>,
+    watch: Option<&Watch>,
     session: &mut Session,
     view: &dyn crate::ClusterView,
     out: &mut Vec<u8>,
 ) -> Plan<'a> {
     let map = view.slot_map();
-    let mut group = watch.map(|watch| watch.group);
+    let mut group = watch.map(|watch| if let [group] = watch.groups[..] { group } else { ACROSS });
     let (mut answered, mut calls, mut needs_leader) = (Answered::new(), Vec::new(), watch.is_some());
     for (called, words) in &transaction.queued {
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -144,11 +161,13 @@ fn plan_queued<'a>(
             answered.push(error(&words));
             continue;
         }
-        // A command on no key is on all: then there must be no other group. Any group can send a message.
+        // A command on no key is on all. Any group can send a message.
         let mut places = row.keys.places(&args).map(|at| map.group(key_slot(args[at]))).peekable();
-        if places.peek().is_none() && map.groups() > 1 && !row.has(Flag::PubSub)
-            || places.any(|other| *group.get_or_insert(other) != other)
-        {
+        let is_on_all = places.peek().is_none() && map.groups() > 1 && !row.has(Flag::PubSub);
+        let is_crossed = places.any(|other| *group.get_or_insert(other) != other);
+        if view.spans_groups() {
+            group = if is_crossed || row.reaches_all(&args) { Some(ACROSS) } else { group };
+        } else if is_on_all || is_crossed {
             return refuse(out, format_args!("EXECABORT {CROSSED}: nothing was applied"));
         }
         session.tracking.iter_mut().for_each(|tracking| tracking.note(row, &args));

@@ -158,6 +158,11 @@ pub trait Parts {
         self.parts(id, from).nth(count)
     }
 
+    /// Another id under which the parts of a value can be read, where a copy needs no more than that. It is made of a drawn number.
+    fn alias(&self, _id: u64, _drawn: u64) -> Option<u64> {
+        None
+    }
+
     /// Fetches some parts into the processor's caches, where that is worth it.
     fn prefetch_parts(&self, _id: u64, _numbers: &mut dyn Iterator<Item = u64>) {}
 }

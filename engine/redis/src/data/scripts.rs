@@ -95,20 +95,38 @@ impl StoredScripts {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         pack::put_number(&mut out, self.flushes);
-        for (origin, text) in self.by_name.values() {
-            pack::put_number(&mut out, *origin as u64);
-            pack::put(&mut out, text);
-        }
+        self.lend(&[], &mut out);
         out
+    }
+
+    /// Appends the script of a name, or all for an empty name.
+    pub(crate) fn lend(&self, name: &[u8], out: &mut Vec<u8>) {
+        let range = Sha::try_from(name)
+            .map_or_else(|_| self.by_name.range::<Sha, _>(..), |sha| self.by_name.range(sha..=sha));
+        for (_, (origin, text)) in range {
+            pack::put_number(out, *origin as u64);
+            pack::put(out, text);
+        }
+    }
+
+    /// Adds the scripts that [`lend`](Self::lend) wrote.
+    pub(crate) fn add_encoded(&mut self, rest: &mut Pack<'_>) -> Option<()> {
+        while !rest.0.is_empty() {
+            self.add(Origin::from_number(rest.number()?)?, rest.next()?);
+        }
+        Some(())
+    }
+
+    /// Adds a script whose name is known.
+    pub(crate) fn add_named(&mut self, sha: Sha, text: Arc<[u8]>) {
+        Arc::make_mut(&mut self.by_name).insert(sha, (Origin::Reused, text));
     }
 
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(bytes: &[u8]) -> Option<StoredScripts> {
         let mut rest = Pack(bytes);
         let mut scripts = StoredScripts { flushes: rest.number()?, by_name: Arc::default() };
-        while !rest.0.is_empty() {
-            scripts.add(Origin::from_number(rest.number()?)?, rest.next()?);
-        }
+        scripts.add_encoded(&mut rest)?;
         Some(scripts)
     }
 }

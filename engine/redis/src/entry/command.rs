@@ -156,7 +156,8 @@ impl<'a> Call<'a> {
     }
 
     /// Names each of its keys, with its database.
-    pub(crate) fn for_each_key(&self, mut name: impl FnMut(u8, &'a [u8])) {
+    #[doc(hidden)]
+    pub fn for_each_key(&self, mut name: impl FnMut(u8, &'a [u8])) {
         let Some(spec) = Registry::spec(self.number) else { return };
         if spec.keys.is_one() && spec.other_database.is_none() {
             return self.args.iter().take(1).for_each(|key| name(self.db, key));

@@ -2,6 +2,7 @@
 //!
 //! This layer knows no connection. It reaches a command's functions through its [`Operation`](operation::Operation).
 
+pub(crate) mod borrowing;
 pub(crate) mod broadcast;
 pub(crate) mod calls;
 pub(crate) mod carrying;

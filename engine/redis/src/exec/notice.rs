@@ -11,7 +11,7 @@ use crate::exec::waiting::News;
 #[expect(missing_docs, reason = "the variants name their fields")]
 pub enum Notice {
     /// A keyspace event.
-    Event { name: &'static str, db: u8, key: Vec<u8> },
+    Event { name: std::borrow::Cow<'static, str>, db: u8, key: Vec<u8> },
     /// A key has changed, in any database. The shard and socket are those of the writer, if that is a client of this node.
     Changed(Vec<u8>, Option<(u16, runtime::SocketId)>),
     /// Any key may have changed.
@@ -22,6 +22,8 @@ pub enum Notice {
     Calls(Box<crate::exec::calls::CallStatistics>),
     /// The stored scripts, after a change.
     Scripts(StoredScripts),
+    /// This leader has heard nothing of a transaction's coordinator for long. Without `groups` it is prepared nowhere here.
+    Stale { id: crate::entry::step::TransactionId, groups: Vec<raft::GroupId>, is_committed: bool },
     /// News for a blocked client.
     Waiter(Waiter, News),
 }

@@ -13,6 +13,7 @@ use runtime::pulse;
 use smallvec::SmallVec;
 
 use crate::base::errors::Stop;
+use crate::base::events::{Class, Events};
 use crate::base::hash::Position;
 use crate::base::limits::{DATABASES, Limits};
 use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Usage, Value, Watched};
@@ -56,6 +57,9 @@ pub struct Rehearsal<'k> {
     taken_bytes: u64,
     /// What they may take with the request that runs.
     allowed_bytes: u64,
+    /// The events that it records, where no replica will run its commands.
+    pub(crate) wanted_events: Events,
+    pub(crate) events: Vec<(&'static str, u8, Key)>,
 }
 
 /// What a changed key, and a changed part, take beside their bytes.
@@ -86,6 +90,12 @@ struct Kept<'k> {
     kind: Type,
     value: Patched<'k>,
     expires: Option<NonZeroU64>,
+}
+
+impl Kept<'_> {
+    fn as_value(&self) -> Value<'_> {
+        Value { kind: self.kind, bytes: self.value.bytes(), expires: self.expires }
+    }
 }
 
 impl<'k> Database<'k> {
@@ -124,12 +134,30 @@ impl<'k> Rehearsal<'k> {
             missed_expired: Cell::new(false),
             taken_bytes: 0,
             allowed_bytes: base.limits().memory_bytes,
+            wanted_events: Events::default(),
+            events: Vec::new(),
         }
     }
 
     /// How often something was changed.
     pub(crate) fn changes(&self) -> u64 {
         self.changes
+    }
+
+    /// Each changed key: its database, the database of the base below that, its name and its value.
+    pub(crate) fn changed_keys(&self) -> impl Iterator<Item = (u8, Option<u8>, &[u8], Option<Value<'_>>)> {
+        (0..).zip(&self.databases).flat_map(|(db, database)| {
+            database
+                .changed
+                .iter()
+                .map(move |(key, kept)| (db, database.base, &key[..], kept.as_ref().map(Kept::as_value)))
+        })
+    }
+
+    /// The changed parts of a value. A removed one is empty.
+    pub(crate) fn changed_parts(&self, id: u64) -> impl Iterator<Item = (u64, &[u8])> {
+        let parts = self.parts.range((id, 0)..=(id, u64::MAX));
+        parts.map(|((_, number), part)| (*number, part.as_deref().unwrap_or_default()))
     }
 
     /// The memory that the changes take.
@@ -181,7 +209,7 @@ impl<'k> Rehearsal<'k> {
         };
         // The caller may go through the whole value, as the base assumes too.
         pulse::work(kept.filter(|_| is_use).map_or(0, |kept| kept.value.len() as u64 / 64));
-        kept.map(|kept| Value { kind: kept.kind, bytes: kept.value.bytes(), expires: kept.expires })
+        kept.map(Kept::as_value)
     }
 
     fn of_base(&self, base: u8, key: &[u8], is_use: bool) -> Option<Value<'k>> {
@@ -255,6 +283,10 @@ impl<'k> Rehearsal<'k> {
 }
 
 impl Parts for Rehearsal<'_> {
+    fn alias(&self, id: u64, drawn: u64) -> Option<u64> {
+        self.base.alias(id, drawn).filter(|_| self.changed_parts(id).next().is_none())
+    }
+
     fn part(&self, id: u64, number: u64) -> Option<&[u8]> {
         if self.is_exhausted() {
             return None;
@@ -397,6 +429,17 @@ impl Keyspace for Rehearsal<'_> {
 
     fn drawn(&self) -> u64 {
         self.drawn
+    }
+
+    fn notify(&mut self, class: Class, event: &'static str, db: u8, key: &[u8]) {
+        if self.wanted_events.wants(class) {
+            self.taken_bytes += PART_BYTES + key.len() as u64;
+            self.events.push((event, db, Key::from_slice(key)));
+        }
+    }
+
+    fn replaced_type(&self, db: u8, key: &[u8]) -> Option<Type> {
+        self.wanted_events.has_replacements().then(|| Some(self.peek(db, key)?.kind))?
     }
 
     fn scripts(&self) -> &StoredScripts {

@@ -124,7 +124,7 @@ pub fn line(session: &Session, now: Duration) -> String {
         count(Sort::Pattern),
         count(Sort::Shard),
         session.transaction.as_ref().map_or(-1, Transaction::len),
-        session.watch.map_or(0, |watch| watch.keys),
+        session.watch().map_or(0, |watch| watch.keys),
         session.last_command,
         String::from_utf8_lossy(&session.user.name),
         session.redirect(),

@@ -159,7 +159,15 @@ impl Migration {
     /// Reads a client's command. `None`: it is refused or redirected, and the reply is written.
     pub fn plan(ask: Ask<'_, '_>) -> Option<Migration> {
         let (args, db, token) = (ask.args, ask.session.db, ask.session.next_token());
-        let Plan::One(request) = on_keys(ask) else { return None };
+        let Ask { row, session, view, out, .. } = ask;
+        let Plan::One(request) = on_keys(Ask { row, args, session, view, out }) else { return None };
+        if request.group == crate::entry::step::ACROSS {
+            reply::error(
+                out,
+                format_args!("CROSSSLOT MIGRATE takes the keys of one group: send one for each key"),
+            );
+            return None;
+        }
         Some(Migration::new(request.group, db, token, args).expect("the arguments were checked"))
     }
 

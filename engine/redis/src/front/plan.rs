@@ -14,6 +14,7 @@ use crate::base::limits::{KEY_BYTES_MAX, LONG_STRINGS};
 use crate::base::slot::key_slot;
 use crate::entry::codec;
 use crate::entry::command::{Call, Command, List};
+use crate::entry::step::ACROSS;
 use crate::exec::broadcast::Broadcast;
 use crate::exec::users::{Denial, Denied};
 use crate::exec::waiting::Blocked;
@@ -320,18 +321,20 @@ pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
     };
     let key = ask.args[first];
     let slot = key_slot(key);
-    let is_elsewhere = |at: usize| key_slot(ask.args[at]) != slot;
     if ask.args[first].len() > KEY_BYTES_MAX || places.clone().any(|at| ask.args[at].len() > KEY_BYTES_MAX) {
         return key_too_long(ask.out);
     }
-    if places.any(is_elsewhere) && ask.view.slot_map().groups() > 1 {
-        return refuse(ask.out, format_args!("{CROSSED}"));
-    }
-    match ask.command() {
-        Some(command) if ask.row.blocks.is_some() => blocking(ask.at_slot(slot, command), &ask),
-        Some(command) => ask.at_slot(slot, command),
-        None => Plan::Done,
-    }
+    let args = ask.args;
+    let Some(spans) = ask.spans(slot, places.map(|at| args[at])) else { return Plan::Done };
+    let Some(command) = ask.command() else { return Plan::Done };
+    let spans = spans || ask.view.spans_groups() && ask.row.reaches_all(args);
+    let plan = if spans { across(command) } else { ask.at_slot(slot, command) };
+    if ask.row.blocks.is_some() { blocking(plan, &ask) } else { plan }
+}
+
+/// The plan of a command that a transaction over several groups carries out.
+pub(crate) fn across(command: Command<'_>) -> Plan<'_> {
+    Plan::One(Request { group: ACROSS, slot: 0, command })
 }
 
 const SHARED_KEYS: Feature = Feature { what: "waiters that share their keys", needs: Level(3) };
@@ -342,6 +345,10 @@ fn blocking<'a>(plan: Plan<'a>, ask: &Ask<'a, '_>) -> Plan<'a> {
         (Plan::One(Request { group, command: Command::Call(call), .. }), Some(wants)) => {
             let mut blocked = Box::new(Blocked::new(*group, call, wants.timeout));
             blocked.shares_keys = SHARED_KEYS.allowed_at(ask.view.level()).is_ok();
+            if *group == ACROSS {
+                let groups = wants.keys.iter().map(|(key, _)| ask.view.slot_map().group(key_slot(key)));
+                blocked.queued_in = groups.collect::<std::collections::BTreeSet<_>>().into_iter().collect();
+            }
             Plan::Block(blocked)
         }
         _ => plan,
@@ -399,6 +406,22 @@ impl<'a> Ask<'a, '_> {
         let twin = crate::exec::screen::reading_twin(Dialect::at(level), self.row, self.args);
         let (number, writes) = (twin.unwrap_or(number), self.row.writes() && twin.is_none());
         Some(Call { writes, ..Call::writing(Dialect::at(level), self.session.db, number, args) })
+    }
+
+    /// Whether some keys are outside the group of a slot. `None`: they are refused, and the error is written.
+    pub(crate) fn spans<'k>(&mut self, slot: u16, mut keys: impl Iterator<Item = &'k [u8]>) -> Option<bool> {
+        let map = self.view.slot_map();
+        if map.groups() == 1 {
+            return Some(false);
+        }
+        if self.view.spans_groups() {
+            return Some(keys.any(|key| map.group(key_slot(key)) != map.group(slot)));
+        }
+        if keys.any(|key| key_slot(key) != slot) {
+            reply::error(self.out, format_args!("{CROSSED}"));
+            return None;
+        }
+        Some(false)
     }
 
     /// A plan for the group of a slot, or `-MOVED` if the client is to go to that group's leader.

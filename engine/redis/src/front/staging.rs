@@ -78,9 +78,9 @@ impl Staging {
         Staging { group, request, piece_bytes, id: 0, staged_bytes: 0, repetitions: 0, restarts: 0 }
     }
 
-    /// The memory that it holds.
-    pub fn bytes(&self) -> usize {
-        self.request.len()
+    /// The whole request.
+    pub fn request(&self) -> &[u8] {
+        &self.request
     }
 
     /// Whether the present step is the last one, which alone changes keys.

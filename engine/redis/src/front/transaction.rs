@@ -29,10 +29,11 @@ impl Transaction {
     }
 }
 
-/// Keys that are watched: all of one group, whose leader knows them by the token of the newest WATCH.
-#[derive(Clone, Copy, Debug)]
+/// Keys that are watched. The leaders of their groups know them by the token of the newest WATCH.
+#[derive(Clone, Debug)]
 pub struct Watch {
-    pub(crate) group: GroupId,
+    /// Those groups.
+    pub groups: smallvec::SmallVec<[GroupId; 4]>,
     pub(crate) token: u64,
     /// How many keys its calls of WATCH have named.
     pub(crate) keys: usize,
@@ -42,20 +43,21 @@ pub struct Watch {
 
 impl Watch {
     pub(crate) fn new(group: GroupId, token: u64) -> Watch {
-        Watch { group, token, keys: 0, is_broken: false }
+        Watch { groups: smallvec::smallvec![group], token, keys: 0, is_broken: false }
     }
 
-    /// The request that ends the watch. A leader of release 0.2.0 answers it with a harmless error.
-    pub fn release(self) -> Asked {
-        Asked { group: self.group, way: Way::Read, bytes: Command::Unwatch { token: self.token }.to_vec() }
+    /// The requests that end the watch. A leader of release 0.2.0 answers with a harmless error.
+    pub fn release(self) -> impl Iterator<Item = Asked> {
+        let unwatch = Command::Unwatch { token: self.token };
+        self.groups.into_iter().map(move |group| Asked { group, way: Way::Read, bytes: unwatch.to_vec() })
     }
 }
 
 impl Session {
     /// The watch that the next EXEC depends on.
     #[inline]
-    pub fn watch(&self) -> Option<Watch> {
-        self.watch
+    pub fn watch(&self) -> Option<&Watch> {
+        self.watch.as_ref()
     }
 
     /// The bytes of the commands that wait for EXEC.

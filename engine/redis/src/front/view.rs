@@ -96,6 +96,10 @@ pub trait ClusterView {
     fn has_monitors(&self) -> bool {
         false
     }
+    /// Whether there are several groups, and a plan may name [`ACROSS`](crate::spanning::ACROSS) as its group.
+    fn spans_groups(&self) -> bool {
+        false
+    }
     /// Whether the commands about connections cover all nodes.
     fn shares_clients(&self) -> bool {
         false

@@ -9,6 +9,9 @@ pub struct SocketId {
 }
 
 impl SocketId {
+    /// An id that no socket has.
+    pub const NONE: SocketId = SocketId { slot: u32::MAX, generation: 0 };
+
     pub(crate) fn from_key((slot, generation): (u32, u32)) -> SocketId {
         SocketId { slot, generation }
     }

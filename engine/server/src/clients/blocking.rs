@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::{GroupId, Time};
+use redis::spanning::ACROSS;
 use redis::waiting::{Blocked, Home, News, Waiter, WaiterAction};
 use runtime::SocketId;
 
@@ -51,6 +52,20 @@ struct BlockedClient {
     has_turn: bool,
     /// The replica has skipped entries since the last attempt, so it cannot report an unknown outcome.
     has_missed_news: bool,
+}
+
+impl BlockedClient {
+    /// Gives up its places.
+    fn leave(&self, connections: &mut Connections, waiter: Waiter, epoch: u64) {
+        for group in &self.command.queued_in {
+            connections.tell_group(
+                self.socket,
+                *group,
+                Kind::Write,
+                WaiterAction::Leave.entry(waiter, epoch),
+            );
+        }
+    }
 }
 
 /// The blocked clients of a shard, by their waiters' numbers.
@@ -117,14 +132,12 @@ impl Blocking {
             // Its turn goes to the next waiter, and the stop closes its connection.
             (Phase::Parked, None) if connections.service.holds_pops && blocked.has_turn => {
                 blocked.has_turn = false;
-                connections.tell_group(
-                    client.socket,
-                    group,
-                    Kind::Write,
-                    WaiterAction::Leave.entry(waiter, epoch),
-                );
+                blocked.leave(connections, waiter, epoch);
             }
             (Phase::Parked, None) if connections.service.holds_pops => {}
+            (Phase::Parked, None) if is_over && group == ACROSS => {
+                self.abandon(connections, number, Blocked::TIMED_OUT)
+            }
             (Phase::Parked, None) if is_over => self.time_out(connections, waiter),
             (Phase::Parked, None) if blocked.is_due => {
                 (blocked.phase, blocked.is_due, blocked.has_missed_news) = (Phase::Attempting, false, false);
@@ -133,7 +146,10 @@ impl Blocking {
                     (client.suspended_reply_to(), blocked.command.attempt(waiter, epoch));
                 connections.ask_group(group, Kind::Write, reply_to, attempt);
             }
-            (Phase::Uncertain { until, .. }, _) if *until <= now || blocked.has_missed_news => {
+            // A transaction has asked its groups already.
+            (Phase::Uncertain { until, .. }, _)
+                if *until <= now || blocked.has_missed_news || group == ACROSS =>
+            {
                 // A refusal stands in for the error, and is withheld.
                 let reply = if connections.service.withholds_from(client) { STOPPING } else { UNKNOWN };
                 self.abandon(connections, number, reply)
@@ -202,7 +218,8 @@ impl Blocking {
 
     /// Makes the waiters of `group` try again: its replica has installed a snapshot and skipped their news.
     pub(super) fn on_restored(&mut self, connections: &mut Connections, group: GroupId) {
-        for blocked in self.waiters.values_mut().filter(|blocked| blocked.command.group == group) {
+        for blocked in self.waiters.values_mut().filter(|blocked| blocked.command.queued_in.contains(&group))
+        {
             (blocked.is_due, blocked.has_missed_news) = (true, true);
         }
         self.advance_all(connections);
@@ -263,8 +280,7 @@ impl Blocking {
     /// Ends a waiter that was not served, and removes it from the group's queues.
     pub(super) fn abandon(&mut self, connections: &mut Connections, number: u64, reply: &[u8]) {
         let Some(blocked) = self.waiters.get(&number) else { return };
-        let leave = WaiterAction::Leave.entry(Waiter { home: self.home, number }, self.epoch);
-        connections.tell_group(blocked.socket, blocked.command.group, Kind::Write, leave);
+        blocked.leave(connections, Waiter { home: self.home, number }, self.epoch);
         self.end(connections, number, reply);
     }
 

@@ -62,7 +62,9 @@ impl Clients {
         reply_to: ReplyTo,
     ) {
         let counts = match **what {
-            Broadcast::KillScripts => SubscriberCounts::received(host.kill_scripts()),
+            Broadcast::KillScripts => {
+                SubscriberCounts::received(host.kill_scripts() + self.spanning.kill_scripts())
+            }
             Broadcast::Clients { asker, ref words } => {
                 let answer = redis::clients_ask(asker, words)
                     .map(|ask| self.on_clients_ask(&ask, reply_to, host.actions()));

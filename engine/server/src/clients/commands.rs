@@ -411,6 +411,13 @@ impl Clients {
                 }
                 client.replies.push(&self.scratch, &mut client.out);
             }
+            Plan::TakeSnapshots if client.session.last_command == crate::admin::MOMENT => {
+                let (socket, reply) = (client.socket, client.replies.reserve());
+                self.spanning.take_moment(
+                    Some((self.shard, socket)),
+                    ReplyTo::Client { socket, reply, part: ReplyTo::WHOLE },
+                );
+            }
             Plan::TakeSnapshots => {
                 if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
                     self.store_requests.push_front(StoreRequest::CheckpointAll);
@@ -425,6 +432,7 @@ impl Clients {
                 let reply_to = ReplyTo::Client { socket, reply, part: ReplyTo::WHOLE };
                 let request = FilesRequest {
                     ask,
+                    moment: None,
                     client: Some((self.shard, socket)),
                     reply_to,
                     encode: node::operators::files_in_words,

@@ -107,7 +107,7 @@ impl WrittenGroups {
     }
 
     pub(super) fn note_group(&mut self, group: GroupId) {
-        self.0 |= 1 << (group.0 % u64::BITS);
+        self.0 |= if group == redis::spanning::ACROSS { u64::MAX } else { 1 << (group.0 % u64::BITS) };
     }
 
     /// The written groups among the ids 1 to `count`, and the groups that share a bit with one.
@@ -438,8 +438,11 @@ impl Connection {
     }
 
     pub(super) fn usage(&self) -> Usage {
-        let staged_bytes =
-            if let Some((_, Suspension::Staging(staging))) = &self.suspended { staging.bytes() } else { 0 };
+        let staged_bytes = if let Some((_, Suspension::Staging(staging))) = &self.suspended {
+            staging.request().len()
+        } else {
+            0
+        };
         Usage {
             unread_bytes: self.unread_bytes()
                 + self.gathering.iter().map(|(_, parts)| parts.bytes()).sum::<usize>(),

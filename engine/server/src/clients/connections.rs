@@ -60,6 +60,11 @@ impl Connections {
         }
     }
 
+    /// The deadline of a request that begins now.
+    pub(super) fn deadline(&self) -> Time {
+        Time(self.now.0 + self.deadline_us)
+    }
+
     pub(super) fn metrics(&self) -> &ShardMetrics {
         self.directory.metrics(self.shard)
     }
@@ -160,7 +165,7 @@ impl Connections {
 
     /// Queues a request for a step of a suspended client's command.
     pub(super) fn ask_group(&mut self, group: GroupId, kind: Kind, reply_to: ReplyTo, bytes: Vec<u8>) {
-        let deadline = Time(self.now.0 + self.deadline_us);
+        let deadline = self.deadline();
         self.steps
             .push(Request { head: RequestHead { group, kind, reply_to, deadline, proxied: false }, bytes });
     }
@@ -172,8 +177,9 @@ impl Connections {
 
     /// Gives a client's watch back to the leader.
     pub(super) fn give_back(&mut self, socket: SocketId, watch: redis::Watch) {
-        let asked = watch.release();
-        self.tell_group(socket, asked.group, request_kind(asked.way), asked.bytes);
+        watch
+            .release()
+            .for_each(|asked| self.tell_group(socket, asked.group, request_kind(asked.way), asked.bytes));
     }
 
     /// Moves the queued steps into this turn's requests.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use net::resp::reply;
 use raft::{GroupId, Time};
 use redis::notice::Notice;
-use redis::{Broadcast, ClientsAsk};
+use redis::{Broadcast, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use super::Clients;
@@ -17,8 +17,10 @@ use super::messages::{called_node, concerns};
 use super::requests::Requests;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
+use crate::transactions::Target;
 use node::app::{Events, SharedSetup};
 use node::base::io::{Action, Input};
+use node::request::files::MOMENT_QUESTION;
 use node::request::{Offer, Outcome, ReplyTo, offers};
 use node::shard::front::{Front, Host, Protocol, StopAction, StoreRequest};
 
@@ -99,6 +101,10 @@ impl Front for Clients {
     }
 
     fn handle_question(&mut self, host: &mut Host<'_>, question: &[u8], reply_to: ReplyTo) -> bool {
+        if let ReplyTo::Handle { .. } = reply_to {
+            let is_known = question == MOMENT_QUESTION && self.view.spans_groups();
+            return is_known.then(|| self.spanning.take_moment(None, reply_to)).is_some();
+        }
         let question = self.on_stamps(host, question);
         if question.is_empty() || self.on_counts(question) {
             host.answer(reply_to, b"+");
@@ -121,6 +127,9 @@ impl Front for Clients {
         {
             let (quoted, mut requests) = (parsed.quoted(), Requests::new());
             self.plan(self.connections.now, &parsed, &quoted, &mut requests);
+            if self.has_groups {
+                self.order_requests(&mut requests);
+            }
             dispatch(&offers(&requests));
         }
         let used = parsed.into_used();
@@ -166,6 +175,7 @@ impl Front for Clients {
     fn review(&mut self, host: &mut Host<'_>) {
         self.measure(self.connections.now);
         self.review_service(host);
+        self.review_transactions(host);
         self.probe(host, false);
         self.review_counts(host);
         let overdue = self.open_broadcasts.ranks.take_overdue(self.connections.now);
@@ -181,6 +191,11 @@ impl Front for Clients {
         }
         for node in notices.iter().filter_map(called_node).filter(|node| *node != self.directory.node) {
             host.tell_commit(group, node);
+        }
+        for notice in &notices {
+            if let Notice::Stale { id, groups, is_committed } = notice {
+                self.spanning.recover(group, *id, groups, *is_committed);
+            }
         }
         self.on_notices(group, &notices);
         let notices: Arc<[Notice]> = notices.into();
@@ -210,10 +225,16 @@ impl Front for Clients {
         outcome: Outcome,
         bytes: Cow<'_, [u8]>,
     ) {
+        if self.has_groups && (ReplyTo::is_ordered(reply) || part == ReplyTo::STEP) {
+            return self.on_ordered_answer(Target { socket, reply, part }, outcome, bytes);
+        }
         self.on_answer(socket, reply, part, outcome, bytes);
     }
 
     fn flush(&mut self, host: &mut Host<'_>) {
+        if self.has_groups {
+            self.advance_transactions(host);
+        }
         self.record_answered(|| host.read_clock());
         self.advance_sync();
         self.send_replies(self.connections.now, host.actions());
@@ -224,6 +245,7 @@ impl Front for Clients {
             || !self.broadcasts.is_empty()
             || self.connections.has_output()
             || self.telling.has_news
+            || self.spanning.has_more
     }
 
     fn prepare_stop(&mut self) -> Duration {
@@ -244,6 +266,7 @@ impl Front for Clients {
 
     fn owes_answers(&self) -> bool {
         self.connections.iter().any(|client| !client.has_sent_all() || client.can_parse())
+            || self.spanning.is_coordinating()
     }
 
     fn bounds(&self) -> Vec<(&'static str, usize, usize)> {

@@ -32,6 +32,9 @@ impl Clients {
                 "clients with speculative reads",
                 clients().filter(|client| client.speculative.is_open()).count(),
             ),
+            ("connections with requests in order", self.spanning.order.len()),
+            ("transactions", self.spanning.len()),
+            ("transactions in groups", usize::from(self.connections.metrics().transaction_parts.get() > 0)),
             ("unread bytes counted", self.usage.unread_bytes),
             ("large requests counted", self.usage.request_bytes),
         ])

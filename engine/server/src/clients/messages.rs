@@ -36,7 +36,7 @@ impl Clients {
                 Notice::Scripts(scripts) if self.shard == 0 => {
                     self.shared.script_texts().note_stored(group, scripts.clone());
                 }
-                Notice::Calls(_) | Notice::Scripts(_) => {}
+                Notice::Calls(_) | Notice::Scripts(_) | Notice::Stale { .. } => {}
                 Notice::Event { name, db, key } => {
                     for (channel, message) in self.view.setup().settings.events.messages(name, *db, key) {
                         self.publish(Sort::Channel, &channel, message);
@@ -112,6 +112,6 @@ pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bo
         }
         Notice::Changed(..) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
         Notice::Event { .. } | Notice::Scripts(_) | Notice::Restored => true,
-        Notice::Calls(_) => false,
+        Notice::Calls(_) | Notice::Stale { .. } => false,
     }
 }

@@ -25,6 +25,7 @@ mod limits;
 mod messages;
 mod migrating;
 mod monitors;
+mod order;
 mod pausing;
 mod ranks;
 mod relay;
@@ -33,6 +34,7 @@ mod requests;
 mod sentinel;
 mod setup;
 mod shared;
+mod spanning;
 mod speculative;
 mod staging;
 mod subscriptions;
@@ -65,6 +67,7 @@ use monitors::Monitors;
 use pausing::Pause;
 use relay::Relay;
 use shared::Shared;
+use spanning::Spanning;
 use subscriptions::Telling;
 use unauthenticated::Unauthenticated;
 use view::View;
@@ -108,6 +111,9 @@ struct Clients {
     /// The buffer in which one reply at a time is built.
     scratch: Vec<u8>,
     blocking: Blocking,
+    /// There are several groups. With one, `spanning` is never used.
+    has_groups: bool,
+    spanning: Spanning,
     caches: Caches,
     /// The subscriptions.
     channels: Channels<SocketId>,
@@ -128,10 +134,13 @@ struct Clients {
 impl Clients {
     fn new(settings: &ShardSettings, shared: Arc<Shared>) -> Clients {
         let input_limits = InputLimits::new(settings.memory_bytes, settings.directory.placement.shards);
+        let view = View::new(settings, Arc::clone(&shared), input_limits.connection_bytes as u64);
         Clients {
             shard: settings.shard,
+            has_groups: view.slot_map().groups() > 1,
+            spanning: Spanning::new(settings, view.slot_map(), &shared),
             directory: Arc::clone(&settings.directory),
-            view: View::new(settings, Arc::clone(&shared), input_limits.connection_bytes as u64),
+            view,
             connections: Connections::new(settings, Arc::clone(&shared)),
             accepted: 0,
             unauthenticated: Unauthenticated::default(),

@@ -1,7 +1,8 @@
 //! Clients whose request is larger than one entry, and travels through a [stage](redis::stages).
 
+use redis::spanning::ACROSS;
 use redis::stages::{LOST, STAGES, Staging, for_leader};
-use redis::{Asked, ClusterView, Gather, Plan, Way};
+use redis::{Asked, ClusterView, Gather, Plan, Request, Way};
 use runtime::SocketId;
 
 use super::connection::Suspension;
@@ -16,7 +17,10 @@ impl Clients {
     /// Whether a plan goes through a stage.
     #[inline]
     pub(super) fn needs_stage(&self, asked: &Asked) -> bool {
-        asked.bytes.len() > self.entry_bytes_max && asked.way == Way::Run && self.view.level() >= STAGES.needs
+        asked.bytes.len() > self.entry_bytes_max
+            && asked.way == Way::Run
+            && asked.group != ACROSS
+            && self.view.level() >= STAGES.needs
     }
 
     /// Gives the plan of a large command the form that a stage takes, or refuses it into `scratch`.
@@ -27,11 +31,17 @@ impl Clients {
         words: &'t [&'t [u8]],
         bytes: usize,
     ) -> Plan<'t> {
-        if limits::request_bytes(&plan) > self.entry_bytes_max && self.view.level() >= STAGES.needs {
+        let spans = matches!(
+            plan,
+            Plan::One(Request { group: ACROSS, .. }) | Plan::Ask(Asked { group: ACROSS, .. }, _)
+        );
+        if !spans && limits::request_bytes(&plan) > self.entry_bytes_max && self.view.level() >= STAGES.needs
+        {
             plan = for_leader(plan, words);
         }
         let is_staged = matches!(&plan, Plan::Ask(asked, _) if self.needs_stage(asked));
-        let bytes_max = if is_staged { self.view.request_bytes_max() } else { raft::COMMAND_BYTES_MAX };
+        let bytes_max =
+            if is_staged || spans { self.view.request_bytes_max() } else { raft::COMMAND_BYTES_MAX };
         let Some(error) = limits::refusal(&plan, bytes, bytes_max) else { return plan };
         self.scratch = error;
         Plan::Done

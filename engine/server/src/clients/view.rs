@@ -159,6 +159,12 @@ impl ClusterView for View {
         self.slots
     }
 
+    fn spans_groups(&self) -> bool {
+        self.slots.groups() > 1
+            && self.redirect == Redirect::Proxy
+            && self.level() >= redis::spanning::SPANNING.needs
+    }
+
     fn leader(&self, group: GroupId) -> Option<Leader> {
         let facts = self.directory.groups.get(group)?;
         let node = facts.leader.or(facts.last_leader)?;

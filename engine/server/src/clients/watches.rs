@@ -27,10 +27,9 @@ impl Watches {
         if watch.is_none() && self.current.is_none() {
             return false;
         }
-        if let (Some(ended), None) = (self.current, watch) {
+        if let (Some(ended), None) = (std::mem::replace(&mut self.current, watch.cloned()), watch) {
             self.end(ended, replies);
         }
-        self.current = watch;
         let waits = watch.is_some() && session.has_begun_transaction() && !replies.is_empty();
         if waits {
             self.awaited = replies.next();
@@ -56,11 +55,13 @@ impl Watches {
 
     /// Takes the next watch to give back.
     pub(super) fn next_ended(&mut self, replies: &ReplyQueue) -> Option<Watch> {
-        let (reply, watch) = *self.ended.front()?;
-        (reply <= replies.first()).then(|| {
-            self.ended.pop_front();
-            watch
-        })
+        self.ended.front().filter(|(reply, _)| *reply <= replies.first())?;
+        self.ended.pop_front().map(|(_, watch)| watch)
+    }
+
+    /// The watch of the EXEC that has this reply.
+    pub(super) fn of_exec(&self, reply: u64) -> Option<&Watch> {
+        self.ended.iter().find(|(behind, _)| *behind > reply).map(|(_, watch)| watch)
     }
 
     /// All watches of a connection that closes.

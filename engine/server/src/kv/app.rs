@@ -6,6 +6,7 @@ use raft::EntryId;
 use redis::codec::staged_id;
 use redis::notice::{Notice, Tuning};
 use redis::screen::{self, Screen, Size};
+use redis::spanning::{Reach, Step, StepAction};
 use redis::{Command, Limits};
 use smallvec::SmallVec;
 use snapshot::{CheckEntry, Maintenance, RangeTombstones, RestoreError, Spots, Store};
@@ -19,7 +20,7 @@ use crate::audience::Audience;
 use crate::setup::RedisSetup;
 use node::app::{
     Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY, Head, Intake,
-    LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, Status, Stored, Verdict,
+    Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, Status, Stored, Verdict,
 };
 use node::base::level::{ESTIMATES, Level};
 
@@ -32,6 +33,10 @@ const BRIEF: Limits = Limits::of_entry(1 << 20);
 const _: () = assert!(screen::GROWTH_PER_BYTE <= GROWTH_PER_BYTE);
 
 impl App for Kv {
+    fn locks(&self) -> Option<&dyn Locks> {
+        self.has_neighbours().then_some(self)
+    }
+
     fn prepare(&self, bytes: &[u8], intake: Intake) -> Verdict {
         let pending = match intake.cost {
             Cost::Accepted => None,
@@ -43,7 +48,14 @@ impl App for Kv {
         if !(intake.is_foreign || intake.is_out_of_room || may_be_no_op || pending.is_some()) {
             return Verdict::APPEND;
         }
-        let Ok(command) = Command::decode(bytes) else { return Verdict::plain(intake, || false, || false) };
+        let Ok(command) = Command::decode(bytes) else {
+            let step = Step::decode(bytes).filter(Step::is_write);
+            return Verdict::plain(
+                intake,
+                || step.is_some(),
+                || step.as_ref().is_some_and(Step::only_removes),
+            );
+        };
         let is_no_op =
             |call| self.store.resident_only(|| redis::no_op_reply(self, call).is_some()) == Ok(true);
         match (&command, pending) {
@@ -61,11 +73,16 @@ impl App for Kv {
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         match matter {
-            Matter::Commands { commands, are_passed_on, term, proposed } => {
+            Matter::Commands { commands, are_passed_on, may_span, term, proposed } => {
+                self.locking.borrow_mut().may_span = may_span;
                 self.decider.borrow_mut().begin_round(term, proposed, are_passed_on);
                 self.decide_commands(unix_ms, commands)
             }
-            Matter::Due(request) => self.due_before(unix_ms, request).into_iter().map(Decided::own).collect(),
+            Matter::Due(request) => self
+                .due_before(unix_ms, request)
+                .into_iter()
+                .map(|due| Decided::own(self.bounded(due)))
+                .collect(),
             Matter::Handover => {
                 let as_read = |query| Decided::Read { query, published: Vec::new() };
                 self.watches.borrow().as_queries().into_iter().map(as_read).collect()
@@ -120,9 +137,22 @@ impl App for Kv {
                 if self.run(command, reply) { Ran::Done } else { Ran::Unknown }
             }
             Err(error) => {
-                refuse(*error, reply);
+                match Step::decode(command) {
+                    Some(step) if !pass.has_blocks(|| self.look_at_step(&step, level)) => {
+                        return Ran::NeedsBlocks;
+                    }
+                    Some(step) if self.run_step(&step, reply) => return Ran::Done,
+                    _ => refuse(*error, reply),
+                }
                 Ran::Unknown
             }
+        }
+    }
+
+    fn note_skip(&mut self, _entry: EntryId, command: &[u8]) {
+        // Else the recovery would commit it again.
+        if let Some(Step { id, action: StepAction::Commit { .. }, .. }) = Step::decode(command) {
+            self.abort_transaction(id);
         }
     }
 
@@ -145,7 +175,10 @@ impl App for Kv {
                 self.count_lookup();
             }
             Ok(command) => self.read_and_count(command, reply),
-            Err(error) => refuse(*error, reply),
+            Err(error) => match Step::decode(query) {
+                Some(step) => self.answer_step(&step, reply),
+                None => refuse(*error, reply),
+            },
         }
         Ran::Done
     }
@@ -185,6 +218,9 @@ impl App for Kv {
     }
 
     fn take_events(&mut self) -> Option<Events> {
+        if !self.locking.get_mut().notices.is_empty() {
+            self.notices.append(&mut self.locking.get_mut().notices);
+        }
         self.notices.extend(self.decider.get_mut().take_calls().map(Notice::Calls));
         (!self.notices.is_empty()).then(|| Box::new(std::mem::take(&mut self.notices)) as Events)
     }
@@ -243,6 +279,16 @@ impl Kv {
         self.tuning = tuning;
     }
 
+    /// Whether there are other groups.
+    fn has_neighbours(&self) -> bool {
+        self.slots() != (0..redis::SLOT_COUNT)
+    }
+
+    /// What its scripts may reach.
+    pub(super) fn reach(&self) -> Option<&dyn Reach> {
+        self.has_neighbours().then_some(self)
+    }
+
     /// Answers a GET or GETRANGE outside of a task, unless that is refused or takes many parts.
     #[inline]
     fn get_briefly(&self, get: &Command<'_>, reply: &mut Vec<u8>) -> Ran {
@@ -272,7 +318,16 @@ impl Kv {
     fn due_before(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
         let time = || Command::Time { ms: unix_ms }.to_vec();
         // What an idle leader proposes comes here again as a request, and gets the eviction or pruning in front of it.
-        let Some(request) = request else { return (self.due_ms() <= unix_ms).then(time) };
+        let Some(request) = request else {
+            return (self.due_ms() <= unix_ms && !self.holds_removals_back(self.due_ms(), unix_ms))
+                .then(time);
+        };
+        // The queries of a transaction that only reads may meet any key, as a time entry does.
+        let request = match Step::decode(request).map(|step| step.action) {
+            Some(StepAction::Bounded { command, .. }) => command,
+            Some(StepAction::Lock { needs: [_, ..], .. }) => &time(),
+            _ => request,
+        };
         self.choose_eviction(unix_ms)
             .or_else(|| self.choose_pruning(request, unix_ms))
             .or_else(|| (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(time))
@@ -301,14 +356,17 @@ impl Kv {
         let decided = match first.and_then(staged_id) {
             Some(id) => self.decide_staged(&mut decider, unix_ms, id),
             // An earlier command of its round could close a request's stage.
-            None => decider.decide(
-                self,
+            None => decider.decide_within(
+                (self, self.reach()),
                 unix_ms,
                 &mut first.into_iter().chain(commands.take_while(|next| staged_id(next).is_none())),
             ),
         };
         *self.decider.borrow_mut() = decider;
         let to_command = |redis::Decided { reply, entry, published }| match entry {
+            Some(command) if self.has_neighbours() => {
+                Decided::Write { command: self.bounded(command), reply, published }
+            }
             Some(command) => Decided::Write { command, reply, published },
             None => Decided::Read { query: Command::Answer { reply: &reply }.to_vec(), published },
         };
@@ -316,7 +374,7 @@ impl Kv {
     }
 
     /// Reads what applying a command will read.
-    fn look_at(&self, command: &Command<'_>, level: Level) {
+    pub(super) fn look_at(&self, command: &Command<'_>, level: Level) {
         let settings = &self.tuning.settings;
         let reads_all =
             level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements();
@@ -375,9 +433,16 @@ impl Kv {
 
     /// Prefetches all keys of a command that has several.
     fn prefetch_keys(&self, command: &Command<'_>) {
-        if command.has_several_keys() && self.has_many_keys() {
+        if command.has_several_keys() {
+            self.prefetch_named(|name| command.for_each_key(name));
+        }
+    }
+
+    /// Prefetches the keys that `for_each` names.
+    pub(super) fn prefetch_named(&self, for_each: impl FnOnce(&mut dyn FnMut(u8, &[u8]))) {
+        if self.has_many_keys() {
             let mut spots = Spots::new();
-            command.for_each_key(|db, key| {
+            for_each(&mut |db, key| {
                 runtime::pulse::work(1);
                 spots.extend((spots.len() < TOUCHED_MAX).then(|| self.spot_of_key(db, key)))
             });

@@ -13,6 +13,7 @@ use redis::{DATABASES, StoredScripts};
 
 use super::counts::Counts;
 use super::hash::Position;
+use super::ledger::Ledger;
 use super::stages::Stages;
 use node::compat::RestoreError;
 
@@ -34,10 +35,17 @@ const HAS_FIELD_DEADLINES: u8 = 4;
 /// Saved flag, from feature level 3 on: the length and the open stages follow, then a head without this flag.
 const HAS_STAGES: u8 = 5;
 
+/// Saved flag, from feature level 3 on: the length and the ledger of transactions follow, then a head without this flag.
+const HAS_LEDGER: u8 = 6;
+
 /// Encodes the head, which is saved under the empty key. It ends with the key counts; the databases and their length
 /// precede them unless the databases are in their default state.
 pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
     let mut head = Vec::new();
+    if databases.ledger != Ledger::default() && !runtime::mutant!("ledger.not_saved") {
+        head.extend([DATABASES_TYPE, HAS_LEDGER]);
+        pack::put(&mut head, &databases.ledger.encode());
+    }
     if !databases.stages.is_empty() && !runtime::mutant!("stage.not_saved") {
         head.extend([DATABASES_TYPE, HAS_STAGES]);
         pack::put(&mut head, &databases.stages.encode());
@@ -77,6 +85,7 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 /// This version does not know the head's form.
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let rest = &mut Pack(bytes);
+    let ledger = section(rest, HAS_LEDGER, |rest| Ledger::decode(rest.next()?))?.unwrap_or_default();
     let stages = section(rest, HAS_STAGES, |rest| Stages::decode(rest.next()?))?.unwrap_or_default();
     let first_field_ms = section(rest, HAS_FIELD_DEADLINES, Pack::number)?.unwrap_or(u64::MAX);
     let scripts = section(rest, HAS_SCRIPTS, |rest| StoredScripts::decode(rest.next()?))?.unwrap_or_default();
@@ -88,7 +97,17 @@ pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreE
     let (counts, databases) = restore_plain_head(rest.0)?;
     Ok((
         counts,
-        Databases { stages, first_field_ms, scripts, ahead_ms, drawn, libraries, queues, ..databases },
+        Databases {
+            ledger,
+            stages,
+            first_field_ms,
+            scripts,
+            ahead_ms,
+            drawn,
+            libraries,
+            queues,
+            ..databases
+        },
     ))
 }
 
@@ -137,6 +156,7 @@ pub(super) struct Databases {
     /// The blocked clients.
     pub(super) queues: Queues,
     pub(super) stages: Stages,
+    pub(super) ledger: Ledger,
     /// The space of each database.
     spaces: [u16; COUNT],
     /// Spaces whose keys are gone and not freed yet.
@@ -157,6 +177,7 @@ impl Default for Databases {
             scripts: StoredScripts::default(),
             queues: Queues::default(),
             stages: Stages::default(),
+            ledger: Ledger::default(),
             spaces,
             dropped: Vec::new(),
         }

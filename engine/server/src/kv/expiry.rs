@@ -118,10 +118,11 @@ impl Kv {
     }
 
     pub(super) fn remove_some_expired(&mut self) {
-        if self.databases.first_due.deadline_ms() > self.databases.now_ms {
+        let until_ms = self.databases.now_ms.min(self.removes_to_ms);
+        if self.databases.first_due.deadline_ms() > until_ms {
             return;
         }
-        let (expired, next) = self.expired(self.databases.now_ms);
+        let (expired, next) = self.expired(until_ms);
         self.databases.first_due = next;
         for Expired { deadline, position, db, keys } in expired {
             self.expired_total += keys.len() as u64;

@@ -1,4 +1,4 @@
-//! How many libraries and functions a group has, for INFO.
+//! How many libraries and functions a group has, for INFO, and their digest.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,6 +11,7 @@ pub(super) struct FunctionCounts(RefCell<Known>);
 struct Known {
     stored: Rc<[u8]>,
     counts: (u64, u64),
+    hash: u64,
 }
 
 impl FunctionCounts {
@@ -18,8 +19,18 @@ impl FunctionCounts {
     pub(super) fn of(&self, stored: &Rc<[u8]>) -> (u64, u64) {
         let mut known = self.0.borrow_mut();
         if !Rc::ptr_eq(&known.stored, stored) {
-            *known = Known { stored: Rc::clone(stored), counts: redis::rdb::library_counts(stored) };
+            *known = Known {
+                stored: Rc::clone(stored),
+                counts: redis::rdb::library_counts(stored),
+                hash: redis::hash::sip13(stored),
+            };
         }
         known.counts
+    }
+
+    /// A hash of `stored`, which is not 0.
+    pub(super) fn digest(&self, stored: &Rc<[u8]>) -> u64 {
+        self.of(stored);
+        self.0.borrow().hash | 1
     }
 }

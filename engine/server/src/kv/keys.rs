@@ -146,7 +146,7 @@ impl Keyspace for Kv {
     #[inline]
     fn notify(&mut self, class: Class, name: &'static str, db: u8, key: &[u8]) {
         if self.tuning.settings.events.wants(class) {
-            self.notices.push(Notice::Event { name, db, key: key.to_vec() });
+            self.notices.push(Notice::Event { name: name.into(), db, key: key.to_vec() });
         }
     }
 
@@ -221,16 +221,18 @@ impl Keyspace for Kv {
         // A replica whose other databases are empty clears its whole store, so no replica keeps a stage.
         self.close_stages(|_, _| !runtime::mutant!("stage.outlives_flush"));
         self.touch_watched(|of| db.is_none_or(|db| db == of));
-        match db {
-            // An estimated count may miss the keys of other databases.
-            Some(db) if self.counts.len_of(db) < self.counts.len() || !self.is_counted() => {
-                if self.counts.len_of(db) > 0 || !self.is_counted() {
-                    self.forget_count();
-                    self.counts.clear(Some(db));
-                    self.databases.drop_space(db);
-                }
+        // An estimated count may miss the keys of other databases.
+        let has_others =
+            db.is_some_and(|db| self.counts.len_of(db) < self.counts.len() || !self.is_counted());
+        if !has_others && !self.databases.ledger.keeps_parts {
+            return self.clear_all();
+        }
+        for db in db.map_or(0..redis::DATABASES, |db| db..db + 1) {
+            if self.counts.len_of(db) > 0 || !self.is_counted() {
+                self.forget_count();
+                self.counts.clear(Some(db));
+                self.databases.drop_space(db);
             }
-            _ => self.clear_all(),
         }
     }
 

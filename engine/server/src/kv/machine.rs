@@ -7,6 +7,7 @@ use super::entry::LastKey;
 use super::eviction::Eviction;
 use super::expiry::Freeing;
 use super::function_counts::FunctionCounts;
+use super::locks::Locking;
 use super::parts::Sweep;
 use super::watches::Watches;
 use net::resp::reply;
@@ -51,6 +52,9 @@ pub struct Kv {
     /// [`Pass::writer`](node::app::Pass::writer) of the last entry.
     pub(super) writer: Option<node::app::Writer>,
     pub(super) decider: RefCell<Decider>,
+    pub(super) locking: RefCell<Locking>,
+    /// The running entry removes no key with a later deadline.
+    pub(super) removes_to_ms: u64,
 }
 
 impl Kv {
@@ -84,6 +88,8 @@ impl Kv {
             notices: Vec::new(),
             writer: None,
             decider: RefCell::default(),
+            locking: RefCell::default(),
+            removes_to_ms: u64::MAX,
         }
     }
 
@@ -140,14 +146,22 @@ impl Kv {
             Command::Wait(wait) => self.with_queues(|queues, keys| queues.apply(keys, wait, out)),
             _ => redis::execute(self, command, out),
         };
+        self.settle_queues();
+        is_known
+    }
+
+    #[inline(always)] // the end of every entry
+    pub(super) fn settle_queues(&mut self) {
         if self.databases.queues.is_unsettled(self.databases.now_ms) {
             let news = self.with_queues(|queues, keys| queues.settle(keys));
             self.notices.extend(news.into_iter().map(|(waiter, news)| Notice::Waiter(waiter, news)));
         }
-        is_known
     }
 
-    fn with_queues<R>(&mut self, work: impl FnOnce(&mut redis::waiting::Queues, &mut Kv) -> R) -> R {
+    pub(super) fn with_queues<R>(
+        &mut self,
+        work: impl FnOnce(&mut redis::waiting::Queues, &mut Kv) -> R,
+    ) -> R {
         let mut queues = std::mem::take(&mut self.databases.queues);
         let result = work(&mut queues, self);
         self.databases.queues = queues;

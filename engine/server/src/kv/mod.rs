@@ -12,11 +12,14 @@ mod eviction;
 mod expiry;
 mod function_counts;
 mod keys;
+pub(crate) mod ledger;
+mod lending;
+mod locks;
 mod machine;
 mod parts;
 mod pruning;
 mod released;
-mod removals;
+pub(crate) mod removals;
 pub mod saved;
 mod stages;
 #[cfg(test)]

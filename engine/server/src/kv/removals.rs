@@ -7,7 +7,7 @@ use redis::{Call, Command};
 use smallvec::SmallVec;
 
 /// Whether a command adds no significant data.
-pub(super) fn only_removes(command: &Command<'_>) -> bool {
+pub(crate) fn only_removes(command: &Command<'_>) -> bool {
     match command.with_limits().0 {
         Command::Del { .. }
         | Command::GetDel { .. }

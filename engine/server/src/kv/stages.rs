@@ -122,6 +122,6 @@ impl Kv {
         if !Command::decode(&request).is_ok_and(|command| redis::knows(&command)) {
             return refusal(b"-ERR this node is too old for the command, which was not applied\r\n");
         }
-        decider.decide_staged(self, unix_ms, id, &request)
+        decider.decide_staged((self, self.reach()), unix_ms, id, &request)
     }
 }

@@ -5,13 +5,16 @@
 //! | `entries.rs` | the merged entries of a group's files |
 //! | `values.rs` | keys with whole values, made of those |
 //! | `parts.rs` | the parts of one large value |
+//! | `unfinished.rs` | the transactions that a stopped node has only prepared |
 //! | `scratch.rs` | temporary room on a disk |
 
 mod entries;
 mod parts;
 pub mod scratch;
+mod unfinished;
 mod values;
 
 pub use entries::each_entry;
 pub use parts::ValueParts;
+pub use unfinished::finish_transactions;
 pub use values::{Code, Visit, each_value};

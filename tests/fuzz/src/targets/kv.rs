@@ -10,6 +10,9 @@ use crate::feed::{Feed, parts};
 /// Commands of one input: some write 16 MiB.
 const COMMANDS_MAX: usize = 12;
 
+/// The operation of a step of a transaction over groups.
+const STEP: u8 = 19;
+
 /// Each part is a command in an entry; an empty one freezes the state, another goes on with its thaw.
 pub fn commands(data: &[u8]) {
     let mut feed = Feed(data);
@@ -31,6 +34,11 @@ pub fn commands(data: &[u8]) {
         }
         let mut reply = Vec::new();
         kv.query(bytes, &mut reply);
+        // The answer to a step is for its coordinator.
+        if bytes.first() == Some(&STEP) {
+            let _known = kv.apply(EntryId::default(), bytes, &mut reply);
+            continue;
+        }
         assert_one_reply(&reply);
         reply.clear();
         let applied = kv.apply(EntryId::default(), bytes, &mut reply);
@@ -111,6 +119,16 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
     ];
     let mut seeds: Vec<Vec<u8>> = all.iter().map(|command| parts([set.to_vec(), command.to_vec()])).collect();
     seeds.push(parts(all[..8].iter().flat_map(|command| [command.to_vec(), Vec::new()])));
+    // A Lock that borrows a key, a Piece, a Prepare that removes the key, an Inquire and a Commit.
+    let actions: [&[u8]; 5] = [
+        b"\0\x01\0\0\0\0\0\0\0\x03key",
+        b"\x03\x01\x01\0\x01x",
+        b"\x04\x01\0\0\x01\x01\0\0\0\0\x01\0\x03key",
+        b"\x02",
+        b"\x05",
+    ];
+    let steps = actions.map(|action| [&[STEP][..], &[0; 10], action].concat());
+    seeds.push(parts([set.to_vec()].into_iter().chain(steps)));
     seeds
 }
 

@@ -10,7 +10,7 @@ pub(super) fn tables(status: &Status, notes: Option<&str>) -> String {
     let Status { node, version, shards, .. } = status;
     let led = status.groups.iter().filter(|group| group.leader.is_some()).count();
     format!(
-        "node {node} of cluster {cluster}, ringraft {version}, {shards} shards, {led} of {} groups led\n{}{}{}{}{}{}{}\n{}",
+        "node {node} of cluster {cluster}, ringraft {version}, {shards} shards, {led} of {} groups led\n{}{}{}{}{}{}{}{}\n{}",
         status.groups.len(),
         levels(status),
         status.waiting.as_ref().map(|waiting| format!("{waiting}\n")).unwrap_or_default(),
@@ -18,6 +18,7 @@ pub(super) fn tables(status: &Status, notes: Option<&str>) -> String {
         stopped(status),
         change(status),
         transfers(status),
+        transactions(status),
         nodes(status),
         groups(status),
     )
@@ -82,6 +83,24 @@ fn transfers(status: &Status) -> String {
         format!("group {group}: a snapshot of entry {snapshot}, {bytes} bytes, {way}: {percent} %\n")
     };
     status.transfers.iter().map(line).collect()
+}
+
+/// A line about the transactions over groups while there are any, and one about the keys that they hold without an outcome.
+fn transactions(status: &Status) -> String {
+    let counts = ["open_transactions", "locked_keys", "parked_requests", "stuck_keys"];
+    let counts @ [open, locked, waiting, stuck] =
+        counts.map(|name| status.metrics.get(&format!("ringraft_{name}")).copied().unwrap_or(0));
+    if counts == [0; 4] {
+        return String::new();
+    }
+    let line =
+        format!("transactions over groups: {open} open, {locked} keys locked, {waiting} requests waiting\n");
+    match stuck {
+        0 => line,
+        _ => {
+            format!("{line}{stuck} keys stay locked until another group of their transaction has a quorum\n")
+        }
+    }
 }
 
 fn nodes(status: &Status) -> comfy_table::Table {
@@ -220,6 +239,14 @@ mod tests {
             tables(&status).contains("2 3(-100) 4(snapshot)"),
             "entries after the followers' figures are no lag"
         );
+    }
+
+    #[test]
+    fn locked_keys_are_shown_while_there_are_any() {
+        let mut status = example(&[Some(1)]);
+        assert!(!tables(&status).contains("locked"));
+        status.metrics.extend([("ringraft_locked_keys".into(), 3), ("ringraft_stuck_keys".into(), 2)]);
+        assert!(tables(&status).contains("0 open, 3 keys locked, 0 requests waiting\n2 keys stay locked"));
     }
 
     #[test]

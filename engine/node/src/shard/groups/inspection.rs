@@ -22,6 +22,7 @@ impl Groups {
             ("reads in front of writes", sum(|replica| usize::from(!replica.deferred_reads.is_empty()))),
             ("requests that wait for a leader", sum(|replica| replica.route.held().0)),
             ("requests that wait for the cluster to form", self.unstarted.held().0),
+            ("requests that wait for a lock", sum(|replica| replica.parked.len())),
             ("requests passed on", sum(|replica| replica.route.passed.len())),
         ]);
     }

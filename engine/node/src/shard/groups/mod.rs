@@ -389,6 +389,7 @@ impl Groups {
     /// Fails all open requests, at the end of a planned stop.
     pub(super) fn fail_all(&mut self, turn: &mut Turn) {
         for replica in &mut self.replicas {
+            replica.unpark();
             replica
                 .route
                 .expire(Time::NEVER, &mut turn.answers, |head| head.reply_to.unapplied(Outcome::Stopping));

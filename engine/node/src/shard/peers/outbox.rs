@@ -15,6 +15,9 @@ use crate::shard::answers::LONG_ANSWER_BYTES;
 /// The most unanswered requests on a link: enough for 64 connections with 128 pipelined requests each.
 const CALLS_MAX: usize = 16_384;
 
+/// This many requests may pass one that waits at its leader, as for a lock.
+const GAPS_MAX: usize = 1 << 20;
+
 /// The most bytes of requests that wait for a frame. Further requests wait with their group.
 const CALL_BYTES_MAX: usize = 4 << 20;
 
@@ -73,6 +76,8 @@ pub(crate) struct Outbox {
     /// Unanswered requests by sequence number, from `sent_first` on. Those in `calls` are the last ones.
     sent: VecDeque<Option<RequestHead>>,
     sent_first: u64,
+    /// The empty places in `sent`, which stand behind an unanswered request.
+    gaps: usize,
 }
 
 impl Outbox {
@@ -94,7 +99,13 @@ impl Outbox {
             delivered_at: Time(0),
             sent: VecDeque::new(),
             sent_first,
+            gaps: 0,
         }
+    }
+
+    /// The places that count against [`CALLS_MAX`].
+    fn places(&self) -> usize {
+        self.sent.len() - self.gaps.min(GAPS_MAX)
     }
 
     /// The number that the next request gets.
@@ -106,7 +117,7 @@ impl Outbox {
     pub(crate) fn pass_on(
         &mut self,
         head: RequestHead,
-        Trace { term_tag, awaited }: Trace,
+        Trace { term_tag, awaited, lane }: Trace,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
         let bytes = body.encoded_bytes();
@@ -114,7 +125,7 @@ impl Outbox {
             Kind::Node => (self.question_bytes, QUESTION_ROOM),
             _ => (self.waiting_request_bytes(), 1),
         };
-        let full = self.sent.len() >= room * CALLS_MAX || waiting + bytes > room * CALL_BYTES_MAX;
+        let full = self.places() >= room * CALLS_MAX || waiting + bytes > room * CALL_BYTES_MAX;
         if full && !self.sent.is_empty() {
             return None;
         }
@@ -131,6 +142,7 @@ impl Outbox {
             awaited,
             time_left_us: 0,
             bytes: call_bytes,
+            lane: lane.0,
         };
         let start = self.call_bytes.len();
         self.call_bytes.resize(start + bytes, 0);
@@ -254,7 +266,7 @@ impl Outbox {
         let call_max = CALL_BYTES_MAX.max(raft::COMMAND_BYTES_MAX);
         let reply_max = self.reply_bytes_max + CALLS_MAX * SMALL_REPLY_BYTES;
         [
-            Bound::new("requests passed on, of a link", self.sent.len(), CALLS_MAX),
+            Bound::new("requests passed on, of a link", self.places(), CALLS_MAX),
             Bound::new("bytes of requests for a link", calls, call_max),
             Bound::new("bytes of answers for a link", replies, reply_max),
         ]
@@ -317,6 +329,7 @@ impl Outbox {
         let place = usize::try_from(sequence.checked_sub(self.sent_first)?).ok()?;
         let framed = self.sent.len() - self.calls.len();
         let head = self.sent.get_mut(place).filter(|_| place < framed)?.take()?;
+        self.gaps += 1;
         self.forget_answered();
         Some(head)
     }
@@ -325,6 +338,7 @@ impl Outbox {
         while self.sent.front().is_some_and(Option::is_none) && !runtime::mutant!("request.keeps_its_place") {
             self.sent.pop_front();
             self.sent_first += 1;
+            self.gaps -= 1;
         }
     }
 
@@ -339,6 +353,7 @@ impl Outbox {
                 break;
             }
             *place = None;
+            self.gaps += 1;
             overdue.push(Unanswered { sequence, head, silence: Silence::Overdue });
         }
         self.forget_answered();
@@ -359,7 +374,7 @@ impl Outbox {
         let unsent_from = next - self.calls.len() as u64;
         self.calls.clear();
         self.call_bytes.clear();
-        (self.sent_first, self.framed_bytes, self.question_bytes) = (next, 0, 0);
+        (self.sent_first, self.framed_bytes, self.question_bytes, self.gaps) = (next, 0, 0, 0);
         let unanswered = |(sequence, head): (u64, Option<RequestHead>)| {
             let silence = if sequence < unsent_from { Silence::Lost } else { Silence::Unsent };
             Some(Unanswered { sequence, head: head?, silence })

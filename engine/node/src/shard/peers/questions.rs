@@ -169,6 +169,11 @@ impl Peers {
         self.clocks.wall_time(now)
     }
 
+    /// This machine's wall clock, on which no entry may depend.
+    pub(crate) fn own_clock_ms(&self) -> u64 {
+        self.clocks.own_ms()
+    }
+
     /// Has the clocks compared soon, if this machine's clock has stepped.
     pub(in crate::shard) fn notice_clock_step(&mut self, turn: &Turn) {
         self.clocks.notice_step(turn.node(), turn.now);

@@ -111,7 +111,12 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
         ends[0]
             .parts
             .peers
-            .pass_on(LINK, head(Kind::Write, 7), Trace { term_tag: 5, awaited: 3 }, &b"command".to_vec())
+            .pass_on(
+                LINK,
+                head(Kind::Write, 7),
+                Trace { term_tag: 5, awaited: 3, ..Trace::default() },
+                &b"command".to_vec()
+            )
             .is_some()
     );
     exchange(&mut ends);

@@ -7,6 +7,7 @@
 //! 4. [`publish_durable`](Checkpoints::publish_durable): the log is cut, and replaced files are deleted.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -38,6 +39,9 @@ use crate::shard::turn::Turn;
 const PINNING_MAX: usize = 16;
 /// Requests wait no longer than this for one flush, whose disk may hang.
 const FLUSH_AWAITED_MAX: Duration = Duration::from_secs(60);
+
+/// How long one step of a moment holds flushes back.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// The result of a flush job.
 pub(crate) struct FlushDone {
@@ -87,8 +91,12 @@ pub(super) struct Checkpoints<D: Disk> {
     applied_bytes: u64,
     /// The replica that applies nothing until its applied entries are on its own disk.
     held: Option<usize>,
-    /// The replica whose flush runs. A second flush beside it would only make both late.
-    flushing: Option<usize>,
+    /// The replicas whose memtables are immutable. The flush of the first runs: a second beside it would only make both late.
+    flushing: VecDeque<usize>,
+    /// The flushes of the others, which [began](Checkpoints::flush_at) at one moment.
+    frozen: VecDeque<Pin<Box<dyn Future<Output = FlushDone>>>>,
+    /// No planned flush begins before this time, unless room is short.
+    paused_until: Time,
     /// When the last flush began.
     flush_began: Time,
     built: Vec<Built>,
@@ -127,7 +135,9 @@ impl<D: Disk> Checkpoints<D> {
             review_at_bytes: 0,
             applied_bytes: 0,
             held: None,
-            flushing: None,
+            flushing: VecDeque::new(),
+            frozen: VecDeque::new(),
+            paused_until: Time(0),
             flush_began: Time(0),
             built: Vec::new(),
             recorded: VecDeque::new(),
@@ -164,7 +174,7 @@ impl<D: Disk> Checkpoints<D> {
 
     /// Whether a checkpoint of the replica is between steps 1 and 4.
     fn is_under_way(&self, replica: usize) -> bool {
-        self.flushing == Some(replica)
+        self.flushing.contains(&replica)
             || self.built.iter().any(|built| built.replica == replica)
             || self.recorded.iter().any(|recorded| recorded.built.replica == replica)
     }
@@ -202,6 +212,9 @@ impl<D: Disk> Checkpoints<D> {
         let facts = log_facts(log);
         self.review_at_bytes = facts.written_bytes + turn.settings.snapshot_after_bytes / REVIEWS_PER_ROUND;
         turn.pacer.set_shares(self.plan.lag(facts).shares());
+        if self.plan.lag(facts).is_crowded {
+            self.paused_until = Time(0);
+        }
         if turn.is_stopping {
             return;
         }
@@ -391,7 +404,8 @@ impl<D: Disk> Checkpoints<D> {
 
     /// Step 1: starts the flush of the next planned replica, if none runs.
     pub(super) fn begin_flush(&mut self, turn: &Turn, groups: &mut Groups) {
-        while self.flushing.is_none()
+        while self.flushing.is_empty()
+            && (turn.now >= self.paused_until || self.held.is_some())
             && !turn.is_stopping
             && let Some(replica) = self.plan.next(turn.now)
         {
@@ -451,7 +465,8 @@ impl<D: Disk> Checkpoints<D> {
             return true;
         };
         replica.unflushed.begin_flush();
-        (self.flushing, self.flush_began) = (Some(number), turn.now);
+        self.flushing.push_back(number);
+        self.flush_began = turn.now;
         count_milestone(turn, Milestone::Frozen, replica.group, id);
         let rest = turn.pacer.flush_rest(&self.files.loader.pause);
         let (directory, shard, free_bytes) = (Arc::clone(&turn.directory), turn.shard, self.space.free_bytes);
@@ -461,10 +476,39 @@ impl<D: Disk> Checkpoints<D> {
         });
         let (flush, dead_bytes) =
             (flush.merging(merges).sparing(self.space.spared_bytes()), files.dead_bytes(hidden_bytes));
-        self.jobs.spawn(async move {
+        let job = async move {
             FlushDone { replica: number, merges, dead_bytes, free_bytes, result: flush.run(spec, rest).await }
-        });
+        };
+        if self.flushing.len() == 1 {
+            self.jobs.spawn(job)
+        } else {
+            self.frozen.push_back(Box::pin(job))
+        }
         true
+    }
+
+    /// Holds the planned flushes back for a moment. Returns whether the replica can be frozen.
+    pub(super) fn pause(&mut self, now: Time, groups: &Groups, replica: usize) -> bool {
+        self.paused_until = now + PAUSE;
+        !self.is_under_way(replica) && groups[replica].machine.maintenance_beside(true) != Maintenance::Due
+    }
+
+    /// Step 1 out of turn, once the replica has applied `index`. False: not yet.
+    pub(super) fn flush_at(
+        &mut self,
+        turn: &Turn,
+        groups: &mut Groups,
+        replica: usize,
+        index: Index,
+    ) -> bool {
+        let raft = &groups[replica].raft;
+        let applied = raft.applied_index();
+        let is_ready =
+            self.pause(turn.now, groups, replica) && (index..=raft.persisted_index()).contains(&applied);
+        let Some(term) = raft.term_at(applied).filter(|_| is_ready) else { return false };
+        self.release(groups, replica);
+        self.unflushed(groups, replica) == 0
+            || self.spawn_flush(turn, groups, replica, EntryId::new(term, applied))
     }
 
     pub(super) fn finish_flush(
@@ -475,7 +519,8 @@ impl<D: Disk> Checkpoints<D> {
         done: FlushDone,
     ) {
         let FlushDone { replica, merges, dead_bytes, free_bytes, result } = done;
-        self.flushing = None;
+        self.flushing.pop_front();
+        self.frozen.pop_front().into_iter().for_each(|job| self.jobs.spawn(job));
         match result {
             Ok(Flushed { mut manifest, guard, files: served, dropped_bytes }) => {
                 let dead_bytes =
@@ -610,7 +655,7 @@ impl<D: Disk> Checkpoints<D> {
 
     /// Queues a replica for maintenance. During its flush it can do none; the end of the flush asks again.
     pub(super) fn request_maintenance(&mut self, replica: usize) {
-        if self.flushing != Some(replica) {
+        if !self.flushing.contains(&replica) {
             self.maintenance.add(replica);
         }
     }
@@ -637,7 +682,7 @@ impl<D: Disk> Checkpoints<D> {
     ) {
         let are_full = self.plan.are_memtables_full();
         self.applied_bytes +=
-            self.maintenance.run(turn, groups, blocks, self.flushing, is_receiving, are_full);
+            self.maintenance.run(turn, groups, blocks, &self.flushing, is_receiving, are_full);
     }
 
     pub(super) fn deadline(&self, pacer: &Pacer) -> Time {
@@ -651,7 +696,7 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     pub(super) fn is_any_under_way(&self) -> bool {
-        self.flushing.is_some() || !self.built.is_empty() || !self.recorded.is_empty()
+        !self.flushing.is_empty() || !self.built.is_empty() || !self.recorded.is_empty()
     }
 }
 

@@ -43,7 +43,7 @@ impl MaintenanceQueue {
         turn: &mut Turn,
         groups: &mut Groups,
         blocks: &mut Blocks,
-        flushing: Option<usize>,
+        flushing: &VecDeque<usize>,
         is_receiving: bool,
         are_memtables_full: bool,
     ) -> u64 {
@@ -63,7 +63,7 @@ impl MaintenanceQueue {
                 groups[replica].machine.maintenance_beside(are_memtables_full) == Maintenance::CanWait
             };
             let Some(replica) = self.next(turn.now, &mut turn.pacer, can_wait) else { return grown_bytes };
-            if flushing == Some(replica) {
+            if flushing.contains(&replica) {
                 continue;
             }
             let ((progress, bytes), has_missed) =

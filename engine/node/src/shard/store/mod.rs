@@ -261,7 +261,7 @@ impl<D: Disk> Store<D> {
     }
 
     /// Answers a request of a backup's client.
-    pub(super) fn answer_backup(&mut self, turn: &mut Turn, groups: &Groups, request: FilesRequest) {
+    pub(super) fn answer_backup(&mut self, turn: &mut Turn, groups: &mut Groups, request: FilesRequest) {
         self.transfers.answer_backup(turn, groups, &mut self.checkpoints, request);
     }
 

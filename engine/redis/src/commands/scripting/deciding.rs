@@ -117,7 +117,8 @@ impl Decision<'_, '_> {
             return scripts.keep(given, &self.leader.budget);
         }
         let sha = name_of(given).ok_or(NO_SCRIPT)?;
-        match scripts.find(&sha) {
+        // A coordinator's cache does not follow SCRIPT FLUSH.
+        match scripts.find(&sha).filter(|_| !self.is_borrowed || stored.get(&sha).is_some()) {
             Some(source) => Ok(source),
             None => scripts.keep(stored.get(&sha).ok_or(NO_SCRIPT)?.1, &self.leader.budget),
         }

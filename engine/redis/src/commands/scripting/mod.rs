@@ -14,7 +14,7 @@ use crate::exec::deciding::STORE;
 use crate::exec::operation::Decide;
 use crate::exec::work::Job;
 use crate::front::gather::Gather;
-use crate::front::plan::{Ask, CROSSED, Plan, key_too_long, refuse};
+use crate::front::plan::{Ask, Plan, across, key_too_long, refuse};
 use crate::front::table::{Front, Row};
 use crate::front::view::Redirect;
 use crate::spec::Cost::Unknown;
@@ -129,10 +129,9 @@ pub(super) fn decided_for<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> 
     };
     let any = || map.all().find(is_ours).map_or(0, |group| map.slots(group).start);
     let slot = keys.first().map_or_else(any, |key| key_slot(key));
-    if map.groups() > 1 && keys.iter().any(|key| key_slot(key) != slot) {
-        return refuse(ask.out, format_args!("{CROSSED}"));
-    }
+    let Some(spans) = ask.spans(slot, keys.iter().copied()) else { return Plan::Done };
     match ask.call(List::slice(&ask.args[1..])) {
+        Some(call) if spans => across(Command::Run(Call { writes: true, ..call })),
         Some(call) => ask.at_slot(slot, Command::Run(Call { writes: true, ..call })),
         None => Plan::Done,
     }
@@ -206,6 +205,7 @@ pub(super) fn as_container<'a, 's>(ask: Ask<'a, 's>) -> Ask<'a, 's> {
 /// Plans a command that the leader of each group decides.
 pub(super) fn decided_by_all<'a>(mut ask: Ask<'a, '_>, gather: fn(usize) -> Gather) -> Plan<'a> {
     match ask.call(List::slice(&ask.args[1..])) {
+        Some(call) if ask.view.spans_groups() => across(Command::Run(Call { writes: true, ..call })),
         Some(call) => everywhere(ask.view, &Command::Run(Call { writes: true, ..call }), gather),
         None => Plan::Done,
     }

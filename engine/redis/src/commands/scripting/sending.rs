@@ -9,6 +9,7 @@ use crate::base::sha::name_of;
 use crate::base::slot::key_slot;
 use crate::commands::everywhere::everywhere;
 use crate::entry::command::{Call, Command, List};
+use crate::entry::step::ACROSS;
 use crate::exec::broadcast::Broadcast;
 use crate::exec::deciding::STORED;
 use crate::front::gather::Gather;
@@ -29,7 +30,10 @@ pub(super) fn by_name<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let (view, args, row) = (ask.view, ask.args, ask.row);
     let plan = eval(ask);
     let Plan::One(Request { group, command: Command::Run(call), .. }) = &plan else { return plan };
-    let Some(text) = name_of(args[1]).and_then(|sha| view.script_texts()?.text_for(*group, &sha)) else {
+    let Some(text) = name_of(args[1])
+        .filter(|_| *group != ACROSS)
+        .and_then(|sha| view.script_texts()?.text_for(*group, &sha))
+    else {
         return plan;
     };
     let (number, _) = find(with_text(row)).and_then(|row| row.work).expect("it stands in the table");

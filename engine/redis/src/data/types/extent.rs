@@ -61,6 +61,9 @@ impl Extent {
         let mut rest = Pack(encoded);
         let Some(old) = Extent::decode(&mut rest).filter(|old| old.id != 0) else { return encoded.to_vec() };
         let new = Extent { id: keys.draw(), ..old };
+        if let Some(alias) = keys.alias(old.id, new.id) {
+            return Extent::renumbered(encoded, alias);
+        }
         let mut next = Some(0);
         while let Some(from) = next {
             let parts = slice(keys.parts(old.id, from), |(_, part)| part.len());
@@ -68,7 +71,15 @@ impl Extent {
             next = parts.last().and_then(|(number, _)| number.checked_add(1));
             parts.into_iter().for_each(|(number, part)| keys.put_part(new.id, number, Some(&part)));
         }
-        [&new.encode(0), rest.0].concat()
+        Extent::renumbered(encoded, new.id)
+    }
+
+    /// An encoded collection that has parts, with another id.
+    pub(crate) fn renumbered(encoded: &[u8], id: u64) -> Vec<u8> {
+        let mut rest = Pack(encoded);
+        let mut out = Extent { id, ..Extent::decode(&mut rest).unwrap_or_default() }.encode(rest.0.len());
+        out.extend_from_slice(rest.0);
+        out
     }
 
     /// Replaces a part that had `old_len` bytes. An empty part is an absent one.

@@ -7,7 +7,7 @@
 //!
 //! Operations 1 to 9 and 64 to 75 are the forms of release 0.1 (`v1.rs`). From feature level 2 on, any
 //! command of the [table](crate::table) stands in a log as a [call](Call): database, number, arguments.
-//! Operations 10 to 14, 18 and 76 begin with the time, which the leader [stamps](stamp). Keys expire only by the
+//! Operations 10 to 14, 18, 19 and 76 begin with the time, which the leader [stamps](stamp). Keys expire only by the
 //! time in the log; the time of a question serves to say how long they have left.
 
 mod reader;
@@ -37,7 +37,7 @@ pub enum DecodeError {
     },
 }
 
-mod op {
+pub(crate) mod op {
     pub use super::v1::op::*;
 
     pub const TIME: u8 = 10;
@@ -51,6 +51,8 @@ mod op {
     pub const SHIFT: u8 = 16;
     pub const PRUNE: u8 = 17;
     pub const STAGE: u8 = 18;
+    /// A [step](crate::spanning::Step), which is no command.
+    pub const STEP: u8 = 19;
     /// The first one that no log has: a leader decides these, and logs what they write.
     pub const RUN: u8 = 32;
     pub const EXEC: u8 = 33;
@@ -169,7 +171,9 @@ pub fn may_take_long(request: &[u8]) -> bool {
 pub fn stamp(command: &mut [u8], unix_ms: u64) -> bool {
     let is_limited = command.len() > LIMITED_BYTES && command[0] == op::LIMITED;
     let command = &mut command[if is_limited { LIMITED_BYTES } else { 0 }..];
-    let [op::TIME..=op::TIMED_LAST | op::STAGE | op::RUN | op::EXEC | op::ASK, place @ ..] = command else {
+    let [op::TIME..=op::TIMED_LAST | op::STAGE | op::STEP | op::RUN | op::EXEC | op::ASK, place @ ..] =
+        command
+    else {
         return false;
     };
     let Some(place) = place.first_chunk_mut() else { return false };

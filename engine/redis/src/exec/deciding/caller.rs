@@ -3,7 +3,7 @@
 use net::resp::reply;
 use smallvec::{SmallVec, smallvec};
 
-use super::Decision;
+use super::{Decision, OUT_OF_REACH};
 use crate::base::errors::OUT_OF_MEMORY;
 use crate::base::slot::{SLOT_COUNT, key_slot};
 use crate::data::keyspace::Keyspace;
@@ -110,6 +110,14 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
             return decide(self.decision, self.db, args, out);
         }
         check_at(self.decision.leader.tuning.level, row.name, work, args)?;
+        if let Some(reach) = self.decision.reach
+            && !reach.admits(
+                &Call::writing(self.decision.dialect(), self.db, number, List::slice(&args[1..])),
+                true,
+            )
+        {
+            return Err(self.decision.refused.insert(OUT_OF_REACH.to_owned()).clone());
+        }
         let slots = self.decision.keys.slots();
         if slots != (0..SLOT_COUNT) && called.keys.of(args).any(|key| !slots.contains(&key_slot(key))) {
             return Err(
@@ -119,7 +127,11 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
         }
         let existing = row.is(Mark::IgnoresMissingKeys).then(|| self.existing(&args[1..]));
         let args = List::slice(existing.as_deref().unwrap_or(&args[1..]));
+        let start = out.len();
         self.decision.write(&Call::writing(self.decision.dialect(), self.db, number, args), out);
+        if let Some(reach) = self.decision.reach {
+            reach.review_reply(row.name, out, start);
+        }
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! a batch of calls, which every replica applies alike. Their replies wait until that entry is committed. The plain writes
 //! between them are rehearsed too, so that all share one round.
 
+mod borrowed;
 mod caller;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use net::resp::reply;
 use runtime::pulse;
 
 use crate::base::dialect::Dialect;
-use crate::base::limits::{LIMITED_ENTRIES, refusal_in};
+use crate::base::limits::{LIMITED_ENTRIES, Limits, refusal_in};
 use crate::base::pack;
 use crate::base::sha::Sha;
 use crate::data::keyspace::Keyspace;
@@ -70,6 +71,18 @@ pub struct Decided {
     pub published: Vec<Vec<u8>>,
 }
 
+/// Sees each call of a decision before it runs.
+pub trait Reach {
+    /// Whether the call may run. If not, its decision is void. Only a call that `is_scripted` may have unforeseen keys.
+    fn admits(&self, call: &Call<'_>, is_scripted: bool) -> bool;
+
+    /// Sees the reply to a script's call, which stands in `out` from `start` on, and may replace that of a guess.
+    fn review_reply(&self, _name: &'static str, _out: &mut Vec<u8>, _start: usize) {}
+}
+
+/// The refusal of a decision that is void.
+const OUT_OF_REACH: &str = "ERR a key is out of reach";
+
 /// Decides commands for a group's leader, and keeps its compiled scripts. On a follower it stays empty.
 #[derive(Debug, Default)]
 pub struct Decider {
@@ -105,13 +118,13 @@ impl Decider {
     /// Decides the request that fills the stage `id`, in a round of its own.
     pub fn decide_staged(
         &mut self,
-        keys: &dyn Keyspace,
+        keys: (&dyn Keyspace, Option<&dyn Reach>),
         unix_ms: u64,
         id: u64,
         request: &[u8],
     ) -> Vec<Decided> {
         self.stage = Some(id);
-        let decided = self.decide(keys, unix_ms, &mut std::iter::once(request));
+        let decided = self.decide_within(keys, unix_ms, &mut std::iter::once(request));
         self.stage = None;
         decided
     }
@@ -124,12 +137,26 @@ impl Decider {
         unix_ms: u64,
         commands: &mut dyn Iterator<Item = &[u8]>,
     ) -> Vec<Decided> {
-        let mut rehearsal = Rehearsal::new(keys, unix_ms);
-        let (mut decided, began) = (Vec::new(), pulse::now());
-        let (limits, mut replies_bytes) = (keys.limits(), 0);
+        self.decide_within((keys, None), unix_ms, commands)
+    }
+
+    fn set_budget(&self, limits: Limits) {
         self.budget.limits.set(limits);
         self.budget.dialect.set(Dialect::at(self.tuning.level));
         self.budget.version.set(self.tuning.settings.version.at(self.tuning.level));
+    }
+
+    /// The same, up to the first command that goes beyond a reach.
+    pub fn decide_within(
+        &mut self,
+        (keys, reach): (&dyn Keyspace, Option<&dyn Reach>),
+        unix_ms: u64,
+        commands: &mut dyn Iterator<Item = &[u8]>,
+    ) -> Vec<Decided> {
+        let mut rehearsal = Rehearsal::new(keys, unix_ms);
+        let (mut decided, began) = (Vec::new(), pulse::now());
+        let (limits, mut replies_bytes) = (keys.limits(), 0);
+        self.set_budget(limits);
         for command in commands {
             if replies_bytes + rehearsal.taken_bytes() > ROUND_BYTES_MAX {
                 break;
@@ -142,7 +169,7 @@ impl Decider {
                 continue;
             }
             self.budget.renew(time_ms(self.tuning.settings.script_ms));
-            let mut decision = Decision::new(self, &mut rehearsal, command);
+            let mut decision = Decision::new(self, &mut rehearsal, reach, command);
             let mut reply = Vec::new();
             decision.decide(command, &mut reply);
             decision.store_reused();
@@ -153,7 +180,7 @@ impl Decider {
             if let Some(words) = &refused {
                 reply = Vec::new();
                 reply::error(&mut reply, format_args!("{words}"));
-                decided.push(Decided { reply, ..Decided::default() });
+                decided.extend((words != OUT_OF_REACH).then(|| Decided { reply, ..Decided::default() }));
                 break; // the rehearsal has what it wrote
             }
             let now_ms = rehearsal.now_ms();
@@ -233,6 +260,9 @@ fn rehearse_plain(keys: &mut Rehearsal<'_>, write: &[u8]) -> Option<Decided> {
 pub(crate) struct Decision<'a, 'k> {
     pub(crate) leader: &'a mut Decider,
     pub(crate) keys: &'a mut Rehearsal<'k>,
+    pub(crate) reach: Option<&'a dyn Reach>,
+    /// Its keys are [borrowed](crate::exec::borrowing), and `writes` has only the calls that name no key.
+    pub(crate) is_borrowed: bool,
     writes: Calls<'k>,
     /// The bytes of the replies to `writes`.
     reply_bytes: usize,
@@ -254,11 +284,18 @@ pub(crate) struct Decision<'a, 'k> {
 }
 
 impl<'a, 'k> Decision<'a, 'k> {
-    fn new(leader: &'a mut Decider, keys: &'a mut Rehearsal<'k>, request: &'k [u8]) -> Decision<'a, 'k> {
+    fn new(
+        leader: &'a mut Decider,
+        keys: &'a mut Rehearsal<'k>,
+        reach: Option<&'a dyn Reach>,
+        request: &'k [u8],
+    ) -> Decision<'a, 'k> {
         Decision {
             writes: if leader.stage.is_some() { Calls::of_staged(request) } else { Calls::default() },
             leader,
             keys,
+            reach,
+            is_borrowed: false,
             reply_bytes: 0,
             has_delivered: false,
             has_called: false,
@@ -290,6 +327,8 @@ impl<'a, 'k> Decision<'a, 'k> {
     fn decide(&mut self, command: &[u8], out: &mut Vec<u8>) {
         match Command::decode(command) {
             Ok(Command::Run(call)) => self.decide_call(&call, out),
+            Ok(Command::Call(call)) if self.is_borrowed => self.decide_call(&call, out),
+            Ok(Command::Batch(batch)) if self.is_borrowed => self.decide_exec(0, &batch, out),
             Ok(Command::Exec { watch, batch }) => self.decide_exec(watch, &batch, out),
             Ok(Command::Restricted { user, is_out_of_memory, command }) if self.user.is_none() => {
                 // Rules that cannot be read allow nothing.
@@ -315,7 +354,7 @@ impl<'a, 'k> Decision<'a, 'k> {
     }
 
     fn decide_call(&mut self, call: &Call<'_>, out: &mut Vec<u8>) {
-        if self.refused.is_some() {
+        if self.refused.is_some() || self.reach.is_some_and(|reach| !reach.admits(call, false)) {
             return;
         }
         let Some(row) = Registry::operation(call.number) else {
@@ -362,7 +401,7 @@ impl<'a, 'k> Decision<'a, 'k> {
             self.refused = Some(words);
         } else if out.len() > limits.reply_bytes {
             self.refused = Some(limits.too_long());
-        } else if self.keys.changes() > before {
+        } else if self.keys.changes() > before && !(self.is_borrowed && borrowed::names_keys(call)) {
             self.writes.add(call);
             self.has_delivered |= call.is(Mark::ReadsBacklog);
             // In the released form all calls of the batch have one reply, and a pop that does not fit there takes nothing.

@@ -38,7 +38,8 @@ impl ScriptTexts {
         self.texts.len() + loaded.filter(|sha| !self.texts.contains(sha)).count()
     }
 
-    pub(crate) fn text(&mut self, sha: &Sha) -> Option<Arc<[u8]>> {
+    /// The text of a name.
+    pub fn text(&mut self, sha: &Sha) -> Option<Arc<[u8]>> {
         self.texts.get(sha).cloned()
     }
 

@@ -15,8 +15,10 @@ use crate::spec::{Registry, Specs};
 /// A command that may have to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {
-    /// The group of its keys.
+    /// The group of its keys, or [`ACROSS`](crate::spanning::ACROSS).
     pub group: GroupId,
+    /// The groups in whose queues it waits.
+    pub queued_in: smallvec::SmallVec<[GroupId; 4]>,
     /// `None`: it waits for ever.
     pub timeout: Option<Duration>,
     /// See [`Wait::shares_keys`].
@@ -37,7 +39,17 @@ impl Blocked {
     pub fn new(group: GroupId, call: &Call<'_>, timeout: Option<Duration>) -> Blocked {
         let args = call.args.iter().map(<[u8]>::to_vec).collect();
         let Call { db, number, .. } = *call;
-        Blocked { group, timeout, shares_keys: false, retries_after: None, db, number, args, ticket: 0 }
+        Blocked {
+            group,
+            queued_in: smallvec::smallvec![group],
+            timeout,
+            shares_keys: false,
+            retries_after: None,
+            db,
+            number,
+            args,
+            ticket: 0,
+        }
     }
 
     /// Whether it has a place in the queues.

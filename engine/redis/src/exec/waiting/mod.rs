@@ -13,6 +13,7 @@ use std::time::Duration;
 
 pub use blocked::Blocked;
 pub use queues::Queues;
+pub(crate) use queues::across::attempt_across;
 
 use crate::base::errors::Stop;
 use crate::data::keyspace::Keyspace;

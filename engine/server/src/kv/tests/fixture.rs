@@ -1,5 +1,6 @@
 //! A cluster in one process: every group's machine, and plans that are carried out at once.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use net::resp::reply;
@@ -10,6 +11,7 @@ use redis::{
 };
 
 use crate::kv::Kv;
+use crate::transactions::Coordinator;
 use node::app::{Cost, Intake, Verdict};
 use node::base::level::Level;
 use node::compat::{Applied, Decided, StateMachine};
@@ -26,6 +28,8 @@ pub(crate) struct FakeView {
     pub level: Level,
     pub setup: redis::Setup,
     pub now: Duration,
+    /// Every request that a transaction can carry goes through one.
+    pub spans: bool,
 }
 
 impl FakeView {
@@ -47,6 +51,7 @@ impl FakeView {
             leaders: (0..groups).map(|group| Some(Leader { place: place(group), current: true })).collect(),
             statistics: Statistics { clients_max: 10_000, ..Statistics::default() },
             level: Level::NEWEST,
+            spans: false,
             setup: redis::Setup::default(),
             now: Duration::from_micros(1_700_000_000_123_456),
         }
@@ -68,6 +73,9 @@ impl ClusterView for FakeView {
     }
     fn leader(&self, group: GroupId) -> Option<Leader> {
         self.leaders[group.0 as usize - 1]
+    }
+    fn spans_groups(&self) -> bool {
+        self.spans
     }
     fn level(&self) -> Level {
         self.level
@@ -98,6 +106,7 @@ pub(crate) struct FakeCluster {
     pub session: Session,
     pub groups: Vec<Kv>,
     pub closed: bool,
+    pub coordinator: Option<Rc<Coordinator>>,
 }
 
 impl FakeCluster {
@@ -106,7 +115,7 @@ impl FakeCluster {
         let address = "127.0.0.1:50000".parse().unwrap();
         let session = Session::new(5, address, "127.0.0.1:6100".parse().unwrap(), view.unix_time());
         let groups = view.map.all().map(|group| Kv::new(view.map.slots(group))).collect();
-        Self { view, session, groups, closed: false }
+        Self { view, session, groups, closed: false, coordinator: None }
     }
 
     /// The same cluster at a feature level.
@@ -119,7 +128,9 @@ impl FakeCluster {
     /// The reply to a request, as it goes to the client.
     pub fn run(&mut self, args: &[&[u8]]) -> Vec<u8> {
         let mut out = Vec::new();
-        match plan(&mut self.session, args, &self.view, &mut out) {
+        let watched = self.session.watch().map(|watch| watch.groups.to_vec()).unwrap_or_default();
+        let plan = plan(&mut self.session, args, &self.view, &mut out);
+        match self.in_transaction(plan, &watched, &mut out) {
             Plan::Done | Plan::ResetStatistics | Plan::TakeSnapshots => {}
             Plan::Files(_) => reply::bulk(&mut out, b"files"),
             Plan::Close => self.closed = true,

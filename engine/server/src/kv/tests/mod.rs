@@ -5,6 +5,7 @@ mod fields;
 pub(crate) mod fixture;
 mod large;
 mod limits;
+mod spanning;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -13,7 +13,7 @@ use crate::request::control::{
     serves_request, transfer_target,
 };
 use crate::request::{Offer, Outcome, ReplyTo, RequestHead, encoded};
-use crate::shard::groups::replica::ReplicasWaiter;
+use crate::shard::groups::replica::{Replica, ReplicasWaiter};
 
 /// How long a command of the shard itself may take.
 const OWN_DEADLINE: Duration = Duration::from_secs(2);
@@ -46,8 +46,9 @@ impl<D: Disk> Intake<'_, D> {
             let index = replica.raft.last();
             return replica.replicas_waiters.push(ReplicasWaiter { to, index, wanted, until });
         }
-        let raft = &mut self.groups.replicas[replica].raft;
+        let Replica { raft, parked, .. } = &mut self.groups.replicas[replica];
         if bytes == FENCE_REQUEST {
+            parked.fence(head.reply_to);
             return self.turn.answers.push_bytes(
                 head.reply_to,
                 Outcome::Done,

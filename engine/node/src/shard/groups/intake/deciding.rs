@@ -66,6 +66,9 @@ impl<D: Disk> Intake<'_, D> {
             self.groups.lacked_room = true;
             return 0;
         };
+        if decided.as_ref().is_some_and(Vec::is_empty) && replica.note_obstacle() {
+            return 0;
+        }
         let decided = decided.filter(|decided| !decided.is_empty() && decided.len() <= commands.len());
         let Some(decided) = decided else {
             self.turn.answers.fail(head.reply_to, Outcome::Failed);
@@ -154,6 +157,12 @@ impl<D: Disk> Intake<'_, D> {
 }
 
 impl Replica {
+    /// Notes what has kept the machine from a decision, and returns whether anything has.
+    fn note_obstacle(&mut self) -> bool {
+        self.parked.obstacle = self.machine.with_locks(|locks| locks.obstacle()).flatten();
+        self.parked.obstacle.is_some()
+    }
+
     /// The decision on the first of `requests`: the one that is ready, or a new one. `None`: they must wait.
     fn decision(&mut self, turn: &Turn, unix_ms: u64, requests: &[Offer<'_>]) -> Option<Decision> {
         let commands: Vec<_> = requests
@@ -162,6 +171,8 @@ impl Replica {
             .map(|(_, body)| encoded(*body))
             .collect();
         let are_passed_on = requests.iter().any(|(head, _)| head.proxied);
+        let may_span =
+            requests.iter().any(|(head, _)| head.kind == Kind::Decide && head.reply_to.lane().may_span());
         let (term, last) = (self.raft.term(), self.raft.last());
         if let Some(mut ready) = self.decisions.ready.take()
             && (ready.term, ready.last) == (term, last)
@@ -192,7 +203,7 @@ impl Replica {
                             .take_while(|_| pulse::counted() < until);
                     machine.decide(
                         unix_ms,
-                        Matter::Commands { commands: &mut some, are_passed_on, term, proposed },
+                        Matter::Commands { commands: &mut some, are_passed_on, may_span, term, proposed },
                     )
                 })
             };

@@ -30,6 +30,15 @@ impl<D: Disk> Intake<'_, D> {
             self.groups[number].decisions.is_awaited = true;
             return 0;
         }
+        match self.groups[number].has_locks {
+            true => self.lead_past_locks(number, requests),
+            false => self.lead_free(number, requests),
+        }
+    }
+
+    /// Leads requests that meet no lock, as far as there is room, and returns how many.
+    #[inline]
+    pub(super) fn lead_free(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         let replica = &self.groups[number];
         match requests.iter().all(|request| replica.is_plain(*request)) {
             true => self.lead_plain(number, requests),
@@ -84,8 +93,15 @@ impl<D: Disk> Intake<'_, D> {
             None => log.has_room() && (log.has_room_for_entries() || !has_writes()),
         };
         let unix_ms = replica.unix_ms(self.peers, now);
-        // Right after a start the time may be unknown.
-        let is_early = unix_ms.is_none() && led.iter().any(|(head, body)| replica.needs_time(head, *body));
+        // Right after a start the time may be unknown. A request waits for it, too, if its key has expired by this node's clock.
+        let is_early = unix_ms.is_none() && {
+            let of_keys = led
+                .iter()
+                .filter(|(head, _)| head.kind != Kind::Control)
+                .map(|(_, body)| Some(encoded(*body)));
+            led.iter().any(|(head, body)| replica.needs_time(head, *body))
+                || replica.time_command(self.peers.own_clock_ms(), of_keys).is_some()
+        };
         let lags = replica.raft.committed().0.saturating_sub(replica.raft.applied_index().0) >= UNAPPLIED_MAX;
         if !has_room || is_early || lags && has_writes() {
             return self.no_room(number);

@@ -2,7 +2,7 @@
 //!
 //! | the leader is | the request |
 //! |---|---|
-//! | this replica | is screened or decided if it must be, and led (`leading.rs`) |
+//! | this replica | passes the locks, is screened or decided if it must be, and led (`leading.rs`) |
 //! | on another node | is passed on, and waits in that link's outbox |
 //! | unknown, busy, or has no room | is held in the group's route |
 //!
@@ -11,6 +11,7 @@
 mod control;
 mod deciding;
 pub(super) mod leading;
+mod locking;
 mod screening;
 mod time;
 
@@ -152,11 +153,22 @@ impl<D: Disk> Intake<'_, D> {
         let (mut count, keeps_writers) = (0, self.turn.directory.has_tracking_clients());
         for &(head, body) in requests.iter().take_while(|(head, _)| !head.proxied) {
             let term = target.term.filter(|_| body.encoded_bytes() <= origin::REQUEST_BYTES_MAX);
+            // A leader can send only a traced script back, so any other becomes a transaction at once.
+            let spans = term.is_none()
+                && head.kind == Kind::Decide
+                && replica.has_locks
+                && head.reply_to.lane().may_span();
+            if spans || replica.route.barriers.stop(head.reply_to) {
+                replica.route.barriers.answer((head, body), &mut self.turn.answers);
+                count += 1;
+                continue;
+            }
             let (target, deadline) = (Target { term, ..target }, head.deadline.max(patience));
             if !replica.route.is_open_to(target) {
                 break;
             }
-            let trace = Trace::new(term, replica.route.passed.awaited(self.peers.next_sequence(link)));
+            let mut trace = Trace::new(term, replica.route.passed.awaited(self.peers.next_sequence(link)));
+            trace.lane = head.reply_to.lane();
             let Some(sent) = self.peers.pass_on(link, RequestHead { deadline, ..*head }, trace, body) else {
                 (self.groups.lacked_room, replica.route.is_crowded) = (true, self.peers.is_up(link));
                 break;
@@ -199,6 +211,14 @@ impl<D: Disk> Intake<'_, D> {
                 replica.route.was_served();
                 replica.note_progress(self.turn);
             }
+            Outcome::Spans => {
+                let route = &mut replica.route;
+                if let Some(request) = route.passed.copy_of(sequence)
+                    && route.passed.handle_answer(sequence, outcome)
+                {
+                    route.barriers.answer(request.offer(), &mut self.turn.answers);
+                }
+            }
             _ => {}
         }
         let passed = &mut replica.route.passed;
@@ -223,8 +243,14 @@ impl<D: Disk> Intake<'_, D> {
     /// Offers a replica's held requests again, while its leader takes them.
     pub(crate) fn retry_held(&mut self, number: usize) {
         self.groups.replicas[number].settle_route(&mut self.turn.answers);
-        while self.groups[number].route.has_held() || self.groups[number].route.passed.is_stalled() {
+        loop {
             let (replica, now) = (&mut self.groups.replicas[number], self.turn.now);
+            if replica.parked.is_woken {
+                replica.unpark();
+            }
+            if !replica.route.has_held() && !replica.route.passed.is_stalled() {
+                return;
+            }
             let Some(target) = replica.target(self.turn) else { return };
             if !replica.route.is_open_to(target) || replica.route.is_backing_off(target.node, now) {
                 return self.ask_for_fence(number, target);
@@ -237,7 +263,7 @@ impl<D: Disk> Intake<'_, D> {
             some.drain(..sent + back)
                 .skip(sent)
                 .for_each(|it| self.turn.answers.send_back(it.head.reply_to, &it.bytes));
-            let has_room = some.is_empty() || back > 0;
+            let has_room = some.is_empty() || back > 0 || replica.parked.is_woken;
             replica.route.put_back(some, rest);
             if !has_room {
                 return;

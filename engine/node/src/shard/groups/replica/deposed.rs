@@ -16,6 +16,8 @@ impl Replica {
         self.time.index = Index::ZERO; // that entry may never be applied
         self.decisions.unlogged.clear();
         self.route.turned_away.clear();
+        self.unpark();
+        *self.parked = Default::default();
         self.keep_entries(log);
         self.defer_reads();
     }

@@ -9,7 +9,7 @@ use snapshot::{
     SnapshotError, caught,
 };
 
-use crate::app::{App, Apps, Intake, Pass, Ran, SharedSetup, Status, Verdict};
+use crate::app::{App, Apps, Intake, Locks, Pass, Ran, SharedSetup, Status, Verdict};
 use crate::members::Members;
 
 /// Makes the empty machines of a node.
@@ -110,6 +110,11 @@ impl Machine {
             Machine::Stopped(_) | Machine::Lent(_) => return None,
         };
         caught(|| inspect(machine)).ok()
+    }
+
+    /// Runs a call of its locks. `None`: it has none, or is out of reach.
+    pub(crate) fn with_locks<R>(&self, call: impl FnOnce(&dyn Locks) -> R) -> Option<R> {
+        self.inspect(|machine| machine.locks().map(call)).flatten()
     }
 
     /// Gives the machine to a task.

@@ -3,6 +3,7 @@
 
 pub(crate) mod annexes;
 pub(crate) mod applying;
+mod barriers;
 mod claiming;
 pub(crate) mod decisions;
 mod deferred_reads;
@@ -13,6 +14,7 @@ mod handing_over;
 pub(crate) mod leading;
 mod leases;
 pub(crate) mod machine;
+pub(crate) mod parked;
 pub(crate) mod passed;
 mod reading;
 mod reads;
@@ -51,6 +53,7 @@ use deferred_reads::DeferredReads;
 use group_clock::GroupClock;
 use growth::Growth;
 use machine::Machine;
+use parked::Parked;
 use passed::Target;
 use reads::ReadQueue;
 use routing::Route;
@@ -88,6 +91,9 @@ pub(crate) struct Replica {
     /// The incarnation of each follower's disk when this leader first met it.
     pub(crate) disks: Vec<(NodeId, u64)>,
     pub(crate) route: Route,
+    /// Its application has [locks](crate::app::Locks).
+    pub(crate) has_locks: bool,
+    pub(crate) parked: Box<Parked>,
     /// The writes that wait for their entries to be applied.
     pub(crate) waiters: Waiters,
     /// Their entries, once this replica has stepped down.
@@ -192,6 +198,8 @@ impl Replica {
             incarnation: 0,
             last_at_start: raft.last(),
             logged_time: machine.status().time,
+            has_locks: machine.with_locks(|_| ()).is_some(),
+            parked: Box::default(),
             raft,
             machine,
             pulse,
@@ -272,6 +280,12 @@ impl Replica {
         let again = self.route.passed.settle(applied, |head| answers.fail(head.reply_to, Outcome::Refused));
         self.route.hold_in_front(again);
         self.route.passed.is_empty()
+    }
+
+    /// Has the parked requests offered again, before the held ones.
+    pub(crate) fn unpark(&mut self) {
+        self.machine.with_locks(|locks| locks.forget_waiting());
+        self.route.hold_in_front(self.parked.take_all());
     }
 
     /// Whether the group has stopped on this node.
@@ -447,6 +461,8 @@ impl Replica {
     ) {
         runtime::mutant!("install.keeps_old_state" => std::mem::swap(&mut self.machine, &mut machine));
         (self.logged_time, self.machine) = (machine.status().time, machine);
+        self.has_locks = self.machine.with_locks(|_| ()).is_some();
+        self.parked.term = raft::Term(0);
         self.config = Rc::new(config);
         self.loaded.clear();
         self.unflushed = Unflushed::default();
@@ -481,6 +497,7 @@ impl Replica {
             || !self.deferred_reads.is_empty()
             || !self.replicas_waiters.is_empty()
             || self.route.has_held()
+            || self.parked.len() > 0
             || self.route.passed.is_stalled()
     }
 }

@@ -171,6 +171,11 @@ impl Passed {
         (Request { head, bytes: self.bytes.range(start..start + bytes).copied().collect() }, unix_ms)
     }
 
+    /// A copy of the request of a number.
+    pub(crate) fn copy_of(&self, sequence: u64) -> Option<Request> {
+        Some(self.request(self.find(sequence)?).0)
+    }
+
     /// Takes the leader's answer, and returns whether it is the request's outcome.
     pub(crate) fn handle_answer(&mut self, sequence: u64, outcome: Outcome) -> bool {
         let Some(place) = self.find(sequence) else { return false };

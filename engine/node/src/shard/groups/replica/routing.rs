@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raft::{NodeId, Time};
 
+use super::barriers::Barriers;
 use super::passed::{Passed, Target};
 use crate::request::{Outcome, ReplyTo, Request, RequestHead};
 use crate::shard::answers::Answers;
@@ -41,6 +42,7 @@ pub(crate) struct Route {
     pub(crate) is_crowded: bool,
     /// The origins of which this leader has sent a traced request back for lack of room.
     pub(crate) turned_away: Vec<NodeId>,
+    pub(crate) barriers: Barriers,
     /// The node that last sent a request back, and the end of the pause for it.
     backoff: Option<(NodeId, Time)>,
 }
@@ -224,7 +226,7 @@ mod tests {
             node: NodeId(node),
             shard: 0,
             sequence: 0,
-            trace: Trace { term_tag: 1, awaited },
+            trace: Trace { term_tag: 1, awaited, ..Trace::default() },
         };
         let mut route = Route::default();
         route.turn_away(to(2, 1));

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raft::Time;
@@ -9,8 +10,9 @@ use runtime::{Buffer, Disk, File, SocketId};
 use snapshot::transfer::FilesAsk;
 use snapshot::{FileReference, Guard, Refused, SnapshotName, Use};
 
+use super::moments::{Moments, Pinned};
 use crate::request::Outcome;
-use crate::request::files::{ClientId, FilesAnswer, FilesRequest};
+use crate::request::files::{ClientId, FilesAnswer, FilesRequest, MomentStep};
 use crate::shard::background::Spawner;
 use crate::shard::groups::Groups;
 use crate::shard::pacer::Transfer;
@@ -69,6 +71,7 @@ pub(crate) struct ReadEnd<D: Disk> {
 /// The backups in progress on one shard.
 pub(super) struct Backups<D: Disk> {
     held: Vec<Held<D>>,
+    moments: Moments,
     waiting: VecDeque<Read>,
     running: usize,
     jobs: Spawner<ReadEnd<D>>,
@@ -76,11 +79,11 @@ pub(super) struct Backups<D: Disk> {
 
 impl<D: Disk> Backups<D> {
     pub(super) fn new(jobs: Spawner<ReadEnd<D>>) -> Backups<D> {
-        Backups { held: Vec::new(), waiting: VecDeque::new(), running: 0, jobs }
+        Backups { held: Vec::new(), moments: Moments::default(), waiting: VecDeque::new(), running: 0, jobs }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.waiting.is_empty()
+        self.held.is_empty() && self.moments.0.is_empty() && self.waiting.is_empty()
     }
 
     #[cfg(feature = "simulation")]
@@ -101,7 +104,7 @@ impl<D: Disk> Backups<D> {
     pub(super) fn answer(
         &mut self,
         turn: &mut Turn,
-        groups: &Groups,
+        groups: &mut Groups,
         checkpoints: &mut Checkpoints<D>,
         request: FilesRequest,
     ) {
@@ -110,9 +113,14 @@ impl<D: Disk> Backups<D> {
                 .number_of(group)
                 .ok_or_else(|| FilesAnswer::Later(format!("group {group} has not started here")))
         };
+        turn.directory.backup_asked_us.fetch_max(turn.now.0, Relaxed);
         let answered = match request.ask {
+            ask if request.moment.is_some() => replica(ask.group())
+                .and_then(|replica| self.step_moment(turn, groups, checkpoints, replica, request)),
             FilesAsk::Save(group) => replica(group).map(|replica| {
-                checkpoints.request(turn, groups, replica);
+                if !self.moments.0.contains_key(&(request.client, group)) {
+                    checkpoints.request(turn, groups, replica);
+                }
                 request.answer(turn, FilesAnswer::Requested);
             }),
             FilesAsk::List(group) => {
@@ -121,6 +129,29 @@ impl<D: Disk> Backups<D> {
             FilesAsk::Read { name, offset, bytes } => self.queue_read(Read { request, name, offset, bytes }),
         };
         answered.unwrap_or_else(|refusal| request.answer(turn, refusal));
+    }
+
+    fn step_moment(
+        &mut self,
+        turn: &mut Turn,
+        groups: &mut Groups,
+        checkpoints: &mut Checkpoints<D>,
+        replica: usize,
+        request: FilesRequest,
+    ) -> Result<(), FilesAnswer<'static>> {
+        let (group, applied) = (groups[replica].group, groups[replica].raft.applied_index());
+        match request.moment {
+            _ if groups[replica].has_stopped() || turn.is_stopping => {
+                return Err(FilesAnswer::Failed(format!("group {group} has stopped on this node")));
+            }
+            Some(MomentStep::Pause) if checkpoints.pause(turn.now, groups, replica) => {}
+            Some(MomentStep::Freeze(index)) if checkpoints.flush_at(turn, groups, replica, index) => {
+                self.moments.0.insert((request.client, group), Pinned::Awaited(applied));
+            }
+            _ => return Err(FilesAnswer::Requested),
+        }
+        request.answer(turn, FilesAnswer::Frozen(applied));
+        Ok(())
     }
 
     /// Lists the files of a group, and keeps them for the client in place of its earlier ones.
@@ -137,7 +168,14 @@ impl<D: Disk> Backups<D> {
                 "files of {GROUPS_HELD_MAX} groups are kept for backups already"
             )));
         }
-        let manifest = all.folder().manifest(group).ok_or(FilesAnswer::NoCheckpoint(group))?;
+        self.moments.keep_published(all);
+        if let Some(Pinned::Awaited(_)) = self.moments.0.get(&(client, group)) {
+            return Err(FilesAnswer::Later(format!("group {group} is being saved")));
+        }
+        let (manifest, _guards) = match self.moments.0.remove(&(client, group)) {
+            Some(Pinned::Kept(manifest, guards)) => (manifest, guards),
+            _ => (all.folder().manifest(group).ok_or(FilesAnswer::NoCheckpoint(group))?, Vec::new()),
+        };
         let hold = |run: &FileReference| {
             let guard = all.folder().hold(run.name, Use::BackingUp)?;
             Ok(HeldFile { reference: *run, _guard: guard, file: None })
@@ -186,6 +224,12 @@ impl<D: Disk> Backups<D> {
         };
         runtime::mark!("backup.let_go", self.held.iter().any(is_expired));
         self.release(files, is_expired);
+        // A backup may be busy with the groups of another shard.
+        let is_idle = turn.now >= Time(turn.directory.backup_asked_us.load(Relaxed)) + IDLE_MAX;
+        if self.moments.0.extract_if(|(client, _), _| is_idle || client.is_some_and(is_gone)).count() > 0 {
+            files.delete_unused();
+        }
+        self.moments.keep_published(files);
         self.held.iter().for_each(|held| turn.wake_by(held.used + IDLE_MAX));
     }
 

@@ -7,6 +7,7 @@
 mod backups;
 mod connection;
 mod context;
+mod moments;
 mod outgoing_file;
 #[cfg(test)]
 mod outgoing_file_tests;
@@ -126,7 +127,7 @@ impl<D: Disk> Transfers<D> {
     pub(super) fn answer_backup(
         &mut self,
         turn: &mut Turn,
-        groups: &Groups,
+        groups: &mut Groups,
         checkpoints: &mut Checkpoints<D>,
         request: FilesRequest,
     ) {

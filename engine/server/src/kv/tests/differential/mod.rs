@@ -48,12 +48,19 @@ fn show(args: &[&[u8]]) -> String {
     args.iter().map(|arg| format!("'{}' ", arg[..arg.len().min(200)].escape_ascii())).collect()
 }
 
+fn cluster(level: u16, groups: u16) -> FakeCluster {
+    match level >= 3 && groups > 1 {
+        true => FakeCluster::spanning(groups),
+        false => FakeCluster::new(groups, Redirect::Proxy).at_level(level),
+    }
+}
+
 fn compare_random_commands(level: u16, groups: u16, one_slot: bool, seeds: std::ops::Range<u64>) {
     let Some(mut redis) = Redis::start(level) else { return };
     let mut differences = std::collections::BTreeMap::new();
     for seed in seeds {
         println!("{groups} groups, seed {seed}");
-        let mut ours = FakeCluster::new(groups, Redirect::Proxy).at_level(level);
+        let mut ours = cluster(level, groups);
         let mut generator = Generator { rng: fastrand::Rng::with_seed(seed), one_slot };
         let hello: [&[u8]; 2] = [b"HELLO", if seed % 2 == 0 { b"2" } else { b"3" }];
         for args in [&hello[..], &[b"FLUSHALL"], &[b"SELECT", b"0"]] {
@@ -126,6 +133,11 @@ fn random_commands_answer_as_redis_8_does() {
 #[test]
 fn random_commands_answer_as_redis_does_with_many_groups() {
     compare_random_commands(2, 64, true, 100..104);
+}
+
+#[test]
+fn random_commands_over_sixteen_groups_answer_as_redis_8_does() {
+    compare_random_commands(3, 16, false, 6..10);
 }
 
 #[test]

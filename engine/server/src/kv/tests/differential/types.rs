@@ -91,12 +91,11 @@ fn with_numbers(reply: &[u8]) -> Vec<String> {
     lines.map(|line| read(line).map_or(line.to_owned(), |number| number.to_string())).collect()
 }
 
-fn compare_collections(level: u16, shapes: &[&str]) {
+fn compare_collections(level: u16, groups: u16, shapes: &[&str]) {
     let Some(mut redis) = Redis::start(level) else { return };
     let mut differences = BTreeMap::new();
     for seed in 0..testkit::needs::size(2, 20) {
-        let (mut ours, mut rng) =
-            (FakeCluster::new(1, Redirect::Proxy).at_level(level), Rng::with_seed(seed));
+        let (mut ours, mut rng) = (super::cluster(level, groups), Rng::with_seed(seed));
         let mut both = |args: &[&[u8]]| [redis.run(args), ours.run(args)];
         both(&[b"FLUSHALL"]);
         both(&[b"HELLO", if seed % 2 == 0 { b"2" } else { b"3" }]);
@@ -132,12 +131,17 @@ fn compare_collections(level: u16, shapes: &[&str]) {
 
 #[test]
 fn collections_answer_as_redis_7_does() {
-    compare_collections(2, &SHAPES.split("; ").collect::<Vec<_>>());
+    compare_collections(2, 1, &SHAPES.split("; ").collect::<Vec<_>>());
 }
 
 #[test]
 fn collections_answer_as_redis_8_does() {
-    compare_collections(3, &SHAPES.split("; ").chain(NEWER_SHAPES.split("; ")).collect::<Vec<_>>());
+    compare_collections(3, 1, &SHAPES.split("; ").chain(NEWER_SHAPES.split("; ")).collect::<Vec<_>>());
+}
+
+#[test]
+fn collections_in_sixteen_groups_answer_as_redis_8_does() {
+    compare_collections(3, 16, &SHAPES.split("; ").chain(NEWER_SHAPES.split("; ")).collect::<Vec<_>>());
 }
 
 /// A script behind a plain write is decided on that write's rehearsal.

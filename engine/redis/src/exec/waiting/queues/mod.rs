@@ -1,5 +1,7 @@
 //! The blocked clients of one group, in the order in which they came.
 
+pub(super) mod across;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use net::resp::reply;

@@ -1,0 +1,79 @@
+//! The seam between a leader and the locks of its application, which transactions over several groups hold.
+
+use raft::Term;
+
+/// The locks in a leader's memory. The leader asks them before it leads a request.
+pub trait Locks {
+    /// Begins a term with the locks that the state records. The whole log is applied.
+    fn open(&self, term: Term);
+
+    /// Whether any lock is held. If not, only [steps](crate::request::Lane::STEP) are asked about.
+    fn is_any_held(&self) -> bool;
+
+    /// Says what is to be done with a request. A request may be asked about several times.
+    fn admit(&self, request: &[u8], arrival: Arrival) -> Passage;
+
+    /// Notes that a step is in the log, or waits as a read. Returns the most that it adds to the size of a key.
+    fn note_led(&self, step: &[u8]) -> u64;
+
+    /// Whether a lock has ended for which a request waits, since the last call.
+    fn take_wake(&self) -> bool;
+
+    /// Forgets the waiting requests, because all of them are asked about again.
+    fn forget_waiting(&self);
+
+    /// Why the last [decision](super::App::decide) has no result.
+    fn obstacle(&self) -> Option<Obstacle>;
+
+    /// Ends the locks of silent coordinators, and finds the transactions to recover. It is called ten times a second.
+    fn review(&self, leads: bool) -> LockCounts;
+}
+
+/// When a request is asked about.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Arrival {
+    /// The group's time.
+    pub unix_ms: u64,
+    /// How long the request has waited.
+    pub waited_ms: u64,
+}
+
+/// What the locks say of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Passage {
+    /// It is led.
+    Free,
+    /// These bytes are led in its place.
+    Replaced(Vec<u8>),
+    /// It is not led, and gets this answer.
+    Answered(&'static [u8]),
+    /// It is parked until a lock ends.
+    Waits {
+        /// Parked requests go on in the order of this time.
+        age_ms: u64,
+        /// The lock has been held for long, so the request's deadline holds.
+        is_stuck: bool,
+    },
+}
+
+/// What a script has met beyond its declared keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A locked key.
+    Locked,
+    /// A key of another group.
+    Foreign,
+}
+
+/// The locks of one group, for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LockCounts {
+    /// The transactions that hold locks, or that the state remembers.
+    pub transactions: u64,
+    /// The locked keys.
+    pub keys: u64,
+    /// Those of them whose transaction is prepared, and has waited long for another group.
+    pub stuck_keys: u64,
+    /// The application has [events](super::App::take_events) now.
+    pub has_events: bool,
+}

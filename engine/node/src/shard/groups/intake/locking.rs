@@ -1,0 +1,230 @@
+//! A leader's requests meet the [locks](crate::app::Locks) of its application.
+//!
+//! A request takes effect at the moment at which it is led, so a lock begins and ends with the leading of a step. A request that
+//! meets a lock is *parked*, and so is the rest of its lane. Other lanes go on.
+
+use std::time::Duration;
+
+use raft::{NodeId, Time};
+use runtime::Disk;
+use smallvec::SmallVec;
+
+use super::Intake;
+use crate::app::{Arrival, LockCounts, Obstacle, Passage};
+use crate::request::{Kind, Lane, Offer, Outcome, Request, RequestHead, encoded};
+use crate::shard::groups::Replica;
+use crate::shard::groups::replica::parked::numbered;
+
+/// A script that meets locked keys for this long becomes a transaction, which gets its turn by its age.
+const SCRIPT_WAIT: Duration = Duration::from_millis(100);
+
+/// What becomes of a request.
+#[derive(PartialEq, Eq)]
+enum Fate {
+    Passes(Passage),
+    /// It meets a barrier of this node's route.
+    IsGivenBack,
+    /// It goes back to its origin, behind another of its lane.
+    IsSentBack,
+}
+
+impl Replica {
+    /// Opens the locks for a leader's term. False: entries of earlier leaders, which may hold locks, are not applied yet.
+    fn open_locks(&mut self) -> bool {
+        let term = self.raft.term();
+        let is_ready = || self.has_applied_all() || runtime::mutant!("locks.opened_early");
+        if self.parked.term != term
+            && is_ready()
+            && self.machine.with_locks(|locks| locks.open(term)).is_some()
+        {
+            self.parked.term = term;
+        }
+        self.parked.term == term
+    }
+}
+
+impl<D: Disk> Intake<'_, D> {
+    /// Leads, parks or answers requests as far as there is room, and returns how many.
+    pub(super) fn lead_past_locks(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        if !self.groups[number].open_locks() {
+            let controls = requests.iter().take_while(|(head, _)| head.kind == Kind::Control).count();
+            self.groups[number].decisions.is_awaited = true;
+            return self.lead_free(number, &requests[..controls]);
+        }
+        let mut taken = 0;
+        while taken < requests.len() && !self.groups[number].parked.is_woken {
+            let rest = &requests[taken..];
+            let (count, goes_on) = match self.count_free(number, rest) {
+                0 => (0, self.take_one(number, rest[0])),
+                free => {
+                    let led = self.lead_free(number, &rest[..free]);
+                    if led == free {
+                        taken += led;
+                        continue;
+                    }
+                    (led, self.take_hindered(number, rest[led]))
+                }
+            };
+            taken += count + usize::from(goes_on);
+            let replica = &mut self.groups[number];
+            if replica.machine.with_locks(|locks| locks.take_wake()) == Some(true) {
+                replica.parked.wake();
+            }
+            if !goes_on {
+                break;
+            }
+        }
+        taken
+    }
+
+    /// Counts the requests at the front that can be led together.
+    fn count_free(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let replica = &self.groups[number];
+        let is_any_held = replica.machine.with_locks(|locks| locks.is_any_held()) != Some(false);
+        let is_idle = !is_any_held && replica.parked.is_idle() && replica.route.barriers.is_empty();
+        let (may_span, mut last) = (requests[0].0.reply_to.lane().may_span(), SmallVec::new());
+        let mut is_free = |&(head, body): &Offer<'_>| {
+            let lane = head.reply_to.lane();
+            lane != Lane::STEP
+                && (lane.may_span() == may_span || head.kind != Kind::Decide)
+                && ascends(&mut last, head)
+                && (is_idle
+                    || self.fate(number, (head, body), is_any_held) == Some(Fate::Passes(Passage::Free)))
+        };
+        requests.iter().take_while(|request| is_free(request)).count()
+    }
+
+    fn waited(&self, head: &RequestHead) -> Duration {
+        Time(self.turn.now.0 + self.turn.settings.deadline_us).saturating_sub(head.deadline)
+    }
+
+    /// `None`: the group's time is not known yet.
+    fn fate(&mut self, number: usize, (head, body): Offer<'_>, asks_locks: bool) -> Option<Fate> {
+        let waited_ms = u64::try_from(self.waited(head).as_millis()).unwrap_or(0);
+        let (replica, to) = (&mut self.groups[number], head.reply_to);
+        let passage = if head.kind == Kind::Control && to.lane() == Lane::default() {
+            Passage::Free
+        } else if replica.route.barriers.stop(to) {
+            return Some(Fate::IsGivenBack);
+        } else if replica.parked.follows_return(to) {
+            return Some(Fate::IsSentBack);
+        } else if let Some(age_ms) = replica.parked.age_before(to) {
+            Passage::Waits { age_ms, is_stuck: false }
+        } else if head.kind == Kind::Control || !asks_locks {
+            Passage::Free
+        } else {
+            let arrival = Arrival { unix_ms: replica.unix_ms(self.peers, self.turn.now)?, waited_ms };
+            let admit = |bytes: &[u8]| replica.machine.with_locks(|locks| locks.admit(bytes, arrival));
+            body.foreign().map_or_else(|| admit(&encoded(body)), admit)?
+        };
+        Some(Fate::Passes(passage))
+    }
+
+    /// Takes a step, or a request that is not free. False: it must be held.
+    fn take_one(&mut self, number: usize, request @ (head, _): Offer<'_>) -> bool {
+        let Some(fate) = self.fate(number, request, true) else { return self.no_room(number) };
+        let answers = &mut self.turn.answers;
+        match fate {
+            Fate::IsGivenBack => self.groups[number].route.barriers.answer(request, answers),
+            Fate::IsSentBack => self.send_back(number, head),
+            Fate::Passes(Passage::Free) => return self.lead_step(number, request),
+            Fate::Passes(Passage::Replaced(bytes)) => return self.lead_step(number, (head, &bytes)),
+            Fate::Passes(Passage::Answered(answer)) => {
+                answers.push_bytes(head.reply_to, Outcome::Done, answer.into())
+            }
+            Fate::Passes(Passage::Waits { age_ms, is_stuck }) => self.park(number, request, age_ms, is_stuck),
+        }
+        true
+    }
+
+    fn lead_step(&mut self, number: usize, request @ (head, body): Offer<'_>) -> bool {
+        let replica = &mut self.groups[number];
+        if head.kind == Kind::Write
+            && replica.is_out_of_room(self.log)
+            && !replica.takes_removal(self.log, body, &mut 0)
+        {
+            self.turn.answers.fail(head.reply_to, Outcome::NoSpace);
+            return true;
+        }
+        replica.decisions.ready = None; // it has not seen this lock
+        if self.lead_free(number, &[request]) == 0 {
+            return self.take_hindered(number, request);
+        }
+        let replica = &mut self.groups[number];
+        let growth = replica.machine.with_locks(|locks| locks.note_led(body.foreign().unwrap_or_default()));
+        replica.growth.add(growth.unwrap_or(0));
+        true
+    }
+
+    /// Takes a script whose decision has met an obstacle. False: it has met none, and must be held.
+    fn take_hindered(&mut self, number: usize, request @ (head, _): Offer<'_>) -> bool {
+        let (to, is_late) = (head.reply_to, self.waited(head) >= SCRIPT_WAIT);
+        let replica = &mut self.groups[number];
+        match replica.parked.obstacle.take() {
+            None => return false,
+            Some(Obstacle::Locked) if !is_late || !to.lane().may_span() => {
+                self.park(number, request, 0, true)
+            }
+            Some(_) if head.proxied => {
+                replica.parked.note_return(to, false);
+                self.turn.answers.fail(to, Outcome::Spans);
+            }
+            Some(_) => replica.route.barriers.answer(request, &mut self.turn.answers),
+        }
+        true
+    }
+
+    fn park(&mut self, number: usize, (head, body): Offer<'_>, age_ms: u64, is_stuck: bool) {
+        let (replica, to) = (&mut self.groups[number], head.reply_to);
+        let is_turned_away = to.origin().is_some_and(|(node, _)| replica.route.turned_away.contains(&node));
+        if is_stuck && head.deadline <= self.turn.now {
+            self.turn.answers.fail(to, Outcome::Busy);
+        } else if replica.parked.is_stalled(to) || is_turned_away {
+            self.send_back(number, head);
+        } else {
+            self.turn.metrics().lock_waits_total.add(1);
+            replica.parked.add(age_ms, Request { head: *head, bytes: encoded(body) });
+        }
+    }
+
+    fn send_back(&mut self, number: usize, head: &RequestHead) {
+        self.groups[number].parked.note_return(head.reply_to, true);
+        self.turn.answers.fail(head.reply_to, Outcome::NotLeader);
+    }
+
+    /// Has the locks of all groups reviewed, and their parked requests offered again.
+    pub(crate) fn review_locks(&mut self) {
+        let (mut sum, mut parked) = (LockCounts::default(), 0);
+        for number in self.groups.numbers() {
+            let replica = &mut self.groups[number];
+            if !replica.has_locks || replica.is_busy() {
+                continue;
+            }
+            let leads = replica.raft.is_leader() && replica.open_locks();
+            let counts = replica.machine.with_locks(|locks| locks.review(leads)).unwrap_or_default();
+            sum.transactions += counts.transactions;
+            (sum.keys, sum.stuck_keys) = (sum.keys + counts.keys, sum.stuck_keys + counts.stuck_keys);
+            parked += replica.parked.len() as u64;
+            replica.parked.wake();
+            if counts.has_events || replica.parked.is_woken {
+                self.groups.mark_dirty(number);
+            }
+        }
+        let metrics = self.turn.metrics();
+        metrics.transaction_parts.set(sum.transactions);
+        metrics.locked_keys.set(sum.keys);
+        metrics.stuck_keys.set(sum.stuck_keys);
+        metrics.parked_requests.set(parked);
+    }
+}
+
+/// Whether a request has a higher number than the `last` one of its origin. The annexes of one round rely on that, and requests
+/// that were parked come in the order of their ages.
+fn ascends(last: &mut SmallVec<[(NodeId, u64); 4]>, head: &RequestHead) -> bool {
+    let Some((node, sequence)) = numbered(head.reply_to) else { return true };
+    let Some((_, before)) = last.iter_mut().find(|(other, _)| *other == node) else {
+        last.push((node, sequence));
+        return true;
+    };
+    std::mem::replace(before, sequence) < sequence
+}

@@ -1,0 +1,178 @@
+//! The changes of a transaction in one group. They are values and not calls, because calls would read the keys of other groups.
+//!
+//! Each is a [pack] of its number and its fields, in order.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+
+use raft::GroupId;
+use runtime::pulse;
+
+use super::borrowed::{Borrowed, PLACE_BITS};
+use super::needs::put_parts;
+use crate::base::pack::{self, Pack, put_number, put_numbers};
+use crate::data::keyspace::{Expires, Keyspace, Type, Value};
+use crate::data::types::Extent;
+use crate::exec::rehearsal::Rehearsal;
+use crate::exec::screen::Size;
+
+/// The `source` of a value that keeps its id, and of one that gets a new id. Any other is that of its pieces, plus [`NEW`].
+const KEPT: u32 = 0;
+const NEW: u32 = 1;
+
+/// One change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants name their fields")]
+pub enum Change<'a> {
+    /// A key gets a value, whose deadline is by the wall clock, and that gets some parts.
+    Put { db: u8, key: &'a [u8], value: Value<'a>, source: u32, parts: &'a [u8] },
+    /// A key is removed.
+    Remove { db: u8, key: &'a [u8] },
+    /// A keyspace event.
+    Event { db: u8, key: &'a [u8], name: &'a [u8] },
+    /// An encoded command that reads no key: a batch such as FLUSHALL, or the leaving of a waiter.
+    Command(&'a [u8]),
+    /// A waiter takes this place in the queues.
+    Join(&'a [u8]),
+}
+
+impl<'a> Change<'a> {
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        let (kind, db, key) = match self {
+            Change::Put { db, key, .. } => (0, db, key),
+            Change::Remove { db, key } => (1, db, key),
+            Change::Event { db, key, .. } => (2, db, key),
+            Change::Command(bytes) => (3, 0, bytes),
+            Change::Join(bytes) => (4, 0, bytes),
+        };
+        out.extend([kind, db]);
+        pack::put(out, key);
+        match self {
+            Change::Put { value, source, parts, .. } => {
+                put_numbers(out, [value.kind as u64, value.expires.map_or(0, u64::from)]);
+                pack::put(out, value.bytes);
+                put_number(out, source.into());
+                pack::put(out, parts);
+            }
+            Change::Event { name, .. } => pack::put(out, name),
+            _ => {}
+        }
+    }
+
+    /// Reads the next one.
+    pub fn take(pack: &mut Pack<'a>) -> Option<Change<'a>> {
+        let (kind, db, key) = (pack.number::<u8>()?, pack.db()?, pack.next()?);
+        Some(match kind {
+            0 => {
+                let (kind, expires) = (Type::of(pack.number()?)?, NonZeroU64::new(pack.number()?));
+                let value = Value { kind, expires, bytes: pack.next()? };
+                Change::Put { db, key, value, source: pack.number()?, parts: pack.next()? }
+            }
+            1 => Change::Remove { db, key },
+            2 => Change::Event { db, key, name: pack.next()? },
+            3 => Change::Command(key),
+            4 => Change::Join(key),
+            _ => return None,
+        })
+    }
+
+    /// Makes a [`Change::Put`], in a group that was `ahead_ms` ahead of the wall clock. `pieces` has the ids of the values that
+    /// came ahead.
+    pub fn make(self, keys: &mut impl Keyspace, ahead_ms: u64, pieces: &BTreeMap<u32, u64>) {
+        match self {
+            Change::Put { db, key, value, source, parts } => {
+                let expires =
+                    value.expires.map_or(Expires::Never, |at| Expires::At(at.saturating_add(ahead_ms)));
+                if source == KEPT {
+                    put_parts(keys, value.extent().id, parts);
+                    return keys.put_value(db, key, value.kind, value.bytes, expires);
+                }
+                let id = pieces.get(&(source - NEW)).filter(|_| source > NEW).copied();
+                let id = id.unwrap_or_else(|| keys.draw());
+                let id =
+                    if runtime::mutant!("borrowing.ids_not_renumbered") { value.extent().id } else { id };
+                put_parts(keys, id, parts);
+                keys.put_value(db, key, value.kind, &Extent::renumbered(value.bytes, id), expires);
+            }
+            Change::Remove { .. } | Change::Event { .. } | Change::Command(_) | Change::Join(_) => {}
+        }
+    }
+}
+
+/// A value whose parts must be copied to another key, as pieces.
+#[derive(Clone, Copy, Debug)]
+pub struct Copied {
+    /// The group that has the parts.
+    pub from: GroupId,
+    /// Their id there.
+    pub id: u64,
+    /// The group that gets them.
+    pub to: GroupId,
+    /// The number of the pieces' value there.
+    pub value: u32,
+}
+
+/// The changes of all groups.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// Each group's, encoded.
+    pub by_group: BTreeMap<GroupId, Vec<u8>>,
+    /// The parts that they lack.
+    pub copied: Vec<Copied>,
+    /// The most that they add to the size of a key.
+    pub growth: u64,
+}
+
+impl Changes {
+    pub(crate) fn add(&mut self, group: GroupId, change: Change<'_>) {
+        change.put(self.by_group.entry(group).or_default());
+    }
+
+    /// Adds the changed keys of a rehearsal on `borrowed`, and its events.
+    pub(super) fn add_rehearsed(&mut self, borrowed: &Borrowed, rehearsal: &Rehearsal<'_>) {
+        for (db, base, key, value) in rehearsal.changed_keys() {
+            let group = borrowed.group_of(key);
+            let Some(mut value) = value else {
+                self.add(group, Change::Remove { db, key });
+                continue;
+            };
+            pulse::work(4 + value.bytes.len() as u64 / 64);
+            self.growth = self.growth.max(Size::of(value).all);
+            value.expires =
+                value.expires.and_then(|at| NonZeroU64::new(borrowed.to_wall_ms(at.get()).max(1)));
+            let (id, mut parts) = (value.extent().id, Vec::new());
+            if id == 0 {
+                self.add(group, Change::Put { db, key, value, source: KEPT, parts: &[] });
+                continue;
+            }
+            let mut add_part = |(number, part): (u64, &[u8])| {
+                pulse::work(1 + part.len() as u64 / 64);
+                put_number(&mut parts, number);
+                pack::put(&mut parts, part);
+            };
+            let (source, own_id) = match borrowed.large_of(id) {
+                None => (NEW, 1),
+                Some(large)
+                    if id >> PLACE_BITS == 0 && (base, key) == (Some(large.key.0), &large.key.1[..]) =>
+                {
+                    (KEPT, large.id)
+                }
+                Some(large) if large.parts.gap(0).is_none() => {
+                    large.parts.items.iter().for_each(|(number, part)| add_part((*number, part)));
+                    (NEW, 1)
+                }
+                Some(large) => {
+                    let value = self.copied.last().map_or(1, |last| last.value + 1);
+                    self.copied.push(Copied { from: large.group, id: large.id, to: group, value });
+                    (NEW + value, 1)
+                }
+            };
+            rehearsal.changed_parts(id).for_each(add_part);
+            let value = Value { bytes: &Extent::renumbered(value.bytes, own_id), ..value };
+            self.add(group, Change::Put { db, key, value, source, parts: &parts });
+        }
+        for (name, db, key) in &rehearsal.events {
+            self.add(borrowed.group_of(key), Change::Event { db: *db, key, name: name.as_bytes() });
+        }
+    }
+}

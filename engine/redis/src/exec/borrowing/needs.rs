@@ -1,0 +1,255 @@
+//! What a transaction needs of a group, and the *loan* with which the group answers each need.
+
+use std::collections::BTreeMap;
+
+use raft::GroupId;
+
+use crate::base::hash::Position;
+use crate::base::pack::{self, Pack, put_number, put_numbers};
+use crate::data::keyspace::{Keyspace, Type, Value};
+use crate::entry::claim::Claim;
+use crate::entry::command::Command;
+use crate::exec::waiting::Queues;
+
+/// A Lock takes no further need beyond these bytes, and its answer no further loan.
+pub(super) const STEP_BYTES: usize = 1 << 20;
+
+/// A value whose parts take no more is lent with them.
+const WHOLE_BYTES_MAX: u64 = 4 << 10;
+
+/// A longer string is left out of an outline.
+const OUTLINE_BYTES_MAX: usize = 32;
+
+/// One thing that a transaction reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants name their fields")]
+pub enum Need<'a> {
+    /// What stands under a key. An outline lacks the bytes of a long string.
+    Key { db: u8, is_outline: bool, key: &'a [u8] },
+    /// About `bytes` of a value's parts from a number on, as a [`Window`]. With 0 bytes it is that part alone.
+    Parts { id: u64, from: u64, bytes: usize },
+    /// The same of the outlines of a database's keys, from a cursor on.
+    Walk { db: u8, from: u64, bytes: usize },
+    /// The number of a database's keys.
+    Len { db: u8 },
+    /// The keys of a watch, if it is intact. The Lock covers them.
+    Watch { token: u64 },
+    /// The libraries of functions, unless they have this digest.
+    Libraries { digest: u64 },
+    /// The stored script of a name, or all for an empty name.
+    Scripts { name: &'a [u8] },
+    /// The keys that a waiter's encoded attempt must leave to earlier waiters.
+    Skips { attempt: &'a [u8] },
+    /// The answer to a query, or nothing if it exceeds `bytes_max`. The coordinator knows the query by its `place`.
+    Answer { place: usize, bytes_max: usize, query: &'a [u8] },
+}
+
+impl<'a> Need<'a> {
+    fn put(self, out: &mut Vec<u8>) {
+        let (numbers, bytes): ([u64; 4], &[u8]) = match self {
+            Need::Key { db, is_outline, key } => ([0, db.into(), is_outline.into(), 0], key),
+            Need::Parts { id, from, bytes } => ([1, id, from, bytes as u64], &[]),
+            Need::Walk { db, from, bytes } => ([2, db.into(), from, bytes as u64], &[]),
+            Need::Len { db } => ([3, db.into(), 0, 0], &[]),
+            Need::Watch { token } => ([4, token, 0, 0], &[]),
+            Need::Libraries { digest } => ([5, digest, 0, 0], &[]),
+            Need::Scripts { name } => ([6, 0, 0, 0], name),
+            Need::Skips { attempt } => ([7, 0, 0, 0], attempt),
+            Need::Answer { place, bytes_max, query } => ([8, place as u64, 0, bytes_max as u64], query),
+        };
+        put_numbers(out, numbers);
+        pack::put(out, bytes);
+    }
+
+    /// Reads the next one of a Lock's needs.
+    pub fn take(pack: &mut Pack<'a>) -> Option<Need<'a>> {
+        let (kind, db, first) = (pack.number::<u8>()?, pack.clone().db(), pack.number::<u64>()?);
+        let (from, bytes, string) = (pack.number::<u64>()?, pack.number()?, pack.next()?);
+        Some(match kind {
+            0 => Need::Key { db: db?, is_outline: from != 0, key: string },
+            1 => Need::Parts { id: first, from, bytes },
+            2 => Need::Walk { db: db?, from, bytes },
+            3 => Need::Len { db: db? },
+            4 => Need::Watch { token: first },
+            5 => Need::Libraries { digest: first },
+            6 => Need::Scripts { name: string },
+            7 => Need::Skips { attempt: string },
+            8 => Need::Answer { place: first.try_into().ok()?, bytes_max: bytes, query: string },
+            _ => return None,
+        })
+    }
+}
+
+/// The claims and needs that a transaction has not sent yet, by group.
+#[derive(Debug, Default)]
+pub struct Needs(BTreeMap<GroupId, (Claim, Vec<u8>)>);
+
+impl Needs {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The claim on a group.
+    pub fn claim(&mut self, group: GroupId) -> &mut Claim {
+        &mut self.0.entry(group).or_default().0
+    }
+
+    /// Adds a need, whose keys must be claimed.
+    pub fn add(&mut self, group: GroupId, need: Need<'_>) {
+        need.put(&mut self.0.entry(group).or_default().1);
+    }
+
+    /// Puts back the needs of a Lock that its answer had no room for.
+    pub fn put_back(&mut self, group: GroupId, needs: &[u8]) {
+        if !needs.is_empty() {
+            self.0.entry(group).or_default().1.extend_from_slice(needs);
+        }
+    }
+
+    /// Takes out the claim and the needs for the next Lock of each group. No need goes before the last of its group's claim.
+    pub fn take_round(&mut self) -> Vec<(GroupId, Claim, Vec<u8>)> {
+        let mut round = Vec::with_capacity(self.0.len());
+        for (group, (mut claim, mut needs)) in std::mem::take(&mut self.0) {
+            if claim.numbers.len() > STEP_BYTES / 8 {
+                self.claim(group).numbers = claim.numbers.drain(STEP_BYTES / 8..).collect();
+            }
+            // A walk takes long, and the other groups should not seem to wait for a lock meanwhile.
+            let bytes_max = if claim.is_whole || self.0.contains_key(&group) { 0 } else { STEP_BYTES };
+            if needs.len() > bytes_max {
+                let mut rest = Pack(&needs);
+                while needs.len() - rest.0.len() < bytes_max && Need::take(&mut rest).is_some() {}
+                self.put_back(group, rest.0);
+                needs.truncate(needs.len() - rest.0.len());
+            }
+            round.push((group, claim, needs));
+        }
+        round
+    }
+}
+
+/// A loan of numbered items, which lacks none up to `last`.
+#[derive(Clone, Copy, Debug)]
+pub struct Window<'a> {
+    /// The last number that it covers.
+    pub last: u64,
+    /// Each item's number and bytes.
+    pub items: &'a [u8],
+}
+
+impl<'a> Window<'a> {
+    /// Reads a loan.
+    pub fn decode(loan: &'a [u8]) -> Option<Window<'a>> {
+        loan.split_last_chunk().map(|(items, last)| Window { last: u64::from_le_bytes(*last), items })
+    }
+
+    fn put<B: AsRef<[u8]>>(items: impl Iterator<Item = (u64, B)>, bytes: usize, out: &mut Vec<u8>) {
+        let (end, mut last) = (out.len() + bytes.clamp(1, STEP_BYTES), u64::MAX);
+        for (number, item) in items {
+            if out.len() >= end {
+                last = number - 1;
+                break;
+            }
+            put_number(out, number);
+            pack::put(out, item.as_ref());
+        }
+        out.extend_from_slice(&last.to_le_bytes());
+    }
+}
+
+/// The items of a [`Window`], or the parts of a change.
+pub(super) fn numbered(items: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    let mut pack = Pack(items);
+    std::iter::from_fn(move || Some((pack.number()?, pack.next()?)))
+}
+
+/// Stores numbered parts under an id. An empty part is an absent one.
+pub fn put_parts(keys: &mut impl Keyspace, id: u64, parts: &[u8]) {
+    numbered(parts)
+        .for_each(|(number, part)| keys.put_part(id, number, Some(part).filter(|part| !part.is_empty())));
+}
+
+/// A group that lends.
+pub trait Lender: Keyspace {
+    /// Its blocked clients.
+    fn queues(&self) -> &Queues;
+
+    /// A hash of its libraries, which is not 0.
+    fn libraries_digest(&self) -> u64;
+
+    /// Answers a query at a time.
+    fn answer(&self, query: &[u8], time_ms: u64, out: &mut Vec<u8>);
+}
+
+/// Appends the loans for the first of some needs.
+pub fn lend(keys: &impl Lender, needs: &[u8], time_ms: u64, out: &mut Vec<u8>) {
+    let (mut needs, mut loan, end) = (Pack(needs), Vec::new(), out.len() + STEP_BYTES);
+    while let Some(need) = Need::take(&mut needs).filter(|_| out.len() < end) {
+        loan.clear();
+        lend_one(keys, need, time_ms, &mut loan);
+        pack::put(out, &loan);
+    }
+}
+
+fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>) {
+    match need {
+        Need::Key { db, is_outline, key } => {
+            let Some(value) = keys.value(db, key) else { return };
+            put_value(value, is_outline, out);
+            let extent = value.extent();
+            if !is_outline && extent.id != 0 && extent.bytes <= WHOLE_BYTES_MAX {
+                Window::put(keys.parts(extent.id, 0), STEP_BYTES, out);
+            }
+        }
+        Need::Parts { id, from, bytes: 0 } => {
+            if let Some(part) = keys.part(id, from) {
+                put_number(out, from);
+                pack::put(out, part);
+            }
+            out.extend_from_slice(&from.to_le_bytes());
+        }
+        Need::Parts { id, from, bytes } => Window::put(keys.parts(id, from), bytes, out),
+        Need::Walk { db, from, bytes } => {
+            let outlines = keys.walk(db, Position::from_cursor(from)).map(|(position, names)| {
+                let mut item = Vec::new();
+                for (key, value) in names.into_iter().filter_map(|key| Some((key, keys.peek(db, key)?))) {
+                    pack::put(&mut item, key);
+                    put_value(value, true, &mut item);
+                }
+                (position.cursor(), item)
+            });
+            Window::put(outlines, bytes, out);
+        }
+        Need::Len { db } => put_number(out, keys.len(db) as u64),
+        Need::Watch { token } => {
+            for watched in keys.watched(token).inspect(|_| out.push(1)).into_iter().flatten() {
+                put_numbers(out, [watched.db.into(), watched.expires.map_or(0, u64::from)]);
+                pack::put(out, &watched.key);
+            }
+        }
+        Need::Libraries { digest } if digest == keys.libraries_digest() => {}
+        Need::Libraries { .. } => {
+            put_number(out, keys.libraries_digest());
+            out.extend_from_slice(keys.libraries());
+        }
+        Need::Scripts { name } => keys.scripts().lend(name, out),
+        Need::Skips { attempt } => {
+            if let Ok(Command::Wait(wait)) = Command::decode(attempt) {
+                keys.queues().lend_skips(keys, &wait, out);
+            }
+        }
+        Need::Answer { bytes_max, query, .. } => {
+            keys.answer(query, time_ms, out);
+            if out.len() > bytes_max {
+                out.clear();
+            }
+        }
+    }
+}
+
+/// Writes the type, the deadline, whether the bytes are left out, and the bytes.
+fn put_value(value: Value<'_>, is_outline: bool, out: &mut Vec<u8>) {
+    let is_cut = is_outline && value.kind == Type::String && value.bytes.len() > OUTLINE_BYTES_MAX;
+    put_numbers(out, [value.kind as u64, value.expires.map_or(0, u64::from), is_cut.into()]);
+    pack::put(out, if is_cut { &[] } else { value.bytes });
+}

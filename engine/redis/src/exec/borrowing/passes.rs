@@ -1,0 +1,272 @@
+//! The passes of a transaction's requests over what it has borrowed.
+
+use std::sync::Arc;
+
+use raft::GroupId;
+
+use super::borrowed::{Borrowed, Depth};
+use super::changes::{Change, Changes};
+use super::needs::Need;
+use crate::base::args::is;
+use crate::base::events::Events;
+use crate::base::sha::{Sha, name_of};
+use crate::data::keyspace::Keyspace;
+use crate::entry::claim::lock_number;
+use crate::entry::command::{Call, Command, Condition};
+use crate::entry::wait::WaiterAction;
+use crate::exec::deciding::{Decided, Decider, Reach};
+use crate::exec::rehearsal::Rehearsal;
+use crate::exec::waiting::attempt_across;
+use crate::exec::work::execute;
+use crate::spec::{Flag, Registry, Specs};
+
+/// The calls that scripts may make on a guess, and how many more for each call before the first miss. A guess may never end.
+const GUESSES: u64 = 8192;
+const GUESSES_PER_CALL: u64 = 4;
+
+/// From this pass on, every second one guesses that a call with a miss answers as the last one of its command did. A script that
+/// fails at nil would otherwise find one key in each pass.
+const IMITATES_FROM: u32 = 6;
+
+/// A pass takes no further request once its replies and changes have this size.
+const PASS_BYTES_MAX: u64 = 8 << 20;
+
+/// How a pass has ended. Each number is the place of a request, before which all ran without a miss.
+#[derive(Debug)]
+pub enum Pass {
+    /// All have run.
+    Settled(Settled),
+    /// It has missed something.
+    Missed(usize),
+    /// The earlier ones have taken the memory of a pass.
+    Full(usize),
+    /// It exceeds a limit, and has this error as its reply. What it wrote until then spoils the pass.
+    Refused(usize, String),
+}
+
+/// The result of a transaction's requests.
+#[derive(Debug, Default)]
+pub struct Settled {
+    /// The reply of each.
+    pub replies: Vec<Vec<u8>>,
+    /// The encoded broadcasts that no reply carries.
+    pub published: Vec<Vec<u8>>,
+    /// What they have changed.
+    pub changes: Changes,
+    /// They have found a key expired, so the logs must reach their time.
+    pub tells_time: bool,
+}
+
+fn depth_of_call(call: &Call<'_>) -> Depth {
+    match Registry::spec(call.number).map(|spec| spec.name) {
+        Some("del" | "unlink" | "exists" | "touch" | "type" | "keys" | "scan" | "randomkey") => {
+            Depth::Outline
+        }
+        Some("mset") => Depth::Name,
+        // A deadline in the past removes the key, if it is there.
+        _ if call.overwrites() && !call.args.iter().skip(2).any(|arg| is(arg, "EXAT") || is(arg, "PXAT")) => {
+            Depth::Name
+        }
+        _ => Depth::Value,
+    }
+}
+
+/// The depth of a command in a form of release 0.1. `None`: it has calls.
+fn depth_of(command: &Command<'_>) -> Option<Depth> {
+    Some(match command {
+        Command::Set { condition: Condition::Always, get: false, .. } | Command::MSet { .. } => Depth::Name,
+        Command::Del { .. } | Command::Exists { .. } | Command::Type { .. } => Depth::Outline,
+        Command::Call(_) | Command::Batch(_) | Command::Wait(_) => return None,
+        _ if command.is_run() => return None,
+        _ => Depth::Value,
+    })
+}
+
+impl Reach for Borrowed {
+    fn admits(&self, call: &Call<'_>, is_scripted: bool) -> bool {
+        let depth = depth_of_call(call);
+        self.depth.set(depth);
+        if !is_scripted {
+            return true;
+        }
+        self.misses_before_call.set(self.missed.borrow().len());
+        // A command that stops at its first absent key would take a pass for each.
+        call.for_each_key(|db, key| match depth {
+            Depth::Name => self.ask_for(db, key, depth),
+            _ => _ = self.peek(db, key),
+        });
+        let left = self.guesses_left.get();
+        self.guesses_left.set(if self.is_guess.get() {
+            left.saturating_sub(1)
+        } else {
+            left + GUESSES_PER_CALL
+        });
+        left > 0
+    }
+
+    fn review_reply(&self, name: &'static str, out: &mut Vec<u8>, start: usize) {
+        if self.passes < IMITATES_FROM || self.passes % 2 == 1 {
+            return;
+        }
+        let mut replies = self.last_replies.borrow_mut();
+        if !self.is_guess.get() {
+            out.get(start..).unwrap_or_default().clone_into(replies.entry(name).or_default());
+        } else if let Some(last) =
+            replies.get(name).filter(|_| self.missed.borrow().len() > self.misses_before_call.get())
+        {
+            out.truncate(start);
+            out.extend_from_slice(last);
+        }
+    }
+}
+
+impl Borrowed {
+    /// Notes what a request is known to need. It watches keys in the groups `watched`, and `text_of` has the node's scripts.
+    pub fn foresee(
+        &mut self,
+        request: &[u8],
+        watched: &[GroupId],
+        events: Events,
+        text_of: &dyn Fn(&Sha) -> Option<Arc<[u8]>>,
+    ) {
+        if events.has_replacements() {
+            self.depth_min.set(Depth::Outline);
+        }
+        let Some(command) = Command::unwrapped(request) else { return };
+        if let Some(depth) = depth_of(&command) {
+            return command.for_each_key(|db, key| self.foresee_key(db, key, depth));
+        }
+        command.for_each_call(|call| self.foresee_call(call, text_of));
+        match command {
+            Command::Exec { watch: token @ 1.., .. } => {
+                watched.iter().for_each(|group| self.needs.get_mut().add(*group, Need::Watch { token }));
+            }
+            Command::Wait(_) => {
+                let mut groups = std::collections::BTreeSet::new();
+                command.for_each_key(|_, key| _ = groups.insert(self.group_of(key)));
+                groups
+                    .into_iter()
+                    .for_each(|group| self.needs.get_mut().add(group, Need::Skips { attempt: request }));
+            }
+            _ => {}
+        }
+    }
+
+    fn foresee_key(&self, db: u8, key: &[u8], depth: Depth) {
+        match depth.max(self.depth_min.get()) {
+            Depth::Name => {
+                runtime::pulse::work(2);
+                self.needs.borrow_mut().claim(self.group_of(key)).numbers.push(lock_number(db, key));
+            }
+            depth => self.ask_for(db, key, depth),
+        }
+    }
+
+    fn foresee_call(&mut self, call: &Call<'_>, text_of: &dyn Fn(&Sha) -> Option<Arc<[u8]>>) {
+        let (depth, mut first) = (depth_of_call(call), None);
+        call.for_each_key(|db, key| {
+            first.get_or_insert(key);
+            self.foresee_key(db, key, depth);
+        });
+        let Some(spec) =
+            Registry::spec(call.number).filter(|spec| first.is_none() || spec.has(Flag::NoScript))
+        else {
+            return;
+        };
+        if first.is_none() && call.reaches_all() {
+            self.claim_all();
+        }
+        let home = first.map_or(self.map.group(0), |key| self.group_of(key));
+        self.needs.get_mut().claim(home); // for its time
+        let sha = call.args.iter().next().filter(|_| spec.name.starts_with("evalsha")).and_then(name_of);
+        let (need, name) = match (spec.name, &sha) {
+            ("fcall" | "fcall_ro" | "function", _) => (Need::Libraries { digest: self.libraries.0 }, 0),
+            ("script", _) => (Need::Scripts { name: &[] }, 1),
+            (_, Some(sha)) if self.scripts.get(sha).is_none() => match text_of(sha) {
+                Some(text) => return self.scripts.add_named(*sha, text),
+                None => (Need::Scripts { name: sha }, lock_number(0, sha) ^ u64::from(home.0)),
+            },
+            _ => return,
+        };
+        if self.missed.get_mut().insert((0, name, true)) {
+            self.needs.get_mut().add(home, need);
+        }
+    }
+
+    /// Runs requests in their order. Each comes with whether it must stay together with the one before.
+    pub fn pass<'r>(
+        &mut self,
+        decider: &mut Decider,
+        requests: impl Iterator<Item = (&'r [u8], bool)>,
+    ) -> Pass {
+        self.passes += 1;
+        self.missed.get_mut().clear();
+        (self.is_guess, self.randoms, self.guesses_left) = (false.into(), 0.into(), GUESSES.into());
+        decider.begin_pass(self.limits());
+        let mut rehearsal = Rehearsal::new(self, 0);
+        rehearsal.wanted_events = decider.tuning.settings.events;
+        let (mut settled, mut waiters) = (Settled::default(), Changes::default());
+        let (mut missed, mut reply_bytes) = (None, 0);
+        for (place, (request, is_joined)) in requests.enumerate() {
+            if !is_joined && reply_bytes + rehearsal.taken_bytes() > PASS_BYTES_MAX {
+                return missed.map_or(Pass::Full(place), Pass::Missed);
+            }
+            rehearsal.begin_request();
+            let ran = self.run(decider, &mut rehearsal, request, &mut waiters);
+            let is_guess = self.is_guess.get() && !runtime::mutant!("borrowing.guess_commits");
+            missed = missed.or(is_guess.then_some(place));
+            let Decided { reply, entry, published } = match ran {
+                Ok(decided) => decided,
+                Err(words) if missed.is_none() || decider.was_killed() => return Pass::Refused(place, words),
+                Err(_) => break,
+            };
+            if let Some(batch) = entry {
+                self.claim_all();
+                settled.changes.growth = u64::MAX;
+                self.map.all().for_each(|group| settled.changes.add(group, Change::Command(&batch)));
+            }
+            reply_bytes += reply.len() as u64;
+            settled.replies.push(reply);
+            settled.published.extend(published);
+        }
+        if let Some(place) = missed {
+            return Pass::Missed(place);
+        }
+        settled.tells_time = rehearsal.take_missed_expired();
+        settled.changes.add_rehearsed(self, &rehearsal);
+        for (group, bytes) in waiters.by_group {
+            settled.changes.by_group.entry(group).or_default().extend(bytes);
+        }
+        Pass::Settled(settled)
+    }
+
+    fn run(
+        &self,
+        decider: &mut Decider,
+        keys: &mut Rehearsal<'_>,
+        request: &[u8],
+        waiters: &mut Changes,
+    ) -> Result<Decided, String> {
+        let (command, mut reply) =
+            (Command::decode(request).map_err(|error| format!("ERR {error}"))?, Vec::new());
+        let depth = depth_of(&command);
+        self.depth.set(depth.unwrap_or(Depth::Value));
+        match (&command, depth) {
+            (Command::Wait(wait), _) => {
+                let skips = self.skips.get(request).map_or(&[][..], Vec::as_slice);
+                let leave = WaiterAction::Leave.entry(wait.waiter, 0);
+                let change = |group, place: Option<&[u8]>| {
+                    waiters.add(group, place.map_or(Change::Command(&leave), Change::Join))
+                };
+                attempt_across(keys, wait, (self.map, skips), change, &mut reply);
+            }
+            (_, Some(_)) => _ = execute(keys, &command, &mut reply),
+            (_, None) => return decider.decide_borrowed(keys, self, request),
+        }
+        if keys.is_exhausted() {
+            Err(self.limits().too_large())
+        } else {
+            Ok(Decided { reply, ..Decided::default() })
+        }
+    }
+}

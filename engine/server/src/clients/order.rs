@@ -1,0 +1,223 @@
+//! The order of each connection's requests across groups.
+//!
+//! While a connection's open requests are for one group and its next ones are too, they go there as they come. Otherwise they wait in
+//! its *backlog* until the open ones are answered. Then the front of the backlog goes on: to its group, or into a transaction.
+
+use std::collections::VecDeque;
+
+use foldhash::HashMap;
+use raft::{GroupId, Time};
+use redis::Command;
+use redis::spanning::ACROSS;
+use runtime::SocketId;
+
+use super::requests::{RequestBody, Requests};
+use crate::transactions::{Company, Item, Target};
+use node::request::{Kind, Outcome, ReplyTo, RequestHead, encoded};
+
+/// This many requests in a row for one group are cheaper without a transaction, though the next ones wait for them.
+const PLAIN_RUN_MIN: usize = 128;
+
+/// The requests of one connection. They outlive it.
+#[derive(Default)]
+struct Sequence {
+    /// The count of those that are under way.
+    open: usize,
+    /// Their group: [`ACROSS`] in a transaction, and `None` for several.
+    group: Option<GroupId>,
+    backlog: VecDeque<Item>,
+    /// Requests have come back, and the backlog is to be sorted.
+    is_unsorted: bool,
+    /// The groups whose routes give its requests back.
+    barred: Vec<GroupId>,
+    /// No request in the backlog fails before this time, because earlier ones have been served.
+    patient_until: Time,
+}
+
+/// The front of a backlog.
+pub(super) enum Next {
+    /// Each goes to its group.
+    Plain(Vec<Item>),
+    /// A transaction carries them, in this company.
+    Carried(Vec<Item>, Company),
+    /// Their deadline has passed.
+    Late(Vec<Item>),
+}
+
+/// The sequences of a shard's connections that have requests.
+#[derive(Default)]
+pub(super) struct Order {
+    sequences: HashMap<SocketId, Sequence>,
+    /// Those whose backlog can go on.
+    pub(super) ready: Vec<SocketId>,
+    /// Only commands that span groups wait: `--pipeline-order` is off.
+    pub(super) is_loose: bool,
+}
+
+fn target_of(head: &RequestHead) -> Option<Target> {
+    let ReplyTo::Client { socket, reply, part } = head.reply_to else { return None };
+    Some(Target { socket, reply, part })
+}
+
+/// Whether a request has an answer that its connection waits for.
+fn is_counted(to: Target) -> bool {
+    to.reply < ReplyTo::ORDERED
+}
+
+/// Where the answer to a request of a sequence goes.
+pub(super) fn reply_to(to: Target) -> ReplyTo {
+    let reply = if is_counted(to) { to.reply + ReplyTo::ORDERED } else { to.reply };
+    ReplyTo::Client { socket: to.socket, reply, part: to.part }
+}
+
+/// The end of a watch concerns no key, and keeps no order.
+fn is_unwatch(head: &RequestHead) -> bool {
+    head.kind == Kind::Read && target_of(head).is_some_and(|to| !is_counted(to))
+}
+
+impl Order {
+    pub(super) fn len(&self) -> usize {
+        self.sequences.len()
+    }
+
+    /// Moves the requests that must wait into their backlogs. `complete` adds what their connection knows.
+    pub(super) fn sort(&mut self, requests: &mut Requests<'_>, complete: impl Fn(&mut Item)) {
+        let socket_of =
+            |head: &RequestHead| target_of(head).filter(|_| !is_unwatch(head)).map(|to| to.socket);
+        let mut has_moved = false;
+        for run in requests.chunk_by_mut(|one, next| socket_of(&one.0) == socket_of(&next.0)) {
+            let Some(socket) = socket_of(&run[0].0) else { continue };
+            let (sequence, group) = (self.sequences.entry(socket).or_default(), run[0].0.group);
+            if sequence.open == 0 && sequence.backlog.is_empty() {
+                sequence.group = Some(group);
+            }
+            let is_loose = self.is_loose || runtime::mutant!("order.is_loose");
+            let fits = |(head, body): &(RequestHead, RequestBody<'_>)| match is_loose {
+                true => head.group != ACROSS && !is_scattered(head, body),
+                false => Some(head.group) == sequence.group,
+            };
+            let passes =
+                sequence.backlog.is_empty() && sequence.group != Some(ACROSS) && run.iter().all(fits);
+            if !passes && sequence.open == 0 && sequence.backlog.is_empty() {
+                self.ready.push(socket);
+            }
+            for (head, body) in run {
+                let Some(to) = target_of(head) else { continue };
+                if passes {
+                    sequence.open += usize::from(is_counted(to));
+                    head.reply_to = reply_to(to);
+                    continue;
+                }
+                let bytes =
+                    if let RequestBody::Owned(bytes) = body { std::mem::take(bytes) } else { encoded(body) };
+                let mut item = Item::new(to, (head.group, head.kind), head.deadline, bytes);
+                complete(&mut item);
+                sequence.backlog.push_back(item);
+                (head.kind, has_moved) = (Kind::Node, true);
+            }
+            if passes && sequence.open == 0 {
+                self.sequences.remove(&socket);
+            }
+        }
+        if has_moved {
+            requests.retain(|(head, _)| head.kind != Kind::Node);
+        }
+    }
+
+    /// Notes the end of an open request. If it was served, the backlog has until `patient_until`.
+    pub(super) fn on_answer(&mut self, socket: SocketId, outcome: Outcome, patient_until: Time) {
+        let Some(sequence) = self.sequences.get_mut(&socket) else { return };
+        sequence.open -= 1;
+        if matches!(outcome, Outcome::Done | Outcome::TooLong | Outcome::Spans) {
+            sequence.patient_until = patient_until;
+        }
+        self.follow(socket);
+    }
+
+    /// Has a sequence without open requests go on, or end.
+    fn follow(&mut self, socket: SocketId) {
+        match self.sequences.get(&socket).filter(|sequence| sequence.open == 0) {
+            Some(sequence) if sequence.backlog.is_empty() => _ = self.sequences.remove(&socket),
+            Some(_) => self.ready.push(socket),
+            None => {}
+        }
+    }
+
+    /// Takes back a request, before its [answer](Order::on_answer). `barred` is the group whose route has given it back.
+    pub(super) fn take_back(&mut self, item: Item, barred: Option<GroupId>) {
+        let Some(sequence) = self.sequences.get_mut(&item.to.socket) else { return };
+        sequence.barred.extend(barred.filter(|group| !sequence.barred.contains(group)));
+        sequence.backlog.push_back(item);
+        sequence.is_unsorted = true;
+    }
+
+    /// Takes the front of a ready backlog. `None`: it would join a transaction of several connections, and `has_room` is false.
+    pub(super) fn next(
+        &mut self,
+        socket: SocketId,
+        now: Time,
+        has_room: impl Fn(bool) -> bool,
+    ) -> Option<Next> {
+        let sequence = self.sequences.get_mut(&socket).expect("a ready sequence has a backlog");
+        let backlog = sequence.backlog.make_contiguous();
+        if std::mem::take(&mut sequence.is_unsorted) {
+            backlog.sort_by_key(|item| (item.to.reply, item.to.part));
+        }
+        let late = backlog.iter().take_while(|item| item.deadline.max(sequence.patient_until) <= now).count();
+        let (count, company) = front_of(backlog, self.is_loose);
+        let next = if !sequence.barred.is_empty() {
+            let to = Target { socket, reply: 0, part: ReplyTo::RESUME };
+            Next::Plain(
+                sequence
+                    .barred
+                    .drain(..)
+                    .map(|group| Item::new(to, (group, Kind::Control), now, Vec::new()))
+                    .collect(),
+            )
+        } else if late > 0 {
+            Next::Late(sequence.backlog.drain(..late).collect())
+        } else if company == Company::NoTransaction {
+            Next::Plain(sequence.backlog.drain(..count).collect())
+        } else if company < Company::Any || has_room(backlog[..count].iter().all(Item::is_query)) {
+            Next::Carried(sequence.backlog.drain(..count).collect(), company)
+        } else {
+            return None;
+        };
+        let (Next::Plain(items) | Next::Carried(items, _) | Next::Late(items)) = &next;
+        sequence.open = items.iter().filter(|item| is_counted(item.to)).count();
+        sequence.group = match next {
+            Next::Carried(..) => Some(ACROSS),
+            _ => Some(items[0].group).filter(|group| items.iter().all(|item| item.group == *group)),
+        };
+        self.follow(socket);
+        Some(next)
+    }
+}
+
+/// Whether a request is a part of a read over several groups.
+fn is_scattered(head: &RequestHead, body: &RequestBody<'_>) -> bool {
+    let is_watch = matches!(body, RequestBody::Command(Command::Watch { .. } | Command::WatchMore { .. }));
+    head.kind == Kind::Read && target_of(head).is_some_and(|to| to.part == 1) && !is_watch
+}
+
+/// How many requests at the front of a backlog go together, and in which company.
+fn front_of(backlog: &[Item], is_loose: bool) -> (usize, Company) {
+    let company = |parts: &[Item]| parts.iter().map(|item| item.company).min().unwrap_or(Company::Any);
+    let count_while = |fits: &dyn Fn(&[Item]) -> bool| -> usize {
+        backlog
+            .chunk_by(|one, next| one.to.is_with(next.to))
+            .take_while(|parts| fits(parts))
+            .map(<[_]>::len)
+            .sum()
+    };
+    let plain = count_while(
+        &|parts| matches!(parts, [one] if one.group != ACROSS && (is_loose || one.group == backlog[0].group)),
+    );
+    let carried = count_while(&|parts| company(parts) > Company::Command);
+    let count = match carried {
+        _ if plain >= carried.clamp(1, PLAIN_RUN_MIN) => return (plain, Company::NoTransaction),
+        0 => count_while(&|parts| parts[0].to.is_with(backlog[0].to)),
+        _ => carried,
+    };
+    (count, company(&backlog[..count]))
+}

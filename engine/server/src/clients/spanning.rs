@@ -1,0 +1,350 @@
+//! The [transactions](crate::transactions) that a shard coordinates for its clients, or recovers for its leaders.
+//!
+//! One transaction carries the waiting requests of many connections, so its steps are paid once for all of them. It runs as a task,
+//! because it may run scripts.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+use redis::notice::Tuning;
+use redis::spanning::{ACROSS, StepAction, TransactionId};
+use redis::{Broadcast, ClusterView, Limits, SlotMap};
+use runtime::pulse::Task;
+
+use super::Clients;
+use super::connection::Suspension;
+use super::connections::Connections;
+use super::order::{Next, Order, reply_to};
+use super::requests::{RequestBody, Requests};
+use super::shared::Shared;
+use crate::transactions::{Company, Coordinator, Item, Link, Output, Target, Ticket, Transaction};
+use node::options::budget;
+use node::request::files::ClientId;
+use node::request::{Kind, Outcome, ReplyTo, RequestHead, taken_back};
+use node::shard::front::{Host, StoreRequest};
+use node::shard::settings::ShardSettings;
+
+/// The most bytes of a body that travels in its Prepare.
+const PIECE_BYTES: usize = 2 << 20;
+
+/// A transaction takes no further connection beyond this many requests.
+const REQUESTS_MAX: usize = 4096;
+
+/// The next transaction of many connections gathers requests until the one before has answered, or for this long.
+const GATHERING_MAX: Duration = Duration::from_millis(20);
+
+/// How long a transaction waits for a lock before it lets go of its others, and how much longer for each one beside it.
+const PATIENCE: Duration = Duration::from_millis(200);
+const PATIENCE_EACH: Duration = Duration::from_millis(20);
+
+enum Work {
+    Waiting(Transaction),
+    Paused(Task<Option<Transaction>>),
+}
+
+struct Running {
+    link: Rc<Link>,
+    work: Option<Work>,
+    is_recovery: bool,
+}
+
+/// The transactions of a shard.
+pub(super) struct Spanning {
+    pub(super) order: Order,
+    coordinator: Rc<Coordinator>,
+    running: BTreeMap<u32, Running>,
+    last_number: u32,
+    /// The number and the start of the last transaction of many connections: one that may write, and one of queries.
+    last_shared: [(u32, Time); 2],
+    /// Requests for the next turn, which have their place in the order already.
+    requests: Requests<'static>,
+    /// The next turn has work.
+    pub(super) has_more: bool,
+    /// The age of a new transaction.
+    wall_ms: u64,
+    memory_bytes: u64,
+}
+
+impl Spanning {
+    pub(super) fn new(settings: &ShardSettings, map: SlotMap, shared: &Arc<Shared>) -> Spanning {
+        let own = [settings.seed, settings.directory.node.0.into(), settings.shard.into()];
+        let seed = redis::hash::sip13(own.map(u64::to_le_bytes).as_flattened());
+        let with_texts = Arc::clone(shared);
+        let texts = Box::new(move |sha: &[u8; 40]| with_texts.script_texts().text(sha));
+        let mut coordinator = Coordinator::new(map, seed, PIECE_BYTES.min(settings.entry_bytes_max), texts);
+        coordinator.receivers = Some(Arc::clone(&shared.audience) as _);
+        let mut order = Order::default();
+        order.is_loose = settings.options.pipeline_order == Some(false);
+        Spanning {
+            order,
+            coordinator: Rc::new(coordinator),
+            running: BTreeMap::new(),
+            last_number: 0,
+            last_shared: [(0, Time(0)); 2],
+            requests: Vec::new(),
+            has_more: false,
+            wall_ms: 0,
+            memory_bytes: settings.memory_bytes,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.running.len()
+    }
+
+    /// Whether a transaction of its clients still holds locks.
+    pub(super) fn is_coordinating(&self) -> bool {
+        self.running.values().any(|running| !running.is_recovery)
+    }
+
+    fn start(&mut self, id: TransactionId, is_recovery: bool, make: impl FnOnce(Rc<Link>) -> Transaction) {
+        self.last_number = self.last_number.checked_add(1).unwrap_or(1);
+        let link = Link::new(&self.coordinator, self.last_number, id);
+        let work = Some(Work::Waiting(make(Rc::clone(&link))));
+        self.running.insert(self.last_number, Running { link, work, is_recovery });
+    }
+
+    fn carry(&mut self, items: Vec<Item>) {
+        let patience = PATIENCE + PATIENCE_EACH * u32::try_from(self.len()).unwrap_or(u32::MAX);
+        self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, false, |link| {
+            Transaction::of(link, items, patience)
+        });
+    }
+
+    /// Recovers a transaction of which the leader of `group` has heard nothing for long.
+    pub(super) fn recover(
+        &mut self,
+        group: GroupId,
+        id: TransactionId,
+        groups: &[GroupId],
+        is_committed: bool,
+    ) {
+        if groups.is_empty() {
+            self.coordinator.tell(group, id, StepAction::Abort);
+        } else if !self.running.values().any(|running| running.is_recovery && running.link.id.get() == id) {
+            self.start(id, true, |link| Transaction::recovery(link, groups.to_vec(), is_committed));
+        }
+    }
+
+    /// Takes the moment of a backup.
+    pub(super) fn take_moment(&mut self, client: ClientId, to: ReplyTo) {
+        self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, false, |link| {
+            Transaction::moment(link, client, to)
+        });
+    }
+
+    /// Ends the scripts that run, and counts them.
+    pub(super) fn kill_scripts(&mut self) -> u64 {
+        let paused = self.running.values_mut().filter_map(|running| match &mut running.work {
+            Some(Work::Paused(task)) => Some(task),
+            _ => None,
+        });
+        paused.map(|task| task.kill()).map(|()| 1).sum()
+    }
+
+    fn send(&mut self, (group, kind): (GroupId, Kind), reply_to: ReplyTo, deadline: Time, bytes: Vec<u8>) {
+        self.requests.push((
+            RequestHead { group, kind, reply_to, deadline, proxied: false },
+            RequestBody::Owned(bytes),
+        ));
+    }
+}
+
+/// Gives an EXEC the groups of its watch.
+fn complete(connections: &Connections, item: &mut Item) {
+    if item.kind == Kind::Decide
+        && let Some(watch) = connections
+            .find(item.to.socket)
+            .and_then(|index| connections[index].watches.of_exec(item.to.reply))
+    {
+        item.watched.clone_from(&watch.groups);
+    }
+}
+
+impl Clients {
+    /// Holds back those of a turn's requests that must wait, and puts those in front whose turn has come.
+    pub(super) fn order_requests(&mut self, requests: &mut Requests<'_>) {
+        if self.view.spans_groups() {
+            self.spanning.order.sort(requests, |item| complete(&self.connections, item));
+        }
+        requests.splice(..0, self.spanning.requests.drain(..));
+    }
+
+    /// Takes the answer to a step, or to a request that has its place in the order.
+    pub(super) fn on_ordered_answer(&mut self, mut to: Target, outcome: Outcome, bytes: Cow<'_, [u8]>) {
+        if to.part == ReplyTo::STEP {
+            let ticket = Ticket::of_reply(to.reply);
+            return match self.spanning.running.get(&ticket.number) {
+                Some(running) => running.link.hear(ticket, outcome, bytes.into_owned()),
+                None => self.spanning.coordinator.hear_late(ticket, &bytes),
+            };
+        }
+        to.reply &= !ReplyTo::ORDERED;
+        if outcome == Outcome::Spans
+            && let Some(request) = taken_back(&bytes)
+        {
+            self.take_back(to, request);
+        } else if to.part != ReplyTo::RESUME {
+            self.on_answer(to.socket, to.reply, to.part, outcome, bytes);
+        }
+        self.spanning.order.on_answer(to.socket, outcome, self.connections.deadline());
+    }
+
+    /// Takes back a script that needs other groups, or a request behind it.
+    #[cold]
+    fn take_back(&mut self, to: Target, (group, kind, bytes): (GroupId, Kind, &[u8])) {
+        runtime::mark!("spans.taken_back");
+        let staged =
+            self.connections.find(to.socket).and_then(|index| match &self.connections[index].suspended {
+                Some((reply, Suspension::Staging(staging))) if *reply == to.reply && kind == Kind::Decide => {
+                    Some(staging.request())
+                }
+                _ => None,
+            });
+        let way = (if kind == Kind::Decide { ACROSS } else { group }, kind);
+        let mut item = Item::new(to, way, self.connections.deadline(), staged.unwrap_or(bytes).to_vec());
+        complete(&self.connections, &mut item);
+        self.spanning.order.take_back(item, Some(group));
+    }
+
+    /// Does the work that time makes due.
+    pub(super) fn review_transactions(&mut self, host: &Host<'_>) {
+        let spanning = &mut self.spanning;
+        if self.view.spans_groups() {
+            spanning.order.is_loose = !host.orders_pipelines();
+        }
+        spanning.coordinator.now.set(self.connections.now);
+        spanning.running.values().for_each(|running| running.link.tick());
+        spanning.coordinator.forget_commits();
+        self.connections.metrics().open_transactions.set(spanning.len() as u64);
+    }
+
+    /// Lets the transactions and the backlogs go on, as far as this turn's answers allow.
+    pub(super) fn advance_transactions(&mut self, host: &mut Host<'_>) {
+        self.spanning.coordinator.now.set(self.connections.now);
+        self.spanning.coordinator.has_caches.set(self.connections.metrics().tracking_clients.get() > 0);
+        self.spanning.has_more = false;
+        self.spanning.wall_ms = host.unix_ms().unwrap_or(self.spanning.wall_ms);
+        self.run_transactions(host, 0);
+        if !self.spanning.order.ready.is_empty() {
+            let first = self.spanning.last_number.wrapping_add(1);
+            self.advance_backlogs();
+            self.run_transactions(host, first);
+        }
+        self.spanning.has_more |= !self.spanning.requests.is_empty();
+    }
+
+    fn advance_backlogs(&mut self) {
+        let (now, deadline, level) = (self.connections.now, self.connections.deadline(), self.view.level());
+        let Spanning { coordinator, running, last_shared, memory_bytes, .. } = &self.spanning;
+        let limits = Limits::of_node(
+            budget::reply_bytes_max(*memory_bytes, level),
+            *memory_bytes,
+            self.directory.placement.shards,
+        );
+        coordinator.tuning.set(Tuning {
+            settings: self.view.setup().settings,
+            level,
+            limits,
+            ..Tuning::default()
+        });
+        let may_begin = last_shared.map(|(number, began)| {
+            now >= began + GATHERING_MAX
+                || running.get(&number).is_none_or(|last| last.link.has_answered.get())
+        });
+        let (mut shared, mut waiting) = ([Vec::new(), Vec::new()], Vec::new());
+        for socket in std::mem::take(&mut self.spanning.order.ready) {
+            let has_room = |is_query| {
+                may_begin[usize::from(is_query)] && shared[usize::from(is_query)].len() < REQUESTS_MAX
+            };
+            let Some(mut next) = self.spanning.order.next(socket, now, has_room) else {
+                waiting.push(socket);
+                continue;
+            };
+            let (Next::Plain(items) | Next::Carried(items, _) | Next::Late(items)) = &mut next;
+            items.iter_mut().for_each(|item| item.deadline = item.deadline.max(deadline));
+            match next {
+                Next::Plain(items) => items.into_iter().for_each(|item| {
+                    self.spanning.send((item.group, item.kind), reply_to(item.to), item.deadline, item.bytes);
+                }),
+                Next::Late(items) => (items.into_iter().filter(|item| item.to.reply < ReplyTo::ORDERED))
+                    .for_each(|item| self.on_ordered_answer(item.to, Outcome::Refused, Cow::default())),
+                Next::Carried(items, Company::Any) => {
+                    shared[usize::from(items.iter().all(Item::is_query))].extend(items)
+                }
+                Next::Carried(items, _) => self.spanning.carry(items),
+            }
+        }
+        self.spanning.has_more |= !self.spanning.order.ready.is_empty();
+        self.spanning.order.ready.splice(..0, waiting);
+        for (kind, items) in shared.into_iter().enumerate().filter(|(_, items)| !items.is_empty()) {
+            self.spanning.carry(items);
+            self.spanning.last_shared[kind] = (self.spanning.last_number, now);
+        }
+    }
+
+    /// Runs the transactions that are due, from a number on, and carries out their outputs.
+    fn run_transactions(&mut self, host: &mut Host<'_>, first: u32) {
+        let (Spanning { running, has_more, coordinator, .. }, metrics) =
+            (&mut self.spanning, self.connections.metrics());
+        running.retain(|number, Running { link, work, is_recovery }| {
+            let is_due =
+                |work: &mut Work| *number >= first && (matches!(work, Work::Paused(_)) || link.is_due.take());
+            let mut task = match work.take_if(is_due) {
+                None => return true,
+                Some(Work::Paused(task)) => task,
+                Some(Work::Waiting(transaction)) => host.pulse().task(|| transaction.advance()),
+            };
+            *work = task.resume().map_or(Some(Work::Paused(task)), |rest| rest.map(Work::Waiting));
+            *has_more |= matches!(work, Some(Work::Paused(_))) || link.is_due.get();
+            let ended = if *is_recovery {
+                &metrics.transactions_recovered_total
+            } else {
+                &metrics.transactions_total
+            };
+            ended.add(u64::from(work.is_none() && link.has_answered.get()));
+            work.is_some()
+        });
+        coordinator
+            .outputs
+            .take()
+            .into_iter()
+            .for_each(|output| self.carry_out_for_transaction(host, output));
+    }
+
+    fn carry_out_for_transaction(&mut self, host: &mut Host<'_>, output: Output) {
+        let (metrics, deadline) = (self.connections.metrics(), self.connections.deadline());
+        match output {
+            Output::Step(ticket, kind, bytes) => {
+                self.spanning.send((ticket.group, kind), ticket.reply_to(), deadline, bytes);
+            }
+            Output::Store(request) => {
+                self.store_requests.push_back(StoreRequest::Files(request));
+                self.spanning.has_more = true;
+            }
+            Output::Reply(to, bytes) => {
+                host.answer(to, &bytes);
+                self.spanning.has_more = true;
+            }
+            Output::Answer(to, outcome, bytes) => {
+                metrics.transaction_requests_total.add(1);
+                self.on_ordered_answer(to, outcome, Cow::Owned(bytes));
+            }
+            Output::Back(item) => {
+                let socket = item.to.socket;
+                self.spanning.order.take_back(item, None);
+                self.spanning.order.on_answer(socket, Outcome::Spans, deadline);
+                self.spanning.has_more = true;
+            }
+            Output::Published(bytes) => {
+                self.broadcasts.extend(Broadcast::decode(&bytes).map(|what| (what, ReplyTo::Nobody)))
+            }
+            Output::Calls(calls) => self.shared.call_statistics(self.shard).add(&calls),
+            Output::Retried => metrics.transaction_retries_total.add(1),
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The transactions that a group's state remembers, and the entries that change them.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use redis::notice::Notice;
+use redis::pack::{self, Pack, put_numbers};
+use redis::spanning::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
+use redis::spanning::{Change, Claim, Step, StepAction, TransactionId, put_parts};
+use redis::{Command, Keyspace, Parts};
+
+use super::machine::Kv;
+use node::base::level::Level;
+
+/// The ledger stands in the head of each checkpoint. Beyond these bytes a body goes into the store, and beyond twice as many a
+/// Prepare is refused. Logs depend on this number, and on what a record counts for.
+const BYTES_MAX: usize = 1 << 20;
+const RECORD_BYTES: usize = 48;
+
+/// The value of pieces that holds a body, and the part that takes the body's end.
+const BODY: u32 = 0;
+const LAST_PART: u64 = u32::MAX as u64;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum State {
+    /// Only pieces have come.
+    #[default]
+    Filling,
+    Prepared,
+    Committed,
+}
+
+/// One transaction in one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) state: State,
+    pub(super) time_ms: u64,
+    /// All of its groups, encoded.
+    pub(crate) groups: Vec<u8>,
+    /// The end of its body: its claim, the group's distance from the wall clock, and its changes.
+    body: Vec<u8>,
+    /// The id of the parts of each value that came in pieces.
+    pieces: BTreeMap<u32, u64>,
+}
+
+impl Record {
+    fn bytes(&self) -> usize {
+        RECORD_BYTES + self.groups.len() + self.body.len()
+    }
+}
+
+/// The records of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ledger {
+    pub(crate) records: BTreeMap<TransactionId, Record>,
+    bytes: usize,
+    /// Only transactions older than this may have been forgotten before their coordinator knew of their commit.
+    doubtful_before_ms: u64,
+    /// The running Commit has pieces, so a FLUSHALL in it must leave the parts of the store.
+    pub(super) keeps_parts: bool,
+}
+
+impl Ledger {
+    fn insert(&mut self, id: TransactionId, record: Record) {
+        self.bytes += record.bytes();
+        self.bytes -= self.records.insert(id, record).map_or(0, |old| old.bytes());
+    }
+
+    /// Takes out a record, if it is in one of these states.
+    fn take(&mut self, id: TransactionId, states: &[State]) -> Option<Record> {
+        self.records.get(&id).filter(|record| states.contains(&record.state))?;
+        self.records.remove(&id).inspect(|record| self.bytes -= record.bytes())
+    }
+
+    fn forget(&mut self, ids: &[u8], is_recovery: bool) {
+        let mut ids = Pack(ids);
+        while let Some(id) = TransactionId::take(&mut ids) {
+            if self.take(id, &[State::Committed]).is_some() && is_recovery {
+                self.doubtful_before_ms = self.doubtful_before_ms.max(id.age_ms.saturating_add(1));
+            }
+        }
+    }
+
+    /// The answer to an Inquire.
+    pub(super) fn state_of(&self, id: TransactionId) -> &'static [u8] {
+        match self.records.get(&id).map(|record| record.state) {
+            Some(State::Prepared) => YES,
+            Some(State::Committed) if !runtime::mutant!("ledger.commit_forgotten_early") => COMMITTED,
+            None if id.age_ms < self.doubtful_before_ms => FORGOTTEN,
+            _ => NEVER,
+        }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.bytes);
+        pack::put_number(&mut out, self.doubtful_before_ms);
+        for (id, Record { state, time_ms, groups, body, pieces }) in &self.records {
+            id.put(&mut out);
+            put_numbers(&mut out, [*state as u64, *time_ms, pieces.len() as u64]);
+            pieces.iter().for_each(|(value, id)| put_numbers(&mut out, [(*value).into(), *id]));
+            [groups, body].into_iter().for_each(|bytes| pack::put(&mut out, bytes));
+        }
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Ledger> {
+        let rest = &mut Pack(bytes);
+        let mut ledger = Ledger { doubtful_before_ms: rest.number()?, ..Ledger::default() };
+        while !rest.0.is_empty() {
+            let id = TransactionId::take(rest)?;
+            let state = *[State::Filling, State::Prepared, State::Committed].get(rest.number::<usize>()?)?;
+            let (time_ms, count) = (rest.number()?, rest.number::<usize>()?);
+            let pieces = (0..count).map(|_| Some((rest.number()?, rest.number()?))).collect::<Option<_>>()?;
+            ledger.insert(
+                id,
+                Record { state, time_ms, pieces, groups: rest.next()?.into(), body: rest.next()?.into() },
+            );
+        }
+        Some(ledger)
+    }
+}
+
+/// The ledger in the head of a checkpoint.
+pub(crate) fn saved_ledger(head: &[u8]) -> Option<Ledger> {
+    Some(super::databases::restore_head(head).ok()?.1.ledger)
+}
+
+/// The distance from the wall clock in a body, and its changes.
+fn changes_of(body: &[u8]) -> (u64, impl Iterator<Item = Change<'_>>) {
+    let mut rest = Pack(body);
+    let ahead_ms = Claim::take(&mut rest).and_then(|_| rest.number()).unwrap_or(0);
+    (ahead_ms, std::iter::from_fn(move || Change::take(&mut rest)))
+}
+
+impl Kv {
+    /// Applies a step. False: this version does not know a command in it.
+    #[doc(hidden)]
+    pub fn run_step(&mut self, Step { time_ms, id, action }: &Step<'_>, out: &mut Vec<u8>) -> bool {
+        let (id, mut answer, mut is_known) = (*id, YES, true);
+        match *action {
+            StepAction::Piece { value, parts, .. } => {
+                let mut record = self.databases.ledger.take(id, &[State::Filling]).unwrap_or_default();
+                let parts_id = *record.pieces.entry(value).or_insert_with(|| self.draw());
+                put_parts(self, parts_id, parts);
+                self.databases.ledger.insert(id, record);
+            }
+            StepAction::Prepare { .. } if self.databases.ledger.bytes > 2 * BYTES_MAX => answer = NEVER,
+            StepAction::Prepare { groups, body, .. } => self.prepare_transaction(id, *time_ms, groups, body),
+            StepAction::Commit { forgotten } => {
+                self.databases.ledger.forget(forgotten, false);
+                is_known = self.commit_transaction(id);
+            }
+            StepAction::Abort => self.abort_transaction(id),
+            StepAction::Forget { is_recovery, forgotten } => {
+                self.databases.ledger.forget(forgotten, is_recovery)
+            }
+            StepAction::Bounded { bound_ms, command } => {
+                self.removes_to_ms = bound_ms;
+                is_known = Command::decode(command).is_ok_and(|command| self.run(&command, &mut Vec::new()));
+                self.removes_to_ms = u64::MAX;
+            }
+            StepAction::Lock { .. } | StepAction::Release { .. } | StepAction::Inquire => return false,
+        }
+        self.settle_queues();
+        out.extend_from_slice(answer);
+        is_known
+    }
+
+    fn prepare_transaction(&mut self, id: TransactionId, time_ms: u64, groups: &[u8], mut body: &[u8]) {
+        self.advance(time_ms);
+        let Record { mut pieces, .. } = self.databases.ledger.take(id, &[State::Filling]).unwrap_or_default();
+        if self.databases.ledger.bytes + body.len() > BYTES_MAX {
+            let parts_id = *pieces.entry(BODY).or_insert_with(|| self.draw());
+            self.put_part(parts_id, LAST_PART, Some(std::mem::take(&mut body)));
+        }
+        let record =
+            Record { state: State::Prepared, time_ms, groups: groups.to_vec(), body: body.to_vec(), pieces };
+        self.databases.ledger.insert(id, record);
+    }
+
+    /// The whole body of a record.
+    fn body_of<'r>(&self, record: &'r Record) -> Cow<'r, [u8]> {
+        let Some(id) = record.pieces.get(&BODY) else { return Cow::Borrowed(&record.body) };
+        let mut body = Vec::new();
+        self.store.waiting(|| self.parts(*id, 0).for_each(|(_, part)| body.extend_from_slice(part)));
+        body.extend_from_slice(&record.body);
+        Cow::Owned(body)
+    }
+
+    /// What a prepared transaction has locked. For a body in the store it is the whole group, which saves a new leader long reads.
+    pub(super) fn claim_of(record: &Record) -> Claim {
+        let known = Claim::take(&mut Pack(&record.body)).filter(|_| !record.pieces.contains_key(&BODY));
+        known.unwrap_or(Claim { is_whole: true, ..Claim::default() })
+    }
+
+    fn commit_transaction(&mut self, id: TransactionId) -> bool {
+        let Some(record) = self.databases.ledger.take(id, &[State::Prepared]) else { return true };
+        let (body, mut is_known) = (self.body_of(&record), true);
+        self.databases.ledger.keeps_parts = record.pieces.keys().any(|value| *value != BODY);
+        self.prefetch_named(|name| {
+            changes_of(&body).1.filter_map(key_of).for_each(|(db, key)| name(db, key))
+        });
+        let (ahead_ms, changes) = changes_of(&body);
+        for change in changes {
+            match change {
+                Change::Event { db, key, name } => {
+                    let name = String::from_utf8_lossy(name).into_owned().into();
+                    self.notices.push(Notice::Event { name, db, key: key.to_vec() });
+                }
+                Change::Command(bytes) => {
+                    let told = self.notices.len();
+                    is_known &=
+                        Command::decode(bytes).is_ok_and(|command| self.run(&command, &mut Vec::new()));
+                    // All groups flush at one moment, and the first tells the clients' caches.
+                    let is_first = self.slots().start == 0;
+                    self.notices
+                        .extract_if(told.., |one| matches!(one, Notice::AllChanged) && !is_first)
+                        .for_each(drop);
+                }
+                Change::Join(place) => self.with_queues(|queues, keys| queues.join(keys, place)),
+                Change::Remove { db, key } => {
+                    if !self.remove(db, key) {
+                        self.changed(db, key); // the transaction has created it too, which breaks a watch
+                    }
+                }
+                Change::Put { .. } => change.make(self, ahead_ms, &record.pieces),
+            }
+        }
+        self.databases.ledger.keeps_parts = false;
+        record.pieces.get(&BODY).into_iter().for_each(|id| self.discard(*id));
+        self.databases
+            .ledger
+            .insert(id, Record { state: State::Committed, groups: record.groups, ..Record::default() });
+        is_known
+    }
+
+    pub(super) fn abort_transaction(&mut self, id: TransactionId) {
+        let record = self.databases.ledger.take(id, &[State::Filling, State::Prepared]);
+        record.unwrap_or_default().pieces.into_values().for_each(|id| self.discard(id));
+    }
+
+    /// Reads what applying a step will read.
+    pub(super) fn look_at_step(&self, step: &Step<'_>, level: Level) {
+        match (&step.action, self.databases.ledger.records.get(&step.id)) {
+            (StepAction::Bounded { command, .. }, _) => {
+                Command::decode(command).iter().for_each(|command| self.look_at(command, level));
+            }
+            (StepAction::Commit { .. }, Some(record)) if !record.pieces.contains_key(&BODY) => {
+                for (db, key) in changes_of(&record.body).1.filter_map(key_of) {
+                    self.stored(self.databases.position(db, key), key);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn key_of(change: Change<'_>) -> Option<(u8, &[u8])> {
+    match change {
+        Change::Put { db, key, .. } | Change::Remove { db, key } => Some((db, key)),
+        _ => None,
+    }
+}

@@ -1,0 +1,44 @@
+//! A group's answers to the steps that only read.
+
+use redis::spanning::answers::{NEVER, YES};
+use redis::spanning::{Grant, Lender, Step, StepAction, lend};
+use redis::waiting::Queues;
+use smallvec::SmallVec;
+
+use super::machine::Kv;
+use node::app::App;
+
+impl Kv {
+    /// Answers a step that the leader's locks have let pass.
+    pub(super) fn answer_step(&self, step: &Step<'_>, out: &mut Vec<u8>) {
+        match step.action {
+            StepAction::Lock { grant: number @ 1.., needs, .. } => {
+                let time_ms = step.time_ms.max(self.databases.now_ms);
+                Grant { id: step.id, number, time_ms, ahead_ms: self.databases.ahead_ms }.put(out);
+                self.eviction.usages(|usages| usages.last = None);
+                lend(self, needs, time_ms, out);
+            }
+            StepAction::Release { .. } => out.extend_from_slice(YES),
+            StepAction::Inquire => out.extend_from_slice(self.databases.ledger.state_of(step.id)),
+            _ => out.extend_from_slice(NEVER),
+        }
+    }
+}
+
+impl Lender for Kv {
+    fn queues(&self) -> &Queues {
+        &self.databases.queues
+    }
+
+    fn libraries_digest(&self) -> u64 {
+        self.function_counts.digest(&self.databases.libraries)
+    }
+
+    fn answer(&self, query: &[u8], time_ms: u64, out: &mut Vec<u8>) {
+        if Step::decode(query).is_none() {
+            let mut query = SmallVec::<[u8; 128]>::from_slice(query);
+            redis::codec::stamp(&mut query, time_ms);
+            App::query(self, &query, true, out);
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! What the locks of a leader mean for each request: steps, plain requests, the calls of scripts, and the leader's own removals.
+
+mod table;
+
+use std::collections::BTreeMap;
+
+use raft::Term;
+use redis::notice::Notice;
+use redis::pack::Pack;
+use redis::spanning::answers::NEVER;
+use redis::spanning::{Claim, Need, Reach, Step, StepAction, TransactionId, decode_groups, lock_number};
+use redis::{Call, Command, List, key_slot};
+
+use super::ledger::State;
+use super::machine::Kv;
+use node::app::{Arrival, LockCounts, Locks, Obstacle, Passage};
+use table::{Claimant, Holder, Table};
+
+/// A plain request wounds younger holders after this time. Before that a small error of the clocks must not end a grant.
+const WOUNDS_AFTER_MS: u64 = 100;
+
+/// When a grant lapses, the Locks that have waited this long are refused. Those of a dead coordinator would lapse one after the other.
+const DOUBTED_AFTER_MS: u64 = 500;
+
+/// The reviews after which a leader recovers a prepared transaction, and again; and the same for a committed one.
+const PREPARED_REVIEWS: u32 = 3;
+const COMMITTED_REVIEWS: u32 = 20;
+
+/// While a lock that is this old holds removals back, an idle group gets a time entry only this often.
+const HELD_BACK_MS: u64 = 500;
+
+/// What a leader has in its memory about transactions.
+#[derive(Debug, Default)]
+pub(super) struct Locking {
+    table: Table,
+    last_grant: u64,
+    /// The reviews that have found each open transaction.
+    ages: BTreeMap<TransactionId, u32>,
+    pub(super) obstacle: Option<Obstacle>,
+    /// The scripts that are being decided may become transactions.
+    pub(super) may_span: bool,
+    pub(super) notices: Vec<Notice>,
+}
+
+impl Locks for Kv {
+    fn open(&self, term: Term) {
+        let mut locking = Locking { last_grant: term.0 << 36, ..Locking::default() };
+        for (id, record) in
+            self.databases.ledger.records.iter().filter(|(_, record)| record.state == State::Prepared)
+        {
+            runtime::mark!("locks.rebuilt");
+            let prepared = Some((record.groups.clone(), u64::MAX));
+            let mut holder = Holder { since_ms: record.time_ms, prepared, ..Holder::default() };
+            holder.claim.add(&Kv::claim_of(record));
+            locking.table.holders.insert(*id, holder);
+        }
+        self.locking.replace(locking);
+    }
+
+    fn is_any_held(&self) -> bool {
+        !self.locking.borrow().table.holders.is_empty()
+    }
+
+    fn admit(&self, request: &[u8], arrival: Arrival) -> Passage {
+        if let Some(step) = Step::decode(request) {
+            return self.admit_step(step, arrival);
+        }
+        let Some(command) = Command::unwrapped(request) else { return Passage::Free };
+        if matches!(command, Command::Time { .. } | Command::Evict { .. } | Command::Prune { .. }) {
+            return Passage::Replaced(self.bounded(request.to_vec()));
+        }
+        let passes = |claim: &Claim| claim.is_shared && runtime::mutant!("locks.read_passes");
+        let Some(mut claim) = Claim::of(&command).filter(|claim| !passes(claim)) else {
+            return Passage::Free;
+        };
+        if let Command::Exec { watch, .. } = command {
+            self.claim_watched(watch, &mut claim);
+        }
+        let age_ms = arrival.unix_ms.saturating_sub(self.databases.ahead_ms + arrival.waited_ms);
+        let claimant = Claimant::Plain { wounds: arrival.waited_ms >= WOUNDS_AFTER_MS };
+        let cleared = self.locking.borrow_mut().table.clear_way(
+            TransactionId { age_ms, nonce: u64::MAX },
+            &claim,
+            claimant,
+        );
+        cleared.err().unwrap_or(Passage::Free)
+    }
+
+    fn note_led(&self, step: &[u8]) -> u64 {
+        let Some(Step { id, action, .. }) = Step::decode(step) else { return 0 };
+        let table = &mut self.locking.borrow_mut().table;
+        match action {
+            StepAction::Inquire if runtime::mutant!("locks.inquire_keeps_grant") => {}
+            StepAction::Release { .. } | StepAction::Inquire => table.release(id),
+            StepAction::Prepare { growth, groups, .. } => {
+                table.holders.entry(id).or_default().prepared = Some((groups.to_vec(), growth));
+            }
+            StepAction::Commit { .. } | StepAction::Abort => {
+                return table.remove(id).and_then(|holder| holder.prepared).map_or(0, |(_, growth)| growth);
+            }
+            _ => {}
+        }
+        0
+    }
+
+    fn take_wake(&self) -> bool {
+        std::mem::take(&mut self.locking.borrow_mut().table.wakes)
+    }
+
+    fn forget_waiting(&self) {
+        self.locking.borrow_mut().table.waiting.clear();
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        self.locking.borrow().obstacle
+    }
+
+    fn review(&self, leads: bool) -> LockCounts {
+        if !leads {
+            self.locking.take();
+            return LockCounts::default();
+        }
+        self.forget_waiting();
+        let Locking { table, ages, notices, .. } = &mut *self.locking.borrow_mut();
+        let (counts, records, before) =
+            (table.review(), &self.databases.ledger.records, std::mem::take(ages));
+        let unheld = records.iter().filter(|(id, _)| !table.holders.contains_key(id));
+        let transactions = (table.holders.len() + unheld.clone().count()) as u64;
+        let prepared =
+            table.holders.iter().filter_map(|(id, holder)| Some((id, &holder.prepared.as_ref()?.0, false)));
+        for (&id, groups, is_committed) in
+            prepared.chain(unheld.map(|(id, record)| (id, &record.groups, record.state == State::Committed)))
+        {
+            let age = *ages.entry(id).or_insert(before.get(&id).map_or(1, |age| age + 1));
+            if age % if is_committed { COMMITTED_REVIEWS } else { PREPARED_REVIEWS } == 0 {
+                notices.push(Notice::Stale { id, groups: decode_groups(groups), is_committed });
+            }
+        }
+        LockCounts { transactions, has_events: !notices.is_empty(), ..counts }
+    }
+}
+
+impl Kv {
+    fn admit_step(&self, Step { id, action, .. }: Step<'_>, arrival: Arrival) -> Passage {
+        let is_granted = |grant| self.locking.borrow_mut().table.granted(id, grant).is_some();
+        match action {
+            StepAction::Prepare { .. } if runtime::mutant!("locks.prepare_without_grant") => Passage::Free,
+            StepAction::Lock { grant: grant @ 1.., .. }
+            | StepAction::Release { grant: grant @ 1.. }
+            | StepAction::Piece { grant, .. }
+            | StepAction::Prepare { grant, .. }
+                if !is_granted(grant) =>
+            {
+                Passage::Answered(NEVER)
+            }
+            StepAction::Lock { grant: 0, .. }
+                if arrival.waited_ms >= DOUBTED_AFTER_MS && self.locking.borrow().table.has_lapsed =>
+            {
+                Passage::Answered(NEVER)
+            }
+            StepAction::Lock { grant, claim, needs } => self.lock(id, (grant, claim, needs), arrival.unix_ms),
+            StepAction::Bounded { command, .. } => Passage::Replaced(self.bounded(command.to_vec())),
+            _ => Passage::Free,
+        }
+    }
+
+    /// Grants a claim. The read that is led names the grant, so that another leader refuses it.
+    fn lock(
+        &self,
+        id: TransactionId,
+        (grant, mut claim, needs): (u64, Claim, &[u8]),
+        unix_ms: u64,
+    ) -> Passage {
+        let mut rest = Pack(if self.watches.borrow().is_empty() { &[] } else { needs });
+        while let Some(need) = Need::take(&mut rest) {
+            if let Need::Watch { token } = need {
+                self.claim_watched(token, &mut claim);
+            }
+        }
+        let Locking { table, last_grant, .. } = &mut *self.locking.borrow_mut();
+        if grant == 0 {
+            table.release(id); // a link may have repeated the step
+            if table.holders.contains_key(&id) {
+                return Passage::Answered(NEVER);
+            }
+        } else if claim.is_empty() {
+            return Passage::Free;
+        }
+        if let Err(waits) = table.clear_way(id, &claim, Claimant::Transaction) {
+            return waits;
+        }
+        let holder = table.holders.entry(id).or_insert_with(|| {
+            *last_grant += 1;
+            let claim = Claim { is_shared: claim.is_shared, ..Claim::default() };
+            Holder { grant: *last_grant, claim, since_ms: unix_ms, ..Holder::default() }
+        });
+        holder.claim.add(&claim);
+        Passage::Replaced(
+            Step::new(id, StepAction::Lock { grant: holder.grant, claim: Claim::default(), needs }).to_vec(),
+        )
+    }
+
+    fn claim_watched(&self, token: u64, claim: &mut Claim) {
+        let watched =
+            self.watches.borrow().get(token).filter(|_| !runtime::mutant!("locks.watched_not_locked"));
+        claim.numbers.extend(watched.iter().flatten().map(|watched| lock_number(watched.db, &watched.key)));
+    }
+
+    /// The time of the oldest lock of a transaction that writes.
+    fn locked_since_ms(&self) -> Option<u64> {
+        let locking = self.locking.borrow();
+        let writers = locking.table.holders.values().filter(|holder| !holder.claim.is_shared);
+        writers
+            .map(|holder| holder.since_ms)
+            .min()
+            .filter(|_| !runtime::mutant!("locks.locked_key_is_removed"))
+    }
+
+    /// Whether an idle group goes without the time entry that is due, because a lock would keep it from its work.
+    pub(super) fn holds_removals_back(&self, due_ms: u64, unix_ms: u64) -> bool {
+        self.locked_since_ms().is_some_and(|since_ms| since_ms < due_ms || since_ms + HELD_BACK_MS < unix_ms)
+            && unix_ms < self.databases.now_ms + HELD_BACK_MS
+    }
+
+    /// An entry of the leader, in a form that removes no locked key.
+    pub(super) fn bounded(&self, entry: Vec<u8>) -> Vec<u8> {
+        let Some(bound_ms) = self.locked_since_ms() else { return entry };
+        let holders = &self.locking.borrow().table.holders;
+        let is_free = |named: &&[u8]| {
+            let numbers = named.split_first().map(|(db, key)| lock_number(*db, key)).into_iter().collect();
+            let claim = Claim { numbers, ..Claim::default() };
+            !holders.values().any(|holder| holder.claim.excludes(&claim))
+        };
+        let free: Vec<&[u8]>;
+        let Ok(mut command) = Command::decode(&entry) else { return entry };
+        match &mut command {
+            Command::Time { .. } => {}
+            Command::Evict { keys, .. } | Command::Prune { keys, .. } => {
+                free = keys.iter().filter(is_free).collect();
+                *keys = List::slice(&free);
+            }
+            _ => return entry.clone(),
+        }
+        runtime::mark!("locks.removal_bounded");
+        Step::new(TransactionId::default(), StepAction::Bounded { bound_ms, command: &command.to_vec() })
+            .to_vec()
+    }
+}
+
+impl Reach for Kv {
+    fn admits(&self, call: &Call<'_>, is_scripted: bool) -> bool {
+        if !is_scripted {
+            return true;
+        }
+        let Locking { table, obstacle, may_span, .. } = &mut *self.locking.borrow_mut();
+        let mut claim = Claim { is_whole: call.reaches_all(), ..Claim::default() };
+        let (slots, mut is_foreign) = (self.slots(), claim.is_whole);
+        call.for_each_key(|db, key| {
+            is_foreign |= !slots.contains(&key_slot(key));
+            claim.numbers.extend((!table.holders.is_empty()).then(|| lock_number(db, key)));
+        });
+        let youngest = TransactionId { age_ms: u64::MAX, nonce: 0 };
+        let mut is_locked = || table.clear_way(youngest, &claim, Claimant::Plain { wounds: false }).is_err();
+        *obstacle = match is_foreign && *may_span {
+            true => Some(Obstacle::Foreign),
+            false => (is_locked() && !runtime::mutant!("locks.script_passes")).then_some(Obstacle::Locked),
+        };
+        obstacle.is_none()
+    }
+}

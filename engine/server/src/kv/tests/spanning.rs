@@ -1,0 +1,177 @@
+//! Transactions over the groups of a cluster in one process, whose steps are answered at once.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use raft::{GroupId, Term, Time};
+use redis::spanning::{ACROSS, TransactionId};
+use redis::{Asked, Gather, Keyspace, Parts, Plan, Redirect, Request, Way};
+use runtime::SocketId;
+
+use super::fixture::{FakeCluster, carry_out};
+use crate::transactions::{Company, Coordinator, Item, Link, Output, Target, Transaction};
+use node::app::{App, Arrival, Locks, Passage};
+use node::request::{Kind, Outcome};
+
+impl FakeCluster {
+    /// A cluster in which a transaction carries every request that it can.
+    pub(super) fn spanning(groups: u16) -> FakeCluster {
+        let mut cluster = FakeCluster::new(groups, Redirect::Proxy).at_level(3);
+        cluster.groups.iter().for_each(|kv| kv.open(Term(1)));
+        cluster.view.spans = true;
+        cluster.coordinator =
+            Some(Rc::new(Coordinator::new(cluster.view.map, 0, 20_000, Box::new(|_| None))));
+        cluster
+    }
+
+    /// Answers a plan into `out` if a transaction carries it, and returns any other.
+    pub(super) fn in_transaction<'a>(
+        &mut self,
+        plan: Plan<'a>,
+        watched: &[GroupId],
+        out: &mut Vec<u8>,
+    ) -> Plan<'a> {
+        let asked = |request: &Request<'_>| Asked {
+            group: request.group,
+            way: request.way(),
+            bytes: request.command.to_vec(),
+        };
+        let parts = match &plan {
+            _ if !self.view.spans => return plan,
+            Plan::One(request) => vec![asked(request)],
+            Plan::Scatter(requests, _) => requests.iter().map(asked).collect(),
+            Plan::Ask(asked, _) => vec![asked.clone()],
+            _ => return plan,
+        };
+        // A read of one group borrows too, as it does behind a write of its pipeline.
+        let kind = if parts.len() > 1 { Kind::Read } else { Kind::Decide };
+        let item = |(part, asked): (u32, Asked)| {
+            let to = Target { socket: SocketId::NONE, reply: 0, part };
+            Item { watched: watched.into(), ..Item::new(to, (asked.group, kind), Time(0), asked.bytes) }
+        };
+        let items: Vec<Item> = (0..).zip(parts).map(item).collect();
+        if items[0].company == Company::NoTransaction {
+            assert_ne!(items[0].group, ACROSS);
+            return plan;
+        }
+        let mut gather = match plan {
+            Plan::Scatter(_, gather) | Plan::Ask(_, gather) => gather,
+            _ => Gather::words(|answer, out| std::io::Write::write_all(out, answer).ok()),
+        };
+        self.coordinate(items, &mut gather);
+        gather.finish(self.session.proto, out);
+        Plan::Done
+    }
+
+    fn coordinate(&mut self, items: Vec<Item>, gather: &mut Gather) {
+        let shard = self.coordinator.clone().unwrap();
+        shard.tuning.set(self.groups[0].tuning);
+        let link = Link::new(&shard, 1, TransactionId::default());
+        let mut transaction = Some(Transaction::of(Rc::clone(&link), items, Duration::from_secs(1)));
+        while let Some(running) = transaction {
+            transaction = running.advance();
+            for output in shard.outputs.take() {
+                match output {
+                    Output::Step(ticket, kind, bytes) => {
+                        link.hear(ticket, Outcome::Done, self.lead(ticket.group, kind, bytes))
+                    }
+                    Output::Answer(to, Outcome::Done, bytes) => _ = gather.add_owned(to.part as usize, bytes),
+                    Output::Calls(_) | Output::Published(_) => {}
+                    _ => panic!("a transaction that is alone ends at its first attempt"),
+                }
+            }
+        }
+        assert!(!self.groups.iter().any(Locks::is_any_held));
+    }
+
+    fn lead(&mut self, group: GroupId, kind: Kind, mut step: Vec<u8>) -> Vec<u8> {
+        let (at, unix_ms) = (group.0 as usize - 1, self.view.now.as_millis().try_into().unwrap());
+        match self.groups[at].admit(&step, Arrival { unix_ms, waited_ms: 0 }) {
+            Passage::Replaced(bytes) => step = bytes,
+            passage => assert_eq!(passage, Passage::Free),
+        }
+        let way = if kind == Kind::Write { Way::Write } else { Way::Read };
+        let answer = carry_out(&mut self.groups, self.view.now, group, way, step.clone());
+        self.groups[at].note_led(&step);
+        answer
+    }
+
+    fn eval(&mut self, script: &str) -> String {
+        String::from_utf8(self.run(&[b"EVAL", script.as_bytes(), b"0"])).unwrap()
+    }
+
+    /// The number of ids that have parts, once all that was deleted is freed.
+    fn large_values(&mut self) -> usize {
+        self.groups.iter_mut().for_each(|kv| (0..200).for_each(|_| kv.maintain()));
+        self.groups
+            .iter()
+            .map(|kv| (1..=kv.drawn()).filter(|id| kv.parts(*id, 0).next().is_some()).count())
+            .sum()
+    }
+}
+
+const FILL: &str = "for n = 1, 3000 do redis.call('zadd', 'a', n, 'member' .. n) end";
+
+#[test]
+fn sixteen_groups_answer_as_one_does() {
+    let (mut one, mut many) = (FakeCluster::new(1, Redirect::Proxy).at_level(3), FakeCluster::spanning(16));
+    let lines = "ZCARD a; RENAME a b; COPY b c; ZINCRBY c 5 member7; ZSCORE b member7; ZUNIONSTORE d 2 b c; ZREVRANGE d 0 2000 WITHSCORES; \
+        MULTI; ZADD b 0 new; COPY b e; ZREM e member9; RENAME c b; MOVE d 1; FLUSHDB; SWAPDB 0 1; DBSIZE; EXEC; ZRANK d member2999; \
+        MSET w1 3 w2 1 w3 2; RPUSH l 1 2 3; SORT l BY w* GET w* GET # STORE s; LRANGE s 0 -1; \
+        MULTI; SET w1 x; SET fresh y; DBSIZE; KEYS w*; SCAN 0 COUNT 100; SET w2 z PXAT 1; EXEC; EXISTS w1 w2 w3; \
+        WATCH w1 w2; WATCH w3; MULTI; SET x 1; EXEC; WATCH w1; WATCH w3 l; DEL w1; MULTI; SET x 2; EXEC; GET x; \
+        MULTI; SCRIPT LOAD return(7); MSET p 1 q 2; EXEC; EVALSHA 0000000000000000000000000000000000000000 2 p q; \
+        PEXPIRE d 5000; RENAME d p; PTTL p; FLUSHALL; DBSIZE";
+    assert_eq!(one.eval(FILL), many.eval(FILL));
+    for line in lines.split("; ") {
+        assert_eq!(one.line(line), many.line(line), "{line}");
+    }
+}
+
+#[test]
+fn a_value_that_changes_its_group_leaves_no_part_behind() {
+    let mut cluster = FakeCluster::spanning(16);
+    cluster.eval(FILL);
+    for (line, values) in
+        [("RENAME a b", 1), ("COPY b c", 2), ("COPY c b REPLACE", 2), ("RENAME c b", 1), ("MSET b 1 c 2", 0)]
+    {
+        assert!(!cluster.line(line).starts_with('-'));
+        assert_eq!(cluster.large_values(), values, "{line}");
+    }
+}
+
+#[test]
+fn a_function_is_loaded_into_all_groups_or_none() {
+    let mut cluster = FakeCluster::spanning(4);
+    let code = b"#!lua name=lib\nredis.register_function('f', function(keys) return redis.call('mset', keys[1], 1, 'other', 2) end)";
+    assert_eq!(cluster.run(&[b"FUNCTION", b"LOAD", code]), b"$3\r\nlib\r\n");
+    assert!(cluster.run(&[b"FUNCTION", b"LOAD", code]).starts_with(b"-ERR"));
+    ["a", "b", "c", "d"]
+        .iter()
+        .for_each(|key| assert_eq!(cluster.line(&format!("FCALL f 1 {key}")), "+OK\r\n"));
+    assert_eq!(
+        cluster.line("FUNCTION DELETE lib") + &cluster.line("FCALL f 1 a"),
+        "+OK\r\n-ERR Function not found\r\n"
+    );
+}
+
+#[test]
+fn a_script_on_a_wrong_guess_ends_and_a_chain_of_keys_has_a_limit() {
+    let mut cluster = FakeCluster::spanning(16);
+    cluster.eval("for n = 1, 700 do redis.call('set', n, n + 1) end");
+    assert_eq!(cluster.eval("while not redis.call('get', 1) do end return 5"), ":5\r\n");
+    let follow = |from| {
+        format!("local at = {from} while at do at = redis.call('getdel', at) end return redis.call('dbsize')")
+    };
+    assert_eq!(cluster.eval(&follow(651)), ":650\r\n");
+    assert!(cluster.eval(&follow(1)).contains("give its keys one hash tag; nothing was changed"));
+    assert_eq!(cluster.line("DBSIZE"), ":650\r\n");
+}
+
+#[test]
+fn a_script_that_fails_at_nil_takes_few_passes() {
+    let mut cluster = FakeCluster::spanning(16);
+    cluster.eval("for n = 1, 3000 do redis.call('set', n, cjson.encode({price = n})) end");
+    let sum = "local sum = 0 for n = 1, 3000 do sum = sum + cjson.decode(redis.call('get', n)).price end return sum";
+    assert_eq!(cluster.eval(sum), ":4501500\r\n");
+}

@@ -1,0 +1,250 @@
+//! From the requests of a transaction to their replies. An attempt that fails has had no effect, and its clients do not see it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use net::resp::reply;
+use redis::spanning::{Borrowed, Claim, Need, Needs, Pass, Settled};
+use redis::{Command, Limits};
+
+use super::commit::{self, Verdict};
+use super::link::{Link, MALFORMED, Trouble};
+use super::{Company, Item, Output};
+use crate::kv::removals::only_removes;
+use node::request::Outcome;
+use node::shard::answers::SPECULATIVE_BYTES_MAX;
+
+/// A transaction begins anew this often even after its deadline.
+const RETRIES_MIN: u32 = 16;
+
+/// The pause after a step has failed.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// From this pass on, the requests before the first miss commit, and the others go to a later transaction.
+const SHARED_PASSES: u32 = 5;
+
+/// A request that needs more passes, or a transaction that borrows more, would hold up the others in it.
+const SHARED_PASSES_MAX: u32 = 12;
+const SHARED_BYTES_MAX: usize = 16 << 20;
+
+/// The passes of one request.
+const PASSES_MAX: u32 = if cfg!(test) { 200 } else { 2000 };
+
+/// What one request may borrow, where the node's memory allows that.
+const BORROWED_BYTES_MAX: u64 = 256 << 20;
+
+/// Makes attempts until each request is answered or given back.
+pub(super) async fn coordinate(link: &Link, mut items: Vec<Item>, mut patience: Duration) {
+    link.begin_anew();
+    for retries in 0.. {
+        let began = link.now();
+        let attempt = match items.iter().all(Item::is_query) {
+            true => query(link, &mut items, patience).await,
+            false => Box::pin(write(link, &mut items, patience)).await,
+        };
+        let Err(mut trouble) = attempt else { return };
+        if trouble == Trouble::Slow && lesser_company(&items) != Some(Company::Connection) {
+            trouble = link.wait_without_locks().await;
+            patience = 2 * link.now().saturating_sub(began);
+        }
+        tracing::debug!(id = ?link.id.get(), ?trouble, retries, "an attempt of a transaction has failed");
+        link.begin_anew();
+        let is_in_time = items.iter().any(|item| link.now() < item.deadline);
+        match (trouble, lesser_company(&items)) {
+            (Trouble::Lost, _) if is_in_time || retries < RETRIES_MIN => {}
+            (Trouble::Failed(Outcome::Refused | Outcome::Unknown), _) if is_in_time => {
+                link.sleep(PAUSE).await
+            }
+            (Trouble::Failed(Outcome::Refused | Outcome::Unknown), None | Some(Company::Command)) => {
+                return fail(link, &mut items, Outcome::Refused);
+            }
+            (_, Some(company)) => return give_back(link, items, company),
+            (Trouble::Heavy, None) => return give_back(link, items, Company::Command),
+            (Trouble::Failed(outcome), None) => return fail(link, &mut items, outcome),
+            (Trouble::Lost | Trouble::Slow, None) => return fail(link, &mut items, Outcome::Busy),
+        }
+        link.shard.put(Output::Retried);
+    }
+}
+
+/// The company in which some requests are parted. `None`: they are one command.
+fn lesser_company(items: &[Item]) -> Option<Company> {
+    let (first, last) = (items.first()?.to, items.last()?.to);
+    (!first.is_with(last)).then_some(if first.socket == last.socket {
+        Company::Command
+    } else {
+        Company::Connection
+    })
+}
+
+fn give_back(link: &Link, items: Vec<Item>, company: Company) {
+    for item in items {
+        link.shard.put(Output::Back(Item { company: company.min(item.company), ..item }));
+    }
+}
+
+fn answer(link: &Link, items: &mut Vec<Item>, answers: impl Iterator<Item = (Outcome, Vec<u8>)>) {
+    link.has_answered.set(true);
+    let outputs =
+        items.drain(..).zip(answers).map(|(item, (outcome, bytes))| Output::Answer(item.to, outcome, bytes));
+    link.shard.outputs.borrow_mut().extend(outputs);
+}
+
+fn fail(link: &Link, items: &mut Vec<Item>, outcome: Outcome) {
+    answer(link, items, std::iter::repeat((outcome, Vec::new())));
+}
+
+/// Has each query answered by its own group, under shared locks.
+async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
+    let (mut needs, mut replies) = (Needs::default(), vec![Vec::new(); items.len()]);
+    for (place, item) in items.iter().enumerate() {
+        let own =
+            Command::decode(&item.bytes).ok().and_then(|command| Claim::of(&command)).ok_or(MALFORMED)?;
+        runtime::pulse::work(2 * own.numbers.len() as u64);
+        let claim = needs.claim(item.group);
+        claim.is_whole |= own.is_whole;
+        claim.numbers.extend(own.numbers);
+        let bytes_max = if item.to.is_speculative() { SPECULATIVE_BYTES_MAX } else { u32::MAX as usize };
+        needs.add(item.group, Need::Answer { place, bytes_max, query: &item.bytes });
+    }
+    while !needs.is_empty() {
+        for lent in link.lock(&mut needs, true, patience).await? {
+            let left = lent.loans(|need, loan| {
+                let Need::Answer { place, .. } = need else { return None };
+                replies.get_mut(place).map(|reply| loan.clone_into(reply))
+            })?;
+            needs.put_back(lent.group, left);
+        }
+    }
+    link.release().await?;
+    let ended = |reply: Vec<u8>| (if reply.is_empty() { Outcome::TooLong } else { Outcome::Done }, reply);
+    answer(link, items, replies.into_iter().map(ended));
+    Ok(())
+}
+
+/// Runs the requests on borrowed keys, and commits their changes.
+async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
+    let (shard, tuning) = (&link.shard, link.shard.tuning.get());
+    let seed = redis::hash::sip13(&link.id.get().nonce.to_le_bytes());
+    let borrowed = Borrowed::new(shard.map, tuning.limits, seed, shard.libraries.borrow().clone());
+    let is_alone = lesser_company(items).is_none();
+    let mut run = Run { link, borrowed, patience, is_alone, refused: BTreeMap::new(), calls: None };
+    for item in items.iter() {
+        run.borrowed.foresee(&item.bytes, &item.watched, tuning.settings.events, &shard.texts);
+    }
+    let Settled { mut replies, published, changes, tells_time } = run.settle(items).await?;
+    shard.libraries.replace(run.borrowed.libraries.clone());
+    let prepared = if changes.by_group.is_empty() && !tells_time {
+        link.release().await?;
+        Vec::new()
+    } else {
+        let removes = |item: &Item| Command::decode(&item.bytes).is_ok_and(|command| only_removes(&command));
+        let only_removes = changes.growth == 0 || items.iter().all(removes);
+        let Verdict::Committed(groups) = commit::prepare(link, run.borrowed, changes, only_removes).await?
+        else {
+            fail(link, items, Outcome::Unknown);
+            return Ok(());
+        };
+        groups
+    };
+    for (place, words) in run.refused.range(..items.len()) {
+        replies.insert(*place, Vec::new());
+        reply::error(&mut replies[*place], format_args!("{words}"));
+    }
+    // The Commits go first, so that the next requests of these clients meet no lock.
+    commit::send_commits(link, &prepared);
+    if shard.has_caches.get() {
+        commit::await_commits(link).await;
+    }
+    published.into_iter().map(Output::Published).chain(run.calls).for_each(|output| shard.put(output));
+    answer(link, items, replies.into_iter().map(|reply| (Outcome::Done, reply)));
+    commit::await_commits(link).await;
+    Ok(())
+}
+
+/// The passes of one attempt.
+struct Run<'l> {
+    link: &'l Link,
+    borrowed: Borrowed,
+    patience: Duration,
+    /// It has begun with one command.
+    is_alone: bool,
+    /// The errors of the requests that later passes leave out, by their places.
+    refused: BTreeMap<usize, String>,
+    calls: Option<Output>,
+}
+
+impl Run<'_> {
+    /// Makes passes until one has no miss. The requests that are left out for that are given back.
+    async fn settle(&mut self, items: &mut Vec<Item>) -> Result<Settled, Trouble> {
+        loop {
+            if let Some(words) = self.fetch().await? {
+                self.refused.extend((0..items.len()).map(|place| (place, words.clone())));
+                return Ok(Settled::default());
+            }
+            let places: Vec<usize> =
+                (0..items.len()).filter(|place| !self.refused.contains_key(place)).collect();
+            let is_joined = |place: usize| place > 0 && items[place].to.is_with(items[place - 1].to);
+            let start_of = |at: usize| (0..=places[at]).rfind(|place| !is_joined(*place)).unwrap_or(0);
+            let pass = self.pass(places.iter().map(|place| (&items[*place].bytes[..], is_joined(*place))))?;
+            let end = match (pass, self.borrowed.passes()) {
+                (Pass::Settled(settled), _) if !self.is_alone && !settled.changes.copied.is_empty() => {
+                    return Err(Trouble::Heavy);
+                }
+                // A script's blind writes are locked only now.
+                (Pass::Settled(settled), _) => return self.fetch().await.map(|_| settled),
+                (Pass::Refused(at, words), _) => {
+                    self.refused.insert(places[at], words);
+                    continue;
+                }
+                (Pass::Full(at), _) | (Pass::Missed(at), SHARED_PASSES..) if start_of(at) > 0 => start_of(at),
+                (_, SHARED_PASSES_MAX..) if !self.is_alone => {
+                    let end = (1..items.len()).find(|place| !is_joined(*place)).unwrap_or(items.len());
+                    give_back(self.link, items.split_off(end), Company::Any);
+                    return Err(Trouble::Heavy);
+                }
+                _ => continue,
+            };
+            give_back(self.link, items.split_off(end), Company::Any);
+        }
+    }
+
+    /// Locks and borrows all that is needed. It returns the refusal of a request that needs too much.
+    async fn fetch(&mut self) -> Result<Option<String>, Trouble> {
+        let Limits { reply_bytes, memory_bytes } = self.link.shard.tuning.get().limits;
+        let bytes_max = BORROWED_BYTES_MAX.min(memory_bytes).max(reply_bytes as u64);
+        let borrowed = &mut self.borrowed;
+        while !borrowed.needs.get_mut().is_empty() {
+            let bytes_before = borrowed.bytes();
+            for lent in self.link.lock(borrowed.needs.get_mut(), false, self.patience).await? {
+                borrowed.note_grant(lent.group, lent.grant()?);
+                let left = lent.loans(|need, loan| borrowed.take_loan(lent.group, need, loan))?;
+                borrowed.needs.get_mut().put_back(lent.group, left);
+            }
+            let excess = match borrowed.bytes() {
+                bytes if bytes == bytes_before => continue,
+                SHARED_BYTES_MAX.. if !self.is_alone => return Err(Trouble::Heavy),
+                bytes if bytes as u64 > bytes_max => format!("reads more than {} MiB", bytes_max >> 20),
+                _ if borrowed.passes() > PASSES_MAX => {
+                    format!("follows more than {PASSES_MAX} keys, one from the other")
+                }
+                _ => continue,
+            };
+            return Ok(Some(format!(
+                "ERR the request spans several groups and {excess}: give its keys one hash tag; nothing was changed"
+            )));
+        }
+        Ok(None)
+    }
+
+    fn pass<'r>(&mut self, requests: impl Iterator<Item = (&'r [u8], bool)>) -> Result<Pass, Trouble> {
+        let shard = &self.link.shard;
+        let mut decider = shard.decider.take().unwrap_or_default();
+        (decider.tuning, decider.receivers) = (shard.tuning.get(), shard.receivers.clone());
+        let pass = snapshot::caught(|| self.borrowed.pass(&mut decider, requests));
+        let pass = pass.map_err(|_| Trouble::Failed(Outcome::Failed))?;
+        self.calls = decider.take_calls().map(Output::Calls);
+        shard.decider.set(Some(decider));
+        Ok(pass)
+    }
+}

@@ -1,0 +1,103 @@
+//! A client's request that waits for its turn, or that a transaction carries.
+
+use raft::{GroupId, Time};
+use redis::Command;
+use redis::spanning::ACROSS;
+use runtime::SocketId;
+use smallvec::SmallVec;
+
+use node::request::{Kind, ReplyTo};
+
+/// A longer request for one group goes there as it is.
+const CARRIED_BYTES_MAX: usize = 256 << 10;
+
+/// The place of a request's answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    pub(crate) socket: SocketId,
+    pub(crate) reply: u64,
+    pub(crate) part: u32,
+}
+
+impl Target {
+    /// Whether both are parts of one command.
+    pub(crate) fn is_with(self, other: Target) -> bool {
+        (self.socket, self.reply) == (other.socket, other.reply)
+    }
+
+    pub(crate) fn is_speculative(self) -> bool {
+        ReplyTo::is_speculative_part(self.part)
+    }
+}
+
+/// The requests with which one may share a transaction, from the fewest to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Company {
+    /// It goes to its group as it is.
+    NoTransaction,
+    /// The other parts of its command.
+    Command,
+    Connection,
+    Any,
+}
+
+/// One request.
+#[derive(Debug)]
+pub(crate) struct Item {
+    pub(crate) to: Target,
+    /// Its group, or [`ACROSS`].
+    pub(crate) group: GroupId,
+    pub(crate) kind: Kind,
+    pub(crate) deadline: Time,
+    pub(crate) bytes: Vec<u8>,
+    /// The groups in which an EXEC watches keys.
+    pub(crate) watched: SmallVec<[GroupId; 4]>,
+    pub(crate) company: Company,
+}
+
+impl Item {
+    pub(crate) fn new(to: Target, (group, kind): (GroupId, Kind), deadline: Time, bytes: Vec<u8>) -> Item {
+        let is_for_keys = group != GroupId(0) && kind != Kind::Control;
+        let company = match Command::unwrapped(&bytes).filter(|_| is_for_keys) {
+            Some(command) if bytes.len() > CARRIED_BYTES_MAX => {
+                company_of(&command, group).min(Company::Command)
+            }
+            Some(command) => company_of(&command, group),
+            None => Company::NoTransaction,
+        };
+        Item { to, group, kind, deadline, bytes, watched: SmallVec::new(), company }
+    }
+
+    /// Whether its group can answer it under a shared lock.
+    pub(crate) fn is_query(&self) -> bool {
+        self.kind == Kind::Read && self.group != ACROSS
+    }
+}
+
+fn company_of(command: &Command<'_>, group: GroupId) -> Company {
+    let (mut reaches_all, mut is_of_one_moment) = (false, false);
+    command.for_each_call(|call| {
+        reaches_all |= call.reaches_all();
+        is_of_one_moment = reaches_all && (call.is_named("keys") || call.is_named("dbsize"));
+    });
+    match command {
+        _ if reaches_all && (group == ACROSS || is_of_one_moment) => Company::Command,
+        _ if group == ACROSS => Company::Any,
+        Command::Keys { .. } | Command::DbSize => Company::Command,
+        // OBJECT reads what only the leader's memory has.
+        Command::Call(call) if call.is_named("object") => Company::NoTransaction,
+        _ if reaches_all => Company::NoTransaction,
+        Command::Flush
+        | Command::Scan { .. }
+        | Command::RandomKey { .. }
+        | Command::SlotLen { .. }
+        | Command::SlotKeys { .. }
+        | Command::Stage(_)
+        | Command::Staged { .. }
+        | Command::Wait(_)
+        | Command::Watch { .. }
+        | Command::WatchMore { .. }
+        | Command::Unwatch { .. } => Company::NoTransaction,
+        _ => Company::Any,
+    }
+}

@@ -1,0 +1,287 @@
+//! What a transaction and its shard share: its grants, and the answers to its present *round* of steps.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+use redis::pack::Pack;
+use redis::spanning::answers::{NEVER, YES};
+use redis::spanning::{Claim, Grant, Need, Needs, Step, StepAction, TransactionId};
+
+use super::Coordinator;
+use node::request::{Outcome, ReplyTo};
+
+/// A transaction renews its grants this often, so that they do not lapse.
+const RENEWAL: Duration = Duration::from_millis(250);
+
+/// Names a step for its answer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    /// The transaction's number on its shard. 0: the answer is dropped.
+    pub(crate) number: u32,
+    pub(super) round: u16,
+    pub(crate) group: GroupId,
+}
+
+impl Ticket {
+    /// Where the answer goes. It names a client, because only the requests of clients cross the mesh.
+    pub(crate) fn reply_to(self) -> ReplyTo {
+        let reply = u64::from(self.number) << 32 | u64::from(self.round) << 16 | u64::from(self.group.0);
+        ReplyTo::Client { socket: runtime::SocketId::NONE, reply, part: ReplyTo::STEP }
+    }
+
+    pub(crate) fn of_reply(reply: u64) -> Ticket {
+        let group = GroupId((reply & 0xffff) as u32);
+        Ticket { number: (reply >> 32) as u32, round: (reply >> 16 & 0xffff) as u16, group }
+    }
+}
+
+/// Why an attempt has ended without effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trouble {
+    /// A grant has ended.
+    Lost,
+    /// A lock was not granted in time.
+    Slow,
+    /// Its requests take too much to share a transaction.
+    Heavy,
+    /// A step has failed.
+    Failed(Outcome),
+}
+
+/// A step's answer, or its failure.
+pub(super) type Answer = Result<Vec<u8>, Outcome>;
+pub(super) type Answers = BTreeMap<GroupId, Answer>;
+
+/// What an answer means, if it is not a yes.
+pub(super) fn trouble_of(answer: &Answer) -> Option<Trouble> {
+    match answer {
+        Ok(bytes) if bytes.starts_with(YES) => None,
+        Ok(bytes) if bytes == NEVER => Some(Trouble::Lost),
+        Ok(_) => Some(Trouble::Failed(Outcome::NotKnown)),
+        Err(outcome) => Some(Trouble::Failed(*outcome)),
+    }
+}
+
+#[derive(Default)]
+struct Round {
+    number: u16,
+    missing: usize,
+    answers: Answers,
+}
+
+/// The state of one transaction.
+pub(crate) struct Link {
+    pub(super) shard: Rc<Coordinator>,
+    number: u32,
+    pub(crate) id: Cell<TransactionId>,
+    round: RefCell<Round>,
+    /// What it has claimed of each group.
+    pub(super) claims: RefCell<BTreeMap<GroupId, Claim>>,
+    /// The grants that it has not used.
+    pub(super) grants: RefCell<BTreeMap<GroupId, u64>>,
+    renewed_at: Cell<Time>,
+    /// An entry of this attempt may be in a log.
+    has_written: Cell<bool>,
+    /// Its requests have their answers.
+    pub(crate) has_answered: Cell<bool>,
+    /// It may be able to go on.
+    pub(crate) is_due: Cell<bool>,
+}
+
+impl Link {
+    pub(crate) fn new(shard: &Rc<Coordinator>, number: u32, id: TransactionId) -> Rc<Link> {
+        Rc::new(Link {
+            shard: Rc::clone(shard),
+            number,
+            id: Cell::new(id),
+            round: RefCell::default(),
+            claims: RefCell::default(),
+            grants: RefCell::default(),
+            renewed_at: shard.now.clone(),
+            has_written: Cell::new(false),
+            has_answered: Cell::new(false),
+            is_due: Cell::new(true),
+        })
+    }
+
+    /// Takes the answer to a step.
+    pub(crate) fn hear(&self, ticket: Ticket, outcome: Outcome, bytes: Vec<u8>) {
+        let round = &mut *self.round.borrow_mut();
+        if ticket.round != round.number || round.missing == 0 {
+            return self.shard.hear_late(ticket, &bytes);
+        }
+        let granted = Grant::split(&bytes).filter(|(grant, _)| grant.id == self.id.get());
+        self.grants.borrow_mut().extend(granted.map(|(grant, _)| (ticket.group, grant.number)));
+        let answer = if outcome == Outcome::Done { Ok(bytes) } else { Err(outcome) };
+        round.missing -= 1;
+        self.is_due.set(self.is_due.get() || round.missing == 0 || trouble_of(&answer).is_some());
+        round.answers.insert(ticket.group, answer);
+    }
+
+    /// Renews the grants if that is due, and lets the transaction look at the time.
+    pub(crate) fn tick(&self) {
+        self.is_due.set(true);
+        if self.now() >= self.renewed_at.get() + RENEWAL {
+            self.renewed_at.set(self.now());
+            for (&group, &grant) in &*self.grants.borrow() {
+                self.tell(group, StepAction::Lock { grant, claim: Claim::default(), needs: &[] });
+            }
+        }
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.shard.now.get()
+    }
+
+    pub(super) fn tell(&self, group: GroupId, action: StepAction<'_>) {
+        self.shard.tell(group, self.id.get(), action);
+    }
+
+    pub(super) fn grant(&self, group: GroupId) -> u64 {
+        self.grants.borrow().get(&group).copied().unwrap_or(0)
+    }
+
+    /// Adds a step to the round. A round has one for each group at most.
+    pub(super) fn ask(&self, group: GroupId, action: StepAction<'_>) {
+        self.ask_at(0, group, action);
+    }
+
+    pub(super) fn ask_at(&self, time_ms: u64, group: GroupId, action: StepAction<'_>) {
+        let step = Step { time_ms, id: self.id.get(), action };
+        self.has_written.set(self.has_written.get() || step.is_write());
+        self.shard.send(self.ticket(group), &step);
+    }
+
+    /// Has the round wait for one more answer.
+    pub(super) fn ticket(&self, group: GroupId) -> Ticket {
+        let round = &mut *self.round.borrow_mut();
+        round.missing += 1;
+        Ticket { number: self.number, round: round.number, group }
+    }
+
+    /// Waits until all steps of the round are answered, or one of them so that it `ends` the round. False: `until` came first.
+    async fn wait(&self, until: Time, ends: impl Fn(&Answer) -> bool) -> bool {
+        std::future::poll_fn(|_| {
+            let round = self.round.borrow();
+            let is_over = round.missing == 0 || round.answers.values().any(&ends);
+            if is_over || self.now() >= until { Poll::Ready(is_over) } else { Poll::Pending }
+        })
+        .await
+    }
+
+    fn end_round(&self) -> Answers {
+        let next = Round { number: self.round.borrow().number.wrapping_add(1), ..Round::default() };
+        self.round.replace(next).answers
+    }
+
+    /// The answers of the round, up to one that `ends` it.
+    pub(super) async fn answers(&self, ends: impl Fn(&Answer) -> bool) -> Answers {
+        self.wait(Time::NEVER, ends).await;
+        self.end_round()
+    }
+
+    /// The answers of the round, if each is a yes.
+    pub(super) async fn consent(&self) -> Result<Answers, Trouble> {
+        let answers = self.answers(|answer| trouble_of(answer).is_some()).await;
+        answers.values().find_map(trouble_of).map_or(Ok(answers), Err)
+    }
+
+    pub(super) async fn sleep(&self, time: Duration) {
+        let until = self.now() + time;
+        std::future::poll_fn(|_| if self.now() >= until { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    /// Sends one round of Locks. It returns each group's needs and answer. After [`Trouble::Slow`] the round goes on.
+    pub(super) async fn lock(
+        &self,
+        needs: &mut Needs,
+        is_shared: bool,
+        patience: Duration,
+    ) -> Result<Vec<Lent>, Trouble> {
+        let (mut asked, mut until) = (Vec::new(), Time::NEVER);
+        for (group, claim, needs) in needs.take_round() {
+            let grant = self.grant(group);
+            if grant == 0 || !claim.is_empty() {
+                until = self.now() + patience;
+            }
+            let mut claims = self.claims.borrow_mut();
+            let all = claims.entry(group).or_default();
+            all.is_whole |= claim.is_whole;
+            all.numbers.extend_from_slice(&claim.numbers);
+            self.ask(group, StepAction::Lock { grant, claim: Claim { is_shared, ..claim }, needs: &needs });
+            asked.push(needs);
+        }
+        if !self.wait(until, |answer| trouble_of(answer).is_some()).await {
+            return Err(Trouble::Slow);
+        }
+        let answers = self.consent().await?.into_iter().zip(asked);
+        Ok(answers
+            .map(|((group, answer), needs)| Lent { group, needs, answer: answer.unwrap_or_default() })
+            .collect())
+    }
+
+    /// Gives the grants back, and so proves that all have held until now.
+    pub(super) async fn release(&self) -> Result<(), Trouble> {
+        self.grants
+            .take()
+            .into_iter()
+            .for_each(|(group, grant)| self.ask(group, StepAction::Release { grant }));
+        self.consent()
+            .await
+            .map(drop)
+            .or_else(|trouble| if runtime::mutant!("locks.reads_unproven") { Ok(()) } else { Err(trouble) })
+    }
+
+    /// Waits for the rest of a slow round, and keeps no lock meanwhile.
+    pub(super) async fn wait_without_locks(&self) -> Trouble {
+        loop {
+            self.grants
+                .take()
+                .into_keys()
+                .for_each(|group| self.tell(group, StepAction::Release { grant: 0 }));
+            if self.wait(self.now() + Duration::from_millis(1), |answer| answer.is_err()).await {
+                return self.consent().await.err().unwrap_or(Trouble::Lost);
+            }
+        }
+    }
+
+    /// Ends the present attempt in all of its groups, and takes the id of a new one.
+    pub(super) fn begin_anew(&self) {
+        let end = if self.has_written.take() { StepAction::Abort } else { StepAction::Release { grant: 0 } };
+        self.claims.take().into_keys().for_each(|group| self.tell(group, end.clone()));
+        self.grants.take();
+        self.end_round();
+        let nonce = self.shard.last_nonce.replace(self.shard.last_nonce.get() + 1);
+        self.id.set(TransactionId { nonce, ..self.id.get() });
+    }
+}
+
+/// A group's answer to a Lock.
+pub(super) struct Lent {
+    pub(super) group: GroupId,
+    needs: Vec<u8>,
+    answer: Vec<u8>,
+}
+
+/// An answer is malformed.
+pub(super) const MALFORMED: Trouble = Trouble::Failed(Outcome::NotKnown);
+
+impl Lent {
+    pub(super) fn grant(&self) -> Result<Grant, Trouble> {
+        Ok(Grant::split(&self.answer).ok_or(MALFORMED)?.0)
+    }
+
+    /// Gives each need with its loan to `take`, and returns the needs that are left.
+    pub(super) fn loans(
+        &self,
+        mut take: impl FnMut(Need<'_>, &[u8]) -> Option<()>,
+    ) -> Result<&[u8], Trouble> {
+        let (mut needs, (_, mut loans)) = (Pack(&self.needs), Grant::split(&self.answer).ok_or(MALFORMED)?);
+        loans.try_for_each(|loan| take(Need::take(&mut needs)?, loan)).ok_or(MALFORMED)?;
+        Ok(needs.0)
+    }
+}

@@ -1,0 +1,157 @@
+//! The coordinator of transactions over several groups, without I/O. docs/TRANSACTIONS.md draws the protocol.
+//!
+//! A [`Transaction`] is a function that awaits the answers to its steps. Its shard polls it, and carries out its [`Output`]s.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `item.rs` | a client's request, and which requests a transaction can carry |
+//! | `link.rs` | the rounds of steps and answers, and the grants |
+//! | `attempts.rs` | from requests to replies, and what follows an attempt that fails |
+//! | `commit.rs` | Prepare, Commit and recovery |
+//! | `moment.rs` | the moment of a backup |
+
+mod attempts;
+mod commit;
+mod item;
+mod link;
+mod moment;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+use redis::activity::CallStatistics;
+use redis::channels::Receivers;
+use redis::notice::Tuning;
+use redis::spanning::{Grant, Step, StepAction, TransactionId};
+use redis::{Decider, SlotMap};
+
+pub(crate) use item::{Company, Item, Target};
+pub(crate) use link::{Link, Ticket};
+use node::request::files::{ClientId, FilesRequest};
+use node::request::{Kind, Outcome, ReplyTo};
+
+/// What the shard is to do for its transactions.
+pub(crate) enum Output {
+    /// Send a step, and give its answer to [`Link::hear`].
+    Step(Ticket, Kind, Vec<u8>),
+    /// The same for a request to this node's store.
+    Store(FilesRequest),
+    /// Answer the question for a moment.
+    Reply(ReplyTo, Vec<u8>),
+    /// Answer a request.
+    Answer(Target, Outcome, Vec<u8>),
+    /// Give a request back to its connection. It has had no effect.
+    Back(Item),
+    /// Send an encoded broadcast.
+    Published(Vec<u8>),
+    /// Count the calls of scripts.
+    Calls(Box<CallStatistics>),
+    /// Count a transaction that begins anew.
+    Retried,
+}
+
+/// Looks up the text of a script by its name.
+pub(crate) type Texts = Box<dyn Fn(&[u8; 40]) -> Option<Arc<[u8]>>>;
+
+/// What the transactions of one shard share.
+pub(crate) struct Coordinator {
+    map: SlotMap,
+    /// A longer body travels in pieces.
+    piece_bytes: usize,
+    texts: Texts,
+    pub(crate) receivers: Option<Arc<dyn Receivers>>,
+    pub(crate) tuning: Cell<Tuning>,
+    pub(crate) now: Cell<Time>,
+    /// Clients cache keys, so replies wait for the Commits, which invalidate those.
+    pub(crate) has_caches: Cell<bool>,
+    pub(crate) outputs: RefCell<Vec<Output>>,
+    last_nonce: Cell<u64>,
+    /// The compiled scripts. A pass takes them, and one that runs while that is paused compiles its own.
+    decider: Cell<Option<Box<Decider>>>,
+    /// The libraries that were borrowed last, behind their digest.
+    libraries: RefCell<(u64, Rc<[u8]>)>,
+    /// For each group: the ids of the commits that all their groups have.
+    forgettable: RefCell<BTreeMap<GroupId, Vec<u8>>>,
+}
+
+impl Coordinator {
+    /// `seed` differs from that of every other coordinator, also of earlier starts.
+    pub(crate) fn new(map: SlotMap, seed: u64, piece_bytes: usize, texts: Texts) -> Coordinator {
+        Coordinator {
+            map,
+            piece_bytes,
+            texts,
+            receivers: None,
+            tuning: Cell::default(),
+            now: Cell::new(Time(0)),
+            has_caches: Cell::new(false),
+            outputs: RefCell::default(),
+            last_nonce: Cell::new(seed >> 1),
+            decider: Cell::default(),
+            libraries: RefCell::default(),
+            forgettable: RefCell::default(),
+        }
+    }
+
+    fn put(&self, output: Output) {
+        self.outputs.borrow_mut().push(output);
+    }
+
+    fn send(&self, ticket: Ticket, step: &Step<'_>) {
+        self.put(Output::Step(ticket, if step.is_write() { Kind::Write } else { Kind::Read }, step.to_vec()));
+    }
+
+    /// Sends a step whose answer is dropped.
+    pub(crate) fn tell(&self, group: GroupId, id: TransactionId, action: StepAction<'_>) {
+        self.send(Ticket { number: 0, round: 0, group }, &Step::new(id, action));
+    }
+
+    /// Takes an answer that no transaction awaits any more. A grant in it is given back.
+    pub(crate) fn hear_late(&self, ticket: Ticket, answer: &[u8]) {
+        if let Some((grant, _)) = Grant::split(answer).filter(|_| ticket.number != 0) {
+            self.tell(ticket.group, grant.id, StepAction::Release { grant: 0 });
+        }
+    }
+
+    /// Has the groups forget the commits that no later Commit has named.
+    pub(crate) fn forget_commits(&self) {
+        for (group, ids) in self.forgettable.take() {
+            self.tell(
+                group,
+                TransactionId::default(),
+                StepAction::Forget { is_recovery: false, forgotten: &ids },
+            );
+        }
+    }
+}
+
+/// The work of one transaction.
+pub(crate) struct Transaction(Pin<Box<dyn Future<Output = ()>>>);
+
+impl Transaction {
+    /// Carries out requests as one. It lets go of its other locks when it has waited for one for `patience`.
+    pub(crate) fn of(link: Rc<Link>, items: Vec<Item>, patience: Duration) -> Transaction {
+        Transaction(Box::pin(async move { attempts::coordinate(&link, items, patience).await }))
+    }
+
+    /// Ends the transaction of another coordinator.
+    pub(crate) fn recovery(link: Rc<Link>, groups: Vec<GroupId>, is_committed: bool) -> Transaction {
+        Transaction(Box::pin(async move { commit::recover(&link, &groups, is_committed).await }))
+    }
+
+    /// Has all groups of this node saved at one moment, and their files kept for a client.
+    pub(crate) fn moment(link: Rc<Link>, client: ClientId, to: ReplyTo) -> Transaction {
+        Transaction(Box::pin(async move { moment::take(&link, client, to).await }))
+    }
+
+    /// Goes on as far as it can. `None`: it has ended.
+    pub(crate) fn advance(mut self) -> Option<Transaction> {
+        self.0.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending().then_some(self)
+    }
+}

@@ -1,0 +1,105 @@
+//! The moment of a backup: under shared locks on all groups, each replica of this node begins a flush.
+//!
+//! Writers wait only until the memtables are immutable. No transaction is prepared then, so the files hold none in part.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use net::resp::reply;
+use raft::{GroupId, Index, Time};
+use redis::FilesAsk;
+use redis::spanning::Needs;
+
+use super::Output;
+use super::link::{Link, MALFORMED, Trouble};
+use node::request::control::{FENCE_REQUEST, fence_in_answer};
+use node::request::files::{ClientId, FilesAnswer, FilesRequest, MomentStep};
+use node::request::{Kind, Outcome, ReplyTo};
+
+/// A moment that is not taken within this time is refused.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The longest time for which writers wait for the locks, and then for the flushes to begin.
+const HELD_MAX: Duration = Duration::from_millis(500);
+
+/// The pause between two looks at the flushes that are under way, and between two attempts.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Takes a moment for a client, and answers the entry of each group.
+pub(super) async fn take(link: &Link, client: ClientId, to: ReplyTo) {
+    let (until, mut answer) = (link.now() + PATIENCE, Vec::new());
+    link.begin_anew();
+    let ended = loop {
+        let ended = attempt(link, client, until).await;
+        link.begin_anew();
+        if ended.is_ok() || link.now() >= until {
+            break ended;
+        }
+        link.sleep(PAUSE).await;
+    };
+    match ended {
+        Ok(indexes) => {
+            reply::array_header(&mut answer, indexes.len());
+            indexes.values().for_each(|index| reply::integer(&mut answer, index.0.cast_signed()));
+        }
+        Err(Trouble::Failed(_)) => {
+            reply::error(
+                &mut answer,
+                format_args!("CLUSTERDOWN a group has no leader, or has stopped on this node"),
+            );
+        }
+        Err(_) => {
+            reply::error(&mut answer, format_args!("TRYAGAIN this node is behind, or busy with saving"))
+        }
+    }
+    link.shard.put(Output::Reply(to, answer));
+}
+
+async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<BTreeMap<GroupId, Index>, Trouble> {
+    let (all, mut needs) = (|| link.shard.map.all(), Needs::default());
+    while ask_store(link, client, all().map(|group| (group, MomentStep::Pause))).await?.len() < all().count()
+    {
+        (link.now() < until).then_some(()).ok_or(Trouble::Slow)?;
+        link.sleep(PAUSE).await;
+    }
+    all().for_each(|group| needs.claim(group).is_whole = true);
+    match link.lock(&mut needs, true, HELD_MAX).await {
+        Err(Trouble::Slow) => return Err(link.wait_without_locks().await),
+        locked => locked?,
+    };
+    let (until, mut open, mut frozen) = (link.now() + HELD_MAX, BTreeMap::new(), BTreeMap::new());
+    all().for_each(|group| {
+        link.shard.put(Output::Step(link.ticket(group), Kind::Control, FENCE_REQUEST.into()))
+    });
+    for (group, answer) in link.answers(Result::is_err).await {
+        open.insert(
+            group,
+            MomentStep::Freeze(fence_in_answer(&answer.map_err(Trouble::Failed)?).ok_or(MALFORMED)?),
+        );
+    }
+    while !open.is_empty() {
+        (link.now() < until).then_some(()).ok_or(Trouble::Slow)?;
+        frozen.extend(ask_store(link, client, open.clone().into_iter()).await?);
+        open.retain(|group, _| !frozen.contains_key(group));
+    }
+    link.release().await.map(|()| frozen)
+}
+
+/// Asks this node's store for steps. It returns the groups that have done theirs, each with its applied entry.
+async fn ask_store(
+    link: &Link,
+    client: ClientId,
+    steps: impl Iterator<Item = (GroupId, MomentStep)>,
+) -> Result<Vec<(GroupId, Index)>, Trouble> {
+    for (group, step) in steps {
+        let request = FilesRequest::of_library(FilesAsk::Save(group), link.ticket(group).reply_to());
+        link.shard.put(Output::Store(FilesRequest { moment: Some(step), client, ..request }));
+    }
+    let mut done = Vec::new();
+    for (group, answer) in link.answers(Result::is_err).await {
+        let bytes = FilesAnswer::decode(answer.map_err(Trouble::Failed)?)
+            .map_err(|_| Trouble::Failed(Outcome::Stopped))?;
+        done.extend(bytes.and_then(|bytes| Some((group, Index(u64::from_le_bytes(bytes.try_into().ok()?))))));
+    }
+    Ok(done)
+}

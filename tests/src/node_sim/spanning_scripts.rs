@@ -1,0 +1,74 @@
+//! Scripts about transactions over several groups.
+
+use fastrand::Rng;
+use testkit::client::Value;
+
+use super::failover_scripts::{calm_leader, lines};
+use super::script::Script;
+use crate::core_sim::trace::Trace;
+
+/// Three nodes with four groups, on links that lose nothing.
+fn three(random: &mut Rng, trace: Trace) -> Script {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.groups, profile.spanning_clients, profile.pace_us) = (4, 4, 10_000);
+        let links = &mut profile.links;
+        (links.delay_us, links.jitter_us, links.lost_per_mille) =
+            (links.delay_us / 4, links.jitter_us / 12, 0);
+        (profile.timing.write_us, profile.timing.sync_us) = (200, 500);
+    });
+    (0..3).for_each(|machine| script.until_done(machine, "MSET a 0 b 0 c 0 d 0"));
+    script
+}
+
+/// The clients of a living node get no error, whenever a leader of their groups dies or its links break.
+pub fn a_leader_that_dies_amid_pipelines_is_no_event(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    script.world.spanning.keep_to(0);
+    script.world.profile.life_us = 0;
+    script.world.begin_spanning();
+    for _ in 0..4 {
+        let victim = random.usize(1..3);
+        calm_leader(&mut script);
+        script.lead(victim);
+        script.world.profile.life_us = script.now_us() + 300_000;
+        script.pass(random.u64(150_000..250_000));
+        let dies = random.u8(..4) > 0;
+        if dies {
+            script.kill(victim)
+        } else {
+            script.reset_links(victim)
+        }
+        script.pass(150_000);
+        script.wait("all replies", |script| script.world.spanning.is_idle());
+        if dies {
+            script.restart(victim);
+        }
+    }
+    let (done, errors) =
+        (script.world.spanning.recording.done, script.world.spanning.recording.errors.clone());
+    script.claim(done > 40 && errors.is_empty(), &format!("{done} requests are done beside {errors:?}"));
+    script.end();
+}
+
+/// A transaction is whole or absent, and its keys are free, at whichever step its coordinator dies.
+pub fn a_dead_coordinator_leaves_all_or_nothing(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for round in 1..8 {
+        calm_leader(&mut script);
+        let victim = random.usize(..3);
+        script.send(victim, &[format!("MSET a {round} b {round} c {round} d {round}")]);
+        script.pass(random.u64(..6_000));
+        let is_acknowledged = script.has_reply();
+        script.kill(victim);
+        script.replies(0);
+        script.pass(3_000_000);
+        let read = |key| script.pipeline((victim + 1) % 3, &lines(&[key])).pop();
+        let values = ["GET a", "GET b", "GET c", "GET d"].map(read);
+        let is_new = values[0] == Some(Value::Bulk(round.to_string().into()));
+        let is_whole =
+            values.iter().all(|value| matches!(value, Some(Value::Bulk(_))) && *value == values[0]);
+        script.claim(is_whole && (is_new || !is_acknowledged), &format!("round {round} leaves {values:?}"));
+        script.restart(victim);
+    }
+    script.end();
+}
