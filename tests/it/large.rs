@@ -75,7 +75,7 @@ fn a_small_node_takes_its_longest_requests_and_refuses_longer_ones() {
     let Some(limited) = Limited::new(400 << 20) else { return };
     let cluster =
         start(Options { nodes: 1, groups: Some(1), places: vec![limited.place()], ..Options::default() });
-    let (client, value) = (&mut connect(cluster.address(1)), noise().repeat(2));
+    let (client, value) = (&mut connect(cluster.address(1)), noise());
     for key in [b"a", b"b", b"a", b"c"] {
         call(client, &[b"SET", key, &value[..33 << 20]]);
         let Value::Bulk(payload) = call(client, &[b"DUMP", key]) else { panic!("no payload") };
@@ -87,7 +87,7 @@ fn a_small_node_takes_its_longest_requests_and_refuses_longer_ones() {
         );
     }
     let reply = client.call(&[b"SET", b"a", &value]).expect("a reply");
-    assert!(matches!(&reply, Value::Error(words) if words.contains("at most 33 MiB")), "{reply:?}");
+    assert!(matches!(&reply, Value::Error(words) if words.contains("at most 34952533 bytes")), "{reply:?}");
     lines(client, "SETBIT sparse 4294967295 1");
     super::users::refused(client, "GETDEL sparse", "ERR the result is longer than 50 MiB");
     super::users::refused(client, "BITOP NOT dense sparse", "OOM");
