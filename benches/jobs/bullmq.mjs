@@ -3,7 +3,7 @@
 import { createRequire } from 'node:module'
 
 const { Queue, Worker } = createRequire(`${process.env.RINGRAFT_NODE_PACKAGES}/`)('bullmq')
-const [JOBS, CONCURRENCY] = [8000, 50]
+const [JOBS, CONCURRENCY] = [8000, Number(process.env.CONCURRENCY ?? 50)]
 const connection = { url: process.env.REDIS_URL }
 
 const queue = new Queue(process.env.QUEUE, { connection })

@@ -1,0 +1,135 @@
+#!/usr/bin/env python3
+"""What the boundaries between groups cost: three nodes with 16 groups beside three with one, loaded in turns.
+
+    benches/groups.py RINGRAFT [rates] [jobs] [programs] [rename]
+
+Each figure is the median of ROUNDS (3) runs. `.ci/run tests` installs the programs that it needs.
+"""
+
+import contextlib
+import os
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
+ROUNDS = int(os.environ.get("ROUNDS", 3))
+KEY = "key:__rand_int__"
+TRANSFER = "redis.call('decr', KEYS[1]) return redis.call('incr', KEYS[2])"
+# The name of each load, its requests at each node, and its arguments for redis-benchmark.
+LOADS = [
+    ("SET, pipeline 16", 100_000, ["-P", "16", "set", KEY, "x"]),
+    ("GET, pipeline 16", 100_000, ["-P", "16", "get", KEY]),
+    ("MSET of 10 keys", 10_000, ["mset", *[KEY, "x"] * 10]),
+    ("transfers between two keys", 10_000, ["eval", TRANSFER, "2", "a", "b"]),
+]
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+def output(*words: object, **env: str) -> str:
+    return subprocess.check_output([str(word) for word in words], env=os.environ | env, text=True)
+
+
+class Cluster:
+    """Three nodes of one shard, which end with `stack`."""
+
+    def __init__(self, stack: contextlib.ExitStack, *args: str) -> None:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(dir=TARGET))
+        members = ",".join(f"{node}=127.0.0.1:{free_port()}" for node in (1, 2, 3))
+        self.ports, self.pids = [free_port() for _ in range(3)], []
+        for node, port in enumerate(self.ports, 1):
+            own = ["--node", str(node), "--data", f"{folder}/{node}", "--client", f"127.0.0.1:{port}"]
+            words = [sys.argv[1], "serve", "--log", "error", "--shards", "1", "--cluster", members, *own, *args]
+            process = stack.enter_context(subprocess.Popen(words, stdout=subprocess.DEVNULL))
+            stack.callback(process.kill)
+            self.pids.append(process.pid)
+        for port in self.ports:
+            output(sys.argv[1], "status", "--wait", "60s", "--target", f"127.0.0.1:{port}")
+
+    def ask(self, *words: object) -> str:
+        return output("redis-cli", "-e", "-p", self.ports[0], *words)
+
+    def cpu_seconds(self) -> float:
+        fields = [Path(f"/proc/{pid}/stat").read_text().split() for pid in self.pids]
+        return sum(int(own[13]) + int(own[14]) for own in fields) / os.sysconf("SC_CLK_TCK")
+
+    def load(self, requests: int, args: list[str]) -> list[float]:
+        """Requests a second of 64 connections at all nodes, and microseconds of CPU for each. A refusal ends the run."""
+        began, cpu = time.monotonic(), self.cpu_seconds()
+        common = ["redis-benchmark", "-q", "-r", "100000", "-n", str(requests)]
+        each = [[*common, "-p", str(port), "-c", str(count), *args] for port, count in zip(self.ports, (22, 21, 21))]
+        for load in [subprocess.Popen(words, stdout=subprocess.DEVNULL) for words in each]:
+            assert load.wait() == 0
+        return [3 * requests / (time.monotonic() - began), 1e6 * (self.cpu_seconds() - cpu) / 3 / requests]
+
+    def jobs(self, queue: str) -> list[float]:
+        """BullMQ's jobs a second."""
+        env = {"RINGRAFT_NODE_PACKAGES": str(TARGET / "node"), "REDIS_URL": f"redis://127.0.0.1:{self.ports[0]}"}
+        return [float(output("node", ROOT / "benches/jobs/bullmq.mjs", QUEUE=queue, CONCURRENCY="64", **env))]
+
+    def programs(self, file: Path) -> list[float]:
+        """The seconds that a file of the tests' programs takes, and those of the nodes' CPU."""
+        self.ask("flushall")
+        began, cpu = time.monotonic(), self.cpu_seconds()
+        words = [TARGET / "python/bin/python", "-B", file] if file.suffix == ".py" else ["node", file, TARGET / "node"]
+        output(*words, self.ports[0], FREE_PORT=str(free_port()))
+        return [time.monotonic() - began, self.cpu_seconds() - cpu]
+
+    def rename(self) -> list[float]:
+        """The seconds for RENAME of a list of 1 GiB, and the longest milliseconds of a SET in its two groups meanwhile."""
+        self.ask("flushall")
+        output("redis-benchmark", "-p", self.ports[0], "-c", 8, "-n", 1 << 16, "rpush", "a", os.urandom(8192).hex())
+        renaming, began, longest = threading.Thread(target=self.ask, args=["rename", "a", "b"]), time.monotonic(), 0.0
+        with socket.create_connection(("127.0.0.1", self.ports[0])) as other:
+            renaming.start()
+            while renaming.is_alive():
+                for tag in (b"a", b"b"):
+                    sent = time.monotonic()
+                    other.sendall(b"set {%s}other 1\r\n" % tag)
+                    assert other.recv(100) == b"+OK\r\n"
+                    longest = max(longest, time.monotonic() - sent)
+        assert self.ask("unlink", "b") == "1\n"
+        return [time.monotonic() - began, 1000 * longest]
+
+
+def row(name: str, sides: list[Cluster], measure: Callable[[Cluster], list[float]]) -> None:
+    rounds = [[measure(side) for side in sides] for _ in range(ROUNDS)]
+    cells = [", ".join(f"{statistics.median(figure):,.1f}" for figure in zip(*side)) for side in zip(*rounds)]
+    print(f"| {name} | {' | '.join(cells)} |", flush=True)
+
+
+def main() -> None:
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    parts = sys.argv[2:] or ["rates", "jobs", "programs", "rename"]
+    with contextlib.ExitStack() as stack:
+        one, many = Cluster(stack, "--groups", "1"), Cluster(stack, "--groups", "16")
+        print("| | 1 group | 16 groups | 16 groups, --pipeline-order false |")
+        if "rates" in parts:
+            loose = Cluster(stack, "--groups", "16", "--pipeline-order", "false")
+            for name, requests, args in LOADS:
+                row(f"{name}: a second, µs of CPU", [one, many, loose], lambda side: side.load(requests, args))
+        if "jobs" in parts:
+            for queue in ("jobs", "{jobs}"):
+                row(f"BullMQ, queue `{queue}`: a second", [one, many], lambda side: side.jobs(queue))
+        if "programs" in parts:
+            for kind in ("caches", "locks", "messages", "queues", "structures"):
+                for file in sorted((ROOT / "tests/it/programs").glob(f"{kind}.*")):
+                    row(f"{file.name}: s, s of CPU", [one, many], lambda side: side.programs(file))
+        if "rename" in parts:
+            row("RENAME of 1 GiB: s, longest SET in ms |", [many], Cluster.rename)
+
+
+if __name__ == "__main__":
+    main()
