@@ -3,6 +3,7 @@
 //! The group serves other clients meanwhile. So the keys are watched, and stay if one is written: by a client, or by
 //! the target, if that is this cluster.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::resp::{Reply, read_reply, reply};
@@ -11,6 +12,7 @@ use raft::GroupId;
 use crate::base::answer::long_bulk;
 use crate::base::args::{Options, integer};
 use crate::base::errors::{SYNTAX, Stop};
+use crate::base::slot::{SlotMap, key_slot};
 use crate::data::rdb::stored::dump;
 use crate::entry::command::{Call, Command, List};
 use crate::exec::work::Job;
@@ -132,7 +134,10 @@ pub struct Migration {
     pub port: u16,
     /// How long the target may make no progress.
     pub timeout: Duration,
+    /// The group of its keys, or the name for several.
     group: GroupId,
+    /// The keys that are not watched yet.
+    unwatched: BTreeMap<GroupId, Vec<Vec<u8>>>,
     db: u8,
     /// The number of its watch.
     token: u64,
@@ -161,17 +166,13 @@ impl Migration {
         let (args, db, token) = (ask.args, ask.session.db, ask.session.next_token());
         let Ask { row, session, view, out, .. } = ask;
         let Plan::One(request) = on_keys(Ask { row, args, session, view, out }) else { return None };
-        if request.group == crate::entry::step::ACROSS {
-            reply::error(
-                out,
-                format_args!("CROSSSLOT MIGRATE takes the keys of one group: send one for each key"),
-            );
-            return None;
-        }
-        Some(Migration::new(request.group, db, token, args).expect("the arguments were checked"))
+        Some(
+            Migration::new(view.slot_map(), request.group, db, token, args)
+                .expect("the arguments were checked"),
+        )
     }
 
-    fn new(group: GroupId, db: u8, token: u64, args: &[&[u8]]) -> Result<Migration, Stop> {
+    fn new(map: SlotMap, group: GroupId, db: u8, token: u64, args: &[&[u8]]) -> Result<Migration, Stop> {
         let Choices { copies, replaces, login, keys } = Choices::parse(args)?;
         let mut greeting = (Vec::new(), 0);
         for command in [&login[..], &[b"SELECT", args[4]]].into_iter().filter(|command| !command.is_empty()) {
@@ -179,7 +180,12 @@ impl Migration {
             greeting.1 += 1;
         }
         let timeout_ms = integer(args[5])?;
+        let mut unwatched = BTreeMap::<_, Vec<_>>::new();
+        for name in &args[keys.clone()] {
+            unwatched.entry(map.group(key_slot(name))).or_default().push(name.to_vec());
+        }
         Ok(Migration {
+            unwatched,
             host: String::from_utf8_lossy(args[1]).into_owned(),
             port: integer(args[2]).ok().and_then(|port| port.try_into().ok()).unwrap_or(0),
             timeout: Duration::from_millis(if timeout_ms > 0 {
@@ -202,16 +208,17 @@ impl Migration {
         })
     }
 
-    /// The watch of its keys.
+    /// The watch of its keys, before the first step.
     pub fn watch(&self) -> Watch {
-        Watch::new(self.group, self.token)
+        Watch { groups: self.unwatched.keys().copied().collect(), ..Watch::new(self.group, self.token) }
     }
 
-    /// The first step.
-    pub fn start(&self) -> MigrationAction {
-        let names: Vec<&[u8]> = self.names.iter().map(Vec::as_slice).collect();
+    /// The first step, and the next one until all groups watch their keys.
+    pub fn start(&mut self) -> MigrationAction {
+        let Some((group, names)) = self.unwatched.pop_first() else { return self.read() };
+        let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
         let bytes = Command::Watch { token: self.token, db: self.db, keys: List::slice(&names) }.to_vec();
-        MigrationAction::Ask(Asked { group: self.group, way: Way::Read, bytes })
+        MigrationAction::Ask(Asked { group, way: Way::Read, bytes })
     }
 
     fn read(&mut self) -> MigrationAction {
@@ -228,7 +235,7 @@ impl Migration {
     pub fn hear(&mut self, bytes: &[u8]) -> Option<MigrationAction> {
         match self.phase {
             Phase::Watching | Phase::Removing if bytes.starts_with(b"-") => Some(self.reply(bytes)),
-            Phase::Watching => Some(self.read()),
+            Phase::Watching => Some(self.start()),
             Phase::Reading => Some(self.send(bytes)),
             Phase::Sending => {
                 bytes.split_inclusive(|byte| *byte == b'\n').find_map(|piece| self.hear_target(piece))
@@ -320,9 +327,14 @@ mod tests {
         let mut keys = TestKeys::default();
         keys.run("mset a 1 b 2");
         let line = format!("migrate localhost 1  0 10 {options}");
-        let mut migration =
-            Migration::new(GroupId(1), 0, 7, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
-                .unwrap();
+        let mut migration = Migration::new(
+            SlotMap::new(1),
+            GroupId(1),
+            0,
+            7,
+            &line.split(' ').map(str::as_bytes).collect::<Vec<_>>(),
+        )
+        .unwrap();
         let mut step = migration.start();
         loop {
             step = match step {

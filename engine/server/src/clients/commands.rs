@@ -448,7 +448,11 @@ impl Clients {
         }
     }
 
-    fn begin_migration(&mut self, command: &ParsedCommand, migration: Box<redis::rdb::migrate::Migration>) {
+    fn begin_migration(
+        &mut self,
+        command: &ParsedCommand,
+        mut migration: Box<redis::rdb::migrate::Migration>,
+    ) {
         let client = &mut self.connections[command.client];
         client.suspend(Suspension::Migrating(None), command.end);
         client.watches.end(migration.watch(), &client.replies);
