@@ -86,21 +86,26 @@ class Cluster:
         output(*words, self.ports[0], FREE_PORT=str(free_port()))
         return [time.monotonic() - began, self.cpu_seconds() - cpu]
 
-    def rename(self) -> list[float]:
-        """The seconds for RENAME of a list of 1 GiB, and the longest milliseconds of a SET in its two groups meanwhile."""
-        self.ask("flushall")
-        output("redis-benchmark", "-p", self.ports[0], "-c", 8, "-n", 1 << 16, "rpush", "a", os.urandom(8192).hex())
-        renaming, began, longest = threading.Thread(target=self.ask, args=["rename", "a", "b"]), time.monotonic(), 0.0
+    def beside(self, *words: object) -> list[float]:
+        """The seconds of a program, and the milliseconds of SETs in two groups meanwhile: the 99th percentile and the longest."""
+        work, began, waits = threading.Thread(target=output, args=words), time.monotonic(), []
         with socket.create_connection(("127.0.0.1", self.ports[0])) as other:
-            renaming.start()
-            while renaming.is_alive():
+            work.start()
+            while work.is_alive():
                 for tag in (b"a", b"b"):
                     sent = time.monotonic()
                     other.sendall(b"set {%s}other 1\r\n" % tag)
                     assert other.recv(100) == b"+OK\r\n"
-                    longest = max(longest, time.monotonic() - sent)
-        assert self.ask("unlink", "b") == "1\n"
-        return [time.monotonic() - began, 1000 * longest]
+                    waits.append(1000 * (time.monotonic() - sent))
+        return [time.monotonic() - began, statistics.quantiles(waits, n=100)[-1], max(waits)]
+
+    def rename(self) -> list[float]:
+        """The same for the pushes that make a list of 1 GiB, and then for its RENAME to another group."""
+        self.ask("flushall")
+        pushes = self.beside("redis-benchmark", "-p", self.ports[0], "-c", 8, "-n", 1 << 16, "rpush", "a", os.urandom(8192).hex())
+        renaming = self.beside("redis-cli", "-p", self.ports[0], "rename", "a", "b")
+        assert int(self.ask("llen", "b")) >= 1 << 16
+        return pushes + renaming
 
 
 def row(name: str, sides: list[Cluster], measure: Callable[[Cluster], list[float]]) -> None:
@@ -128,7 +133,7 @@ def main() -> None:
                 for file in sorted((ROOT / "tests/it/programs").glob(f"{kind}.*")):
                     row(f"{file.name}: s, s of CPU", [one, many], lambda side: side.programs(file))
         if "rename" in parts:
-            row("RENAME of 1 GiB: s, longest SET in ms |", [many], Cluster.rename)
+            row("RPUSH, then RENAME of 1 GiB: s, ms of other SETs (p99, longest) |", [many], Cluster.rename)
 
 
 if __name__ == "__main__":
