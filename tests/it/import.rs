@@ -214,6 +214,10 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
         assert!(poll::until(Instant::now() + PATIENCE, is_rewritten));
         call(source, &[b"FUNCTION", b"LOAD", b"#!lua name=l\nredis.register_function('f', function() end)"]);
         lines(source, "SET new 2 EX 500; DEL old; MULTI; LPOP list; INCR count; EXEC; SELECT 3; SADD set x");
+        lines(
+            source,
+            "RPUSH a 1 2 3; RENAME a b; RPUSH a 4; LMOVE b a LEFT LEFT; MSET w2 9 w3 8; SORT b BY w* STORE c",
+        );
         let folder = dir.path().join("appendonlydir");
         let changes = folder.join("appendonly.aof.2.incr.aof");
         let sound = std::fs::read(&changes).expect("Redis has written it");
@@ -228,8 +232,8 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
             std::fs::write(&changes, [&bytes[..], b"*2\r\n$3\r\nDE"].concat())
                 .expect("the directory is ours");
         };
-        with("SET a 1; RENAME a b");
-        refused(&import(&folder), 1, &["incr.aof after", "RENAME, whose keys are in several groups"]);
+        with("SET a 1; EVAL return 0");
+        refused(&import(&folder), 1, &["incr.aof after", "EVAL, and must give the effects"]);
         assert_eq!(
             lines(&mut connect(cluster.address(1)), "DBSIZE"),
             Value::Integer(0),
@@ -417,13 +421,19 @@ fn a_change_that_cannot_be_applied_ends_the_import() {
     let Some(redis) = Redis::start() else { return };
     let (source, dir) = (&mut connect(redis.address()), data_dir().expect("a directory"));
     lines(source, "CONFIG SET repl-diskless-sync no; SET a 1 EX 50000");
-    let before = contents(redis.address(), &[]);
-    let cluster = start(Options { nodes: 1, groups: Some(2), ..Options::default() });
+    let before = lines(source, "PEXPIRETIME a");
+    let cluster = start(Options {
+        nodes: 1,
+        groups: Some(2),
+        redirect: testkit::process::Redirect::Moved,
+        ..Options::default()
+    });
     let mut import = follow(&cluster, &format!("redis://{}", redis.address()), dir.path());
     lines(source, "RENAME a b");
     assert_eq!(import.wait_exit(Instant::now() + PATIENCE).and_then(|status| status.code()), Some(1));
     assert!(import.explain("").contains("RENAME, whose keys are in several groups"));
-    assert_same(&contents(cluster.address(1), &[]), &before);
+    let client = &mut connect(cluster.address(1));
+    assert_eq!((lines(client, "PEXPIRETIME a"), lines(client, "DBSIZE")), (before, Value::Integer(1)));
 }
 
 #[test]

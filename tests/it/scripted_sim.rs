@@ -8,8 +8,8 @@ use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts, redis_scripts,
-    scripts, spanning_scripts, stage_scripts, storage_scripts,
+    clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts, race_scripts,
+    redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
 };
 use testkit::needs::size;
 
@@ -445,4 +445,44 @@ fn a_leader_that_dies_amid_pipelines_is_no_event() {
 #[test]
 fn a_dead_coordinator_leaves_all_or_nothing() {
     on_many_seeds(spanning_scripts::a_dead_coordinator_leaves_all_or_nothing);
+}
+
+#[test]
+fn an_answered_transaction_is_seen() {
+    on_many_seeds(race_scripts::an_answered_transaction_is_seen);
+}
+
+#[test]
+fn a_lost_lock_voids_its_reads() {
+    on_many_seeds(race_scripts::a_lost_lock_voids_its_reads);
+}
+
+#[test]
+fn a_recovery_agrees_with_the_coordinator() {
+    on_many_seeds(race_scripts::a_recovery_agrees_with_the_coordinator);
+}
+
+#[test]
+fn a_new_leader_keeps_what_is_prepared() {
+    on_many_seeds(race_scripts::a_new_leader_keeps_what_is_prepared);
+}
+
+#[test]
+fn a_parked_write_is_not_doubled() {
+    on_many_seeds(race_scripts::a_parked_write_is_not_doubled);
+}
+
+#[test]
+fn crossed_transactions_end_at_once() {
+    on_many_seeds(race_scripts::crossed_transactions_end_at_once);
+}
+
+#[test]
+fn a_locked_key_does_not_expire() {
+    on_many_seeds(race_scripts::a_locked_key_does_not_expire);
+}
+
+#[test]
+fn time_never_goes_back_between_groups() {
+    on_many_seeds(race_scripts::time_never_goes_back_between_groups);
 }

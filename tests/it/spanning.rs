@@ -147,3 +147,47 @@ fn a_cache_hears_once_of_a_flush_of_all_groups() {
     let heard = std::iter::repeat_with(|| cache.receive().expect("a message"));
     assert_eq!(heard.take_while(|message| *message != Value::Integer(0)).count(), 1);
 }
+
+#[test]
+fn a_cache_with_noloop_hears_only_of_the_transactions_of_others() {
+    let cluster = many_groups();
+    let cache = &mut connect(cluster.address(1));
+    lines(cache, "HELLO 3; CLIENT TRACKING ON NOLOOP; MGET a b c d {a}e");
+    lines(cache, "MSET a 1 b 1 c 1 d 1");
+    lines(&mut connect(cluster.address(1)), "MSET {a}e 1 f 1");
+    let heard = format!("{:?}", cache.receive().expect("a message"));
+    assert!(heard.contains(&format!("{:?}", Value::Bulk("{a}e".into()))), "{heard}");
+}
+
+#[test]
+fn the_events_of_a_transaction_are_those_of_one_group() {
+    let [one, many] = [1, 16].map(|groups| {
+        let cluster = start(Options { nodes: 1, groups: Some(groups), shards: 2, ..Options::default() });
+        let (listener, writer) = (&mut connect(cluster.address(1)), &mut connect(cluster.address(1)));
+        lines(listener, "CONFIG SET notify-keyspace-events EAn; PSUBSCRIBE *");
+        lines(writer, "MULTI; SET a 1; RENAME a b; SET a 2; SET a 3; RPUSH d x; LMOVE d c LEFT LEFT; DEL c b; SET last 1; EXEC");
+        let heard = std::iter::repeat_with(|| listener.receive().expect("a message"));
+        heard.take_while(|message| message.items().is_some_and(|words| words[3] != Value::Bulk("last".into()))).collect::<Vec<_>>()
+    });
+    assert_eq!((one.len(), &one), (16, &many));
+}
+
+#[test]
+fn migrate_takes_the_keys_of_several_groups() {
+    let (cluster, target) = (one_node(16), one_node(1));
+    let (client, port) = (&mut connect(cluster.address(1)), target.address(1).port());
+    let values = lines(client, "MSET a 1 b 2 c 3 stays 4; MGET a b c");
+    let line = format!("MIGRATE {} {port}  0 60000 KEYS a b c absent", target.address(1).ip());
+    call(client, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    assert_eq!(lines(client, "DBSIZE"), Value::Integer(1));
+    assert_eq!(lines(&mut connect(target.address(1)), "MGET a b c"), values);
+}
+
+#[test]
+fn the_calls_of_a_script_that_meets_another_group_count_once() {
+    let cluster = one_node(16);
+    let client = &mut connect(cluster.address(1));
+    lines(client, "EVAL redis.call('incr','a')redis.call('incr','b') 1 a");
+    let counts = lines(client, "INFO commandstats").text().unwrap_or_default();
+    assert!(counts.contains("cmdstat_incr:calls=2,"), "{counts}");
+}

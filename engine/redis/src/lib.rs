@@ -96,6 +96,7 @@ pub mod rdb {
 /// Transactions over several groups: their steps, and the keys that they borrow.
 pub mod spanning {
     pub use crate::entry::{claim::*, step::*};
+    pub use crate::exec::scripts::time_ms as script_time_ms;
     pub use crate::exec::{borrowing::*, deciding::Reach};
 }
 

@@ -34,6 +34,7 @@ mod net;
 mod operator;
 mod process;
 pub mod profile;
+pub mod race_scripts;
 pub mod redis_scripts;
 mod restored;
 pub mod run;

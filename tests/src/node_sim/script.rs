@@ -266,9 +266,13 @@ impl Script {
 
     /// The machine that leads, if exactly one says so.
     pub fn leader(&mut self) -> Option<usize> {
+        self.leader_of(GROUP)
+    }
+
+    fn leader_of(&mut self, group: GroupId) -> Option<usize> {
         let all = self.world.machines.iter_mut().enumerate();
         let mut leaders = all.filter_map(|(at, machine)| {
-            let raft = machine.running().and_then(|node| node.raft(0, GROUP));
+            let raft = machine.running().and_then(|node| node.raft(0, group));
             raft.is_some_and(raft::Raft::is_leader).then_some(at)
         });
         let leader = leaders.next();
@@ -377,12 +381,17 @@ impl Script {
 
     /// Has a machine lead the group.
     pub fn lead(&mut self, machine: usize) {
+        self.lead_group(GROUP, machine);
+    }
+
+    /// The same for any group of the first shard.
+    pub fn lead_group(&mut self, group: GroupId, machine: usize) {
         let node = self.world.machines[machine].node;
         let until_us = self.world.now_us + WAIT_US;
-        while self.leader() != Some(machine) {
+        while self.leader_of(group) != Some(machine) {
             let is_over = self.world.now_us >= until_us;
             self.claim(!is_over, &format!("machine {machine} does not get to lead"));
-            let _asked_again = self.ask(machine, &format!("RINGRAFT TRANSFER {GROUP} {node}"));
+            let _asked_again = self.ask(machine, &format!("RINGRAFT TRANSFER {group} {node}"));
             self.world.run_until(self.world.now_us + 10 * LOOK_US);
         }
     }

@@ -8,7 +8,7 @@ use super::script::Script;
 use crate::core_sim::trace::Trace;
 
 /// Three nodes with four groups, on links that lose nothing.
-fn three(random: &mut Rng, trace: Trace) -> Script {
+pub(super) fn three(random: &mut Rng, trace: Trace) -> Script {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.groups, profile.spanning_clients, profile.pace_us) = (4, 4, 10_000);
         let links = &mut profile.links;

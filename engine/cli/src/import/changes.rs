@@ -138,9 +138,10 @@ impl Changes {
                 row.allowed_at(target.level).map_err(|why| refused(&format!("which is refused: {why}")))?;
                 let keys: Vec<&[u8]> = keys.collect();
                 let first = *keys.first().ok_or_else(|| refused("which names no key"))?;
-                if keys.iter().any(|key| map.group(key_slot(key)) != map.group(key_slot(first))) {
+                let spans = keys.iter().any(|key| map.group(key_slot(key)) != map.group(key_slot(first)));
+                if spans && !target.spans_groups {
                     return Err(refused(
-                        "whose keys are in several groups: import into a cluster with one group",
+                        "whose keys are in several groups: that needs feature level 3, and no --redirect moved",
                     ));
                 }
                 match keys.iter().find(|key| target.summary.unsupported.has(db, key)) {
@@ -148,6 +149,11 @@ impl Changes {
                         Err(refused(&format!("which needs the {} that is left out", named(key))))
                     }
                     _ if words.len() > WORDS_MAX => pass_split(db, first, &words, target),
+                    // A batch of its own stands behind the earlier commands of all groups, and before the later ones.
+                    _ if spans || name == "sort" => target
+                        .flush()
+                        .and_then(|()| target.add(db, first, &words))
+                        .and_then(|()| target.flush()),
                     _ => target.add(db, first, &words),
                 }
             }
@@ -234,8 +240,11 @@ mod tests {
     #[test]
     fn what_needs_level_3_is_named_below_it() {
         let take = |level, line: &str| {
-            let sink =
-                &mut Sink::new(redis::SlotMap::new(1), net::level::Level(level), None, Default::default());
+            let sink = &mut Sink::new(
+                crate::restore::Target { level: net::level::Level(level), ..super::super::any_target() },
+                None,
+                Default::default(),
+            );
             let outcome = Changes::default().apply(line.split(' ').map(Into::into).collect(), sink);
             outcome.map_err(|failure| failure.error.to_string())
         };

@@ -160,7 +160,7 @@ impl ImportArgs {
 
 /// The cluster that takes the most.
 fn any_target() -> Target {
-    Target { map: SlotMap::new(1), keys: 0, level: Level::NEWEST }
+    Target { map: SlotMap::new(1), keys: 0, level: Level::NEWEST, spans_groups: true }
 }
 
 /// An import from a server or from files. With neither, it only releases deadlines.
@@ -172,15 +172,14 @@ struct Job<'a> {
 
 impl Job<'_> {
     /// Reads all data as for this cluster, and writes nothing.
-    fn check(&self, Target { map, keys, level }: Target) -> Result<Summary, Failure> {
+    fn check(&self, cluster @ Target { keys, .. }: Target) -> Result<Summary, Failure> {
         let handling = match (self.args.skip_unsupported, self.args.check) {
             (false, _) => Handling::List,
             (true, true) => Handling::Skip,
             (true, false) => Handling::SkipSilently,
         };
         let mut sink = Sink::new(
-            map,
-            level,
+            cluster,
             None,
             Summary { unsupported: Unsupported::new(handling), ..Summary::default() },
         );
@@ -193,7 +192,7 @@ impl Job<'_> {
         let can_be_checked = self.source.as_ref().is_some_and(Source::can_be_checked);
         let checked = can_be_checked.then(|| self.check(any_target())).transpose()?;
         let targets = status::resolve(&args.target)?;
-        let cluster @ Target { map, keys, level } =
+        let cluster @ Target { map, keys, level, .. } =
             restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
         // Whether this cluster can take the data is known only once its level, its groups and its keys are.
         if checked
@@ -211,8 +210,7 @@ impl Job<'_> {
         let unsupported =
             Unsupported::new(if args.skip_unsupported { Handling::Skip } else { Handling::Refuse });
         let mut sink = Sink::new(
-            map,
-            level,
+            cluster,
             Some(&mut target),
             Summary { imported: true, unsupported, ..Summary::default() },
         );

@@ -7,14 +7,15 @@ use redis::rdb::{self, Element, RdbError, Rebuild};
 use redis::{DATABASES, KEY_BYTES_MAX};
 
 use super::{Summary, deadlines};
-use crate::restore::FIELD_DEADLINES;
 use crate::restore::replayer::{Replayer, unix_ms};
+use crate::restore::{FIELD_DEADLINES, Target};
 use server::kv::SlotMap;
 use tool::terminal::exit::Failure;
 
 pub(super) struct Sink<'s, 't> {
     pub(super) map: SlotMap,
     pub(super) level: Level,
+    pub(super) spans_groups: bool,
     /// `None`: the data is only checked.
     pub(super) target: Option<&'s mut Replayer<'t>>,
     pub(super) summary: Summary,
@@ -40,12 +41,11 @@ fn place(db: u64, key: &[u8]) -> Result<u8, String> {
 
 impl<'s, 't> Sink<'s, 't> {
     pub(super) fn new(
-        map: SlotMap,
-        level: Level,
+        Target { map, level, spans_groups, .. }: Target,
         target: Option<&'s mut Replayer<'t>>,
         summary: Summary,
     ) -> Self {
-        Sink { map, level, target, summary, holds_deadlines: false, has_field_deadlines: false }
+        Sink { map, level, spans_groups, target, summary, holds_deadlines: false, has_field_deadlines: false }
     }
 
     /// The label of a progress bar.

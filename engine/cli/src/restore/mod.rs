@@ -169,6 +169,8 @@ pub(super) struct Target {
     pub(super) map: SlotMap,
     pub(super) keys: u64,
     pub(super) level: Level,
+    /// It takes commands over several groups.
+    pub(super) spans_groups: bool,
 }
 
 /// Waits for the target's leaders.
@@ -189,7 +191,11 @@ pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result
             "the target has {keys} keys: give one that is empty, or --into-existing to write over what it has"
         )));
     }
-    Ok(Target { map: SlotMap::new(groups), keys: before, level: settled_level(targets)? })
+    let level = settled_level(targets)?;
+    let mut modes =
+        targets.iter().flat_map(|target| is_cluster(&mut Client::connect(*target, ANSWER_TIMEOUT)?));
+    let spans_groups = level >= redis::spanning::SPANNING.needs && modes.next() == Some(false);
+    Ok(Target { map: SlotMap::new(groups), keys: before, level, spans_groups })
 }
 
 /// The target's feature level. A cluster that has just formed gets time to reach the newest.
@@ -209,7 +215,7 @@ fn restore(
     source: &Source,
     content: &Content,
     targets: &[SocketAddr],
-    Target { map, keys: before, level }: Target,
+    Target { map, keys: before, level, .. }: Target,
 ) -> Result<(), Failure> {
     if content.expiring_hashes > 0 {
         FIELD_DEADLINES.allowed_at(level).map_err(Failure::failed)?;
@@ -309,14 +315,18 @@ fn count_keys(targets: &[SocketAddr]) -> Result<u64, Failure> {
     }
 }
 
+/// Whether a node answers as one of a Redis Cluster does.
+fn is_cluster(client: &mut Client) -> Result<bool, ClientError> {
+    client.ask(&[b"CONFIG", b"GET", b"cluster-enabled"], |reply| match reply {
+        Reply::Array(mut words) => Ok(words.nth(1) == Some(Reply::Bulk(b"yes"))),
+        other => Err(format!("odd: {other:?}")),
+    })
+}
+
 /// Counts the keys through one node, or through all ports if each port answers only for its own slots.
 fn count_by(target: SocketAddr) -> Result<u64, ClientError> {
     let mut client = Client::connect(target, ANSWER_TIMEOUT)?;
-    let is_cluster = client.ask(&[b"CONFIG", b"GET", b"cluster-enabled"], |reply| match reply {
-        Reply::Array(mut words) => Ok(words.nth(1) == Some(Reply::Bulk(b"yes"))),
-        other => Err(format!("odd: {other:?}")),
-    })?;
-    if !is_cluster {
+    if !is_cluster(&mut client)? {
         let mut keys = database_size(&mut client)?;
         for db in 1..redis::DATABASES {
             keys += match client

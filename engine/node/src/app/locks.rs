@@ -36,6 +36,8 @@ pub struct Arrival {
     pub unix_ms: u64,
     /// How long the request has waited.
     pub waited_ms: u64,
+    /// How far the group's time is ahead of the wall clock, also by an entry that is not applied yet.
+    pub ahead_ms: u64,
 }
 
 /// What the locks say of a request.
@@ -46,7 +48,7 @@ pub enum Passage {
     /// These bytes are led in its place.
     Replaced(Vec<u8>),
     /// It is not led, and gets this answer.
-    Answered(&'static [u8]),
+    Answered(Vec<u8>),
     /// It is parked until a lock ends.
     Waits {
         /// Parked requests go on in the order of this time.

@@ -215,6 +215,8 @@ pub enum Matter<'m, 'c> {
     },
     /// [`Status::due_ms`] has come. One write may be due before this request, or in a group without requests.
     Due(Option<&'c [u8]>),
+    /// The same while such a write is under way. Another one only moves the time on, so that no other group has shown a later time.
+    Expiry(&'c [u8]),
     /// The clocks have stepped. One write records that the group's time is this many milliseconds ahead of them.
     Shift(u64),
     /// The leader hands over, and its whole log is applied. The next leader runs the queries of these reads on the same state,

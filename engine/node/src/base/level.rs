@@ -38,3 +38,6 @@ pub(crate) const HANDOVER: Feature =
 
 /// A machine's entries in the named format, with their versions, ids, timers and history.
 pub const VERSIONS: Feature = Feature { what: "a machine with versions", needs: Level(3) };
+
+/// Frames that tell their sender's time.
+pub(crate) const TOLD_TIME: Feature = Feature { what: "one time for all groups", needs: Level(3) };

@@ -64,6 +64,11 @@ pub(crate) struct Reply {
     pub(crate) bytes: u32,
 }
 
+impl Reply {
+    /// The `outcome` of a frame's last reply if that answers nothing, and has its sender's wall time as its `sequence`.
+    pub(crate) const TIME: u8 = 0x81;
+}
+
 impl Body {
     /// Whether the body has nothing to send.
     pub(crate) fn is_empty(&self) -> bool {

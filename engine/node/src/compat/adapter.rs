@@ -21,7 +21,7 @@ impl<S: StateMachine + ?Sized> App for Adapter<S> {
         match matter {
             Matter::Commands { commands, .. } => self.0.decide(unix_ms, commands),
             Matter::Due(request) => self.0.timely(unix_ms, request).into_iter().map(Decided::own).collect(),
-            Matter::Shift(_) | Matter::Handover => Vec::new(),
+            Matter::Expiry(_) | Matter::Shift(_) | Matter::Handover => Vec::new(),
         }
     }
 

@@ -5,6 +5,7 @@ mod beats;
 mod calling;
 mod groups;
 mod lag;
+mod latest_time;
 mod machine;
 pub mod missing;
 mod nodes;
@@ -48,6 +49,7 @@ pub struct Directory {
     /// The machine of the data groups.
     pub machine: MachineFacts,
     pub(crate) stops: Stops,
+    pub(crate) latest_time: latest_time::LatestTime,
     streak: alone::Streak,
     /// The addresses of the other nodes.
     pub(crate) address_book: Arc<AddressBook>,
@@ -85,6 +87,7 @@ impl Directory {
             shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
             machine: MachineFacts::default(),
             stops: Stops::default(),
+            latest_time: latest_time::LatestTime::default(),
             streak: alone::Streak::default(),
             for_apps: AssertUnwindSafe::default(),
             has_remote_listeners: AtomicBool::new(false),

@@ -68,6 +68,13 @@ impl ReplyTo {
     pub(crate) fn connection(self) -> Option<(Option<u16>, SocketId)> {
         match self {
             ReplyTo::Client { part: ReplyTo::STEP, .. } | ReplyTo::Mesh { part: ReplyTo::STEP, .. } => None,
+            _ => self.writer(),
+        }
+    }
+
+    /// The same, also for a step that makes the changes of one connection.
+    pub(crate) fn writer(self) -> Option<(Option<u16>, SocketId)> {
+        match self {
             ReplyTo::Client { socket, .. } => Some((None, socket)),
             ReplyTo::Mesh { shard, socket, .. } => Some((Some(shard), socket)),
             _ => None,

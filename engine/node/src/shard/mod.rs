@@ -322,6 +322,9 @@ impl<D: Disk> Shard<D> {
             return false;
         };
         let (now, was_lost) = (self.turn.now, self.peers.is_lost(link));
+        if let Some(unix_ms) = frame.unix_ms() {
+            self.peers.hear_time(now, unix_ms);
+        }
         if let Some(beat) = frame.beat() {
             self.turn.directory.shard(self.turn.shard).beats.record(now, (peer.node, peer.shard), beat);
         }

@@ -3,16 +3,26 @@
 use net::resp::{parse_integer, reply};
 
 use crate::data::keyspace::Keyspace;
-use crate::exec::deciding::{Caller, Decision};
+use crate::exec::deciding::{Caller, Decision, OUT_OF_REACH};
 use crate::exec::scripts::Host;
+
+fn names_keys(command: &[&[u8]]) -> bool {
+    let row = command
+        .first()
+        .and_then(|name| crate::front::table::find(name))
+        .filter(|row| row.takes(command.len()));
+    row.is_some_and(|row| row.called(command).keys.of(command).next().is_some())
+}
 
 impl Decision<'_, '_> {
     pub(super) fn replay(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
         let (number, steps) = crate::data::rdb::replay::parse(args).ok_or("ERR syntax error")?;
-        if self.is_borrowed {
-            return Err("ERR a replayed batch is for one group alone".to_owned());
+        if !matches!(steps[..], [(_, command)] if names_keys(command)) {
+            if self.is_borrowed {
+                return Err("ERR only a replayed batch of one command may span groups".to_owned());
+            }
+            self.reach = None; // each group gets its own FLUSHDB, and the batch has waited for all locks
         }
-        self.reach = None; // each group gets its own FLUSHDB, and the batch has waited for all locks
         let marker = args[1];
         let last = self.keys.get(0, marker).and_then(|last| parse_integer(last.for_parsing()));
         match last.and_then(|last| number.checked_sub(last)) {
@@ -22,6 +32,9 @@ impl Decision<'_, '_> {
                 self.write_own(&[b"del", marker]);
                 for (db, command) in steps {
                     if let Err(words) = self.replay_one(db, command) {
+                        if words == OUT_OF_REACH {
+                            return Err(words);
+                        }
                         let start: Vec<_> = command
                             .iter()
                             .take(2)

@@ -99,6 +99,13 @@ impl Call<'_> {
         Registry::spec(self.number).is_some_and(|spec| spec.name == name)
     }
 
+    /// Whether it is a read whose reply changes with each millisecond or second.
+    #[doc(hidden)]
+    pub fn tells_time(&self) -> bool {
+        Registry::spec(self.number)
+            .is_some_and(|spec| matches!(spec.name, "ttl" | "pttl" | "httl" | "hpttl" | "xpending" | "xinfo"))
+    }
+
     /// Whether it uses more than the keys among its arguments, without being a script.
     #[doc(hidden)]
     pub fn reaches_all(&self) -> bool {

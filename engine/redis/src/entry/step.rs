@@ -166,6 +166,8 @@ pub struct Grant {
     pub time_ms: u64,
     /// How far that is [ahead](crate::Keyspace::ahead_ms) of the wall clock.
     pub ahead_ms: u64,
+    /// The answers to its queries hold before this time of the group.
+    pub until_ms: u64,
 }
 
 impl Grant {
@@ -173,14 +175,17 @@ impl Grant {
     pub fn put(self, out: &mut Vec<u8>) {
         out.extend_from_slice(answers::YES);
         self.id.put(out);
-        put_numbers(out, [self.number, self.time_ms, self.ahead_ms]);
+        put_numbers(out, [self.number, self.time_ms, self.ahead_ms, self.until_ms]);
     }
 
     /// The grant in an answer, and the loans.
     pub fn split(answer: &[u8]) -> Option<(Grant, Pack<'_>)> {
         let mut pack = Pack(answer.strip_prefix(answers::YES)?);
         let (id, number) = (TransactionId::take(&mut pack)?, pack.number()?);
-        Some((Grant { id, number, time_ms: pack.number()?, ahead_ms: pack.number()? }, pack))
+        Some((
+            Grant { id, number, time_ms: pack.number()?, ahead_ms: pack.number()?, until_ms: pack.number()? },
+            pack,
+        ))
     }
 }
 

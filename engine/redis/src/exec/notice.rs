@@ -3,6 +3,7 @@
 
 use crate::base::limits::Limits;
 use crate::data::scripts::StoredScripts;
+use crate::entry::step::TransactionId;
 use crate::entry::wait::Waiter;
 use crate::exec::waiting::News;
 
@@ -11,7 +12,7 @@ use crate::exec::waiting::News;
 #[expect(missing_docs, reason = "the variants name their fields")]
 pub enum Notice {
     /// A keyspace event.
-    Event { name: std::borrow::Cow<'static, str>, db: u8, key: Vec<u8> },
+    Event(Event),
     /// A key has changed, in any database. The shard and socket are those of the writer, if that is a client of this node.
     Changed(Vec<u8>, Option<(u16, runtime::SocketId)>),
     /// Any key may have changed.
@@ -23,9 +24,33 @@ pub enum Notice {
     /// The stored scripts, after a change.
     Scripts(StoredScripts),
     /// This leader has heard nothing of a transaction's coordinator for long. Without `groups` it is prepared nowhere here.
-    Stale { id: crate::entry::step::TransactionId, groups: Vec<raft::GroupId>, is_committed: bool },
+    Stale { id: TransactionId, groups: Vec<raft::GroupId>, is_committed: bool },
     /// News for a blocked client.
     Waiter(Waiter, News),
+}
+
+/// A keyspace event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// Its name, such as `set`.
+    pub name: std::borrow::Cow<'static, str>,
+    /// The database of its key.
+    pub db: u8,
+    /// That key.
+    pub key: Vec<u8>,
+    /// `None`: it is not of a transaction over groups.
+    pub place: Option<Place>,
+}
+
+/// The place of an event among those of its transaction, in all groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The transaction.
+    pub id: TransactionId,
+    /// The count of the events before it.
+    pub number: usize,
+    /// None follows.
+    pub is_last: bool,
 }
 
 /// What a node asks of its replicas beside the log. No replicated state depends on it.

@@ -41,6 +41,8 @@ pub fn rehearse(keys: &dyn Keyspace, command: &Command<'_>) {
 pub struct Rehearsal<'k> {
     base: &'k dyn Keyspace,
     now_ms: u64,
+    /// The running command sees all times this much later. The times within a borrowed hash or stream are those of its own group.
+    pub(crate) shift_ms: u64,
     databases: [Database<'k>; DATABASES as usize],
     /// Changed parts, by id and number; `None`: removed.
     parts: BTreeMap<(u64, u64), Option<Vec<u8>>>,
@@ -124,6 +126,7 @@ impl<'k> Rehearsal<'k> {
         Rehearsal {
             base,
             now_ms,
+            shift_ms: 0,
             databases,
             parts: BTreeMap::new(),
             removed: RefCell::default(),
@@ -195,6 +198,15 @@ impl<'k> Rehearsal<'k> {
         expires.is_none_or(|at| at.get() > self.now_ms)
     }
 
+    /// A deadline as the running command sees it.
+    fn shifted(&self, at: Option<NonZeroU64>) -> Option<NonZeroU64> {
+        at.map(|at| at.saturating_add(self.shift_ms))
+    }
+
+    fn unshifted(&self, at: Option<NonZeroU64>) -> Option<NonZeroU64> {
+        at.and_then(|at| NonZeroU64::new(at.get().saturating_sub(self.shift_ms).max(1)))
+    }
+
     /// What was written under a key. `None`: it is as in the base. `Some(None)`: it is gone.
     fn kept(&self, db: u8, key: &[u8]) -> Option<Option<&Kept<'k>>> {
         pulse::work(LOOKUP_UNITS);
@@ -204,12 +216,15 @@ impl<'k> Rehearsal<'k> {
 
     /// The value of a key that is still there.
     fn find(&self, db: u8, key: &[u8], is_use: bool) -> Option<Value<'_>> {
-        let Some(kept) = self.kept(db, key) else {
-            return self.of_base(self.databases[usize::from(db)].base?, key, is_use);
+        let value = match self.kept(db, key) {
+            None => self.of_base(self.databases[usize::from(db)].base?, key, is_use)?,
+            Some(kept) => {
+                // The caller may go through the whole value, as the base assumes too.
+                pulse::work(kept.filter(|_| is_use).map_or(0, |kept| kept.value.len() as u64 / 64));
+                kept?.as_value()
+            }
         };
-        // The caller may go through the whole value, as the base assumes too.
-        pulse::work(kept.filter(|_| is_use).map_or(0, |kept| kept.value.len() as u64 / 64));
-        kept.map(Kept::as_value)
+        Some(Value { expires: self.shifted(value.expires), ..value })
     }
 
     fn of_base(&self, base: u8, key: &[u8], is_use: bool) -> Option<Value<'k>> {
@@ -218,7 +233,7 @@ impl<'k> Rehearsal<'k> {
             self.missed_expired.set(true);
             return None;
         }
-        if !self.is_alive(value.field_deadline()) {
+        if !self.is_alive(self.unshifted(value.field_deadline())) {
             self.missed_expired.set(true);
         }
         Some(value)
@@ -331,15 +346,15 @@ impl Parts for Rehearsal<'_> {
 
 impl Keyspace for Rehearsal<'_> {
     fn now_ms(&self) -> u64 {
-        self.now_ms
+        self.now_ms.saturating_add(self.shift_ms)
     }
 
     fn ahead_ms(&self) -> u64 {
-        self.base.ahead_ms()
+        self.base.ahead_ms().saturating_add(self.shift_ms)
     }
 
     fn advance(&mut self, now_ms: u64) {
-        self.now_ms = self.now_ms.max(now_ms);
+        self.now_ms = self.now_ms.max(now_ms.saturating_sub(self.shift_ms));
     }
 
     fn remove_expired(&mut self) {}
@@ -387,15 +402,18 @@ impl Keyspace for Rehearsal<'_> {
     }
 
     fn expires(&self, db: u8, key: &[u8]) -> Option<Option<NonZeroU64>> {
-        match self.kept(db, key) {
-            Some(kept) => kept.map(|kept| kept.expires),
-            None => Some(self.of_base(self.databases[usize::from(db)].base?, key, false)?.expires),
-        }
+        Some(self.shifted(match self.kept(db, key) {
+            Some(kept) => kept?.expires,
+            None => self.of_base(self.databases[usize::from(db)].base?, key, false)?.expires,
+        }))
     }
 
     fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {
         let before = self.expires(db, key);
-        let expires = expires.or_before(|| before.flatten());
+        let expires = self.unshifted(expires.or_before(|| before.flatten()));
+        if before.is_none() {
+            self.notify(Class::New, "new", db, key);
+        }
         pulse::work(bytes.len() as u64 / 64);
         self.set(
             db,
@@ -471,6 +489,7 @@ impl Keyspace for Rehearsal<'_> {
     }
 
     fn expire(&mut self, db: u8, key: &[u8], at_ms: Option<NonZeroU64>) -> bool {
+        let at_ms = self.unshifted(at_ms);
         self.edit(db, key).map(|kept| kept.expires = at_ms).is_some()
     }
 

@@ -180,6 +180,10 @@ impl Front for Clients {
         self.review_counts(host);
         let overdue = self.open_broadcasts.ranks.take_overdue(self.connections.now);
         self.deliver(host, overdue);
+        self.event_order
+            .take_overdue(self.connections.now)
+            .iter()
+            .for_each(|event| self.publish_event(event));
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }
 

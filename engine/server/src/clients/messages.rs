@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft::{GroupId, NodeId};
 use redis::channels::Sort;
 use redis::events::Events;
-use redis::notice::Notice;
+use redis::notice::{Event, Notice};
 use redis::waiting::News;
 use runtime::SocketId;
 
@@ -37,14 +37,21 @@ impl Clients {
                     self.shared.script_texts().note_stored(group, scripts.clone());
                 }
                 Notice::Calls(_) | Notice::Scripts(_) | Notice::Stale { .. } => {}
-                Notice::Event { name, db, key } => {
-                    for (channel, message) in self.view.setup().settings.events.messages(name, *db, key) {
-                        self.publish(Sort::Channel, &channel, message);
-                    }
+                Notice::Event(_) if self.channels.counts() == [0; 3] => {}
+                Notice::Event(event) if self.event_order.lets_pass(event) => self.publish_event(event),
+                Notice::Event(event) => {
+                    let due = self.event_order.add(event.clone(), self.connections.now);
+                    due.iter().for_each(|event| self.publish_event(event));
                 }
             }
         }
         self.caches.invalidate_keys(&mut self.connections, &self.view, &changed);
+    }
+
+    pub(super) fn publish_event(&mut self, Event { name, db, key, .. }: &Event) {
+        for (channel, message) in self.view.setup().settings.events.messages(name, *db, key) {
+            self.publish(Sort::Channel, &channel, message);
+        }
     }
 
     /// Carries out a broadcast on this shard and returns the shard's part of the answer.
@@ -111,7 +118,7 @@ pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bo
             (waiter.home.node, waiter.home.shard) == (directory.node.0.into(), shard)
         }
         Notice::Changed(..) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
-        Notice::Event { .. } | Notice::Scripts(_) | Notice::Restored => true,
+        Notice::Event(_) | Notice::Scripts(_) | Notice::Restored => true,
         Notice::Calls(_) | Notice::Stale { .. } => false,
     }
 }

@@ -17,6 +17,7 @@ mod commands;
 mod connection;
 mod connections;
 mod errors;
+mod event_order;
 mod front;
 mod ids;
 mod input;
@@ -60,6 +61,7 @@ use broadcasts::Broadcasts;
 use caches::Caches;
 use connection::{Suspension, Usage};
 use connections::Connections;
+use event_order::EventOrder;
 use input::Arrival;
 use limits::{InputLimits, ReplyLimits};
 use migrating::Migrations;
@@ -117,6 +119,7 @@ struct Clients {
     caches: Caches,
     /// The subscriptions.
     channels: Channels<SocketId>,
+    event_order: EventOrder,
     migrations: Migrations,
     syncing: Option<syncing::Syncing>,
     monitors: Monitors,
@@ -162,6 +165,7 @@ impl Clients {
             }),
             caches: Caches::default(),
             channels: Channels::default(),
+            event_order: EventOrder::default(),
             migrations: Migrations::default(),
             syncing: None,
             monitors: Monitors::default(),

@@ -80,6 +80,10 @@ impl Order {
         self.sequences.len()
     }
 
+    pub(super) fn has_requests(&self, socket: SocketId) -> bool {
+        self.sequences.contains_key(&socket)
+    }
+
     /// Moves the requests that must wait into their backlogs. `complete` adds what their connection knows.
     pub(super) fn sort(&mut self, requests: &mut Requests<'_>, complete: impl Fn(&mut Item)) {
         let socket_of =

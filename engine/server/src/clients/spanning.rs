@@ -13,6 +13,7 @@ use raft::{GroupId, Time};
 use redis::notice::Tuning;
 use redis::spanning::{ACROSS, StepAction, TransactionId};
 use redis::{Broadcast, ClusterView, Limits, SlotMap};
+use runtime::SocketId;
 use runtime::pulse::Task;
 
 use super::Clients;
@@ -34,8 +35,8 @@ const PIECE_BYTES: usize = 2 << 20;
 /// A transaction takes no further connection beyond this many requests.
 const REQUESTS_MAX: usize = 4096;
 
-/// The next transaction of many connections gathers requests until the one before has answered, or for this long.
-const GATHERING_MAX: Duration = Duration::from_millis(20);
+/// The longest time for which a transaction of many connections waits for the one before.
+const GATHERING_MAX: Duration = Duration::from_millis(40);
 
 /// How long a transaction waits for a lock before it lets go of its others, and how much longer for each one beside it.
 const PATIENCE: Duration = Duration::from_millis(200);
@@ -52,14 +53,37 @@ struct Running {
     is_recovery: bool,
 }
 
+/// The last transaction of many connections.
+#[derive(Default)]
+struct Gathering {
+    number: u32,
+    began: Time,
+    /// Its connections, but for some that have sent their next requests.
+    awaited: Vec<SocketId>,
+}
+
+impl Gathering {
+    /// Whether the next one may begin: this one has ended, or its clients have asked again. Begun at its replies, each transaction
+    /// would carry only half of the busy clients.
+    fn is_over(&mut self, now: Time, running: &BTreeMap<u32, Running>, order: &Order) -> bool {
+        let Some(last) = running.get(&self.number).filter(|_| now < self.began + GATHERING_MAX) else {
+            return true;
+        };
+        while last.link.has_answered.get()
+            && self.awaited.pop_if(|socket| order.has_requests(*socket)).is_some()
+        {}
+        self.awaited.is_empty()
+    }
+}
+
 /// The transactions of a shard.
 pub(super) struct Spanning {
     pub(super) order: Order,
     coordinator: Rc<Coordinator>,
     running: BTreeMap<u32, Running>,
     last_number: u32,
-    /// The number and the start of the last transaction of many connections: one that may write, and one of queries.
-    last_shared: [(u32, Time); 2],
+    /// One that may write, and one of queries.
+    last_shared: [Gathering; 2],
     /// Requests for the next turn, which have their place in the order already.
     requests: Requests<'static>,
     /// The next turn has work.
@@ -84,7 +108,7 @@ impl Spanning {
             coordinator: Rc::new(coordinator),
             running: BTreeMap::new(),
             last_number: 0,
-            last_shared: [(0, Time(0)); 2],
+            last_shared: Default::default(),
             requests: Vec::new(),
             has_more: false,
             wall_ms: 0,
@@ -154,14 +178,18 @@ impl Spanning {
     }
 }
 
-/// Gives an EXEC the groups of its watch.
+/// Gives an EXEC the groups of its watch, and keeps the writes of a client with NOLOOP apart from those of others.
 fn complete(connections: &Connections, item: &mut Item) {
+    let Some(client) = connections.find(item.to.socket).map(|index| &connections[index]) else { return };
     if item.kind == Kind::Decide
-        && let Some(watch) = connections
-            .find(item.to.socket)
-            .and_then(|index| connections[index].watches.of_exec(item.to.reply))
+        && let Some(watch) = client.watches.of_exec(item.to.reply)
     {
         item.watched.clone_from(&watch.groups);
+    }
+    if item.kind != Kind::Read
+        && client.session.tracking.as_ref().is_some_and(|tracking| tracking.has_no_loop)
+    {
+        item.company = item.company.min(Company::Connection);
     }
 }
 
@@ -240,7 +268,7 @@ impl Clients {
 
     fn advance_backlogs(&mut self) {
         let (now, deadline, level) = (self.connections.now, self.connections.deadline(), self.view.level());
-        let Spanning { coordinator, running, last_shared, memory_bytes, .. } = &self.spanning;
+        let Spanning { coordinator, running, last_shared, memory_bytes, order, .. } = &mut self.spanning;
         let limits = Limits::of_node(
             budget::reply_bytes_max(*memory_bytes, level),
             *memory_bytes,
@@ -252,10 +280,7 @@ impl Clients {
             limits,
             ..Tuning::default()
         });
-        let may_begin = last_shared.map(|(number, began)| {
-            now >= began + GATHERING_MAX
-                || running.get(&number).is_none_or(|last| last.link.has_answered.get())
-        });
+        let may_begin = last_shared.each_mut().map(|last| last.is_over(now, running, order));
         let (mut shared, mut waiting) = ([Vec::new(), Vec::new()], Vec::new());
         for socket in std::mem::take(&mut self.spanning.order.ready) {
             let has_room = |is_query| {
@@ -282,8 +307,11 @@ impl Clients {
         self.spanning.has_more |= !self.spanning.order.ready.is_empty();
         self.spanning.order.ready.splice(..0, waiting);
         for (kind, items) in shared.into_iter().enumerate().filter(|(_, items)| !items.is_empty()) {
+            let mut awaited: Vec<_> = items.iter().map(|item| item.to.socket).collect();
+            awaited.dedup();
             self.spanning.carry(items);
-            self.spanning.last_shared[kind] = (self.spanning.last_number, now);
+            self.spanning.last_shared[kind] =
+                Gathering { number: self.spanning.last_number, began: now, awaited };
         }
     }
 

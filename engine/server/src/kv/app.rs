@@ -83,6 +83,10 @@ impl App for Kv {
                 .into_iter()
                 .map(|due| Decided::own(self.bounded(due)))
                 .collect(),
+            Matter::Expiry(request) => {
+                let time = || Decided::own(self.bounded(Command::Time { ms: unix_ms }.to_vec()));
+                (self.holds_until_ms(request, unix_ms) <= unix_ms).then(time).into_iter().collect()
+            }
             Matter::Handover => {
                 let as_read = |query| Decided::Read { query, published: Vec::new() };
                 self.watches.borrow().as_queries().into_iter().map(as_read).collect()

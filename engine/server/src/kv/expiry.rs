@@ -65,6 +65,24 @@ impl Kv {
             .is_ok_and(|command| self.meets_due(&command, |_, _, found| found.expires.is_some_and(is_due)))
     }
 
+    /// A time before which no key or field expires that `request` reads. It is exact up to `horizon_ms` for named, resident keys.
+    pub(super) fn holds_until_ms(&self, request: &[u8], horizon_ms: u64) -> u64 {
+        let first_ms = self.databases.first_due.deadline_ms().min(self.databases.first_field_ms);
+        if first_ms > horizon_ms {
+            return first_ms;
+        }
+        let (Some(command), mut until_ms) = (Command::unwrapped(request), u64::MAX) else { return u64::MAX };
+        let is_unknown = self.meets_due(&command, |_, _, found| {
+            let ends = [found.expires, found.field_deadline()].into_iter().flatten();
+            until_ms = ends
+                .filter(|_| self.databases.is_alive(found.expires))
+                .map(u64::from)
+                .fold(until_ms, u64::min);
+            false
+        });
+        if is_unknown { first_ms } else { until_ms }
+    }
+
     /// Whether `is_due` holds for a key that a command reads, or may do so. It gets each key's database, name and value.
     pub(super) fn meets_due(
         &self,

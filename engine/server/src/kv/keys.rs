@@ -5,7 +5,7 @@ use std::ops::{Bound, Range};
 use std::rc::Rc;
 
 use redis::events::Class;
-use redis::notice::Notice;
+use redis::notice::{Event, Notice};
 use redis::types::StoredString;
 use redis::{Expires, KeysAt, Keyspace, Limits, Stop, Type, Value, Watched};
 use runtime::pulse;
@@ -146,7 +146,7 @@ impl Keyspace for Kv {
     #[inline]
     fn notify(&mut self, class: Class, name: &'static str, db: u8, key: &[u8]) {
         if self.tuning.settings.events.wants(class) {
-            self.notices.push(Notice::Event { name: name.into(), db, key: key.to_vec() });
+            self.notices.push(Notice::Event(Event { name: name.into(), db, key: key.to_vec(), place: None }));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use redis::notice::Notice;
+use redis::notice::{Event, Notice, Place};
 use redis::pack::{self, Pack, put_numbers};
 use redis::spanning::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
 use redis::spanning::{Change, Claim, Step, StepAction, TransactionId, put_parts};
@@ -187,9 +187,16 @@ impl Kv {
         Cow::Owned(body)
     }
 
-    /// What a prepared transaction has locked. For a body in the store it is the whole group, which saves a new leader long reads.
-    pub(super) fn claim_of(record: &Record) -> Claim {
-        let known = Claim::take(&mut Pack(&record.body)).filter(|_| !record.pieces.contains_key(&BODY));
+    /// What a prepared transaction has locked. Of a body in the store it reads only the first parts.
+    pub(super) fn claim_of(&self, record: &Record) -> Claim {
+        let mut start = Vec::new();
+        let known = self.store.waiting(|| {
+            let stored = record.pieces.get(&BODY).into_iter().flat_map(|id| self.parts(*id, 0));
+            stored.map(|(_, part)| part).chain([&record.body[..]]).find_map(|part| {
+                start.extend_from_slice(part);
+                Claim::take(&mut Pack(&start))
+            })
+        });
         known.unwrap_or(Claim { is_whole: true, ..Claim::default() })
     }
 
@@ -203,9 +210,10 @@ impl Kv {
         let (ahead_ms, changes) = changes_of(&body);
         for change in changes {
             match change {
-                Change::Event { db, key, name } => {
+                Change::Event { db, key, name, number, is_last } => {
                     let name = String::from_utf8_lossy(name).into_owned().into();
-                    self.notices.push(Notice::Event { name, db, key: key.to_vec() });
+                    let place = Some(Place { id, number, is_last });
+                    self.notices.push(Notice::Event(Event { name, db, key: key.to_vec(), place }));
                 }
                 Change::Command(bytes) => {
                     let told = self.notices.len();
@@ -223,7 +231,14 @@ impl Kv {
                         self.changed(db, key); // the transaction has created it too, which breaks a watch
                     }
                 }
-                Change::Put { .. } => change.make(self, ahead_ms, &record.pieces),
+                Change::Put { .. } => {
+                    let told = self.notices.len();
+                    change.make(self, ahead_ms, &record.pieces);
+                    // The changes have that event in its place.
+                    let is_new =
+                        |one: &mut Notice| matches!(one, Notice::Event(event) if event.name == "new");
+                    self.notices.extract_if(told.., is_new).for_each(drop);
+                }
             }
         }
         self.databases.ledger.keeps_parts = false;

@@ -1,12 +1,16 @@
 //! A group's answers to the steps that only read.
 
+use redis::pack::Pack;
 use redis::spanning::answers::{NEVER, YES};
-use redis::spanning::{Grant, Lender, Step, StepAction, lend};
+use redis::spanning::{Grant, Lender, Need, Step, StepAction, lend};
 use redis::waiting::Queues;
 use smallvec::SmallVec;
 
 use super::machine::Kv;
 use node::app::App;
+
+/// The other groups of a transaction rarely answer later than this.
+const HORIZON_MS: u64 = 100;
 
 impl Kv {
     /// Answers a step that the leader's locks have let pass.
@@ -14,7 +18,11 @@ impl Kv {
         match step.action {
             StepAction::Lock { grant: number @ 1.., needs, .. } => {
                 let time_ms = step.time_ms.max(self.databases.now_ms);
-                Grant { id: step.id, number, time_ms, ahead_ms: self.databases.ahead_ms }.put(out);
+                let (mut rest, mut until_ms) = (Pack(needs), u64::MAX);
+                while let Some(Need::Answer { query, .. }) = Need::take(&mut rest) {
+                    until_ms = until_ms.min(self.holds_until_ms(query, time_ms.saturating_add(HORIZON_MS)));
+                }
+                Grant { id: step.id, number, time_ms, ahead_ms: self.databases.ahead_ms, until_ms }.put(out);
                 self.eviction.usages(|usages| usages.last = None);
                 lend(self, needs, time_ms, out);
             }

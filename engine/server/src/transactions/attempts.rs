@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::resp::reply;
-use redis::spanning::{Borrowed, Claim, Need, Needs, Pass, Settled};
+use redis::notice::Tuning;
+use redis::spanning::{Borrowed, Claim, Need, Needs, Pass, Settled, script_time_ms};
 use redis::{Command, Limits};
 
 use super::commit::{self, Verdict};
@@ -29,6 +30,9 @@ const SHARED_BYTES_MAX: usize = 16 << 20;
 
 /// The passes of one request.
 const PASSES_MAX: u32 = if cfg!(test) { 200 } else { 2000 };
+
+/// All passes together have this many times the time of a script.
+const SCRIPT_TIMES: u32 = 4;
 
 /// What one request may borrow, where the node's memory allows that.
 const BORROWED_BYTES_MAX: u64 = 256 << 20;
@@ -94,15 +98,18 @@ fn fail(link: &Link, items: &mut Vec<Item>, outcome: Outcome) {
     answer(link, items, std::iter::repeat((outcome, Vec::new())));
 }
 
-/// Has each query answered by its own group, under shared locks.
+/// Has each query answered by its own group, under shared locks. If a key expires between the times of two groups, the next attempt
+/// borrows the keys.
 async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
     let (mut needs, mut replies) = (Needs::default(), vec![Vec::new(); items.len()]);
+    let (mut latest_ms, mut until_ms, mut is_whole) = (0, u64::MAX, false);
     for (place, item) in items.iter().enumerate() {
         let own =
             Command::decode(&item.bytes).ok().and_then(|command| Claim::of(&command)).ok_or(MALFORMED)?;
         runtime::pulse::work(2 * own.numbers.len() as u64);
         let claim = needs.claim(item.group);
         claim.is_whole |= own.is_whole;
+        is_whole |= own.is_whole;
         claim.numbers.extend(own.numbers);
         let bytes_max = if item.to.is_speculative() { SPECULATIVE_BYTES_MAX } else { u32::MAX as usize };
         needs.add(item.group, Need::Answer { place, bytes_max, query: &item.bytes });
@@ -114,7 +121,14 @@ async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
                 replies.get_mut(place).map(|reply| loan.clone_into(reply))
             })?;
             needs.put_back(lent.group, left);
+            let grant = lent.grant()?;
+            latest_ms = grant.time_ms.saturating_sub(grant.ahead_ms).max(latest_ms);
+            until_ms = grant.until_ms.saturating_sub(grant.ahead_ms).min(until_ms);
         }
+    }
+    if until_ms <= latest_ms && !is_whole && !runtime::mutant!("time.differs_within_a_read") {
+        items.iter_mut().for_each(|item| item.is_timed = true);
+        return Err(Trouble::Lost);
     }
     link.release().await?;
     let ended = |reply: Vec<u8>| (if reply.is_empty() { Outcome::TooLong } else { Outcome::Done }, reply);
@@ -128,7 +142,15 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
     let seed = redis::hash::sip13(&link.id.get().nonce.to_le_bytes());
     let borrowed = Borrowed::new(shard.map, tuning.limits, seed, shard.libraries.borrow().clone());
     let is_alone = lesser_company(items).is_none();
-    let mut run = Run { link, borrowed, patience, is_alone, refused: BTreeMap::new(), calls: None };
+    let mut run = Run {
+        link,
+        borrowed,
+        patience,
+        is_alone,
+        spent: Duration::ZERO,
+        refused: BTreeMap::new(),
+        calls: None,
+    };
     for item in items.iter() {
         run.borrowed.foresee(&item.bytes, &item.watched, tuning.settings.events, &shard.texts);
     }
@@ -151,6 +173,9 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
         replies.insert(*place, Vec::new());
         reply::error(&mut replies[*place], format_args!("{words}"));
     }
+    if shard.has_caches.get() && lesser_company(items) != Some(Company::Connection) {
+        link.writer.set(items[0].to.socket);
+    }
     // The Commits go first, so that the next requests of these clients meet no lock.
     commit::send_commits(link, &prepared);
     if shard.has_caches.get() {
@@ -169,6 +194,8 @@ struct Run<'l> {
     patience: Duration,
     /// It has begun with one command.
     is_alone: bool,
+    /// The time of its passes.
+    spent: Duration,
     /// The errors of the requests that later passes leave out, by their places.
     refused: BTreeMap<usize, String>,
     calls: Option<Output>,
@@ -211,7 +238,10 @@ impl Run<'_> {
 
     /// Locks and borrows all that is needed. It returns the refusal of a request that needs too much.
     async fn fetch(&mut self) -> Result<Option<String>, Trouble> {
-        let Limits { reply_bytes, memory_bytes } = self.link.shard.tuning.get().limits;
+        let Tuning { limits: Limits { reply_bytes, memory_bytes }, settings, .. } =
+            self.link.shard.tuning.get();
+        let script_time = Duration::from_millis(script_time_ms(settings.script_ms));
+        let is_late = self.is_alone && !script_time.is_zero() && self.spent / SCRIPT_TIMES > script_time;
         let bytes_max = BORROWED_BYTES_MAX.min(memory_bytes).max(reply_bytes as u64);
         let borrowed = &mut self.borrowed;
         while !borrowed.needs.get_mut().is_empty() {
@@ -228,6 +258,7 @@ impl Run<'_> {
                 _ if borrowed.passes() > PASSES_MAX => {
                     format!("follows more than {PASSES_MAX} keys, one from the other")
                 }
+                _ if is_late => format!("takes more than {SCRIPT_TIMES} times busy-reply-threshold"),
                 _ => continue,
             };
             return Ok(Some(format!(
@@ -241,7 +272,9 @@ impl Run<'_> {
         let shard = &self.link.shard;
         let mut decider = shard.decider.take().unwrap_or_default();
         (decider.tuning, decider.receivers) = (shard.tuning.get(), shard.receivers.clone());
+        let began = runtime::pulse::now();
         let pass = snapshot::caught(|| self.borrowed.pass(&mut decider, requests));
+        self.spent += runtime::pulse::now().saturating_sub(began);
         let pass = pass.map_err(|_| Trouble::Failed(Outcome::Failed))?;
         self.calls = decider.take_calls().map(Output::Calls);
         shard.decider.set(Some(decider));

@@ -53,24 +53,29 @@ pub(crate) struct Item {
     /// The groups in which an EXEC watches keys.
     pub(crate) watched: SmallVec<[GroupId; 4]>,
     pub(crate) company: Company,
+    /// Its reply depends on the time, which only borrowed keys have in common.
+    pub(crate) is_timed: bool,
 }
 
 impl Item {
     pub(crate) fn new(to: Target, (group, kind): (GroupId, Kind), deadline: Time, bytes: Vec<u8>) -> Item {
         let is_for_keys = group != GroupId(0) && kind != Kind::Control;
-        let company = match Command::unwrapped(&bytes).filter(|_| is_for_keys) {
+        let command = Command::unwrapped(&bytes).filter(|_| is_for_keys);
+        let is_timed =
+            kind == Kind::Read && matches!(&command, Some(Command::Call(call)) if call.tells_time());
+        let company = match command {
             Some(command) if bytes.len() > CARRIED_BYTES_MAX => {
                 company_of(&command, group).min(Company::Command)
             }
             Some(command) => company_of(&command, group),
             None => Company::NoTransaction,
         };
-        Item { to, group, kind, deadline, bytes, watched: SmallVec::new(), company }
+        Item { to, group, kind, deadline, bytes, watched: SmallVec::new(), company, is_timed }
     }
 
     /// Whether its group can answer it under a shared lock.
     pub(crate) fn is_query(&self) -> bool {
-        self.kind == Kind::Read && self.group != ACROSS
+        self.kind == Kind::Read && self.group != ACROSS && !self.is_timed
     }
 }
 

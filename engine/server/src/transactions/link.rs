@@ -10,6 +10,7 @@ use raft::{GroupId, Time};
 use redis::pack::Pack;
 use redis::spanning::answers::{NEVER, YES};
 use redis::spanning::{Claim, Grant, Need, Needs, Step, StepAction, TransactionId};
+use runtime::SocketId;
 
 use super::Coordinator;
 use node::request::{Outcome, ReplyTo};
@@ -24,25 +25,32 @@ pub(crate) struct Ticket {
     pub(crate) number: u32,
     pub(super) round: u16,
     pub(crate) group: GroupId,
+    /// The connection that counts as the writer of the step's changes.
+    pub(super) writer: SocketId,
 }
 
 impl Ticket {
     /// Where the answer goes. It names a client, because only the requests of clients cross the mesh.
     pub(crate) fn reply_to(self) -> ReplyTo {
         let reply = u64::from(self.number) << 32 | u64::from(self.round) << 16 | u64::from(self.group.0);
-        ReplyTo::Client { socket: runtime::SocketId::NONE, reply, part: ReplyTo::STEP }
+        ReplyTo::Client { socket: self.writer, reply, part: ReplyTo::STEP }
     }
 
     pub(crate) fn of_reply(reply: u64) -> Ticket {
         let group = GroupId((reply & 0xffff) as u32);
-        Ticket { number: (reply >> 32) as u32, round: (reply >> 16 & 0xffff) as u16, group }
+        Ticket {
+            number: (reply >> 32) as u32,
+            round: (reply >> 16 & 0xffff) as u16,
+            group,
+            writer: SocketId::NONE,
+        }
     }
 }
 
 /// Why an attempt has ended without effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
-    /// A grant has ended.
+    /// A grant has ended, or what it has brought does not hold any more.
     Lost,
     /// A lock was not granted in time.
     Slow,
@@ -86,6 +94,8 @@ pub(crate) struct Link {
     renewed_at: Cell<Time>,
     /// An entry of this attempt may be in a log.
     has_written: Cell<bool>,
+    /// From its Commits on: its only connection, if that may not want to hear of its own changes.
+    pub(super) writer: Cell<SocketId>,
     /// Its requests have their answers.
     pub(crate) has_answered: Cell<bool>,
     /// It may be able to go on.
@@ -103,6 +113,7 @@ impl Link {
             grants: RefCell::default(),
             renewed_at: shard.now.clone(),
             has_written: Cell::new(false),
+            writer: Cell::new(SocketId::NONE),
             has_answered: Cell::new(false),
             is_due: Cell::new(true),
         })
@@ -160,7 +171,7 @@ impl Link {
     pub(super) fn ticket(&self, group: GroupId) -> Ticket {
         let round = &mut *self.round.borrow_mut();
         round.missing += 1;
-        Ticket { number: self.number, round: round.number, group }
+        Ticket { number: self.number, round: round.number, group, writer: self.writer.get() }
     }
 
     /// Waits until all steps of the round are answered, or one of them so that it `ends` the round. False: `until` came first.

@@ -109,7 +109,10 @@ impl Coordinator {
 
     /// Sends a step whose answer is dropped.
     pub(crate) fn tell(&self, group: GroupId, id: TransactionId, action: StepAction<'_>) {
-        self.send(Ticket { number: 0, round: 0, group }, &Step::new(id, action));
+        self.send(
+            Ticket { number: 0, round: 0, group, writer: runtime::SocketId::NONE },
+            &Step::new(id, action),
+        );
     }
 
     /// Takes an answer that no transaction awaits any more. A grant in it is given back.

@@ -5,7 +5,7 @@ use runtime::{Buffer, Disk};
 
 use super::Peers;
 use super::frames::{FRAME_ENTRY_BYTES_MAX, Filled, Sender};
-use crate::base::wire::Beat;
+use crate::base::wire::{Beat, Reply};
 use crate::shard::log::{Load, Purpose, ShardLog};
 
 impl Peers {
@@ -130,12 +130,19 @@ impl Peers {
             self.builder.add_outbox(&mut state.outbox, now);
             self.builder.body.beat = std::mem::take(&mut state.heartbeat_due).then_some(self.heartbeat);
             if !self.builder.is_empty() {
-                let metrics = self.directory.metrics(self.shard);
-                metrics.raft_messages_total.add(self.builder.body.messages.len() as u64);
-                metrics.beats_total.add(u64::from(self.builder.body.beat.is_some()));
-                let parts = self.builder.finish();
-                state.link.as_mut().expect("asked above").send_in_place(now, log.durable().0, parts);
+                self.send_frame(link, now, log.durable().0);
             }
         }
+    }
+
+    fn send_frame(&mut self, link: usize, now: Time, durable: u64) {
+        if let Some(unix_ms) = self.time_to_tell(now) {
+            self.builder.body.replies.push(Reply { sequence: unix_ms, outcome: Reply::TIME, bytes: 0 });
+        }
+        let metrics = self.directory.metrics(self.shard);
+        metrics.raft_messages_total.add(self.builder.body.messages.len() as u64);
+        metrics.beats_total.add(u64::from(self.builder.body.beat.is_some()));
+        let parts = self.builder.finish();
+        self.links[link].link.as_mut().expect("it can send").send_in_place(now, durable, parts);
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use raft::{GroupId, NodeId, Time};
 
 use super::{Answered, Peers, clocks};
-use crate::base::level::{Level, QUESTIONS};
+use crate::base::level::{Level, QUESTIONS, TOLD_TIME};
 use crate::members::Members;
 use crate::request::handover::Handover;
 use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Trace, Unanswered};
@@ -166,7 +166,24 @@ impl Peers {
 
     /// The agreed wall time. `None`: no quorum has answered yet.
     pub(in crate::shard) fn wall_time(&self, now: Time) -> Option<clocks::WallTime> {
-        self.clocks.wall_time(now)
+        let mut wall = self.clocks.wall_time(now)?;
+        if self.directory.placement.groups > 1 {
+            wall.ms = self.directory.latest_time.join(wall.ms, 0);
+        }
+        Some(wall)
+    }
+
+    /// The wall time that this turn's frames tell.
+    pub(super) fn time_to_tell(&self, now: Time) -> Option<u64> {
+        let tells = self.directory.placement.groups > 1 && self.directory.level() >= TOLD_TIME.needs;
+        tells.then(|| self.wall_time(now))?.map(|wall| wall.ms)
+    }
+
+    /// Takes the wall time that a frame tells.
+    pub(in crate::shard) fn hear_time(&self, now: Time, unix_ms: u64) {
+        if let Some(agreed_ms) = self.clocks.unix_ms(now).filter(|_| !runtime::mutant!("time.told_in_vain")) {
+            self.directory.latest_time.join(agreed_ms, unix_ms);
+        }
     }
 
     /// This machine's wall clock, on which no entry may depend.

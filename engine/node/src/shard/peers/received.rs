@@ -63,6 +63,11 @@ impl CheckedFrame<'_> {
         read(&self.body.beat)
     }
 
+    /// The wall time of its sender, if it tells that.
+    pub(crate) fn unix_ms(&self) -> Option<u64> {
+        self.body.replies.last().filter(|last| last.outcome == Reply::TIME).map(|last| last.sequence.into())
+    }
+
     /// Each Raft message with the range of its entries, and the configurations among them.
     pub(crate) fn messages(&self) -> impl Iterator<Item = (Message, Range<usize>, Configs)> {
         let (mut at, mut configs) = (Offset(0), self.configs.iter().peekable());
@@ -80,8 +85,9 @@ impl CheckedFrame<'_> {
 
     /// Each answer with the number of its request. One without an outcome is a piece of a long answer.
     pub(crate) fn replies(&self) -> impl Iterator<Item = (u64, Option<Outcome>, Range<usize>)> {
-        let mut at = self.replies_at;
-        self.body.replies.iter().map(read).map(move |Reply { sequence, outcome, bytes }| {
+        let (mut at, count) =
+            (self.replies_at, self.body.replies.len() - usize::from(self.unix_ms().is_some()));
+        self.body.replies[..count].iter().map(read).map(move |Reply { sequence, outcome, bytes }| {
             (sequence, (outcome != PIECE).then(|| Outcome::from_wire(outcome)), at.take(bytes, 1))
         })
     }

@@ -89,6 +89,8 @@ pub struct Borrowed {
     /// For each group that has granted a lock: how far its time is ahead of the wall clock.
     aheads: BTreeMap<GroupId, u64>,
     ahead_ms: u64,
+    /// Some of those are above the least.
+    pub(super) has_uneven_times: bool,
     databases: BTreeMap<u8, Database>,
     pub(super) large: Vec<Large>,
     places: HashMap<(GroupId, u64), usize>,
@@ -132,6 +134,7 @@ impl Borrowed {
             wall_ms: 0,
             aheads: BTreeMap::new(),
             ahead_ms: u64::MAX,
+            has_uneven_times: false,
             databases: BTreeMap::new(),
             large: Vec::new(),
             places: HashMap::default(),
@@ -189,6 +192,7 @@ impl Borrowed {
         if self.aheads.insert(group, grant.ahead_ms).is_none() || self.passes < TIMED_PASSES {
             self.wall_ms = self.wall_ms.max(grant.time_ms.saturating_sub(grant.ahead_ms));
         }
+        self.has_uneven_times |= self.aheads.len() > 1 && grant.ahead_ms != self.ahead_ms;
         self.ahead_ms = self.ahead_ms.min(grant.ahead_ms);
     }
 

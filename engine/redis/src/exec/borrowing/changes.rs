@@ -28,8 +28,8 @@ pub enum Change<'a> {
     Put { db: u8, key: &'a [u8], value: Value<'a>, source: u32, parts: &'a [u8] },
     /// A key is removed.
     Remove { db: u8, key: &'a [u8] },
-    /// A keyspace event.
-    Event { db: u8, key: &'a [u8], name: &'a [u8] },
+    /// A keyspace event, with its [place](crate::notice::Place).
+    Event { db: u8, key: &'a [u8], name: &'a [u8], number: usize, is_last: bool },
     /// An encoded command that reads no key: a batch such as FLUSHALL, or the leaving of a waiter.
     Command(&'a [u8]),
     /// A waiter takes this place in the queues.
@@ -54,7 +54,10 @@ impl<'a> Change<'a> {
                 put_number(out, source.into());
                 pack::put(out, parts);
             }
-            Change::Event { name, .. } => pack::put(out, name),
+            Change::Event { name, number, is_last, .. } => {
+                pack::put(out, name);
+                put_numbers(out, [number as u64, is_last.into()]);
+            }
             _ => {}
         }
     }
@@ -69,7 +72,7 @@ impl<'a> Change<'a> {
                 Change::Put { db, key, value, source: pack.number()?, parts: pack.next()? }
             }
             1 => Change::Remove { db, key },
-            2 => Change::Event { db, key, name: pack.next()? },
+            2 => Change::Event { db, key, name: pack.next()?, number: pack.number()?, is_last: pack.flag()? },
             3 => Change::Command(key),
             4 => Change::Join(key),
             _ => return None,
@@ -171,8 +174,9 @@ impl Changes {
             let value = Value { bytes: &Extent::renumbered(value.bytes, own_id), ..value };
             self.add(group, Change::Put { db, key, value, source, parts: &parts });
         }
-        for (name, db, key) in &rehearsal.events {
-            self.add(borrowed.group_of(key), Change::Event { db: *db, key, name: name.as_bytes() });
+        for (number, (name, db, key)) in rehearsal.events.iter().enumerate() {
+            let (name, is_last) = (name.as_bytes(), number + 1 == rehearsal.events.len());
+            self.add(borrowed.group_of(key), Change::Event { db: *db, key, name, number, is_last });
         }
     }
 }

@@ -8,7 +8,7 @@ use super::borrowed::{Borrowed, Depth};
 use super::changes::{Change, Changes};
 use super::needs::Need;
 use crate::base::args::is;
-use crate::base::events::Events;
+use crate::base::events::{Class, Events};
 use crate::base::sha::{Sha, name_of};
 use crate::data::keyspace::Keyspace;
 use crate::entry::claim::lock_number;
@@ -30,6 +30,11 @@ const IMITATES_FROM: u32 = 6;
 
 /// A pass takes no further request once its replies and changes have this size.
 const PASS_BYTES_MAX: u64 = 8 << 20;
+
+/// The deadlines of fields go to another group as they are, so its time may differ by this much at most.
+const MOVED_ERROR_MS_MAX: u64 = 1000;
+const UNEVEN_TIMES: &str =
+    "ERR the clocks were set back, and the deadlines of fields cannot go to that group: use DUMP and RESTORE";
 
 /// How a pass has ended. Each number is the place of a request, before which all ran without a miss.
 #[derive(Debug)]
@@ -59,9 +64,9 @@ pub struct Settled {
 
 fn depth_of_call(call: &Call<'_>) -> Depth {
     match Registry::spec(call.number).map(|spec| spec.name) {
-        Some("del" | "unlink" | "exists" | "touch" | "type" | "keys" | "scan" | "randomkey") => {
-            Depth::Outline
-        }
+        Some(
+            "del" | "unlink" | "exists" | "touch" | "type" | "ttl" | "pttl" | "keys" | "scan" | "randomkey",
+        ) => Depth::Outline,
         Some("mset") => Depth::Name,
         // A deadline in the past removes the key, if it is there.
         _ if call.overwrites() && !call.args.iter().skip(2).any(|arg| is(arg, "EXAT") || is(arg, "PXAT")) => {
@@ -104,6 +109,23 @@ impl Reach for Borrowed {
         left > 0
     }
 
+    fn shift_ms(&self, call: &Call<'_>, keys: &dyn Keyspace) -> Result<u64, &'static str> {
+        if !self.has_uneven_times {
+            return Ok(0);
+        }
+        let (mut first, mut are_apart) = (None, false);
+        call.for_each_key(|db, key| {
+            let ahead_ms = self.ahead_of(self.group_of(key));
+            are_apart |= first.get_or_insert((db, key, ahead_ms)).2.abs_diff(ahead_ms) > MOVED_ERROR_MS_MAX;
+        });
+        let Some((db, key, ahead_ms)) = first else { return Ok(0) };
+        let moves = are_apart && ["rename", "renamenx", "copy"].iter().any(|name| call.is_named(name));
+        match moves && keys.peek(db, key).is_some_and(|value| value.field_deadline().is_some()) {
+            true => Err(UNEVEN_TIMES),
+            false => Ok(ahead_ms.saturating_sub(self.ahead_ms())),
+        }
+    }
+
     fn review_reply(&self, name: &'static str, out: &mut Vec<u8>, start: usize) {
         if self.passes < IMITATES_FROM || self.passes % 2 == 1 {
             return;
@@ -129,7 +151,7 @@ impl Borrowed {
         events: Events,
         text_of: &dyn Fn(&Sha) -> Option<Arc<[u8]>>,
     ) {
-        if events.has_replacements() {
+        if events.has_replacements() || events.wants(Class::New) {
             self.depth_min.set(Depth::Outline);
         }
         let Some(command) = Command::unwrapped(request) else { return };
@@ -254,6 +276,7 @@ impl Borrowed {
         match (&command, depth) {
             (Command::Wait(wait), _) => {
                 let skips = self.skips.get(request).map_or(&[][..], Vec::as_slice);
+                command.for_each_call(|call| keys.shift_ms = self.shift_ms(call, keys).unwrap_or(0));
                 let leave = WaiterAction::Leave.entry(wait.waiter, 0);
                 let change = |group, place: Option<&[u8]>| {
                     waiters.add(group, place.map_or(Change::Command(&leave), Change::Join))

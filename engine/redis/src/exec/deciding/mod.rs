@@ -76,12 +76,20 @@ pub trait Reach {
     /// Whether the call may run. If not, its decision is void. Only a call that `is_scripted` may have unforeseen keys.
     fn admits(&self, call: &Call<'_>, is_scripted: bool) -> bool;
 
+    /// How far the time of a call's group is ahead of that of `keys`.
+    ///
+    /// # Errors
+    /// The words of the call's refusal.
+    fn shift_ms(&self, _call: &Call<'_>, _keys: &dyn Keyspace) -> Result<u64, &'static str> {
+        Ok(0)
+    }
+
     /// Sees the reply to a script's call, which stands in `out` from `start` on, and may replace that of a guess.
     fn review_reply(&self, _name: &'static str, _out: &mut Vec<u8>, _start: usize) {}
 }
 
 /// The refusal of a decision that is void.
-const OUT_OF_REACH: &str = "ERR a key is out of reach";
+pub(crate) const OUT_OF_REACH: &str = "ERR a key is out of reach";
 
 /// Decides commands for a group's leader, and keeps its compiled scripts. On a follower it stays empty.
 #[derive(Debug, Default)]
@@ -100,12 +108,24 @@ pub struct Decider {
     pub(crate) budget: Rc<Budget>,
     /// The commands that scripts have called, until the node takes them.
     calls: Option<Box<CallStatistics>>,
+    /// The same of the decisions before one that may be void.
+    kept_calls: Option<Box<CallStatistics>>,
 }
 
 impl Decider {
     /// Hands out the counts of the commands that scripts have called.
     pub fn take_calls(&mut self) -> Option<Box<CallStatistics>> {
-        self.calls.take()
+        self.keep_calls();
+        self.kept_calls.take()
+    }
+
+    #[inline]
+    fn keep_calls(&mut self) {
+        match (self.calls.take(), &mut self.kept_calls) {
+            (Some(calls), Some(kept)) => kept.add(&calls),
+            (Some(calls), kept) => *kept = Some(calls),
+            (None, _) => {}
+        }
     }
 
     /// Takes the facts of the next [round](Decider::decide): the leader's term, the count of the decisions that it has proposed, and
@@ -169,6 +189,9 @@ impl Decider {
                 continue;
             }
             self.budget.renew(time_ms(self.tuning.settings.script_ms));
+            if reach.is_some() {
+                self.keep_calls();
+            }
             let mut decision = Decision::new(self, &mut rehearsal, reach, command);
             let mut reply = Vec::new();
             decision.decide(command, &mut reply);
@@ -181,6 +204,7 @@ impl Decider {
                 reply = Vec::new();
                 reply::error(&mut reply, format_args!("{words}"));
                 decided.extend((words != OUT_OF_REACH).then(|| Decided { reply, ..Decided::default() }));
+                self.calls.take_if(|_| words == OUT_OF_REACH);
                 break; // the rehearsal has what it wrote
             }
             let now_ms = rehearsal.now_ms();
@@ -391,6 +415,11 @@ impl<'a, 'k> Decision<'a, 'k> {
     /// Applies a call to the rehearsal, and adds it to the entry if it changes keys.
     fn write(&mut self, call: &Call<'_>, out: &mut Vec<u8>) {
         let (before, start) = (self.keys.changes(), out.len());
+        match self.reach.map(|reach| reach.shift_ms(call, self.keys)) {
+            Some(Ok(shift_ms)) => self.keys.shift_ms = shift_ms,
+            Some(Err(words)) => return reply::error(out, format_args!("{words}")),
+            None => {}
+        }
         if !execute_call(call, self.keys, out) {
             reply::error(out, format_args!("ERR unknown command"));
         }

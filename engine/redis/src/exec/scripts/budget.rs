@@ -24,7 +24,7 @@ const LOAD_TIME: Duration = Duration::from_millis(500);
 
 /// The time of a request's scripts by the setting `busy-reply-threshold`, where 0 is no limit. Scripts have at least
 /// 500 ms, because a low setting ends no script in Redis.
-pub(crate) fn time_ms(setting_ms: u64) -> u64 {
+pub fn time_ms(setting_ms: u64) -> u64 {
     if setting_ms == 0 { 0 } else { setting_ms.max(500) }
 }
 

@@ -8,7 +8,9 @@ use raft::Term;
 use redis::notice::Notice;
 use redis::pack::Pack;
 use redis::spanning::answers::NEVER;
-use redis::spanning::{Claim, Need, Reach, Step, StepAction, TransactionId, decode_groups, lock_number};
+use redis::spanning::{
+    Claim, Grant, Need, Reach, Step, StepAction, TransactionId, decode_groups, lock_number,
+};
 use redis::{Call, Command, List, key_slot};
 
 use super::ledger::State;
@@ -51,7 +53,7 @@ impl Locks for Kv {
             runtime::mark!("locks.rebuilt");
             let prepared = Some((record.groups.clone(), u64::MAX));
             let mut holder = Holder { since_ms: record.time_ms, prepared, ..Holder::default() };
-            holder.claim.add(&Kv::claim_of(record));
+            holder.claim.add(&self.claim_of(record));
             locking.table.holders.insert(*id, holder);
         }
         self.locking.replace(locking);
@@ -76,7 +78,7 @@ impl Locks for Kv {
         if let Command::Exec { watch, .. } = command {
             self.claim_watched(watch, &mut claim);
         }
-        let age_ms = arrival.unix_ms.saturating_sub(self.databases.ahead_ms + arrival.waited_ms);
+        let age_ms = arrival.unix_ms.saturating_sub(arrival.ahead_ms + arrival.waited_ms);
         let claimant = Claimant::Plain { wounds: arrival.waited_ms >= WOUNDS_AFTER_MS };
         let cleared = self.locking.borrow_mut().table.clear_way(
             TransactionId { age_ms, nonce: u64::MAX },
@@ -151,14 +153,14 @@ impl Kv {
             | StepAction::Prepare { grant, .. }
                 if !is_granted(grant) =>
             {
-                Passage::Answered(NEVER)
+                Passage::Answered(NEVER.into())
             }
             StepAction::Lock { grant: 0, .. }
                 if arrival.waited_ms >= DOUBTED_AFTER_MS && self.locking.borrow().table.has_lapsed =>
             {
-                Passage::Answered(NEVER)
+                Passage::Answered(NEVER.into())
             }
-            StepAction::Lock { grant, claim, needs } => self.lock(id, (grant, claim, needs), arrival.unix_ms),
+            StepAction::Lock { grant, claim, needs } => self.lock(id, (grant, claim, needs), arrival),
             StepAction::Bounded { command, .. } => Passage::Replaced(self.bounded(command.to_vec())),
             _ => Passage::Free,
         }
@@ -169,7 +171,7 @@ impl Kv {
         &self,
         id: TransactionId,
         (grant, mut claim, needs): (u64, Claim, &[u8]),
-        unix_ms: u64,
+        Arrival { unix_ms, ahead_ms, .. }: Arrival,
     ) -> Passage {
         let mut rest = Pack(if self.watches.borrow().is_empty() { &[] } else { needs });
         while let Some(need) = Need::take(&mut rest) {
@@ -181,7 +183,7 @@ impl Kv {
         if grant == 0 {
             table.release(id); // a link may have repeated the step
             if table.holders.contains_key(&id) {
-                return Passage::Answered(NEVER);
+                return Passage::Answered(NEVER.into());
             }
         } else if claim.is_empty() {
             return Passage::Free;
@@ -195,6 +197,12 @@ impl Kv {
             Holder { grant: *last_grant, claim, since_ms: unix_ms, ..Holder::default() }
         });
         holder.claim.add(&claim);
+        // Blind writes read nothing, and their Prepare proves the grant.
+        if needs.is_empty() && !claim.is_shared && !claim.is_whole && ahead_ms == self.databases.ahead_ms {
+            let (time_ms, mut answer) = (unix_ms.max(self.databases.now_ms), Vec::with_capacity(64));
+            Grant { id, number: holder.grant, time_ms, ahead_ms, until_ms: u64::MAX }.put(&mut answer);
+            return Passage::Answered(answer);
+        }
         Passage::Replaced(
             Step::new(id, StepAction::Lock { grant: holder.grant, claim: Claim::default(), needs }).to_vec(),
         )

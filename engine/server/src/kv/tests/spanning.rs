@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use raft::{GroupId, Term, Time};
-use redis::spanning::{ACROSS, TransactionId};
-use redis::{Asked, Gather, Keyspace, Parts, Plan, Redirect, Request, Way};
+use redis::spanning::{ACROSS, Claim, Step, StepAction, TransactionId, answers, lock_number};
+use redis::{Asked, Command, Gather, Keyspace, Parts, Plan, Redirect, Request, Way};
 use runtime::SocketId;
 
 use super::fixture::{FakeCluster, carry_out};
@@ -85,13 +85,18 @@ impl FakeCluster {
     }
 
     fn lead(&mut self, group: GroupId, kind: Kind, mut step: Vec<u8>) -> Vec<u8> {
-        let (at, unix_ms) = (group.0 as usize - 1, self.view.now.as_millis().try_into().unwrap());
-        match self.groups[at].admit(&step, Arrival { unix_ms, waited_ms: 0 }) {
+        let at = group.0 as usize - 1;
+        let now = self.view.now + Duration::from_millis(self.groups[at].ahead_ms());
+        let unix_ms = now.as_millis().try_into().unwrap();
+        match self.groups[at]
+            .admit(&step, Arrival { unix_ms, waited_ms: 0, ahead_ms: self.groups[at].ahead_ms() })
+        {
+            Passage::Answered(answer) => return answer,
             Passage::Replaced(bytes) => step = bytes,
             passage => assert_eq!(passage, Passage::Free),
         }
         let way = if kind == Kind::Write { Way::Write } else { Way::Read };
-        let answer = carry_out(&mut self.groups, self.view.now, group, way, step.clone());
+        let answer = carry_out(&mut self.groups, now, group, way, step.clone());
         self.groups[at].note_led(&step);
         answer
     }
@@ -174,4 +179,73 @@ fn a_script_that_fails_at_nil_takes_few_passes() {
     cluster.eval("for n = 1, 3000 do redis.call('set', n, cjson.encode({price = n})) end");
     let sum = "local sum = 0 for n = 1, 3000 do sum = sum + cjson.decode(redis.call('get', n)).price end return sum";
     assert_eq!(cluster.eval(sum), ":4501500\r\n");
+}
+
+#[test]
+fn a_request_that_borrows_too_much_or_runs_too_long_changes_nothing() {
+    let mut cluster = FakeCluster::spanning(16);
+    cluster.eval("for n = 1, 150 do redis.call('mset', n, n + 1, 'long' .. n, ('x'):rep(30000)) end");
+    cluster.groups[0].tuning.limits = redis::Limits { reply_bytes: 1 << 20, memory_bytes: 2 << 20 };
+    let reply = cluster.eval("redis.call('del', 1) for n = 1, 150 do redis.call('get', 'long' .. n) end");
+    assert!(reply.contains("reads more than 2 MiB"), "{reply}");
+    cluster.groups[0].tuning.settings.script_ms = 500;
+    let reply =
+        cluster.eval("for _ = 1, 1e7 do end local at = 1 while at do at = redis.call('getdel', at) end");
+    assert!(reply.contains("busy-reply-threshold"), "{reply}");
+    assert_eq!(cluster.line("DBSIZE"), ":300\r\n");
+}
+
+#[test]
+fn deadlines_hold_between_groups_that_are_differently_far_ahead_of_the_clocks() {
+    let mut cluster = FakeCluster::spanning(2);
+    cluster.groups[1].execute(&Command::Shift { ms: 0, ahead_ms: 3_600_000 }, &mut Vec::new());
+    cluster.eval(
+        "for _, key in ipairs{'a', 'b'} do redis.call('hset', key, 'f', 1) \
+        redis.call('hexpire', key, 50, 'fields', 1, 'f') redis.call('expire', key, 70) end",
+    );
+    for key in ["a", "b"] {
+        let left = cluster.line(&format!("HTTL {key} FIELDS 1 f")) + &cluster.line(&format!("TTL {key}"));
+        assert_eq!(left, "*1\r\n:50\r\n:70\r\n");
+    }
+    assert!(cluster.line("RENAME b a").contains("use DUMP and RESTORE"));
+    let replies = ["HPERSIST a FIELDS 1 f", "RENAME a b", "TTL b"].map(|line| cluster.line(line));
+    assert_eq!(replies[2], ":70\r\n");
+}
+
+fn step(nonce: u64, action: StepAction<'_>) -> Vec<u8> {
+    Step::new(TransactionId { age_ms: 0, nonce }, action).to_vec()
+}
+
+fn claim(key: &[u8]) -> Claim {
+    Claim { numbers: [lock_number(0, key)].into_iter().collect(), ..Claim::default() }
+}
+
+#[test]
+fn the_locks_that_have_waited_for_a_silent_coordinator_are_refused() {
+    let kv = &FakeCluster::spanning(2).groups[0];
+    let lock = |nonce, waited_ms| {
+        kv.admit(
+            &step(nonce, StepAction::Lock { grant: 0, claim: claim(b"b"), needs: &[0] }),
+            Arrival { unix_ms: 1, ahead_ms: 0, waited_ms },
+        )
+    };
+    assert!(matches!((lock(1, 0), lock(2, 900)), (Passage::Replaced(_), Passage::Waits { .. })));
+    assert_eq!((0..99).position(|_| kv.review(true).keys == 0), Some(10));
+    assert_eq!(lock(2, 1000), Passage::Answered(answers::NEVER.into()));
+    assert!(matches!(lock(3, 0), Passage::Replaced(_)));
+}
+
+#[test]
+fn a_new_leader_locks_only_the_keys_of_a_large_prepare_and_counts_them_as_stuck() {
+    let (kv, mut body) = (&mut FakeCluster::spanning(2).groups[0], Vec::new());
+    claim(b"b").put(&mut body);
+    body.resize(3 << 19, 0);
+    let prepare =
+        StepAction::Prepare { grant: 1, growth: 0, only_removes: false, groups: &[1, 2], body: &body };
+    assert!(kv.run_step(&Step::new(TransactionId::default(), prepare), &mut Vec::new()));
+    kv.open(Term(2));
+    assert_eq!((0..99).position(|_| kv.review(true).stuck_keys == 1), Some(14));
+    let get =
+        |key| kv.admit(&Command::Get { key }.to_vec(), Arrival { unix_ms: 1, ahead_ms: 0, waited_ms: 0 });
+    assert!(matches!((get(b"b"), get(b"c")), (Passage::Waits { is_stuck: true, .. }, Passage::Free)));
 }

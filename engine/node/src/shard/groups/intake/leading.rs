@@ -112,8 +112,12 @@ impl<D: Disk> Intake<'_, D> {
             removal_bytes.as_mut().is_none_or(|bytes| replica.takes_removal(log, time, bytes))
         });
         let done = if let Some(time) = time {
-            let (entry, head) =
-                (TimeEntry { index: replica.raft.last().next(), proposed_at: now }, replica.time_head(now));
+            let index =
+                if replica.time.index.0 > 0 { replica.time.index } else { replica.raft.last().next() };
+            let (entry, head) = (
+                TimeEntry { index, proposed_at: now, unix_ms: unix_ms.unwrap_or(0) },
+                replica.time_head(now),
+            );
             let mut all = Offers::from_slice(led);
             all.insert(0, (&head, &time));
             let done = replica.lead(now, unix_ms, log, Writes::Logged, &all);

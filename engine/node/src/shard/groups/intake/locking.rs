@@ -113,7 +113,11 @@ impl<D: Disk> Intake<'_, D> {
         } else if head.kind == Kind::Control || !asks_locks {
             Passage::Free
         } else {
-            let arrival = Arrival { unix_ms: replica.unix_ms(self.peers, self.turn.now)?, waited_ms };
+            let arrival = Arrival {
+                unix_ms: replica.unix_ms(self.peers, self.turn.now)?,
+                waited_ms,
+                ahead_ms: replica.clock.time_ms(0),
+            };
             let admit = |bytes: &[u8]| replica.machine.with_locks(|locks| locks.admit(bytes, arrival));
             body.foreign().map_or_else(|| admit(&encoded(body)), admit)?
         };

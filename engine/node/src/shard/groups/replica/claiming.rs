@@ -84,7 +84,7 @@ impl Replica {
     #[inline]
     pub(super) fn writer_of(&mut self, entry: &Entry<'_>) -> Option<Writer> {
         let own_shard = self.writers.wanted_on?;
-        let (shard, socket) = self.sender_of(entry)?.connection()?;
+        let (shard, socket) = self.sender_of(entry)?.writer()?;
         Some((shard.unwrap_or(own_shard), socket))
     }
 

@@ -70,10 +70,18 @@ impl Replica {
         unix_ms: u64,
         mut requests: impl Iterator<Item = Option<Vec<u8>>>,
     ) -> Option<Vec<u8>> {
-        if self.due_ms > unix_ms || self.time.index > Index::ZERO {
-            return None;
+        if self.due_ms > unix_ms {
+            None
+        } else if self.time.index == Index::ZERO {
+            requests.find_map(|request| self.own_command(unix_ms, Matter::Due(request.as_deref())))
+        } else if self.has_locks
+            && self.time.unix_ms < unix_ms
+            && !runtime::mutant!("time.waits_for_its_entry")
+        {
+            requests.find_map(|request| self.own_command(unix_ms, Matter::Expiry(&request?)))
+        } else {
+            None
         }
-        requests.find_map(|request| self.own_command(unix_ms, Matter::Due(request.as_deref())))
     }
 
     /// Whether a write must be stamped with the time.

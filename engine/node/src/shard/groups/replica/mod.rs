@@ -481,7 +481,10 @@ impl Replica {
         self.waiters.expire(now, |to| answers.fail(to, Outcome::Unknown));
         self.deferred_reads.expire(now, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
         self.reads.expire(now, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
-        let is_crowded = self.route.is_crowded;
+        // A parked request is held for a moment whenever it is offered again.
+        let is_locked =
+            leads && self.has_locks && self.machine.with_locks(|locks| locks.is_any_held()) == Some(true);
+        let is_crowded = self.route.is_crowded || is_locked;
         self.route.expire(now, answers, |head| head.refusal(leads && is_full, is_crowded));
     }
 
@@ -574,6 +577,8 @@ pub(crate) struct TimeEntry {
     /// Its index until it is applied, then zero.
     pub(crate) index: Index,
     pub(crate) proposed_at: Time,
+    /// The latest time that it or an entry behind it tells.
+    pub(crate) unix_ms: u64,
 }
 
 /// A handover that has been made.
