@@ -165,11 +165,11 @@ fn the_events_of_a_transaction_are_those_of_one_group() {
         let cluster = start(Options { nodes: 1, groups: Some(groups), shards: 2, ..Options::default() });
         let (listener, writer) = (&mut connect(cluster.address(1)), &mut connect(cluster.address(1)));
         lines(listener, "CONFIG SET notify-keyspace-events EAn; PSUBSCRIBE *");
-        lines(writer, "MULTI; SET a 1; RENAME a b; SET a 2; SET a 3; RPUSH d x; LMOVE d c LEFT LEFT; DEL c b; SET last 1; EXEC");
+        lines(writer, "MULTI; SET a 1; RENAME a b; SET a 2; SET a 3; COPY a b REPLACE; RPUSH d x; LMOVE d c LEFT LEFT; DEL c b; SET last 1; EXEC");
         let heard = std::iter::repeat_with(|| listener.receive().expect("a message"));
         heard.take_while(|message| message.items().is_some_and(|words| words[3] != Value::Bulk("last".into()))).collect::<Vec<_>>()
     });
-    assert_eq!((one.len(), &one), (16, &many));
+    assert_eq!((one.len(), &one), (18, &many));
 }
 
 #[test]

@@ -124,6 +124,7 @@ fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
         keys.delete(db, key);
         return Ok(());
     } else {
+        keys.notify_renewed(db, key);
         value.store(keys, at, deadline.map_or(Expires::Never, Expires::At));
     }
     keys.notify(Class::Generic, "restore", db, key);

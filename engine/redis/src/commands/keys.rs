@@ -168,6 +168,7 @@ fn transfer(
         bytes = Extent::duplicate(keys, &bytes);
     }
     let replaced = keys.replaced_type(to.0, to.1);
+    keys.notify_renewed(to.0, to.1);
     keys.put_value(to.0, to.1, kind, &bytes, expires.map_or(Expires::Never, Expires::At));
     leaves.into_iter().for_each(|event| keys.notify(Class::Generic, event, from.0, from.1));
     keys.notify(Class::Generic, arrives, to.0, to.1);

@@ -356,6 +356,13 @@ pub trait Keyspace: Parts {
         let _ = (class, event, db, key);
     }
 
+    /// Tells `new` for a key that is about to be replaced by a command for which Redis deletes it first.
+    fn notify_renewed(&mut self, db: u8, key: &[u8]) {
+        if self.peek(db, key).is_some() {
+            self.notify(Class::New, "new", db, key);
+        }
+    }
+
     /// The type of a key that is about to be replaced, if this node tells of that. Only events may depend on it.
     fn replaced_type(&self, _db: u8, _key: &[u8]) -> Option<Type> {
         None
