@@ -22,8 +22,12 @@ use crate::workload::session;
 const CHECK: &str = "by_index";
 
 impl World {
-    /// Judges all that clients asked in this life.
+    /// Judges all that clients asked in this life. A script that its node could not trace has become a transaction, whose entries hold
+    /// values and no request: such a life is left to the search.
     pub(super) fn check_by_index(&self, operations: &[Operation]) {
+        if ledger(|ledger| ledger.has_steps) {
+            return;
+        }
         let witness = ledger(|ledger| testify(ledger, operations));
         let slots = SlotMap::new(u16::try_from(self.profile.groups).expect("few groups"));
         if let Err(violation) = witness::check(operations, &witness, |key| slots.group(key_slot(key)).0) {

@@ -29,6 +29,8 @@ pub struct Ledger {
     pub applied: BTreeMap<(GroupId, Index), Entry>,
     /// The reads that were answered, by whichever replica.
     pub answers: Vec<Answer>,
+    /// Some entry was a step of a transaction over groups.
+    pub has_steps: bool,
     /// The states that were saved, by the last command in them.
     saved: BTreeMap<(GroupId, Index), u64>,
     /// All digests of saved states, with the last command that may be in them.
@@ -209,8 +211,10 @@ impl<S: App> App for Witnessed<S> {
             Ok(Command::Call(call)) => !is_append(&call),
             other => matches!(other, Ok(Command::Time { .. } | Command::Shift { .. })),
         };
+        let is_step = redis::spanning::Step::decode(command).is_some();
         let (asked, command, reply) = (hash_of(asked(command)), hash_of(command), &reply[start..]);
         LEDGER.with_borrow_mut(|ledger| {
+            ledger.has_steps |= is_step;
             let first = ledger.applied.entry((self.group, entry.index)).or_insert_with(|| Entry {
                 term: entry.term,
                 command,

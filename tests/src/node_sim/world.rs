@@ -348,13 +348,15 @@ impl World {
         if let Err(end) = end {
             return self.node_ended(machine, &end);
         }
-        let (ready, closing, over) = (node.is_ready() && !was_ready, node.is_closing(), node.is_over());
-        if ready {
+        if node.is_ready() && !was_ready {
             self.say(|| format!("machine {machine}: ready"));
         }
         self.note_damage(machine, shard);
         self.segment_may_have_begun(machine, shard);
         self.check_visit(machine, shard);
+        let Process::Up(node) = &mut self.machines[machine].process else { return };
+        node.end_visit(shard);
+        let (closing, over) = (node.is_closing(), node.is_over());
         for action in actions {
             self.carry_out(machine, shard, action);
         }

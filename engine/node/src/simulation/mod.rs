@@ -243,6 +243,11 @@ impl<D: Disk> Node<D> {
         self.shards[usize::from(shard)].turn(now, inputs, actions)
     }
 
+    /// Ends a visit once the checks have seen it. The last turn of a shard may still acknowledge entries.
+    pub fn end_visit(&mut self, shard: u16) {
+        self.shards[usize::from(shard)].close_if_stopped();
+    }
+
     /// The world carried out an [`Action::Dial`] of `shard`.
     pub fn dialing(&mut self, shard: u16, dialer: Dialer, socket: SocketId) {
         if let Stage::Running(running) = &mut self.shards[usize::from(shard)].stage {

@@ -128,9 +128,6 @@ impl<D: Disk> Slot<D> {
             self.again.set(true);
         }
         self.background.extend(started);
-        if shard.is_stopped() {
-            self.close();
-        }
         Ok(())
     }
 
@@ -150,9 +147,11 @@ impl<D: Disk> Slot<D> {
         }
     }
 
-    /// The shard is stopped: its log is closed in the next visits, as the driver does behind its loop.
-    fn close(&mut self) {
-        if let Stage::Running(mut shard) = std::mem::replace(&mut self.stage, Stage::Over) {
+    /// If the shard is stopped, its log is closed in the next visits, as the driver does behind its loop.
+    pub(super) fn close_if_stopped(&mut self) {
+        if matches!(&self.stage, Stage::Running(shard) if shard.is_stopped())
+            && let Stage::Running(mut shard) = std::mem::replace(&mut self.stage, Stage::Over)
+        {
             self.stage = Stage::Closing(Box::pin(async move { shard.close_log().await }));
             self.again.set(true);
         }
