@@ -140,10 +140,16 @@ pub fn a_new_leader_keeps_what_is_prepared(mut random: Rng, trace: Trace) {
     script.send_aside(2, COUNT);
     script.pass(random.u64(70..130) * MS);
     script.kill(2);
-    number(&ask(&mut script, random.usize(..2), "INCRBY d 100"));
+    let killed_us = script.now_us();
+    script.send(random.usize(..2), &split("INCRBY d 100"));
+    script.wait("a new leader", |script| script.leader_of(GroupId(3)).is_some());
+    // On slow links the votes may be split until the request's deadline.
+    let (may_fail, reply) = (script.now_us() > killed_us + 1700 * MS, script.replies(1));
+    let is_done = matches!(reply[..], [Value::Integer(_)]);
+    script.claim(is_done || may_fail, &format!("the new leader answers {reply:?}"));
     script.restart(2);
     let [c, d] = settled(&mut script);
-    script.claim(d == c + 100, &format!("the counts are {c} and {d}"));
+    script.claim(d == c + 100 * i64::from(is_done), &format!("the counts are {c} and {d}"));
     script.end();
 }
 

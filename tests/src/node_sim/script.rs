@@ -269,7 +269,7 @@ impl Script {
         self.leader_of(GROUP)
     }
 
-    fn leader_of(&mut self, group: GroupId) -> Option<usize> {
+    pub(super) fn leader_of(&mut self, group: GroupId) -> Option<usize> {
         let all = self.world.machines.iter_mut().enumerate();
         let mut leaders = all.filter_map(|(at, machine)| {
             let raft = machine.running().and_then(|node| node.raft(0, group));

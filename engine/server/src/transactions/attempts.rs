@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use net::resp::reply;
 use redis::notice::Tuning;
-use redis::spanning::{Borrowed, Claim, Need, Needs, Pass, Settled, script_time_ms};
+use redis::spanning::{Borrowed, Claim, Need, Needs, Pass, Settled, copy_loan, script_time_ms};
 use redis::{Command, Limits};
 
 use super::commit::{self, Verdict};
@@ -118,7 +118,7 @@ async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
         for lent in link.lock(&mut needs, true, patience).await? {
             let left = lent.loans(|need, loan| {
                 let Need::Answer { place, .. } = need else { return None };
-                replies.get_mut(place).map(|reply| loan.clone_into(reply))
+                replies.get_mut(place).map(|reply| copy_loan(loan, reply))
             })?;
             needs.put_back(lent.group, left);
             let grant = lent.grant()?;

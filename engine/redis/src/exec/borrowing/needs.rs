@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use raft::GroupId;
 
 use crate::base::hash::Position;
+use crate::base::limits::pulsing_slices;
 use crate::base::pack::{self, Pack, put_number, put_numbers};
 use crate::data::keyspace::{Keyspace, Type, Value};
 use crate::entry::claim::Claim;
@@ -187,8 +188,15 @@ pub fn lend(keys: &impl Lender, needs: &[u8], time_ms: u64, out: &mut Vec<u8>) {
     while let Some(need) = Need::take(&mut needs).filter(|_| out.len() < end) {
         loan.clear();
         lend_one(keys, need, time_ms, &mut loan);
-        pack::put(out, &loan);
+        put_number(out, loan.len() as u64);
+        copy_loan(&loan, out);
     }
+}
+
+/// Appends a loan a slice at a time, so that its task can pause. The answer to a query may have hundreds of MiB.
+pub fn copy_loan(loan: &[u8], out: &mut Vec<u8>) {
+    out.reserve(loan.len());
+    pulsing_slices(loan).for_each(|slice| out.extend_from_slice(slice));
 }
 
 fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>) {
