@@ -79,12 +79,12 @@ class Cluster:
         return [float(output("node", ROOT / "benches/jobs/bullmq.mjs", QUEUE=queue, CONCURRENCY="64", **env))]
 
     def programs(self, file: Path) -> list[float]:
-        """The seconds that a file of the tests' programs takes, and those of the nodes' CPU."""
+        """The seconds that a file of the tests' programs takes, and the milliseconds of the nodes' CPU."""
         self.ask("flushall")
         began, cpu = time.monotonic(), self.cpu_seconds()
         words = [TARGET / "python/bin/python", "-B", file] if file.suffix == ".py" else ["node", file, TARGET / "node"]
         output(*words, self.ports[0], FREE_PORT=str(free_port()))
-        return [time.monotonic() - began, self.cpu_seconds() - cpu]
+        return [time.monotonic() - began, 1000 * (self.cpu_seconds() - cpu)]
 
     def beside(self, *words: object) -> list[float]:
         """The seconds of a program, and the milliseconds of SETs in two groups meanwhile: the 99th percentile and the longest."""
@@ -131,7 +131,7 @@ def main() -> None:
         if "programs" in parts:
             for kind in ("caches", "locks", "messages", "queues", "structures"):
                 for file in sorted((ROOT / "tests/it/programs").glob(f"{kind}.*")):
-                    row(f"{file.name}: s, s of CPU", [one, many], lambda side: side.programs(file))
+                    row(f"{file.name}: s, ms of CPU", [one, many], lambda side: side.programs(file))
         if "rename" in parts:
             row("RPUSH, then RENAME of 1 GiB: s, ms of other SETs (p99, longest) |", [many], Cluster.rename)
 
