@@ -308,6 +308,11 @@ fn saves_overtake_the_log() {
 }
 
 #[test]
+fn long_batches_are_torn() {
+    on_many_seeds(storage_scripts::long_batches_are_torn);
+}
+
+#[test]
 fn a_segment_cannot_be_made() {
     on_many_seeds(storage_scripts::a_segment_cannot_be_made);
 }

@@ -131,6 +131,24 @@ pub fn saves_overtake_the_log(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// The power goes while a batch of several sectors is written. A start finds the value whole, or the one before.
+pub fn long_batches_are_torn(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 1, |_| {});
+    script.put(0, "k", "v");
+    for letter in 'a'..='t' {
+        let (before, after) = (script.get(0, "k"), letter.to_string().repeat(6000));
+        script.slow_log(0, 200_000);
+        script.send_aside(0, &format!("SET k {after}"));
+        script.pass(100_000);
+        script.cut_power(0);
+        script.restart(0);
+        script.put(0, "other", "v");
+        let found = script.get(0, "k");
+        script.claim(found == before || found == Some(Some(after)), "the value is torn");
+    }
+    script.end();
+}
+
 /// One new segment cannot be made, and a checkpoint frees old ones before the next try. The log is not full then.
 pub fn a_segment_cannot_be_made(random: Rng, trace: Trace) {
     let mut script = Script::begin(random, trace, 1, |_| {});
