@@ -184,7 +184,8 @@ fn start_haproxy(cluster: &Cluster, address: SocketAddr, dir: &Path) -> Option<P
     };
     let settings = format!(
         "global\n  maxconn 400\nlisten ringraft\n  mode tcp\n  bind {address}\n  timeout connect 1s\n  timeout client 1d\n  \
-         timeout server 1d\n  option redispatch 1\n  option httpchk GET /readyz\n{}",
+         timeout server 1d\n  option redispatch 1\n  option httpchk GET /readyz\n  \
+         stick-table type ipv6 size 100k\n  stick on src\n{}",
         cluster.ids().map(server).collect::<String>()
     );
     let file = dir.join("haproxy.cfg");

@@ -1,10 +1,12 @@
 """Celery: with the argument `work` its worker, else a producer."""
 
+import contextlib
 import logging
 import sys
 
 from celery import Celery
 from common import ADDRESSES, DATABASE, NAME, USES_SENTINELS, Errors, connect, produce, report
+from kombu import Connection
 
 scheme = "sentinel" if USES_SENTINELS else "redis"
 app = Celery(broker=";".join(f"{scheme}://{host}:{port}/{DATABASE}" for host, port in ADDRESSES))
@@ -21,7 +23,14 @@ def job(number: int) -> None:
     report("done", number)
 
 
+def close_quietly(connection: Connection) -> None:
+    """Celery 5.7.0 closes a lost connection twice. If it holds a job then, it ends with this error, with any server."""
+    with contextlib.suppress(AttributeError):
+        connection.release()
+
+
 if sys.argv[1:] == ["work"]:
+    Connection.close = close_quietly
     logging.getLogger("celery").addHandler(Errors(logging.WARNING))
     app.worker_main(["--quiet", "worker", "--concurrency=1", "--without-mingle", f"--hostname={NAME}"])
 else:
