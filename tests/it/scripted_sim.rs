@@ -488,6 +488,11 @@ fn a_locked_key_does_not_expire() {
 }
 
 #[test]
+fn leaders_stay_for_a_long_transaction() {
+    on_many_seeds(race_scripts::leaders_stay_for_a_long_transaction);
+}
+
+#[test]
 fn time_never_goes_back_between_groups() {
     on_many_seeds(race_scripts::time_never_goes_back_between_groups);
 }

@@ -208,6 +208,27 @@ pub fn a_locked_key_does_not_expire(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// Leaders that belong elsewhere stay while a transaction follows a chain of keys through their groups, and move afterwards.
+pub fn leaders_stay_for_a_long_transaction(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let key = |link: usize| format!("{{{}}}{link}", ["c", "d"][link % 2]);
+    let chain: Vec<_> = (0..60).map(|link| format!("{} {}", key(link), key(link + 1))).collect();
+    script.until_done(0, &format!("MSET {}", chain.join(" ")));
+    reset(&mut script);
+    slow(&mut script, &[(0, 1, 100 * MS), (0, 2, 100 * MS)]);
+    let follow = "local key = KEYS[1] for n = 1, 60 do key = redis.call('get', key) end return redis.call('incr', key)";
+    let reply = ask(&mut script, 0, &format!(r#"EVAL "{follow}" 2 {} {}"#, key(0), key(1)));
+    let leaders = |script: &mut Script| [2, 3].map(|group| script.leader_of(GroupId(group)));
+    let found = leaders(&mut script);
+    script.claim(
+        reply == Value::Integer(1) && found == [Some(1), Some(2)],
+        &format!("it ends with {reply:?}, under the leaders {found:?}"),
+    );
+    script.heal();
+    script.wait("the leaders to move", |script| leaders(script) != found);
+    script.end();
+}
+
 /// The time of a key's group, as a script at machine 0 is told it.
 fn time_ms(script: &mut Script, key: &str) -> i64 {
     number(&ask(

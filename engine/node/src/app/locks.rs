@@ -67,7 +67,7 @@ pub enum Obstacle {
     Foreign,
 }
 
-/// The locks of one group, for metrics.
+/// The locks of one group, as a review finds them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockCounts {
     /// The transactions that hold locks, or that the state remembers.
@@ -76,6 +76,8 @@ pub struct LockCounts {
     pub keys: u64,
     /// Those of them whose transaction is prepared, and has waited long for another group.
     pub stuck_keys: u64,
+    /// A transaction has worked for long, and would begin anew under another leader.
+    pub has_long_work: bool,
     /// The application has [events](super::App::take_events) now.
     pub has_events: bool,
 }

@@ -194,7 +194,8 @@ impl Kv {
         let holder = table.holders.entry(id).or_insert_with(|| {
             *last_grant += 1;
             let claim = Claim { is_shared: claim.is_shared, ..Claim::default() };
-            Holder { grant: *last_grant, claim, since_ms: unix_ms, ..Holder::default() }
+            let worked_ms = unix_ms.saturating_sub(ahead_ms).saturating_sub(id.age_ms);
+            Holder { grant: *last_grant, claim, since_ms: unix_ms, worked_ms, ..Holder::default() }
         });
         holder.claim.add(&claim);
         // Blind writes read nothing, and their Prepare proves the grant.

@@ -15,6 +15,12 @@ const SILENT_REVIEWS_MAX: u32 = 10;
 /// A lock that is held for this many reviews is stuck.
 const STUCK_REVIEWS: u32 = 15;
 
+/// The time between two reviews.
+const REVIEW_MS: u64 = 100;
+
+/// A transaction of this age has work that a move of the leader should not waste.
+const LONG_WORK_MS: u64 = 200;
+
 /// One transaction's locks.
 #[derive(Debug, Default)]
 pub(super) struct Holder {
@@ -22,6 +28,8 @@ pub(super) struct Holder {
     pub(super) claim: Claim,
     /// The group's time at the grant. The transaction's time is not earlier.
     pub(super) since_ms: u64,
+    /// The time from the transaction's first attempt to the grant.
+    pub(super) worked_ms: u64,
     /// Once it is prepared: all of its groups, encoded, and the growth of its changes.
     pub(super) prepared: Option<(Vec<u8>, u64)>,
     pub(super) reviews: u32,
@@ -125,6 +133,8 @@ impl Table {
             let keys = holder.claim.numbers.len() as u64 + u64::from(holder.claim.is_whole);
             counts.keys += keys;
             counts.stuck_keys += if holder.silent_reviews >= STUCK_REVIEWS { keys } else { 0 };
+            let worked_ms = holder.worked_ms.saturating_add(u64::from(holder.reviews) * REVIEW_MS);
+            counts.has_long_work |= holder.prepared.is_none() && worked_ms >= LONG_WORK_MS;
         }
         counts
     }

@@ -209,6 +209,8 @@ impl<D: Disk> Intake<'_, D> {
             sum.transactions += counts.transactions;
             (sum.keys, sum.stuck_keys) = (sum.keys + counts.keys, sum.stuck_keys + counts.stuck_keys);
             parked += replica.parked.len() as u64;
+            replica.parked.has_long_work =
+                counts.has_long_work && !runtime::mutant!("locks.leader_leaves_work");
             replica.parked.wake();
             if counts.has_events || replica.parked.is_woken {
                 self.groups.mark_dirty(number);

@@ -36,6 +36,8 @@ pub(crate) struct Parked {
     ages: BTreeMap<Source, u64>,
     /// The requests are to be offered again, before all others.
     pub(crate) is_woken: bool,
+    /// The last review has found [long work](crate::app::LockCounts::has_long_work).
+    pub(crate) has_long_work: bool,
     /// What the last decision has met.
     pub(crate) obstacle: Option<Obstacle>,
     /// The number of the last request that each lane of another node has got back.
