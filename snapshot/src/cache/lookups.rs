@@ -34,6 +34,7 @@ pub struct Attempts {
 pub struct PausedLook {
     ahead_blocks: Option<usize>,
     has_missed: bool,
+    missed_bytes: u64,
     is_looking_ahead: bool,
     drops_panics: bool,
     is_void: bool,
@@ -52,6 +53,8 @@ struct Inner {
     /// Only resident blocks are read, and a walk that misses wants at least so many.
     ahead_blocks: Cell<Option<usize>>,
     has_missed: Cell<bool>,
+    /// What the look under way has wanted, also for rounds that were loaded while it was paused.
+    missed_bytes: Cell<u64>,
     /// The look under way serves only to find the blocks that it needs.
     is_looking_ahead: Cell<bool>,
     /// After a miss a panic means nothing.
@@ -163,12 +166,15 @@ impl Lookups {
         if rounds >= if bytes > self.0.request_bytes_max { ROUNDS_MIN } else { ROUNDS_MAX } {
             return Ok(self.noting(look).0);
         }
-        let before = self.0.wanted_bytes.get();
         self.probe(ahead_blocks, look).inspect_err(|_| {
-            // A round may have taken the wanted blocks while the look was paused.
-            let wanted = self.0.wanted_bytes.get().saturating_sub(before);
-            *attempts = Attempts { rounds: rounds + 1, bytes: bytes + wanted };
+            *attempts = Attempts { rounds: rounds + 1, bytes: bytes + self.0.missed_bytes.get() };
         })
+    }
+
+    /// Whether the look under way has missed a whole round. It then misses all files at once, because its work is in vain.
+    #[inline]
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.0.missed_bytes.get() >= ROUND_BYTES_MAX && self.0.ahead_blocks.get().is_some()
     }
 
     /// Sets the look under way aside, so that other machines can look while its task is paused.
@@ -176,6 +182,7 @@ impl Lookups {
         PausedLook {
             ahead_blocks: self.0.ahead_blocks.take(),
             has_missed: self.0.has_missed.take(),
+            missed_bytes: self.0.missed_bytes.take(),
             is_looking_ahead: self.0.is_looking_ahead.take(),
             drops_panics: self.0.drops_panics.take(),
             is_void: IS_VOID.take(),
@@ -186,6 +193,7 @@ impl Lookups {
     pub fn resume(&self, look: PausedLook) {
         self.0.ahead_blocks.set(look.ahead_blocks);
         self.0.has_missed.set(look.has_missed);
+        self.0.missed_bytes.set(look.missed_bytes);
         self.0.is_looking_ahead.set(look.is_looking_ahead);
         self.0.drops_panics.set(look.drops_panics);
         IS_VOID.set(look.is_void);
@@ -194,6 +202,7 @@ impl Lookups {
     /// Runs `work`, and says whether it missed a block.
     pub fn noting<R>(&self, work: impl FnOnce() -> R) -> (R, bool) {
         self.0.has_missed.set(false);
+        self.0.missed_bytes.set(0);
         let result = work();
         (result, self.has_missed())
     }
@@ -265,7 +274,7 @@ impl Lookups {
         runtime::mark!("cache.missed");
         self.0.has_missed.set(true);
         IS_VOID.set(self.0.drops_panics.get());
-        let Inner { wanted, wanted_bytes, .. } = &*self.0;
+        let Inner { wanted, wanted_bytes, missed_bytes, .. } = &*self.0;
         while wanted_bytes.get() < ROUND_BYTES_MAX {
             // No place: the index itself is missing.
             let place = open
@@ -277,6 +286,7 @@ impl Lookups {
             let block_bytes = place.map_or(0, |place| place.range().len()).max(BLOCK_BYTES) as u64;
             wanted.borrow_mut().push((Rc::downgrade(&open), block));
             wanted_bytes.set(wanted_bytes.get() + block_bytes);
+            missed_bytes.set(missed_bytes.get() + block_bytes);
             bytes = bytes.saturating_sub(block_bytes);
             block = if descending { block.wrapping_sub(1) } else { block + 1 };
             if place.is_none() || bytes == 0 || block >= open.file.blocks.len() {

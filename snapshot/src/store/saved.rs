@@ -51,6 +51,9 @@ impl Saved {
     }
 
     pub(super) fn find(&self, key: &[u8]) -> Result<Found<'_>, NotYet> {
+        if self.lookups.has_given_up() {
+            return Err(NotYet);
+        }
         self.search(key, self.lookups.access()).or_else(|miss| self.lookups.missed(miss).map(|()| None))
     }
 

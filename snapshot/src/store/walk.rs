@@ -189,6 +189,10 @@ impl<'a> Items<'a> {
             let Some(lookups) = self.lookups else { return Some(Err(NotYet)) };
             return lookups.walk_missed(misses, self.passed_bytes, self.course.descending).err().map(Err);
         }
+        if self.lookups.is_some_and(Lookups::has_given_up) && !self.layers.is_empty() {
+            self.layers.clear();
+            return Some(Err(NotYet));
+        }
         let nexts = self.layers.iter().enumerate().filter_map(|(at, layer)| Some((layer.next?, at)));
         let ((key, value), newest) = nexts
             .reduce(|first, other| if self.course.is_before(other.0.0, first.0.0) { other } else { first })?;

@@ -62,6 +62,30 @@ fn a_request_is_set_aside_for_each_miss_unless_it_outgrows_the_cache() {
 }
 
 #[test]
+fn an_attempt_that_has_missed_a_whole_round_reads_no_more() {
+    let (group, _) = cold(&[8000], u64::MAX);
+    rounds_of_get(&group, 1000);
+    let (store, lookups) = (&group.store, group.loader.cache.lookups());
+    let reads = || {
+        let walked = store.range((Excluded(&key(999)), Unbounded), false).next();
+        [store.get(&key(1000)).is_ok(), matches!(walked, Some(Ok(_)))]
+    };
+    let attempt = lookups.resident_only(1, || {
+        let seen = [1000, 2000].map(|misses| {
+            (0..misses).for_each(|_| assert!(store.get(&key(70_000)).is_err()));
+            // The shard goes on with other requests, and takes the wanted blocks.
+            let paused = lookups.pause();
+            assert_eq!(lookups.resident_only(1, reads), Ok([true; 2]));
+            drop(group.loader.cache.take_wanted());
+            lookups.resume(paused);
+            reads()
+        });
+        (seen, lookups.waiting(reads))
+    });
+    assert_eq!(attempt, Err(([[true; 2], [false; 2]], [true; 2])));
+}
+
+#[test]
 fn the_cache_keeps_its_bound_and_the_blocks_that_are_used() {
     let (group, _) = cold(&[8000], 200_000);
     let mut loads_of_hot = 0;
