@@ -126,6 +126,7 @@ fn pipelines_keep_their_order_when_leaders_step_down() {
 #[test]
 fn deposed_leaders_answer_no_stale_reads() {
     on_many_seeds(scripts::deposed_leaders_are_read);
+    on_many_seeds(failover_scripts::a_replaced_leader_is_read);
 }
 
 #[test]
@@ -308,6 +309,11 @@ fn saves_overtake_the_log() {
 }
 
 #[test]
+fn the_last_entry_of_a_group_is_lost() {
+    on_many_seeds(storage_scripts::the_last_entry_of_a_group_is_lost);
+}
+
+#[test]
 fn long_batches_are_torn() {
     on_many_seeds(storage_scripts::long_batches_are_torn);
 }
@@ -373,8 +379,8 @@ fn a_late_write_is_not_taken() {
 }
 
 #[test]
-fn a_long_pipeline_outlasts_its_deadline() {
-    on_many_seeds(failover_scripts::a_long_pipeline_outlasts_its_deadline);
+fn a_long_queue_outlasts_its_deadline() {
+    on_many_seeds(failover_scripts::a_long_queue_outlasts_its_deadline);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use testkit::client::Value;
 
-use super::script::Script;
+use super::script::{GROUP, Script};
 use crate::core_sim::trace::Trace;
 
 /// Three nodes at the newest level, on links that take at most 1 ms and lose nothing.
@@ -173,19 +173,47 @@ pub fn a_late_write_is_not_taken(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// A pipeline that takes many deadlines is served whole, as each of its scripts waits for a slow disk.
-pub fn a_long_pipeline_outlasts_its_deadline(mut random: Rng, trace: Trace) {
+/// A request waits for many deadlines behind others that are served, as each of their scripts waits for a slow disk.
+pub fn a_long_queue_outlasts_its_deadline(mut random: Rng, trace: Trace) {
+    // Its work fills a round.
+    const COUNT: &str = "EVAL \"for i=1,2000000 do end return(redis.call('incr',KEYS[1]))\" 1 n";
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.timing.write_us, profile.timing.sync_us) = (200_000, 200_000);
+        profile.links.lost_per_mille = 0;
     });
-    let pair = |count: i64| {
-        let script = ("EVAL \"return(redis.call('incr',KEYS[1]))\" 1 n".to_owned(), Value::Integer(count));
-        [script, ("GET n".to_owned(), Value::Bulk(count.to_string().into()))]
+    let through = random.usize(..3);
+    script.until_done(through, "SADD set member");
+    (0..24).for_each(|_| script.send_aside(through, COUNT));
+    script.pass(100_000);
+    let began_us = script.now_us();
+    script.send(through, &lines(&[COUNT]));
+    claim_replies(&mut script, &(lines(&[COUNT]), vec![Value::Integer(25)]), "a long wait");
+    let took_us = script.now_us() - began_us;
+    script.claim(took_us > 2 * script.world.profile.deadline_us, &format!("it takes only {took_us} µs"));
+    script.end();
+}
+
+/// A leader that still gets the late answers to its old heartbeats has been replaced. It serves no read from its old state.
+pub fn a_replaced_leader_is_read(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let leader = calm_leader(&mut script);
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    script.world.weather.slow(|_, to| if to == leader { 700_000 } else { 0 });
+    script.put(leader, "k", "old");
+    script.world.weather.slow(|from, to| match (from == leader, to == leader) {
+        (true, _) => 3_000_000,
+        (_, true) => 700_000,
+        _ => 0,
+    });
+    let leads = |script: &mut Script, machine: usize| {
+        let node = script.world.machines[machine].running();
+        node.and_then(|node| node.raft(0, GROUP)).is_some_and(raft::Raft::is_leader)
     };
-    script.until_done(0, "SADD set member");
-    let pipeline = (1..=32).flat_map(pair).unzip::<_, _, Vec<_>, _>();
-    script.send(random.usize(..3), &pipeline.0);
-    claim_replies(&mut script, &pipeline, "a long wait");
+    script.wait("another leader", |script| others.iter().any(|other| leads(script, *other)));
+    let written = script.ask_at_once(others[0], "SET k new");
+    let seen = script.ask_at_once(leader, "GET k");
+    let is_stale = written == Some(Value::Simple("OK".into())) && seen == Some(Value::Bulk("old".into()));
+    script.claim(!is_stale, "the old leader answers with the old value");
     script.end();
 }
 

@@ -138,6 +138,7 @@ pub fn snapshot_for_a_node_that_moved(random: Rng, trace: Trace) {
         script.log(leader).0 > had
     });
     script.heal();
+    script.kill(0); // it would take the leadership back, and still has the entries
     script.move_away(moved);
     script.wait_holds(moved, "new", Some("value"));
     script.end();

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use fastrand::Rng;
 use testkit::client::Value;
-use testkit::disk::{Fault, SimDisk};
+use testkit::disk::{Fault, Silent, SimDisk};
 
 use super::profile::Profile;
 use super::script::Script;
@@ -146,6 +146,23 @@ pub fn long_batches_are_torn(random: Rng, trace: Trace) {
         let found = script.get(0, "k");
         script.claim(found == before || found == Some(Some(after)), "the value is torn");
     }
+    script.end();
+}
+
+/// A follower's disk loses the batch with a group's last entry, and takes later ones of another group. Its next start knows that it
+/// lacks something.
+pub fn the_last_entry_of_a_group_is_lost(random: Rng, trace: Trace) {
+    let (mut script, leader) = three(random, trace, |profile| profile.groups = 2);
+    let follower = (leader + 1) % 3;
+    script.put(leader, "b", "old");
+    script.pass(500_000);
+    script.damaged_disk(follower).arm(Silent::Lost);
+    for key in ["b", "a", "a", "a"] {
+        script.put(leader, key, "new");
+        script.pass(150_000);
+    }
+    script.restart(follower);
+    script.wait_holds(follower, "b", Some("new"));
     script.end();
 }
 
