@@ -61,6 +61,7 @@ impl World {
             self.save_all(machine);
         }
         self.run_until(self.now_us + SAVES_US);
+        self.wait_for_rest("the saves"); // a leadership may be on its way to the preferred node
         self.check_end();
     }
 
