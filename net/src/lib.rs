@@ -24,6 +24,7 @@ pub mod handshake;
 pub mod level;
 pub mod link;
 pub mod password;
+pub mod ranges;
 pub mod resp;
 pub mod slot;
 mod wire;

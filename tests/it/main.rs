@@ -18,6 +18,7 @@ mod export;
 mod failovers;
 mod founding;
 mod functions;
+mod groups;
 mod harness;
 mod import;
 mod import_sources;

@@ -47,7 +47,8 @@ pub fn unpacked(archive: &Archive, dir: &std::path::Path) -> Options {
     }
 }
 
-/// Starts an archive's nodes. Its log must replay to the same state at the release's level and at the newest.
+/// Starts an archive's nodes. Its log must replay to the same state at the release's level and at the newest,
+/// and its keys must come through slot moves.
 /// The short form starts a cluster of several nodes only once.
 fn open(archive: &Archive) {
     let (name, contents) = (&archive.name, archive.contents().unwrap());
@@ -64,9 +65,10 @@ fn open(archive: &Archive) {
     cluster.start_all().unwrap();
     has_all(&cluster, &contents, &format!("{name} after a kill at the newest level"));
 
+    crate::groups::split_and_merge(&cluster);
     cluster.ids().for_each(|id| assert!(cluster.stop(id).unwrap().success()));
     cluster.start_all().unwrap();
-    has_all(&cluster, &contents, &format!("{name} after a planned stop"));
+    has_all(&cluster, &contents, &format!("{name} after a split, a merge and a planned stop"));
 }
 
 fn restore(archive: &Archive) {

@@ -8,8 +8,8 @@ use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts, race_scripts,
-    redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
+    clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts, moving_scripts,
+    race_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
 };
 use testkit::needs::size;
 
@@ -456,6 +456,26 @@ fn a_leader_that_dies_amid_pipelines_is_no_event() {
 #[test]
 fn a_dead_coordinator_leaves_all_or_nothing() {
     on_many_seeds(spanning_scripts::a_dead_coordinator_leaves_all_or_nothing);
+}
+
+#[test]
+fn keys_come_through_moves() {
+    on_many_seeds(moving_scripts::keys_come_through_moves);
+}
+
+#[test]
+fn waiters_watches_and_code_come_through_moves() {
+    on_many_seeds(moving_scripts::waiters_watches_and_code_come_through_moves);
+}
+
+#[test]
+fn the_commands_on_a_key_keep_their_order_through_a_move() {
+    on_many_seeds(moving_scripts::the_commands_on_a_key_keep_their_order_through_a_move);
+}
+
+#[test]
+fn a_start_writes_no_key_into_the_group_that_it_has_left() {
+    on_many_seeds(moving_scripts::a_start_writes_no_key_into_the_group_that_it_has_left);
 }
 
 #[test]

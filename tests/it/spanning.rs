@@ -48,7 +48,7 @@ fn the_history_is_serial_through_kills_and_pauses() {
 
 /// Checks the accounts that a cluster has been given, and empties it.
 #[track_caller]
-fn assert_balanced(copy: &Cluster) {
+pub fn assert_balanced(copy: &Cluster) {
     let client = &mut connect(copy.address(1));
     let accounts = lines(client, &format!("MGET {}", ACCOUNTS.join(" ")));
     let has_any = accounts.items().is_some_and(|all| all.iter().any(|one| *one != Value::Null));

@@ -1,4 +1,4 @@
-//! The command line: what `ringraft serve | bench | demo | dev | status | member | transfer | upgrade | backup |
+//! The command line: what `ringraft serve | bench | demo | dev | status | member | group | transfer | upgrade | backup |
 //! restore | import | export | log | snapshot` do.
 //!
 //! Data goes to standard output, everything else to standard error; how a command ended is its
@@ -94,6 +94,7 @@ pub enum Command {
 fn command_line() -> clap::Command {
     Cli::command()
         .subcommand(export::ExportArgs::command())
+        .subcommand(cluster::group::GroupArgs::command())
         .mut_subcommand("bench", bench::SweepArgs::add_flags)
         .mut_subcommand("status", status::Question::add_flags)
         .mut_subcommand("restore", <restore::directory::DirectoryArgs as clap::Args>::augment_args)
@@ -146,7 +147,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
     Exit::Usage.into()
 }
 
-/// Runs a command. `None` is `export`, which [`Command`] lacks.
+/// Runs a command. `None` is `export` or `group`, which [`Command`] lacks.
 fn run(
     log: &str,
     access: access::AccessArgs,
@@ -183,7 +184,12 @@ fn run(
     // `dev --tls` is about its nodes: itself it asks them without.
     let tls = access.tls && !matches!(command, Some(Command::Dev(_)));
     access::set(&access::AccessArgs { tls, ..access })?;
-    let Some(command) = command else { return export::run(&added(matches)?) };
+    let Some(command) = command else {
+        return match matches.subcommand_name() {
+            Some("group") => cluster::group::run(&added(matches)?),
+            _ => export::run(&added(matches)?),
+        };
+    };
     match command {
         Command::Serve(_) => unreachable!("it has returned"),
         Command::Bench(args) => bench::run_with(&args, added::<bench::SweepArgs>(matches)?.factor()),

@@ -53,6 +53,7 @@ pub fn body_again(body: &[u8]) -> Option<Vec<u8>> {
 /// A frame's body: messages, calls and answers of given lengths, and a heartbeat.
 pub fn body_of(messages: Vec<Message>, calls: &[u32], replies: &[u32]) -> Vec<u8> {
     let call = |&bytes: &u32| Call {
+        version: 0,
         group: GroupId(1),
         term_tag: 0,
         sequence: 7,

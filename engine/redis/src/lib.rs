@@ -68,6 +68,7 @@ pub use front::session::{Login, Session};
 pub use front::setup::{Setup, SetupChange, USERS_BYTES_MAX};
 pub use front::view::{ClusterView, Leader, Node, Place, Redirect, Statistics, moved, node_id};
 pub use front::{tracking::Tracking, transaction::Watch, transfer};
+pub use net::ranges::Ranges;
 pub use registry::{clients_ask, help};
 pub use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
@@ -98,6 +99,7 @@ pub mod spanning {
     pub use crate::entry::{claim::*, step::*};
     pub use crate::exec::scripts::time_ms as script_time_ms;
     pub use crate::exec::{borrowing::*, deciding::Reach};
+    pub use crate::front::replanning::{Anew, plan_anew};
 }
 
 /// Requests that are larger than one entry: their entries, and the steps of the client's node.

@@ -1,6 +1,7 @@
 //! The rows of the [operators' commands](node::operators), and RINGRAFT IN.
 
 use net::resp::parse_integer;
+use node::base::placement::Placement;
 use node::operators::Operation;
 use node::request::Kind;
 use redis::table::Row;
@@ -26,6 +27,7 @@ pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::containe
             .about("", "7.0.0", "The snapshot files of a group of this shard, kept for RINGRAFT READ: GROUP"),
         row("getsetup", "ringraft|getsetup", 2, redis::transfer::get)
             .about("", "7.0.0", "The users and settings, for a backup"),
+        row("group", "ringraft|group", -4, regroup).about("", "7.0.0", "Splits and merges groups in the background: SPLIT SLOT, MERGE GROUP INTO"),
         row("help", "ringraft|help", 2, redis::help)
             .flags("loading stale")
             .about("", "7.0.0", "Lists the subcommands"),
@@ -86,9 +88,19 @@ fn moment<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     Plan::Done
 }
 
+fn regroup<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    let view = ask.view;
+    let shards = view.nodes().iter().find(|node| node.id == view.own().node).map_or(1, |node| node.shards);
+    let placement = Placement { shards, groups: view.slot_map().groups().into() };
+    carry_out(Operation::change_groups(&ask.args[2..], placement, view.level()), ask)
+}
+
 fn operate<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    match Operation::parse(ask.args[1], &ask.args[2..], ask.view.slot_map().groups().into(), ask.view.level())
-    {
+    carry_out(Operation::parse(ask.args[1], &ask.args[2..], &ask.view.ranges(), ask.view.level()), ask)
+}
+
+fn carry_out<'a>(operation: Result<Operation, String>, ask: Ask<'a, '_>) -> Plan<'a> {
+    match operation {
         Ok(Operation::Ask(group, kind, bytes, in_words)) => {
             let way = match kind {
                 Kind::Read => Way::Read,

@@ -74,6 +74,11 @@ impl Store {
         }
     }
 
+    /// Changes the memory for rows. Rows that are too many go with the next flush.
+    pub fn set_rows_bytes_max(&mut self, bytes: u64) {
+        self.rows.bytes_max = bytes;
+    }
+
     /// The value of a key.
     ///
     /// # Errors

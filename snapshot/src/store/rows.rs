@@ -30,7 +30,7 @@ pub(super) struct Rows {
     /// The segment that is evicted next.
     hand: usize,
     /// What a complete table may take.
-    bytes_max: u64,
+    pub(super) bytes_max: u64,
 }
 
 /// How far the table is filled.

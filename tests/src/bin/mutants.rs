@@ -56,6 +56,9 @@ mod injected {
         /// Only those of whole nodes.
         #[arg(long)]
         nodes: bool,
+        /// Only those of the core.
+        #[arg(long, conflicts_with = "nodes")]
+        core: bool,
     }
 
     /// Seeds on which a script is played at most.
@@ -124,7 +127,7 @@ mod injected {
         std::panic::set_hook(Box::new(|_| {}));
         let options = Options::parse();
         let started = Instant::now();
-        let (mut caught, mut survivors) = nodes(&options);
+        let (mut caught, mut survivors) = if options.core { (0, Vec::new()) } else { nodes(&options) };
         if !options.nodes {
             let (of_core, survived) = core(&options);
             caught += of_core;

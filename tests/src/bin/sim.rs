@@ -11,7 +11,7 @@ use ringraft_tests::core_sim::run::{self, Failure, Plan};
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim;
 use ringraft_tests::node_sim::marks::{MARKS, Reached};
-use ringraft_tests::node_sim::run::{SPANNING_FROM, TYPED_FROM};
+use ringraft_tests::node_sim::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 
 /// Thousands of lives with aligned buffers: the C library's heap grows by megabytes with each of them.
 #[global_allocator]
@@ -77,6 +77,9 @@ struct Node {
     /// Lives spanning lives, with transactions over several groups: seeds count from 2000000000.
     #[arg(long, conflicts_with_all = ["seed", "types"])]
     spanning: bool,
+    /// Lives moving lives, whose groups split and merge: seeds count from 3000000000.
+    #[arg(long, conflicts_with_all = ["seed", "types", "spanning"])]
+    moving: bool,
     /// Lives seed after seed until one fails, and says how fast.
     #[arg(long, conflicts_with = "seed")]
     forever: bool,
@@ -87,7 +90,10 @@ struct Node {
 
 impl Node {
     fn first_seed(&self) -> u64 {
-        self.lives.from + u64::from(self.types) * TYPED_FROM + u64::from(self.spanning) * SPANNING_FROM
+        self.lives.from
+            + u64::from(self.types) * TYPED_FROM
+            + u64::from(self.spanning) * SPANNING_FROM
+            + u64::from(self.moving) * MOVING_FROM
     }
 }
 
@@ -254,7 +260,8 @@ fn many_clusters(node: &Node) -> bool {
     let lives = match node.first_seed() {
         ..TYPED_FROM => Reached::BySeeds,
         TYPED_FROM..SPANNING_FROM => Reached::ByTypedSeeds,
-        _ => Reached::BySpanningSeeds,
+        SPANNING_FROM..MOVING_FROM => Reached::BySpanningSeeds,
+        _ => Reached::ByMovingSeeds,
     };
     let unreached = unreached(&summary.marks, lives);
     if node.marks {

@@ -71,6 +71,13 @@ impl World {
         self.send(connection, 0, vec![Part::Bytes(request)]);
     }
 
+    /// It asks more, and keeps the replies that it has.
+    pub fn caller_adds(&mut self, line: &str) {
+        if let Some(connection) = self.caller.connection {
+            self.send(connection, 0, vec![Part::Bytes(format!("{line}\r\n").into_bytes())]);
+        }
+    }
+
     /// It asks on a connection that stays open, and whose replies nobody reads.
     pub fn caller_leaves_asked(&mut self, address: SocketAddr, line: &str) {
         let before = std::mem::take(&mut self.caller);

@@ -121,12 +121,7 @@ impl World {
         if self.awaits_starts() {
             return Some("a machine is to be started".into());
         }
-        for group in 0..=self.profile.groups {
-            if let Some(why) = self.group_unrest(raft::GroupId(group)) {
-                return Some(why);
-            }
-        }
-        None
+        self.groups().into_iter().find_map(|group| self.group_unrest(group)).or_else(|| self.table_unrest())
     }
 
     /// What is wrong with a group: it must have one leader, whom all follow, and the same applied entries everywhere.

@@ -123,7 +123,9 @@ impl World {
             Fault::Members => self.change_members(),
             Fault::Transfer if !self.operator.is_idle() => {}
             Fault::Transfer => {
-                let group = self.random.u32(..=self.profile.groups);
+                let groups = self.groups();
+                let group =
+                    groups[self.random.u32(..u32::try_from(groups.len()).expect("few groups")) as usize];
                 let to = self.machines[machine].node;
                 self.order([Errand::Tell(format!("RINGRAFT TRANSFER {group} {to}"))]);
             }
@@ -182,7 +184,7 @@ impl World {
     /// Whether a machine's node runs, and votes in all groups. A new node that moves before that must be added again.
     fn is_active(&self, machine: usize) -> bool {
         match &self.machines[machine].process {
-            Process::Up(node) => (0..=self.profile.groups).map(raft::GroupId).all(|group| {
+            Process::Up(node) => self.groups().into_iter().all(|group| {
                 let raft = (0..node.shards()).find_map(|shard| node.raft(shard, group));
                 let own = raft::NodeId(self.machines[machine].node);
                 raft.is_some_and(|raft| {
@@ -260,8 +262,8 @@ impl World {
     fn leading_machine(&self, from: usize) -> usize {
         let count = self.machines.len();
         let leads = |machine: &usize| match &self.machines[*machine].process {
-            Process::Up(node) => (0..=self.profile.groups).any(|group| {
-                let raft = (0..node.shards()).find_map(|shard| node.raft(shard, raft::GroupId(group)));
+            Process::Up(node) => node.table().groups().any(|group| {
+                let raft = (0..node.shards()).find_map(|shard| node.raft(shard, group));
                 raft.is_some_and(raft::Raft::is_leader)
             }),
             Process::Down | Process::Ended => false,
@@ -327,8 +329,8 @@ impl World {
         let is_whole = |machine: &&Machine| {
             let Process::Up(node) = &machine.process else { return false };
             !machine.is_damaged
-                && (0..=self.profile.groups).all(|group| {
-                    let replica = (0..node.shards()).find_map(|shard| node.raft(shard, raft::GroupId(group)));
+                && self.groups().into_iter().all(|group| {
+                    let replica = (0..node.shards()).find_map(|shard| node.raft(shard, group));
                     replica.is_some_and(|replica| {
                         let config = replica.config();
                         let settled = replica.is_config_committed() && config.outgoing.is_empty();

@@ -284,8 +284,8 @@ impl World {
         let Process::Up(node) = &here.process else {
             return self.plan(HEALED_AFTER_US, Happening::CheckHealed { machine });
         };
-        let is_whole = (0..=self.profile.groups).all(|group| {
-            let replica = (0..node.shards()).find_map(|shard| node.raft(shard, raft::GroupId(group)));
+        let is_whole = self.groups().into_iter().all(|group| {
+            let replica = (0..node.shards()).find_map(|shard| node.raft(shard, group));
             replica.is_some_and(|replica| replica.standing() == raft::Standing::Normal)
         });
         let has_seen_all = (0..node.shards()).all(|shard| node.has_seen_files(shard));

@@ -9,6 +9,8 @@ pub enum Reached {
     ByTypedSeeds,
     /// Some spanning life of such a run.
     BySpanningSeeds,
+    /// Some moving life of such a run.
+    ByMovingSeeds,
     /// Not by it, and why not; by which test instead.
     Elsewhere(&'static str),
 }
@@ -105,6 +107,14 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("commit.piece", Reached::BySpanningSeeds),
     ("commit.recovered", Reached::BySpanningSeeds),
     ("commit.aborted_by_recovery", Reached::BySpanningSeeds),
+    ("range.outdated", Reached::ByMovingSeeds),
+    ("range.planned_anew", Reached::ByMovingSeeds),
+    ("range.unordered_comes_back", Reached::ByMovingSeeds),
+    ("table.retired", Reached::ByMovingSeeds),
+    ("table.destroyed", Reached::ByMovingSeeds),
+    ("moving.committed", Reached::ByMovingSeeds),
+    ("moving.wiped", Reached::ByMovingSeeds),
+    ("moving.reported_late", Reached::ByMovingSeeds),
     ("waiting.enqueued", Reached::ByTypedSeeds),
     ("waiting.turn_lapsed", Reached::ByTypedSeeds),
     ("cache.filters_loaded", BySeeds),

@@ -9,7 +9,7 @@
 use super::library::{locks, updates};
 use super::{
     clock_scripts, deadline_scripts, failover_scripts, full_disks, limit_scripts, long_work, message_scripts,
-    race_scripts, redis_scripts, scripts, stage_scripts, storage_scripts,
+    moving_scripts, race_scripts, redis_scripts, scripts, stage_scripts, storage_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -177,6 +177,24 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("machine.not_compared", "a node does not compare its machine with the cluster's"),
     ("machine.difference_unnamed", "a replica with other writes does not say so"),
     ("machine.gap_untold", "a watch misses the changes that a snapshot has brought"),
+    ("range.not_compared", "a leader takes a request that was planned for an earlier range"),
+    ("range.first_move_unknown", "a new leader does not wait to learn whether its group has begun a move"),
+    (
+        "range.unlocked_before_apply",
+        "a leader goes on by the old range while the Commit of a move is not applied",
+    ),
+    ("range.later_command_overtakes", "a command passes those that come back to be planned anew"),
+    ("table.replayed_is_taken", "a start goes back to the tables that it replays"),
+    ("table.not_stored", "a start knows only the groups that the cluster began with"),
+    ("moving.keys_show", "a walk finds the keys outside of the range"),
+    ("moving.outlives_flush", "a move goes on after whole databases have changed"),
+    ("moving.watches_stay", "a watch holds though its key has left the group"),
+    ("moving.key_not_sent_again", "a key that changes after it was copied is not sent again"),
+    ("moving.part_not_sent_again", "a part that changes after it was copied is not sent again"),
+    ("moving.functions_left_behind", "a new group does not get the functions"),
+    ("moving.not_sealed", "a late step changes what has arrived, though the move is prepared"),
+    ("moving.old_keys_return", "the keys that a group has left behind show again when their slots come back"),
+    ("moving.counts_left_behind", "a group does not count the keys that it has taken"),
 ];
 
 /// Scripts that meet bugs which random lives hardly ever do. Without the bug they pass: `tests/it/scripted_sim.rs` plays them, too.
@@ -257,6 +275,15 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("machine.not_compared", updates::an_old_program_joins),
     ("machine.difference_unnamed", updates::a_replica_differs),
     ("machine.gap_untold", locks::holders_never_overlap),
+    ("range.later_command_overtakes", moving_scripts::the_commands_on_a_key_keep_their_order_through_a_move),
+    ("range.first_move_unknown", moving_scripts::a_start_writes_no_key_into_the_group_that_it_has_left),
+    ("moving.keys_show", moving_scripts::keys_come_through_moves),
+    ("moving.outlives_flush", moving_scripts::keys_come_through_moves),
+    ("moving.key_not_sent_again", moving_scripts::keys_come_through_moves),
+    ("moving.part_not_sent_again", moving_scripts::keys_come_through_moves),
+    ("moving.counts_left_behind", moving_scripts::keys_come_through_moves),
+    ("moving.watches_stay", moving_scripts::waiters_watches_and_code_come_through_moves),
+    ("moving.functions_left_behind", moving_scripts::waiters_watches_and_code_come_through_moves),
 ];
 
 /// A script.
@@ -264,7 +291,7 @@ pub type Play = fn(fastrand::Rng, Trace);
 
 /// Seeds that caught bugs which most lives survive: they are lived first, which saves thousands of lives. Once a change of the nodes'
 /// timing has made one useless, its bug is looked for from seed 0 on, and the seed that catches it then belongs here.
-/// A bug with the seed of a typed or a spanning life is looked for among those.
+/// A bug with the seed of a typed, a spanning or a moving life is looked for among those.
 pub const MET_BY: &[(&str, u64)] = &[
     ("types.old_score_stays", 1_000_000_006),
     ("no_op.before_all_is_applied", 1_000_000_032),
@@ -278,6 +305,12 @@ pub const MET_BY: &[(&str, u64)] = &[
     ("borrowing.ids_not_renumbered", 2_000_000_002),
     ("ledger.commit_forgotten_early", 2_000_000_015),
     ("ledger.not_saved", 2_000_000_000),
+    ("range.not_compared", 3_000_000_005),
+    ("range.unlocked_before_apply", 3_000_000_005),
+    ("table.replayed_is_taken", 3_000_000_006),
+    ("table.not_stored", 3_000_000_006),
+    ("moving.not_sealed", 3_000_000_023),
+    ("moving.old_keys_return", 3_000_000_022),
     ("log.failed_write_ignored", 22),
     ("log.loss_forgotten", 19),
     ("log.relocation_truncates", 125),

@@ -149,6 +149,8 @@ pub struct Profile {
     pub types: Vec<Type>,
     /// The clients of a spanning life. Other lives do not order pipelines, so that each write has an entry for its witness.
     pub spanning_clients: usize,
+    /// The operator splits and merges groups all the time.
+    pub regroups: bool,
 }
 
 /// A good solid-state disk.
@@ -330,6 +332,22 @@ impl Profile {
         profile
     }
 
+    /// Draws a moving life: one of the other kinds, whose groups split and merge.
+    #[must_use]
+    pub fn draw_moving(random: &mut fastrand::Rng) -> Profile {
+        let mut profile = match random.u8(..4) {
+            0 => Profile { clients: 4, is_embedded: false, ..Profile::draw(random) },
+            1 => Profile::draw_typed(random),
+            _ => Profile::draw_spanning(random),
+        };
+        (profile.older, profile.faults.release, profile.faults.backup) = (0, 0, 0);
+        (profile.regroups, profile.groups) = (true, pick(random, &[1, 1, 2, 4]));
+        (profile.life_us, profile.pace_us) = (profile.life_us.min(8_000_000), profile.pace_us.max(10_000));
+        // A move sends a piece at a time, and must end within the life.
+        profile.entry_bytes_max = profile.entry_bytes_max.max(2_000);
+        profile
+    }
+
     /// A calm cluster of so many nodes.
     #[must_use]
     pub fn plain(founders: u16) -> Profile {
@@ -375,6 +393,7 @@ impl Profile {
             entry_bytes_max: usize::MAX,
             types: Vec::new(),
             spanning_clients: 0,
+            regroups: false,
         }
     }
 }

@@ -39,7 +39,7 @@ fn split(line: &str) -> Vec<String> {
 }
 
 /// The last reply to some commands, on a connection beside the script's own. That one hears nothing meanwhile.
-fn ask(script: &mut Script, machine: usize, line: &str) -> Value {
+pub(super) fn ask(script: &mut Script, machine: usize, line: &str) -> Value {
     let own = std::mem::take(&mut script.world.caller);
     let reply = script.pipeline(machine, &split(line)).pop();
     script.world.caller = own;

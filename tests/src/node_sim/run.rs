@@ -17,6 +17,9 @@ pub const TYPED_FROM: u64 = 1_000_000_000;
 /// Seeds from this one on make spanning lives: their clients send pipelines, transactions and scripts over several groups.
 pub const SPANNING_FROM: u64 = 2 * TYPED_FROM;
 
+/// Seeds from this one on make moving lives: their groups split and merge.
+pub const MOVING_FROM: u64 = 3 * TYPED_FROM;
+
 /// Lives the life of one seed.
 ///
 /// # Errors
@@ -59,7 +62,8 @@ fn live(seed: u64, trace: Trace) -> Counts {
     let profile = match seed {
         ..TYPED_FROM => Profile::draw(&mut random),
         TYPED_FROM..SPANNING_FROM => Profile::draw_typed(&mut random),
-        _ => Profile::draw_spanning(&mut random),
+        SPANNING_FROM..MOVING_FROM => Profile::draw_spanning(&mut random),
+        _ => Profile::draw_moving(&mut random),
     };
     trace.say(|| format!("seed {seed}: {profile:?}"));
     live_as(World::new(random, profile, trace))
@@ -73,6 +77,9 @@ pub(super) fn live_as(mut world: World) -> Counts {
     world.begin_spanning();
     if world.profile.is_embedded {
         world.begin_embedder();
+    }
+    if world.profile.regroups {
+        world.plan(0, Happening::Regroup);
     }
     world.plan(world.profile.chaos_us, Happening::Chaos);
     world.run_until(world.profile.life_us);

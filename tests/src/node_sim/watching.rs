@@ -22,6 +22,9 @@ impl World {
         let Process::Up(node) = &mut here.process else { return };
         let place = (node_id, life, shard);
         let dir = self.home.dir(machine, life);
+        if self.profile.regroups {
+            self.checks.files.forget(place, |group| node.table().is_retired(group));
+        }
         self.checks.files.removed(place, start, &here.disks[usize::from(shard)].take_removed());
         if node.log(shard).is_some() {
             check_losses(here.was_damaged, node.losses(shard));

@@ -59,6 +59,8 @@ pub enum Happening {
     Operator,
     /// Who takes a backup goes on.
     Backup,
+    /// The operator splits or merges groups.
+    Regroup,
     /// Chaos takes its next step.
     Chaos,
     /// A machine's node is started, if none runs.
@@ -275,6 +277,7 @@ impl World {
             Happening::Embedder => self.embedder_goes_on(),
             Happening::Operator => self.operator_goes_on(),
             Happening::Backup => self.backup_goes_on(),
+            Happening::Regroup => self.regroup(),
             Happening::Chaos => self.chaos(),
             Happening::Start { machine } => self.start(machine),
             Happening::CutShort { machine, start, power } => self.cut_short(machine, start, power),

@@ -23,7 +23,7 @@ use crate::process::streams;
 use fetch::FetchError;
 use leaders::{Leader, Look};
 use node::backup::catalog::{Catalog, Group};
-use node::backup::prepare;
+use node::backup::{SLOTS_HAVE_MOVED, prepare};
 use node::base::address::without_login;
 use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::quantity::{self, grouped};
@@ -92,6 +92,7 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
 /// Writes a backup into the directory `out`. Each group may take `wait` to be saved.
 pub(crate) fn take(targets: &[SocketAddr], out: &Path, wait: Duration) -> Result<Catalog, Failure> {
     let began = SystemTime::now();
+    let table = status::layout(targets)?.table;
     let look = Look::of(targets)?;
     let cluster = look.cluster().ok_or_else(|| Failure::unavailable("the cluster has not formed yet"))?;
     prepare(out)?;
@@ -100,7 +101,14 @@ pub(crate) fn take(targets: &[SocketAddr], out: &Path, wait: Duration) -> Result
     let is_redis = status::machine(&look.addresses())?.is_none();
     let groups = match if is_redis { moment::back_up(&look, out, wait, &amount)? } else { None } {
         Some(groups) => groups,
-        None => look.groups().into_iter().map(from_leader).collect::<Result<_, _>>()?,
+        None if table.slot_move.is_some() => return Err(Failure::unavailable(SLOTS_HAVE_MOVED)),
+        None => {
+            let groups = look.groups().into_iter().map(from_leader).collect::<Result<_, _>>();
+            if table_version(&look)? != table.version {
+                return Err(Failure::unavailable(SLOTS_HAVE_MOVED));
+            }
+            groups?
+        }
     };
     amount.clear();
     // It is asked last, as the version may have risen meanwhile.
@@ -111,16 +119,28 @@ pub(crate) fn take(targets: &[SocketAddr], out: &Path, wait: Duration) -> Result
     if machine.is_none() {
         save_setup(&look, out)?;
     }
-    let catalog = Catalog::new(cluster, machine.map(|machine| machine.id), began, groups);
+    let catalog = Catalog {
+        has_moved_slots: table_version(&look)? > 0,
+        ..Catalog::new(cluster, machine.map(|machine| machine.id), began, groups)
+    };
     catalog.write(out).map_err(|error| failed(error, out))?;
     Ok(catalog)
+}
+
+/// The version of the table of groups, as the leader of group 0 had it, or else any node.
+fn table_version(look: &Look) -> Result<u64, Failure> {
+    status::layout(&directory_first(look)).map(|layout| layout.table.version)
+}
+
+/// The nodes that have answered, with the leader of group 0 in front.
+fn directory_first(look: &Look) -> Vec<SocketAddr> {
+    look.leader(0).ok().map(|leader| leader.node_address).into_iter().chain(look.addresses()).collect()
 }
 
 /// Saves the users and settings as the leader of group 0 has them, or else any node.
 /// An older release, or a login without the right, gives none.
 fn save_setup(look: &Look, out: &Path) -> Result<(), Failure> {
-    let leader = look.leader(0).ok().map(|leader| leader.node_address);
-    match setup::fetch(&leader.into_iter().chain(look.addresses()).collect::<Vec<_>>()) {
+    match setup::fetch(&directory_first(look)) {
         Ok(setup) => node::backup::setup::write(out, &setup)?,
         Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::Timeout) => return Err(failure),
         Err(failure) => eprintln!("ringraft: warning: users and settings are left out: {:#}", failure.error),

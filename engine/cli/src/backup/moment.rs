@@ -8,8 +8,9 @@ use super::fetch::{self, ANSWER_TIMEOUT, FetchError};
 use super::leaders::{Leader, Look};
 use super::{ATTEMPTS_MAX, remove_begun};
 use crate::process::progress::Amount;
-use net::slot::SlotMap;
+use net::ranges::GroupRange;
 use node::backup::catalog::Group;
+use node::request::files::GroupMoment;
 use tool::connection::client::{Client, ClientError};
 use tool::connection::resp::Reply;
 use tool::terminal::exit::Failure;
@@ -26,13 +27,13 @@ pub(super) fn back_up(
 ) -> Result<Option<Vec<Group>>, Failure> {
     let nodes = look.nodes().filter(|_| look.groups().len() > 1);
     for (attempt, node) in (1..).zip(nodes.collect::<Vec<_>>().into_iter().cycle()) {
-        let before = amount.mark();
-        match copy_all(node, out, wait, amount) {
+        let (before, mut begun) = (amount.mark(), Vec::new());
+        match copy_all(node, out, wait, (amount, &mut begun)) {
             Ok(groups) => return Ok(groups),
             Err(FetchError::Again(failure)) if attempt < ATTEMPTS_MAX => {
                 amount.say(&format!("the backup is begun again: {:#}", failure.error));
                 amount.back_to(before);
-                look.groups().into_iter().try_for_each(|group| remove_begun(group, out))?;
+                begun.into_iter().try_for_each(|group| remove_begun(group, out))?;
             }
             Err(FetchError::Again(failure) | FetchError::Failed(failure)) => return Err(failure),
         }
@@ -40,18 +41,21 @@ pub(super) fn back_up(
     Ok(None)
 }
 
+/// Copies from one node, and lists in `begun` the groups that have files in `out`.
 fn copy_all(
     (node, address): (u16, SocketAddr),
     out: &Path,
     wait: Duration,
-    amount: &Amount,
+    (amount, begun): (&Amount, &mut Vec<u32>),
 ) -> Result<Option<Vec<Group>>, FetchError> {
     let mut client = Client::connect(address, ANSWER_TIMEOUT)?;
-    let indexes = take_moment(&mut client, wait)?;
-    let Ok(count @ 1..=net::slot::SLOT_COUNT) = u16::try_from(indexes.len()) else { return Ok(None) };
-    let (map, mut groups, mut unverified) = (SlotMap::new(count), Vec::new(), Vec::new());
-    for (id, last) in map.all().zip(indexes) {
-        let slots = vec![(map.slots(id).start, map.slots(id).end - 1)];
+    let (moment, mut groups, mut unverified) = (take_moment(&mut client, wait)?, Vec::new(), Vec::new());
+    if moment.is_empty() {
+        return Ok(None);
+    }
+    for GroupMoment { range: GroupRange { group: id, slots, .. }, index } in moment {
+        begun.push(id.0);
+        let (slots, last) = (vec![(slots.start, slots.end - 1)], index.0);
         let holder = Leader { node, node_address: address, address, last, slots, others: Vec::new() };
         let (group, arriving) = fetch::copy(&mut client, id.0, &holder, out, (wait, &|| Ok(())), amount)?;
         if group.index != last {
@@ -74,13 +78,15 @@ fn copy_all(
     Ok(Some(groups))
 }
 
-/// The entry at which the node has saved each group.
-fn take_moment(client: &mut Client, wait: Duration) -> Result<Vec<u64>, FetchError> {
+/// Each group with the entry at which the node has saved it.
+fn take_moment(client: &mut Client, wait: Duration) -> Result<Vec<GroupMoment>, FetchError> {
     let began = Instant::now();
     let read = |reply: Reply<'_>| {
-        let indexes =
+        let numbers: Option<Vec<u64>> =
             if let Reply::Array(all) = reply { all.map(super::copying::number).collect() } else { None };
-        indexes.ok_or_else(|| "numbers were expected".to_owned())
+        numbers
+            .and_then(|numbers| GroupMoment::all_of(&numbers))
+            .ok_or_else(|| "five numbers for each group were expected".to_owned())
     };
     loop {
         match client.ask(&[b"RINGRAFT", b"MOMENT"], read) {

@@ -104,7 +104,7 @@ impl Changes {
             return Ok(());
         }
         self.count += 1;
-        let (db, map) = (self.db, target.map);
+        let (db, map) = (self.db, target.map.clone());
         let said =
             |why: &str| format!("the source has {}, {why}", words[0].to_ascii_uppercase().escape_ascii());
         let refused = |why: &str| Failure::failed(said(why));

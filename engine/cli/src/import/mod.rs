@@ -160,7 +160,13 @@ impl ImportArgs {
 
 /// The cluster that takes the most.
 fn any_target() -> Target {
-    Target { map: SlotMap::new(1), keys: 0, level: Level::NEWEST, spans_groups: true }
+    Target {
+        map: SlotMap::new(1).into(),
+        table_version: 0,
+        keys: 0,
+        level: Level::NEWEST,
+        spans_groups: true,
+    }
 }
 
 /// An import from a server or from files. With neither, it only releases deadlines.
@@ -192,13 +198,13 @@ impl Job<'_> {
         let can_be_checked = self.source.as_ref().is_some_and(Source::can_be_checked);
         let checked = can_be_checked.then(|| self.check(any_target())).transpose()?;
         let targets = status::resolve(&args.target)?;
-        let cluster @ Target { map, keys, level, .. } =
-            restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
+        let cluster = restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
+        let Target { ref map, keys, level, .. } = cluster;
         // Whether this cluster can take the data is known only once its level, its groups and its keys are.
         if checked
             .is_some_and(|found| level < Level::NEWEST || found.changes > 0 && (map.groups() > 1 || keys > 0))
         {
-            self.check(cluster)?;
+            self.check(cluster.clone())?;
         }
         let name = self
             .server
@@ -206,7 +212,7 @@ impl Job<'_> {
             .map(Server::to_string)
             .or(args.file.as_ref().map(|path| path.display().to_string()));
         let nodes = with_other_nodes(&targets)?;
-        let mut target = Replayer::new(Writer::new(&nodes), map, name.unwrap_or_default());
+        let mut target = Replayer::new(Writer::new(&nodes), &cluster, name.unwrap_or_default());
         let unsupported =
             Unsupported::new(if args.skip_unsupported { Handling::Skip } else { Handling::Refuse });
         let mut sink = Sink::new(

@@ -9,11 +9,11 @@ use redis::{DATABASES, KEY_BYTES_MAX};
 use super::{Summary, deadlines};
 use crate::restore::replayer::{Replayer, unix_ms};
 use crate::restore::{FIELD_DEADLINES, Target};
-use server::kv::SlotMap;
+use net::ranges::Ranges;
 use tool::terminal::exit::Failure;
 
 pub(super) struct Sink<'s, 't> {
-    pub(super) map: SlotMap,
+    pub(super) map: Ranges,
     pub(super) level: Level,
     pub(super) spans_groups: bool,
     /// `None`: the data is only checked.

@@ -29,9 +29,10 @@ use crate::link::encoded;
 use crate::process::progress::Amount;
 use load::routes::owners;
 use net::level::{Feature, Level};
+use net::ranges::Ranges;
 use node::backup::source::Source;
 use replayer::Replayer;
-use server::kv::{SavedKey, SlotMap};
+use server::kv::SavedKey;
 use server::saves::ValueParts;
 use source::Content;
 use tool::connection::client::{Client, ClientError};
@@ -155,7 +156,7 @@ fn run_part(args: &RestoreArgs, only: Option<Part>) -> Result<(), Failure> {
             missing => missing?,
         };
         if has_data {
-            restore(&source, &content, &targets, target)?;
+            restore(&source, &content, &targets, &target)?;
         }
         // They come last, because a password or a limit on memory could stop the keys.
         setup::add(&missing, &targets)?;
@@ -164,9 +165,11 @@ fn run_part(args: &RestoreArgs, only: Option<Part>) -> Result<(), Failure> {
 }
 
 /// A cluster before data is written into it.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Target {
-    pub(super) map: SlotMap,
+    pub(super) map: Ranges,
+    /// The version of its table of groups.
+    pub(super) table_version: u64,
     pub(super) keys: u64,
     pub(super) level: Level,
     /// It takes commands over several groups.
@@ -176,14 +179,15 @@ pub(super) struct Target {
 /// Waits for the target's leaders.
 pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result<Target, Failure> {
     status::fetch(targets)?; // an unreachable target is a different error than a missing leader
-    let status = status::wait_for_leaders(targets, TARGET_WAIT, || false)?;
+    status::wait_for_leaders(targets, TARGET_WAIT, || false)?;
     if let Some(machine) = status::machine(targets)? {
         return Err(Failure::usage(format!("the target takes no keys of Redis: it runs {}", machine.id)));
     }
-    let groups = u16::try_from(status.groups.iter().filter(|group| !group.slots.is_empty()).count()).ok();
-    let groups = groups
-        .filter(|groups| (1..=redis::SLOT_COUNT).contains(groups))
-        .ok_or_else(|| Failure::failed("the target has no groups of keys"))?;
+    let layout = status::layout(targets)?;
+    let map = layout.ranges().ok_or_else(|| Failure::failed("the target has no groups of keys"))?;
+    if let Some(slot_move) = layout.table.slot_move {
+        return Err(Failure::unavailable(format!("{slot_move}: run this again when that has ended")));
+    }
     let before = count_keys(targets)?;
     if before > 0 && !into_existing {
         let keys = grouped(before);
@@ -195,7 +199,7 @@ pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result
     let mut modes =
         targets.iter().flat_map(|target| is_cluster(&mut Client::connect(*target, ANSWER_TIMEOUT)?));
     let spans_groups = level >= redis::spanning::SPANNING.needs && modes.next() == Some(false);
-    Ok(Target { map: SlotMap::new(groups), keys: before, level, spans_groups })
+    Ok(Target { map, table_version: layout.table.version, keys: before, level, spans_groups })
 }
 
 /// The target's feature level. A cluster that has just formed gets time to reach the newest.
@@ -215,17 +219,17 @@ fn restore(
     source: &Source,
     content: &Content,
     targets: &[SocketAddr],
-    Target { map, keys: before, level, .. }: Target,
+    cluster @ &Target { keys: before, level, .. }: &Target,
 ) -> Result<(), Failure> {
     if content.expiring_hashes > 0 {
         FIELD_DEADLINES.allowed_at(level).map_err(Failure::failed)?;
     }
-    let mut target = Replayer::new(Writer::new(targets), map, source.cluster.clone());
+    let mut target = Replayer::new(Writer::new(targets), cluster, source.cluster.clone());
     let loaded = content.code.libraries.values().try_for_each(|code| target.add_library(code));
     target.finish(loaded)?;
     let scripts = content.code.scripts.iter().map(|text| (0, encoded(&[b"SCRIPT", b"LOAD", text])));
     target.writer.ask_all(scripts, |_, reply| matches!(reply, Reply::Bulk(_)))?;
-    write_all(source, content, targets, map)?;
+    write_all(source, content, targets, cluster)?;
     let written_at = Instant::now();
     loop {
         let after = count_keys(targets)?;
@@ -247,7 +251,7 @@ fn write_all(
     source: &Source,
     content: &Content,
     targets: &[SocketAddr],
-    map: SlotMap,
+    cluster: &Target,
 ) -> Result<(), Failure> {
     let amount = Amount::new("restored");
     amount.more(content.bytes);
@@ -255,7 +259,7 @@ fn write_all(
     let work = || {
         while let Some(group) = source.groups.get(next.fetch_add(1, Ordering::Relaxed)) {
             let mut target =
-                Replayer::new(Writer::new(targets), map, format!("{}:{}", source.cluster, group.id));
+                Replayer::new(Writer::new(targets), cluster, format!("{}:{}", source.cluster, group.id));
             let written = source::each_key(group, |saved, parts| match over.load(Ordering::Relaxed) {
                 true => Err(Failure::failed("another group has failed")),
                 false => write(saved, parts, &mut target, &amount),

@@ -2,6 +2,7 @@
 
 use redis::spanning::Step;
 use std::collections::HashSet;
+use std::ops::Range;
 
 use raft::EntryKind;
 use raftlog::inspect::EntryView;
@@ -23,7 +24,8 @@ pub(super) struct Newer {
 impl Newer {
     /// Finds the keys that a group's log changes. `None`: the log changes no key.
     pub(super) fn of(group: &SourceGroup) -> Result<Option<Newer>, Failure> {
-        let mut newer = Newer { kv: Kv::new(0..SLOT_COUNT), changed: HashSet::new(), changes_all: false };
+        let kv = Kv::new(group.first_slots.clone().unwrap_or(0..SLOT_COUNT));
+        let mut newer = Newer { kv, changed: HashSet::new(), changes_all: group.first_slots.is_some() };
         each_command(group, |command| {
             let Ok(command) = command else { return newer.changes_all = true };
             let mut names_keys = false;
@@ -60,8 +62,8 @@ impl Newer {
         Ok(takes)
     }
 
-    /// Applies the log, and returns the entries of the resulting state.
-    pub(super) fn into_entries(mut self, group: &SourceGroup) -> Result<Entries, Failure> {
+    /// Applies the log, and returns the entries and the slots of the resulting state.
+    pub(super) fn into_entries(mut self, group: &SourceGroup) -> Result<(Entries, Range<u16>), Failure> {
         let mut reply = Vec::new();
         each_command(group, |command| {
             reply.clear();
@@ -73,7 +75,7 @@ impl Newer {
         self.kv.forget_checkpoint(); // else the image has only what the log has changed
         let (mut image, mut entries) = (self.kv.begin_flush(), Entries::new());
         while image.write(&mut entries, 1 << 20) != Progress::Done {}
-        Ok(entries)
+        Ok((entries, self.kv.slots()))
     }
 }
 

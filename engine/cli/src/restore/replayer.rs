@@ -8,8 +8,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use raft::GroupId;
 use redis::rdb::Replay;
 
+use super::Target;
 use super::writer::Writer;
-use server::kv::{SlotMap, key_slot};
+use crate::cluster::status;
+use net::ranges::Ranges;
+use server::kv::key_slot;
 use tool::terminal::exit::Failure;
 
 /// The batches are sent before they exceed this size together. A single command may be larger.
@@ -25,7 +28,9 @@ struct Marker {
 
 pub(crate) struct Replayer<'a> {
     pub(crate) writer: Writer<'a>,
-    pub(crate) map: SlotMap,
+    pub(crate) map: Ranges,
+    /// The version of the table of groups that `map` is of.
+    table_version: u64,
     /// Names the source. A second run from it takes over the markers that a killed run has left.
     name: String,
     markers: BTreeMap<GroupId, Marker>,
@@ -34,8 +39,16 @@ pub(crate) struct Replayer<'a> {
 }
 
 impl<'a> Replayer<'a> {
-    pub(crate) fn new(writer: Writer<'a>, map: SlotMap, name: String) -> Replayer<'a> {
-        Replayer { writer, map, name, markers: BTreeMap::new(), pending: BTreeMap::new(), bytes: 0 }
+    pub(crate) fn new(writer: Writer<'a>, target: &Target, name: String) -> Replayer<'a> {
+        Replayer {
+            writer,
+            map: target.map.clone(),
+            table_version: target.table_version,
+            name,
+            markers: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            bytes: 0,
+        }
     }
 
     /// The name of a group's marker.
@@ -130,7 +143,14 @@ impl<'a> Replayer<'a> {
         let removed = std::mem::take(&mut self.markers)
             .values()
             .try_for_each(|marker| self.writer.command(&[b"DEL", &marker.key]));
-        outcome.and(removed.and_then(|()| self.writer.flush()))
+        let outcome = outcome.and(removed.and_then(|()| self.writer.flush()));
+        // A group refuses the keys that it has given away, but a new one would miss a FLUSHDB or a function in silence.
+        match status::layout(self.writer.targets) {
+            Ok(layout) if layout.table.version > self.table_version => Err(Failure::failed(
+                "groups of the target have split or merged meanwhile: run the command again with --into-existing when that has ended",
+            )),
+            _ => outcome,
+        }
     }
 }
 

@@ -172,6 +172,7 @@ impl Backup {
     /// The directory cannot be written, or is no backup.
     pub fn finish(self, began_unix_s: u64, ended_unix_s: u64) -> Result<(), String> {
         let catalog = Catalog {
+            has_moved_slots: false,
             format: catalog::FORMAT,
             machine: None,
             ringraft: env!("CARGO_PKG_VERSION").to_owned(),

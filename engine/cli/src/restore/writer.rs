@@ -28,7 +28,7 @@ type Judge<'j> = dyn FnMut(usize, Reply<'_>) -> Answer + 'j;
 
 /// Writes into one cluster over connections of its own.
 pub(crate) struct Writer<'a> {
-    targets: &'a [SocketAddr],
+    pub(super) targets: &'a [SocketAddr],
     /// The owner of each slot, if it is known.
     owners: Vec<Option<SocketAddr>>,
     links: HashMap<SocketAddr, Client>,

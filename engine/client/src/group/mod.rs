@@ -128,7 +128,12 @@ fn propose_result(answer: Option<CallAnswer>) -> Result<Vec<u8>, ProposeError> {
     match answer {
         Some((Outcome::Done, bytes)) => Ok(bytes),
         Some((
-            Outcome::NotLeader | Outcome::Refused | Outcome::Stopping | Outcome::TooLong | Outcome::Spans,
+            Outcome::NotLeader
+            | Outcome::Refused
+            | Outcome::Stopping
+            | Outcome::TooLong
+            | Outcome::Spans
+            | Outcome::Outdated,
             _,
         )) => Err(ProposeError::Unavailable),
         Some((Outcome::Busy, _)) => Err(ProposeError::Overloaded),

@@ -168,12 +168,17 @@ impl Engine {
 
     /// The node believed to lead `group` now.
     pub fn leader(&self, group: GroupId) -> Option<NodeId> {
-        self.running.directory.groups.get(group)?.leader
+        self.running.directory.table().has(group).then(|| self.running.directory.groups.get(group)?.leader)?
     }
 
     /// The newest entry of `group` whose effect is in this node's state.
     pub fn applied(&self, group: GroupId) -> Option<Index> {
-        Some(self.running.directory.groups.get(group)?.applied)
+        self.running
+            .directory
+            .groups
+            .get(group)
+            .filter(|_| self.running.directory.table().has(group))
+            .map(|facts| facts.applied)
     }
 
     /// Has every shard save the states of its groups and compact its log behind them, in the background.

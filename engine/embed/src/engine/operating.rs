@@ -131,8 +131,7 @@ impl Engine {
     }
 
     fn ask_to_transfer(&self, group: GroupId, to: u16) -> Result<Completion<CallAnswer>, TransferError> {
-        let placement = self.running.directory.placement;
-        if !placement.has(group) {
+        if !self.running.directory.table().has(group) {
             return Err(TransferError::NoSuchGroup(group));
         }
         Ok(self.link.ask(group, Kind::Control, transfer_request(NodeId(to))))
@@ -218,9 +217,7 @@ fn added(node: NodeId, answer: Answer) -> Result<(), AddMemberError> {
         Some(Verdict::TooMany) => Err(AddMemberError::TooMany),
         Some(Verdict::AddressTaken) => Err(AddMemberError::AddressTaken),
         Some(Verdict::NoNode) => Err(AddMemberError::Impossible),
-        Some(Verdict::NotMember | Verdict::LastNode | Verdict::Outdated | Verdict::NotStopped) | None => {
-            Err(AddMemberError::Unavailable)
-        }
+        Some(_) | None => Err(AddMemberError::Unavailable),
     }
 }
 

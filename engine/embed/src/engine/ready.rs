@@ -143,15 +143,17 @@ impl Asked {
 
     fn wait(&self, timeout: Duration, is_awaited: &dyn Fn() -> bool) -> Result<(), ReadyError> {
         let start = Instant::now();
-        let mut silent: Vec<GroupId> = (0..=self.directory.placement.groups).map(GroupId).collect();
+        let mut silent: Vec<GroupId> = self.directory.table().groups().collect();
         loop {
+            let table = self.directory.table();
+            silent.retain(|group| table.has(*group));
             let mut still_silent = Vec::new();
             for some in silent.chunks(ASKED_AT_ONCE) {
                 still_silent.extend(self.ask(some)?);
             }
             silent = still_silent;
             let stopped = |id| Some(ReadyError::Stopped(id, self.directory.groups.stopped(id)?));
-            (1..=self.directory.placement.groups).map(GroupId).find_map(stopped).map_or(Ok(()), Err)?;
+            table.groups().skip(1).find_map(stopped).map_or(Ok(()), Err)?;
             let is_over = start.elapsed() >= timeout || !is_awaited();
             if silent.is_empty() {
                 match self.wants_data.then(|| self.lack()).flatten() {

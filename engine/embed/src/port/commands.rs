@@ -121,7 +121,7 @@ impl Asking {
                     .ok_or_else(|| "ERR there is no such group".to_owned())
             }
             [name, ref rest @ ..] if is(0, "ringraft") => {
-                Operation::parse(name, rest, directory.placement.groups, directory.level())
+                Operation::parse(name, rest, &directory.table().ranges, directory.level())
             }
             _ => Err(format!(
                 "ERR this node runs the machine {:?} of a program, and serves no commands of Redis",
@@ -139,10 +139,7 @@ impl Asking {
     }
 
     fn ask(&mut self, group: GroupId, kind: Kind, reply_to: ReplyTo, bytes: Vec<u8>) {
-        self.requests.push((
-            RequestHead { group, kind, reply_to, deadline: self.now + self.deadline, proxied: false },
-            bytes,
-        ));
+        self.requests.push((RequestHead::new(group, kind, reply_to, self.now + self.deadline), bytes));
     }
 
     fn operate(&mut self, client: &mut PortClient, operation: Operation) {

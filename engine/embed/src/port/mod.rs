@@ -65,7 +65,10 @@ impl Port {
 
     fn hubs(&self) -> impl Iterator<Item = (GroupId, &Hub)> {
         let Asking { directory, shard, .. } = &self.asking;
-        directory.placement.hosted_by(*shard).filter_map(|group| Some((group, hub(directory, group)?)))
+        directory
+            .table()
+            .hosted_by(directory.placement, *shard)
+            .filter_map(|group| Some((group, hub(directory, group)?)))
     }
 }
 

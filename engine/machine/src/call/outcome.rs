@@ -28,6 +28,8 @@ pub enum Outcome {
     TooLong = 10,
     /// Surely not applied: it needs keys of other groups, or follows such a request. Its connection takes it back.
     Spans = 11,
+    /// Surely not applied: it was planned for a range of slots that its group has no more. Its connection plans it anew.
+    Outdated = 12,
 }
 
 impl Outcome {
@@ -53,6 +55,7 @@ impl Outcome {
             7 => Outcome::Failed,
             10 => Outcome::TooLong,
             11 => Outcome::Spans,
+            12 => Outcome::Outdated,
             _ => Outcome::Unknown,
         }
     }

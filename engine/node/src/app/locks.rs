@@ -1,11 +1,12 @@
 //! The seam between a leader and the locks of its application, which transactions over several groups hold.
 
+use net::ranges::RangeVersion;
 use raft::Term;
 
 /// The locks in a leader's memory. The leader asks them before it leads a request.
 pub trait Locks {
-    /// Begins a term with the locks that the state records. The whole log is applied.
-    fn open(&self, term: Term);
+    /// Begins with the locks that the state records, and returns the version of the group's range. The whole log is applied.
+    fn open(&self, term: Term) -> RangeVersion;
 
     /// Whether any lock is held. If not, only [steps](crate::request::Lane::STEP) are asked about.
     fn is_any_held(&self) -> bool;
@@ -13,8 +14,8 @@ pub trait Locks {
     /// Says what is to be done with a request. A request may be asked about several times.
     fn admit(&self, request: &[u8], arrival: Arrival) -> Passage;
 
-    /// Notes that a step is in the log, or waits as a read. Returns the most that it adds to the size of a key.
-    fn note_led(&self, step: &[u8]) -> u64;
+    /// Notes that a step is in the log, or waits as a read.
+    fn note_led(&self, step: &[u8]) -> LedStep;
 
     /// Whether a lock has ended for which a request waits, since the last call.
     fn take_wake(&self) -> bool;
@@ -27,6 +28,15 @@ pub trait Locks {
 
     /// Ends the locks of silent coordinators, and finds the transactions to recover. It is called ten times a second.
     fn review(&self, leads: bool) -> LockCounts;
+}
+
+/// What follows from a step that has been led.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LedStep {
+    /// The most that it adds to the size of a key.
+    pub growth: u64,
+    /// It may change the group's range. Nothing is led until it is applied, and the locks are [opened](Locks::open) anew.
+    pub changes_range: bool,
 }
 
 /// When a request is asked about.

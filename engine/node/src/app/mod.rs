@@ -29,7 +29,7 @@ use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
 
 use crate::base::level::Level;
 
-pub use locks::{Arrival, LockCounts, Locks, Obstacle, Passage};
+pub use locks::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 pub use setup::{Admission, Setup, SharedSetup, Valid};
 pub use storage::{HEAD_KEY, Head, Storage, Stored};
 pub use versions::SharedVersions;
@@ -273,6 +273,8 @@ pub struct Conditions<'c> {
     pub memory_bytes: u64,
     /// The shards that share it.
     pub shards: u16,
+    /// The data groups that the cluster began with. Each was given an equal share of the memory for states.
+    pub founded_groups: u32,
     /// The longest reply.
     pub reply_bytes: usize,
     /// The sum of [`Dataset::bytes`] over the node's replicas. It is 0 while no limit is in force.
@@ -349,6 +351,8 @@ pub struct Status {
     pub dataset: Dataset,
     /// Its own background work. Even due work yields to a flush when the memtables are full.
     pub maintenance: Maintenance,
+    /// Whether it has [locks](App::locks). `None`: it never will.
+    pub has_locks: Option<bool>,
 }
 
 impl Status {
@@ -369,6 +373,7 @@ impl Status {
             is_weighed: false,
         },
         maintenance: Maintenance::Done,
+        has_locks: None,
     };
 }
 

@@ -41,6 +41,9 @@ pub struct Catalog {
     /// The machine of a program. `None`: the data is Redis's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineId>,
+    /// The groups have split or merged, so their files fit no new data directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_moved_slots: bool,
     /// The groups, by id.
     #[serde(rename = "group")]
     pub groups: Vec<Group>,
@@ -115,6 +118,7 @@ impl Catalog {
             began_unix_s,
             ended_unix_s,
             machine,
+            has_moved_slots: false,
             groups,
         }
     }
@@ -257,6 +261,7 @@ mod tests {
             cluster: "5eed".into(),
             began_unix_s: 1_700_000_000,
             ended_unix_s: 1_700_000_009,
+            has_moved_slots: false,
             machine: None,
             groups: vec![
                 group(1, (0, 8191), newest_first),

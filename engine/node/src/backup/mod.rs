@@ -125,3 +125,7 @@ impl From<snapshot::SnapshotError> for BackupError {
         }
     }
 }
+
+/// Why a backup that is not of one moment has failed: it could lack the keys that went from one group to another.
+pub const SLOTS_HAVE_MOVED: &str =
+    "groups have split or merged during the backup: take it again when that has ended";

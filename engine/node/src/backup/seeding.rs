@@ -23,6 +23,12 @@ fn failed(error: impl ToString) -> BackupError {
 /// this has succeeded.
 pub fn seed(source: Source, data: &Path, node: NodeId, shards: Option<u32>) -> Result<(), BackupError> {
     let refused = |error: crate::data_dir::DataDirError| BackupError::Directory(error.to_string());
+    if source.has_moved_slots {
+        return Err(BackupError::Directory(
+            "these groups have split or merged: restore them into a running cluster, with --target"
+                .to_owned(),
+        ));
+    }
     let wanted = Wanted {
         node,
         shards,

@@ -3,17 +3,18 @@
 //! A stopped node is for a cluster that has lost a majority of its disks for good. What only the lost nodes had is missing; what
 //! this node had, committed or not, is in it.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use net::slot::SlotMap;
-use raft::EntryId;
+use net::slot::{SLOT_COUNT, SlotMap};
+use raft::{EntryId, GroupId};
 use raftlog::inspect::{EntryView, Inspection, RecordView};
 use runtime::{DirLock, LockError};
 use snapshot::{FileReference, Manifest};
 
 use super::catalog::{Catalog, CatalogError};
 use super::{BackupError, verify_file};
-use crate::data_dir::{Identity, MachineId, held, log_dir, snapshots_dir};
+use crate::data_dir::{Identity, MachineId, held, log_dir, read_table, snapshots_dir};
 
 /// What is restored.
 pub struct Source {
@@ -25,6 +26,8 @@ pub struct Source {
     pub machine: Option<MachineId>,
     /// The number of the cluster's groups.
     pub group_count: u32,
+    /// Its groups have split or merged.
+    pub has_moved_slots: bool,
     /// The groups that have anything, by id.
     pub groups: Vec<SourceGroup>,
     /// Notes about data that is known to be missing or in doubt.
@@ -39,6 +42,9 @@ pub struct SourceGroup {
     pub id: u32,
     /// The hash slots of its keys, as inclusive ranges.
     pub slots: Vec<(u16, u16)>,
+    /// In a node whose groups have split or merged, the slots that it began with. Only its files and its log tell the present ones, and
+    /// `slots` has all.
+    pub first_slots: Option<Range<u16>>,
     /// The last entry that is in its files.
     pub entry: EntryId,
     /// The directory of the group's files.
@@ -110,6 +116,7 @@ impl Source {
             groups.push(SourceGroup {
                 id: group.id,
                 slots: group.slots,
+                first_slots: None,
                 entry,
                 dir,
                 files,
@@ -124,6 +131,7 @@ impl Source {
             cluster: catalog.cluster,
             machine: catalog.machine,
             group_count,
+            has_moved_slots: catalog.has_moved_slots,
             groups,
             notes: Vec::new(),
             _lock: None,
@@ -135,6 +143,9 @@ impl Source {
         let unformed =
             || BackupError::Directory(format!("the node of {} has never been in a cluster", dir.display()));
         let cluster = identity.cluster.ok_or_else(unformed)?.to_string();
+        let table = read_table(dir).map_err(damaged)?;
+        let has_keys =
+            |group: GroupId| group.0 > 0 && table.as_ref().is_none_or(|table| !table.is_retired(group));
         let slots = SlotMap::new(u16::try_from(identity.groups).map_err(damaged)?);
         let (mut groups, mut notes) = (Vec::new(), Vec::new());
         for shard in 0..identity.shards {
@@ -145,14 +156,19 @@ impl Source {
                     .iter()
                     .map(|lost| format!("damaged on this node, and not restored: {lost}")),
             );
-            for known in log.recovered().groups.iter().filter(|known| known.group.0 > 0) {
+            for known in log.recovered().groups.iter().filter(|known| has_keys(known.group)) {
                 let manifest = known.snapshot.as_deref().map(Manifest::decode).transpose();
                 let manifest = manifest
                     .map_err(|error| damaged(format!("the snapshot of group {}: {error}", known.group)))?;
                 let (dir, owned) = (snapshots_dir(dir, shard), slots.slots(known.group));
                 groups.push(SourceGroup {
                     id: known.group.0,
-                    slots: vec![(owned.start, owned.end - 1)],
+                    slots: vec![if table.is_some() {
+                        (0, SLOT_COUNT - 1)
+                    } else {
+                        (owned.start, owned.end.saturating_sub(1))
+                    }],
+                    first_slots: table.is_some().then_some(owned),
                     entry: known.snapshot_id,
                     files: in_dir(&dir, manifest.map(|manifest| manifest.runs).unwrap_or_default()),
                     dir,
@@ -173,7 +189,16 @@ impl Source {
         let (name, machine) =
             (format!("node {} of cluster", identity.node), MachineId::read(dir).map_err(damaged)?);
         let machine = machine.and_then(MachineId::of_program);
-        Ok(Source { name, cluster, machine, group_count: identity.groups, groups, notes, _lock: lock })
+        Ok(Source {
+            name,
+            cluster,
+            machine,
+            group_count: groups.iter().map(|group| group.id).fold(identity.groups, u32::max),
+            has_moved_slots: table.is_some(),
+            groups,
+            notes,
+            _lock: lock,
+        })
     }
 
     /// Checks every byte of every file and entry.

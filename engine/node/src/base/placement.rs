@@ -7,7 +7,7 @@ use raft::{GroupId, NodeId};
 pub struct Placement {
     /// The node's shards.
     pub shards: u16,
-    /// The cluster's data groups.
+    /// The data groups that the cluster was founded with. The [table](crate::members::Table) has the present ones.
     pub groups: u32,
 }
 
@@ -18,24 +18,9 @@ impl Placement {
         u16::try_from(place).expect("less than the number of shards")
     }
 
-    /// The groups of shard `shard`, ascending.
-    pub(crate) fn groups_of(self, shard: u16) -> impl Iterator<Item = GroupId> {
-        (1..=self.groups).map(GroupId).filter(move |group| self.shard_of(*group) == shard)
-    }
-
-    /// The groups that shard `shard` has a replica of, with group 0 last so that it does not shift the others.
-    pub fn hosted_by(self, shard: u16) -> impl Iterator<Item = GroupId> {
-        self.groups_of(shard).chain((shard == 0).then_some(GroupId(0)))
-    }
-
-    /// True for a group that exists and holds keys.
+    /// True for a data group that the cluster was founded with.
     pub fn contains(self, group: GroupId) -> bool {
         (1..=self.groups).contains(&group.0)
-    }
-
-    /// True for any group, the directory's too.
-    pub fn has(self, group: GroupId) -> bool {
-        group.0 <= self.groups
     }
 }
 
@@ -53,22 +38,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_directory_is_the_last_replica_of_shard_0() {
-        let placement = Placement { shards: 2, groups: 5 };
-        let hosted = |shard| placement.hosted_by(shard).map(|group| group.0).collect::<Vec<_>>();
-        assert_eq!((hosted(0), hosted(1)), (vec![1, 3, 5, 0], vec![2, 4]));
-        assert!(placement.has(GroupId(0)) && !placement.contains(GroupId(0)) && !placement.has(GroupId(6)));
-    }
-
-    #[test]
     fn every_shard_of_every_node_leads_something() {
         let nodes = [NodeId(1), NodeId(2), NodeId(3)];
         for shards in 1..=6 {
             let placement = Placement { shards, groups: u32::from(shards) * 3 };
             for shard in 0..shards {
                 for node in nodes {
-                    let leads = placement
-                        .groups_of(shard)
+                    let leads = (1..=placement.groups)
+                        .map(GroupId)
+                        .filter(|group| placement.shard_of(*group) == shard)
                         .any(|group| preferred_leader(group, shards, &nodes) == Some(node));
                     assert!(leads, "shard {shard} of {shards} on node {node} leads nothing");
                 }

@@ -53,6 +53,8 @@ pub(crate) struct Call {
     pub(crate) bytes: u32,
     /// Its [`crate::request::Lane`]. Older releases have padding here too.
     pub(crate) lane: u16,
+    /// Its [`net::ranges::RangeVersion`]. Older releases have padding here too.
+    pub(crate) version: u16,
 }
 
 /// The answer to a [`Call`].

@@ -11,6 +11,7 @@
 //! DIR/held                         entries that groups have stopped at, or step over (members::skips)
 //! DIR/restored                     only if it is made from a backup: whether that has ended
 //! DIR/peers                        whether other nodes have the data, once that has changed
+//! DIR/groups                       the table of groups, from the first split or merge on
 //! DIR/shard-000/log                the shard's log
 //! DIR/shard-000/snapshots          the shard's snapshot files
 //! ```
@@ -27,6 +28,7 @@ mod opening;
 mod peers;
 mod record;
 mod restoring;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +40,7 @@ pub use opening::{DataDir, GROUPS_MAX, GROUPS_MIN, NODES_MAX, Random, SHARDS_MAX
 pub use opening::{is_new, shards_of, system_random};
 pub use record::RECORD_BYTES_MAX;
 pub(crate) use restoring::Restoring;
+pub(crate) use table::read_table;
 
 /// Where shard `shard` of the directory `dir` keeps its log.
 pub fn log_dir(dir: &std::path::Path, shard: u32) -> std::path::PathBuf {

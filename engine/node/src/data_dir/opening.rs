@@ -17,9 +17,10 @@ use super::machine::{self, MachineId};
 use super::peers;
 use super::record;
 use super::restoring::{self, Restoring};
+use super::table;
 use crate::app::{SharedSetup, Valid};
 use crate::base::level::Level;
-use crate::members::GroupEntry;
+use crate::members::{GroupEntry, Table};
 
 /// The most nodes of a cluster: every group has a replica on every node.
 pub const NODES_MAX: usize = net::forming::MEMBERS_MAX;
@@ -70,6 +71,7 @@ pub struct DataDir {
     pub(super) held: Vec<GroupEntry>,
     /// A version of the members, and whether other nodes have the data in that version.
     pub(super) peers: Option<(u64, bool)>,
+    pub(super) table: Option<Table>,
     /// A version of the members, and its encoded setup.
     passwords: (u64, Vec<u8>),
     _lock: DirLock,
@@ -109,6 +111,7 @@ impl DataDir {
             boot,
             held: held::read(dir)?,
             peers: peers::read(dir)?,
+            table: table::read_table(dir)?,
             passwords: read_passwords(dir)?,
             _lock: lock,
         };
@@ -156,6 +159,7 @@ impl DataDir {
             boot: 0,
             held,
             peers: None,
+            table: None,
             passwords,
             _lock: lock,
         })
@@ -354,7 +358,12 @@ impl Found {
         }
         let counts = [
             ("shards", identity.shards, wanted.shards, "to change it, back up and restore"),
-            ("groups", identity.groups, wanted.groups, "it is fixed for the life of a cluster"),
+            (
+                "groups",
+                identity.groups,
+                wanted.groups,
+                "it is the number that the cluster began with; `ringraft group` splits and merges groups",
+            ),
         ];
         let formed = identity.cluster.is_some() || record.is_some();
         for (field, stored, wanted, meaning) in counts {
@@ -431,7 +440,8 @@ fn check_unborn(dir: &Path) -> Result<(), DataDirError> {
             | LEASE_FILE_NAME
             | machine::FILE_NAME
             | held::FILE_NAME
-            | peers::FILE_NAME => {
+            | peers::FILE_NAME
+            | table::FILE_NAME => {
                 return Err(lost(dir.join(&name)));
             }
             _ if !name.starts_with(SHARD_PREFIX) => {

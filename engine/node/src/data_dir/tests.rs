@@ -121,7 +121,7 @@ fn contradictions_are_refused() {
     let text = "DIR/node.toml: shards is 2, not 3: to change it, back up and restore";
     assert_eq!(refusal(dir.path(), shards), text);
     let groups = Wanted { groups: Some(17), ..later() };
-    let text = "DIR/node.toml: groups is 16, not 17: it is fixed for the life of a cluster";
+    let text = "DIR/node.toml: groups is 16, not 17: it is the number that the cluster began with; `ringraft group` splits and merges groups";
     assert_eq!(refusal(dir.path(), groups), text);
     assert!(DataDir::open(dir.path(), Wanted { groups: Some(16), ..wanted() }).is_ok());
 }
@@ -325,7 +325,7 @@ fn the_number_of_groups_can_be_corrected_until_formed() {
     assert_eq!(DataDir::open(dir.path(), corrected()).unwrap().identity().groups, 24);
     assert_eq!(DataDir::open(dir.path(), later()).unwrap().identity().groups, 24);
     let (dir, _) = formed();
-    assert!(refusal(dir.path(), corrected()).contains("it is fixed for the life of a cluster"));
+    assert!(refusal(dir.path(), corrected()).contains("the number that the cluster began with"));
 }
 
 #[test]

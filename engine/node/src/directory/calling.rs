@@ -35,6 +35,7 @@ impl Directory {
         let deadline =
             Time(runtime::now().saturating_add(patience).as_micros().try_into().unwrap_or(u64::MAX));
         let call = Call {
+            version: net::ranges::RangeVersion::FIRST,
             group,
             kind,
             bytes,

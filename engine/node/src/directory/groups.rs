@@ -2,7 +2,7 @@
 //! read it without a lock.
 
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use raft::{
@@ -10,6 +10,11 @@ use raft::{
 };
 
 use super::lag::{Lag, Pace, Progress};
+use crate::members::Table;
+
+/// The lines that are allocated together. The ids of groups have 16 bits.
+const CHUNK_LINES: usize = 64;
+const CHUNKS: usize = (1 << 16) / CHUNK_LINES;
 
 /// The status of one group's replica on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +71,9 @@ struct GroupLine {
 /// The lines of all groups.
 pub struct GroupTable {
     node: NodeId,
-    lines: Box<[GroupLine]>,
+    chunks: Box<[OnceLock<Box<[GroupLine]>>]>,
+    /// The number of groups, with group 0.
+    count: AtomicU32,
     /// The [`GroupMembers`] that was published last without followers.
     common: RwLock<Arc<GroupMembers>>,
     /// Counts the changes of leaders.
@@ -76,19 +83,50 @@ pub struct GroupTable {
 }
 
 impl GroupTable {
-    pub(super) fn new(node: NodeId, groups: u32) -> GroupTable {
-        let lines = (0..=groups).map(|_| GroupLine::default()).collect();
-        GroupTable {
+    pub(super) fn new(node: NodeId, table: &Table) -> GroupTable {
+        let groups = GroupTable {
             node,
-            lines,
+            chunks: (0..CHUNKS).map(|_| OnceLock::new()).collect(),
+            count: AtomicU32::new(0),
             common: RwLock::default(),
             epoch: AtomicU64::new(0),
             current: AtomicUsize::new(0),
+        };
+        groups.follow(table);
+        groups
+    }
+
+    /// Makes the lines of a table's groups.
+    pub(super) fn follow(&self, table: &Table) {
+        let mut count = 0;
+        for group in table.groups() {
+            let lines = || (0..CHUNK_LINES).map(|_| GroupLine::default()).collect();
+            self.chunks[group.0 as usize / CHUNK_LINES].get_or_init(lines);
+            count += 1;
+        }
+        if self.count.swap(count, Ordering::Relaxed) != 0 {
+            self.epoch.fetch_add(1, Ordering::Release);
         }
     }
 
+    /// Takes a retired group out of the count of those that keep up. Called by its owner only.
+    pub(crate) fn retire(&self, group: GroupId) {
+        self.line(group).into_iter().for_each(|line| self.set_pace(line, Pace::Behind));
+    }
+
+    /// The number of groups, with group 0.
+    pub(crate) fn count(&self) -> u32 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Whether there are several data groups.
+    #[inline]
+    pub fn has_several(&self) -> bool {
+        self.count() > 2
+    }
+
     fn line(&self, group: GroupId) -> Option<&GroupLine> {
-        self.lines.get(usize::try_from(group.0).ok()?)
+        self.chunks.get(group.0 as usize / CHUNK_LINES)?.get()?.get(group.0 as usize % CHUNK_LINES)
     }
 
     /// Publishes what this node's replica of `group` knows. Called by its owner only.
@@ -172,7 +210,7 @@ impl GroupTable {
 
     /// Whether all replicas of this node keep up with their groups. Its heartbeats tell the other nodes.
     pub(crate) fn are_current(&self) -> bool {
-        self.current.load(Ordering::Relaxed) == self.lines.len()
+        self.current.load(Ordering::Relaxed) >= self.count() as usize
     }
 
     /// Whether this node's replica of `group` lacks data, or has stopped applying it.
@@ -198,7 +236,7 @@ impl GroupTable {
         until > 0 && now.saturating_sub(Time(until)) < LATELY
     }
 
-    /// What this node knows of `group`.
+    /// What this node knows of `group`, which is one of [the table](super::Directory::table).
     pub fn get(&self, group: GroupId) -> Option<GroupFacts> {
         let line = self.line(group)?;
         let leaders = line.leaders.load(Ordering::Relaxed);

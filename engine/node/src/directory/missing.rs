@@ -35,14 +35,14 @@ impl Missing {
             address: trouble.at.map(|at| at.to_string()),
             reason: trouble.reason,
         });
-        let groups = directory.placement.groups + 1;
-        let is_led =
-            |id: &u32| directory.groups.get(GroupId(*id)).is_some_and(|group| group.leader.is_some());
-        let led = (0..groups).filter(is_led).count();
+        let groups = Vec::from_iter(directory.table().groups());
+        let lacks_leader =
+            |id: &&GroupId| directory.groups.get(**id).is_none_or(|group| group.leader.is_none());
+        let count = |groups: usize| u32::try_from(groups).expect("the ids of groups have 16 bits");
         Missing {
             nodes: nodes.collect(),
             is_formed: directory.nodes.cluster() != [0; 16],
-            leaderless: (groups - u32::try_from(led).expect("not more than all"), groups),
+            leaderless: (count(groups.iter().filter(lacks_leader).count()), count(groups.len())),
         }
     }
 

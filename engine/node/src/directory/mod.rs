@@ -24,7 +24,7 @@ use crate::address_book::AddressBook;
 use crate::app::FrontFacts;
 use crate::base::level::{Feature, Level, TooLow};
 use crate::base::placement::Placement;
-use crate::members::Members;
+use crate::members::{Members, Table};
 use crate::metrics::ShardMetrics;
 pub use alone::Contact;
 use groups::GroupTable;
@@ -60,6 +60,7 @@ pub struct Directory {
     /// Clients of other nodes wait to hear of changed keys, so this node's leaders tell each commit at once. The front sets it.
     pub has_remote_listeners: AtomicBool,
     members: RwLock<Arc<Members>>,
+    table: RwLock<Arc<Table>>,
     /// The cluster's feature level.
     level: AtomicU16,
     /// The most clients of each shard that the host has descriptors for.
@@ -75,14 +76,15 @@ pub struct Directory {
 impl Directory {
     pub(crate) fn new(
         node: NodeId,
-        placement: Placement,
+        (placement, table): (Placement, Table),
         address_book: Arc<AddressBook>,
         access: Access,
     ) -> Directory {
         Directory {
             node,
             placement,
-            groups: GroupTable::new(node, placement.groups),
+            groups: GroupTable::new(node, &table),
+            table: RwLock::new(Arc::new(table)),
             nodes: NodeTable::new(node),
             shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
             machine: MachineFacts::default(),
@@ -134,14 +136,27 @@ impl Directory {
     pub(crate) fn groups_settled(&self) -> (u32, u32) {
         let members = self.members();
         let is_right = |config: &Config| crate::members::is_as_wanted(config, &members.nodes);
-        let settled =
-            (0..=self.placement.groups).filter(|id| self.groups.has_settled(GroupId(*id), is_right)).count();
-        (u32::try_from(settled).unwrap_or(u32::MAX), self.placement.groups + 1)
+        let settled = self.table().groups().filter(|group| self.groups.has_settled(*group, is_right)).count();
+        (u32::try_from(settled).unwrap_or(u32::MAX), self.groups.count())
     }
 
     /// The newest node directory that this node's replica of group 0 has; empty before there is one.
     pub(crate) fn members(&self) -> Arc<Members> {
         Arc::clone(&self.members.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The newest table of groups that this node knows.
+    pub fn table(&self) -> Arc<Table> {
+        Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Takes a table of groups, unless it is an old one that a start replays.
+    pub(crate) fn set_table(&self, table: &Arc<Table>) {
+        let mut known = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        if known.version < table.version || runtime::mutant!("table.replayed_is_taken") {
+            self.groups.follow(table);
+            *known = Arc::clone(table);
+        }
     }
 
     pub(crate) fn set_members(&self, members: &Arc<Members>) {

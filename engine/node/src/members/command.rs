@@ -15,8 +15,9 @@
 //! | 9 | skip | group 4, index 8 |
 //! | 10 | passwords | whether the old ones go 1, how many are added 1, each 32, how many are removed 1, each 32 |
 //! | 11 | setup | length 4, a [`SetupChange`]; its answer is its index, 8 bytes, and the reply for its client |
+//! | 12 | table | a [`TableChange`] |
 //!
-//! Kinds from 7 on need [level](crate::base::level) 2.
+//! Kinds from 7 on need [level](crate::base::level) 2, and kind 12 needs level 3.
 //!
 //! An address is its host as text and its port, 2 bytes; a text is its length, 2 bytes, and its UTF-8. A version, kind
 //! or field that this program does not know stops the group: to skip it would fork the replicas. The answer is one byte,
@@ -27,10 +28,11 @@ use net::password::Password;
 use raft::{EntryId, GroupId, Index, NodeId, Term};
 
 #[cfg(feature = "simulation")]
-use crate::base::level::{Level, PASSWORDS, SKIP, UNSET};
+use crate::base::level::{Level, PASSWORDS, SKIP, SLOT_MOVES, UNSET};
 
 use super::encoding::{Fields, Malformed, put_address, put_text, put_u16, put_u32, put_u64};
 use super::skips::{GroupEntry, Stop};
+use super::table::TableChange;
 
 const VERSION: u8 = 1;
 
@@ -60,6 +62,8 @@ pub enum Command {
     Passwords(PasswordChange),
     /// Changes users or settings. Needs feature level 2.
     Setup(SetupChange),
+    /// Changes the table of groups. Needs feature level 3.
+    Table(TableChange),
 }
 
 /// An atomic change of the passwords of the user `default`.
@@ -143,6 +147,10 @@ impl Command {
                 put_u64(&mut out, index.0);
             }
             Command::Setup(change) => put_change(&mut out, change),
+            Command::Table(change) => {
+                out.push(12);
+                change.put(&mut out);
+            }
             Command::Passwords(PasswordChange { clear, add, remove }) => {
                 out.extend([10, u8::from(*clear)]);
                 for passwords in [add, remove] {
@@ -190,6 +198,7 @@ impl Command {
                 Command::Passwords(PasswordChange { clear, add, remove })
             }
             11 => Command::Setup(SetupChange(fields.long_bytes()?.to_vec())),
+            12 => Command::Table(TableChange::read(&mut fields)?),
             _ => return Err(Malformed),
         };
         fields.end()?;
@@ -210,6 +219,7 @@ pub(crate) fn level_needed(command: &[u8]) -> Level {
         Ok(Command::Unset { .. }) => UNSET.needs,
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
         Ok(Command::Passwords(_) | Command::Setup(_)) => PASSWORDS.needs,
+        Ok(Command::Table(_)) => SLOT_MOVES.needs,
         _ => Level::FIRST,
     }
 }
@@ -263,6 +273,12 @@ pub enum Verdict {
     Outdated = 8,
     /// Some members have not stopped at the entry: their ids follow this byte, 2 bytes each.
     NotStopped = 9,
+    /// Another slot move, or a change of the members, is under way.
+    Busy = 10,
+    /// Two groups do not both exist with ranges next to each other.
+    NoNeighbours = 11,
+    /// All ids of groups have been used.
+    TooManyGroups = 12,
 }
 
 impl Verdict {
@@ -279,6 +295,9 @@ impl Verdict {
             Verdict::NoNode,
             Verdict::Outdated,
             Verdict::NotStopped,
+            Verdict::Busy,
+            Verdict::NoNeighbours,
+            Verdict::TooManyGroups,
         ]
         .into_iter()
         .find(|verdict| *verdict as u8 == byte)
@@ -362,7 +381,7 @@ mod tests {
     #[test]
     fn verdicts_are_no_errors_of_resp() {
         let known: Vec<Verdict> = (0..=255).filter_map(Verdict::from_byte).collect();
-        assert_eq!(known.len(), 10);
+        assert_eq!(known.len(), 13);
         assert!(known.iter().all(|verdict| (*verdict as u8) < 32));
     }
 }

@@ -22,6 +22,7 @@ mod passwords;
 mod reconcile;
 mod skips;
 mod state;
+mod table;
 mod versions;
 mod whereabouts;
 
@@ -36,4 +37,6 @@ pub(crate) use skips::write_words;
 pub use skips::{GroupEntry, Stop, names_behind, read_words};
 pub use state::{Member, MemberState};
 pub use state::{Members, Node};
+pub(crate) use table::Founders;
+pub use table::{Order, Table, TableChange};
 pub(crate) use versions::{Lineage, Program};

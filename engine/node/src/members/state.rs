@@ -1,6 +1,7 @@
-//! The state of group 0: the nodes, the removed disks, and the settings of the whole cluster.
+//! The state of group 0: the nodes, the removed disks, the table of groups, and the settings of the whole cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use net::forming::{MEMBERS_MAX, REMOVED_MAX, Record, Roster, Tombstone};
 use net::handshake::Address;
@@ -8,10 +9,13 @@ use raft::NodeId;
 
 use super::command::{Command, SetupChange, Verdict};
 use super::encoding::{Fields, Malformed, put_address, put_text, put_u16, put_u64};
+use super::table::{Table, TableChange};
 use crate::app::SharedSetup;
 
 /// The version of the state's bytes.
 const VERSION: u8 = 1;
+/// That of a state with a table of groups.
+const VERSION_WITH_TABLE: u8 = 2;
 
 /// The most settings that a cluster may have. Each release uses only a handful.
 const SETTINGS_MAX: usize = 64;
@@ -89,6 +93,8 @@ pub struct Members {
     /// Disks that were removed, the newest last.
     pub removed: Vec<Tombstone>,
     pub(crate) settings: BTreeMap<String, String>,
+    /// The table of groups, from its first change on.
+    pub table: Option<Arc<Table>>,
     /// The users and settings of the clients.
     pub setup: SharedSetup,
 }
@@ -171,6 +177,7 @@ impl Members {
             Command::Stop { node, incarnation, stop } => self.stop(node, incarnation, stop),
             Command::Skip { group, index } => self.skip(group, index),
             Command::Passwords(change) => self.change_passwords(&change),
+            Command::Table(change) => self.change_table(&change),
             Command::Setup(_) => unreachable!("its answer is no verdict"),
         };
         if *self != before {
@@ -184,6 +191,19 @@ impl Members {
         put_u64(out, index);
         (self.setup, self.version) = (self.setup.changed(index, &change.0, out)?, index);
         Some(())
+    }
+
+    fn change_table(&mut self, change: &TableChange) -> Verdict {
+        let founded = || change.founded().map(|groups| Arc::new(Table::founded(groups.into())));
+        let Some(table) = self.table.clone().or_else(founded) else { return Verdict::Outdated };
+        let disks = self.nodes.iter().map(|node| (node.node, node.incarnation));
+        match table.changed(change, (!self.is_changing()).then(|| disks.collect())) {
+            Ok(next) => {
+                self.table = Some(Arc::new(next));
+                Verdict::Done
+            }
+            Err(verdict) => verdict,
+        }
     }
 
     fn node_mut(&mut self, node: NodeId) -> Option<&mut Node> {
@@ -277,14 +297,14 @@ impl Members {
     }
 
     /// `[version 1][index 8][format 2][nodes 2 ..][removed 2 ..][settings 2 ..][setup ..]`; a node is its id 2, incarnation 8,
-    /// shards 2, peer address, client address (empty: none), state 1.
+    /// shards 2, peer address, client address (empty: none), state 1. Version 2 has the [table](Table::encode) before the setup.
     pub fn encode(&self) -> Vec<u8> {
         [self.encode_before_setup(), self.setup.encode()].concat()
     }
 
     pub(super) fn encode_before_setup(&self) -> Vec<u8> {
         let count = |len: usize| u16::try_from(len).expect("every list of the directory is bounded");
-        let mut out = vec![VERSION];
+        let mut out = vec![if self.table.is_some() { VERSION_WITH_TABLE } else { VERSION }];
         put_u64(&mut out, self.version);
         put_u16(&mut out, self.format);
         put_u16(&mut out, count(self.nodes.len()));
@@ -310,6 +330,7 @@ impl Members {
             put_text(&mut out, name);
             put_text(&mut out, value);
         }
+        out.extend(self.table.iter().flat_map(|table| table.encode()));
         out
     }
 
@@ -321,9 +342,11 @@ impl Members {
     /// Decodes a state whose setup has the type of `like`.
     pub(super) fn read(bytes: &[u8], like: &SharedSetup) -> Result<Members, Malformed> {
         let mut fields = Fields(bytes);
-        if fields.byte()? != VERSION {
-            return Err(Malformed);
-        }
+        let has_table = match fields.byte()? {
+            VERSION => false,
+            VERSION_WITH_TABLE => true,
+            _ => return Err(Malformed),
+        };
         let mut members = Members { version: fields.u64()?, format: fields.u16()?, ..Members::default() };
         for _ in 0..fields.u16()? {
             members.nodes.push(Node {
@@ -346,6 +369,7 @@ impl Members {
         for _ in 0..fields.u16()? {
             members.settings.insert(fields.text()?.to_owned(), fields.text()?.to_owned());
         }
+        members.table = has_table.then(|| Table::read(&mut fields).map(Arc::new)).transpose()?;
         members.setup = like.decode(fields.0).ok_or(Malformed)?;
         members.migrate_passwords();
         let sound = members.nodes.is_sorted_by(|one, next| one.node < next.node)

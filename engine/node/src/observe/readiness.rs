@@ -1,6 +1,6 @@
 //! The two questions of a rolling restart: is this node ready, and may a node be stopped now?
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::{Config, GroupId, NodeId, Standing, Time};
 
@@ -25,7 +25,7 @@ pub(super) fn unready(directory: &Directory, now: Time) -> Option<String> {
 }
 
 fn groups(directory: &Directory) -> impl Iterator<Item = GroupId> + use<> {
-    (0..=directory.placement.groups).map(GroupId)
+    directory.table().groups()
 }
 
 /// The groups whose replica on this node lacks data.
@@ -37,7 +37,7 @@ pub(super) fn groups_behind(directory: &Directory) -> impl Iterator<Item = Group
 pub(super) fn behind(directory: &Directory) -> Option<String> {
     let mut behind = groups_behind(directory);
     let group = behind.next()?;
-    let (count, all) = (1 + behind.count(), directory.placement.groups + 1);
+    let (count, all) = (1 + behind.count(), directory.groups.count());
     let facts = directory.groups.get(group)?;
     let transfers = directory.shard(directory.placement.shard_of(group)).transfers.get();
     let arrives = |transfer: &&TransferStatus| {
@@ -117,11 +117,11 @@ fn doubt(directory: &Directory, now: Time, node: &NodeFacts) -> Option<&'static 
     }
     let (here, boot) = (directory.placement, directory.nodes.boot(node.node));
     let there = Placement { shards: node.shards.max(1), ..here };
-    // The pairs of shards repeat after this many groups.
-    let period = usize::from(here.shards) * usize::from(there.shards);
-    groups(directory).take(1 + period).find_map(|group| {
-        directory.shard(here.shard_of(group)).beats.doubt(now, (node.node, there.shard_of(group)), boot)
-    })
+    let pairs: BTreeSet<_> =
+        groups(directory).map(|group| (here.shard_of(group), there.shard_of(group))).collect();
+    pairs
+        .into_iter()
+        .find_map(|(own, theirs)| directory.shard(own).beats.doubt(now, (node.node, theirs), boot))
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 
 use std::fmt::Write;
 
-use net::slot::SlotMap;
 use raft::{Config, FollowerState, FollowerStatus, GroupId, Index, NodeId, Role, Standing, Term};
 
 use super::readiness::{self, Quorums};
@@ -14,7 +13,7 @@ use crate::base::level::Level;
 use crate::directory::Directory;
 use crate::directory::missing::{Missing, MissingNode};
 use crate::directory::transfers::{Direction, TransferStatus};
-use crate::members::{Member, Members};
+use crate::members::{Member, Members, Order, Table};
 use crate::metrics::{Counter, ShardMetrics};
 
 /// What one node knows of itself, its groups and its cluster.
@@ -102,7 +101,7 @@ impl EngineStatus {
     pub fn of(directory: &Directory) -> EngineStatus {
         let cluster = directory.nodes.cluster();
         let missing = Missing::of(directory);
-        let groups = (0..=directory.placement.groups).filter_map(|id| group_status(directory, GroupId(id)));
+        let groups = directory.table().groups().filter_map(|id| group_status(directory, id));
         let members = directory.members();
         let supports = |node: &crate::members::Node| {
             let release = members.release(node, directory.nodes.boot(node.node));
@@ -175,11 +174,10 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     let placement = directory.placement;
     let version = env!("CARGO_PKG_VERSION");
     write!(out, ",\"version\":\"{version}\",\"shards\":{},\"groups\":[", placement.shards)?;
-    let slots = u16::try_from(placement.groups).ok().map(SlotMap::new);
+    let table = directory.table();
     for (place, group) in status.groups.iter().enumerate() {
-        let range = slots.filter(|_| group.group.0 > 0).map_or(0..0, |slots| slots.slots(group.group));
         out.push_str(if place > 0 { "," } else { "" });
-        write_group(out, status.node, group, range)?;
+        write_group(out, status.node, group, table.ranges.slots(group.group))?;
     }
     out.push_str("],\"nodes\":[");
     for (place, node) in directory.nodes.all().iter().enumerate() {
@@ -221,6 +219,7 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     out.push_str(",\"behind\":");
     write_text(out, status.behind.as_deref())?;
     write_machine(out, directory, status)?;
+    write_table(out, &table)?;
     out.push_str(",\"stops\":[");
     let quorums = Quorums::of(directory, now());
     for (place, node) in directory.nodes.all().iter().enumerate() {
@@ -234,6 +233,17 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     }
     out.push_str("}}");
     Ok(())
+}
+
+/// Writes the field `table`, once groups have split or merged.
+fn write_table(out: &mut String, table: &Table) -> std::fmt::Result {
+    if table.version == 0 {
+        return Ok(());
+    }
+    write!(out, ",\"table\":{{\"version\":{},\"move\":", table.version)?;
+    let Some(Order { from, to, slots }) = &table.order else { return out.write_str("null}") };
+    let (all, left) = (slots.len(), table.left_to_move().len());
+    write!(out, "{{\"from\":{from},\"to\":{to},\"slots\":{all},\"slots_left\":{left}}}}}")
 }
 
 /// Writes the field `machine`, if the node runs a program's machine.

@@ -6,24 +6,25 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant, SystemTime};
 
 use machine::call::Outcome;
+use net::ranges::{GroupRange, RangeVersion};
 use net::resp::{Reply, read_reply};
-use net::slot::SlotMap;
 use raft::{GroupId, Index};
 use snapshot::Manifest;
 use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
 use crate::backup::catalog::{self, Catalog};
 use crate::backup::{
-    BackupError, create_dir, create_file, disk_failed, pause_after, prepare, setup, sync, verify_file,
+    BackupError, SLOTS_HAVE_MOVED, create_dir, create_file, disk_failed, pause_after, prepare, setup, sync,
+    verify_file,
 };
 use crate::data_dir::ClusterId;
 use crate::directory::Directory;
-use crate::members::Ask;
+use crate::members::{Ask, Members};
 use crate::observe::status::EngineStatus;
 use crate::request::Kind;
 use crate::request::calls::Call;
 use crate::request::control::{FENCE_REQUEST, fence_in_answer};
-use crate::request::files::{FilesAnswer, MOMENT_QUESTION};
+use crate::request::files::{FilesAnswer, GroupMoment, MOMENT_QUESTION};
 
 /// How long a group may be without a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -44,14 +45,19 @@ impl Backup<'_> {
         let _one_at_a_time = self.directory.backing_up.lock().unwrap_or_else(PoisonError::into_inner);
         let (began, directory) = (SystemTime::now(), self.directory);
         prepare(out)?;
-        let slots = SlotMap::new(
-            u16::try_from(directory.placement.groups).expect("the data directory bounds the groups"),
-        );
-        let (mut moment, mut copied) = (self.moment()?.into_iter(), Vec::new());
-        for group in slots.all() {
-            let manifest =
-                moment.next().map_or_else(|| self.checkpoint(group), |index| self.frozen(group, index))?;
-            copied.push((self.copy(&manifest, slots, out)?, manifest));
+        let (table, moment, mut copied) = (directory.table(), self.moment()?, Vec::new());
+        for GroupMoment { range, index } in &moment {
+            let manifest = self.frozen(range.group, *index)?;
+            copied.push((self.copy(&manifest, range, out)?, manifest));
+        }
+        if moment.is_empty() {
+            for range in table.ranges.by_id().filter(|range| !range.slots.is_empty()) {
+                let manifest = self.checkpoint(range.group)?;
+                copied.push((self.copy(&manifest, &range, out)?, manifest));
+            }
+            if table.order.is_some() || self.table_version()? != table.version {
+                return Err(BackupError::Unavailable(SLOTS_HAVE_MOVED.to_owned()));
+            }
         }
         // The shards keep the files only while they are read, so all are copied before any is synced.
         for (listed, manifest) in &copied {
@@ -69,7 +75,10 @@ impl Backup<'_> {
         if machine.is_none() {
             setup::write(out, &directory.access.valid().setup.encode())?;
         }
-        Catalog::new(cluster.to_string(), machine, began, groups).write(out).map_err(disk_failed(out))
+        let catalog = Catalog::new(cluster.to_string(), machine, began, groups);
+        Catalog { has_moved_slots: directory.table().version > 0, ..catalog }
+            .write(out)
+            .map_err(disk_failed(out))
     }
 
     /// Repeats a step until it gives something.
@@ -94,7 +103,7 @@ impl Backup<'_> {
     fn ask(&self, group: GroupId, (kind, bytes): (Kind, Vec<u8>)) -> Result<Option<Vec<u8>>, BackupError> {
         let (outcome, answer) = self
             .directory
-            .call(group, kind, bytes, self.patience, |call| call)
+            .call(group, kind, bytes, self.patience, |call| Call { version: RangeVersion::ANY, ..call })
             .wait()
             .ok_or(BackupError::Dead)?;
         Ok((outcome == Outcome::Done).then_some(answer))
@@ -114,15 +123,26 @@ impl Backup<'_> {
         FilesAnswer::decode(asked.wait().ok_or(BackupError::Dead)?.1).map_err(BackupError::Disk)
     }
 
-    /// Has all groups saved at one moment, and returns the entry of each. None, if no transactions span them.
-    fn moment(&self) -> Result<Vec<Index>, BackupError> {
+    /// The version of the table of groups, as the leader of group 0 has it.
+    fn table_version(&self) -> Result<u64, BackupError> {
+        self.repeat(LEADER_WAIT, "group 0 has no leader", || {
+            let members = self
+                .ask(GroupId(0), (Kind::Read, Ask::List.encode()))?
+                .and_then(|bytes| Members::decode(&bytes));
+            Ok(members.map(|members| members.table.map_or(0, |table| table.version)))
+        })
+    }
+
+    /// Has all groups saved at one moment, and returns them. None, if no transactions span them.
+    fn moment(&self) -> Result<Vec<GroupMoment>, BackupError> {
         self.repeat(SAVE_WAIT, "this node has not saved its groups at one moment", || {
             let answer = self.ask(GroupId(0), (Kind::Node, MOMENT_QUESTION.into()))?.unwrap_or_default();
-            let index = |reply| {
-                if let Reply::Integer(index) = reply { Some(Index(index.cast_unsigned())) } else { None }
-            };
+            let number =
+                |reply| if let Reply::Integer(number) = reply { Some(number.cast_unsigned()) } else { None };
             match read_reply(&answer) {
-                Ok(Some((Reply::Array(indexes), _))) => Ok(indexes.into_iter().map(index).collect()),
+                Ok(Some((Reply::Array(all), _))) => {
+                    Ok(GroupMoment::all_of(&Vec::from_iter(all.into_iter().filter_map(number))))
+                }
                 _ if answer.is_empty() => Ok(Some(Vec::new())),
                 _ if answer.starts_with(b"-TRYAGAIN") => Ok(None),
                 _ => Err(BackupError::Unavailable(
@@ -170,14 +190,14 @@ impl Backup<'_> {
     fn copy(
         &self,
         Manifest { group, id, runs, .. }: &Manifest,
-        slots: SlotMap,
+        GroupRange { slots, .. }: &GroupRange,
         out: &Path,
     ) -> Result<catalog::Group, BackupError> {
         let files = runs
             .iter()
             .map(|run| catalog::File { name: run.name.file_name(), bytes: run.bytes, checksum: run.checksum })
             .collect();
-        let slots = vec![(slots.slots(*group).start, slots.slots(*group).end - 1)];
+        let slots = vec![(slots.start, slots.end - 1)];
         let listed = catalog::Group { id: group.0, slots, index: id.index.0, term: id.term.0, files };
         let dir = listed.dir(out);
         create_dir(&dir).map_err(disk_failed(&dir))?;

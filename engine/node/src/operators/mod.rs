@@ -4,14 +4,17 @@ pub mod backup;
 mod words;
 
 use net::handshake::Address;
+use net::ranges::Ranges;
 use net::resp::parse_integer;
+use net::slot::SLOT_COUNT;
 use raft::{GroupId, Index, NodeId};
 use snapshot::Stage;
 use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
-use crate::base::level::{Level, PASSWORDS, SKIP};
+use crate::base::level::{Level, PASSWORDS, SKIP, SLOT_MOVES};
+use crate::base::placement::Placement;
 use crate::compat::peer_list::parse_member;
-use crate::members::{Ask, Command, PasswordChange};
+use crate::members::{Ask, Command, PasswordChange, TableChange};
 use crate::request::Kind;
 use crate::request::control::{VERSION_REQUEST, raise_request, transfer_request};
 pub use words::files_in_words;
@@ -45,14 +48,45 @@ impl Operation {
         Ok(Operation::Ask(GroupId(0), Kind::Write, command.encode(), verdict_in_words))
     }
 
-    /// Parses a subcommand with its arguments, for a cluster with this many groups.
+    /// Parses the arguments of RINGRAFT GROUP: `SPLIT slot` or `MERGE group into`.
     ///
     /// # Errors
     /// The error reply.
-    pub fn parse(name: &[u8], args: &[&[u8]], groups: u32, level: Level) -> Result<Operation, String> {
+    pub fn change_groups(args: &[&[u8]], placement: Placement, level: Level) -> Result<Operation, String> {
+        SLOT_MOVES.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+        let founded = u16::try_from(placement.groups).expect("the data directory bounds the groups");
+        let group = |word| {
+            number::<u16>(word).map(|id| GroupId(id.into())).ok_or("ERR a group is a number up to 65535")
+        };
+        let change = match *args {
+            [verb, slot] if verb.eq_ignore_ascii_case(b"split") => {
+                let at = number(slot).filter(|slot| (1..SLOT_COUNT).contains(slot));
+                let at = at.ok_or("ERR the first slot of a new group is a number from 1 to 16383")?;
+                TableChange::Split { founded, at, shards: placement.shards }
+            }
+            [verb, from, to] if verb.eq_ignore_ascii_case(b"merge") => {
+                TableChange::Merge { founded, from: group(from)?, to: group(to)? }
+            }
+            _ => return Err("ERR syntax error".to_owned()),
+        };
+        Ok(Operation::Ask(GroupId(0), Kind::Write, Command::Table(change).encode(), verdict_in_words))
+    }
+
+    /// Parses a subcommand with its arguments, for a cluster with these groups.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn parse(name: &[u8], args: &[&[u8]], ranges: &Ranges, level: Level) -> Result<Operation, String> {
         let group = |word, first, what| {
-            let group = number(word).filter(|group| (first..=groups).contains(group));
-            group.map(GroupId).ok_or_else(|| format!("ERR {what} is a number from {first} to {groups}"))
+            let group = number(word)
+                .map(GroupId)
+                .filter(|group| group.0 == 0 && first == 0 || ranges.of(*group).is_some());
+            group.ok_or_else(|| match ranges.by_id().last().map_or(0, |last| last.group.0) {
+                last if ranges.by_id().count() == last as usize => {
+                    format!("ERR {what} is a number from {first} to {last}")
+                }
+                _ => format!("ERR {what} is one of the numbers that `ringraft group ls` shows"),
+            })
         };
         // Every cluster builds its own node directory, so that has no files for a backup.
         let of_files = |word| group(word, 1, "a group that holds keys");

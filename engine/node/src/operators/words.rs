@@ -33,6 +33,15 @@ pub(super) fn verdict_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
         }
         Verdict::LastNode => "LASTNODE it is the last active node",
         Verdict::AddressTaken => "EXISTS another node has this address",
+        Verdict::Busy => {
+            "BUSY another split or merge, or a change of the members, is under way: ask again when it has ended"
+        }
+        Verdict::NoNeighbours => {
+            "ERR only two groups whose slots follow each other can merge: `ringraft group ls` shows them"
+        }
+        Verdict::TooManyGroups => {
+            "TOOMANY all 65,535 ids of groups have been used: back up, and restore into a new cluster"
+        }
         Verdict::NoNode | Verdict::Outdated => "ERR no node can have this id",
         Verdict::NotStopped => {
             let error = SkipError::NotStopped(names_behind(answer));

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 use std::time::Duration;
 
 use machine::call::Fallback;
+use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use runtime::Doorbell;
 
@@ -27,6 +28,8 @@ pub struct Call {
     pub group: GroupId,
     /// The kind of the request.
     pub kind: Kind,
+    /// The version of the group's range that it was planned for.
+    pub version: RangeVersion,
     /// The command or query.
     pub bytes: Vec<u8>,
     /// Its form below feature level 3, while the cluster may be there.
@@ -146,6 +149,7 @@ mod tests {
         queue.push(Call {
             group: GroupId(1),
             kind: Kind::Write,
+            version: RangeVersion::FIRST,
             bytes,
             fallback: None,
             files: None,

@@ -1,5 +1,6 @@
 //! What a backup asks about the files of a group, and the answers.
 
+use net::ranges::{GroupRange, RangeVersion};
 use raft::{GroupId, Index};
 use runtime::SocketId;
 use snapshot::transfer::FilesAsk;
@@ -12,6 +13,35 @@ pub type ClientId = Option<(u16, SocketId)>;
 
 /// What the library asks its node's front for a backup of one *moment*. The answer is the reply of RINGRAFT MOMENT.
 pub const MOMENT_QUESTION: &[u8] = b"moment";
+
+/// One group in the reply of RINGRAFT MOMENT.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupMoment {
+    /// Its range at that moment.
+    pub range: GroupRange,
+    /// The entry at which it was saved.
+    pub index: Index,
+}
+
+impl GroupMoment {
+    /// Its numbers in the reply, which has those of all groups in one array.
+    pub fn to_numbers(&self) -> [u64; 5] {
+        let GroupRange { group, slots, version } = &self.range;
+        [group.0.into(), slots.start.into(), slots.end.into(), version.0.into(), self.index.0]
+    }
+
+    /// The groups of a reply's numbers.
+    pub fn all_of(numbers: &[u64]) -> Option<Vec<GroupMoment>> {
+        let one = |&[group, start, end, version, index]: &[u64; 5]| {
+            let short = |number| u16::try_from(number).ok();
+            let (group, slots) = (GroupId(short(group)?.into()), short(start)?..short(end)?);
+            let range = GroupRange { group, slots, version: RangeVersion(short(version)?) };
+            (!range.slots.is_empty()).then_some(GroupMoment { range, index: Index(index) })
+        };
+        let (all, []) = numbers.as_chunks() else { return None };
+        all.iter().map(one).collect()
+    }
+}
 
 /// A step by which a front has all groups of its node saved at one moment. It is repeated until it is [done](FilesAnswer::Frozen).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,12 +10,13 @@ pub(crate) mod origin;
 use std::time::Duration;
 
 use net::link::PeerShard;
+use net::ranges::RangeVersion;
 use raft::{GroupId, NodeId, Time};
 use runtime::SocketId;
 use smallvec::SmallVec;
 
 use crate::base::wire::Call;
-pub use lane::{Lane, taken_back};
+pub use lane::{GivenBack, Lane};
 pub use machine::call::{CallAnswer, Outcome};
 pub use origin::Trace;
 
@@ -162,6 +163,8 @@ pub struct RequestHead {
     pub deadline: Time,
     /// Another node has passed it on. It is answered or refused here, and never passed on again.
     pub proxied: bool,
+    /// The version of the group's range by which it was planned.
+    pub version: RangeVersion,
 }
 
 /// A request that was passed on to another node and will get no answer.
@@ -185,9 +188,23 @@ pub(crate) enum Silence {
 }
 
 impl RequestHead {
+    /// The head of a request of this node that holds for any range of its group.
+    #[inline]
+    pub fn new(group: GroupId, kind: Kind, reply_to: ReplyTo, deadline: Time) -> RequestHead {
+        RequestHead { group, kind, reply_to, deadline, proxied: false, version: RangeVersion::ANY }
+    }
+
+    /// Whether it was planned before its group's range got the version `present`. A control request names no keys.
+    #[inline]
+    pub(crate) fn is_outdated(&self, present: RangeVersion) -> bool {
+        self.version.is_before(present)
+            && self.kind != Kind::Control
+            && !runtime::mutant!("range.not_compared")
+    }
+
     /// The head of a write that the shard proposes itself.
     pub(crate) fn own(group: GroupId, deadline: Time) -> RequestHead {
-        RequestHead { group, kind: Kind::Write, reply_to: ReplyTo::Nobody, deadline, proxied: false }
+        RequestHead::new(group, Kind::Write, ReplyTo::Nobody, deadline)
     }
 
     /// The head of a request that a shard of another node has passed on.
@@ -197,7 +214,14 @@ impl RequestHead {
             (call.sequence, Trace { term_tag: call.term_tag, awaited: call.awaited, lane: Lane(call.lane) });
         let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, trace };
         let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
-        RequestHead { group: call.group, kind, reply_to, deadline, proxied: true }
+        RequestHead {
+            group: call.group,
+            kind,
+            reply_to,
+            deadline,
+            proxied: true,
+            version: RangeVersion(call.version),
+        }
     }
 
     /// The outcome of a request that was not taken by its deadline.

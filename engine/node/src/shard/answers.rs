@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use snapshot::{Attempts, Lookups, NotYet};
 
 use crate::app::Ran;
-use crate::request::{Outcome, ReplyTo};
+use crate::request::{GivenBack, Offer, Outcome, ReplyTo};
 
 /// A scan of sorted files requests this many blocks at a time: 256 KiB. Most scans are short.
 pub(super) const WALK_BLOCKS: usize = 16;
@@ -45,6 +45,13 @@ struct Answer {
 }
 
 impl Answers {
+    /// Gives back a request that was planned for an earlier range of its group.
+    #[cold]
+    pub(crate) fn give_back(&mut self, request: Offer<'_>) {
+        runtime::mark!("range.outdated");
+        self.push_bytes(request.0.reply_to, Outcome::Outdated, GivenBack::encode(request).into());
+    }
+
     pub(crate) fn new(lookups: Lookups) -> Answers {
         Answers { lookups, ..Answers::default() }
     }

@@ -57,11 +57,11 @@ impl Calls {
     /// Takes a call, and returns its request unless that is held.
     pub(super) fn take(
         &mut self,
-        Call { group, kind, bytes, fallback, deadline, completer, .. }: Call,
+        Call { group, kind, version, bytes, fallback, deadline, completer, .. }: Call,
     ) -> Option<Request> {
         let reply_to = ReplyTo::Handle { call: self.open(completer, bytes.len()) };
-        let request =
-            Request { head: RequestHead { group, kind, reply_to, deadline, proxied: false }, bytes };
+        let head = RequestHead { version, ..RequestHead::new(group, kind, reply_to, deadline) };
+        let request = Request { head, bytes };
         if fallback.is_none() && self.held.is_empty() {
             return Some(request);
         }
@@ -149,7 +149,7 @@ mod tests {
         let numbers: Vec<u64> = completers.into_iter().map(|completer| calls.open(completer, 10)).collect();
         let request = |call: u64, bytes: Vec<u8>| {
             let (group, reply_to) = (GroupId(1), ReplyTo::Handle { call });
-            let head = RequestHead { group, kind: Kind::Read, reply_to, deadline: Time(1), proxied: false };
+            let head = RequestHead::new(group, Kind::Read, reply_to, Time(1));
             Request { head, bytes }
         };
         let small = b"question".to_vec();

@@ -175,7 +175,7 @@ impl Parts {
 
     pub(super) fn start_groups(&mut self) {
         let Parts { turn, log, peers, groups, .. } = self;
-        groups.start(turn, &cluster(&[&turn.settings]), true);
+        groups.start(turn, &cluster(&[&turn.settings]));
         Intake { turn, log, peers, groups }.offer_unstarted();
     }
 
@@ -183,7 +183,7 @@ impl Parts {
     pub(super) fn request(&mut self, kind: Kind, call: u64) {
         let Parts { turn, log, peers, groups, .. } = self;
         let (reply_to, deadline) = (ReplyTo::Handle { call }, turn.now + Duration::from_secs(2));
-        let head = RequestHead { group: GroupId(1), kind, reply_to, deadline, proxied: false };
+        let head = RequestHead::new(GroupId(1), kind, reply_to, deadline);
         Intake { turn, log, peers, groups }.dispatch(&[(&head, b"+")]);
     }
 

@@ -21,6 +21,7 @@ use crate::app::{Events, SharedSetup, Valid};
 use crate::base::io::{Action, Input};
 use crate::base::level::{Level, QUESTIONS};
 use crate::directory::Directory;
+use crate::members::Table;
 use crate::request::files::FilesRequest;
 use crate::request::{Offer, Outcome, ReplyTo};
 
@@ -99,7 +100,7 @@ pub trait Front {
     /// Handles a message that a decided command has published.
     fn handle_published(&mut self, _host: &mut Host<'_>, _message: &[u8]) {}
 
-    /// Puts [`Host::setup`] in force.
+    /// Puts [`Host::setup`] and [`Host::table`] in force.
     fn adopt_setup(&mut self, _host: &mut Host<'_>) {}
 
     /// Handles the answer to a request with [`ReplyTo::Client`].
@@ -201,6 +202,16 @@ impl Host<'_> {
     /// The time that the clocks of a quorum agree on, in milliseconds since 1970.
     pub fn unix_ms(&self) -> Option<u64> {
         self.peers.wall_time(self.turn.now).map(|wall| wall.ms)
+    }
+
+    /// The table of groups that is in force on this shard.
+    pub fn table(&self) -> &Arc<Table> {
+        self.groups.table()
+    }
+
+    /// Whether this shard leads a group.
+    pub fn leads(&self, group: GroupId) -> bool {
+        self.groups.leads(group) && !self.turn.is_stopping
     }
 
     /// The pulse for the front's long work.

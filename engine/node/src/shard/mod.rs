@@ -621,6 +621,9 @@ impl<D: Disk> Shard<D> {
             });
         }
         groups.review_room(turn, peers, log.is_disk_full());
+        if let Some(replica) = store.destroy_retired(turn, log, groups) {
+            peers.forget_replica(replica);
+        }
         store.review(turn, log, groups);
         let mut placer = Placer { turn, peers, groups };
         placer.review_backlog();
@@ -684,6 +687,8 @@ impl<D: Disk> Shard<D> {
             self.turn.adopt_setup();
             self.peers.tell_setup(&self.turn);
             self.turn.has_more = true; // a leader may have held requests for it
+            self.intake().offer_unstarted();
+            self.route_outputs();
             self.with_front(|front, host| front.adopt_setup(host));
             self.applier().retune();
         }
@@ -858,7 +863,7 @@ impl<D: Disk> Shard<D> {
     /// A shard without groups serves no clients of the shared port: it would pass every request on.
     fn shards_with_groups(&self) -> usize {
         let placement = self.turn.directory.placement;
-        usize::from(placement.shards).min(usize::try_from(placement.groups).unwrap_or(usize::MAX))
+        usize::from(placement.shards).min(self.groups.table().ranges.groups().into())
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

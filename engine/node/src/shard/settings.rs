@@ -10,6 +10,7 @@ use crate::app::Valid;
 use crate::base::level::Level;
 use crate::data_dir::{ClusterId, DataDir, DataDirError, MachineId};
 use crate::directory::Directory;
+use crate::members::Table;
 use crate::options::Options;
 use crate::tls::Tls;
 
@@ -132,6 +133,11 @@ impl SharedDataDir {
     /// Stores that for the next start, as `version` of the members has it.
     pub(crate) fn store_peers(&self, version: u64, has_peers: bool) -> Result<(), DataDirError> {
         self.with(|dir| dir.store_peers(version, has_peers))
+    }
+
+    /// Stores the table of groups for the next start, if it has other groups.
+    pub(crate) fn store_table(&self, table: &Table) -> Result<(), DataDirError> {
+        self.with(|dir| dir.store_table(table))
     }
 
     /// Notes that the cluster has removed this node. No later start may use the directory.

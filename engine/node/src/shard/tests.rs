@@ -104,6 +104,7 @@ impl Alone {
         let deadline = self.now + Duration::from_secs(2);
         let (group, kind) = (GroupId(1), Kind::Write);
         self.turn(vec![ShardMessage::Call(crate::request::calls::Call {
+            version: net::ranges::RangeVersion::FIRST,
             group,
             kind,
             deadline,
@@ -166,7 +167,7 @@ fn ten_thousand_groups_at_rest_leave_a_shard_one_timer() {
     let mut alone = Alone::start(10_000);
     alone.pass(Duration::from_secs(6));
     let shard = &alone.shard;
-    assert_eq!(shard.groups.iter().len(), 10_001, "and the directory");
+    assert_eq!(shard.groups.iter().count(), 10_001, "and the directory");
     assert!(shard.groups.iter().all(|replica| replica.raft.is_leader() && replica.raft.is_quiesced()));
     assert_eq!(shard.groups.deadline(), Time::NEVER, "no group has a deadline");
     assert_eq!(shard.deadline(), shard.next_heartbeat);

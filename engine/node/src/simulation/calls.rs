@@ -70,6 +70,7 @@ impl<D: Disk> Node<D> {
         let (completer, answer) = completion();
         if let Some(shard) = self.shard_of(group) {
             let call = ShardMessage::Call(Call {
+                version: net::ranges::RangeVersion::FIRST,
                 group,
                 kind,
                 bytes,

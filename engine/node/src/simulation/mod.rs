@@ -21,6 +21,7 @@ use runtime::{Disk, Doorbell, MailboxSender, SocketId, pulse};
 pub use crate::address_book::{Answer, Names};
 pub use crate::app;
 pub use crate::base::io::{Action, ClientData, Dialer, Input};
+pub use crate::members::Table;
 pub use crate::shard::inspection::{Bound, Promise, Said, SnapshotLook};
 pub use calls::Pending;
 
@@ -274,6 +275,11 @@ impl<D: Disk> Node<D> {
     /// The cluster's feature level, as far as this node knows.
     pub fn level(&self) -> Level {
         self.directory.level()
+    }
+
+    /// The newest table of groups that this node knows.
+    pub fn table(&self) -> Arc<Table> {
+        self.directory.table()
     }
 
     /// Whether every member has said that a group has stopped at an entry on it, as far as this node knows.

@@ -58,7 +58,7 @@ impl Prepared {
         let passwords = data_dir.passwords(setup).map_err(|error| StartError::DataDir(error.to_string()))?;
         let mut directory = Directory::new(
             config.node(),
-            placement,
+            (placement, data_dir.table()),
             addresses,
             credentials.access(config.options.insecure, setup, passwords),
         );

@@ -128,3 +128,23 @@ impl<'a> Options<'_, 'a> {
         if self.is_empty() { Ok(()) } else { Err(SYNTAX.into()) }
     }
 }
+
+/// A cursor as Redis reads it, which is as C's `strtoul` does: a sign is welcome, and nothing at all is 0.
+pub(crate) fn cursor(text: &[u8]) -> Result<u64, Stop> {
+    const INVALID: &str = "ERR invalid cursor";
+    let (negative, digits) = match text {
+        [b'-', digits @ ..] => (true, digits),
+        [b'+', digits @ ..] => (false, digits),
+        [] => return Ok(0),
+        digits => (false, digits),
+    };
+    if digits.is_empty() {
+        return Err(INVALID.into());
+    }
+    let value = digits.iter().try_fold(0_u64, |value, &digit| {
+        let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
+        value.checked_mul(10)?.checked_add(digit)
+    });
+    let value = value.ok_or(INVALID)?;
+    Ok(if negative { value.wrapping_neg() } else { value })
+}

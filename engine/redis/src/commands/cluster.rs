@@ -92,7 +92,7 @@ fn valid_slot(slot: i64) -> Option<u16> {
 
 /// Questions about a slot go to its group wherever it is led.
 fn in_slot<'a>(view: &dyn ClusterView, slot: u16, command: Command<'a>) -> Plan<'a> {
-    Plan::One(Request { group: view.slot_map().group(slot), slot, command })
+    Plan::One(Request { group: view.group_of(slot), slot, command })
 }
 
 /// A range of slots, both ends included, and the shard that leads it.
@@ -105,7 +105,7 @@ struct Led {
 /// Who leads which slots, or led them last: ascending, neighbours of one leader as one range. Slots of groups
 /// that never had a leader are missing.
 fn led(view: &dyn ClusterView) -> Vec<Led> {
-    let map = view.slot_map();
+    let map = view.ranges();
     let mut ranges: Vec<Led> = Vec::new();
     for group in map.all() {
         let Some(leader) = view.leader(group) else { continue };
@@ -235,7 +235,7 @@ fn nodes(view: &dyn ClusterView) -> String {
 }
 
 fn info(view: &dyn ClusterView) -> String {
-    let map = view.slot_map();
+    let map = view.ranges();
     let (mut assigned, mut ok, mut lost) = (0, 0, 0);
     for group in map.all() {
         let Some(leader) = view.leader(group) else { continue };

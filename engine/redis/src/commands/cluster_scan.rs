@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use net::resp::parse_integer;
 
-use super::everywhere::{ScanOptions, cursor};
-use crate::base::args::is;
+use super::everywhere::ScanOptions;
+use crate::base::args::{cursor, is};
 use crate::base::errors::Stop;
 use crate::base::hash::Position;
 use crate::base::slot::{SLOT_COUNT, key_slot};

@@ -4,7 +4,7 @@ use net::resp::{parse_integer, reply};
 use raft::GroupId;
 
 use crate::base::answer::count;
-use crate::base::args::database;
+use crate::base::args::{cursor, database};
 use crate::base::errors::Stop;
 use crate::base::hash::Position;
 use crate::base::slot::SLOT_COUNT;
@@ -101,7 +101,7 @@ pub(super) const ROWS: &[Row] = &[
 
 /// The groups that this port answers for: all, or, as a node of a Redis Cluster, those led by this shard.
 fn groups(view: &dyn ClusterView) -> impl Iterator<Item = GroupId> {
-    view.slot_map().all().filter(move |&group| {
+    view.ranges().all().filter(move |&group| {
         view.redirect() == Redirect::Proxy
             || view.leader(group).is_some_and(|leader| leader.place == view.own())
     })
@@ -111,7 +111,7 @@ fn groups(view: &dyn ClusterView) -> impl Iterator<Item = GroupId> {
 /// walks from node to node would miss a group that goes from one that is still to come to one that is done.
 fn walked(view: &dyn ClusterView) -> impl Iterator<Item = GroupId> {
     let led: Vec<GroupId> = groups(view).collect();
-    view.slot_map().all().filter(move |group| led.contains(group) || view.has_led(*group))
+    view.ranges().all().filter(move |group| led.contains(group) || view.has_led(*group))
 }
 
 /// The same command for each of them.
@@ -120,7 +120,7 @@ pub(super) fn everywhere<'a>(
     command: &Command<'a>,
     gather: impl FnOnce(usize) -> Gather,
 ) -> Plan<'a> {
-    let map = view.slot_map();
+    let map = view.ranges();
     let request = |group| Request { group, slot: map.slots(group).start, command: command.clone() };
     let parts: Vec<Request<'a>> = groups(view).map(request).collect();
     let gather = gather(parts.len());
@@ -179,7 +179,7 @@ fn on_next<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
         Err(Stop::Refused(words)) => return refuse(ask.out, format_args!("{words}")),
         Err(Stop::Checked) => return plan::syntax_error(ask.out),
     };
-    let map = view.slot_map();
+    let map = view.ranges();
     let slot = Position::from_cursor(cursor).slot();
     let mut ahead =
         walked(view).map(|group| (group, map.slots(group))).skip_while(|(_, slots)| slots.end <= slot);
@@ -229,24 +229,4 @@ impl<'a> ScanOptions<'a> {
         }
         Ok(options)
     }
-}
-
-/// A cursor as Redis reads it, which is as C's `strtoul` does: a sign is welcome, and nothing at all is 0.
-pub(super) fn cursor(text: &[u8]) -> Result<u64, Stop> {
-    const INVALID: &str = "ERR invalid cursor";
-    let (negative, digits) = match text {
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] => (false, digits),
-        [] => return Ok(0),
-        digits => (false, digits),
-    };
-    if digits.is_empty() {
-        return Err(INVALID.into());
-    }
-    let value = digits.iter().try_fold(0_u64, |value, &digit| {
-        let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
-        value.checked_mul(10)?.checked_add(digit)
-    });
-    let value = value.ok_or(INVALID)?;
-    Ok(if negative { value.wrapping_neg() } else { value })
 }

@@ -248,7 +248,7 @@ fn ringraft(statistics: &Statistics, view: &dyn ClusterView) -> Fields {
         ("ringraft_node", view.own().node.0.to_string()),
         ("ringraft_shard", view.own().shard.to_string()),
         ("ringraft_nodes", view.nodes().len().to_string()),
-        ("ringraft_groups", view.slot_map().groups().to_string()),
+        ("ringraft_groups", view.ranges().groups().to_string()),
     ];
     fields.extend(statistics.metrics.iter().map(|(name, value)| (*name, value.to_string())));
     fields

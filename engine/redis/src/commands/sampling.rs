@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use net::resp::reply;
 
-use super::everywhere::{ScanOptions, cursor};
+use super::everywhere::ScanOptions;
 use crate::SYNTAX;
 use crate::base::answer::{BULK_BYTES_MIN, Room};
+use crate::base::args::cursor;
 use crate::base::args::{Options, magnitude, symmetric};
 use crate::base::errors::Stop;
 use crate::base::glob;

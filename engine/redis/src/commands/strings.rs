@@ -407,7 +407,7 @@ pub(super) fn on_many_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
     if args[1..].iter().any(|key| key.len() > KEY_BYTES_MAX) {
         return key_too_long(ask.out);
     }
-    let map = ask.view.slot_map();
+    let map = ask.view.ranges();
     let slot = key_slot(args[1]);
     let one_slot = args[1..].iter().all(|key| key_slot(key) == slot);
     if !one_slot && ask.view.redirect() == Redirect::Moved && map.groups() > 1 {

@@ -67,7 +67,7 @@ pub(super) const ROWS: &[Row] = &[
 /// a leader of release 0.2.0, which refuses to continue a watch.
 fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let keys = &ask.args[1..];
-    let map = ask.view.slot_map();
+    let map = ask.view.ranges();
     let slot = key_slot(keys[0]);
     let group = map.group(slot);
     let is_elsewhere = |key: &&[u8]| map.group(key_slot(key)) != group;
@@ -77,6 +77,9 @@ fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if let Err(too_low) = CALLS.allowed_at(ask.view.level()) {
         watch.is_broken = true; // the level may rise before EXEC
         return refuse(ask.out, format_args!("LEVEL {too_low}"));
+    }
+    if watch.is_lost(&map) {
+        return ask.ok();
     }
     let spans = keys.iter().any(is_elsewhere) || watch.groups[..] != [group];
     if spans && !ask.view.spans_groups() {
@@ -120,7 +123,9 @@ fn exec<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if transaction.is_broken {
         return refuse(out, format_args!("EXECABORT Transaction discarded because of previous errors."));
     }
-    if watch.as_ref().is_some_and(|watch| watch.is_broken) && CALLS.allowed_at(view.level()).is_ok() {
+    if watch.as_ref().is_some_and(|watch| watch.is_broken || watch.is_lost(&view.ranges()))
+        && CALLS.allowed_at(view.level()).is_ok()
+    {
         reply::null_array(out, session.proto);
         return Plan::Done;
     }
@@ -138,7 +143,7 @@ fn plan_queued<'a>(
     view: &dyn crate::ClusterView,
     out: &mut Vec<u8>,
 ) -> Plan<'a> {
-    let map = view.slot_map();
+    let map = view.ranges();
     let mut group = watch.map(|watch| if let [group] = watch.groups[..] { group } else { ACROSS });
     let (mut answered, mut calls, mut needs_leader) = (Answered::new(), Vec::new(), watch.is_some());
     for (called, words) in &transaction.queued {

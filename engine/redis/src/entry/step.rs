@@ -83,6 +83,8 @@ pub enum StepAction<'a> {
     Forget { is_recovery: bool, forgotten: &'a [u8] },
     /// A leader's own command, which removes no key whose deadline is beyond `bound_ms`: a transaction may still use that key.
     Bounded { bound_ms: u64, command: &'a [u8] },
+    /// A step of a slot move, which passes all locks. The key-value machine knows its `bytes`.
+    Move { is_write: bool, bytes: &'a [u8] },
 }
 
 impl<'a> Step<'a> {
@@ -93,12 +95,23 @@ impl<'a> Step<'a> {
 
     /// Whether it goes through the log.
     pub fn is_write(&self) -> bool {
-        !matches!(self.action, StepAction::Lock { .. } | StepAction::Release { .. } | StepAction::Inquire)
+        !matches!(
+            self.action,
+            StepAction::Lock { .. }
+                | StepAction::Release { .. }
+                | StepAction::Inquire
+                | StepAction::Move { is_write: false, .. }
+        )
     }
 
     /// Whether a full disk takes it.
     pub fn only_removes(&self) -> bool {
-        !matches!(self.action, StepAction::Piece { .. } | StepAction::Prepare { only_removes: false, .. })
+        !matches!(
+            self.action,
+            StepAction::Piece { .. }
+                | StepAction::Move { .. }
+                | StepAction::Prepare { only_removes: false, .. }
+        )
     }
 
     /// Its bytes.
@@ -126,6 +139,7 @@ impl<'a> Step<'a> {
                 (put_numbers(out, [7, is_recovery.into()]), forgotten)
             }
             StepAction::Bounded { bound_ms, command } => (put_numbers(out, [8, bound_ms]), command),
+            StepAction::Move { is_write, bytes } => (put_numbers(out, [9, is_write.into()]), bytes),
         };
         out.extend_from_slice(rest);
         bytes
@@ -149,6 +163,7 @@ impl<'a> Step<'a> {
             6 => StepAction::Abort,
             7 => StepAction::Forget { is_recovery: pack.flag()?, forgotten: pack.0 },
             8 => StepAction::Bounded { bound_ms: pack.number()?, command: pack.0 },
+            9 => StepAction::Move { is_write: pack.flag()?, bytes: pack.0 },
             _ => return None,
         };
         Some(Step { time_ms: u64::from_le_bytes(*time_ms), id, action })

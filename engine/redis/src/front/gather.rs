@@ -148,6 +148,11 @@ impl Gather {
         Self::new(Merge::Words(worded), 1)
     }
 
+    /// Begins anew with another number of parts, one for each group.
+    pub fn restart(&mut self, parts: usize) {
+        (self.replies, self.missing, self.bytes) = (vec![None; parts], parts, 0);
+    }
+
     /// How many parts have not answered yet.
     pub fn missing(&self) -> usize {
         self.missing

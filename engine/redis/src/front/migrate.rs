@@ -9,10 +9,11 @@ use std::time::Duration;
 use net::resp::{Reply, read_reply, reply};
 use raft::GroupId;
 
+use crate::Ranges;
 use crate::base::answer::long_bulk;
 use crate::base::args::{Options, integer};
 use crate::base::errors::{SYNTAX, Stop};
-use crate::base::slot::{SlotMap, key_slot};
+use crate::base::slot::key_slot;
 use crate::data::rdb::stored::dump;
 use crate::entry::command::{Call, Command, List};
 use crate::exec::work::Job;
@@ -167,12 +168,12 @@ impl Migration {
         let Ask { row, session, view, out, .. } = ask;
         let Plan::One(request) = on_keys(Ask { row, args, session, view, out }) else { return None };
         Some(
-            Migration::new(view.slot_map(), request.group, db, token, args)
+            Migration::new(&view.ranges(), request.group, db, token, args)
                 .expect("the arguments were checked"),
         )
     }
 
-    fn new(map: SlotMap, group: GroupId, db: u8, token: u64, args: &[&[u8]]) -> Result<Migration, Stop> {
+    fn new(map: &Ranges, group: GroupId, db: u8, token: u64, args: &[&[u8]]) -> Result<Migration, Stop> {
         let Choices { copies, replaces, login, keys } = Choices::parse(args)?;
         let mut greeting = (Vec::new(), 0);
         for command in [&login[..], &[b"SELECT", args[4]]].into_iter().filter(|command| !command.is_empty()) {
@@ -328,7 +329,7 @@ mod tests {
         keys.run("mset a 1 b 2");
         let line = format!("migrate localhost 1  0 10 {options}");
         let mut migration = Migration::new(
-            SlotMap::new(1),
+            &crate::SlotMap::new(1).into(),
             GroupId(1),
             0,
             7,

@@ -8,6 +8,7 @@ pub(crate) mod gather;
 mod left_out;
 pub(crate) mod migrate;
 pub(crate) mod plan;
+pub(crate) mod replanning;
 pub(crate) mod sentinel;
 pub(crate) mod session;
 pub(crate) mod setup;

@@ -346,7 +346,7 @@ fn blocking<'a>(plan: Plan<'a>, ask: &Ask<'a, '_>) -> Plan<'a> {
             let mut blocked = Box::new(Blocked::new(*group, call, wants.timeout));
             blocked.shares_keys = SHARED_KEYS.allowed_at(ask.view.level()).is_ok();
             if *group == ACROSS {
-                let groups = wants.keys.iter().map(|(key, _)| ask.view.slot_map().group(key_slot(key)));
+                let groups = wants.keys.iter().map(|(key, _)| ask.view.group_of(key_slot(key)));
                 blocked.queued_in = groups.collect::<std::collections::BTreeSet<_>>().into_iter().collect();
             }
             Plan::Block(blocked)
@@ -410,7 +410,7 @@ impl<'a> Ask<'a, '_> {
 
     /// Whether some keys are outside the group of a slot. `None`: they are refused, and the error is written.
     pub(crate) fn spans<'k>(&mut self, slot: u16, mut keys: impl Iterator<Item = &'k [u8]>) -> Option<bool> {
-        let map = self.view.slot_map();
+        let map = self.view.ranges();
         if map.groups() == 1 {
             return Some(false);
         }
@@ -426,7 +426,7 @@ impl<'a> Ask<'a, '_> {
 
     /// A plan for the group of a slot, or `-MOVED` if the client is to go to that group's leader.
     pub(crate) fn at_slot(&mut self, slot: u16, command: Command<'a>) -> Plan<'a> {
-        let group = self.view.slot_map().group(slot);
+        let group = self.view.group_of(slot);
         // No MOVED while no current leader is known: the request waits here for the election.
         if self.view.redirect() == Redirect::Moved
             && let Some(Leader { place, current: true }) = self.view.leader(group)

@@ -83,6 +83,12 @@ impl Staging {
         &self.request
     }
 
+    /// Gives the stage up. The next answer is that of the whole request, which it returns.
+    pub fn skip(&mut self) -> &[u8] {
+        self.staged_bytes = self.request.len();
+        &self.request
+    }
+
     /// Whether the present step is the last one, which alone changes keys.
     pub fn is_deciding(&self) -> bool {
         self.staged_bytes == self.request.len()

@@ -46,6 +46,11 @@ impl Watch {
         Watch { groups: smallvec::smallvec![group], token, keys: 0, is_broken: false }
     }
 
+    /// Whether one of its groups has given all slots away, which breaks it.
+    pub(crate) fn is_lost(&self, ranges: &crate::Ranges) -> bool {
+        self.groups.iter().any(|group| ranges.slots(*group).is_empty())
+    }
+
     /// The requests that end the watch. A leader of release 0.2.0 answers with a harmless error.
     pub fn release(self) -> impl Iterator<Item = Asked> {
         let unwatch = Command::Unwatch { token: self.token };

@@ -10,6 +10,7 @@ use crate::front::session::Session;
 use crate::front::setup::Setup;
 use crate::front::table::Row;
 use net::level::Level;
+use net::ranges::Ranges;
 use net::resp::reply;
 pub use net::slot::Redirect;
 use raft::{GroupId, NodeId};
@@ -65,8 +66,16 @@ pub trait ClusterView {
     fn nodes(&self) -> &[Node];
     /// The shard whose port this is.
     fn own(&self) -> Place;
-    /// How slots are dealt to groups.
+    /// How the slots were dealt to the groups that the cluster began with.
     fn slot_map(&self) -> SlotMap;
+    /// Which groups own the slots now.
+    fn ranges(&self) -> Ranges {
+        self.slot_map().into()
+    }
+    /// The group that owns a slot now.
+    fn group_of(&self, slot: u16) -> GroupId {
+        self.ranges().group(slot)
+    }
     /// The leader of a group, or the last one known; `None` until one was ever known.
     fn leader(&self, group: GroupId) -> Option<Leader>;
     /// Whether this shard has led a group lately: a walk over all keys may count on finding its keys here.

@@ -52,9 +52,24 @@ struct BlockedClient {
     has_turn: bool,
     /// The replica has skipped entries since the last attempt, so it cannot report an unknown outcome.
     has_missed_news: bool,
+    /// The version of the table of groups by which its groups were chosen.
+    table_version: u64,
 }
 
 impl BlockedClient {
+    /// Chooses its groups by the newest table. It gives up the places that it has, which are for some of its keys only.
+    fn regroup(&mut self, connections: &mut Connections, waiter: Waiter, epoch: u64) {
+        if std::mem::replace(&mut self.table_version, connections.table.version) != connections.table.version
+            && let Some(groups) = self.command.other_groups(&connections.table.ranges)
+        {
+            self.command.queued_in.retain(|group| !groups.contains(group));
+            self.leave(connections, waiter, epoch);
+            self.command.group = if let [group] = groups[..] { group } else { ACROSS };
+            self.command.queued_in = groups;
+            self.leave(connections, waiter, epoch);
+        }
+    }
+
     /// Gives up its places.
     fn leave(&self, connections: &mut Connections, waiter: Waiter, epoch: u64) {
         for group in &self.command.queued_in {
@@ -102,6 +117,7 @@ impl Blocking {
             is_due: true,
             has_turn: false,
             has_missed_news: false,
+            table_version: connections.table.version,
         };
         self.last_number += 1;
         self.waiters.insert(self.last_number, blocked);
@@ -144,7 +160,14 @@ impl Blocking {
                 blocked.has_turn = false;
                 let (reply_to, attempt) =
                     (client.suspended_reply_to(), blocked.command.attempt(waiter, epoch));
-                connections.ask_group(group, Kind::Write, reply_to, attempt);
+                blocked.regroup(connections, waiter, epoch);
+                let group = blocked.command.group;
+                connections.ask_by(
+                    (group, connections.table.ranges.version(group)),
+                    Kind::Write,
+                    reply_to,
+                    attempt,
+                );
             }
             // A transaction has asked its groups already.
             (Phase::Uncertain { until, .. }, _)
@@ -191,6 +214,7 @@ impl Blocking {
                 let until = Time(connections.now.0 + connections.deadline_us);
                 blocked.phase = Phase::Uncertain { epoch: self.epoch, fence_at: connections.now, until };
             }
+            Outcome::Outdated => blocked.is_due = true,
             // It keeps its place through an election, and tries again with the next tick.
             Outcome::NotLeader | Outcome::Refused | Outcome::Busy if was_queued => {
                 return blocked.is_due = true;
@@ -221,6 +245,14 @@ impl Blocking {
         for blocked in self.waiters.values_mut().filter(|blocked| blocked.command.queued_in.contains(&group))
         {
             (blocked.is_due, blocked.has_missed_news) = (true, true);
+        }
+        self.advance_all(connections);
+    }
+
+    /// Makes the waiters try again whose keys have gone to other groups.
+    pub(super) fn follow_table(&mut self, connections: &mut Connections) {
+        for blocked in self.waiters.values_mut() {
+            blocked.is_due |= blocked.command.other_groups(&connections.table.ranges).is_some();
         }
         self.advance_all(connections);
     }

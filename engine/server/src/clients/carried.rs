@@ -114,7 +114,7 @@ impl Clients {
             .carried
             .held
             .insert(reply, Held { part, reply: rest.to_vec(), messages: Some(messages), slot, bytes });
-        if self.directory.placement.groups > 1 {
+        if self.has_groups {
             client.carried.send_due(
                 socket,
                 &client.replies,

@@ -19,7 +19,7 @@ use node::base::io::ClientData;
 use node::request::files::FilesRequest;
 use node::request::{ReplyTo, RequestHead};
 use node::shard::front::StoreRequest;
-use redis::{Asked, ClusterView, Command, Login, Plan, Request, Way, plan};
+use redis::{Asked, ClusterView, Command, Login, Plan, Ranges, Request, Way, plan};
 
 /// The most words and commands that a turn makes room for before it parses.
 const EXPECTED_MAX: usize = 4096;
@@ -362,7 +362,10 @@ impl Clients {
             }
             Plan::One(request) => {
                 let reply_to = reserve_answer(client, command.bytes, &request, is_speculative);
-                requests.push((head(&request, reply_to, deadline), RequestBody::Command(request.command)));
+                requests.push((
+                    head(&request, &self.view.ranges, reply_to, deadline),
+                    RequestBody::Command(request.command),
+                ));
             }
             Plan::Scatter(parts, gather) => {
                 let reply = client.reserve_reply(command.bytes);
@@ -371,8 +374,10 @@ impl Clients {
                     client.written.note_request(&request);
                     let part = u32::try_from(part).expect("a command has at most a million arguments");
                     let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
-                    requests
-                        .push((head(&request, reply_to, deadline), RequestBody::Command(request.command)));
+                    requests.push((
+                        head(&request, &self.view.ranges, reply_to, deadline),
+                        RequestBody::Command(request.command),
+                    ));
                 }
             }
             Plan::Ask(Asked { group, way, bytes }, gather) => {
@@ -383,7 +388,10 @@ impl Clients {
                 }
                 let kind = request_kind(way);
                 let reply_to = ReplyTo::Client { socket: client.socket, reply, part: 0 };
-                let head = RequestHead { group, kind, reply_to, deadline, proxied: false };
+                let head = RequestHead {
+                    version: self.view.ranges.version(group),
+                    ..RequestHead::new(group, kind, reply_to, deadline)
+                };
                 requests.push((head, RequestBody::Owned(bytes)));
             }
             Plan::Clients(ask, gather) => {
@@ -581,7 +589,11 @@ fn reserve_answer(
     ReplyTo::Client { socket: client.socket, reply, part }
 }
 
-fn head(request: &Request<'_>, reply_to: ReplyTo, deadline: Time) -> RequestHead {
+#[inline]
+fn head(request: &Request<'_>, ranges: &Ranges, reply_to: ReplyTo, deadline: Time) -> RequestHead {
     let kind = request_kind(request.way());
-    RequestHead { group: request.group, kind, reply_to, deadline, proxied: false }
+    RequestHead {
+        version: ranges.version(request.group),
+        ..RequestHead::new(request.group, kind, reply_to, deadline)
+    }
 }

@@ -110,9 +110,9 @@ impl WrittenGroups {
         self.0 |= if group == redis::spanning::ACROSS { u64::MAX } else { 1 << (group.0 % u64::BITS) };
     }
 
-    /// The written groups among the ids 1 to `count`, and the groups that share a bit with one.
-    pub(super) fn groups(self, count: u32) -> impl Iterator<Item = GroupId> {
-        (1..=count).filter(move |id| self.0 >> (id % u64::BITS) & 1 == 1).map(GroupId)
+    /// The written groups among `all`, and the groups that share a bit with one.
+    pub(super) fn groups(self, all: impl Iterator<Item = GroupId>) -> impl Iterator<Item = GroupId> {
+        all.filter(move |group| self.0 >> (group.0 % u64::BITS) & 1 == 1)
     }
 }
 
@@ -209,6 +209,8 @@ pub(super) struct Connection {
     pub(super) mixes_commands: bool,
     pub(super) written: WrittenGroups,
     pub(super) watches: Watches,
+    /// The replies before this number are of commands that were planned by an earlier table of groups.
+    outdated_before: u64,
     /// Replies that are put together from several answers, by reply number.
     pub(super) gathering: Vec<(u64, Gather)>,
     /// The numbers of the replies that CLIENT REPLY has turned off.
@@ -273,6 +275,7 @@ impl Connection {
             mixes_commands: false,
             written: WrittenGroups::default(),
             watches: Watches::default(),
+            outdated_before: 0,
             gathering: Vec::new(),
             unwanted: Vec::new(),
             broadcasts: VecDeque::new(),
@@ -310,6 +313,22 @@ impl Connection {
         self.resumes_at = Some(to);
         (self.parser, self.protocol_error) = (net::resp::Parser::new(), None);
         self.input.set_need(0);
+    }
+
+    /// Has its next commands wait for all open ones, which may come back to be planned anew. Its writes may have moved too.
+    pub(super) fn outdate(&mut self) {
+        if !runtime::mutant!("range.later_command_overtakes") {
+            self.outdated_before = self.replies.next();
+        }
+        if self.written.0 != 0 {
+            self.written.note_group(redis::spanning::ACROSS);
+        }
+    }
+
+    /// Whether it has open commands that were planned by an earlier table of groups.
+    #[inline]
+    pub(super) fn is_outdated(&self) -> bool {
+        self.replies.first() < self.outdated_before
     }
 
     /// Keeps a speculative read, to repeat it as a firm one with this `part`.
@@ -462,6 +481,7 @@ impl Connection {
             || self.speculative.is_repeating()
             || self.suspended.is_some()
             || self.watches.holds_commands(&self.replies)
+            || self.is_outdated()
             || self.unread_bytes() > UNREAD_PAUSE_BYTES
         {
             return Room { requests: 0, bytes };

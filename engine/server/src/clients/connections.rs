@@ -3,6 +3,7 @@
 use std::ops::{Index, IndexMut, Range};
 use std::sync::Arc;
 
+use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::SocketId;
@@ -13,6 +14,7 @@ use super::errors::is_refusal;
 use super::requests::{RequestBody, Requests};
 use super::shared::Shared;
 use node::directory::Directory;
+use node::members::Table;
 use node::metrics::ShardMetrics;
 use node::request::{Kind, ReplyTo, Request, RequestHead};
 use node::shard::answers::LONG_ANSWER_BYTES;
@@ -29,8 +31,10 @@ pub(super) struct Connections {
     /// How long a request may take.
     pub(super) deadline_us: u64,
     pub(super) service: Service,
+    /// The table of groups by which new commands are planned.
+    pub(super) table: Arc<Table>,
     /// Indexed by [`SocketId::slot`], which is dense.
-    table: Vec<Option<Box<Connection>>>,
+    by_slot: Vec<Option<Box<Connection>>>,
     count: u64,
     /// The connections to flush at the end of this turn.
     touched: Vec<usize>,
@@ -43,7 +47,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    pub(super) fn new(settings: &ShardSettings, shared: Arc<Shared>) -> Connections {
+    pub(super) fn new(settings: &ShardSettings, table: Arc<Table>, shared: Arc<Shared>) -> Connections {
         Connections {
             shard: settings.shard,
             directory: Arc::clone(&settings.directory),
@@ -51,7 +55,8 @@ impl Connections {
             now: Time(0),
             deadline_us: settings.deadline_us,
             service: Service::default(),
-            table: Vec::new(),
+            table,
+            by_slot: Vec::new(),
             count: 0,
             touched: Vec::new(),
             steps: Vec::new(),
@@ -72,16 +77,16 @@ impl Connections {
     /// Adds a connection and returns its index.
     pub(super) fn insert(&mut self, client: Box<Connection>) -> usize {
         let index = client.socket.slot() as usize;
-        if self.table.len() <= index {
-            self.table.resize_with(index + 1, || None);
+        if self.by_slot.len() <= index {
+            self.by_slot.resize_with(index + 1, || None);
         }
-        self.table[index] = Some(client);
+        self.by_slot[index] = Some(client);
         self.count += 1;
         index
     }
 
     pub(super) fn remove(&mut self, index: usize) -> Option<Box<Connection>> {
-        let client = self.table[index].take()?;
+        let client = self.by_slot[index].take()?;
         self.count -= 1;
         Some(client)
     }
@@ -98,33 +103,33 @@ impl Connections {
     /// The index of the connection on `socket`, if it is open.
     pub(super) fn find(&self, socket: SocketId) -> Option<usize> {
         let index = socket.slot() as usize;
-        self.table.get(index)?.as_ref().filter(|client| client.socket == socket).map(|_| index)
+        self.by_slot.get(index)?.as_ref().filter(|client| client.socket == socket).map(|_| index)
     }
 
     pub(super) fn get(&self, index: usize) -> Option<&Connection> {
-        self.table[index].as_deref()
+        self.by_slot[index].as_deref()
     }
 
     pub(super) fn get_mut(&mut self, index: usize) -> Option<&mut Connection> {
-        self.table[index].as_deref_mut()
+        self.by_slot[index].as_deref_mut()
     }
 
     /// All indexes, also the unused ones: for loops that touch or close connections.
     pub(super) fn indexes(&self) -> Range<usize> {
-        0..self.table.len()
+        0..self.by_slot.len()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Connection> {
-        self.table.iter().filter_map(Option::as_deref)
+        self.by_slot.iter().filter_map(Option::as_deref)
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
-        self.table.iter_mut().filter_map(Option::as_deref_mut)
+        self.by_slot.iter_mut().filter_map(Option::as_deref_mut)
     }
 
     /// Has a connection flushed at the end of this turn.
     pub(super) fn touch(&mut self, index: usize) {
-        if let Some(client) = self.table[index].as_mut().filter(|client| !client.touched) {
+        if let Some(client) = self.by_slot[index].as_mut().filter(|client| !client.touched) {
             client.touched = true;
             self.touched.push(index);
         }
@@ -136,7 +141,7 @@ impl Connections {
 
     pub(super) fn for_each_touched(&mut self, mut visit: impl FnMut(&mut Connection)) {
         for index in &self.touched {
-            if let Some(client) = &mut self.table[*index] {
+            if let Some(client) = &mut self.by_slot[*index] {
                 visit(client);
             }
         }
@@ -165,9 +170,26 @@ impl Connections {
 
     /// Queues a request for a step of a suspended client's command.
     pub(super) fn ask_group(&mut self, group: GroupId, kind: Kind, reply_to: ReplyTo, bytes: Vec<u8>) {
-        let deadline = self.deadline();
-        self.steps
-            .push(Request { head: RequestHead { group, kind, reply_to, deadline, proxied: false }, bytes });
+        let is_outdated = |socket| self.find(socket).is_some_and(|index| self[index].is_outdated());
+        let version = match reply_to {
+            ReplyTo::Client { reply: ReplyTo::ORDERED.., .. } => RangeVersion::ANY,
+            // The command was planned by an earlier table. Its group is right if that has never changed.
+            ReplyTo::Client { socket, .. } if is_outdated(socket) => RangeVersion::FIRST,
+            _ => self.table.ranges.version(group),
+        };
+        self.ask_by((group, version), kind, reply_to, bytes);
+    }
+
+    /// The same for a step that was planned by this version of its group's range.
+    pub(super) fn ask_by(
+        &mut self,
+        (group, version): (GroupId, RangeVersion),
+        kind: Kind,
+        reply_to: ReplyTo,
+        bytes: Vec<u8>,
+    ) {
+        let head = RequestHead { version, ..RequestHead::new(group, kind, reply_to, self.deadline()) };
+        self.steps.push(Request { head, bytes });
     }
 
     /// Queues a request whose answer is dropped. It goes in a client's name, because only clients' requests cross the mesh.

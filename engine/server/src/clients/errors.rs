@@ -12,7 +12,7 @@ pub(super) fn for_outcome(outcome: Outcome) -> Option<&'static [u8]> {
         Outcome::NotKnown => Some(NOT_KNOWN),
         Outcome::Stopped => Some(STOPPED),
         Outcome::Failed => Some(FAILED),
-        Outcome::Busy | Outcome::TooLong | Outcome::Spans => Some(BUSY),
+        Outcome::Busy | Outcome::TooLong | Outcome::Spans | Outcome::Outdated => Some(BUSY),
         Outcome::Stopping => Some(STOPPING),
     }
 }

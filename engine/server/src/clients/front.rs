@@ -176,6 +176,7 @@ impl Front for Clients {
         self.measure(self.connections.now);
         self.review_service(host);
         self.review_transactions(host);
+        self.follow_table(host);
         self.probe(host, false);
         self.review_counts(host);
         let overdue = self.open_broadcasts.ranks.take_overdue(self.connections.now);
@@ -198,7 +199,10 @@ impl Front for Clients {
         }
         for notice in &notices {
             if let Notice::Stale { id, groups, is_committed } = notice {
-                self.spanning.recover(group, *id, groups, *is_committed);
+                // A retired group has had every commit, and answers no more.
+                let mut groups = groups.clone();
+                groups.retain(|other| !is_committed || !self.connections.table.is_retired(*other));
+                self.spanning.recover(group, *id, &groups, *is_committed);
             }
         }
         self.on_notices(group, &notices);
@@ -218,6 +222,7 @@ impl Front for Clients {
 
     fn adopt_setup(&mut self, host: &mut Host<'_>) {
         self.put_in_force(&host.setup().clone(), host.actions());
+        self.follow_table(host);
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }
 
@@ -231,6 +236,9 @@ impl Front for Clients {
     ) {
         if self.has_groups && (ReplyTo::is_ordered(reply) || part == ReplyTo::STEP) {
             return self.on_ordered_answer(Target { socket, reply, part }, outcome, bytes);
+        }
+        if outcome == Outcome::Outdated && self.take_back_unordered(Target { socket, reply, part }, &bytes) {
+            return;
         }
         self.on_answer(socket, reply, part, outcome, bytes);
     }

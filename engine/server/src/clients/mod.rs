@@ -29,6 +29,7 @@ mod monitors;
 mod order;
 mod pausing;
 mod ranks;
+mod regrouping;
 mod relay;
 mod replies;
 mod requests;
@@ -113,7 +114,7 @@ struct Clients {
     /// The buffer in which one reply at a time is built.
     scratch: Vec<u8>,
     blocking: Blocking,
-    /// There are several groups. With one, `spanning` is never used.
+    /// There are several groups, or have been. Before that `spanning` is never used.
     has_groups: bool,
     spanning: Spanning,
     caches: Caches,
@@ -137,14 +138,20 @@ struct Clients {
 impl Clients {
     fn new(settings: &ShardSettings, shared: Arc<Shared>) -> Clients {
         let input_limits = InputLimits::new(settings.memory_bytes, settings.directory.placement.shards);
-        let view = View::new(settings, Arc::clone(&shared), input_limits.connection_bytes as u64);
+        let table = settings.directory.table();
+        let view = View::new(
+            settings,
+            table.ranges.clone(),
+            Arc::clone(&shared),
+            input_limits.connection_bytes as u64,
+        );
         Clients {
             shard: settings.shard,
-            has_groups: view.slot_map().groups() > 1,
-            spanning: Spanning::new(settings, view.slot_map(), &shared),
+            has_groups: table.ranges.has_several() || table.version > 0,
+            spanning: Spanning::new(settings, table.ranges.clone(), &shared),
             directory: Arc::clone(&settings.directory),
             view,
-            connections: Connections::new(settings, Arc::clone(&shared)),
+            connections: Connections::new(settings, table, Arc::clone(&shared)),
             accepted: 0,
             unauthenticated: Unauthenticated::default(),
             parser_limits: limits::of_parser(settings.memory_bytes),

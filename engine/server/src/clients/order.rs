@@ -26,8 +26,10 @@ struct Sequence {
     /// Their group: [`ACROSS`] in a transaction, and `None` for several.
     group: Option<GroupId>,
     backlog: VecDeque<Item>,
-    /// Requests have come back, and the backlog is to be sorted.
-    is_unsorted: bool,
+    /// Requests have come back or slots have moved: the backlog is to be sorted, and checked against the ranges.
+    is_unchecked: bool,
+    /// A request in the backlog waits for a newer table of groups.
+    awaits_table: bool,
     /// The groups whose routes give its requests back.
     barred: Vec<GroupId>,
     /// No request in the backlog fails before this time, because earlier ones have been served.
@@ -84,13 +86,22 @@ impl Order {
         self.sequences.contains_key(&socket)
     }
 
-    /// Moves the requests that must wait into their backlogs. `complete` adds what their connection knows.
-    pub(super) fn sort(&mut self, requests: &mut Requests<'_>, complete: impl Fn(&mut Item)) {
+    /// Moves the requests that must wait into their backlogs. `complete` adds what their connection knows. Without `orders_all`
+    /// only those are ordered that span groups, or follow requests which have come back.
+    pub(super) fn sort(
+        &mut self,
+        requests: &mut Requests<'_>,
+        orders_all: bool,
+        complete: impl Fn(&mut Item),
+    ) {
         let socket_of =
             |head: &RequestHead| target_of(head).filter(|_| !is_unwatch(head)).map(|to| to.socket);
         let mut has_moved = false;
         for run in requests.chunk_by_mut(|one, next| socket_of(&one.0) == socket_of(&next.0)) {
             let Some(socket) = socket_of(&run[0].0) else { continue };
+            if !orders_all && !self.has_requests(socket) && run.iter().all(|(head, _)| head.group != ACROSS) {
+                continue;
+            }
             let (sequence, group) = (self.sequences.entry(socket).or_default(), run[0].0.group);
             if sequence.open == 0 && sequence.backlog.is_empty() {
                 sequence.group = Some(group);
@@ -114,7 +125,10 @@ impl Order {
                 }
                 let bytes =
                     if let RequestBody::Owned(bytes) = body { std::mem::take(bytes) } else { encoded(body) };
-                let mut item = Item::new(to, (head.group, head.kind), head.deadline, bytes);
+                let mut item = Item {
+                    version: head.version,
+                    ..Item::new(to, (head.group, head.kind), head.deadline, bytes)
+                };
                 complete(&mut item);
                 sequence.backlog.push_back(item);
                 (head.kind, has_moved) = (Kind::Node, true);
@@ -132,7 +146,7 @@ impl Order {
     pub(super) fn on_answer(&mut self, socket: SocketId, outcome: Outcome, patient_until: Time) {
         let Some(sequence) = self.sequences.get_mut(&socket) else { return };
         sequence.open -= 1;
-        if matches!(outcome, Outcome::Done | Outcome::TooLong | Outcome::Spans) {
+        if matches!(outcome, Outcome::Done | Outcome::TooLong | Outcome::Spans | Outcome::Outdated) {
             sequence.patient_until = patient_until;
         }
         self.follow(socket);
@@ -152,10 +166,40 @@ impl Order {
         let Some(sequence) = self.sequences.get_mut(&item.to.socket) else { return };
         sequence.barred.extend(barred.filter(|group| !sequence.barred.contains(group)));
         sequence.backlog.push_back(item);
-        sequence.is_unsorted = true;
+        sequence.is_unchecked = true;
     }
 
-    /// Takes the front of a ready backlog. `None`: it would join a transaction of several connections, and `has_room` is false.
+    /// Takes back a request that had no place in the order.
+    pub(super) fn take_back_unordered(&mut self, item: Item) {
+        let sequence = self.sequences.entry(item.to.socket).or_default();
+        self.ready.extend((sequence.open == 0 && sequence.backlog.is_empty()).then_some(item.to.socket));
+        self.take_back(item, None);
+    }
+
+    /// Has all backlogs checked against new ranges.
+    pub(super) fn check_all(&mut self) {
+        self.sequences.values_mut().for_each(|sequence| sequence.is_unchecked = true);
+    }
+
+    /// Takes out a ready backlog in its order, if it is to be checked. [`Order::put_checked`] must follow.
+    pub(super) fn take_unchecked(&mut self, socket: SocketId) -> Option<VecDeque<Item>> {
+        let sequence = self.sequences.get_mut(&socket).filter(|sequence| sequence.is_unchecked)?;
+        sequence.backlog.make_contiguous().sort_by_key(|item| (item.to.reply, item.to.part));
+        Some(std::mem::take(&mut sequence.backlog))
+    }
+
+    /// Puts a checked backlog back. False: its sequence has ended.
+    pub(super) fn put_checked(&mut self, socket: SocketId, backlog: VecDeque<Item>) -> bool {
+        let sequence = self.sequences.get_mut(&socket).expect("its backlog was taken out");
+        (sequence.is_unchecked, sequence.awaits_table) = (false, backlog.iter().any(|item| item.is_behind));
+        sequence.backlog = backlog;
+        !sequence.backlog.is_empty()
+            || !sequence.barred.is_empty()
+            || self.sequences.remove(&socket).is_none()
+    }
+
+    /// Takes the front of a ready backlog. `None`: it waits for a table, or would join a transaction of several connections, and
+    /// `has_room` is false.
     pub(super) fn next(
         &mut self,
         socket: SocketId,
@@ -164,11 +208,10 @@ impl Order {
     ) -> Option<Next> {
         let sequence = self.sequences.get_mut(&socket).expect("a ready sequence has a backlog");
         let backlog = sequence.backlog.make_contiguous();
-        if std::mem::take(&mut sequence.is_unsorted) {
-            backlog.sort_by_key(|item| (item.to.reply, item.to.part));
-        }
+
         let late = backlog.iter().take_while(|item| item.deadline.max(sequence.patient_until) <= now).count();
-        let (count, company) = front_of(backlog, self.is_loose);
+        let (count, company) =
+            if backlog.is_empty() { (0, Company::NoTransaction) } else { front_of(backlog, self.is_loose) };
         let next = if !sequence.barred.is_empty() {
             let to = Target { socket, reply: 0, part: ReplyTo::RESUME };
             Next::Plain(
@@ -179,7 +222,10 @@ impl Order {
                     .collect(),
             )
         } else if late > 0 {
+            sequence.is_unchecked = sequence.awaits_table;
             Next::Late(sequence.backlog.drain(..late).collect())
+        } else if sequence.awaits_table {
+            return None;
         } else if company == Company::NoTransaction {
             Next::Plain(sequence.backlog.drain(..count).collect())
         } else if company < Company::Any || has_room(backlog[..count].iter().all(Item::is_query)) {

@@ -9,10 +9,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use redis::notice::Tuning;
 use redis::spanning::{ACROSS, StepAction, TransactionId};
-use redis::{Broadcast, ClusterView, Limits, SlotMap};
+use redis::{Broadcast, ClusterView, Limits, Ranges};
 use runtime::SocketId;
 use runtime::pulse::Task;
 
@@ -25,7 +26,7 @@ use super::shared::Shared;
 use crate::transactions::{Company, Coordinator, Item, Link, Output, Target, Ticket, Transaction};
 use node::options::budget;
 use node::request::files::ClientId;
-use node::request::{Kind, Outcome, ReplyTo, RequestHead, taken_back};
+use node::request::{GivenBack, Kind, Outcome, ReplyTo, RequestHead};
 use node::shard::front::{Host, StoreRequest};
 use node::shard::settings::ShardSettings;
 
@@ -82,6 +83,8 @@ pub(super) struct Spanning {
     coordinator: Rc<Coordinator>,
     running: BTreeMap<u32, Running>,
     last_number: u32,
+    /// The number of the last step of a slot move.
+    mover: u32,
     /// One that may write, and one of queries.
     last_shared: [Gathering; 2],
     /// Requests for the next turn, which have their place in the order already.
@@ -94,12 +97,13 @@ pub(super) struct Spanning {
 }
 
 impl Spanning {
-    pub(super) fn new(settings: &ShardSettings, map: SlotMap, shared: &Arc<Shared>) -> Spanning {
+    pub(super) fn new(settings: &ShardSettings, ranges: Ranges, shared: &Arc<Shared>) -> Spanning {
         let own = [settings.seed, settings.directory.node.0.into(), settings.shard.into()];
         let seed = redis::hash::sip13(own.map(u64::to_le_bytes).as_flattened());
         let with_texts = Arc::clone(shared);
         let texts = Box::new(move |sha: &[u8; 40]| with_texts.script_texts().text(sha));
-        let mut coordinator = Coordinator::new(map, seed, PIECE_BYTES.min(settings.entry_bytes_max), texts);
+        let mut coordinator =
+            Coordinator::new(ranges, seed, PIECE_BYTES.min(settings.entry_bytes_max), texts);
         coordinator.receivers = Some(Arc::clone(&shared.audience) as _);
         let mut order = Order::default();
         order.is_loose = settings.options.pipeline_order == Some(false);
@@ -108,6 +112,7 @@ impl Spanning {
             coordinator: Rc::new(coordinator),
             running: BTreeMap::new(),
             last_number: 0,
+            mover: 0,
             last_shared: Default::default(),
             requests: Vec::new(),
             has_more: false,
@@ -161,6 +166,25 @@ impl Spanning {
         });
     }
 
+    /// Has new attempts and the backlogs go by other ranges.
+    pub(super) fn follow_ranges(&mut self, ranges: &Ranges) {
+        self.coordinator.ranges.replace(ranges.clone());
+        self.running.values().for_each(|running| running.link.is_due.set(true));
+        self.order.check_all();
+    }
+
+    /// Begins the next step of the table's slot move, if this shard leads the group that gives the slots.
+    pub(super) fn drive_order(&mut self, host: &Host<'_>) {
+        let table = host.table();
+        let is_mover = table.order.as_ref().is_some_and(|order| host.leads(order.from));
+        self.coordinator.is_mover.set(is_mover);
+        if is_mover && !self.running.contains_key(&self.mover) {
+            let id = TransactionId { age_ms: host.unix_ms().unwrap_or(self.wall_ms), nonce: 0 };
+            self.start(id, true, |link| Transaction::slot_move(link, Arc::clone(table)));
+            self.mover = self.last_number;
+        }
+    }
+
     /// Ends the scripts that run, and counts them.
     pub(super) fn kill_scripts(&mut self) -> u64 {
         let paused = self.running.values_mut().filter_map(|running| match &mut running.work {
@@ -170,9 +194,15 @@ impl Spanning {
         paused.map(|task| task.kill()).map(|()| 1).sum()
     }
 
-    fn send(&mut self, (group, kind): (GroupId, Kind), reply_to: ReplyTo, deadline: Time, bytes: Vec<u8>) {
+    fn send(
+        &mut self,
+        (group, kind, version): (GroupId, Kind, RangeVersion),
+        reply_to: ReplyTo,
+        deadline: Time,
+        bytes: Vec<u8>,
+    ) {
         self.requests.push((
-            RequestHead { group, kind, reply_to, deadline, proxied: false },
+            RequestHead { version, ..RequestHead::new(group, kind, reply_to, deadline) },
             RequestBody::Owned(bytes),
         ));
     }
@@ -196,8 +226,9 @@ fn complete(connections: &Connections, item: &mut Item) {
 impl Clients {
     /// Holds back those of a turn's requests that must wait, and puts those in front whose turn has come.
     pub(super) fn order_requests(&mut self, requests: &mut Requests<'_>) {
-        if self.view.spans_groups() {
-            self.spanning.order.sort(requests, |item| complete(&self.connections, item));
+        let orders_all = self.view.spans_groups();
+        if orders_all || self.connections.table.version > 0 {
+            self.spanning.order.sort(requests, orders_all, |item| complete(&self.connections, item));
         }
         requests.splice(..0, self.spanning.requests.drain(..));
     }
@@ -213,18 +244,43 @@ impl Clients {
         }
         to.reply &= !ReplyTo::ORDERED;
         if outcome == Outcome::Spans
-            && let Some(request) = taken_back(&bytes)
+            && let Some(request) = GivenBack::decode(&bytes)
         {
             self.take_back(to, request);
+        } else if outcome == Outcome::Outdated
+            && let Some(item) = self.outdated(to, &bytes)
+        {
+            self.spanning.order.take_back(item, None);
         } else if to.part != ReplyTo::RESUME {
             self.on_answer(to.socket, to.reply, to.part, outcome, bytes);
         }
         self.spanning.order.on_answer(to.socket, outcome, self.connections.deadline());
     }
 
+    /// The request in a leader's refusal of its range. `None`: it is none on keys.
+    #[cold]
+    fn outdated(&self, to: Target, answer: &[u8]) -> Option<Item> {
+        let GivenBack { group, kind, version, bytes } = GivenBack::decode(answer)?;
+        let item = Item::new(to, (group, kind), self.connections.deadline(), bytes.to_vec());
+        let mut item = Item { version, is_behind: true, ..item };
+        complete(&self.connections, &mut item);
+        (kind != Kind::Control && version != RangeVersion::ANY).then_some(item)
+    }
+
+    /// Takes back an outdated request that had no place in the order, as with one group. False: it is none on keys.
+    #[cold]
+    pub(super) fn take_back_unordered(&mut self, to: Target, answer: &[u8]) -> bool {
+        let Some(item) = self.outdated(to, answer) else { return false };
+        runtime::mark!("range.unordered_comes_back");
+        self.has_groups = true;
+        self.connections.find(to.socket).into_iter().for_each(|index| self.connections[index].outdate());
+        self.spanning.order.take_back_unordered(item);
+        true
+    }
+
     /// Takes back a script that needs other groups, or a request behind it.
     #[cold]
-    fn take_back(&mut self, to: Target, (group, kind, bytes): (GroupId, Kind, &[u8])) {
+    fn take_back(&mut self, to: Target, GivenBack { group, kind, version, bytes }: GivenBack<'_>) {
         runtime::mark!("spans.taken_back");
         let staged =
             self.connections.find(to.socket).and_then(|index| match &self.connections[index].suspended {
@@ -234,7 +290,8 @@ impl Clients {
                 _ => None,
             });
         let way = (if kind == Kind::Decide { ACROSS } else { group }, kind);
-        let mut item = Item::new(to, way, self.connections.deadline(), staged.unwrap_or(bytes).to_vec());
+        let item = Item::new(to, way, self.connections.deadline(), staged.unwrap_or(bytes).to_vec());
+        let mut item = Item { version, ..item };
         complete(&self.connections, &mut item);
         self.spanning.order.take_back(item, Some(group));
     }
@@ -283,6 +340,9 @@ impl Clients {
         let may_begin = last_shared.each_mut().map(|last| last.is_over(now, running, order));
         let (mut shared, mut waiting) = ([Vec::new(), Vec::new()], Vec::new());
         for socket in std::mem::take(&mut self.spanning.order.ready) {
+            if !self.replan(socket) {
+                continue;
+            }
             let has_room = |is_query| {
                 may_begin[usize::from(is_query)] && shared[usize::from(is_query)].len() < REQUESTS_MAX
             };
@@ -294,7 +354,12 @@ impl Clients {
             items.iter_mut().for_each(|item| item.deadline = item.deadline.max(deadline));
             match next {
                 Next::Plain(items) => items.into_iter().for_each(|item| {
-                    self.spanning.send((item.group, item.kind), reply_to(item.to), item.deadline, item.bytes);
+                    self.spanning.send(
+                        (item.group, item.kind, item.version),
+                        reply_to(item.to),
+                        item.deadline,
+                        item.bytes,
+                    );
                 }),
                 Next::Late(items) => (items.into_iter().filter(|item| item.to.reply < ReplyTo::ORDERED))
                     .for_each(|item| self.on_ordered_answer(item.to, Outcome::Refused, Cow::default())),
@@ -347,8 +412,8 @@ impl Clients {
     fn carry_out_for_transaction(&mut self, host: &mut Host<'_>, output: Output) {
         let (metrics, deadline) = (self.connections.metrics(), self.connections.deadline());
         match output {
-            Output::Step(ticket, kind, bytes) => {
-                self.spanning.send((ticket.group, kind), ticket.reply_to(), deadline, bytes);
+            Output::Step(ticket, kind, version, bytes) => {
+                self.spanning.send((ticket.group, kind, version), ticket.reply_to(), deadline, bytes);
             }
             Output::Store(request) => {
                 self.store_requests.push_back(StoreRequest::Files(request));

@@ -12,6 +12,7 @@ use super::ids::node_of;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
 use net::level::Feature;
+use net::ranges::Ranges;
 use net::slot::SlotMap;
 use node::app::{KeyCount, Valid};
 use node::base::level::Level;
@@ -37,7 +38,7 @@ pub(super) struct View {
     shared: Arc<Shared>,
     shard: u16,
     redirect: Redirect,
-    slots: SlotMap,
+    pub(super) ranges: Ranges,
     /// The node table, refreshed when the directory's epoch moved.
     nodes: Vec<Node>,
     seen_epoch: u64,
@@ -55,14 +56,17 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn new(settings: &ShardSettings, shared: Arc<Shared>, input_bytes_max: u64) -> View {
-        let groups =
-            u16::try_from(settings.directory.placement.groups).expect("the data directory bounds the groups");
+    pub(super) fn new(
+        settings: &ShardSettings,
+        ranges: Ranges,
+        shared: Arc<Shared>,
+        input_bytes_max: u64,
+    ) -> View {
         View {
             directory: Arc::clone(&settings.directory),
             shard: settings.shard,
             redirect: settings.options.redirect,
-            slots: SlotMap::new(groups),
+            ranges,
             nodes: Vec::new(),
             seen_epoch: 0,
             started: runtime::now(),
@@ -106,6 +110,11 @@ impl View {
             0 => (self.directory.clients_max().min(SHARD_CLIENTS_MAX), None),
             of_node => (self.directory.clients_max(), Some(of_node.into())),
         }
+    }
+
+    /// Whether every port serves every key.
+    pub(super) fn is_proxy(&self) -> bool {
+        self.redirect == Redirect::Proxy
     }
 
     /// This node's Sentinel port, if it has one.
@@ -156,13 +165,21 @@ impl ClusterView for View {
     }
 
     fn slot_map(&self) -> SlotMap {
-        self.slots
+        SlotMap::new(
+            u16::try_from(self.directory.placement.groups).expect("the data directory bounds the groups"),
+        )
+    }
+
+    fn ranges(&self) -> Ranges {
+        self.ranges.clone()
+    }
+
+    fn group_of(&self, slot: u16) -> GroupId {
+        self.ranges.group(slot)
     }
 
     fn spans_groups(&self) -> bool {
-        self.slots.groups() > 1
-            && self.redirect == Redirect::Proxy
-            && self.level() >= redis::spanning::SPANNING.needs
+        self.ranges.has_several() && self.is_proxy() && self.level() >= redis::spanning::SPANNING.needs
     }
 
     fn leader(&self, group: GroupId) -> Option<Leader> {

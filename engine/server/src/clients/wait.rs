@@ -21,7 +21,7 @@ impl Clients {
         requests: &mut Requests<'_>,
     ) {
         let client = &mut self.connections[index];
-        let groups: Vec<GroupId> = client.written.groups(self.directory.placement.groups).collect();
+        let groups: Vec<GroupId> = client.written.groups(self.view.ranges.all()).collect();
         let nodes = self.directory.nodes.all();
         if groups.is_empty() {
             let others = nodes.iter().filter(|facts| facts.node != self.directory.node);
@@ -37,7 +37,7 @@ impl Clients {
         for (part, group) in (0..).zip(groups) {
             let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
             let (deadline, bytes) = replicas_request(deadline, replicas, timeout);
-            let head = RequestHead { group, kind: Kind::Control, reply_to, deadline, proxied: false };
+            let head = RequestHead::new(group, Kind::Control, reply_to, deadline);
             requests.push((head, RequestBody::Owned(bytes)));
         }
     }

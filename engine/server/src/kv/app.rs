@@ -105,6 +105,7 @@ impl App for Kv {
         if let (receivers @ None, Some(facts)) = (&mut self.decider.get_mut().receivers, conditions.front) {
             *receivers = Arc::clone(facts).downcast::<Audience>().ok().map(|audience| audience as _);
         }
+        self.share_memory(conditions.founded_groups);
         self.retune(Tuning {
             settings: RedisSetup::of(setup).map(|setup| setup.settings).unwrap_or_default(),
             dataset_bytes,
@@ -215,9 +216,12 @@ impl App for Kv {
             },
             maintenance: match self.databases.dropped() {
                 Some(_) => Maintenance::Due,
-                None if self.sweep.is_some() || self.wants_counting() => Maintenance::CanWait,
+                None if self.has_leftovers() || self.sweep.is_some() || self.wants_counting() => {
+                    Maintenance::CanWait
+                }
                 None => Maintenance::Done,
             },
+            has_locks: Some(self.has_neighbours()),
         }
     }
 
@@ -232,6 +236,7 @@ impl App for Kv {
     fn maintain(&mut self) {
         match self.sweep {
             _ if self.databases.dropped().is_some() => self.free_space(),
+            _ if self.has_leftovers() => self.free_leftovers(),
             Some(sweep) => self.sweep_some(sweep),
             None => self.count_some(),
         }
@@ -249,7 +254,8 @@ impl Stored for Kv {
     fn restore_head(&mut self, head: Head<'_>) -> Result<RangeTombstones, RestoreError> {
         if let Head::InFiles(bytes) | Head::Loaded(bytes) = head {
             let (counts, databases) = restore_head(bytes)?;
-            if matches!(head, Head::InFiles(_)) && counts.slots() != self.slots() {
+            if matches!(head, Head::InFiles(_)) && databases.moves.is_none() && counts.slots() != self.slots()
+            {
                 return Err(RestoreError::new("the files are those of other slots"));
             }
             self.counting.unweighed = usize::MAX;
@@ -283,9 +289,9 @@ impl Kv {
         self.tuning = tuning;
     }
 
-    /// Whether there are other groups.
+    /// Whether there are other groups, or have been.
     fn has_neighbours(&self) -> bool {
-        self.slots() != (0..redis::SLOT_COUNT)
+        self.slots() != (0..redis::SLOT_COUNT) || self.databases.moves.is_some()
     }
 
     /// What its scripts may reach.

@@ -75,7 +75,11 @@ impl Kv {
     #[inline]
     pub(super) fn count(&mut self, db: u8, position: Position, change: Change, after: Option<Weight>) {
         match (change, after) {
-            (Change::Was(old), Some(new)) if old.expires == new.expires && self.counting.pass.is_none() => {
+            (Change::Was(old), Some(new))
+                if old.expires == new.expires
+                    && self.counting.pass.is_none()
+                    && !self.is_hidden(position) =>
+            {
                 self.counts.weigh(db, old.bytes, new.bytes);
             }
             _ => self.count_any(db, position, change, after),
@@ -92,18 +96,33 @@ impl Kv {
                 Some(Weight { expires: None, ..after.unwrap_or_default() })
             }
         };
-        let mut all = [Some(&mut self.counts), None];
-        if let Some(pass) = self.counting.pass.as_mut().filter(|pass| position < pass.to) {
-            pass.is_estimate |= change == Change::Unknown;
-            all[1] = Some(&mut pass.counts);
-        }
         let (old, new) = (before.unwrap_or_default(), after.unwrap_or_default());
+        let all = if self.is_hidden(position) {
+            let arrival = self.arrival_mut().map(|arrival| {
+                arrival.is_estimate |= change == Change::Unknown;
+                let due = new.expires.map_or(Position::END, |at| Position::deadline(at.get(), position));
+                arrival.first_due = arrival.first_due.min(due);
+                &mut arrival.counts
+            });
+            [arrival, None]
+        } else {
+            let pass = self.counting.pass.as_mut().filter(|pass| position < pass.to).map(|pass| {
+                pass.is_estimate |= change == Change::Unknown;
+                &mut pass.counts
+            });
+            [Some(&mut self.counts), pass]
+        };
         for counts in all.into_iter().flatten() {
             counts.count(db, position, before.is_some(), after.is_some());
             counts.count_expiring(db, old.expires.is_some(), new.expires.is_some());
             counts.weigh(db, old.bytes, new.bytes);
         }
         self.change_deadline(position, old.expires, new.expires);
+    }
+
+    /// Has the keys counted and weighed again.
+    pub(super) fn doubt_counts(&mut self) {
+        (self.counting.is_estimate, self.counting.unweighed) = (true, usize::MAX);
     }
 
     /// Whether the key counts are exact.
@@ -153,7 +172,7 @@ impl Kv {
         // The last position may have more keys, so the next slice begins with it.
         let to = if is_all { Position::END } else { keys.last().map_or(pass.to, |(position, _)| *position) };
         for (position, weight) in keys.into_iter().filter(|(position, _)| *position < to) {
-            if let Some(db) = self.databases.of(position) {
+            if let Some(db) = self.databases.of(position).filter(|_| !self.is_hidden(position)) {
                 pass.counts.count(db, position, false, true);
                 pass.counts.count_expiring(db, false, weight.expires.is_some());
                 pass.counts.weigh(db, 0, weight.bytes);

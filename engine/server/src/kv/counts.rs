@@ -121,6 +121,41 @@ impl Counts {
         }
     }
 
+    /// For each database: its keys with a deadline, and the memory of its keys.
+    pub(super) fn sums(&self) -> [(u64, u64); DATABASES as usize] {
+        self.databases.each_ref().map(|database| (database.expiring as u64, database.bytes))
+    }
+
+    /// Takes off the [sums](Counts::sums) of keys that have gone with their slots.
+    pub(super) fn take_off(&mut self, sums: &[(u64, u64)]) {
+        for (database, (expiring, bytes)) in self.databases.iter_mut().zip(sums) {
+            database.expiring =
+                database.expiring.saturating_sub(usize::try_from(*expiring).unwrap_or(usize::MAX));
+            database.bytes = database.bytes.saturating_sub(*bytes);
+        }
+    }
+
+    /// Counts other slots from now on. Those that are new have the keys of `arrived`.
+    pub(super) fn set_slots(&mut self, slots: Range<u16>, arrived: Option<&Counts>) {
+        let none = Counts::new(0..0);
+        let arrived = arrived.unwrap_or(&none);
+        for (own, other) in self
+            .databases
+            .iter_mut()
+            .zip(&arrived.databases)
+            .filter(|(own, other)| own.len + other.len > 0 || !own.slot_lens.is_empty())
+        {
+            let len_of =
+                |slot| own.slot_len(self.slots.start, slot) + other.slot_len(arrived.slots.start, slot);
+            own.slot_lens =
+                slots.clone().map(|slot| u32::try_from(len_of(slot)).unwrap_or(u32::MAX)).collect();
+            own.len = own.slot_lens.iter().map(|len| *len as usize).sum();
+            (own.expiring, own.bytes) =
+                (own.expiring + other.expiring, own.bytes.saturating_add(other.bytes));
+        }
+        self.slots = slots;
+    }
+
     /// Swaps the counts of two databases.
     pub(super) fn swap(&mut self, a: u8, b: u8) {
         self.databases.swap(a.into(), b.into());

@@ -14,6 +14,7 @@ use redis::{DATABASES, StoredScripts};
 use super::counts::Counts;
 use super::hash::Position;
 use super::ledger::Ledger;
+use super::moving::Moves;
 use super::stages::Stages;
 use node::compat::RestoreError;
 
@@ -37,11 +38,17 @@ const HAS_STAGES: u8 = 5;
 
 /// Saved flag, from feature level 3 on: the length and the ledger of transactions follow, then a head without this flag.
 const HAS_LEDGER: u8 = 6;
+/// Saved flag, from feature level 3 on: the length and the state of slot moves follow, then a head without this flag.
+const HAS_MOVES: u8 = 7;
 
 /// Encodes the head, which is saved under the empty key. It ends with the key counts; the databases and their length
 /// precede them unless the databases are in their default state.
 pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
     let mut head = Vec::new();
+    if let Some(moves) = &databases.moves {
+        head.extend([DATABASES_TYPE, HAS_MOVES]);
+        pack::put(&mut head, &moves.encode());
+    }
     if databases.ledger != Ledger::default() && !runtime::mutant!("ledger.not_saved") {
         head.extend([DATABASES_TYPE, HAS_LEDGER]);
         pack::put(&mut head, &databases.ledger.encode());
@@ -85,6 +92,7 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 /// This version does not know the head's form.
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let rest = &mut Pack(bytes);
+    let moves = section(rest, HAS_MOVES, |rest| Moves::decode(rest.next()?))?;
     let ledger = section(rest, HAS_LEDGER, |rest| Ledger::decode(rest.next()?))?.unwrap_or_default();
     let stages = section(rest, HAS_STAGES, |rest| Stages::decode(rest.next()?))?.unwrap_or_default();
     let first_field_ms = section(rest, HAS_FIELD_DEADLINES, Pack::number)?.unwrap_or(u64::MAX);
@@ -98,6 +106,7 @@ pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreE
     Ok((
         counts,
         Databases {
+            moves,
             ledger,
             stages,
             first_field_ms,
@@ -157,6 +166,8 @@ pub(super) struct Databases {
     pub(super) queues: Queues,
     pub(super) stages: Stages,
     pub(super) ledger: Ledger,
+    /// `None`: the group has taken part in no slot move.
+    pub(super) moves: Option<Moves>,
     /// The space of each database.
     spaces: [u16; COUNT],
     /// Spaces whose keys are gone and not freed yet.
@@ -178,6 +189,7 @@ impl Default for Databases {
             queues: Queues::default(),
             stages: Stages::default(),
             ledger: Ledger::default(),
+            moves: None,
             spaces,
             dropped: Vec::new(),
         }
@@ -221,6 +233,7 @@ impl Databases {
     pub(super) fn clear(&mut self) {
         Self { first_due: self.first_due, spaces: self.spaces, dropped: self.dropped, .. } = Self::default();
         self.first_field_ms = u64::MAX;
+        self.moves.iter_mut().for_each(Moves::clear);
     }
 
     /// Gives a database an empty space, and queues its old space to be freed.

@@ -129,7 +129,9 @@ impl Kv {
 
     /// Samples about `count` evictable keys. Keys are ordered by hash, so neighbours are a random sample.
     fn sample(&self, policy: Policy, count: u64) -> Vec<Candidate<'_>> {
-        let may_go = |(.., value): &Candidate<'_>| !policy.is_volatile || value.expires.is_some();
+        let may_go = |(position, _, value): &Candidate<'_>| {
+            (!policy.is_volatile || value.expires.is_some()) && !self.is_hidden(*position)
+        };
         let eligible = if policy.is_volatile { self.counts.expiring() } else { self.len() as u64 };
         if policy.order == Order::Deadline || eligible * SPARSE < self.len() as u64 {
             // The sample starts at the earliest deadline, unless a recent sample found no key there.
@@ -148,7 +150,8 @@ impl Kv {
             return self.store.resident_only(|| keys.collect()).unwrap_or_else(|some| some);
         }
         let of_databases = self.counts.by_database().flat_map(|of| {
-            let [start, end] = [0, SLOT_COUNT]
+            let slots = self.visible_slots();
+            let [start, end] = [slots.start, slots.end]
                 .map(|slot| Position::slot_start(slot).within(self.databases.space(of.database)));
             self.go_round(
                 &self.eviction.hands[usize::from(of.database)],

@@ -1,6 +1,7 @@
-//! The removal of expired keys, and of the keys of emptied databases.
+//! The removal of expired keys, and of keys that are gone with their database or their slot.
 
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 use redis::{Command, Type, Value};
 
@@ -27,9 +28,10 @@ struct Expired {
     keys: Vec<Vec<u8>>,
 }
 
-/// How far a space has been freed.
-#[derive(Clone, Copy, Debug)]
+/// How far a range of keys has been freed.
+#[derive(Clone, Debug)]
 pub(super) struct Freeing {
+    range: Range<Position>,
     from: Position,
     /// The number of slices in a row that made no progress.
     rounds: u32,
@@ -116,7 +118,8 @@ impl Kv {
                 return (expired, deadline);
             }
             let Some((position, _)) = Position::from_saved(of) else { continue };
-            let db = self.databases.of(position); // none: the database was emptied
+            // None: the database was emptied, or the slot is not this group's.
+            let db = self.databases.of(position).filter(|_| !self.is_hidden(position));
             // A deadline may be left from an older value that was overwritten without being read.
             let keys = self.all_from(position).take_while(|found| found.0 == position && db.is_some());
             let keys = keys.filter(|(_, _, at)| at.is_some_and(|at| at.get() <= now_ms));
@@ -149,21 +152,29 @@ impl Kv {
                 self.remove_key(db, position, &key);
                 self.has_expired(db, &key);
             }
-            self.store.delete(&map_key(deadline, &position.to_saved()));
+            if !self.is_arriving(position) {
+                self.store.delete(&map_key(deadline, &position.to_saved()));
+            }
         }
     }
 
     /// Frees some keys of an emptied database, as far as their blocks are in memory.
     pub(super) fn free_space(&mut self) {
         let Some(space) = self.databases.dropped() else { return };
-        let (start, end) =
-            (Position::slot_start(0).within(space), Position::slot_start(redis::SLOT_COUNT).within(space));
+        let [start, end] = [0, redis::SLOT_COUNT].map(|slot| Position::slot_start(slot).within(space));
+        if self.free_some(start..end) {
+            self.databases.freed(space);
+        }
+    }
+
+    /// Frees some keys of a range that no count has. True: none is left.
+    pub(super) fn free_some(&mut self, range: Range<Position>) -> bool {
         // The scan skips the keys that earlier slices have deleted.
-        let freeing = self.freeing.filter(|freeing| freeing.from.space() == Some(space));
-        let Freeing { from, rounds } = freeing.unwrap_or(Freeing { from: start, rounds: 0 });
+        let freeing = self.freeing.take().filter(|freeing| freeing.range == range);
+        let (from, rounds) = freeing.map_or((range.start, 0), |freeing| (freeing.from, freeing.rounds));
         let waits = rounds == ROUNDS_MAX;
         let look = || {
-            let keys = self.values_from(from).take_while(|(position, _, _)| *position < end);
+            let keys = self.values_from(from).take_while(|(position, _, _)| *position < range.end);
             let keys = keys.map(|(position, key, value)| {
                 (position, key.to_vec(), value.expires, Owned::weighed(key, value).1)
             });
@@ -171,15 +182,11 @@ impl Kv {
         };
         // A scan that missed a block may have skipped keys, so it is retried with fewer keys.
         let Ok(some) = (if waits { Ok(look()) } else { self.store.resident_only(look) }) else {
-            self.freeing = Some(Freeing { from, rounds: rounds + 1 });
-            return;
+            self.freeing = Some(Freeing { range, from, rounds: rounds + 1 });
+            return false;
         };
-        let Some((last, ..)) = some.last() else {
-            self.databases.freed(space);
-            self.freeing = None;
-            return;
-        };
-        self.freeing = Some(Freeing { from: *last, rounds: 0 });
+        let Some((last, ..)) = some.last() else { return true };
+        self.freeing = Some(Freeing { range, from: *last, rounds: 0 });
         for (position, key, expires, owned) in some {
             self.set_owned(&map_key(position, &key), owned, Owned::default());
             if owned.id != 0 {
@@ -191,6 +198,7 @@ impl Kv {
                 self.store.delete(&map_key(Position::deadline(at.get(), position), &position.to_saved()));
             }
         }
+        false
     }
 }
 

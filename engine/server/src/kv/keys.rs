@@ -160,6 +160,7 @@ impl Keyspace for Kv {
     }
 
     fn set_scripts(&mut self, scripts: redis::StoredScripts) {
+        self.export.get_mut().iter_mut().for_each(|export| export.note_code());
         self.notices.push(Notice::Scripts(scripts.clone()));
         self.databases.scripts = scripts;
     }
@@ -169,6 +170,7 @@ impl Keyspace for Kv {
     }
 
     fn set_libraries(&mut self, libraries: &[u8]) {
+        self.export.get_mut().iter_mut().for_each(|export| export.note_code());
         self.databases.libraries = libraries.into();
     }
 
@@ -252,7 +254,8 @@ impl Keyspace for Kv {
     }
 
     fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_> {
-        let end = Position::slot_start(redis::SLOT_COUNT);
+        let slots = self.visible_slots();
+        let (from, end) = (from.max(Position::slot_start(slots.start)), Position::slot_start(slots.end));
         if from >= end {
             return Box::new(std::iter::empty());
         }
@@ -349,6 +352,7 @@ impl Kv {
     pub(super) fn changed(&mut self, db: u8, key: &[u8]) {
         self.watches.get_mut().touch(db, key);
         self.databases.queues.touch(db, key);
+        self.note_for_export(db, key);
         if self.tuning.tells_changes {
             self.notices.push(Notice::Changed(key.to_vec(), self.writer));
         }
@@ -357,11 +361,20 @@ impl Kv {
     /// Reports the removal of an expired key. Watches are left alone, as they know the key's deadline.
     pub(super) fn has_expired(&mut self, db: u8, key: &[u8]) {
         self.databases.queues.touch(db, key);
+        self.note_for_export(db, key);
         self.notices.extend(self.tuning.tells_changes.then(|| Notice::Changed(key.to_vec(), None)));
         self.notify(Class::Expired, "expired", db, key);
     }
 
+    #[inline]
+    fn note_for_export(&mut self, db: u8, key: &[u8]) {
+        if let Some(export) = self.export.get_mut() {
+            export.note_key(db, key);
+        }
+    }
+
     fn all_changed(&mut self) {
+        self.void_move();
         self.databases.queues.touch_all();
         self.notices.extend(self.tuning.tells_changes.then_some(Notice::AllChanged));
     }

@@ -10,6 +10,7 @@ use redis::spanning::{Change, Claim, Step, StepAction, TransactionId, put_parts}
 use redis::{Command, Keyspace, Parts};
 
 use super::machine::Kv;
+use super::moving::steps::Move;
 use node::base::level::Level;
 
 /// The ledger stands in the head of each checkpoint. Beyond these bytes a body goes into the store, and beyond twice as many a
@@ -20,6 +21,8 @@ const RECORD_BYTES: usize = 48;
 /// The value of pieces that holds a body, and the part that takes the body's end.
 const BODY: u32 = 0;
 const LAST_PART: u64 = u32::MAX as u64;
+/// The bytes of an exclusive claim on a whole group.
+const WHOLE_CLAIM: &[u8] = &[0, 1, 0];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum State {
@@ -132,6 +135,13 @@ fn changes_of(body: &[u8]) -> (u64, impl Iterator<Item = Change<'_>>) {
     (ahead_ms, std::iter::from_fn(move || Change::take(&mut rest)))
 }
 
+/// The change in the body of a slot move's transaction. The claim of that is the whole group.
+fn handing_in(body: &[u8]) -> Option<&[u8]> {
+    let mut rest = Pack(body.strip_prefix(WHOLE_CLAIM)?);
+    rest.number::<u64>()?;
+    if let Change::Slots(change) = Change::take(&mut rest)? { Some(change) } else { None }
+}
+
 impl Kv {
     /// Applies a step. False: this version does not know a command in it.
     #[doc(hidden)]
@@ -145,6 +155,11 @@ impl Kv {
                 self.databases.ledger.insert(id, record);
             }
             StepAction::Prepare { .. } if self.databases.ledger.bytes > 2 * BYTES_MAX => answer = NEVER,
+            StepAction::Prepare { body, .. }
+                if handing_in(body).is_some_and(|change| !self.prepare_handing(id, change)) =>
+            {
+                answer = NEVER
+            }
             StepAction::Prepare { groups, body, .. } => self.prepare_transaction(id, *time_ms, groups, body),
             StepAction::Commit { forgotten } => {
                 self.databases.ledger.forget(forgotten, false);
@@ -158,6 +173,10 @@ impl Kv {
                 self.removes_to_ms = bound_ms;
                 is_known = Command::decode(command).is_ok_and(|command| self.run(&command, &mut Vec::new()));
                 self.removes_to_ms = u64::MAX;
+            }
+            StepAction::Move { bytes, .. } => {
+                let Some(step) = Move::decode(bytes) else { return false };
+                answer = self.run_move(id, &step);
             }
             StepAction::Lock { .. } | StepAction::Release { .. } | StepAction::Inquire => return false,
         }
@@ -226,6 +245,7 @@ impl Kv {
                         .for_each(drop);
                 }
                 Change::Join(place) => self.with_queues(|queues, keys| queues.join(keys, place)),
+                Change::Slots(change) => self.commit_handing(change),
                 Change::Remove { db, key } => {
                     if !self.remove(db, key) {
                         self.changed(db, key); // the transaction has created it too, which breaks a watch
@@ -259,6 +279,11 @@ impl Kv {
         match (&step.action, self.databases.ledger.records.get(&step.id)) {
             (StepAction::Bounded { command, .. }, _) => {
                 Command::decode(command).iter().for_each(|command| self.look_at(command, level));
+            }
+            (StepAction::Move { bytes, .. }, _) => {
+                if let Some(Move::Fill { records, .. }) = Move::decode(bytes) {
+                    self.look_at_records(records);
+                }
             }
             (StepAction::Commit { .. }, Some(record)) if !record.pieces.contains_key(&BODY) => {
                 for (db, key) in changes_of(&record.body).1.filter_map(key_of) {

@@ -7,6 +7,7 @@ use redis::waiting::Queues;
 use smallvec::SmallVec;
 
 use super::machine::Kv;
+use super::moving::steps::Move;
 use node::app::App;
 
 /// The other groups of a transaction rarely answer later than this.
@@ -26,6 +27,10 @@ impl Kv {
                 self.eviction.usages(|usages| usages.last = None);
                 lend(self, needs, time_ms, out);
             }
+            StepAction::Move { bytes, .. } => match Move::decode(bytes) {
+                Some(asked) => self.answer_move(step.id, step.time_ms, &asked, out),
+                None => out.extend_from_slice(NEVER),
+            },
             StepAction::Release { .. } => out.extend_from_slice(YES),
             StepAction::Inquire => out.extend_from_slice(self.databases.ledger.state_of(step.id)),
             _ => out.extend_from_slice(NEVER),

@@ -8,6 +8,7 @@ use super::eviction::Eviction;
 use super::expiry::Freeing;
 use super::function_counts::FunctionCounts;
 use super::locks::Locking;
+use super::moving::Export;
 use super::parts::Sweep;
 use super::watches::Watches;
 use net::resp::reply;
@@ -53,6 +54,10 @@ pub struct Kv {
     pub(super) writer: Option<node::app::Writer>,
     pub(super) decider: RefCell<Decider>,
     pub(super) locking: RefCell<Locking>,
+    /// What it has still to send of the slots that it gives away.
+    pub(super) export: RefCell<Option<Box<Export>>>,
+    /// The memory for flushed keys that it was made with.
+    pub(super) saved_bytes_max: u64,
     /// The running entry removes no key with a later deadline.
     pub(super) removes_to_ms: u64,
 }
@@ -68,6 +73,7 @@ impl Kv {
     pub fn with_memory(slots: Range<u16>, saved_bytes_max: u64) -> Self {
         Self {
             store: Store::new(saved_bytes_max),
+            saved_bytes_max,
             last_key: RefCell::default(),
             counts: Counts::new(slots),
             counting: Counting::default(),
@@ -89,6 +95,7 @@ impl Kv {
             writer: None,
             decider: RefCell::default(),
             locking: RefCell::default(),
+            export: RefCell::default(),
             removes_to_ms: u64::MAX,
         }
     }

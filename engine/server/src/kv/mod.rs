@@ -16,6 +16,7 @@ pub(crate) mod ledger;
 mod lending;
 mod locks;
 mod machine;
+pub(crate) mod moving;
 mod parts;
 mod pruning;
 mod released;

@@ -148,6 +148,7 @@ impl Kv {
 
     pub(super) fn write_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
         pulse::work(LOOKUP_UNITS + units_of(part.map_or(0, <[u8]>::len)));
+        self.export.get_mut().iter_mut().for_each(|export| export.note_part(id, number));
         match part {
             Some(part) => self.store.put(&part_key(id, number), (PART_HEAD, part), |_| ()),
             None => self.store.delete(&part_key(id, number)),
@@ -156,6 +157,7 @@ impl Kv {
 
     pub(super) fn change_part(&mut self, id: u64, number: u64, range: Range<usize>, with: &[u8]) {
         pulse::work(LOOKUP_UNITS + units_of(with.len()));
+        self.export.get_mut().iter_mut().for_each(|export| export.note_part(id, number));
         let range = PART_HEAD.len() + range.start..PART_HEAD.len() + range.end;
         let changed = self.store.change(&part_key(id, number), |mut part| part.splice(range, with));
         assert!(matches!(changed, Ok(Some(()))), "the command has just read the part");

@@ -37,13 +37,17 @@ impl Kv {
         }
     }
 
-    /// The index: deadlines, and keys of the map.
+    /// The index without hidden keys: deadlines, and keys of the map.
     fn field_deadlines(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let from = index_key(self.databases.first_field_ms, b"");
         let found =
             self.store.range((Bound::Included(&from), Bound::Excluded(&[FIELD_DEADLINES + 1])), false);
-        found.map_while(Result::ok).filter(|(_, value)| *value == PART_HEAD).filter_map(|(key, _)| {
-            key[1..].split_first_chunk().map(|(at, map_key)| (u64::from_be_bytes(*at), map_key))
+        let all =
+            found.map_while(Result::ok).filter(|(_, value)| *value == PART_HEAD).filter_map(|(key, _)| {
+                key[1..].split_first_chunk().map(|(at, map_key)| (u64::from_be_bytes(*at), map_key))
+            });
+        all.filter(|(_, map_key)| {
+            Position::from_saved(map_key).is_none_or(|(position, _)| !self.is_hidden(position))
         })
     }
 

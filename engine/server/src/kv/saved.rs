@@ -1,6 +1,7 @@
 //! The keys in the files of a group's snapshot, for tools that read these without a machine.
 
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 use redis::{Type, Value};
 
@@ -40,6 +41,8 @@ impl<'a> SavedKey<'a> {
 #[derive(Default)]
 pub struct SavedKeys {
     databases: Databases,
+    /// The slots of a group that has taken part in a slot move. Its other keys are hidden.
+    pub(crate) slots: Option<Range<u16>>,
 }
 
 impl SavedKeys {
@@ -58,19 +61,24 @@ impl SavedKeys {
         &self.databases.scripts
     }
 
-    /// The key of the next entry, in the order saved. `None`: the entry is not a key, or its database was emptied.
+    /// The key of the next entry, in the order saved. `None`: the entry is not a key, its database was emptied, or its slot is
+    /// that of another group.
     ///
     /// # Errors
     /// The entry is not one of the key-value machine.
     pub fn read<'a>(&mut self, key: &'a [u8], value: &'a [u8]) -> Result<Option<SavedKey<'a>>, RestoreError> {
         if key == HEAD_KEY {
-            (_, self.databases) = restore_head(value)?;
+            let (counts, databases) = restore_head(value)?;
+            (self.slots, self.databases) = (databases.moves.is_some().then(|| counts.slots()), databases);
             return Ok(None);
         }
         if super::parts::is_of_parts(key) {
             return Ok(None);
         }
         let (position, key) = restore_key(key)?;
+        if self.slots.as_ref().is_some_and(|slots| !slots.contains(&position.slot())) {
+            return Ok(None);
+        }
         let found = checked_value(value)?;
         let (is_live, deleted) = (found.is_some(), Value { kind: Type::String, bytes: b"", expires: None });
         let Value { kind, bytes: value, expires } = found.unwrap_or(deleted);

@@ -22,6 +22,10 @@ pub fn each_entry<E: From<BackupError>>(
         let odd =
             |what: &dyn std::fmt::Display| BackupError::Damaged(format!("{}: {what}", group.dir.display()));
         let saved = keys.read(item.key, item.value).map_err(|error| odd(&error))?;
+        let is_other = |own: &std::ops::Range<u16>| group.slots != [(own.start, own.end.wrapping_sub(1))];
+        if group.first_slots.is_none() && keys.slots.as_ref().is_some_and(is_other) {
+            return Err(odd(&node::backup::SLOTS_HAVE_MOVED).into());
+        }
         let slot = saved.map_or(group.slots[0].0, |saved| key_slot(saved.key));
         if !group.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)) {
             return Err(odd(&format!("a key of slot {slot}, which is not of group {}", group.id)).into());

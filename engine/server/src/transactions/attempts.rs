@@ -41,7 +41,10 @@ const BORROWED_BYTES_MAX: u64 = 256 << 20;
 pub(super) async fn coordinate(link: &Link, mut items: Vec<Item>, mut patience: Duration) {
     link.begin_anew();
     for retries in 0.. {
-        let began = link.now();
+        if items.iter().any(|item| item.is_outdated(&link.ranges.borrow())) {
+            return give_back(link, items, Company::Any);
+        }
+        let (began, ranges) = (link.now(), link.ranges.borrow().clone());
         let attempt = match items.iter().all(Item::is_query) {
             true => query(link, &mut items, patience).await,
             false => Box::pin(write(link, &mut items, patience)).await,
@@ -56,8 +59,9 @@ pub(super) async fn coordinate(link: &Link, mut items: Vec<Item>, mut patience: 
         let is_in_time = items.iter().any(|item| link.now() < item.deadline);
         match (trouble, lesser_company(&items)) {
             (Trouble::Lost, _) if is_in_time || retries < RETRIES_MIN => {}
-            (Trouble::Failed(Outcome::Refused | Outcome::Unknown), _) if is_in_time => {
-                link.sleep(PAUSE).await
+            (Trouble::Failed(Outcome::Outdated), _) if *link.ranges.borrow() != ranges => {}
+            (Trouble::Failed(Outcome::Refused | Outcome::Unknown | Outcome::Outdated), _) if is_in_time => {
+                link.pause(PAUSE).await
             }
             (Trouble::Failed(Outcome::Refused | Outcome::Unknown), None | Some(Company::Command)) => {
                 return fail(link, &mut items, Outcome::Refused);
@@ -140,7 +144,8 @@ async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
 async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
     let (shard, tuning) = (&link.shard, link.shard.tuning.get());
     let seed = redis::hash::sip13(&link.id.get().nonce.to_le_bytes());
-    let borrowed = Borrowed::new(shard.map, tuning.limits, seed, shard.libraries.borrow().clone());
+    let borrowed =
+        Borrowed::new(link.ranges.borrow().clone(), tuning.limits, seed, shard.libraries.borrow().clone());
     let is_alone = lesser_company(items).is_none();
     let mut run = Run {
         link,

@@ -57,7 +57,13 @@ pub(super) async fn prepare(
             StepAction::Prepare { grant: link.grant(group), growth, only_removes, groups: named, body };
         link.ask_at(borrowed.time_ms(group), group, step);
     }
-    drop((borrowed, bodies, link.grants.take()));
+    drop((borrowed, bodies));
+    await_prepared(link, groups).await
+}
+
+/// Waits for the answers to the Prepares of all groups.
+pub(super) async fn await_prepared(link: &Link, groups: Vec<GroupId>) -> Result<Verdict, Trouble> {
+    link.grants.take();
     let is_in_doubt =
         |answer: &Answer| *answer == Err(Outcome::Unknown) && !runtime::mutant!("commit.aborts_on_time_out");
     let refusal = |answer: &Answer| trouble_of(answer).filter(|_| !is_in_doubt(answer));
@@ -111,7 +117,10 @@ async fn inquire(link: &Link, groups: Vec<GroupId>) -> Result<Verdict, Trouble> 
     match () {
         () if count(NEVER) > 0 => Err(Trouble::Lost),
         () if count(COMMITTED) > 0 || count(YES) == groups.len() => Ok(Verdict::Committed(groups)),
-        () if count(FORGOTTEN) > 0 => Ok(Verdict::Forgotten),
+        // A group is retired only once it remembers no transaction.
+        () if count(FORGOTTEN) > 0 || answers.values().any(|answer| *answer == Err(Outcome::Outdated)) => {
+            Ok(Verdict::Forgotten)
+        }
         () => Ok(Verdict::Open),
     }
 }

@@ -1,5 +1,6 @@
 //! A client's request that waits for its turn, or that a transaction carries.
 
+use net::ranges::{RangeVersion, Ranges};
 use raft::{GroupId, Time};
 use redis::Command;
 use redis::spanning::ACROSS;
@@ -48,6 +49,10 @@ pub(crate) struct Item {
     /// Its group, or [`ACROSS`].
     pub(crate) group: GroupId,
     pub(crate) kind: Kind,
+    /// The version of that group's range by which it was planned.
+    pub(crate) version: RangeVersion,
+    /// The group's leader has a later one.
+    pub(crate) is_behind: bool,
     pub(crate) deadline: Time,
     pub(crate) bytes: Vec<u8>,
     /// The groups in which an EXEC watches keys.
@@ -70,7 +75,29 @@ impl Item {
             Some(command) => company_of(&command, group),
             None => Company::NoTransaction,
         };
-        Item { to, group, kind, deadline, bytes, watched: SmallVec::new(), company, is_timed }
+        let (version, is_behind) = (RangeVersion::ANY, false);
+        Item {
+            to,
+            group,
+            kind,
+            version,
+            is_behind,
+            deadline,
+            bytes,
+            watched: SmallVec::new(),
+            company,
+            is_timed,
+        }
+    }
+
+    /// Whether it was planned by other ranges than these.
+    pub(crate) fn is_outdated(&self, ranges: &Ranges) -> bool {
+        match self.group {
+            _ if self.version == RangeVersion::ANY || self.kind == Kind::Control => false,
+            GroupId(0) => false,
+            ACROSS => self.watched.iter().any(|group| ranges.slots(*group).is_empty()),
+            group => ranges.of(group).is_none_or(|range| range.version != self.version),
+        }
     }
 
     /// Whether its group can answer it under a shared lock.

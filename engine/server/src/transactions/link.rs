@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use net::ranges::{RangeVersion, Ranges};
 use raft::{GroupId, Time};
 use redis::pack::Pack;
 use redis::spanning::answers::{NEVER, YES};
@@ -30,6 +31,11 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
+    /// That of a step whose answer is dropped.
+    pub(super) fn dropped(group: GroupId) -> Ticket {
+        Ticket { number: 0, round: 0, group, writer: SocketId::NONE }
+    }
+
     /// Where the answer goes. It names a client, because only the requests of clients cross the mesh.
     pub(crate) fn reply_to(self) -> ReplyTo {
         let reply = u64::from(self.number) << 32 | u64::from(self.round) << 16 | u64::from(self.group.0);
@@ -87,6 +93,8 @@ pub(crate) struct Link {
     number: u32,
     pub(crate) id: Cell<TransactionId>,
     round: RefCell<Round>,
+    /// The ranges that the present attempt goes by.
+    pub(super) ranges: RefCell<Ranges>,
     /// What it has claimed of each group.
     pub(super) claims: RefCell<BTreeMap<GroupId, Claim>>,
     /// The grants that it has not used.
@@ -109,6 +117,7 @@ impl Link {
             number,
             id: Cell::new(id),
             round: RefCell::default(),
+            ranges: shard.ranges.clone(),
             claims: RefCell::default(),
             grants: RefCell::default(),
             renewed_at: shard.now.clone(),
@@ -164,7 +173,10 @@ impl Link {
     pub(super) fn ask_at(&self, time_ms: u64, group: GroupId, action: StepAction<'_>) {
         let step = Step { time_ms, id: self.id.get(), action };
         self.has_written.set(self.has_written.get() || step.is_write());
-        self.shard.send(self.ticket(group), &step);
+        // A range does not change under a grant.
+        let is_first = matches!(step.action, StepAction::Lock { grant: 0, .. });
+        let version = if is_first { self.ranges.borrow().version(group) } else { RangeVersion::ANY };
+        self.shard.send(self.ticket(group), &step, version);
     }
 
     /// Has the round wait for one more answer.
@@ -204,6 +216,14 @@ impl Link {
     pub(super) async fn sleep(&self, time: Duration) {
         let until = self.now() + time;
         std::future::poll_fn(|_| if self.now() >= until { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    /// Sleeps between two attempts, unless slots move meanwhile. The next attempt goes by the newest ranges.
+    pub(super) async fn pause(&self, time: Duration) {
+        let until = self.now() + time;
+        let is_over = || self.now() >= until || self.ranges != self.shard.ranges;
+        std::future::poll_fn(|_| if is_over() { Poll::Ready(()) } else { Poll::Pending }).await;
+        self.ranges.replace(self.shard.ranges.borrow().clone());
     }
 
     /// Sends one round of Locks. It returns each group's needs and answer. After [`Trouble::Slow`] the round goes on.
@@ -266,6 +286,7 @@ impl Link {
         self.claims.take().into_keys().for_each(|group| self.tell(group, end.clone()));
         self.grants.take();
         self.end_round();
+        self.ranges.replace(self.shard.ranges.borrow().clone());
         let nonce = self.shard.last_nonce.replace(self.shard.last_nonce.get() + 1);
         self.id.set(TransactionId { nonce, ..self.id.get() });
     }

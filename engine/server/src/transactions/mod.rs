@@ -9,12 +9,14 @@
 //! | `attempts.rs` | from requests to replies, and what follows an attempt that fails |
 //! | `commit.rs` | Prepare, Commit and recovery |
 //! | `moment.rs` | the moment of a backup |
+//! | `moving.rs` | a step of a slot move |
 
 mod attempts;
 mod commit;
 mod item;
 mod link;
 mod moment;
+mod moving;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,22 +26,24 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use redis::activity::CallStatistics;
 use redis::channels::Receivers;
 use redis::notice::Tuning;
 use redis::spanning::{Grant, Step, StepAction, TransactionId};
-use redis::{Decider, SlotMap};
+use redis::{Decider, Ranges};
 
 pub(crate) use item::{Company, Item, Target};
 pub(crate) use link::{Link, Ticket};
+use node::members::Table;
 use node::request::files::{ClientId, FilesRequest};
 use node::request::{Kind, Outcome, ReplyTo};
 
 /// What the shard is to do for its transactions.
 pub(crate) enum Output {
     /// Send a step, and give its answer to [`Link::hear`].
-    Step(Ticket, Kind, Vec<u8>),
+    Step(Ticket, Kind, RangeVersion, Vec<u8>),
     /// The same for a request to this node's store.
     Store(FilesRequest),
     /// Answer the question for a moment.
@@ -61,7 +65,10 @@ pub(crate) type Texts = Box<dyn Fn(&[u8; 40]) -> Option<Arc<[u8]>>>;
 
 /// What the transactions of one shard share.
 pub(crate) struct Coordinator {
-    map: SlotMap,
+    /// The ranges that new attempts go by.
+    pub(crate) ranges: RefCell<Ranges>,
+    /// This shard leads the group that gives slots away.
+    pub(crate) is_mover: Cell<bool>,
     /// A longer body travels in pieces.
     piece_bytes: usize,
     texts: Texts,
@@ -82,9 +89,10 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     /// `seed` differs from that of every other coordinator, also of earlier starts.
-    pub(crate) fn new(map: SlotMap, seed: u64, piece_bytes: usize, texts: Texts) -> Coordinator {
+    pub(crate) fn new(ranges: Ranges, seed: u64, piece_bytes: usize, texts: Texts) -> Coordinator {
         Coordinator {
-            map,
+            ranges: RefCell::new(ranges),
+            is_mover: Cell::new(false),
             piece_bytes,
             texts,
             receivers: None,
@@ -103,16 +111,18 @@ impl Coordinator {
         self.outputs.borrow_mut().push(output);
     }
 
-    fn send(&self, ticket: Ticket, step: &Step<'_>) {
-        self.put(Output::Step(ticket, if step.is_write() { Kind::Write } else { Kind::Read }, step.to_vec()));
+    fn send(&self, ticket: Ticket, step: &Step<'_>, version: RangeVersion) {
+        self.put(Output::Step(
+            ticket,
+            if step.is_write() { Kind::Write } else { Kind::Read },
+            version,
+            step.to_vec(),
+        ));
     }
 
     /// Sends a step whose answer is dropped.
     pub(crate) fn tell(&self, group: GroupId, id: TransactionId, action: StepAction<'_>) {
-        self.send(
-            Ticket { number: 0, round: 0, group, writer: runtime::SocketId::NONE },
-            &Step::new(id, action),
-        );
+        self.send(Ticket::dropped(group), &Step::new(id, action), RangeVersion::ANY);
     }
 
     /// Takes an answer that no transaction awaits any more. A grant in it is given back.
@@ -151,6 +161,11 @@ impl Transaction {
     /// Has all groups of this node saved at one moment, and their files kept for a client.
     pub(crate) fn moment(link: Rc<Link>, client: ClientId, to: ReplyTo) -> Transaction {
         Transaction(Box::pin(async move { moment::take(&link, client, to).await }))
+    }
+
+    /// Takes the next step of the table's slot move.
+    pub(crate) fn slot_move(link: Rc<Link>, table: Arc<Table>) -> Transaction {
+        Transaction(Box::pin(async move { moving::advance(&link, &table).await }))
     }
 
     /// Goes on as far as it can. `None`: it has ended.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use net::ranges::RangeVersion;
 use net::resp::reply;
 use raft::{GroupId, Index, Time};
 use redis::FilesAsk;
@@ -13,7 +14,7 @@ use redis::spanning::Needs;
 use super::Output;
 use super::link::{Link, MALFORMED, Trouble};
 use node::request::control::{FENCE_REQUEST, fence_in_answer};
-use node::request::files::{ClientId, FilesAnswer, FilesRequest, MomentStep};
+use node::request::files::{ClientId, FilesAnswer, FilesRequest, GroupMoment, MomentStep};
 use node::request::{Kind, Outcome, ReplyTo};
 
 /// A moment that is not taken within this time is refused.
@@ -25,7 +26,7 @@ const HELD_MAX: Duration = Duration::from_millis(500);
 /// The pause between two looks at the flushes that are under way, and between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Takes a moment for a client, and answers the entry of each group.
+/// Takes a moment for a client, and answers the range and the entry of each group.
 pub(super) async fn take(link: &Link, client: ClientId, to: ReplyTo) {
     let (until, mut answer) = (link.now() + PATIENCE, Vec::new());
     link.begin_anew();
@@ -35,12 +36,13 @@ pub(super) async fn take(link: &Link, client: ClientId, to: ReplyTo) {
         if ended.is_ok() || link.now() >= until {
             break ended;
         }
-        link.sleep(PAUSE).await;
+        link.pause(PAUSE).await;
     };
     match ended {
-        Ok(indexes) => {
-            reply::array_header(&mut answer, indexes.len());
-            indexes.values().for_each(|index| reply::integer(&mut answer, index.0.cast_signed()));
+        Ok(groups) => {
+            let numbers = Vec::from_iter(groups.iter().flat_map(GroupMoment::to_numbers));
+            reply::array_header(&mut answer, numbers.len());
+            numbers.iter().for_each(|number| reply::integer(&mut answer, number.cast_signed()));
         }
         Err(Trouble::Failed(_)) => {
             reply::error(
@@ -55,8 +57,9 @@ pub(super) async fn take(link: &Link, client: ClientId, to: ReplyTo) {
     link.shard.put(Output::Reply(to, answer));
 }
 
-async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<BTreeMap<GroupId, Index>, Trouble> {
-    let (all, mut needs) = (|| link.shard.map.all(), Needs::default());
+async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<Vec<GroupMoment>, Trouble> {
+    let ranges = link.ranges.borrow().clone();
+    let (all, mut needs) = (|| ranges.all(), Needs::default());
     while ask_store(link, client, all().map(|group| (group, MomentStep::Pause))).await?.len() < all().count()
     {
         (link.now() < until).then_some(()).ok_or(Trouble::Slow)?;
@@ -69,7 +72,12 @@ async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<BTreeMap<
     };
     let (until, mut open, mut frozen) = (link.now() + HELD_MAX, BTreeMap::new(), BTreeMap::new());
     all().for_each(|group| {
-        link.shard.put(Output::Step(link.ticket(group), Kind::Control, FENCE_REQUEST.into()))
+        link.shard.put(Output::Step(
+            link.ticket(group),
+            Kind::Control,
+            RangeVersion::ANY,
+            FENCE_REQUEST.into(),
+        ))
     });
     for (group, answer) in link.answers(Result::is_err).await {
         open.insert(
@@ -82,7 +90,11 @@ async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<BTreeMap<
         frozen.extend(ask_store(link, client, open.clone().into_iter()).await?);
         open.retain(|group, _| !frozen.contains_key(group));
     }
-    link.release().await.map(|()| frozen)
+    link.release().await?;
+    Ok(ranges
+        .by_id()
+        .filter_map(|range| Some(GroupMoment { index: *frozen.get(&range.group)?, range }))
+        .collect())
 }
 
 /// Asks this node's store for steps. It returns the groups that have done theirs, each with its applied entry.

@@ -28,6 +28,11 @@ struct Named {
 pub struct Files(BTreeMap<Place, Named>);
 
 impl Files {
+    /// Forgets the records of retired groups. No restart goes by them.
+    pub fn forget(&mut self, place: Place, is_retired: impl Fn(GroupId) -> bool) {
+        self.0.entry(place).or_default().files.retain(|group, _| !is_retired(*group));
+    }
+
     /// These files were removed in a turn of a shard, which is in this start of its node; by what was known before it.
     pub fn removed(&self, place: Place, start: u64, removed: &[Removed]) {
         let named = self.0.get(&place).filter(|named| named.start == start);

@@ -1,7 +1,7 @@
 //! Asking for a [`Status`], once or until the answer to a [`Question`] is yes.
 
 use super::question::{Question, Verdict};
-use super::{Report, Status, show};
+use super::{Layout, Report, Status, show};
 use crate::arguments::settings::Address;
 use clap::Args;
 use std::net::SocketAddr;
@@ -60,7 +60,9 @@ pub(crate) fn answer(args: &StatusArgs, question: Option<Question>) -> Result<()
         }
         Some(Question::MayStop(_)) => {}
         _ => {
-            let notes = report.machine.iter().map(ToString::to_string).chain(report.behind);
+            let slot_move =
+                report.table.and_then(|table| table.slot_move).map(|slot_move| slot_move.to_string());
+            let notes = report.machine.iter().map(ToString::to_string).chain(report.behind).chain(slot_move);
             output::print(show::tables(
                 &report.status,
                 notes.reduce(|one, next| format!("{one}\n{next}")).as_deref(),
@@ -84,6 +86,11 @@ pub(crate) fn resolve(targets: &[Address]) -> Result<Vec<SocketAddr>, Failure> {
 /// [`Exit::Unavailable`] with what each target said.
 pub fn fetch(targets: &[SocketAddr]) -> Result<Status, Failure> {
     look(targets, Question::Answers).map(|(report, _)| report.status)
+}
+
+/// The groups as the first target that answers knows them.
+pub(crate) fn layout(targets: &[SocketAddr]) -> Result<Layout, Failure> {
+    look(targets, Question::Answers).map(|(report, _)| Layout::of(report))
 }
 
 /// The machine of the first target that answers. `None`: it serves Redis.

@@ -7,11 +7,13 @@ mod command;
 mod machine;
 mod question;
 mod show;
+mod table;
 
 pub use command::{StatusArgs, fetch, run, wait_for_leaders};
-pub(crate) use command::{answer, machine, resolve};
+pub(crate) use command::{answer, layout, machine, resolve};
 pub(crate) use question::Question;
-pub(crate) use show::levels;
+pub(crate) use show::{levels, slots};
+pub(crate) use table::Layout;
 
 use node::base::level::Level;
 use serde::{Deserialize, Serialize};
@@ -84,6 +86,9 @@ struct Report {
     /// The machine of a program, if the node serves no Redis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     machine: Option<machine::MachineStatus>,
+    /// The table of groups, once they have split or merged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    table: Option<table::TableStatus>,
 }
 
 /// Whether a node may be stopped now.

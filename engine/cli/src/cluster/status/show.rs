@@ -148,7 +148,8 @@ fn groups(status: &Status) -> comfy_table::Table {
     table
 }
 
-fn slots(group: &GroupStatus) -> String {
+/// The ranges of a group: `0-8191`.
+pub(crate) fn slots(group: &GroupStatus) -> String {
     let ranges = group.slots.iter().map(|(first, last)| format!("{first}-{last}"));
     ranges.collect::<Vec<_>>().join(" ")
 }

@@ -23,11 +23,12 @@ fn of_node(directory: &Directory) -> Section {
             },)*]
         };
     }
-    let groups = || (0..=directory.placement.groups).filter_map(|id| directory.groups.get(GroupId(id)));
+    let table = directory.table();
+    let groups = || table.groups().filter_map(|id| directory.groups.get(id));
     let that_are = |standing: Standing| groups().filter(|group| group.standing == standing).count() as u64;
-    let stopped = |id: &u32| directory.groups.members(GroupId(*id)).stopped.is_some();
-    let differs = |id: u32| Some((u64::from(id), directory.groups.members(GroupId(id)).differs_at?.0));
-    let differing: Vec<_> = (1..=directory.placement.groups).filter_map(differs).collect();
+    let stopped = |id: &GroupId| directory.groups.members(*id).stopped.is_some();
+    let differs = |id: GroupId| Some((u64::from(id.0), directory.groups.members(id).differs_at?.0));
+    let differing: Vec<_> = table.groups().filter_map(differs).collect();
     let (group, entry) = differing.first().copied().unwrap_or_default();
     let usage = runtime::Usage::of_process();
     let rows = rows! {
@@ -39,7 +40,7 @@ fn of_node(directory: &Directory) -> Section {
             "replicas that lack what they had acknowledged: they neither vote nor lead until they have it again. For long: look whether these groups have leaders";
         "ringraft_groups_faulted": Gauge = that_are(Standing::Faulted),
             "replicas whose history contradicts their group's, out of service: remove the node and add it again";
-        "ringraft_groups_stopped": Gauge = (0..=directory.placement.groups).filter(stopped).count() as u64,
+        "ringraft_groups_stopped": Gauge = table.groups().filter(stopped).count() as u64,
             "replicas whose state machine cannot get past an entry: `ringraft status` names it";
         "ringraft_groups_differing": Gauge = differing.len() as u64,
             "replicas whose machine wrote something else than their leader's: it is not deterministic";

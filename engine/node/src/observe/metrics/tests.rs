@@ -12,7 +12,12 @@ use crate::observe::metrics::*;
 
 fn node(shards: u16) -> Directory {
     let addresses = AddressBook::new(NodeId(1), Vec::new(), Arc::new(SystemNames));
-    Directory::new(NodeId(1), Placement { shards, groups: 4 }, addresses, Access::default())
+    Directory::new(
+        NodeId(1),
+        (Placement { shards, groups: 4 }, crate::members::Table::founded(4)),
+        addresses,
+        Access::default(),
+    )
 }
 
 fn of(directory: &Directory, name: &str) -> u64 {

@@ -1,10 +1,12 @@
 //! Puts a version of the members in force on a shard: which links it keeps, and whether its node still
 //! belongs.
 
+use std::collections::BTreeSet;
+
 use net::forming::{Cluster, Member, Roster};
 use net::handshake::{Address, Refusal};
 use net::link::PeerShard;
-use raft::{GroupId, NodeId};
+use raft::NodeId;
 
 use super::bootstrap::Bootstrap;
 use crate::base::fatal::Fatal;
@@ -76,12 +78,9 @@ impl MemberList {
 fn connect(turn: &Turn, peers: &mut Peers, member: &Member) {
     let placement = turn.directory.placement;
     let theirs = Placement { shards: member.shard_count, ..placement };
-    for shard in 0..member.shard_count {
-        let shares = |group: GroupId| theirs.shard_of(group) == shard;
-        if placement.hosted_by(turn.shard).any(shares) {
-            let peer = PeerShard { node: member.node, shard };
-            peers.connect(turn.now, peer, member.shard_count);
-        }
+    let hosted = turn.directory.table().hosted_by(placement, turn.shard);
+    for shard in hosted.map(|group| theirs.shard_of(group)).collect::<BTreeSet<_>>() {
+        peers.connect(turn.now, PeerShard { node: member.node, shard }, member.shard_count);
     }
 }
 

@@ -168,7 +168,7 @@ impl ClusterDriver {
         let me = (turn.node(), turn.settings.incarnation);
         let founded = cluster.record.members.iter().any(|founder| (founder.node, founder.incarnation) == me);
         self.level_wait = LevelWait::formed(turn.now, founded);
-        groups.start(turn, cluster, founded);
+        groups.start(turn, cluster);
         Intake { turn, log, peers, groups }.offer_unstarted();
     }
 
@@ -243,6 +243,7 @@ impl ClusterDriver {
         }
         tracing::debug!(version = roster.version, "the node directory has changed");
         turn.directory.set_members(&members);
+        members.table.iter().for_each(|table| turn.directory.set_table(table));
         if turn.shard == 0
             && let Err(error) = turn.settings.data_dir.store_passwords(&members.valid())
         {
@@ -251,6 +252,13 @@ impl ClusterDriver {
         let has_peers = members.active().iter().any(|node| *node != turn.node());
         if let Err(error) = turn.settings.data_dir.store_peers(roster.version, has_peers) {
             tracing::warn!(%error, "the next start may not know whether peers can replace damaged data");
+        }
+        if let Err(error) = turn.settings.data_dir.store_table(&turn.directory.table()) {
+            tracing::warn!(%error, "the next start learns of the newest groups only from group 0");
+        }
+        if groups.table().version != turn.directory.table().version {
+            groups.follow_table(turn, &roster);
+            groups.tell_commit_of_table();
         }
         MemberList::of_members(&members, roster).adopt(turn, peers, groups, &mut self.bootstrap);
         self.levels.adopt(turn, peers, &members);

@@ -92,7 +92,7 @@ fn replaced_disks(replica: &mut Replica, members: &Members) -> Vec<NodeId> {
 
 /// Whether all groups but 0 have committed the joining or leaving of `node`.
 pub(super) fn are_other_groups_done(turn: &Turn, node: &Node) -> bool {
-    let mut groups = (1..=turn.directory.placement.groups).map(GroupId);
+    let mut groups = turn.directory.table().groups().skip(1);
     groups.all(|group| turn.directory.groups.has_settled(group, |config| is_done_with(config, node)))
 }
 

@@ -22,7 +22,7 @@ fn a_node_alone_stores_its_cluster_starts_its_groups_and_publishes_each_version_
     let mut membership = start(&mut parts);
     let Parts { turn, peers, groups, .. } = &mut parts;
     assert!(turn.settings.data_dir.record().is_some());
-    assert_eq!(groups.numbers(), 0..2, "group 1 and group 0");
+    assert_eq!(groups.numbers().count(), 2, "group 1 and group 0");
     let members = membership.publish(turn, groups).expect("the founders");
     assert!(membership.publish(turn, groups).is_none());
     assert!(membership.adopt(turn, peers, groups, members));

@@ -17,6 +17,7 @@ mod inspection;
 pub(super) mod intake;
 pub(super) mod placer;
 mod replica;
+mod retiring;
 pub(crate) mod starting;
 #[cfg(test)]
 mod tests;
@@ -24,8 +25,9 @@ mod timers;
 mod transferring;
 
 use std::collections::VecDeque;
-use std::ops::{Index, IndexMut, Range};
+use std::ops::{Index, IndexMut};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use raft::{Event, GroupId, Message, NodeId, Time};
 use raftlog::{BatchSeq, Log, RecoveredGroup};
@@ -38,7 +40,7 @@ use super::settings::ShardSettings;
 use super::turn::Turn;
 use crate::app::Events;
 use crate::base::placement::Placement;
-use crate::members::Members;
+use crate::members::{Founders, Members, Table};
 use crate::request::Outcome;
 use crate::request::handover::Handover;
 use backlog::Backlog;
@@ -81,11 +83,22 @@ pub(crate) struct Groups {
     shard: u16,
     machines: Machines,
     raft_settings: Rc<raft::Settings>,
-    /// The recovered groups, until the cluster has formed and the replicas start.
-    recovered: Option<Vec<(RecoveredGroup, Machine)>>,
-    /// Requests that came before that.
+    /// The table of groups that the replicas follow.
+    table: Arc<Table>,
+    /// The founders of the cluster, once it has formed.
+    founders: Option<Founders>,
+    /// The recovered groups whose replicas have not started.
+    recovered: Vec<(RecoveredGroup, Machine)>,
+    /// The requests for replicas that have not started.
     unstarted: Route,
+    /// A retired replica keeps its number until it is destroyed.
     replicas: Vec<Replica>,
+    /// The numbers of the replicas that are not retired, ascending; and each of them by the id of its group.
+    live: Rc<[usize]>,
+    by_group: Vec<Option<u32>>,
+    /// The retired replicas, each with the time from which it may be destroyed; and the numbers of destroyed ones.
+    retired: VecDeque<(Time, usize)>,
+    vacant: Vec<usize>,
 
     /// Replicas with work in this turn.
     dirty: Vec<usize>,
@@ -133,7 +146,13 @@ impl Groups {
             shard: settings.shard,
             machines,
             raft_settings: Rc::new(settings.raft()),
-            recovered: Some(recovered),
+            table: settings.directory.table(),
+            founders: None,
+            recovered,
+            live: Rc::default(),
+            by_group: Vec::new(),
+            retired: VecDeque::new(),
+            vacant: Vec::new(),
             unstarted: Route::default(),
             replicas: Vec::new(),
             dirty: Vec::new(),
@@ -158,28 +177,27 @@ impl Groups {
         }
     }
 
-    /// The number of a group's replica. `None`: it is on another shard, or has not started.
+    /// The number of a group's replica. `None`: it is on another shard, has not started, or is retired.
     pub(crate) fn number_of(&self, group: GroupId) -> Option<usize> {
-        if !self.hosts(group) {
-            return None;
-        }
-        if group == GroupId(0) {
-            return self.replicas.len().checked_sub(1); // see Placement::hosted_by
-        }
-        let number = usize::try_from((group.0 - 1) / u32::from(self.placement.shards)).ok()?;
-        (number < self.replicas.len()).then_some(number)
+        Some((*self.by_group.get(group.0 as usize)?)? as usize)
     }
 
     fn hosts(&self, group: GroupId) -> bool {
-        self.placement.has(group) && self.placement.shard_of(group) == self.shard
+        self.placement.shard_of(group) == self.shard
     }
 
-    pub(super) fn numbers(&self) -> Range<usize> {
-        0..self.replicas.len()
+    /// The numbers of the replicas that are not retired.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = usize> + Clone + use<> {
+        let live = Rc::clone(&self.live);
+        (0..live.len()).map(move |place| live[place])
     }
 
-    pub(crate) fn iter(&self) -> std::slice::Iter<'_, Replica> {
-        self.replicas.iter()
+    pub(super) fn table(&self) -> &Arc<Table> {
+        &self.table
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Replica> {
+        self.live.iter().map(|number| &self.replicas[*number])
     }
 
     pub(super) fn leads(&self, group: GroupId) -> bool {
@@ -188,7 +206,15 @@ impl Groups {
 
     /// The state of group 0, on shard 0.
     pub(super) fn members(&self) -> Option<&Members> {
-        self.replicas.last()?.machine.members()
+        self.replicas[self.number_of(GroupId(0))?].machine.members()
+    }
+
+    /// Has the leader of group 0 tell the other nodes of a new table at once. Their requests for a changed range wait for it.
+    pub(super) fn tell_commit_of_table(&mut self) {
+        if let Some(number) = self.number_of(GroupId(0)) {
+            self.replicas[number].raft.tell_commit(|_| true);
+            self.mark_dirty(number);
+        }
     }
 
     /// An empty state machine for `group`.
@@ -198,7 +224,8 @@ impl Groups {
 
     /// Has this turn, or else the next, visit a replica.
     pub(super) fn mark_dirty(&mut self, number: usize) {
-        if !std::mem::replace(&mut self.replicas[number].is_dirty, true) {
+        let replica = &mut self.replicas[number];
+        if !std::mem::replace(&mut replica.is_dirty, true) && !replica.is_retired {
             self.dirty.push(number);
         }
     }
@@ -348,6 +375,9 @@ impl Groups {
     /// Ticks the cores whose deadlines have come.
     pub(super) fn tick<D: Disk>(&mut self, now: Time, log: &mut Log<D>) {
         while let Some(number) = self.timers.take_due(now) {
+            if self.replicas[number].is_retired {
+                continue;
+            }
             let raft = &mut self.replicas[number].raft;
             if raft.deadline() <= now {
                 raft.tick(now);

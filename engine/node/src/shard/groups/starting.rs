@@ -1,9 +1,9 @@
-//! Starts the replicas from the recovered groups, once the cluster has formed.
+//! Starts replicas: those of the recovered groups once the cluster has formed, and one for each group that the table gains.
 
 use std::rc::Rc;
 
-use net::forming::Cluster;
-use raft::{Config, EntryId, NodeId, Raft, Restored, Standing, Term};
+use net::forming::{Cluster, Roster};
+use raft::{Config, EntryId, GroupId, Index, NodeId, Raft, Restored, Standing, Term};
 use raftlog::RecoveredGroup;
 use snapshot::Manifest;
 
@@ -19,55 +19,83 @@ use crate::shard::turn::Turn;
 
 impl Groups {
     pub(in crate::shard) fn have_started(&self) -> bool {
-        self.recovered.is_none()
+        self.founders.is_some()
     }
 
-    /// Starts a replica of each group. `founded`: this disk is one of the cluster's founders.
-    ///
-    /// Every group starts with the founders as its voters. Its log or checkpoint has the later
-    /// configurations.
-    pub(in crate::shard) fn start(&mut self, turn: &mut Turn, cluster: &Cluster, founded: bool) {
-        let Some(mut recovered) = self.recovered.take() else { return };
-        let founders: Vec<NodeId> = cluster.record.members.iter().map(|member| member.node).collect();
-        let shards_min = cluster.roster.members.iter().map(|member| member.shard_count).min().unwrap_or(1);
-        let nodes: Vec<NodeId> = cluster.roster.members.iter().map(|member| member.node).collect();
-        self.backlog = Backlog::of(recovered.iter().map(|(known, _)| known));
-        for group in self.placement.hosted_by(self.shard) {
-            let found = recovered.iter().position(|(known, _)| known.group == group);
-            let (known, mut machine) = match found {
-                Some(at) => recovered.swap_remove(at),
-                None => (RecoveredGroup::default(), self.new_machine(group)),
-            };
-            if let Machine::Members(members) = &mut machine
-                && members.is_unfounded()
-            {
-                members.nodes = Members::founded(&cluster.record).nodes;
-            }
-            let restored = restored(known, &founders, founded);
-            let config = match self.replicas.last().map(|replica| &replica.config) {
-                Some(shared) if **shared == restored.config => Rc::clone(shared),
-                _ => Rc::new(restored.config.clone()),
-            };
-            let preferred = preferred_leader(group, shards_min, &nodes) == Some(turn.node());
-            let mut raft = Raft::new(&self.raft_settings, group, preferred, restored, turn.now);
-            // A replica that has lost its checkpoint knows only the founders, and more nodes may have joined.
-            if raft.standing() == Standing::Recovering
-                && raft.is_alone()
-                && !turn.settings.data_dir.has_peers()
-            {
-                let reason =
-                    format!("group {group} lost what nobody else has: the start that found it said where");
-                turn.fatal = Some(Fatal::Corruption { shard: self.shard, reason });
-            }
-            if self.backlog.is_large() {
-                raft.let_others_lead();
-            }
-            self.backlog.add(self.replicas.len(), &raft);
-            let mut replica = Replica::new(group, raft, machine, config, turn.pulse.clone());
-            replica.skips = Skips::at_start(&turn.settings, group, founded);
-            self.replicas.push(replica);
-            self.mark_dirty(self.replicas.len() - 1);
+    /// Starts a replica of each group, once the cluster has formed.
+    pub(in crate::shard) fn start(&mut self, turn: &mut Turn, cluster: &Cluster) {
+        let founders = cluster.record.members.iter().map(|member| (member.node, member.incarnation));
+        self.founders = Some(founders.collect());
+        self.backlog = Backlog::of(self.recovered.iter().map(|(known, _)| known));
+        self.follow_table(turn, &cluster.roster);
+        if let Some(number) = self.number_of(GroupId(0))
+            && let Machine::Members(members) = &mut self.replicas[number].machine
+            && members.is_unfounded()
+        {
+            members.nodes = Members::founded(&cluster.record).nodes;
         }
+    }
+
+    /// Takes the node's newest table of groups, and starts the replicas that it calls for.
+    pub(in crate::shard) fn follow_table(&mut self, turn: &mut Turn, roster: &Roster) {
+        self.table = turn.directory.table();
+        let shards_min = roster.members.iter().map(|member| member.shard_count).min().unwrap_or(1);
+        let nodes: Vec<NodeId> = roster.members.iter().map(|member| member.node).collect();
+        // A crash may have left data of a retired group, which goes with its replica.
+        let has_data =
+            |known: &RecoveredGroup| self.table.is_retired(known.group) && known.last > Index::ZERO;
+        self.recovered.retain(|(known, _)| has_data(known) || !self.table.is_retired(known.group));
+        let left = Vec::from_iter(
+            self.recovered.iter().filter(|(known, _)| has_data(known)).map(|(known, _)| known.group),
+        );
+        for group in self.table.hosted_by(self.placement, self.shard).chain(left) {
+            if self.number_of(group).is_none() && self.have_started() {
+                self.start_replica(
+                    turn,
+                    group,
+                    preferred_leader(group, shards_min, &nodes) == Some(turn.node()),
+                );
+            }
+        }
+        self.list_live();
+        self.retire_replicas(turn);
+    }
+
+    /// Starts one replica, with the founders of its group as the voters. Its log or checkpoint has the later configurations.
+    fn start_replica(&mut self, turn: &mut Turn, group: GroupId, is_preferred: bool) {
+        let (known, machine) = match self.recovered.iter().position(|(known, _)| known.group == group) {
+            Some(at) => self.recovered.swap_remove(at),
+            None => (RecoveredGroup::default(), self.new_machine(group)),
+        };
+        let founders = self.table.founders(group).or(self.founders.as_ref()).expect("the cluster has formed");
+        let founded = founders.contains(&(turn.node(), turn.settings.incarnation));
+        let restored = restored(known, &Vec::from_iter(founders.iter().map(|(node, _)| *node)), founded);
+        let config = match self.replicas.last().map(|replica| &replica.config) {
+            Some(shared) if **shared == restored.config => Rc::clone(shared),
+            _ => Rc::new(restored.config.clone()),
+        };
+        let mut raft = Raft::new(&self.raft_settings, group, is_preferred, restored, turn.now);
+        // A replica that has lost its checkpoint knows only the founders, and more nodes may have joined.
+        if raft.standing() == Standing::Recovering && raft.is_alone() && !turn.settings.data_dir.has_peers() {
+            let reason =
+                format!("group {group} lost what nobody else has: the start that found it said where");
+            turn.fatal = Some(Fatal::Corruption { shard: self.shard, reason });
+        }
+        if self.backlog.is_large() {
+            raft.let_others_lead();
+        }
+        let number = self.vacant.pop().unwrap_or(self.replicas.len());
+        self.backlog.add(number, &raft);
+        let mut replica = Replica::new(group, raft, machine, config, turn.pulse.clone());
+        replica.skips = Skips::at_start(&turn.settings, group, founded);
+        self.replicas.splice(number..self.replicas.len().min(number + 1), [replica]);
+        self.by_group.resize(self.by_group.len().max(group.0 as usize + 1), None);
+        self.by_group[group.0 as usize] = Some(u32::try_from(number).expect("no more replicas than ids"));
+        self.mark_dirty(number);
+    }
+
+    pub(super) fn list_live(&mut self) {
+        self.live = (0..self.replicas.len()).filter(|number| !self.replicas[*number].is_retired).collect();
     }
 }
 

@@ -66,6 +66,14 @@ impl Loads {
         self.queued.push(load);
     }
 
+    /// Whether a read for a replica is queued or runs.
+    pub(super) fn has(&self, replica: usize) -> bool {
+        self.queued
+            .iter()
+            .chain(self.running.iter().map(|(load, _)| load))
+            .any(|load| load.replica == replica)
+    }
+
     pub(super) fn has_queued(&self) -> bool {
         !self.queued.is_empty()
     }

@@ -138,6 +138,10 @@ impl<D: Disk> ShardLog<D> {
         self.loads.start_once(&self.log, load);
     }
 
+    pub(super) fn is_loading_for(&self, replica: usize) -> bool {
+        self.loads.has(replica)
+    }
+
     pub(super) fn has_queued_loads(&self) -> bool {
         self.loads.has_queued()
     }

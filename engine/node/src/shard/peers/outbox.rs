@@ -143,6 +143,7 @@ impl Outbox {
             time_left_us: 0,
             bytes: call_bytes,
             lane: lane.0,
+            version: head.version.0,
         };
         let start = self.call_bytes.len();
         self.call_bytes.resize(start + bytes, 0);
@@ -390,7 +391,7 @@ mod tests {
 
     fn head(call: u64, kind: Kind) -> RequestHead {
         let reply_to = ReplyTo::Handle { call };
-        RequestHead { group: GroupId(1), kind, reply_to, deadline: Time(2_000_000), proxied: false }
+        RequestHead::new(GroupId(1), kind, reply_to, Time(2_000_000))
     }
 
     #[test]

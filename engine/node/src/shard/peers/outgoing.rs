@@ -69,6 +69,11 @@ impl Peers {
         self.queue_replica(link, replica);
     }
 
+    /// Drops the entries that were read back for a replica that is destroyed.
+    pub(in crate::shard) fn forget_replica(&mut self, replica: usize) {
+        self.links.iter_mut().for_each(|state| state.loaded.retain(|(other, _)| *other != replica));
+    }
+
     /// Builds and sends a frame on every link that can take one.
     pub(in crate::shard) fn flush<D: Disk>(
         &mut self,

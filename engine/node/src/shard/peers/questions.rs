@@ -151,13 +151,7 @@ impl Peers {
         let mut asked = 0;
         for link in 0..self.len() {
             let node = self.peer(link).node;
-            let head = RequestHead {
-                group: GroupId(0),
-                kind: Kind::Node,
-                reply_to: reply_to(node),
-                deadline,
-                proxied: false,
-            };
+            let head = RequestHead::new(GroupId(0), Kind::Node, reply_to(node), deadline);
             let is_first = (0..link).all(|other| self.peer(other).node != node);
             asked += usize::from(is_first && self.pass_on(link, head, Trace::default(), &question).is_some());
         }
@@ -167,7 +161,7 @@ impl Peers {
     /// The agreed wall time. `None`: no quorum has answered yet.
     pub(in crate::shard) fn wall_time(&self, now: Time) -> Option<clocks::WallTime> {
         let mut wall = self.clocks.wall_time(now)?;
-        if self.directory.placement.groups > 1 {
+        if self.directory.groups.has_several() {
             wall.ms = self.directory.latest_time.join(wall.ms, 0);
         }
         Some(wall)
@@ -175,7 +169,7 @@ impl Peers {
 
     /// The wall time that this turn's frames tell.
     pub(super) fn time_to_tell(&self, now: Time) -> Option<u64> {
-        let tells = self.directory.placement.groups > 1 && self.directory.level() >= TOLD_TIME.needs;
+        let tells = self.directory.groups.has_several() && self.directory.level() >= TOLD_TIME.needs;
         tells.then(|| self.wall_time(now))?.map(|wall| wall.ms)
     }
 

@@ -95,13 +95,7 @@ fn exchange(ends: &mut [End; 2]) {
 }
 
 fn head(kind: Kind, call: u64) -> RequestHead {
-    RequestHead {
-        group: GroupId(1),
-        kind,
-        reply_to: ReplyTo::Handle { call },
-        deadline: START + Duration::from_secs(2),
-        proxied: false,
-    }
+    RequestHead::new(GroupId(1), kind, ReplyTo::Handle { call }, START + Duration::from_secs(2))
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raft::{EntryId, Index, Time};
+use raft::{EntryId, GroupId, Index, Time};
 use raftlog::{BatchSeq, DiskSpace, Log};
 use runtime::Disk;
 use snapshot::{BuildSpec, FlushError, Flushed, Guard, Maintenance, Manifest, Merges, Rest, Saved};
@@ -101,6 +101,8 @@ pub(super) struct Checkpoints<D: Disk> {
     flush_began: Time,
     built: Vec<Built>,
     recorded: VecDeque<Recorded>,
+    /// The groups whose replicas are destroyed, each with the batch that says so.
+    destroyed: VecDeque<(BatchSeq, GroupId)>,
     /// Replicas that were asked for a checkpoint while one was under way.
     again: BTreeSet<usize>,
     /// Replicas with damaged entries that a checkpoint is to replace.
@@ -141,6 +143,7 @@ impl<D: Disk> Checkpoints<D> {
             flush_began: Time(0),
             built: Vec::new(),
             recorded: VecDeque::new(),
+            destroyed: VecDeque::new(),
             again: BTreeSet::new(),
             healing: BTreeSet::new(),
             lost_files: None,
@@ -173,7 +176,7 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     /// Whether a checkpoint of the replica is between steps 1 and 4.
-    fn is_under_way(&self, replica: usize) -> bool {
+    pub(super) fn is_under_way(&self, replica: usize) -> bool {
         self.flushing.contains(&replica)
             || self.built.iter().any(|built| built.replica == replica)
             || self.recorded.iter().any(|recorded| recorded.built.replica == replica)
@@ -607,6 +610,13 @@ impl<D: Disk> Checkpoints<D> {
         self.recorded.push_back(Recorded { batch, built, is_installed: true, is_replaced: false });
     }
 
+    /// Forgets a destroyed replica. Its files go once `batch` is durable.
+    pub(super) fn forget(&mut self, batch: BatchSeq, replica: usize, group: GroupId) {
+        self.group_files.get_mut(replica).into_iter().for_each(|files| *files = GroupFiles::default());
+        self.held.take_if(|held| *held == replica);
+        self.destroyed.push_back((batch, group));
+    }
+
     /// Step 4, for the records up to `durable`. Returns the snapshots of peers among them.
     pub(super) fn publish_durable(
         &mut self,
@@ -614,6 +624,11 @@ impl<D: Disk> Checkpoints<D> {
         durable: BatchSeq,
         groups: &mut Groups,
     ) -> Vec<(usize, EntryId)> {
+        while let Some(&(_, group)) = self.destroyed.front().filter(|(batch, _)| *batch <= durable) {
+            self.destroyed.pop_front();
+            self.files.folder().forget(group);
+            self.files.delete_unused();
+        }
         let (were_full, mut installed) = (self.plan.are_memtables_full(), Vec::new());
         while self.recorded.front().is_some_and(|recorded| recorded.batch <= durable)
             && let Some(Recorded { built, is_installed, is_replaced, .. }) = self.recorded.pop_front()

@@ -164,6 +164,19 @@ impl<D: Disk> Store<D> {
         self.checkpoints.review(turn, log, groups);
     }
 
+    /// Destroys a retired replica with its files, if one is due and no job works on it. Returns its number.
+    pub(super) fn destroy_retired(
+        &mut self,
+        turn: &Turn,
+        log: &mut ShardLog<D>,
+        groups: &mut Groups,
+    ) -> Option<usize> {
+        let is_stored = |replica| !self.checkpoints.is_under_way(replica) && !self.transfers.has_snapshots();
+        let (replica, group) = groups.destroy_retired(turn, log, is_stored)?;
+        self.checkpoints.forget(log.building(), replica, group);
+        Some(replica)
+    }
+
     pub(super) fn lag(&self, log: &Log<D>) -> Lag {
         self.checkpoints.lag(log)
     }

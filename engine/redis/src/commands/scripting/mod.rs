@@ -121,7 +121,7 @@ pub(super) fn decided_for<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> 
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
         return key_too_long(ask.out);
     }
-    let map = ask.view.slot_map();
+    let map = ask.view.ranges();
     // Without a key any group will do; as a node of a Redis Cluster one that is led here.
     let is_ours = |group: &_| {
         ask.view.redirect() == Redirect::Proxy

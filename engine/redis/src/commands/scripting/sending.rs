@@ -122,7 +122,7 @@ pub(crate) fn prepare_transaction(
                 if !is_stored(view) && !texts.has(&sha) {
                     return Err(format!("{NO_SCRIPT} Nothing of the transaction was applied."));
                 }
-                let group = view.slot_map().group(row.keys.of(&args).next().map_or(0, key_slot));
+                let group = view.group_of(row.keys.of(&args).next().map_or(0, key_slot));
                 if let Some(text) = texts.text_for(group, &sha).filter(|_| sent.insert(sha)) {
                     (words[0], words[1]) = (with_text(row).to_vec(), text.to_vec());
                 }

@@ -75,7 +75,7 @@ impl Extent {
     }
 
     /// An encoded collection that has parts, with another id.
-    pub(crate) fn renumbered(encoded: &[u8], id: u64) -> Vec<u8> {
+    pub fn renumbered(encoded: &[u8], id: u64) -> Vec<u8> {
         let mut rest = Pack(encoded);
         let mut out = Extent { id, ..Extent::decode(&mut rest).unwrap_or_default() }.encode(rest.0.len());
         out.extend_from_slice(rest.0);

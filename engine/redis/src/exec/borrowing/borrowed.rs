@@ -16,10 +16,11 @@ use smallvec::SmallVec;
 
 use super::needs::{Need, Needs, STEP_BYTES, Window, numbered};
 use super::ranges::Ranges;
+
 use crate::base::hash::{Position, sip13};
 use crate::base::limits::Limits;
 use crate::base::pack::Pack;
-use crate::base::slot::{SLOT_COUNT, SlotMap, key_slot};
+use crate::base::slot::{SLOT_COUNT, key_slot};
 use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Value, Watched};
 use crate::data::scripts::StoredScripts;
 use crate::data::types::Extent;
@@ -80,7 +81,7 @@ struct Database {
 
 /// The keys of all groups, as far as a transaction has borrowed them.
 pub struct Borrowed {
-    pub(super) map: SlotMap,
+    pub(super) map: crate::Ranges,
     limits: Limits,
     seed: u64,
     /// The count of this pass's random numbers.
@@ -125,7 +126,7 @@ pub struct Borrowed {
 
 impl Borrowed {
     /// Nothing yet. Passes with the same `seed` draw the same numbers.
-    pub fn new(map: SlotMap, limits: Limits, seed: u64, libraries: (u64, Rc<[u8]>)) -> Borrowed {
+    pub fn new(map: crate::Ranges, limits: Limits, seed: u64, libraries: (u64, Rc<[u8]>)) -> Borrowed {
         Borrowed {
             map,
             limits,

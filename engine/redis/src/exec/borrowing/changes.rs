@@ -34,16 +34,20 @@ pub enum Change<'a> {
     Command(&'a [u8]),
     /// A waiter takes this place in the queues.
     Join(&'a [u8]),
+    /// Slots change their group. It is the only change of its transaction, and the key-value machine knows its bytes.
+    Slots(&'a [u8]),
 }
 
 impl<'a> Change<'a> {
-    pub(crate) fn put(self, out: &mut Vec<u8>) {
+    /// Appends its bytes.
+    pub fn put(self, out: &mut Vec<u8>) {
         let (kind, db, key) = match self {
             Change::Put { db, key, .. } => (0, db, key),
             Change::Remove { db, key } => (1, db, key),
             Change::Event { db, key, .. } => (2, db, key),
             Change::Command(bytes) => (3, 0, bytes),
             Change::Join(bytes) => (4, 0, bytes),
+            Change::Slots(bytes) => (5, 0, bytes),
         };
         out.extend([kind, db]);
         pack::put(out, key);
@@ -75,6 +79,7 @@ impl<'a> Change<'a> {
             2 => Change::Event { db, key, name: pack.next()?, number: pack.number()?, is_last: pack.flag()? },
             3 => Change::Command(key),
             4 => Change::Join(key),
+            5 => Change::Slots(key),
             _ => return None,
         })
     }
@@ -97,7 +102,11 @@ impl<'a> Change<'a> {
                 put_parts(keys, id, parts);
                 keys.put_value(db, key, value.kind, &Extent::renumbered(value.bytes, id), expires);
             }
-            Change::Remove { .. } | Change::Event { .. } | Change::Command(_) | Change::Join(_) => {}
+            Change::Remove { .. }
+            | Change::Event { .. }
+            | Change::Command(_)
+            | Change::Join(_)
+            | Change::Slots(_) => {}
         }
     }
 }

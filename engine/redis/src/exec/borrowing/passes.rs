@@ -281,7 +281,7 @@ impl Borrowed {
                 let change = |group, place: Option<&[u8]>| {
                     waiters.add(group, place.map_or(Change::Command(&leave), Change::Join))
                 };
-                attempt_across(keys, wait, (self.map, skips), change, &mut reply);
+                attempt_across(keys, wait, (&self.map, skips), change, &mut reply);
             }
             (_, Some(_)) => _ = execute(keys, &command, &mut reply),
             (_, None) => return decider.decide_borrowed(keys, self, request),

@@ -19,12 +19,15 @@ const BYTES_MAX: usize = 32 << 20;
 pub struct ScriptTexts {
     texts: Cache<Arc<[u8]>, BYTES_MAX>,
     stored: HashMap<GroupId, StoredScripts>,
+    /// The group whose scripts have changed last.
+    newest: Option<GroupId>,
 }
 
 impl ScriptTexts {
     /// Notes the scripts that this node's replica of a group has.
     pub fn note_stored(&mut self, group: GroupId, scripts: StoredScripts) {
         self.stored.insert(group, scripts);
+        self.newest = Some(group);
     }
 
     /// Forgets all, for SCRIPT FLUSH.
@@ -34,7 +37,8 @@ impl ScriptTexts {
 
     /// How many scripts there are, with those of SCRIPT LOAD, which all groups have alike.
     pub(crate) fn count(&self) -> usize {
-        let loaded = self.stored.get(&GroupId(1)).into_iter().flat_map(StoredScripts::names);
+        let loaded =
+            self.newest.and_then(|group| self.stored.get(&group)).into_iter().flat_map(StoredScripts::names);
         self.texts.len() + loaded.filter(|sha| !self.texts.contains(sha)).count()
     }
 

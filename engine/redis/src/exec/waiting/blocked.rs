@@ -1,11 +1,14 @@
 //! A blocking command, as its client's shard keeps it between attempts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft::GroupId;
 
 use super::WAITS;
+use crate::Ranges;
 use crate::base::pack::Pack;
+use crate::base::slot::key_slot;
 use crate::data::types::StreamId;
 use crate::entry::command::{Call, Command, List};
 use crate::entry::wait::{Wait, Waiter, WaiterAction};
@@ -52,6 +55,17 @@ impl Blocked {
         }
     }
 
+    /// The groups of its keys by these ranges, if they are not [`Blocked::queued_in`].
+    pub fn other_groups(&self, ranges: &Ranges) -> Option<smallvec::SmallVec<[GroupId; 4]>> {
+        let (args, mut groups) = (Vec::from_iter(self.args.iter().map(Vec::as_slice)), BTreeSet::new());
+        self.call(&args).for_each_key(|_, key| _ = groups.insert(ranges.group(key_slot(key))));
+        (!groups.iter().eq(&self.queued_in)).then(|| groups.into_iter().collect())
+    }
+
+    fn call<'a>(&self, args: &'a [&'a [u8]]) -> Call<'a> {
+        Call { time_ms: 0, writes: true, db: self.db, number: self.number, args: List::slice(args) }
+    }
+
     /// Whether it has a place in the queues.
     pub fn is_queued(&self) -> bool {
         self.ticket != 0
@@ -71,9 +85,7 @@ impl Blocked {
     /// The entry of its next attempt.
     pub fn attempt(&self, waiter: Waiter, epoch: u64) -> Vec<u8> {
         let args: Vec<&[u8]> = self.args.iter().map(Vec::as_slice).collect();
-        let call =
-            Call { time_ms: 0, writes: true, db: self.db, number: self.number, args: List::slice(&args) };
-        let step = WaiterAction::Attempt(self.ticket, call);
+        let step = WaiterAction::Attempt(self.ticket, self.call(&args));
         Command::Wait(Box::new(Wait { time_ms: 0, waiter, epoch, step, shares_keys: self.shares_keys }))
             .to_vec()
     }

@@ -89,6 +89,19 @@ fn the_waiters_of_a_silent_node_lose_one_turn_together_and_keep_their_tickets() 
 }
 
 #[test]
+fn only_the_waiters_of_a_key_that_has_gone_are_dismissed() {
+    let mut group = Group::default();
+    let mut all = [client(1, 1, "blpop q 0"), client(1, 2, "blpop q gone 0")];
+    all.iter_mut().for_each(|client| assert_eq!(group.attempt(client), "waits"));
+    group.queues.dismiss_for(|key| key == b"gone");
+    group.settle();
+    assert_eq!(group.called, [2]);
+    assert_eq!(group.run("rpush q x y"), [1]);
+    assert_eq!(group.attempt(&mut all[0]), "x");
+    assert!(group.queues.is_empty());
+}
+
+#[test]
 fn an_attempt_behind_its_fence_takes_nothing() {
     let (mut group, mut late) = (Group::default(), client(1, 1, "blpop q 0"));
     group.run("rpush q x");

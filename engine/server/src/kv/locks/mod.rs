@@ -4,6 +4,7 @@ mod table;
 
 use std::collections::BTreeMap;
 
+use net::ranges::RangeVersion;
 use raft::Term;
 use redis::notice::Notice;
 use redis::pack::Pack;
@@ -15,7 +16,7 @@ use redis::{Call, Command, List, key_slot};
 
 use super::ledger::State;
 use super::machine::Kv;
-use node::app::{Arrival, LockCounts, Locks, Obstacle, Passage};
+use node::app::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 use table::{Claimant, Holder, Table};
 
 /// A plain request wounds younger holders after this time. Before that a small error of the clocks must not end a grant.
@@ -45,7 +46,7 @@ pub(super) struct Locking {
 }
 
 impl Locks for Kv {
-    fn open(&self, term: Term) {
+    fn open(&self, term: Term) -> RangeVersion {
         let mut locking = Locking { last_grant: term.0 << 36, ..Locking::default() };
         for (id, record) in
             self.databases.ledger.records.iter().filter(|(_, record)| record.state == State::Prepared)
@@ -57,6 +58,7 @@ impl Locks for Kv {
             locking.table.holders.insert(*id, holder);
         }
         self.locking.replace(locking);
+        self.range_version()
     }
 
     fn is_any_held(&self) -> bool {
@@ -72,7 +74,11 @@ impl Locks for Kv {
             return Passage::Replaced(self.bounded(request.to_vec()));
         }
         let passes = |claim: &Claim| claim.is_shared && runtime::mutant!("locks.read_passes");
-        let Some(mut claim) = Claim::of(&command).filter(|claim| !passes(claim)) else {
+        // A new group gets its scripts with its first slots, and must miss none.
+        let is_on_scripts = self.databases.moves.is_some()
+            && matches!(&command, Command::Run(call) if call.is_named("script"));
+        let of_scripts = is_on_scripts.then(|| Claim { is_shared: true, is_whole: true, ..Claim::default() });
+        let Some(mut claim) = Claim::of(&command).or(of_scripts).filter(|claim| !passes(claim)) else {
             return Passage::Free;
         };
         if let Command::Exec { watch, .. } = command {
@@ -88,8 +94,8 @@ impl Locks for Kv {
         cleared.err().unwrap_or(Passage::Free)
     }
 
-    fn note_led(&self, step: &[u8]) -> u64 {
-        let Some(Step { id, action, .. }) = Step::decode(step) else { return 0 };
+    fn note_led(&self, step: &[u8]) -> LedStep {
+        let Some(Step { id, action, .. }) = Step::decode(step) else { return LedStep::default() };
         let table = &mut self.locking.borrow_mut().table;
         match action {
             StepAction::Inquire if runtime::mutant!("locks.inquire_keeps_grant") => {}
@@ -98,11 +104,16 @@ impl Locks for Kv {
                 table.holders.entry(id).or_default().prepared = Some((groups.to_vec(), growth));
             }
             StepAction::Commit { .. } | StepAction::Abort => {
-                return table.remove(id).and_then(|holder| holder.prepared).map_or(0, |(_, growth)| growth);
+                if let Some(Holder { claim, prepared: Some((_, growth)), .. }) = table.remove(id) {
+                    return LedStep {
+                        growth,
+                        changes_range: claim.is_whole && self.databases.moves.is_some(),
+                    };
+                }
             }
             _ => {}
         }
-        0
+        LedStep::default()
     }
 
     fn take_wake(&self) -> bool {

@@ -17,10 +17,10 @@ impl FakeCluster {
     /// A cluster in which a transaction carries every request that it can.
     pub(super) fn spanning(groups: u16) -> FakeCluster {
         let mut cluster = FakeCluster::new(groups, Redirect::Proxy).at_level(3);
-        cluster.groups.iter().for_each(|kv| kv.open(Term(1)));
+        cluster.groups.iter().for_each(|kv| _ = kv.open(Term(1)));
         cluster.view.spans = true;
         cluster.coordinator =
-            Some(Rc::new(Coordinator::new(cluster.view.map, 0, 20_000, Box::new(|_| None))));
+            Some(Rc::new(Coordinator::new(cluster.view.map.into(), 0, 20_000, Box::new(|_| None))));
         cluster
     }
 
@@ -72,7 +72,7 @@ impl FakeCluster {
             transaction = running.advance();
             for output in shard.outputs.take() {
                 match output {
-                    Output::Step(ticket, kind, bytes) => {
+                    Output::Step(ticket, kind, _, bytes) => {
                         link.hear(ticket, Outcome::Done, self.lead(ticket.group, kind, bytes))
                     }
                     Output::Answer(to, Outcome::Done, bytes) => _ = gather.add_owned(to.part as usize, bytes),

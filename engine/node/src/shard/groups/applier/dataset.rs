@@ -30,6 +30,17 @@ impl<D: Disk> Applier<'_, D> {
 
     /// Brings the sums up to date with all replicas that are not busy.
     fn follow_datasets(&mut self) {
+        for place in 0..self.groups.retired.len() {
+            let number = self.groups.retired[place].1;
+            let gone = Dataset {
+                bytes: 0,
+                expiring: 0,
+                awaited: [0; 2],
+                can_spare: false,
+                ..self.groups[number].dataset
+            };
+            self.follow_dataset(number, gone);
+        }
         for number in self.groups.numbers() {
             if !self.groups[number].is_busy() {
                 self.follow_dataset(number, self.groups[number].machine.status().dataset);
@@ -81,7 +92,7 @@ impl<D: Disk> Applier<'_, D> {
     pub(crate) fn measure(&mut self) {
         let (mut states_bytes, mut keys, mut keys_led, mut expired, mut functions) = (0, 0, 0, 0, (0, 0));
         let mut databases = Vec::new();
-        for replica in &mut self.groups.replicas {
+        for replica in self.groups.replicas.iter_mut().filter(|replica| !replica.is_retired) {
             if !replica.is_busy() {
                 let mut counts = Counts::default();
                 let bytes = replica

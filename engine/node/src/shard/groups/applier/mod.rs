@@ -130,6 +130,7 @@ impl<D: Disk> Applier<'_, D> {
         if !self.groups[number].is_busy() {
             self.follow_time(number, &status);
             self.follow_dataset(number, status.dataset);
+            self.groups[number].has_locks |= status.has_locks == Some(true);
         }
         self.follow_decisions(number);
         let replica = &mut self.groups.replicas[number];
@@ -262,6 +263,7 @@ fn conditions(turn: &Turn) -> Conditions<'_> {
         setup: &*turn.setup.setup,
         memory_bytes,
         shards: directory.placement.shards,
+        founded_groups: directory.placement.groups,
         reply_bytes: crate::options::budget::reply_bytes_max(memory_bytes, level),
         dataset_bytes: if has_limit { directory.shards.dataset_bytes() } else { 0 },
         some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),

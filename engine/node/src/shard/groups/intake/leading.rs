@@ -26,7 +26,9 @@ impl<D: Disk> Intake<'_, D> {
             self.groups.lacked_room = true;
             return 0;
         }
-        if !self.keep_time(number) && requests.iter().any(|(head, _)| head.kind != Kind::Control) {
+        if !(self.keep_time(number) && self.groups[number].knows_locks())
+            && requests.iter().any(|(head, _)| head.kind != Kind::Control)
+        {
             self.groups[number].decisions.is_awaited = true;
             return 0;
         }

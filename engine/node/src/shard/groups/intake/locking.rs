@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use raft::{NodeId, Time};
+use raft::{NodeId, Term, Time};
 use runtime::Disk;
 use smallvec::SmallVec;
 
 use super::Intake;
-use crate::app::{Arrival, LockCounts, Obstacle, Passage};
+use crate::app::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 use crate::request::{Kind, Lane, Offer, Outcome, Request, RequestHead, encoded};
 use crate::shard::groups::Replica;
 use crate::shard::groups::replica::parked::numbered;
@@ -26,6 +26,8 @@ enum Fate {
     IsGivenBack,
     /// It goes back to its origin, behind another of its lane.
     IsSentBack,
+    /// It goes back to its connection, which plans it anew.
+    IsOutdated,
 }
 
 impl Replica {
@@ -35,11 +37,25 @@ impl Replica {
         let is_ready = || self.has_applied_all() || runtime::mutant!("locks.opened_early");
         if self.parked.term != term
             && is_ready()
-            && self.machine.with_locks(|locks| locks.open(term)).is_some()
+            && let Some(version) = self.machine.with_locks(|locks| locks.open(term))
         {
-            self.parked.term = term;
+            (self.parked.term, self.range_version) = (term, version);
         }
         self.parked.term == term
+    }
+
+    /// Whether a leader knows if it has locks. The entries of earlier leaders may have begun the first slot move.
+    #[inline]
+    pub(super) fn knows_locks(&mut self) -> bool {
+        let term = self.raft.term();
+        if self.has_locks || self.lockless_in.is_none_or(|known| known == term) {
+            return true;
+        }
+        let is_known = self.raft.term_at(self.raft.applied_index()) == Some(term);
+        if is_known {
+            (self.has_locks, self.lockless_in) = (self.machine.with_locks(|_| ()).is_some(), Some(term));
+        }
+        is_known || runtime::mutant!("range.first_move_unknown")
     }
 }
 
@@ -70,7 +86,7 @@ impl<D: Disk> Intake<'_, D> {
             if replica.machine.with_locks(|locks| locks.take_wake()) == Some(true) {
                 replica.parked.wake();
             }
-            if !goes_on {
+            if !goes_on || replica.parked.term != replica.raft.term() {
                 break;
             }
         }
@@ -83,9 +99,11 @@ impl<D: Disk> Intake<'_, D> {
         let is_any_held = replica.machine.with_locks(|locks| locks.is_any_held()) != Some(false);
         let is_idle = !is_any_held && replica.parked.is_idle() && replica.route.barriers.is_empty();
         let (may_span, mut last) = (requests[0].0.reply_to.lane().may_span(), SmallVec::new());
+        let version = replica.range_version;
         let mut is_free = |&(head, body): &Offer<'_>| {
             let lane = head.reply_to.lane();
             lane != Lane::STEP
+                && !head.is_outdated(version)
                 && (lane.may_span() == may_span || head.kind != Kind::Decide)
                 && ascends(&mut last, head)
                 && (is_idle
@@ -110,6 +128,8 @@ impl<D: Disk> Intake<'_, D> {
             return Some(Fate::IsSentBack);
         } else if let Some(age_ms) = replica.parked.age_before(to) {
             Passage::Waits { age_ms, is_stuck: false }
+        } else if head.is_outdated(replica.range_version) {
+            return Some(Fate::IsOutdated);
         } else if head.kind == Kind::Control || !asks_locks {
             Passage::Free
         } else {
@@ -131,6 +151,7 @@ impl<D: Disk> Intake<'_, D> {
         match fate {
             Fate::IsGivenBack => self.groups[number].route.barriers.answer(request, answers),
             Fate::IsSentBack => self.send_back(number, head),
+            Fate::IsOutdated => answers.give_back(request),
             Fate::Passes(Passage::Free) => return self.lead_step(number, request),
             Fate::Passes(Passage::Replaced(bytes)) => return self.lead_step(number, (head, &bytes)),
             Fate::Passes(Passage::Answered(answer)) => {
@@ -155,8 +176,13 @@ impl<D: Disk> Intake<'_, D> {
             return self.take_hindered(number, request);
         }
         let replica = &mut self.groups[number];
-        let growth = replica.machine.with_locks(|locks| locks.note_led(body.foreign().unwrap_or_default()));
-        replica.growth.add(growth.unwrap_or(0));
+        let note = |locks: &dyn Locks| locks.note_led(body.foreign().unwrap_or_default());
+        let LedStep { growth, changes_range } = replica.machine.with_locks(note).unwrap_or_default();
+        replica.growth.add(growth);
+        if changes_range && !runtime::mutant!("range.unlocked_before_apply") {
+            replica.parked.term = Term(0);
+            replica.parked.wake();
+        }
         true
     }
 

@@ -54,6 +54,7 @@ impl<D: Disk> Intake<'_, D> {
             match self.groups.number_of(head.group) {
                 Some(number) => buckets.add(number, place),
                 None if !self.groups.hosts(head.group) => send_to_owner(self.turn, (head, body)),
+                None if self.groups.table.is_retired(head.group) => self.turn.answers.give_back((head, body)),
                 None if head.proxied => self.turn.answers.send_back(head.reply_to, &encoded(body)),
                 None => self.groups.unstarted.hold(Request { head: *head, bytes: encoded(body) }),
             }
@@ -78,9 +79,9 @@ impl<D: Disk> Intake<'_, D> {
         }
     }
 
-    /// Offers the requests that waited for the replicas to start.
+    /// Offers the requests that waited for their replicas to start.
     pub(crate) fn offer_unstarted(&mut self) {
-        self.groups.unstarted.take_held().iter().for_each(|request| self.offer_one(request.offer()));
+        self.groups.unstarted.take_held().iter().for_each(|request| self.dispatch(&[request.offer()]));
     }
 
     /// Has a replica lead requests or pass them on, and holds the rest.

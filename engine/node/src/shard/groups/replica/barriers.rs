@@ -5,8 +5,7 @@
 
 use runtime::SocketId;
 
-use crate::request::lane::given_back;
-use crate::request::{Offer, Outcome, ReplyTo, encoded};
+use crate::request::{GivenBack, Offer, Outcome, ReplyTo};
 use crate::shard::answers::Answers;
 
 /// For each such connection, the first reply that is given back.
@@ -49,6 +48,6 @@ impl Barriers {
         if !self.stop(to) {
             self.0.extend(to.connection().map(|connection| (connection, reply)));
         }
-        answers.push_bytes(to, Outcome::Spans, given_back(head, &encoded(body)).into());
+        answers.push_bytes(to, Outcome::Spans, GivenBack::encode((head, body)).into());
     }
 }

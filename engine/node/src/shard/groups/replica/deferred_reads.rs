@@ -101,8 +101,7 @@ mod tests {
     fn reads(places: &[EntryId]) -> Vec<Unserved> {
         let request = |call: usize| {
             let (reply_to, deadline) = (ReplyTo::Handle { call: call as u64 }, Time(call as u64));
-            let head =
-                RequestHead { group: GroupId(1), kind: Kind::Read, reply_to, deadline, proxied: false };
+            let head = RequestHead::new(GroupId(1), Kind::Read, reply_to, deadline);
             Request { head, bytes: Vec::new() }
         };
         places

@@ -1,12 +1,13 @@
 //! The requests of a leader that has stepped down. Its writes keep waiting, because their entries may still commit. The first entry
 //! of a later term tells which never will, and those go to the new leader.
 
+use net::ranges::RangeVersion;
 use raft::{Check, EntryId, Index, Term};
 use raftlog::{Cached, Log};
 use runtime::Disk;
 
 use super::Replica;
-use crate::request::{Kind, Outcome, ReplyTo, Request, RequestHead};
+use crate::request::{Kind, Lane, Outcome, ReplyTo, Request, RequestHead};
 use crate::shard::answers::Answers;
 
 impl Replica {
@@ -68,6 +69,7 @@ impl Replica {
                 reply_to: waiter.to,
                 deadline: waiter.deadline,
                 proxied,
+                version: if waiter.to.lane() == Lane::STEP { RangeVersion::ANY } else { self.range_version },
             };
             match bytes.filter(|_| !proxied) {
                 Some(bytes) => again.push((waiter.id, Request { head, bytes })),

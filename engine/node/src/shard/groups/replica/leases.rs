@@ -109,13 +109,7 @@ mod tests {
         /// Sends a read. Returns the number of answers in the turn.
         fn read(&mut self) -> usize {
             let reply_to = ReplyTo::Handle { call: 1 };
-            let head = RequestHead {
-                group: GROUP,
-                kind: Kind::Read,
-                reply_to,
-                deadline: Time::NEVER,
-                proxied: false,
-            };
+            let head = RequestHead::new(GROUP, Kind::Read, reply_to, Time::NEVER);
             let led = self.replica.lead(self.now, None, &mut self.log, Writes::Logged, &[(&head, b"")]);
             assert_eq!(led, Led::All);
             self.apply()

@@ -30,9 +30,10 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use net::ranges::RangeVersion;
 use raft::{
     Accepted, Check, Config, EntryId, EntryKind, EntrySpec, FollowerStatus, GroupId, Index, Message, NodeId,
-    Raft, Time, Write,
+    Raft, Term, Time, Write,
 };
 use raftlog::{BatchSeq, Log};
 use runtime::pulse::Pulse;
@@ -93,6 +94,12 @@ pub(crate) struct Replica {
     pub(crate) route: Route,
     /// Its application has [locks](crate::app::Locks).
     pub(crate) has_locks: bool,
+    /// It has none, and a slot move would give it some: the last term in which it has made sure of that as the leader.
+    pub(crate) lockless_in: Option<Term>,
+    /// The version of its range when it last opened its locks.
+    pub(crate) range_version: RangeVersion,
+    /// The table of groups has its group no more.
+    pub(crate) is_retired: bool,
     pub(crate) parked: Box<Parked>,
     /// The writes that wait for their entries to be applied.
     pub(crate) waiters: Waiters,
@@ -199,6 +206,9 @@ impl Replica {
             last_at_start: raft.last(),
             logged_time: machine.status().time,
             has_locks: machine.with_locks(|_| ()).is_some(),
+            lockless_in: machine.status().has_locks.map(|_| Term(0)),
+            range_version: RangeVersion::FIRST,
+            is_retired: false,
             parked: Box::default(),
             raft,
             machine,
@@ -462,7 +472,7 @@ impl Replica {
         runtime::mutant!("install.keeps_old_state" => std::mem::swap(&mut self.machine, &mut machine));
         (self.logged_time, self.machine) = (machine.status().time, machine);
         self.has_locks = self.machine.with_locks(|_| ()).is_some();
-        self.parked.term = raft::Term(0);
+        self.parked.term = Term(0);
         self.config = Rc::new(config);
         self.loaded.clear();
         self.unflushed = Unflushed::default();

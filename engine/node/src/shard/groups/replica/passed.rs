@@ -297,6 +297,16 @@ impl Passed {
         }
     }
 
+    /// Ends all requests, because the group is gone. `ended` gets each that has no outcome, and whether it surely has no effect.
+    pub(crate) fn give_up(&mut self, mut ended: impl FnMut(Request, bool)) {
+        for (place, open) in self.list.iter().enumerate() {
+            if !matches!(open.state, State::Done | State::Refused) {
+                ended(self.request(place).0, open.state == State::Returned || !open.head.kind.may_write());
+            }
+        }
+        *self = Passed::default();
+    }
+
     fn end_stalled(&mut self, is_due: impl Fn(&Open) -> bool, mut ended: impl FnMut(RequestHead, bool)) {
         for place in 0..if self.is_stalled() { self.list.len() } else { 0 } {
             let open = &self.list[place];
@@ -355,13 +365,7 @@ mod tests {
         let mut passed = Passed::default();
         for (number, &(connection, kind)) in (0_u8..).zip(requests) {
             let reply_to = ReplyTo::Client { socket: SocketId::simulated(connection, 1), reply: 0, part: 0 };
-            let head = RequestHead {
-                group: GroupId(1),
-                kind,
-                reply_to,
-                deadline: Time(number.into()),
-                proxied: false,
-            };
+            let head = RequestHead::new(GroupId(1), kind, reply_to, Time(number.into()));
             passed.push(target, (number.into(), &[number]), head, 0);
         }
         passed

@@ -209,8 +209,7 @@ mod tests {
 
     fn push(reads: &mut ReadQueue, call: u64, by_lease: bool, at: u64) {
         let reply_to = ReplyTo::Handle { call };
-        let head =
-            RequestHead { group: GroupId(1), kind: Kind::Read, reply_to, deadline: Time(9), proxied: false };
+        let head = RequestHead::new(GroupId(1), Kind::Read, reply_to, Time(9));
         let at = EntryId::new(Term(1), Index(at));
         reads.push(head, (ReadId(call), by_lease), at, |out| out.push(u8::try_from(call).unwrap()));
     }
@@ -234,13 +233,7 @@ mod tests {
     #[test]
     fn a_decided_answer_goes_to_the_next_leader_as_its_command() {
         let mut reads = ReadQueue::default();
-        let head = RequestHead {
-            group: GroupId(1),
-            kind: Kind::Read,
-            reply_to: ReplyTo::Nobody,
-            deadline: Time(0),
-            proxied: false,
-        };
+        let head = RequestHead::new(GroupId(1), Kind::Read, ReplyTo::Nobody, Time(0));
         for (index, query) in [(1, "answer 1"), (2, "answer 2")] {
             reads.push(head, (ReadId(1), false), EntryId { term: Term(1), index: Index(index) }, |out| {
                 out.extend(query.bytes())

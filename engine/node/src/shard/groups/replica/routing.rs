@@ -194,7 +194,7 @@ mod tests {
     fn request(number: u64, bytes: usize) -> Request {
         let reply_to = ReplyTo::Handle { call: number };
         let kind = Kind::Write;
-        let head = RequestHead { group: GroupId(1), kind, reply_to, deadline: Time(number), proxied: false };
+        let head = RequestHead::new(GroupId(1), kind, reply_to, Time(number));
         Request { head, bytes: vec![0; bytes] }
     }
 

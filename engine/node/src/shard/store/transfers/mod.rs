@@ -77,6 +77,11 @@ impl<D: Disk> Transfers<D> {
         !self.is_empty() || self.publish_at.is_some()
     }
 
+    /// Whether a snapshot is on its way to or from a peer.
+    pub(super) fn has_snapshots(&self) -> bool {
+        !self.sends.is_empty() || self.is_receiving()
+    }
+
     pub(super) fn is_receiving(&self) -> bool {
         !self.receives.is_empty()
     }

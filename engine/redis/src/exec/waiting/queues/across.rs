@@ -9,8 +9,9 @@ use net::resp::reply;
 use raft::GroupId;
 
 use super::{Place, Queues, TOO_MANY};
+use crate::Ranges;
 use crate::base::pack::{Pack, put_number};
-use crate::base::slot::{SlotMap, key_slot};
+use crate::base::slot::key_slot;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Collection, Stream};
 use crate::entry::wait::{Wait, Waiter, WaiterAction};
@@ -58,7 +59,7 @@ impl Queues {
 pub(crate) fn attempt_across(
     keys: &mut dyn Keyspace,
     wait: &Wait<'_>,
-    (map, skips): (SlotMap, &[u8]),
+    (map, skips): (&Ranges, &[u8]),
     mut change: impl FnMut(GroupId, Option<&[u8]>),
     out: &mut Vec<u8>,
 ) {

@@ -315,6 +315,15 @@ impl Queues {
         }
     }
 
+    /// Removes the waiters of keys that have gone to another group. They try again there, with their tickets.
+    pub fn dismiss_for(&mut self, has_gone: impl Fn(&[u8]) -> bool) {
+        let places = self.places.values().filter(|place| place.wants.iter().any(|(key, _)| has_gone(key)));
+        for waiter in Vec::from_iter(places.map(|place| place.waiter)) {
+            self.remove(waiter);
+            self.news.push((waiter, News::Turn));
+        }
+    }
+
     /// Whether [`settle`](Self::settle) has something to do at this time.
     #[inline]
     pub fn is_unsettled(&self, now_ms: u64) -> bool {

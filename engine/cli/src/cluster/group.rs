@@ -1,0 +1,173 @@
+//! `ringraft group`: lists, splits and merges the groups of a running cluster.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use clap::{Parser, Subcommand};
+use net::slot::SLOT_COUNT;
+use tool::terminal::exit::{Exit, Failure};
+use tool::terminal::{output, quantity};
+
+use super::member::{Target, command};
+use super::status::{self, GroupStatus, Layout};
+
+/// How often `--wait` looks.
+const ASK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a node may take to learn of a change that group 0 has taken.
+const LEARNED_WITHIN: Duration = Duration::from_secs(10);
+
+/// List, split and merge the groups of a running cluster
+#[derive(Debug, Parser)]
+#[command(name = "group")]
+pub(crate) struct GroupArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List the groups in the order of their slots, and the move that is under way
+    Ls {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Give the upper slots of a group to a new group, in the background
+    Split {
+        /// The group
+        group: u32,
+        /// The first slot of the new group [default: the middle of the range]
+        #[arg(long, value_name = "SLOT", value_parser = clap::value_parser!(u16).range(1..i64::from(SLOT_COUNT)))]
+        at: Option<u16>,
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+    /// Give all slots of a group to its neighbour, in the background, and remove the group
+    Merge {
+        /// The group that goes
+        group: u32,
+        /// The group whose slots come just before or after
+        into: u32,
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Waiting {
+    /// Wait until all slots have moved; exit code 4 if that takes longer
+    #[arg(long, value_name = "TIME", value_parser = quantity::parse_duration)]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Runs `ringraft group`.
+pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
+    match &args.action {
+        Action::Ls { json, target } => {
+            let layout = status::layout(&target.resolve()?)?;
+            if *json { output::print_json(&layout) } else { output::print(listed(&layout)) }
+        }
+        Action::Split { group, at, waiting } => {
+            let (targets, layout) = open(&waiting.target)?;
+            let at = first_new_slot(find(&layout, *group)?, *at)?;
+            command(&targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
+            let begins_there =
+                |group: &GroupStatus| group.slots.first().is_some_and(|(first, _)| *first == at);
+            follow(&targets, waiting.wait, *group, |layout| layout.groups.iter().any(begins_there))
+        }
+        Action::Merge { group, into, waiting } => {
+            let (targets, layout) = open(&waiting.target)?;
+            let [from, into] =
+                [find(&layout, *group)?, find(&layout, *into)?].map(|group| group.id.to_string());
+            command(&targets, &[b"RINGRAFT", b"GROUP", b"MERGE", from.as_bytes(), into.as_bytes()])?;
+            follow(&targets, waiting.wait, *group, |layout| find(layout, *group).is_err())
+        }
+    }
+}
+
+/// The nodes to ask, and their groups.
+fn open(target: &Target) -> Result<(Vec<SocketAddr>, Layout), Failure> {
+    let targets = target.resolve()?;
+    match status::machine(&targets)? {
+        Some(machine) => Err(Failure::usage(format!(
+            "only groups of Redis's keys split and merge: this cluster runs {}",
+            machine.id
+        ))),
+        None => status::layout(&targets).map(|layout| (targets, layout)),
+    }
+}
+
+fn find(layout: &Layout, id: u32) -> Result<&GroupStatus, Failure> {
+    let missing =
+        || Failure::usage(format!("there is no group {id} of keys: `ringraft group ls` shows the groups"));
+    layout.groups.iter().find(|group| group.id == id).ok_or_else(missing)
+}
+
+/// Where a group is split.
+fn first_new_slot(group: &GroupStatus, at: Option<u16>) -> Result<u16, Failure> {
+    let id = group.id;
+    let Some(&(first, last)) = group.slots.first().filter(|(first, last)| first < last) else {
+        return Err(Failure::usage(format!("group {id} has fewer than two slots")));
+    };
+    let outside = || {
+        Failure::usage(format!(
+            "group {id} has the slots {first}-{last}, so --at is from {} to {last}",
+            first + 1
+        ))
+    };
+    Some(at.unwrap_or((first + last).div_ceil(2)))
+        .filter(|at| (first + 1..=last).contains(at))
+        .ok_or_else(outside)
+}
+
+/// Lists the groups once the move of the group `from` shows there, or with `wait` once it `has_ended`.
+fn follow(
+    targets: &[SocketAddr],
+    wait: Option<Duration>,
+    from: u32,
+    has_ended: impl Fn(&Layout) -> bool,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + wait.unwrap_or(LEARNED_WITHIN);
+    loop {
+        let state = match status::layout(targets) {
+            Ok(layout) => match layout.table.slot_move.filter(|slot_move| slot_move.from == from) {
+                Some(slot_move) if wait.is_some() && !has_ended(&layout) => slot_move.to_string(),
+                None if !has_ended(&layout) => "the node has not heard of the move".to_owned(),
+                _ => return output::print(listed(&layout)),
+            },
+            Err(failure) if failure.exit == Exit::Unavailable => failure.error.to_string(),
+            Err(failure) => return Err(failure),
+        };
+        if Instant::now() >= deadline {
+            return Err(Failure::timeout(format!("the move goes on: {state}")));
+        }
+        std::thread::sleep(ASK_INTERVAL);
+    }
+}
+
+fn listed(layout: &Layout) -> String {
+    let mut table = output::table(&["group", "slots", "leader"]);
+    for group in &layout.groups {
+        let leader = group.leader.map_or("-".to_owned(), |node| node.to_string());
+        table.add_row([group.id.to_string(), status::slots(group), leader]);
+    }
+    layout.table.slot_move.map_or(table.to_string(), |slot_move| format!("{table}\n{slot_move}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_split_leaves_slots_on_both_sides() {
+        let example = status::example(&[None]).groups.remove(0);
+        let split =
+            |slots, at| first_new_slot(&GroupStatus { slots: vec![slots], ..example.clone() }, at).ok();
+        assert_eq!([(0, 16383), (7, 8), (7, 7)].map(|slots| split(slots, None)), [Some(8192), Some(8), None]);
+        assert_eq!([10, 11, 20, 21].map(|at| split((10, 20), Some(at))), [None, Some(11), Some(20), None]);
+    }
+}

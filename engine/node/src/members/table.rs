@@ -1,0 +1,353 @@
+//! The table of groups: which groups exist, which slots they own, and the slot move that is under way.
+//!
+//! A node makes and destroys replicas only as this table says. Its ranges are hints for planning: each group's own state decides
+//! which slots it has. A merge takes these steps, and a split the first two:
+//!
+//! 1. [`TableChange::Split`] or [`TableChange::Merge`] records the [`Order`].
+//! 2. The leader of the group that gives slots moves them, some at a time, and reports each step by [`TableChange::Moved`].
+//! 3. [`TableChange::Retire`] takes the empty group out. Its id is never used again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use net::ranges::{GroupRange, RangeVersion, Ranges, joined, without};
+use net::slot::{SLOT_COUNT, SlotMap};
+use raft::{GroupId, NodeId};
+
+use super::command::Verdict;
+use super::encoding::{Fields, Malformed, put_u16, put_u64};
+use crate::base::placement::Placement;
+
+/// The disks that are the first voters of a group.
+pub(crate) type Founders = Vec<(NodeId, u64)>;
+
+/// A slot move. A cluster has one at a time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Order {
+    /// The group that gives the slots.
+    pub from: GroupId,
+    /// The group that takes them.
+    pub to: GroupId,
+    /// All of them, also those that have moved already.
+    pub slots: Range<u16>,
+}
+
+/// A command of group 0 about the table. `founded` is the number of groups that the cluster began with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants name their fields")]
+pub enum TableChange {
+    /// Makes a new group for the slots from `at` to the end of their range, on the one of `shards` that has the fewest slots.
+    Split { founded: u16, at: u16, shards: u16 },
+    /// Gives all slots of a group to its neighbour.
+    Merge { founded: u16, from: GroupId, to: GroupId },
+    /// Records that slots of the order have moved. The giving group had the version `before`.
+    Moved { from: GroupId, before: RangeVersion, slots: Range<u16> },
+    /// Takes out the group that a merge has emptied, once it remembers no transaction.
+    Retire { group: GroupId },
+}
+
+/// The table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Table {
+    /// The count of its changes.
+    pub version: u64,
+    /// The groups with their slots.
+    pub ranges: Ranges,
+    /// The slot move under way.
+    pub order: Option<Order>,
+    /// The founders of the groups that splits have made.
+    founders: BTreeMap<GroupId, Founders>,
+    retired: BTreeSet<GroupId>,
+}
+
+impl Table {
+    /// The table of a cluster that was founded with this many groups, and has moved no slot.
+    pub(crate) fn founded(groups: u32) -> Table {
+        let map = SlotMap::new(u16::try_from(groups).expect("the data directory bounds the groups"));
+        Table {
+            version: 0,
+            ranges: map.into(),
+            order: None,
+            founders: BTreeMap::new(),
+            retired: BTreeSet::new(),
+        }
+    }
+
+    /// All groups by ascending id, from group 0 on.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> + Clone + use<> {
+        std::iter::once(GroupId(0)).chain(self.ranges.by_id().map(|range| range.group))
+    }
+
+    /// Whether a group exists. Group 0 does.
+    pub fn has(&self, group: GroupId) -> bool {
+        group == GroupId(0) || self.ranges.of(group).is_some()
+    }
+
+    /// Whether a group has existed, and does no more.
+    pub fn is_retired(&self, group: GroupId) -> bool {
+        self.retired.contains(&group)
+    }
+
+    /// The groups of a shard, with group 0 last.
+    pub fn hosted_by(&self, placement: Placement, shard: u16) -> impl Iterator<Item = GroupId> + use<> {
+        self.groups().skip(1).chain([GroupId(0)]).filter(move |group| placement.shard_of(*group) == shard)
+    }
+
+    /// The founders of a group. `None`: they are those of the cluster.
+    pub(crate) fn founders(&self, group: GroupId) -> Option<&Founders> {
+        self.founders.get(&group)
+    }
+
+    /// The slots of the order that have not moved yet.
+    pub fn left_to_move(&self) -> Range<u16> {
+        let Some(Order { from, slots, .. }) = &self.order else { return 0..0 };
+        let own = self.ranges.slots(*from);
+        Some(own.start.max(slots.start)..own.end.min(slots.end))
+            .filter(|left| !left.is_empty())
+            .unwrap_or(0..0)
+    }
+
+    /// The table after a change. `Err(Verdict::Done)`: it has been made before. `founders` is `None` while the members change.
+    pub(super) fn changed(&self, change: &TableChange, founders: Option<Founders>) -> Result<Table, Verdict> {
+        let mut next = Table { version: self.version + 1, ..self.clone() };
+        let mut all: Vec<GroupRange> = self.ranges.by_id().collect();
+        let is_free = self.order.is_none();
+        match *change {
+            TableChange::Split { at: at @ ..SLOT_COUNT, shards: shards @ 1.., .. } => {
+                let from = self.ranges.group(at);
+                let own = self.ranges.slots(from);
+                if own.start == at || self.left_to_move().start == at {
+                    return Err(Verdict::Done);
+                }
+                let founders = founders.filter(|_| is_free).ok_or(Verdict::Busy)?;
+                let to = self.unused_id(shards).ok_or(Verdict::TooManyGroups)?;
+                all.push(GroupRange { group: to, slots: 0..0, version: RangeVersion::FIRST });
+                next.founders.insert(to, founders);
+                next.order = Some(Order { from, to, slots: at..own.end });
+            }
+            TableChange::Split { .. } => return Err(Verdict::Outdated),
+            TableChange::Merge { from, to, .. } => {
+                if self.is_retired(from)
+                    || self.order.as_ref().is_some_and(|own| (own.from, own.to) == (from, to))
+                {
+                    return Err(Verdict::Done);
+                }
+                is_free.then_some(()).ok_or(Verdict::Busy)?;
+                let (slots, other) = (self.ranges.slots(from), self.ranges.slots(to));
+                joined(&other, &slots).filter(|_| !other.is_empty()).ok_or(Verdict::NoNeighbours)?;
+                next.order = Some(Order { from, to, slots });
+            }
+            TableChange::Moved { from, before, ref slots } => {
+                let is_due = |order: &&Order| order.from == from && self.ranges.version(from) == before;
+                let Order { to, .. } = self.order.as_ref().filter(is_due).ok_or(Verdict::Outdated)?;
+                for range in all.iter_mut().filter(|range| [from, *to].contains(&range.group)) {
+                    let change = if range.group == from { without } else { joined };
+                    range.slots = change(&range.slots, slots).ok_or(Verdict::Outdated)?;
+                    range.version = range.version.next();
+                }
+            }
+            TableChange::Retire { group } => {
+                let is_due = |order: &mut Order| order.from == group && self.ranges.slots(group).is_empty();
+                next.order.take_if(is_due).ok_or(Verdict::Outdated)?;
+                all.retain(|range| range.group != group);
+                next.founders.remove(&group);
+                next.retired.insert(group);
+            }
+        }
+        next.ranges = Ranges::listed(all).ok_or(Verdict::Outdated)?;
+        let has_moved_all = next.left_to_move().is_empty();
+        next.order.take_if(|order| has_moved_all && !next.ranges.slots(order.from).is_empty());
+        Ok(next)
+    }
+
+    /// The lowest id that was never used, among those of the shard with the fewest slots. Ids have 16 bits.
+    fn unused_id(&self, shards: u16) -> Option<GroupId> {
+        let (placement, mut slots) = (Placement { shards, groups: 0 }, vec![0; shards.into()]);
+        self.ranges
+            .by_id()
+            .for_each(|range| slots[usize::from(placement.shard_of(range.group))] += range.slots.len());
+        let unused =
+            (1..=u16::MAX).map(|id| GroupId(id.into())).filter(|id| !self.has(*id) && !self.is_retired(*id));
+        unused.min_by_key(|id| slots[usize::from(placement.shard_of(*id))])
+    }
+
+    /// `[version 8][groups 2 ..][retired 2 ..][has an order 1 ..]`. A group is its id 2, first slot 2, end 2, version 2, and its
+    /// founders 2 .., each a node 2 and an incarnation 8. An order is two groups, the first slot and the end, 2 bytes each.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_u64(&mut out, self.version);
+        put_count(&mut out, self.ranges.by_id().count());
+        for GroupRange { group, slots, version } in self.ranges.by_id() {
+            put_all(&mut out, [id_of(group), slots.start, slots.end, version.0]);
+            let founders = self.founders(group).map_or(&[][..], Vec::as_slice);
+            put_count(&mut out, founders.len());
+            for (node, incarnation) in founders {
+                put_u16(&mut out, node.0);
+                put_u64(&mut out, *incarnation);
+            }
+        }
+        put_count(&mut out, self.retired.len());
+        self.retired.iter().for_each(|group| put_u16(&mut out, id_of(*group)));
+        out.push(self.order.is_some().into());
+        if let Some(Order { from, to, slots }) = &self.order {
+            put_all(&mut out, [id_of(*from), id_of(*to), slots.start, slots.end]);
+        }
+        out
+    }
+
+    /// Reads what [`Table::encode`] wrote.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Table> {
+        let mut fields = Fields(bytes);
+        Table::read(&mut fields).ok().filter(|_| fields.0.is_empty())
+    }
+
+    pub(super) fn read(fields: &mut Fields<'_>) -> Result<Table, Malformed> {
+        let (version, mut all, mut founders) = (fields.u64()?, Vec::new(), BTreeMap::new());
+        for _ in 0..fields.u16()? {
+            let (group, slots) = (read_id(fields)?, read_slots(fields)?);
+            all.push(GroupRange { group, slots, version: RangeVersion(fields.u16()?) });
+            let own = (0..fields.u16()?)
+                .map(|_| Ok((fields.node()?, fields.u64()?)))
+                .collect::<Result<Founders, _>>()?;
+            let is_possible =
+                own.is_sorted_by(|one, next| one.0 < next.0) && own.len() <= net::forming::MEMBERS_MAX;
+            is_possible
+                .then(|| founders.extend((!own.is_empty()).then_some((group, own))))
+                .ok_or(Malformed)?;
+        }
+        let retired = (0..fields.u16()?).map(|_| read_id(fields)).collect::<Result<_, _>>()?;
+        let order = match fields.byte()? {
+            0 => None,
+            _ => Some(Order { from: read_id(fields)?, to: read_id(fields)?, slots: read_slots(fields)? }),
+        };
+        Ok(Table { version, ranges: Ranges::listed(all).ok_or(Malformed)?, order, founders, retired })
+    }
+}
+
+impl TableChange {
+    /// The number of groups that the cluster began with, if it can be the first change of the table.
+    pub(super) fn founded(&self) -> Option<u16> {
+        let (TableChange::Split { founded, .. } | TableChange::Merge { founded, .. }) = *self else {
+            return None;
+        };
+        (1..=SLOT_COUNT).contains(&founded).then_some(founded)
+    }
+
+    /// Appends its kind and its fields in their order, 2 bytes each.
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        match *self {
+            TableChange::Split { founded, at, shards } => put_all(out, [1, founded, at, shards]),
+            TableChange::Merge { founded, from, to } => put_all(out, [2, founded, id_of(from), id_of(to)]),
+            TableChange::Moved { from, before, ref slots } => {
+                put_all(out, [3, id_of(from), before.0, slots.start, slots.end])
+            }
+            TableChange::Retire { group } => put_all(out, [4, id_of(group)]),
+        }
+    }
+
+    pub(super) fn read(fields: &mut Fields<'_>) -> Result<TableChange, Malformed> {
+        Ok(match fields.u16()? {
+            1 => TableChange::Split { founded: fields.u16()?, at: fields.u16()?, shards: fields.u16()? },
+            2 => TableChange::Merge { founded: fields.u16()?, from: read_id(fields)?, to: read_id(fields)? },
+            3 => TableChange::Moved {
+                from: read_id(fields)?,
+                before: RangeVersion(fields.u16()?),
+                slots: read_slots(fields)?,
+            },
+            4 => TableChange::Retire { group: read_id(fields)? },
+            _ => return Err(Malformed),
+        })
+    }
+}
+
+fn id_of(group: GroupId) -> u16 {
+    u16::try_from(group.0).expect("the ids of groups have 16 bits")
+}
+
+fn put_all<const N: usize>(out: &mut Vec<u8>, numbers: [u16; N]) {
+    numbers.into_iter().for_each(|number| put_u16(out, number));
+}
+
+fn put_count(out: &mut Vec<u8>, count: usize) {
+    put_u16(out, u16::try_from(count).expect("no list is longer than that of all ids"));
+}
+
+fn read_id(fields: &mut Fields<'_>) -> Result<GroupId, Malformed> {
+    Ok(GroupId(fields.u16()?.into()))
+}
+
+fn read_slots(fields: &mut Fields<'_>) -> Result<Range<u16>, Malformed> {
+    Ok(fields.u16()?..fields.u16()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn change(table: &mut Table, change: &TableChange) -> Verdict {
+        let mut bytes = Vec::new();
+        change.put(&mut bytes);
+        assert_eq!(TableChange::read(&mut Fields(&bytes)).as_ref(), Ok(change));
+        match table.changed(change, Some(vec![(NodeId(1), 7)])) {
+            Ok(next) => {
+                assert_eq!(Table::decode(&next.encode()).as_ref(), Some(&next));
+                *table = next;
+                Verdict::Done
+            }
+            Err(verdict) => verdict,
+        }
+    }
+
+    fn split(at: u16) -> TableChange {
+        TableChange::Split { founded: 1, at, shards: 2 }
+    }
+
+    fn merge(from: u32, to: u32) -> TableChange {
+        TableChange::Merge { founded: 1, from: GroupId(from), to: GroupId(to) }
+    }
+
+    fn moved(from: u32, before: u16, slots: Range<u16>) -> TableChange {
+        TableChange::Moved { from: GroupId(from), before: RangeVersion(before), slots }
+    }
+
+    #[test]
+    fn a_split_and_a_merge_take_effect_once_and_no_id_comes_back() {
+        let table = &mut Table::founded(1);
+        let retire = TableChange::Retire { group: GroupId(2) };
+        for (next, verdict, version) in [
+            (split(8000), Verdict::Done, 1),
+            (split(8000), Verdict::Done, 1),
+            (split(100), Verdict::Busy, 1),
+            (moved(1, 0, 9000..SLOT_COUNT), Verdict::Done, 2),
+            (moved(1, 0, 9000..SLOT_COUNT), Verdict::Outdated, 2),
+            (moved(1, 1, 0..100), Verdict::Outdated, 2),
+            (moved(1, 1, 8000..9000), Verdict::Done, 3),
+            (split(8000), Verdict::Done, 3),
+            (merge(2, 2), Verdict::NoNeighbours, 3),
+            (merge(2, 3), Verdict::NoNeighbours, 3),
+            (merge(2, 1), Verdict::Done, 4),
+            (retire.clone(), Verdict::Outdated, 4),
+            (moved(2, 2, 8000..SLOT_COUNT), Verdict::Done, 5),
+            (retire, Verdict::Done, 6),
+            (merge(2, 1), Verdict::Done, 6),
+            (split(100), Verdict::Done, 7),
+        ] {
+            assert_eq!((change(table, &next), table.version), (verdict, version), "{next:?}");
+        }
+        // Group 4 is the next one of the second shard.
+        assert_eq!(table.order, Some(Order { from: GroupId(1), to: GroupId(4), slots: 100..SLOT_COUNT }));
+        assert!(table.is_retired(GroupId(2)) && !table.has(GroupId(2)) && !table.is_retired(GroupId(3)));
+    }
+
+    #[test]
+    fn no_group_is_founded_while_the_members_change() {
+        assert_eq!(Table::founded(1).changed(&split(8000), None), Err(Verdict::Busy));
+    }
+
+    #[test]
+    fn the_directory_is_the_last_group_of_shard_0() {
+        let (table, placement) = (Table::founded(5), Placement { shards: 2, groups: 5 });
+        let hosted = |shard| table.hosted_by(placement, shard).map(|group| group.0).collect::<Vec<_>>();
+        assert_eq!((hosted(0), hosted(1)), (vec![1, 3, 5, 0], vec![2, 4]));
+    }
+}

@@ -1,0 +1,83 @@
+//! The end of a replica whose group has left the table.
+//!
+//! First it is *retired*: it gets no message, no request and no turn. Its state stays for the jobs that still name its number.
+//! Then it is *destroyed*: its entries, files and memory go, and a later replica may take its number.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use raft::{Config, GroupId, Index, Raft, Time};
+use raftlog::RecoveredGroup;
+use runtime::Disk;
+
+use super::replica::Replica;
+use super::{Groups, starting};
+use crate::request::Outcome;
+use crate::shard::log::ShardLog;
+use crate::shard::turn::Turn;
+
+/// The least time between the two steps, in which the lists of the turns forget the replica.
+const RETIRED_FOR: Duration = Duration::from_millis(300);
+
+impl Groups {
+    /// Retires the replicas whose groups the table has retired.
+    pub(super) fn retire_replicas(&mut self, turn: &mut Turn) {
+        for number in self.numbers() {
+            let replica = &mut self.replicas[number];
+            if !self.table.is_retired(replica.group) {
+                continue;
+            }
+            runtime::mark!("table.retired");
+            tracing::info!(group = %replica.group, "is retired");
+            replica.unpark();
+            replica.route.take_held().iter().for_each(|request| turn.answers.give_back(request.offer()));
+            replica.route.passed.give_up(|request, is_unapplied| match is_unapplied {
+                true => turn.answers.give_back(request.offer()),
+                false => turn.answers.fail(request.head.reply_to, Outcome::Unknown),
+            });
+            replica.expire(Time::NEVER, false, &mut turn.answers);
+            replica
+                .replicas_waiters
+                .drain(..)
+                .for_each(|waiter| turn.answers.fail(waiter.to, Outcome::Unknown));
+            (replica.is_retired, self.by_group[replica.group.0 as usize]) = (true, None);
+            turn.directory.groups.retire(replica.group);
+            for list in [&mut self.dirty, &mut self.waiting, &mut self.overdue, &mut self.worked] {
+                list.retain(|other| *other != number);
+            }
+            self.retired.push_back((turn.now + RETIRED_FOR, number));
+            self.list_live();
+        }
+    }
+
+    /// Destroys the oldest retired replica, if no job names it any more. `is_stored` tells that of the store's jobs. The files of
+    /// the returned group may go once the log's open batch is durable.
+    pub(in crate::shard) fn destroy_retired<D: Disk>(
+        &mut self,
+        turn: &Turn,
+        log: &mut ShardLog<D>,
+        is_stored: impl FnOnce(usize) -> bool,
+    ) -> Option<(usize, GroupId)> {
+        let (from, number) = *self.retired.front()?;
+        let replica = &self.replicas[number];
+        let is_named =
+            replica.is_busy() || replica.has_writes() || log.is_loading_for(number) || !is_stored(number);
+        if turn.now < from || is_named || !log.has_room() {
+            return None;
+        }
+        // A start that knew neither the data nor the retirement would make an empty replica.
+        turn.settings.data_dir.store_table(&self.table).ok()?;
+        runtime::mark!("table.destroyed");
+        let group = replica.group;
+        log.lose(group, Index::ZERO);
+        let empty = starting::restored(RecoveredGroup::default(), &[], false);
+        let raft = Raft::new(&self.raft_settings, group, false, empty, turn.now);
+        let mut husk =
+            Replica::new(group, raft, self.new_machine(group), Rc::<Config>::default(), turn.pulse.clone());
+        husk.is_retired = true;
+        self.replicas[number] = husk;
+        self.retired.pop_front();
+        self.vacant.push(number);
+        Some((number, group))
+    }
+}

@@ -1,0 +1,84 @@
+//! Plans a request anew from its bytes, after slots have moved between the groups.
+
+use raft::GroupId;
+
+use crate::Ranges;
+use crate::base::dialect::Dialect;
+use crate::base::hash::Position;
+use crate::base::slot::{SLOT_COUNT, key_slot};
+use crate::data::rdb::REPLAY;
+use crate::entry::command::{Call, Command, List};
+use crate::entry::step::ACROSS;
+use crate::front::table::find;
+
+/// What becomes of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Anew {
+    /// It goes to this group, or [`ACROSS`].
+    To(GroupId),
+    /// These bytes go there in its place.
+    Changed(GroupId, Vec<u8>),
+    /// It is a part of a command for all groups, and each of them gets one.
+    Everywhere,
+    /// It gets this answer. A watch does not follow its keys, so its EXEC answers nil.
+    Answer(&'static [u8]),
+    /// It is a step of a suspended command, which plans its steps itself.
+    Step,
+}
+
+/// Plans a request that was planned for `group`. An EXEC has keys in the groups `watched`.
+pub fn plan_anew(request: &[u8], group: GroupId, watched: &[GroupId], ranges: &Ranges) -> Anew {
+    let has_slots = |group: &GroupId| !ranges.slots(*group).is_empty();
+    let Some(command) = Command::unwrapped(request) else { return Anew::Step };
+    let owner = |cursor| ranges.group(Position::from_cursor(cursor).slot().min(SLOT_COUNT - 1));
+    let of_keys = || group_of_keys(&command, watched, ranges);
+    match command.with_limits().0 {
+        Command::Wait(_) | Command::Stage(_) | Command::Staged { .. } => Anew::Step,
+        Command::Watch { .. } | Command::WatchMore { .. }
+            if !has_slots(&group) || of_keys().is_some_and(|now| now != group) =>
+        {
+            Anew::Answer(b"+OK\r\n")
+        }
+        Command::Watch { .. } | Command::WatchMore { .. } => Anew::To(group),
+        Command::Exec { .. } if !watched.iter().all(has_slots) => Anew::Answer(b"*-1\r\n"),
+        &Command::Scan { cursor, count, pattern, kind, .. } => {
+            let end = ranges.slots(owner(cursor)).end;
+            let then = if end < SLOT_COUNT { Position::slot_start(end).cursor() } else { 0 };
+            Anew::Changed(owner(cursor), Command::Scan { cursor, then, count, pattern, kind }.to_vec())
+        }
+        Command::Call(call) if call.is_named("scan") => {
+            let cursor = call.args.iter().next().and_then(|text| crate::base::args::cursor(text).ok());
+            Anew::To(owner(cursor.unwrap_or(0)))
+        }
+        Command::SlotLen { slot } | Command::SlotKeys { slot, .. } => Anew::To(ranges.group(*slot)),
+        Command::Keys { .. } | Command::DbSize | Command::RandomKey { .. } => Anew::Everywhere,
+        Command::Call(call) | Command::Run(call)
+            if ["keys", "dbsize", "randomkey", "script"].iter().any(|name| call.is_named(name)) =>
+        {
+            Anew::Everywhere
+        }
+        Command::Flush => {
+            let (number, _) = find(b"flushdb").and_then(|row| row.work).expect("it stands in the table");
+            Anew::Changed(
+                ACROSS,
+                Command::Call(Call::writing(Dialect::Redis8, 0, number, List::slice(&[]))).to_vec(),
+            )
+        }
+        _ => Anew::To(of_keys().unwrap_or_else(|| ranges.group(0))),
+    }
+}
+
+/// The group of a command's keys, or [`ACROSS`]. `None`: it has none.
+fn group_of_keys(command: &Command<'_>, watched: &[GroupId], ranges: &Ranges) -> Option<GroupId> {
+    let mut found = None;
+    let mut add = |group| found = Some(if found.is_none_or(|known| known == group) { group } else { ACROSS });
+    watched.iter().copied().for_each(&mut add);
+    command.for_each_key(|_, key| add(ranges.group(key_slot(key))));
+    command.for_each_call(|call| {
+        // These two keep to the group of their first argument.
+        if call.reaches_all() && !call.is_named(REPLAY) && !call.is_named("clusterscan") {
+            add(ACROSS);
+        }
+    });
+    found
+}

@@ -1,0 +1,122 @@
+//! What a new table of groups means for the clients of a shard.
+//!
+//! A leader gives back every request that was planned for an earlier range of its group, so a connection gets back a suffix of
+//! what it has sent there. Those requests wait in its [backlog](super::order) until the table has come, and are planned anew.
+//! The connection takes no further command before they are answered.
+
+use std::collections::VecDeque;
+
+use net::ranges::Ranges;
+use raft::GroupId;
+use redis::ClusterView;
+use redis::spanning::{ACROSS, Anew, plan_anew};
+use runtime::SocketId;
+
+use super::Clients;
+use super::connection::Suspension;
+use crate::transactions::{Item, Target};
+use node::request::{Kind, Outcome};
+use node::shard::front::Host;
+
+/// The same request, planned for a group.
+fn planned(item: Item, group: GroupId, ranges: &Ranges) -> Item {
+    let Item { to, kind, deadline, bytes, watched, company, .. } = item;
+    let new = Item::new(to, (group, kind), deadline, bytes);
+    let is_apart = company == crate::transactions::Company::Connection;
+    Item {
+        version: ranges.version(group),
+        watched,
+        company: if is_apart { new.company.min(company) } else { new.company },
+        ..new
+    }
+}
+
+impl Clients {
+    /// Puts the shard's table in force, if it is a new one.
+    pub(super) fn follow_table(&mut self, host: &Host<'_>) {
+        let table = host.table();
+        if table.version > self.connections.table.version {
+            self.has_groups = true;
+            (self.connections.table, self.view.ranges) = (table.clone(), table.ranges.clone());
+            self.connections.iter_mut().for_each(|client| client.outdate());
+            self.spanning.follow_ranges(&table.ranges);
+            self.blocking.follow_table(&mut self.connections);
+        }
+        self.spanning.drive_order(host);
+    }
+
+    /// Plans the outdated requests in a ready backlog anew. False: none is left.
+    pub(super) fn replan(&mut self, socket: SocketId) -> bool {
+        let Some(mut backlog) = self.spanning.order.take_unchecked(socket) else { return true };
+        let (ranges, mut done) = (self.view.ranges(), VecDeque::new());
+        while let Some(mut item) = backlog.pop_front() {
+            if !item.is_outdated(&ranges) {
+                done.push_back(item);
+                continue;
+            }
+            runtime::mark!("range.planned_anew");
+            let (to, mut answer) = (item.to, None);
+            match self.plan_item(&mut item, &ranges) {
+                Anew::To(group) => done.push_back(planned(item, group, &ranges)),
+                Anew::Changed(group, bytes) => {
+                    done.push_back(planned(Item { bytes, ..item }, group, &ranges))
+                }
+                Anew::Everywhere if self.restart_gather(to, ranges.groups().into()) => {
+                    [&mut backlog, &mut done]
+                        .into_iter()
+                        .for_each(|items| items.retain(|other| !other.to.is_with(to)));
+                    done.extend((0..).zip(ranges.all()).map(|(part, group)| {
+                        let copy = Item::new(
+                            Target { part, ..to },
+                            (group, item.kind),
+                            item.deadline,
+                            item.bytes.clone(),
+                        );
+                        planned(copy, group, &ranges)
+                    }));
+                }
+                Anew::Answer(bytes) => answer = Some((Outcome::Done, bytes)),
+                Anew::Everywhere | Anew::Step => answer = Some((Outcome::Outdated, &[][..])),
+            }
+            if let Some((outcome, bytes)) = answer {
+                self.on_answer(socket, to.reply, to.part, outcome, bytes.into());
+            }
+        }
+        self.spanning.order.put_checked(socket, done)
+    }
+
+    fn plan_item(&mut self, item: &mut Item, ranges: &Ranges) -> Anew {
+        let client = self.connections.find(item.to.socket).map(|index| &mut self.connections[index]);
+        match (
+            plan_anew(&item.bytes, item.group, &item.watched, ranges),
+            client.and_then(|client| client.suspended.as_mut()),
+        ) {
+            // A stage stays in its group. If the keys have left that, a transaction carries the whole request.
+            (Anew::Step, Some((reply, Suspension::Staging(staging)))) if *reply == item.to.reply => {
+                let whole = plan_anew(staging.request(), item.group, &item.watched, ranges);
+                if whole == Anew::To(item.group) {
+                    return whole;
+                }
+                let bytes = staging.skip().to_vec();
+                item.kind = Kind::Decide;
+                if let Anew::Answer(_) = whole { whole } else { Anew::Changed(ACROSS, bytes) }
+            }
+            // As a node of a Redis Cluster a shard answers such commands for its own groups, which are not known here.
+            (Anew::Everywhere, _) if !self.view.is_proxy() => Anew::Step,
+            (Anew::To(ACROSS) | Anew::Changed(ACROSS, _), _)
+                if !self.view.is_proxy() && item.to.part == 0 =>
+            {
+                Anew::Step
+            }
+            (anew, _) => anew,
+        }
+    }
+
+    /// Has the reply of a command for all groups begin anew with this many parts. False: its connection is gone.
+    fn restart_gather(&mut self, to: Target, parts: usize) -> bool {
+        let client = self.connections.find(to.socket).map(|index| &mut self.connections[index]);
+        let gather =
+            client.and_then(|client| client.gathering.iter_mut().find(|(reply, _)| *reply == to.reply));
+        gather.map(|(_, gather)| gather.restart(parts)).is_some()
+    }
+}

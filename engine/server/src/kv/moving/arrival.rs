@@ -1,0 +1,187 @@
+//! The keys that have come to a group ahead of their slots. They stand in its store like its own, and are hidden.
+
+use std::num::NonZeroU64;
+use std::ops::Range;
+
+use net::ranges::joined;
+use redis::notice::Notice;
+use redis::pack::{self, Pack, put_numbers};
+use redis::spanning::TransactionId;
+use redis::types::Extent;
+use redis::{Expires, Keyspace, StoredScripts, Value};
+
+use super::steps::{Record, Tally};
+use crate::kv::counts::Counts;
+use crate::kv::hash::Position;
+use crate::kv::ledger::State;
+use crate::kv::machine::Kv;
+
+/// The deadlines of fields come as they are, so the times of the two groups may differ by this much at most. Logs depend on it.
+const FIELD_ERROR_MS_MAX: u64 = 1000;
+
+/// The keys of one attempt to move some slots.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::kv) struct Arrival {
+    pub(super) id: TransactionId,
+    /// The last round that has come.
+    round: u64,
+    /// The last transaction that was prepared to make them the group's.
+    pub(super) prepared_by: TransactionId,
+    /// Lower bounds of the deadlines of the keys, and of their fields. The group's own bounds pass over hidden keys.
+    pub(in crate::kv) first_due: Position,
+    first_field_ms: u64,
+    /// Their slots and their counts.
+    pub(in crate::kv) counts: Counts,
+    pub(in crate::kv) is_estimate: bool,
+}
+
+impl Arrival {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        [self.id, self.prepared_by].into_iter().for_each(|id| id.put(out));
+        put_numbers(out, [self.round, self.first_due.cursor(), self.first_field_ms]);
+        pack::put(out, &self.counts.save());
+    }
+
+    pub(super) fn take(pack: &mut Pack<'_>) -> Option<Arrival> {
+        Some(Arrival {
+            id: TransactionId::take(pack)?,
+            prepared_by: TransactionId::take(pack)?,
+            round: pack.number()?,
+            first_due: Position::from_cursor(pack.number()?),
+            first_field_ms: pack.number()?,
+            counts: Counts::restore(pack.next()?).ok()?,
+            is_estimate: true, // saved counts lack the bytes
+        })
+    }
+
+    pub(super) fn tally(&self) -> Tally {
+        Tally { is_estimate: self.is_estimate, databases: self.counts.sums() }
+    }
+}
+
+impl Kv {
+    pub(in crate::kv) fn arrival_mut(&mut self) -> Option<&mut Arrival> {
+        self.databases.moves.as_mut()?.arrival.as_deref_mut()
+    }
+
+    /// Whether a key has come ahead of its slot.
+    pub(in crate::kv) fn is_arriving(&self, position: Position) -> bool {
+        let arrival = self.databases.moves.as_ref().and_then(|moves| moves.arrival.as_ref());
+        arrival.is_some_and(|arrival| arrival.counts.slots().contains(&position.slot()))
+    }
+
+    /// Whether a prepared transaction relies on the keys that have come.
+    fn is_arrival_sealed(&self) -> bool {
+        let arrival = self.databases.moves.as_ref().and_then(|moves| moves.arrival.as_ref());
+        let record = arrival.and_then(|arrival| self.databases.ledger.records.get(&arrival.prepared_by));
+        record.is_some_and(|record| record.state == State::Prepared) && !runtime::mutant!("moving.not_sealed")
+    }
+
+    /// Awaits the keys of `slots`, or without slots only drops what has come.
+    pub(super) fn begin_arrival(&mut self, id: TransactionId, slots: &Range<u16>) -> bool {
+        if self.is_arrival_sealed() || !slots.is_empty() && joined(&self.slots(), slots).is_none() {
+            return false;
+        }
+        self.begin_moves().drop_arrival();
+        if slots.is_empty() {
+            return true;
+        }
+        // The leader has freed its leftovers by now, and the other replicas nearly all of theirs.
+        let is_in_the_way =
+            |kv: &mut Kv| kv.begin_moves().leftovers.iter().any(|(old, _)| super::overlap(old, slots));
+        while is_in_the_way(self) && !runtime::mutant!("moving.old_keys_return") {
+            runtime::mark!("moving.wiped");
+            self.free_leftovers();
+        }
+        self.begin_moves().arrival = Some(Box::new(Arrival {
+            id,
+            round: 0,
+            prepared_by: TransactionId::default(),
+            first_due: Position::END,
+            first_field_ms: u64::MAX,
+            counts: Counts::new(slots.clone()),
+            is_estimate: false,
+        }));
+        true
+    }
+
+    /// Stores the records of a round. `None`: it is out of turn, or not all of them are stored.
+    pub(super) fn fill(
+        &mut self,
+        id: TransactionId,
+        round: u64,
+        shift_ms: i64,
+        records: &[u8],
+    ) -> Option<()> {
+        let is_sealed = self.is_arrival_sealed();
+        self.arrival_mut()
+            .filter(|arrival| !is_sealed && (arrival.id, arrival.round + 1) == (id, round))?
+            .round = round;
+        let (mut rest, told, writes) = (Pack(records), self.notices.len(), self.eviction.writes);
+        let mut is_stored = Some(());
+        while is_stored.is_some() && !rest.0.is_empty() {
+            is_stored = Record::take(&mut rest).and_then(|record| self.store_record(record, shift_ms));
+        }
+        // For clients nothing has changed.
+        self.notices.extract_if(told.., |notice| !matches!(notice, Notice::Scripts(_))).for_each(drop);
+        self.eviction.writes = writes;
+        is_stored
+    }
+
+    fn store_record(&mut self, record: Record<'_>, shift_ms: i64) -> Option<()> {
+        let position = record.key().map(|(db, key)| self.databases.position(db, key));
+        // The code of a group with slots changes only together with that of all others.
+        position.map_or(self.slots().is_empty(), |position| self.is_arriving(position)).then_some(())?;
+        let id_of = |kv: &Kv, key| Some(kv.stored(position?, key)?.extent().id).filter(|id| *id != 0);
+        match record {
+            Record::Put { db, key, value, is_new } => {
+                if let Some(at) = value.field_deadline() {
+                    let arrival =
+                        self.arrival_mut().filter(|_| shift_ms.unsigned_abs() <= FIELD_ERROR_MS_MAX)?;
+                    arrival.first_field_ms = arrival.first_field_ms.min(at.get());
+                }
+                let shifted = |at: NonZeroU64| {
+                    NonZeroU64::new(at.get().saturating_add_signed(shift_ms)).unwrap_or(NonZeroU64::MIN)
+                };
+                let (Value { kind, bytes, .. }, expires) =
+                    (value, value.expires.map(shifted).map_or(Expires::Never, Expires::At));
+                if value.extent().id == 0 {
+                    self.put_value(db, key, kind, bytes, expires);
+                } else {
+                    let id = if is_new { self.draw() } else { id_of(self, key)? };
+                    self.put_value(db, key, kind, &Extent::renumbered(bytes, id), expires);
+                }
+            }
+            Record::Remove { db, key } => _ = self.remove_key(db, position?, key),
+            Record::Part { key, number, part, .. } => {
+                self.write_part(id_of(self, key)?, number, Some(part).filter(|part| !part.is_empty()));
+            }
+            Record::Libraries(libraries) => self.set_libraries(libraries),
+            Record::Scripts(scripts) => self.set_scripts(StoredScripts::decode(scripts)?),
+        }
+        Some(())
+    }
+
+    /// Reads what storing some records will read.
+    pub(in crate::kv) fn look_at_records(&self, records: &[u8]) {
+        let mut rest = Pack(records);
+        for (db, key) in std::iter::from_fn(|| Record::take(&mut rest)).filter_map(Record::key) {
+            self.stored(self.databases.position(db, key), key);
+        }
+    }
+
+    /// Makes the keys that have come the group's own, with the range `slots`.
+    pub(super) fn adopt_arrival(&mut self, slots: Range<u16>, drawn: u64) {
+        let Some(arrival) = self.begin_moves().arrival.take() else { return };
+        self.counts.set_slots(
+            slots,
+            Some(&arrival.counts).filter(|_| !runtime::mutant!("moving.counts_left_behind")),
+        );
+        if arrival.is_estimate {
+            self.doubt_counts();
+        }
+        self.databases.note_due(arrival.first_due);
+        self.databases.first_field_ms = self.databases.first_field_ms.min(arrival.first_field_ms);
+        self.databases.drawn = self.databases.drawn.max(drawn);
+    }
+}

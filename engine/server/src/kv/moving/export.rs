@@ -1,0 +1,222 @@
+//! The keys and parts that a group has still to send. Only the replica that has answered all rounds of an export knows them.
+//!
+//! A round that misses a block is asked again. So its records gather here, and each is checked off once its reads have held.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use redis::spanning::TransactionId;
+use redis::spanning::answers::{NEVER, YES};
+use redis::{DATABASES, Parts, Value};
+
+use super::steps::{Left, Record};
+use crate::kv::hash::Position;
+use crate::kv::machine::Kv;
+
+type Key = (u8, Vec<u8>);
+
+/// The export of some slots.
+#[derive(Debug, Default)]
+pub(in crate::kv) struct Export {
+    id: TransactionId,
+    slots: Range<u16>,
+    round: u64,
+    /// The records of that round, and the size at which it takes no further one.
+    records: Vec<u8>,
+    bytes_max: usize,
+    /// The database that the walk has reached, and its last key there.
+    db: u8,
+    walked: Option<(Position, Vec<u8>)>,
+    /// The keys that have changed behind the walk.
+    changed: BTreeSet<Key>,
+    /// The large values that have been sent, by their ids and by their keys.
+    keys: BTreeMap<u64, Key>,
+    ids: BTreeMap<Key, u64>,
+    /// For those whose parts are not all sent: the number of the next one.
+    unsent: BTreeMap<u64, u64>,
+    changed_parts: BTreeSet<(u64, u64)>,
+    /// Whether the libraries and the scripts are to be sent. `None`: the other group has its own.
+    due_code: Option<[bool; 2]>,
+}
+
+impl Export {
+    pub(super) fn new(id: TransactionId, slots: Range<u16>, with_code: bool) -> Export {
+        Export { id, slots, due_code: with_code.then_some([true; 2]), ..Export::default() }
+    }
+
+    /// Notes that a key has changed.
+    #[cold]
+    pub(in crate::kv) fn note_key(&mut self, db: u8, key: &[u8]) {
+        let position = Position::of(key);
+        let is_walked = |(last, _): &(Position, _)| position <= last.in_order();
+        let is_behind = db < self.db || db == self.db && self.walked.as_ref().is_some_and(is_walked);
+        if is_behind
+            && self.slots.contains(&position.slot())
+            && !runtime::mutant!("moving.key_not_sent_again")
+        {
+            self.changed.insert((db, key.to_vec()));
+        }
+    }
+
+    /// Notes that a part has changed.
+    #[cold]
+    pub(in crate::kv) fn note_part(&mut self, id: u64, number: u64) {
+        let is_sent = self.keys.contains_key(&id) && self.unsent.get(&id).is_none_or(|next| number < *next);
+        if is_sent && !runtime::mutant!("moving.part_not_sent_again") {
+            self.changed_parts.insert((id, number));
+        }
+    }
+
+    /// Notes that the libraries or the scripts have changed.
+    pub(in crate::kv) fn note_code(&mut self) {
+        self.due_code = self.due_code.map(|_| [true; 2]);
+    }
+
+    fn left(&self) -> Left {
+        match () {
+            () if self.db < DATABASES
+                || !self.unsent.is_empty()
+                || self.due_code.is_some_and(|due| due.contains(&true)) =>
+            {
+                Left::Unsent
+            }
+            () if self.changed.is_empty() && self.changed_parts.is_empty() => Left::Nothing,
+            () => Left::Changed,
+        }
+    }
+
+    /// Adds a record. `None`: the round is full. A long record gets a round of its own, as the largest fills an entry.
+    fn add(&mut self, record: Record<'_>) -> Option<()> {
+        let before = self.records.len();
+        record.put(&mut self.records);
+        runtime::pulse::work(1 + (self.records.len() - before) as u64 / 64);
+        let fits = before == 0 || self.records.len() <= self.bytes_max;
+        self.records.truncate(if fits { usize::MAX } else { before });
+        fits.then_some(())
+    }
+
+    fn add_key(&mut self, db: u8, key: &[u8], value: Option<Value<'_>>) -> Option<()> {
+        let id = value.map_or(0, |value| value.extent().id);
+        let sent =
+            if self.ids.is_empty() { 0 } else { self.ids.get(&(db, key.to_vec())).copied().unwrap_or(0) };
+        self.add(value.map_or(Record::Remove { db, key }, |value| Record::Put {
+            db,
+            key,
+            value,
+            is_new: sent != id,
+        }))?;
+        if sent != id {
+            // A value that was renamed is sent again under its new key.
+            [sent, id].into_iter().for_each(|id| self.forget(id));
+            if id != 0 {
+                self.keys.insert(id, (db, key.to_vec()));
+                self.ids.insert((db, key.to_vec()), id);
+                self.unsent.insert(id, 0);
+            }
+        }
+        Some(())
+    }
+
+    fn forget(&mut self, id: u64) {
+        if let Some(key) = self.keys.remove(&id) {
+            self.ids.remove(&key);
+            self.unsent.remove(&id);
+            while let Some(&part) = self.changed_parts.range((id, 0)..=(id, u64::MAX)).next() {
+                self.changed_parts.remove(&part);
+            }
+        }
+    }
+}
+
+impl Kv {
+    /// Answers a round of an export.
+    pub(super) fn export_round(&self, id: TransactionId, round: u64, bytes: usize, out: &mut Vec<u8>) {
+        let mut export = self.export.borrow_mut();
+        let is_due =
+            |export: &&mut Export| export.id == id && matches!(round.checked_sub(export.round), Some(0 | 1));
+        let Some(export) = export.as_deref_mut().filter(is_due) else { return out.extend_from_slice(NEVER) };
+        if self.holds().is_some() {
+            if export.round < round {
+                (export.round, export.bytes_max) = (round, bytes);
+                export.records.clear();
+            }
+            let _full: Option<()> = self.gather(export);
+        }
+        out.extend_from_slice(YES);
+        out.push(export.left() as u8);
+        out.extend_from_slice(&export.records);
+    }
+
+    /// Whether the reads so far have met no missing block.
+    fn holds(&self) -> Option<()> {
+        (!self.store.drops_result()).then_some(())
+    }
+
+    /// Adds records until the round is full or a block is missing. What has changed comes last, as it may change again.
+    fn gather(&self, export: &mut Export) -> Option<()> {
+        self.gather_code(export)?;
+        self.gather_unsent_parts(export)?;
+        self.gather_unsent_keys(export)?;
+        while let Some((db, key)) = export.changed.first().cloned() {
+            let value = self.stored(self.databases.position(db, &key), &key);
+            self.holds().and_then(|()| export.add_key(db, &key, value))?;
+            export.changed.pop_first();
+        }
+        self.gather_unsent_parts(export)?;
+        while let Some(&(id, number)) = export.changed_parts.first() {
+            let ((db, key), part) = (export.keys[&id].clone(), self.part(id, number).unwrap_or_default());
+            self.holds().and_then(|()| export.add(Record::Part { db, key: &key, number, part }))?;
+            export.changed_parts.pop_first();
+        }
+        Some(())
+    }
+
+    fn gather_code(&self, export: &mut Export) -> Option<()> {
+        if export.due_code == Some([true; 2]) && !runtime::mutant!("moving.functions_left_behind") {
+            export.add(Record::Libraries(&self.databases.libraries))?;
+            export.due_code = Some([false, true]);
+        }
+        if export.due_code.is_some_and(|[_, scripts]| scripts) {
+            export.add(Record::Scripts(&self.databases.scripts.encode()))?;
+            export.due_code = Some([false; 2]);
+        }
+        Some(())
+    }
+
+    fn gather_unsent_parts(&self, export: &mut Export) -> Option<()> {
+        while let Some((&id, &from)) = export.unsent.first_key_value() {
+            let (db, key) = export.keys[&id].clone();
+            for (number, part) in self.parts(id, from) {
+                self.holds()?;
+                export.unsent.insert(id, number);
+                export.add(Record::Part { db, key: &key, number, part })?;
+                export.unsent.insert(id, number.saturating_add(1));
+            }
+            self.holds()?;
+            export.unsent.remove(&id);
+        }
+        Some(())
+    }
+
+    /// Walks on through the slots of each database. Keys that have expired go along, so that their new group tells of that.
+    fn gather_unsent_keys(&self, export: &mut Export) -> Option<()> {
+        while export.db < DATABASES {
+            let space = self.databases.space(export.db);
+            let [start, end] =
+                [export.slots.start, export.slots.end].map(|slot| Position::slot_start(slot).within(space));
+            let found = self.values_from(export.walked.as_ref().map_or(start, |(last, _)| *last));
+            for (position, key, value) in found.take_while(|(position, ..)| *position < end) {
+                self.holds()?;
+                if export.walked.as_ref().is_none_or(|(at, last)| (*at, &last[..]) < (position, key)) {
+                    export.add_key(export.db, key, Some(value))?;
+                    let (at, last) = export.walked.get_or_insert((position, Vec::new()));
+                    *at = position;
+                    key.clone_into(last);
+                }
+            }
+            self.holds()?;
+            (export.db, export.walked) = (export.db + 1, None);
+        }
+        Some(())
+    }
+}

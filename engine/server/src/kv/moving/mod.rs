@@ -1,0 +1,243 @@
+//! A group's part in a slot move. docs/GROUPS.md draws the protocol.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `steps.rs` | the steps, their answers, and the records that carry keys |
+//! | `export.rs` | the giving group: which keys and parts its leader has still to send |
+//! | `arrival.rs` | the taking group: the keys that have come ahead of their slots |
+//! | this one | the change of the range, and the keys that are left outside of it |
+//!
+//! From its first move on, the keys outside of a group's range are *hidden*: no walk finds them, no count has them, and none
+//! expires or is evicted.
+
+mod arrival;
+mod export;
+pub(crate) mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use net::ranges::{RangeVersion, joined, without};
+use redis::pack::{Pack, put_number, put_numbers};
+use redis::spanning::TransactionId;
+use redis::spanning::answers::{NEVER, YES};
+use redis::{Keyspace, SLOT_COUNT, key_slot};
+
+use super::hash::Position;
+use super::machine::Kv;
+use arrival::Arrival;
+pub(super) use export::Export;
+use steps::{Handing, Move, Standing, put_slots, take_slots};
+
+/// What a group's state has from its first slot move on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Moves {
+    version: RangeVersion,
+    arrival: Option<Box<Arrival>>,
+    /// Slots whose keys are still to be freed, each with the lowest space that may have some. They differ between replicas.
+    leftovers: Vec<(Range<u16>, u16)>,
+}
+
+impl Moves {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_numbers(&mut out, [self.version.0.into(), self.leftovers.len() as u64]);
+        for (slots, space) in &self.leftovers {
+            put_slots(&mut out, slots);
+            put_number(&mut out, (*space).into());
+        }
+        self.arrival.iter().for_each(|arrival| arrival.put(&mut out));
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Moves> {
+        let rest = &mut Pack(bytes);
+        let (version, count) = (RangeVersion(rest.number()?), rest.number::<usize>()?);
+        let leftovers =
+            (0..count).map(|_| Some((take_slots(rest)?, rest.number()?))).collect::<Option<_>>()?;
+        let arrival = if rest.0.is_empty() { None } else { Some(Box::new(Arrival::take(rest)?)) };
+        Some(Moves { version, arrival, leftovers })
+    }
+
+    /// Notes that the store has been emptied.
+    pub(super) fn clear(&mut self) {
+        self.leftovers.clear();
+    }
+
+    /// Drops the keys that have come ahead.
+    fn drop_arrival(&mut self) {
+        self.leftovers.extend(self.arrival.take().map(|arrival| (arrival.counts.slots(), 0)));
+    }
+}
+
+fn overlap(one: &Range<u16>, other: &Range<u16>) -> bool {
+    one.start < other.end && other.start < one.end
+}
+
+impl Kv {
+    pub(super) fn range_version(&self) -> RangeVersion {
+        self.databases.moves.as_ref().map_or(RangeVersion::FIRST, |moves| moves.version)
+    }
+
+    /// The slots whose keys are not hidden. A program may have given a group the keys of any slot.
+    #[inline]
+    pub(super) fn visible_slots(&self) -> Range<u16> {
+        if self.databases.moves.is_some() && !runtime::mutant!("moving.keys_show") {
+            self.slots()
+        } else {
+            0..SLOT_COUNT
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_hidden(&self, position: Position) -> bool {
+        self.databases.moves.is_some() && !self.slots().contains(&position.slot())
+    }
+
+    /// Takes the share of the node's memory that its slots stand for, once those are not the share of a founded group.
+    #[inline]
+    pub(super) fn share_memory(&mut self, founded_groups: u32) {
+        if let Some(moves) = &self.databases.moves {
+            let slots =
+                self.slots().len() + moves.arrival.as_ref().map_or(0, |arrival| arrival.counts.slots().len());
+            let of_node = self.saved_bytes_max.saturating_mul(founded_groups.into());
+            self.store.set_rows_bytes_max((of_node / u64::from(SLOT_COUNT)).saturating_mul(slots as u64));
+        }
+    }
+
+    /// Ends the step under way, because whole databases have changed.
+    pub(super) fn void_move(&mut self) {
+        if !runtime::mutant!("moving.outlives_flush") {
+            *self.export.get_mut() = None;
+            self.databases.moves.iter_mut().for_each(|moves| moves.drop_arrival());
+        }
+    }
+
+    /// Applies a step. Its answer says whether it holds.
+    pub(super) fn run_move(&mut self, id: TransactionId, step: &Move<'_>) -> &'static [u8] {
+        let is_done = match *step {
+            Move::Give { version, .. } | Move::Take { version, .. } if version != self.range_version() => {
+                false
+            }
+            Move::Give { ref slots, with_code, .. } => {
+                self.begin_moves();
+                *self.export.get_mut() = Some(Box::new(Export::new(id, slots.clone(), with_code)));
+                without(&self.slots(), slots).is_some()
+            }
+            Move::Take { ref slots, .. } => self.begin_arrival(id, slots),
+            Move::Fill { round, shift_ms, records } => self.fill(id, round, shift_ms, records).is_some(),
+            Move::Look | Move::Export { .. } => false,
+        };
+        if is_done { YES } else { NEVER }
+    }
+
+    /// Answers a step that only reads.
+    pub(super) fn answer_move(&self, id: TransactionId, time_ms: u64, step: &Move<'_>, out: &mut Vec<u8>) {
+        match *step {
+            Move::Look => self.standing(time_ms).put(out),
+            Move::Export { round, bytes } => self.export_round(id, round, bytes, out),
+            Move::Give { .. } | Move::Take { .. } | Move::Fill { .. } => out.extend_from_slice(NEVER),
+        }
+    }
+
+    fn begin_moves(&mut self) -> &mut Moves {
+        if self.databases.moves.is_none() {
+            self.draw(); // from then on a walk stops before the parts, which hidden keys may have
+        }
+        self.databases.moves.get_or_insert_default()
+    }
+
+    fn standing(&self, time_ms: u64) -> Standing {
+        let moves = self.databases.moves.as_ref();
+        let arrival = moves.and_then(|moves| moves.arrival.as_ref());
+        Standing {
+            version: self.range_version(),
+            slots: self.slots(),
+            time_ms: time_ms.max(self.databases.now_ms),
+            ahead_ms: self.databases.ahead_ms,
+            drawn: self.databases.drawn,
+            bytes: self.counts.bytes(),
+            has_records: !self.databases.ledger.records.is_empty(),
+            has_hidden_keys: moves
+                .is_some_and(|moves| moves.arrival.is_some() || !moves.leftovers.is_empty()),
+            arrived: arrival.map(|arrival| arrival.tally()).unwrap_or_default(),
+        }
+    }
+
+    /// The group's range after a move. `None`: the move does not fit its state.
+    fn range_after(&self, handing: &Handing) -> Option<Range<u16>> {
+        let moves = self.databases.moves.as_ref()?;
+        let has_arrived =
+            |arrival: &Arrival| arrival.id == handing.id && arrival.counts.slots() == handing.slots;
+        match moves.arrival.as_deref() {
+            Some(arrival) if has_arrived(arrival) => joined(&self.slots(), &handing.slots),
+            _ => without(&self.slots(), &handing.slots),
+        }
+    }
+
+    /// Whether the transaction `id` can be prepared with this change. No step changes what has arrived while it is.
+    pub(super) fn prepare_handing(&mut self, id: TransactionId, change: &[u8]) -> bool {
+        let fits = Handing::decode(change).is_some_and(|handing| self.range_after(&handing).is_some());
+        if let Some(arrival) = self.arrival_mut().filter(|_| fits) {
+            arrival.prepared_by = id;
+        }
+        fits
+    }
+
+    /// Changes the range.
+    pub(super) fn commit_handing(&mut self, change: &[u8]) {
+        let Some(handing) = Handing::decode(change) else { return };
+        let Some(slots) = self.range_after(&handing) else { return };
+        runtime::mark!("moving.committed");
+        self.forget_count();
+        if overlap(&slots, &handing.slots) {
+            self.adopt_arrival(slots, handing.drawn);
+        } else {
+            self.give_up(slots, &handing);
+        }
+        let moves = self.begin_moves();
+        moves.version = moves.version.next();
+    }
+
+    /// Keeps only `slots`. The waiters of the other keys try again at their new group, and the watches of those break.
+    fn give_up(&mut self, slots: Range<u16>, handing: &Handing) {
+        let has_gone = |key: &[u8]| handing.slots.contains(&key_slot(key));
+        *self.export.get_mut() = None;
+        self.counts.set_slots(slots, None);
+        self.counts.take_off(&handing.tally.databases);
+        if handing.tally.is_estimate {
+            self.doubt_counts();
+        }
+        self.begin_moves().leftovers.push((handing.slots.clone(), 0));
+        self.databases.queues.dismiss_for(has_gone);
+        let watches = self.watches.get_mut();
+        let watched = watches.keys(|_| !runtime::mutant!("moving.watches_stay"));
+        watched.iter().filter(|(_, key)| has_gone(key)).for_each(|(db, key)| watches.touch(*db, key));
+    }
+
+    pub(super) fn has_leftovers(&self) -> bool {
+        self.databases.moves.as_ref().is_some_and(|moves| !moves.leftovers.is_empty())
+    }
+
+    /// Frees some of the keys that moves have left behind, as far as their blocks are in memory.
+    pub(super) fn free_leftovers(&mut self) {
+        let Some((slots, from)) =
+            self.databases.moves.as_ref().and_then(|moves| moves.leftovers.last().cloned())
+        else {
+            return;
+        };
+        // The keys of a database that was emptied go with its space.
+        let spaces = (0..redis::DATABASES).map(|db| self.databases.space(db));
+        let Some(space) = spaces.filter(|space| *space >= from).min() else {
+            self.begin_moves().leftovers.pop();
+            return;
+        };
+        let [start, end] = [slots.start, slots.end].map(|slot| Position::slot_start(slot).within(space));
+        if self.free_some(start..end) {
+            let leftovers = &mut self.begin_moves().leftovers;
+            leftovers.pop();
+            leftovers.extend(space.checked_add(1).map(|next| (slots, next)));
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Groups that split and merge, at real nodes.
+
+use std::process::Output;
+use std::time::Instant;
+
+use ringraft_tests::spanning::threads::Load;
+use serde_json::{Value as Json, json};
+use testkit::client::Value;
+use testkit::needs::size;
+use testkit::poll;
+use testkit::process::{Cluster, Options, data_dir};
+
+use super::backups::{backup, refused, restore, run, start, succeeded};
+use super::import::{PATIENCE, connect, lines, repeated, shell};
+use super::import_sources::one_node;
+use super::spanning::assert_balanced;
+
+/// Runs `ringraft group` at all nodes that are up.
+fn group(cluster: &Cluster, words: &str) -> Output {
+    let targets = Vec::from_iter(
+        cluster.ids().filter(|id| cluster.is_up(*id)).map(|id| cluster.address(id).to_string()),
+    );
+    run(&Vec::from_iter(format!("group {words} --target {}", targets.join(",")).split(' ')))
+}
+
+/// Splits or merges, and waits for the end.
+#[track_caller]
+fn regroup(cluster: &Cluster, words: &str) {
+    let output = group(cluster, &format!("{words} --wait 10m"));
+    assert!(output.status.success(), "{words}: {output:?}");
+}
+
+/// The ids and the slots of the groups, in the order of those.
+fn listed(cluster: &Cluster) -> Vec<(u64, Json)> {
+    let layout = succeeded(&group(cluster, "ls --json"));
+    let groups = layout["groups"].as_array().expect("a list");
+    groups.iter().map(|group| (group["id"].as_u64().expect("an id"), group["slots"][0].clone())).collect()
+}
+
+/// Splits the first group, and merges that into its new neighbour.
+pub fn split_and_merge(cluster: &Cluster) {
+    let before = listed(cluster);
+    regroup(cluster, &format!("split {}", before[0].0));
+    regroup(cluster, &format!("merge {} {}", before[0].0, listed(cluster)[1].0));
+    let after = listed(cluster);
+    assert!(after[0].0 != before[0].0 && after[0].1 == before[0].1 && after[1..] == before[1..], "{after:?}");
+}
+
+#[test]
+fn the_history_is_serial_while_groups_split_and_merge_and_nodes_die() {
+    let mut cluster = start(Options { groups: Some(1), shards: 2, ..Options::default() });
+    Load::during(&cluster.addresses(), 3, |load| {
+        for victim in (1..=3).cycle().take(size(2, 30)) {
+            load.await_requests(200);
+            assert!(group(&cluster, &format!("split {}", listed(&cluster)[0].0)).status.success());
+            cluster.kill(victim);
+            let has_ended =
+                || succeeded(&group(&cluster, "ls --json"))["move"].is_null() && listed(&cluster).len() == 2;
+            assert!(poll::until(Instant::now() + PATIENCE, has_ended), "the split does not end");
+            load.await_requests(200);
+            let groups = listed(&cluster);
+            regroup(&cluster, &format!("merge {} {}", groups[0].0, groups[1].0));
+            cluster.start_node(victim).expect("it starts");
+            assert!(poll::until(Instant::now() + PATIENCE, || listed(&cluster).len() == 1));
+        }
+    });
+}
+
+#[test]
+fn backups_are_of_one_moment_beside_moves() {
+    let cluster = start(Options { groups: Some(2), shards: 2, ..Options::default() });
+    let (copy, dir) = (one_node(1), data_dir().expect("a directory"));
+    regroup(&copy, "split 1 --at 100");
+    Load::during(&cluster.addresses(), 5, |load| {
+        for round in 0..size(2, 10) {
+            load.await_requests(400);
+            let (out, from) = (dir.path().join(round.to_string()), cluster.address(1));
+            std::thread::scope(|scope| {
+                scope.spawn(|| succeeded(&backup(from, &out)));
+                split_and_merge(&cluster);
+            });
+            succeeded(&restore(copy.address(1), &out, &[]));
+            assert_balanced(&copy);
+        }
+    });
+}
+
+#[test]
+fn keys_outlast_moves_and_come_back_from_a_crash_an_export_and_a_stopped_node() {
+    let mut cluster = start(Options { nodes: 1, groups: Some(1), shards: 2, ..Options::default() });
+    let client = &mut connect(cluster.address(1));
+    lines(client, &repeated(3000, |n| format!("SET key{n} {n} EXAT 4000000000; ZADD z {n} member{n};")));
+    let summary = |cluster: &Cluster| {
+        let client = &mut connect(cluster.address(1));
+        ["DBSIZE", "EXPIRETIME key7", "ZRANK z member2999"].map(|line| lines(client, line))
+    };
+    let right = [3001, 4_000_000_000, 2998].map(Value::Integer);
+    ["split 1", "split 2 --at 9000", "merge 1 2"].into_iter().for_each(|words| regroup(&cluster, words));
+    assert_eq!(summary(&cluster), right);
+    cluster.kill_all();
+    cluster.start_all().expect("it starts");
+    cluster.command("MSET key1 1 key2 2 key3 3", PATIENCE).expect("the log is applied");
+    assert_eq!(listed(&cluster), [(2, json!([0, 8999])), (3, json!([9000, 16383]))]);
+    assert_eq!(summary(&cluster), right);
+
+    let (copy, dir) = (one_node(1), data_dir().expect("a directory"));
+    let (from, to) = (cluster.address(1), copy.address(1));
+    succeeded(&shell(dir.path(), &format!("$R export --json --target {from} --for redis --out dump.rdb")));
+    succeeded(&shell(dir.path(), &format!("$R import --json --target {to} dump.rdb")));
+    assert_eq!(summary(&copy), right);
+    for is_saved in [false, true] {
+        if is_saved {
+            cluster.start_all().expect("it starts");
+            cluster.command("MSET key1 1 key2 2 key3 3", PATIENCE).expect("the log is applied");
+            succeeded(&backup(from, &dir.path().join("saved")));
+            regroup(&cluster, "split 2 --at 10");
+        }
+        cluster.kill_all();
+        lines(&mut connect(to), "FLUSHALL");
+        succeeded(&restore(to, &cluster.data(1), &[]));
+        assert_eq!(summary(&copy), right);
+    }
+}
+
+#[test]
+fn an_impossible_split_or_merge_is_refused_with_its_cause() {
+    let cluster = one_node(4);
+    for (words, code, cause) in [
+        ("split 9", 2, "no group 9"),
+        ("split 0", 2, "no group 0"),
+        ("split 1 --at 5000", 2, "from 1 to 4095"),
+        ("merge 1 3", 1, "follow each other"),
+        ("merge 2 2", 1, "follow each other"),
+    ] {
+        refused(&group(&cluster, words), code, &[cause]);
+    }
+    assert_eq!(listed(&cluster).len(), 4);
+}

@@ -1,0 +1,263 @@
+//! Scripts about slot moves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fastrand::Rng;
+use raft::GroupId;
+use ringraft::kv::key_slot;
+use testkit::client::Value;
+
+use super::failover_scripts::calm_leader;
+use super::race_scripts::ask;
+use super::script::Script;
+use crate::core_sim::trace::Trace;
+
+/// The keys that both databases have at all times, and the elements of the list among them.
+const LASTING: usize = 24;
+const ELEMENTS: usize = 60;
+/// A list with parts. Its slot is in the upper half.
+const LIST: &str = "{d}list";
+
+/// Three nodes with one group, whose moves take many rounds. With `is_ordered` pipelines keep their order across groups.
+fn one_group(random: &mut Rng, trace: Trace, is_ordered: bool) -> Script {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.spanning_clients, profile.regroups, profile.entry_bytes_max) =
+            (is_ordered.into(), true, 600);
+        (profile.links.jitter_us, profile.links.lost_per_mille) = (profile.links.jitter_us / 12, 0);
+    });
+    (0..3).for_each(|machine| script.until_done(machine, "DEL none"));
+    script
+}
+
+/// Has the operator order a move, and waits until a node knows of it.
+fn begin(script: &mut Script, change: &str) {
+    let version = |script: &Script| script.world.table().map(|table| table.version);
+    let before = version(script);
+    script.until_done(0, &format!("RINGRAFT GROUP {change}"));
+    script.wait("the order", |script| version(script) > before);
+}
+
+fn regroup(script: &mut Script, change: &str) {
+    begin(script, change);
+    await_rest(script);
+}
+
+fn await_rest(script: &mut Script) {
+    script.wait("the end of the move", |script| script.world.table_unrest().is_none());
+}
+
+fn expect(script: &mut Script, machine: usize, line: &str, right: &Value) {
+    let reply = ask(script, machine, line);
+    script.claim(
+        reply == *right,
+        &format!("{line:.80} answers {:.300}, not {:.300}", format!("{reply:?}"), format!("{right:?}")),
+    );
+}
+
+fn bulk(text: &str) -> Value {
+    Value::Bulk(text.into())
+}
+
+/// What the databases 0 and 1 must hold, and a walk through the first.
+#[derive(Default)]
+struct Model {
+    strings: [BTreeMap<String, String>; 2],
+    lists: [Vec<String>; 2],
+    cursor: Option<String>,
+    seen: BTreeSet<String>,
+}
+
+impl Model {
+    fn load(script: &mut Script) -> Model {
+        let mut model = Model::default();
+        for db in 0..2 {
+            model.strings[db] =
+                (0..LASTING).map(|number| (format!("lasting{number}"), format!("{db:0>100}"))).collect();
+            model.lists[db] = (0..ELEMENTS).map(|number| format!("{number:0>300}")).collect();
+            let sets = model.strings[db].iter().map(|(key, value)| format!("; SET {key} {value} EX 9999"));
+            let pushes = model.lists[db].iter().map(|element| format!("; RPUSH {LIST} {element}"));
+            let line = format!("SELECT {db}{}", sets.chain(pushes).collect::<String>());
+            expect(script, 0, &line, &Value::Integer(ELEMENTS.try_into().expect("few")));
+        }
+        model
+    }
+
+    /// Sends one write, and compares the number of keys behind it.
+    fn write(&mut self, script: &mut Script, machine: usize, random: &mut Rng) {
+        let (db, key, value) =
+            (random.usize(..2), format!("key{}", random.u8(..30)), format!("{:0>300}", random.u32(..)));
+        let line = match random.u8(..3) {
+            0 => {
+                let place = random.usize(..ELEMENTS);
+                self.lists[db][place].clone_from(&value);
+                format!("LSET {LIST} {place} {value}")
+            }
+            1 if self.strings[db].remove(&key).is_some() => format!("DEL {key}"),
+            _ => {
+                self.strings[db].insert(key.clone(), value.clone());
+                format!("SET {key} {value}")
+            }
+        };
+        let keys = Value::Integer((self.strings[db].len() + 1).try_into().expect("few"));
+        expect(script, machine, &format!("SELECT {db}; {line}; DBSIZE"), &keys);
+    }
+
+    fn swap(&mut self, script: &mut Script, machine: usize) {
+        self.strings.swap(0, 1);
+        self.lists.swap(0, 1);
+        expect(script, machine, "SWAPDB 0 1; ECHO swapped", &bulk("swapped"));
+    }
+
+    /// Takes the next page of a SCAN. It has only keys that are there, and the whole walk has each lasting key.
+    fn scan(&mut self, script: &mut Script, machine: usize) {
+        let reply = ask(script, machine, &format!("SCAN {} COUNT 3", self.cursor.as_deref().unwrap_or("0")));
+        let Some([cursor, Value::Array(keys)]) = reply.items() else {
+            return script.claim(false, &format!("SCAN answers {reply:?}"));
+        };
+        for key in keys.iter().filter_map(Value::text).filter(|key| key != LIST) {
+            let is_right = self.strings[0].contains_key(&key)
+                && (!key.starts_with("lasting") || self.seen.insert(key.clone()));
+            script.claim(is_right, &format!("SCAN finds {key}, which is gone or was found before"));
+        }
+        self.cursor = cursor.text().filter(|cursor| cursor != "0");
+        if self.cursor.is_none() {
+            let seen = std::mem::take(&mut self.seen);
+            script.claim(seen.len() == LASTING, &format!("a SCAN finds only {seen:?}"));
+        }
+    }
+
+    fn count_all(&self, script: &mut Script, machine: usize) {
+        let keys = ask(script, machine, "KEYS *");
+        script.claim(
+            keys.items().map(<[Value]>::len) == Some(self.strings[0].len() + 1),
+            &format!("KEYS finds {keys:?}"),
+        );
+    }
+
+    fn compare(&self, script: &mut Script, machine: usize) {
+        for db in 0..2 {
+            let keys: String = self.strings[db].keys().map(|key| format!(" {key}")).collect();
+            let values = self.strings[db].values().map(|value| bulk(value)).collect();
+            expect(script, machine, &format!("SELECT {db}; MGET{keys}"), &Value::Array(values));
+            let elements = self.lists[db].iter().map(|element| bulk(element)).collect();
+            expect(script, machine, &format!("SELECT {db}; LRANGE {LIST} 0 -1"), &Value::Array(elements));
+        }
+        for number in 0..LASTING {
+            let left = ask(script, machine, &format!("TTL lasting{number}"));
+            script.claim(matches!(left, Value::Integer(9000..=9999)), &format!("a time to live is {left:?}"));
+        }
+    }
+}
+
+/// Values, parts, deadlines, counts and cursors come through moves, beside writes, SWAPDB and the death of a node. The clients of
+/// the other nodes get no error.
+pub fn keys_come_through_moves(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, true);
+    let mut model = Model::load(&mut script);
+    for change in ["SPLIT 8000", "SPLIT 4000", "MERGE 2 3", "MERGE 3 1"] {
+        calm_leader(&mut script);
+        model.strings[0].insert("awake".to_owned(), "1".to_owned());
+        let (victim, [dies_at, swaps_at]) = (random.usize(1..3), [(); 2].map(|()| random.u32(..20)));
+        begin(&mut script, change);
+        let mut step = 0;
+        while script.world.table_unrest().is_some() {
+            script.claim(step < 2000, &format!("{change} does not end"));
+            let machine = if step < dies_at { random.usize(..3) } else { 0 };
+            if step == swaps_at {
+                model.swap(&mut script, machine);
+            } else if step == dies_at {
+                script.kill(victim);
+            }
+            model.write(&mut script, machine, &mut random);
+            model.scan(&mut script, machine);
+            model.count_all(&mut script, machine);
+            step += 1;
+        }
+        script.restart(victim);
+        await_rest(&mut script);
+        model.compare(&mut script, 0);
+    }
+    script.end();
+}
+
+/// A waiter is served at its key's new group, a watch sees a write there, and functions and scripts run there.
+pub fn waiters_watches_and_code_come_through_moves(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, true);
+    let (split, mut node) = (format!("SPLIT {}", key_slot(b"d")), || random.usize(..3));
+    let library = r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function(k) return redis.call('incr', k[1]) end)""##;
+    expect(&mut script, node(), library, &bulk("l"));
+    let digest = ask(&mut script, node(), r#"SCRIPT LOAD "return redis.call('incr', KEYS[1])""#)
+        .text()
+        .unwrap_or_default();
+    let popped = |element| Value::Array(vec![bulk("{d}queue"), bulk(element)]);
+
+    script.send(node(), &["BLPOP {d}queue other 0".to_owned()]);
+    regroup(&mut script, &split);
+    expect(&mut script, node(), "RPUSH {d}queue first", &Value::Integer(1));
+    let replies = script.replies(1);
+    script.claim(replies == [popped("first")], &format!("a waiter gets {replies:?} after a split"));
+    expect(&mut script, node(), "FCALL f 1 d", &Value::Integer(1));
+    expect(&mut script, node(), &format!("EVALSHA {digest} 1 d"), &Value::Integer(2));
+
+    script.send(node(), &["BLPOP {d}queue 0".to_owned()]);
+    regroup(&mut script, "MERGE 2 1");
+    expect(&mut script, node(), "RPUSH {d}queue second", &Value::Integer(1));
+    let replies = script.replies(1);
+    script.claim(replies == [popped("second")], &format!("a waiter gets {replies:?} after a merge"));
+
+    script.send(node(), &["WATCH d".to_owned()]);
+    script.wait("the watch", |script| script.has_reply());
+    regroup(&mut script, &split);
+    expect(&mut script, node(), "INCR d", &Value::Integer(3));
+    script.send_more(1, &["MULTI", "SET b 1", "EXEC"].map(str::to_owned));
+    let replies = script.replies(3);
+    script.claim(replies.last() == Some(&Value::Null), &format!("a broken watch answers {replies:?}"));
+    script.end();
+}
+
+/// A node hears of the new table before it gets back what it has sent to the old group. No later command overtakes those.
+pub fn the_commands_on_a_key_keep_their_order_through_a_move(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, false);
+    script.lead_group(GroupId(0), 2);
+    script.lead(1);
+    script.world.weather.slow(|from, to| if (from, to) == (1, 0) { 60_000 } else { 0 });
+    script.send(0, &["INCR d".to_owned()]);
+    script.send_aside(2, "RINGRAFT GROUP SPLIT 8000");
+    let mut sent = 1;
+    while script.world.table().is_some_and(|table| table.version == 0)
+        || script.world.table_unrest().is_some()
+        || sent % 50 != 0
+    {
+        script.claim(sent < 2000, "the split does not end");
+        script.world.caller_adds("INCR d");
+        script.pass(5_000);
+        sent += 1;
+    }
+    let replies = script.replies(sent);
+    let wrong = (1..).zip(&replies).find(|(count, reply)| **reply != Value::Integer(*count));
+    script.claim(
+        replies.len() == sent && wrong.is_none(),
+        &format!("{} of {sent} replies have {wrong:?}", replies.len()),
+    );
+    script.end();
+}
+
+/// After a start the stored table has old ranges, and a leader has not applied the move that its log holds.
+pub fn a_start_writes_no_key_into_the_group_that_it_has_left(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, true);
+    regroup(&mut script, "SPLIT 8000");
+    for round in 0..8 {
+        (0..3).for_each(|machine| script.kill(machine));
+        let first = random.usize(..3);
+        script.restart(first);
+        script.send(first, &[format!("SET d {round}")]);
+        (0..3).filter(|machine| *machine != first).for_each(|machine| script.restart(machine));
+        let is_set = script.replies(1) == [Value::Simple("OK".into())];
+        await_rest(&mut script);
+        script.until_done(0, "MSET b 0 {d}other 0");
+        if is_set {
+            expect(&mut script, 0, "GET d", &bulk(&round.to_string()));
+        }
+    }
+    script.end();
+}
