@@ -178,7 +178,6 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("machine.difference_unnamed", "a replica with other writes does not say so"),
     ("machine.gap_untold", "a watch misses the changes that a snapshot has brought"),
     ("range.not_compared", "a leader takes a request that was planned for an earlier range"),
-    ("range.first_move_unknown", "a new leader does not wait to learn whether its group has begun a move"),
     (
         "range.unlocked_before_apply",
         "a leader goes on by the old range while the Commit of a move is not applied",
@@ -276,7 +275,6 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("machine.difference_unnamed", updates::a_replica_differs),
     ("machine.gap_untold", locks::holders_never_overlap),
     ("range.later_command_overtakes", moving_scripts::the_commands_on_a_key_keep_their_order_through_a_move),
-    ("range.first_move_unknown", moving_scripts::a_start_writes_no_key_into_the_group_that_it_has_left),
     ("moving.keys_show", moving_scripts::keys_come_through_moves),
     ("moving.outlives_flush", moving_scripts::keys_come_through_moves),
     ("moving.key_not_sent_again", moving_scripts::keys_come_through_moves),

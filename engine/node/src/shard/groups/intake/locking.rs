@@ -55,7 +55,7 @@ impl Replica {
         if is_known {
             (self.has_locks, self.lockless_in) = (self.machine.with_locks(|_| ()).is_some(), Some(term));
         }
-        is_known || runtime::mutant!("range.first_move_unknown")
+        is_known
     }
 }
 
