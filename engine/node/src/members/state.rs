@@ -297,7 +297,7 @@ impl Members {
     }
 
     /// `[version 1][index 8][format 2][nodes 2 ..][removed 2 ..][settings 2 ..][setup ..]`; a node is its id 2, incarnation 8,
-    /// shards 2, peer address, client address (empty: none), state 1. Version 2 has the [table](Table::encode) before the setup.
+    /// shards 2, peer address, client address (empty: none), state 1. Version 2 has the [`Table`] before the setup.
     pub fn encode(&self) -> Vec<u8> {
         [self.encode_before_setup(), self.setup.encode()].concat()
     }
