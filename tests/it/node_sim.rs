@@ -63,6 +63,8 @@ fn seeds_that_failed_once_pass() {
         1030,
         1095,
         run::SPANNING_FROM + 3159,
+        run::MOVING_FROM + 417,
+        run::MOVING_FROM + 648,
     ];
     for seed in seeds {
         if let Err(failure) = run::seed(seed, &Trace::silent()) {

@@ -333,6 +333,10 @@ impl<D: Disk> Receives<D> {
             // A receive without a sender is obsolete once the log has caught up.
             let waits = receive.sender.is_none() && is_arriving;
             let (id, replica) = (receive.id, receive.replica);
+            if is_arriving && cx.groups[replica].is_retired {
+                self.drop_receive(cx, at, "its group is retired");
+                continue;
+            }
             if waits && id.index <= cx.groups[replica].raft.committed() {
                 self.drop_receive(cx, at, "the log has overtaken it");
                 continue;
