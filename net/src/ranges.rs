@@ -55,7 +55,7 @@ enum Form {
     Listed(Arc<Listed>),
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Listed {
     /// All groups, by ascending id.
     by_id: Vec<GroupRange>,
@@ -81,6 +81,15 @@ impl Ranges {
         let are_distinct = by_id.is_sorted_by(|one, next| one.group < next.group);
         (next == SLOT_COUNT && are_distinct && by_id[0].group != GroupId(0))
             .then(|| Ranges(Form::Listed(Arc::new(Listed { by_id, by_slot }))))
+    }
+
+    /// The same ranges in memory of their own, so that the clones of one thread count in no cache line of another.
+    #[must_use]
+    pub fn unshared(&self) -> Ranges {
+        match &self.0 {
+            Form::Even(_) => self.clone(),
+            Form::Listed(listed) => Ranges(Form::Listed(Arc::new(Listed::clone(listed)))),
+        }
     }
 
     /// How many groups own slots.

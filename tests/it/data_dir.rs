@@ -84,9 +84,10 @@ fn the_directory_of_another_node_or_shape_is_refused_untouched() {
     replace(&mut other_node, "--data", &two);
     assert_refused(other_node, &two, &["another node", &two.display().to_string()]);
 
-    let mut other_shards = cluster.spec(2);
+    let mut other_shards = cluster.spec(1);
+    replace(&mut other_shards, "--data", &two);
     replace(&mut other_shards, "--shards", "2");
-    assert_refused(other_shards, &two, &["shards"]);
+    assert_refused(other_shards, &two, &["another node"]);
 
     let mut other_groups = cluster.spec(2);
     other_groups.args.extend(["--groups".into(), "99".into()]);

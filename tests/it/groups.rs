@@ -25,13 +25,13 @@ fn group(cluster: &Cluster, words: &str) -> Output {
 
 /// Splits or merges, and waits for the end.
 #[track_caller]
-fn regroup(cluster: &Cluster, words: &str) {
+pub fn regroup(cluster: &Cluster, words: &str) {
     let output = group(cluster, &format!("{words} --wait 10m"));
     assert!(output.status.success(), "{words}: {output:?}");
 }
 
 /// The ids and the slots of the groups, in the order of those.
-fn listed(cluster: &Cluster) -> Vec<(u64, Json)> {
+pub fn listed(cluster: &Cluster) -> Vec<(u64, Json)> {
     let layout = succeeded(&group(cluster, "ls --json"));
     let groups = layout["groups"].as_array().expect("a list");
     groups.iter().map(|group| (group["id"].as_u64().expect("an id"), group["slots"][0].clone())).collect()
@@ -44,6 +44,48 @@ pub fn split_and_merge(cluster: &Cluster) {
     regroup(cluster, &format!("merge {} {}", before[0].0, listed(cluster)[1].0));
     let after = listed(cluster);
     assert!(after[0].0 != before[0].0 && after[0].1 == before[0].1 && after[1..] == before[1..], "{after:?}");
+}
+
+/// Splits and merges the groups of a cluster that has one, without a pause, while `work` runs. Returns the number of moves.
+pub fn beside_moves(cluster: &Cluster, work: impl FnOnce() + Send) -> usize {
+    let mut moves = 0;
+    let done = std::thread::scope(|scope| {
+        let work = scope.spawn(work);
+        while !work.is_finished() {
+            split_and_merge(cluster);
+            moves += 2;
+        }
+        work.join()
+    });
+    done.map_or_else(|panic| std::panic::resume_unwind(panic), |()| moves)
+}
+
+#[test]
+fn watches_tracked_keys_and_events_come_through_moves() {
+    let cluster = start(Options { groups: Some(1), shards: 2, ..Options::default() });
+    let [writer, watcher, cache, listener] = &mut [1, 2, 3, 2].map(|id| connect(cluster.address(id)));
+    lines(writer, "MSET b 1 d 1; CONFIG SET notify-keyspace-events EA");
+    lines(listener, "PSUBSCRIBE __keyevent*");
+    ["HELLO 3", "CLIENT TRACKING ON"]
+        .into_iter()
+        .for_each(|line| drop(cache.line(line).expect("it answers")));
+    for (change, key) in [("split 1", "d"), ("merge 1 2", "b")] {
+        lines(watcher, "WATCH b d");
+        lines(cache, &format!("GET {key}"));
+        regroup(&cluster, change);
+        assert_eq!(
+            lines(watcher, &format!("MULTI; SET {key} 2; EXEC")),
+            Value::Array(vec![Value::Simple("OK".into())]),
+            "{change}"
+        );
+        let told = cache.receive_until(format!("\r\n{key}\r\n").as_bytes()).expect("an invalidation");
+        assert!(told.starts_with(b">2\r\n$10\r\ninvalidate"), "{}", told.escape_ascii());
+        let event = listener.receive().expect("an event");
+        assert_eq!(
+            Vec::from_iter(event.items().expect("a message")[2..].iter().filter_map(Value::text)),
+            ["__keyevent@0__:set", key]
+        );
+    }
 }
 
 #[test]
@@ -64,6 +106,21 @@ fn the_history_is_serial_while_groups_split_and_merge_and_nodes_die() {
             assert!(poll::until(Instant::now() + PATIENCE, || listed(&cluster).len() == 1));
         }
     });
+}
+
+#[test]
+fn a_node_that_starts_after_a_merge_is_missed_by_no_shard() {
+    let mut cluster = start(Options { groups: Some(2), shards: 2, ..Options::default() });
+    regroup(&cluster, "merge 2 1");
+    for id in [1, 3] {
+        cluster.kill(id);
+        cluster.start_node(id).expect("it starts");
+    }
+    let misses_none = |id| {
+        succeeded(&run(&["status", "--json", "--target", &cluster.address(id).to_string()]))["missing"]
+            == json!([])
+    };
+    assert!(poll::until(Instant::now() + PATIENCE, || cluster.ids().all(misses_none)));
 }
 
 #[test]

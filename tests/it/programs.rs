@@ -23,13 +23,16 @@ pub fn setting(need: &str, variable: &str) -> Option<PathBuf> {
     path
 }
 
-/// Runs the programs of a kind with one group and with many.
+/// Runs the programs of a kind with one group and with many, and in a long run while groups split and merge.
 fn run(kind: &str) {
-    [1, 16].into_iter().for_each(|groups| run_with(kind, groups));
+    [(1, false), (16, false), (1, true)]
+        .into_iter()
+        .take(needs::size(2, 3))
+        .for_each(|(groups, moves)| run_with(kind, groups, moves));
 }
 
 /// Runs the programs of a kind in both languages, each language through another node.
-fn run_with(kind: &str, groups: u32) {
+fn run_with(kind: &str, groups: u32, moves: bool) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("it/programs").join(kind);
     let python = setting("python-packages", "RINGRAFT_PYTHON")
         .map(|python| [python, "-B".into(), file.with_extension("py")]);
@@ -43,17 +46,25 @@ fn run_with(kind: &str, groups: u32) {
     let cluster = Cluster::start(&Options { args, groups: Some(groups), ..Options::default() })
         .unwrap_or_else(|error| panic!("{error}"));
     cluster.wait_leaders(Duration::from_secs(20)).unwrap_or_else(|error| panic!("{error}"));
-    for (words, id) in python.into_iter().chain(node).zip(2..) {
-        let mut command = Command::new("timeout");
-        command.arg(FILE_SECONDS).args(&words).arg(cluster.address(id).port().to_string());
-        let output = command.env("FREE_PORT", free_ports(1).to_string()).output().expect("timeout runs");
-        let (text, errors) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(
-            output.status.success() && text.ends_with("all good\n"),
-            "{words:?}, {groups} groups: {text}\n{errors}"
-        );
-        print!("{text}");
+    let ports = [2, 3].map(|id| cluster.address(id).port());
+    let run_all = || {
+        for (words, port) in python.into_iter().chain(node).zip(ports) {
+            let mut command = Command::new("timeout");
+            command.arg(FILE_SECONDS).args(&words).arg(port.to_string());
+            let output = command.env("FREE_PORT", free_ports(1).to_string()).output().expect("timeout runs");
+            let (text, errors) =
+                (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+            assert!(
+                output.status.success() && text.ends_with("all good\n"),
+                "{words:?}, {groups} groups: {text}\n{errors}"
+            );
+            print!("{text}");
+        }
+    };
+    if moves {
+        println!("beside {} moves", super::groups::beside_moves(&cluster, run_all));
+    } else {
+        run_all();
     }
 }
 

@@ -8,17 +8,26 @@ use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts, moving_scripts,
-    race_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
+    balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts,
+    moving_scripts, race_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
 };
 use testkit::needs::size;
+
+/// The last lines of its trace that a failed script shows.
+const TRACED_LINES: usize = 300;
 
 /// Plays a script on some seeds; `RINGRAFT_SCRIPT_SEEDS` sets their number.
 fn on_many_seeds(play: impl Fn(Rng, Trace)) {
     let seeds = std::env::var("RINGRAFT_SCRIPT_SEEDS").map_or(size(5, 15), |text| text.parse().unwrap());
     for seed in 0..seeds {
         if let Err(failure) = run::script(seed, &Trace::silent(), &play) {
-            panic!("{failure:?}");
+            let trace = Trace::aloud(TRACED_LINES);
+            let again = run::script(seed, &trace, &play);
+            panic!(
+                "{}\n{failure:?}, and traced: {}",
+                trace.text(),
+                if again.is_err() { "the same" } else { "no failure" }
+            );
         }
     }
 }
@@ -476,6 +485,36 @@ fn the_commands_on_a_key_keep_their_order_through_a_move() {
 #[test]
 fn a_start_writes_no_key_into_the_group_that_it_has_left() {
     on_many_seeds(moving_scripts::a_start_writes_no_key_into_the_group_that_it_has_left);
+}
+
+#[test]
+fn watches_follow_their_keys() {
+    on_many_seeds(moving_scripts::watches_follow_their_keys);
+}
+
+#[test]
+fn a_merge_that_would_change_a_field_s_deadline_is_given_up() {
+    on_many_seeds(moving_scripts::a_merge_that_would_change_a_field_s_deadline_is_given_up);
+}
+
+#[test]
+fn a_group_splits_where_that_pays_and_merges_after_its_load() {
+    on_many_seeds(balancing_scripts::a_group_splits_where_that_pays_and_merges_after_its_load);
+}
+
+#[test]
+fn a_split_that_lowers_the_rate_is_undone_once() {
+    on_many_seeds(balancing_scripts::a_split_that_lowers_the_rate_is_undone_once);
+}
+
+#[test]
+fn a_connection_follows_its_keys_to_another_shard() {
+    on_many_seeds(balancing_scripts::a_connection_follows_its_keys_to_another_shard);
+}
+
+#[test]
+fn keys_outlast_changes_of_shards() {
+    on_many_seeds(balancing_scripts::keys_outlast_changes_of_shards);
 }
 
 #[test]

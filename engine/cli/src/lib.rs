@@ -1,4 +1,4 @@
-//! The command line: what `ringraft serve | bench | demo | dev | status | member | group | transfer | upgrade | backup |
+//! The command line: what `ringraft serve | bench | demo | dev | status | member | group | balance | transfer | upgrade | backup |
 //! restore | import | export | log | snapshot` do.
 //!
 //! Data goes to standard output, everything else to standard error; how a command ended is its
@@ -95,6 +95,7 @@ fn command_line() -> clap::Command {
     Cli::command()
         .subcommand(export::ExportArgs::command())
         .subcommand(cluster::group::GroupArgs::command())
+        .subcommand(cluster::balance::BalanceArgs::command())
         .mut_subcommand("bench", bench::SweepArgs::add_flags)
         .mut_subcommand("status", status::Question::add_flags)
         .mut_subcommand("restore", <restore::directory::DirectoryArgs as clap::Args>::augment_args)
@@ -147,7 +148,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
     Exit::Usage.into()
 }
 
-/// Runs a command. `None` is `export` or `group`, which [`Command`] lacks.
+/// Runs a command. `None` is `export`, `group` or `balance`, which [`Command`] lacks.
 fn run(
     log: &str,
     access: access::AccessArgs,
@@ -187,6 +188,7 @@ fn run(
     let Some(command) = command else {
         return match matches.subcommand_name() {
             Some("group") => cluster::group::run(&added(matches)?),
+            Some("balance") => cluster::balance::run(&added(matches)?),
             _ => export::run(&added(matches)?),
         };
     };

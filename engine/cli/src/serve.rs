@@ -6,6 +6,7 @@ use crate::process::ready::Ready;
 use crate::process::signals::Ending;
 use embed::{Builder, Engine, Fatal, Redirect, StartError};
 use node::access::Credentials;
+use node::balance::Wish;
 use tool::terminal::exit::{Exit, ExitContext, Failure};
 use tool::terminal::output;
 
@@ -85,6 +86,8 @@ fn start(args: &ServeArgs, options: &Options) -> Result<Engine, Failure> {
     if options.redirect == Redirect::Proxy {
         builder = builder.groups_if_new(1);
     }
+    let balances = options.redirect == Redirect::Proxy && options.groups.is_none();
+    builder = builder.wish(if balances { Wish::BalanceIfNew } else { Wish::Advice });
     let builder = builder.on_fatal(|fatal| {
         eprintln!("ringraft: fatal: {fatal}");
         logging::flush();

@@ -157,3 +157,32 @@ impl MembersError {
         false
     }
 }
+
+/// Why no split or merge has begun.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RegroupError {
+    /// Group 0 has not answered within the deadline. The change may have begun, and asking again is harmless.
+    #[error("the node directory has no leader now; ask again")]
+    Unavailable,
+    /// A cluster makes one move at a time, and no split while a node joins or leaves.
+    #[error("another split or merge, or a change of the members, is under way: ask again when it has ended")]
+    Busy,
+    /// The slot or the groups name no boundary.
+    #[error(
+        "a split is at a slot from 1 to 16383, and a merge is of two groups whose slots follow each other"
+    )]
+    NoBoundary,
+    /// All splits of a cluster's life share the ids of groups.
+    #[error("all 65,535 ids of groups have been used")]
+    TooMany,
+    /// The commands of a program's own machine name no keys.
+    #[error("only the groups of start_kv split and merge")]
+    OtherMachine,
+    /// The cluster's feature level is too low.
+    #[error("{0}")]
+    TooLow(String),
+    /// The engine has stopped, or its shard is dead.
+    #[error("the engine has stopped")]
+    Dead,
+}

@@ -30,7 +30,7 @@ pub use client::{
     Rows, Table, Test, WatchError, WrongMachine, map, wait,
 };
 pub use engine::{Builder, Engine, LocalCluster, ReadyError, Waiting};
-pub use error::{AddMemberError, MembersError, RemoveMemberError, TransferError, UpgradeError};
+pub use error::{AddMemberError, MembersError, RegroupError, RemoveMemberError, TransferError, UpgradeError};
 pub use exports::*;
 pub use net::slot::Redirect;
 pub use ordered::{Entry, Handle, Items, Machine, Ordered, Prefix, Tx, View};

@@ -9,6 +9,7 @@ use client::link::tasks::Tasks;
 use client::link::{Link, Sending};
 use machine::call::CallAnswer;
 use machine::call::completion::Completion;
+use net::ranges::RangeVersion;
 use node::directory::Directory;
 use node::request::Kind;
 use node::request::calls::Call;
@@ -32,9 +33,15 @@ pub(crate) struct NodeLink {
     pub(crate) deadline: Duration,
     /// Those of a simulation, in place of the process's.
     pub(crate) tasks: Option<Tasks>,
+    /// The version of the range that its calls are meant for.
+    pub(crate) version: RangeVersion,
 }
 
 impl NodeLink {
+    pub(crate) fn new(directory: Arc<Directory>, deadline: Duration) -> NodeLink {
+        NodeLink { directory, deadline, tasks: None, version: RangeVersion::FIRST }
+    }
+
     /// Hands a call to the shard of its group.
     pub(crate) fn ask(&self, group: GroupId, kind: Kind, bytes: Vec<u8>) -> Completion<CallAnswer> {
         self.ask_with(group, kind, bytes, |call| call)
@@ -63,6 +70,7 @@ impl Link for NodeLink {
         self.ask_with(group, if is_write { Kind::Write } else { Kind::Read }, bytes, |call| Call {
             fallback,
             is_urgent,
+            version: self.version,
             ..call
         })
     }

@@ -13,6 +13,8 @@ pub mod ordered;
 
 pub mod members;
 
+pub mod balance;
+
 pub mod data_dir;
 
 pub mod backup;

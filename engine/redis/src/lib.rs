@@ -67,7 +67,7 @@ pub use front::plan::{
 pub use front::session::{Login, Session};
 pub use front::setup::{Setup, SetupChange, USERS_BYTES_MAX};
 pub use front::view::{ClusterView, Leader, Node, Place, Redirect, Statistics, moved, node_id};
-pub use front::{tracking::Tracking, transaction::Watch, transfer};
+pub use front::{tracking::Tracking, transaction::Watch, transaction::WatchedSlots, transfer};
 pub use net::ranges::Ranges;
 pub use registry::{clients_ask, help};
 pub use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};

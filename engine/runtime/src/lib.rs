@@ -55,8 +55,9 @@ mod wake;
 pub use clock::now;
 pub use disk::{Disk, File, ReadDisk, ReadFile, RealDisk, RealFile, SyncMode, is_unreadable};
 pub use host::{
-    DirLock, HostReport, Limits, LockError, StartError, Usage, allowed_cpus, bind, check_host, lock_dir,
-    memory_available, prefer_cpus_of_disk, raise_descriptor_limit, share_dir,
+    CoreLoad, CoreMeter, DirLock, HostReport, Limits, LockError, MeteredThread, StartError, Usage,
+    allowed_cpus, bind, check_host, lock_dir, memory_available, prefer_cpus_of_disk, raise_descriptor_limit,
+    share_dir,
 };
 pub use ring::{Event, KEEPALIVE, Ring};
 pub use shard::{Context, REST, ShardPanicked, ShardSpec, ShardThread, spawn_shard};

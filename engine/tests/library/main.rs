@@ -13,6 +13,7 @@ mod machines;
 mod map;
 mod membership;
 mod pages;
+mod regrouping;
 mod released;
 mod service;
 mod snapshots;

@@ -105,7 +105,7 @@ pub enum Refusal {
          add it again"
     )]
     Removed(NodeId),
-    /// Shards are fixed when a data directory is born.
+    /// The caller has another number of shards than group 0 has told this node so far.
     #[error("node {node} has {known} shards in this cluster, the caller has {theirs}")]
     ShardCount {
         /// The caller.
@@ -156,9 +156,9 @@ impl Refusal {
         code == 1
     }
 
-    /// Whether the reason passes by itself soon, as it does when a cluster forms.
+    /// Whether the reason passes by itself soon, as it does when a cluster forms or a node has changed its shards.
     pub fn passes(code: u16) -> bool {
-        code == 12
+        matches!(code, 10 | 12)
     }
 
     /// Whether an operator should hear of it: not of what passes, nor of 6, with which version 0.1 answers a call out of
@@ -227,7 +227,7 @@ fn judge_identity(
         return Err(Refusal::WrongCluster { ours: ours.cluster_id, theirs: theirs.cluster_id });
     }
     if ours.cluster_id.is_formed() {
-        judge_known(directory, theirs)?;
+        judge_known(directory, ours, theirs)?;
     }
     // An unformed node takes over what a formed one has; two of a kind must agree.
     if ours.cluster_id.is_formed() == theirs.cluster_id.is_formed() && ours.group_count != theirs.group_count
@@ -242,7 +242,7 @@ fn judge_identity(
 }
 
 /// Whether a node is the member its id says it is, as far as this node knows.
-fn judge_known(directory: &Directory, theirs: &Identity) -> Result<(), Refusal> {
+fn judge_known(directory: &Directory, ours: &Identity, theirs: &Identity) -> Result<(), Refusal> {
     let node = theirs.node;
     if directory.removed.contains(&Tombstone { node, incarnation: theirs.incarnation }) {
         return Err(Refusal::Removed(node));
@@ -264,7 +264,8 @@ fn judge_known(directory: &Directory, theirs: &Identity) -> Result<(), Refusal> 
         }
         return Ok(());
     }
-    if known.shard_count != theirs.shard_count {
+    // The shards 0 carry group 0 whatever their numbers, and a node tells it of a new number that way.
+    if known.shard_count != theirs.shard_count && (ours.shard, theirs.shard) != (0, 0) {
         let (known, theirs) = (known.shard_count, theirs.shard_count);
         return Err(Refusal::ShardCount { node, known, theirs });
     }

@@ -121,7 +121,11 @@ impl World {
         if self.awaits_starts() {
             return Some("a machine is to be started".into());
         }
-        self.groups().into_iter().find_map(|group| self.group_unrest(group)).or_else(|| self.table_unrest())
+        self.groups()
+            .into_iter()
+            .find_map(|group| self.group_unrest(group))
+            .or_else(|| self.table_unrest())
+            .or_else(|| self.balance_unrest())
     }
 
     /// What is wrong with a group: it must have one leader, whom all follow, and the same applied entries everywhere.

@@ -204,6 +204,11 @@ impl Machine {
         }
     }
 
+    /// The number of its shards.
+    pub fn shards(&self) -> u16 {
+        u16::try_from(self.slots.len()).expect("few shards")
+    }
+
     /// Whether it accepts connections.
     pub fn listens(&self) -> bool {
         matches!(&self.process, Process::Up(node) if node.is_ready())
@@ -233,9 +238,12 @@ pub fn client_listener_at(address: SocketAddr) -> Option<(usize, u16)> {
 /// So often the logs are looked at: several times in a life.
 pub const SCRUB_EVERY: Duration = Duration::from_secs(4);
 
+/// How long a finding of the balancer must hold: a split, and a merge too, fit into a life.
+pub const BALANCE_AFTER: Duration = Duration::from_millis(100);
+
 /// The settings of the node on `machine`, all but the list of nodes.
 pub fn builder(profile: &Profile, machine: usize, node: u16, dir: PathBuf) -> Builder {
-    Engine::builder(node, dir)
+    let builder = Engine::builder(node, dir)
         .client(client_address(machine, 0))
         .shards(profile.shards)
         .groups(profile.groups)
@@ -248,7 +256,12 @@ pub fn builder(profile: &Profile, machine: usize, node: u16, dir: PathBuf) -> Bu
         .deadline(Duration::from_micros(profile.deadline_us))
         .lease_reads(profile.lease_reads)
         .redirect(profile.redirect)
-        .pipeline_order(profile.spanning_clients > 0)
+        .pipeline_order(profile.spanning_clients > 0);
+    if profile.balances {
+        builder.of_machine::<Kv>().balance().options(|options| options.balance_after = BALANCE_AFTER)
+    } else {
+        builder
+    }
 }
 
 /// Makes the machines of the groups.

@@ -7,6 +7,7 @@
 
 mod answers;
 mod backups;
+pub mod balancing_scripts;
 mod by_index;
 mod caller;
 mod calm;

@@ -37,16 +37,16 @@ fn begin(script: &mut Script, change: &str) {
     script.wait("the order", |script| version(script) > before);
 }
 
-fn regroup(script: &mut Script, change: &str) {
+pub(super) fn regroup(script: &mut Script, change: &str) {
     begin(script, change);
     await_rest(script);
 }
 
-fn await_rest(script: &mut Script) {
+pub(super) fn await_rest(script: &mut Script) {
     script.wait("the end of the move", |script| script.world.table_unrest().is_none());
 }
 
-fn expect(script: &mut Script, machine: usize, line: &str, right: &Value) {
+pub(super) fn expect(script: &mut Script, machine: usize, line: &str, right: &Value) {
     let reply = ask(script, machine, line);
     script.claim(
         reply == *right,
@@ -54,7 +54,7 @@ fn expect(script: &mut Script, machine: usize, line: &str, right: &Value) {
     );
 }
 
-fn bulk(text: &str) -> Value {
+pub(super) fn bulk(text: &str) -> Value {
     Value::Bulk(text.into())
 }
 
@@ -212,6 +212,62 @@ pub fn waiters_watches_and_code_come_through_moves(mut random: Rng, trace: Trace
     script.send_more(1, &["MULTI", "SET b 1", "EXEC"].map(str::to_owned));
     let replies = script.replies(3);
     script.claim(replies.last() == Some(&Value::Null), &format!("a broken watch answers {replies:?}"));
+    script.end();
+}
+
+/// A watch holds through moves of its keys, and breaks for a change of any of them in any group.
+pub fn watches_follow_their_keys(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, true);
+    for (keys, changed) in
+        [("d", None), ("b d", None), ("b d", Some("d")), ("b d", Some("b")), ("d {d}1", Some("{d}1"))]
+    {
+        script.send(random.usize(..3), &[format!("WATCH {keys}")]);
+        script.wait("the watch", |script| script.has_reply());
+        let term = script.term();
+        regroup(&mut script, "SPLIT 8000");
+        changed.inspect(|key| script.until_done(0, &format!("SET {key} changed")));
+        let upper = script.world.table().map(|table| table.ranges.group(8000)).expect("a node runs");
+        let merge = format!("MERGE {upper} 1");
+        let merges_first = changed.is_some() || random.bool();
+        if merges_first {
+            regroup(&mut script, &merge);
+        }
+        script.send_more(1, &["MULTI", "SET b 1", "EXEC"].map(str::to_owned));
+        let (reply, is_same_leader) = (script.replies(3).pop(), script.term() == term);
+        let is_right = if changed.is_some() {
+            reply == Some(Value::Null)
+        } else {
+            matches!(reply, Some(Value::Array(_))) || !is_same_leader
+        };
+        script.claim(is_right, &format!("a watch of {keys} answers {reply:?}, and {changed:?} has changed"));
+        if !merges_first {
+            regroup(&mut script, &merge);
+        }
+    }
+    script.end();
+}
+
+/// The clocks are set back while one group is idle and the other is not, so their times differ. A merge that would change the deadline
+/// of a field is given up, and leaves the way free for other moves.
+pub fn a_merge_that_would_change_a_field_s_deadline_is_given_up(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, true);
+    regroup(&mut script, "SPLIT 8000");
+    script.until_done(0, "SET b 1 EX 9999");
+    script.pass(20_000_000);
+    ["HSET d field 1", "HEXPIRE d 9999 FIELDS 1 field"]
+        .into_iter()
+        .for_each(|line| _ = ask(&mut script, 0, line));
+    script.step_wall_clocks(-10_000);
+    script.pass(3_000_000);
+    ["SET b 2 EX 9999", "HTTL d FIELDS 1 field"].into_iter().for_each(|line| _ = ask(&mut script, 0, line));
+    for change in ["MERGE 2 1", "SPLIT 4000"] {
+        regroup(&mut script, change);
+        let left = ask(&mut script, 0, "HTTL d FIELDS 1 field");
+        script.claim(
+            matches!(left.items(), Some([Value::Integer(9990..=9999)])),
+            &format!("a field has {left:?} after {change}"),
+        );
+    }
     script.end();
 }
 

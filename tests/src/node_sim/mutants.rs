@@ -8,8 +8,9 @@
 
 use super::library::{locks, updates};
 use super::{
-    clock_scripts, deadline_scripts, failover_scripts, full_disks, limit_scripts, long_work, message_scripts,
-    moving_scripts, race_scripts, redis_scripts, scripts, stage_scripts, storage_scripts,
+    balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, full_disks, limit_scripts,
+    long_work, message_scripts, moving_scripts, race_scripts, redis_scripts, scripts, stage_scripts,
+    storage_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -187,7 +188,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("table.not_stored", "a start knows only the groups that the cluster began with"),
     ("moving.keys_show", "a walk finds the keys outside of the range"),
     ("moving.outlives_flush", "a move goes on after whole databases have changed"),
-    ("moving.watches_stay", "a watch holds though its key has left the group"),
+    ("moving.watches_left_behind", "the watches of keys do not follow them"),
+    ("moving.lost_watch_holds", "a watch holds though a move has lost the keys of one of its slots"),
+    ("balance.cuts_work", "a group splits though the boundary cuts its work"),
+    ("balance.needs_no_room", "a busy group splits though no other core has room"),
+    ("balance.forgets", "a split that was undone is made again"),
+    ("balance.merges_at_once", "a pause of the load undoes a split"),
+    ("resettling.leaves_replies", "a connection goes to another shard without its last replies"),
+    ("shards.not_told", "a node does not tell group 0 of its new number of shards"),
+    (
+        "shards.uncommitted_dropped",
+        "a change of shards copies only the entries that are known to be committed",
+    ),
     ("moving.key_not_sent_again", "a key that changes after it was copied is not sent again"),
     ("moving.part_not_sent_again", "a part that changes after it was copied is not sent again"),
     ("moving.functions_left_behind", "a new group does not get the functions"),
@@ -280,7 +292,15 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("moving.key_not_sent_again", moving_scripts::keys_come_through_moves),
     ("moving.part_not_sent_again", moving_scripts::keys_come_through_moves),
     ("moving.counts_left_behind", moving_scripts::keys_come_through_moves),
-    ("moving.watches_stay", moving_scripts::waiters_watches_and_code_come_through_moves),
+    ("moving.watches_left_behind", moving_scripts::watches_follow_their_keys),
+    ("moving.lost_watch_holds", moving_scripts::watches_follow_their_keys),
+    ("balance.cuts_work", balancing_scripts::a_group_splits_where_that_pays_and_merges_after_its_load),
+    ("balance.needs_no_room", balancing_scripts::a_group_splits_where_that_pays_and_merges_after_its_load),
+    ("balance.merges_at_once", balancing_scripts::a_group_splits_where_that_pays_and_merges_after_its_load),
+    ("balance.forgets", balancing_scripts::a_split_that_lowers_the_rate_is_undone_once),
+    ("resettling.leaves_replies", balancing_scripts::a_connection_follows_its_keys_to_another_shard),
+    ("shards.not_told", balancing_scripts::keys_outlast_changes_of_shards),
+    ("shards.uncommitted_dropped", balancing_scripts::keys_outlast_changes_of_shards),
     ("moving.functions_left_behind", moving_scripts::waiters_watches_and_code_come_through_moves),
 ];
 

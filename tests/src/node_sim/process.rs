@@ -63,7 +63,7 @@ impl World {
     }
 
     /// Which nodes a node is told of: the founders and itself.
-    fn known(&self, machine: usize) -> Vec<(u16, usize)> {
+    pub(super) fn known(&self, machine: usize) -> Vec<(u16, usize)> {
         let founders = 0..usize::from(self.profile.founders);
         let others = (machine >= founders.end).then_some(machine);
         founders.chain(others).map(|at| (self.machines[at].node, at)).collect()
@@ -80,7 +80,8 @@ impl World {
         here.starts += 1;
         self.counts.starts += 1;
         let dir = self.home.dir(machine, here.lives);
-        let builder = builder(&self.profile, machine, here.node, dir).supports(here.release);
+        let builder =
+            builder(&self.profile, machine, here.node, dir).shards(here.shards()).supports(here.release);
         let builder = self.list(builder, machine, &known);
         let here = &self.machines[machine];
         let now = here.clock.read(self.now_us);
@@ -171,12 +172,17 @@ impl World {
         }
     }
 
-    /// A node is to start with another number of shards than it was founded with: it refuses, and nothing is changed.
+    /// A node is to start with another number of shards than it had. In a moving life that happens; in any other the
+    /// directory is opened without the step that changes them, and refuses.
     pub fn reshape(&mut self, machine: usize) {
         let here = &self.machines[machine];
         let dir = self.home.dir(machine, here.lives);
         if !matches!(here.process, Process::Down) || !dir.exists() {
             return;
+        }
+        if self.profile.regroups {
+            let shards = self.profile.shards + self.random.u16(..3); // clients call the shards of the profile
+            return self.change_shards(machine, shards);
         }
         let mut profile = self.profile.clone();
         profile.shards += 1;
@@ -403,7 +409,7 @@ impl World {
         let here = &mut self.machines[machine];
         here.process = Process::Down;
         here.lives += 1;
-        here.disks = (0..self.profile.shards).map(|_| SimDisk::new()).collect();
+        here.disks = (0..here.shards()).map(|_| SimDisk::new()).collect();
         (here.is_damaged, here.was_damaged, here.ends) = (false, false, 0);
         here.time_disks(&self.profile, &mut self.random);
     }

@@ -151,6 +151,8 @@ pub struct Profile {
     pub spanning_clients: usize,
     /// The operator splits and merges groups all the time.
     pub regroups: bool,
+    /// Its balancer is on, and hears of loads that are drawn.
+    pub balances: bool,
 }
 
 /// A good solid-state disk.
@@ -343,6 +345,7 @@ impl Profile {
         (profile.older, profile.faults.release, profile.faults.backup) = (0, 0, 0);
         (profile.regroups, profile.groups) = (true, pick(random, &[1, 1, 2, 4]));
         (profile.life_us, profile.pace_us) = (profile.life_us.min(8_000_000), profile.pace_us.max(10_000));
+        (profile.balances, profile.faults.reshape) = (random.u8(..3) == 0, pick(random, &[0, 3, 10]));
         // A move sends a piece at a time, and must end within the life.
         profile.entry_bytes_max = profile.entry_bytes_max.max(2_000);
         profile
@@ -394,6 +397,7 @@ impl Profile {
             types: Vec::new(),
             spanning_clients: 0,
             regroups: false,
+            balances: false,
         }
     }
 }

@@ -1,14 +1,20 @@
-//! Splits and merges in moving lives, and the groups that a cluster has at present.
+//! Splits, merges and changes of shards in moving lives, and the groups that a cluster has at present.
 
+use std::path::Path;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use raft::GroupId;
 use ringraft::kv::SLOT_COUNT;
 use ringraft::simulation::Table;
 
-use super::machine::Process;
+use runtime::CoreLoad;
+use testkit::disk::SimDisk;
+
+use super::machine::{Process, Slot, builder};
 use super::operator::Errand;
 use super::world::{Happening, World};
+use crate::core_sim::violation::violated;
 
 /// The more groups there are, the more likely is a merge. With this many it is certain.
 const GROUPS_MAX: usize = 6;
@@ -42,6 +48,67 @@ impl World {
         (newest.order.is_some() || !is_known).then(|| format!("slots move, or not all nodes know {newest:?}"))
     }
 
+    /// Why the balancer is not at rest. All groups of a life are small, so it must leave one.
+    pub fn balance_unrest(&mut self) -> Option<String> {
+        let table = self
+            .table()
+            .filter(|_| self.profile.balances && self.profile.redirect == ringraft::Redirect::Proxy)?;
+        self.set_core_loads(|_| CoreLoad::default());
+        (table.ranges.groups() > 1).then(|| format!("small groups are not merged: {table:?}"))
+    }
+
+    /// Sets the load of each shard's core on all nodes.
+    pub fn set_core_loads(&mut self, load: impl Fn(u16) -> CoreLoad) {
+        for node in self.machines.iter_mut().filter_map(|machine| machine.running()) {
+            (0..node.shards()).for_each(|shard| node.set_core_load(shard, load(shard)));
+        }
+    }
+
+    /// Gives a machine on which nothing runs another number of shards, if its disks are sound and its level allows it.
+    pub fn change_shards(&mut self, machine: usize, shards: u16) {
+        let here = &self.machines[machine];
+        if here.was_damaged || shards == here.shards() {
+            return;
+        }
+        let builder = builder(&self.profile, machine, here.node, self.home.dir(machine, here.lives))
+            .shards(here.shards());
+        let Ok(data_dir) = ringraft::simulation::open_data_dir(
+            &self.list(builder, machine, &self.known(machine)),
+            &mut |_| Ok(()),
+        ) else {
+            return;
+        };
+        self.heal_disks(machine);
+        let (old, new) =
+            (self.machines[machine].disks.clone(), Vec::from_iter((0..shards).map(|_| SimDisk::new())));
+        let link = |(old, from): (&SimDisk, &Path), (new, to): (&SimDisk, &Path)| {
+            old.bytes(from).map(|bytes| new.put(to, &bytes)).ok_or(std::io::ErrorKind::NotFound.into())
+        };
+        let mut change = std::pin::pin!(ringraft::simulation::change_shards(
+            data_dir,
+            [old.clone(), new.clone()],
+            self.profile.segment_bytes,
+            link
+        ));
+        let outcome = loop {
+            match change.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(outcome) => break outcome,
+                // The old disks run ahead of the world, and are not used again.
+                Poll::Pending => old
+                    .iter()
+                    .for_each(|disk| disk.next_due().into_iter().for_each(|due| _ = disk.advance(due))),
+            }
+        };
+        if outcome.unwrap_or_else(|error| violated("shards", format!("machine {machine}: {error}"))) {
+            self.say(|| format!("machine {machine}: {shards} shards"));
+            let here = &mut self.machines[machine];
+            new.iter().for_each(|disk| _ = disk.crash(self.random.u64(..)));
+            here.disks = new;
+            here.slots.resize_with(shards.into(), || Slot { visit_at: u64::MAX, ..Slot::default() });
+            here.time_disks(&self.profile, &mut self.random);
+        }
+    }
+
     /// The operator asks for a split or a merge, and plans the next one.
     pub fn regroup(&mut self) {
         if self.now_us >= self.profile.life_us {
@@ -49,6 +116,22 @@ impl World {
         }
         let after_us = self.random.u64(20_000..500_000);
         self.plan(after_us, Happening::Regroup);
+        if self.profile.balances {
+            let busy = self.random.u16(..self.profile.shards);
+            let load = |shard| {
+                if shard == busy {
+                    CoreLoad { busy: 900, used: 900, room: 0 }
+                } else {
+                    CoreLoad { busy: 0, used: 0, room: 900 }
+                }
+            };
+            if self.random.u8(..4) == 0 {
+                self.set_core_loads(load);
+            }
+            if self.random.u8(..4) > 0 {
+                return;
+            }
+        }
         let Some(table) = self.table().filter(|table| self.operator.is_idle() && table.order.is_none())
         else {
             return;

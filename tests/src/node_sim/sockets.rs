@@ -55,6 +55,9 @@ impl World {
                     self.post(connection, 1 - side, Packet::Fin);
                 }
             }
+            Action::Resettle { socket, shard: to, state } => {
+                self.resettle(machine, [shard, to], socket, state)
+            }
             Action::Close { socket } => {
                 if let Some((connection, side)) = slot.find(socket) {
                     slot.close(socket);
@@ -63,6 +66,34 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Gives a client's connection to another shard, with the inputs that the first has not had.
+    fn resettle(
+        &mut self,
+        machine: usize,
+        [from, to]: [u16; 2],
+        old: SocketId,
+        state: Box<dyn std::any::Any + Send>,
+    ) {
+        let slots = &mut self.machines[machine].slots;
+        let Some((connection, side)) = slots[usize::from(from)].find(old) else { return };
+        slots[usize::from(from)].close(old);
+        let late =
+            Vec::from_iter(slots[usize::from(from)].inputs.extract_if(.., |input| socket_of(input) == old));
+        let socket = slots[usize::from(to)].open(connection, side);
+        self.connections[connection].pause(side);
+        if let Some(end) = &mut self.connections[connection].ends[side] {
+            (end.party, end.socket) = (Party::Shard { machine, shard: to }, socket);
+        }
+        let renamed = late.into_iter().filter_map(|input| match input {
+            Input::ClientData { data, .. } => Some(Input::ClientData { socket, data }),
+            Input::Ended { orderly, .. } => Some(Input::Ended { socket, orderly }),
+            _ => None,
+        });
+        std::iter::once(Input::ClientResettled { socket, state })
+            .chain(renamed)
+            .for_each(|input| self.give(machine, to, input, 20));
     }
 
     /// Asks for a connection. The new connection's number.
@@ -230,8 +261,7 @@ impl World {
         let caller = self.connections[connection].ends[0].as_ref().filter(|end| end.is_there());
         let Some(caller) = caller.map(|end| end.party) else { return };
         let listener = self.listener_at(called).filter(|(machine, shard, _)| {
-            *shard < self.profile.shards
-                && self.machines.get(*machine).is_some_and(|machine| machine.listens())
+            self.machines.get(*machine).is_some_and(|machine| *shard < machine.shards() && machine.listens())
         });
         let Some((machine, shard, for_clients)) = listener else {
             return self.post(connection, 0, Packet::Reset);
@@ -320,6 +350,7 @@ impl World {
 fn socket_of(input: &Input) -> SocketId {
     match input {
         Input::ClientAccepted { socket, .. }
+        | Input::ClientResettled { socket, .. }
         | Input::PeerAccepted { socket }
         | Input::Connected { socket }
         | Input::NotConnected { socket, .. }

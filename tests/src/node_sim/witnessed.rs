@@ -16,6 +16,7 @@ use ringraft::kv::entry::Entry as SavedEntry;
 use ringraft::simulation::app::{self, Ahead, App, Pass, Ran, Storage};
 use ringraft::simulation::each_saved_key;
 
+use super::checks::{Owners, Ownership};
 use super::told;
 use super::versions::{passes_on_app, passes_on_storage};
 use crate::core_sim::violation::{require, violated};
@@ -31,6 +32,7 @@ pub struct Ledger {
     pub answers: Vec<Answer>,
     /// Some entry was a step of a transaction over groups.
     pub has_steps: bool,
+    owners: Owners,
     /// The states that were saved, by the last command in them.
     saved: BTreeMap<(GroupId, Index), u64>,
     /// All digests of saved states, with the last command that may be in them.
@@ -117,6 +119,10 @@ fn is_append(call: &redis::Call<'_>) -> bool {
     redis::table::by_number(call.number).is_some_and(|row| row.name == "append")
 }
 
+fn ownership(machine: &impl App) -> Ownership {
+    machine.locks().map_or((0..ringraft::kv::SLOT_COUNT, false), app::Locks::ownership)
+}
+
 /// A machine with its witness.
 pub struct Witnessed<S> {
     group: GroupId,
@@ -156,6 +162,7 @@ impl<S: App> Witnessed<S> {
     /// The machine of `group`, which begins empty.
     pub fn new(group: GroupId, machine: S) -> Self {
         let image = Rc::default();
+        LEDGER.with_borrow_mut(|ledger| ledger.owners.begin(group, ownership(&machine)));
         let (last, snapshot) = ((Index(0), Index(0)), Some(Items::new()));
         Witnessed { group, machine, last, snapshot, has_missed: None, image, was_frozen: false }
     }
@@ -212,6 +219,11 @@ impl<S: App> App for Witnessed<S> {
             other => matches!(other, Ok(Command::Time { .. } | Command::Shift { .. })),
         };
         let is_step = redis::spanning::Step::decode(command).is_some();
+        LEDGER.with_borrow_mut(|ledger| match is_step {
+            _ if ledger.applied.contains_key(&(self.group, entry.index)) => {}
+            true => ledger.owners.after_step(self.group, ownership(&self.machine)),
+            false => ledger.owners.after_command(self.group, command),
+        });
         let (asked, command, reply) = (hash_of(asked(command)), hash_of(command), &reply[start..]);
         LEDGER.with_borrow_mut(|ledger| {
             ledger.has_steps |= is_step;

@@ -311,7 +311,7 @@ impl World {
 
     /// Has all shards of a machine visited.
     pub fn wake_all(&mut self, machine: usize) {
-        for shard in 0..self.profile.shards {
+        for shard in 0..self.machines[machine].shards() {
             self.wake(machine, shard, 0);
         }
     }
@@ -319,7 +319,7 @@ impl World {
     fn visit_if_planned(&mut self, machine: usize, shard: u16) {
         let now_us = self.now_us;
         let here = &mut self.machines[machine];
-        let slot = &mut here.slots[usize::from(shard)];
+        let Some(slot) = here.slots.get_mut(usize::from(shard)) else { return };
         if slot.visit_at != now_us {
             return; // the plan was changed
         }
@@ -370,7 +370,7 @@ impl World {
             self.node_stopped(machine);
         } else {
             // The mesh: other shards of this node may have mail.
-            for other in 0..self.profile.shards {
+            for other in 0..self.machines[machine].shards() {
                 if self.machines[machine].running().is_some_and(|node| node.wants_visit(other)) {
                     self.wake(machine, other, 1);
                 }

@@ -92,6 +92,7 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
 /// Writes a backup into the directory `out`. Each group may take `wait` to be saved.
 pub(crate) fn take(targets: &[SocketAddr], out: &Path, wait: Duration) -> Result<Catalog, Failure> {
     let began = SystemTime::now();
+    let _hold = crate::cluster::balance::Hold::take(targets);
     let table = status::layout(targets)?.table;
     let look = Look::of(targets)?;
     let cluster = look.cluster().ok_or_else(|| Failure::unavailable("the cluster has not formed yet"))?;

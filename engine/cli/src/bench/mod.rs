@@ -238,7 +238,7 @@ fn compare<T: Outcome>(
     for side in [Side { name: None, targets: args.target.clone() }].iter().chain(&args.versus) {
         let workload = args.workload(&side.targets)?;
         let (mut server, _) = load::probe(&workload, &requests).map_err(failure)?;
-        planned.push((side.title(&mut server), workload));
+        planned.push((side.title(&mut server), workload, side::is_ringraft(&mut server)));
     }
     let mut sides = Vec::new();
     let outcome = measure(&planned, &requests, method, &mut sides);
@@ -247,7 +247,12 @@ fn compare<T: Outcome>(
         if let Some(path) = &args.report {
             let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
             let title = setting::title(&planned[0].1, &requests);
-            let load = setting::load(&planned[0].1, &requests, sweep_factor);
+            let mut load = setting::load(&planned[0].1, &requests, sweep_factor);
+            load.extend(
+                sides
+                    .iter()
+                    .filter_map(|side| Some(("groups", format!("{}: {}", side.server, side.groups_text()?)))),
+            );
             let page = html::page(&title, &setting::command(arguments), &load, &T::body(&sides));
             std::fs::write(path, page).map_err(|error| Failure::failed(unwritable(path, &error)))?;
         }
@@ -258,13 +263,14 @@ fn compare<T: Outcome>(
 
 /// Measures one side after the other into `sides`, until one fails or is interrupted.
 fn measure<T>(
-    planned: &[(String, Workload)],
+    planned: &[(String, Workload, bool)],
     requests: &Requests,
     method: Method<'_, T>,
     sides: &mut Vec<Measured<T>>,
 ) -> Result<(), Failure> {
     let interrupted = signals::interrupted().exit(Exit::Failed)?;
-    for (server, workload) in planned {
+    for (server, workload, is_ringraft) in planned {
+        let before = side::groups(&workload.targets, *is_ringraft);
         let mut bar = Bar::new();
         let outcome = method(workload, requests, &mut |progress| {
             bar.show(progress);
@@ -275,7 +281,8 @@ fn measure<T>(
             }
         });
         bar.clear();
-        sides.push(Measured { server: server.clone(), findings: outcome.map_err(failure)? });
+        let groups = before.and_then(|before| Some([before, side::groups(&workload.targets, true)?]));
+        sides.push(Measured { server: server.clone(), groups, findings: outcome.map_err(failure)? });
         if interrupted.load(Ordering::Relaxed) {
             break;
         }
@@ -298,9 +305,9 @@ fn print<T: Outcome>(sides: &[Measured<T>], json: bool) -> Result<(), Failure> {
     if !versus.is_empty() {
         output::print(&first.server)?;
     }
-    output::print(first.findings.text())?;
+    output::print(first.text())?;
     for side in versus {
-        output::print(format!("\n{}\n{}", side.server, side.findings.text()))?;
+        output::print(format!("\n{}\n{}", side.server, side.text()))?;
         if let Some(ratio) = side.ratio_to(first) {
             output::print(format!(
                 "{ratio:.2} times the {} of {}",

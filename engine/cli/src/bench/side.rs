@@ -41,6 +41,15 @@ impl Side {
     }
 }
 
+/// The number of a cluster's groups of keys. `None`: it is another product.
+pub(super) fn groups(targets: &[std::net::SocketAddr], is_ringraft: bool) -> Option<usize> {
+    is_ringraft.then(|| crate::cluster::status::layout(targets).ok())?.map(|layout| layout.groups.len())
+}
+
+pub(super) fn is_ringraft(server: &mut Client) -> bool {
+    product(server).is_some_and(|product| product.starts_with("ringraft"))
+}
+
 fn product(server: &mut Client) -> Option<String> {
     let info = server.ask(&[b"INFO", b"server"], |reply| match reply {
         Reply::Bulk(text) => Ok(String::from_utf8_lossy(text).into_owned()),
@@ -72,11 +81,25 @@ pub(super) trait Outcome: Serialize + Sized {
 #[derive(Debug, Serialize)]
 pub(super) struct Measured<T = Findings> {
     pub(super) server: String,
+    /// The groups of a ringraft cluster before and after the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) groups: Option<[usize; 2]>,
     #[serde(flatten)]
     pub(super) findings: T,
 }
 
 impl<T: Outcome> Measured<T> {
+    /// Its groups in words.
+    pub(super) fn groups_text(&self) -> Option<String> {
+        self.groups.map(|[before, after]| format!("{before} before the run, {after} after it"))
+    }
+
+    /// The result for a terminal.
+    pub(super) fn text(&self) -> String {
+        self.findings.text()
+            + &self.groups_text().map(|groups| format!("\ngroups: {groups}")).unwrap_or_default()
+    }
+
     /// Its headline figure over that of `first`; none if that answered nothing.
     pub(super) fn ratio_to(&self, first: &Measured<T>) -> Option<f64> {
         let [own, first] = [self, first].map(|side| side.findings.headline().1);

@@ -16,6 +16,9 @@ const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node may take to learn of a change that group 0 has taken.
 const LEARNED_WITHIN: Duration = Duration::from_secs(10);
 
+const GIVEN_UP: &str = "the move was given up, or undone at once: deadlines of hash fields do not move between groups whose times differ, \
+    as they can after the clocks were set back";
+
 /// List, split and merge the groups of a running cluster
 #[derive(Debug, Parser)]
 #[command(name = "group")]
@@ -75,22 +78,23 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
             let (targets, layout) = open(&waiting.target)?;
             let at = first_new_slot(find(&layout, *group)?, *at)?;
             command(&targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
-            let begins_there =
-                |group: &GroupStatus| group.slots.first().is_some_and(|(first, _)| *first == at);
-            follow(&targets, waiting.wait, *group, |layout| layout.groups.iter().any(begins_there))
+
+            follow(&targets, waiting.wait, (*group, layout.table.version), |layout| layout.has_boundary(at))
         }
         Action::Merge { group, into, waiting } => {
             let (targets, layout) = open(&waiting.target)?;
             let [from, into] =
                 [find(&layout, *group)?, find(&layout, *into)?].map(|group| group.id.to_string());
             command(&targets, &[b"RINGRAFT", b"GROUP", b"MERGE", from.as_bytes(), into.as_bytes()])?;
-            follow(&targets, waiting.wait, *group, |layout| find(layout, *group).is_err())
+            follow(&targets, waiting.wait, (*group, layout.table.version), |layout| {
+                find(layout, *group).is_err()
+            })
         }
     }
 }
 
 /// The nodes to ask, and their groups.
-fn open(target: &Target) -> Result<(Vec<SocketAddr>, Layout), Failure> {
+pub(super) fn open(target: &Target) -> Result<(Vec<SocketAddr>, Layout), Failure> {
     let targets = target.resolve()?;
     match status::machine(&targets)? {
         Some(machine) => Err(Failure::usage(format!(
@@ -124,11 +128,11 @@ fn first_new_slot(group: &GroupStatus, at: Option<u16>) -> Result<u16, Failure> 
         .ok_or_else(outside)
 }
 
-/// Lists the groups once the move of the group `from` shows there, or with `wait` once it `has_ended`.
+/// Lists the groups once the move of the group `from` shows there, or with `wait` once it `has_ended`. The table had `version` before.
 fn follow(
     targets: &[SocketAddr],
     wait: Option<Duration>,
-    from: u32,
+    (from, version): (u32, u64),
     has_ended: impl Fn(&Layout) -> bool,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + wait.unwrap_or(LEARNED_WITHIN);
@@ -136,6 +140,9 @@ fn follow(
         let state = match status::layout(targets) {
             Ok(layout) => match layout.table.slot_move.filter(|slot_move| slot_move.from == from) {
                 Some(slot_move) if wait.is_some() && !has_ended(&layout) => slot_move.to_string(),
+                None if !has_ended(&layout) && layout.table.version > version + 1 => {
+                    return Err(Failure::failed(GIVEN_UP));
+                }
                 None if !has_ended(&layout) => "the node has not heard of the move".to_owned(),
                 _ => return output::print(listed(&layout)),
             },
@@ -147,6 +154,40 @@ fn follow(
         }
         std::thread::sleep(ASK_INTERVAL);
     }
+}
+
+/// Waits for the end of the move under way, and returns the groups then.
+pub(crate) fn await_rest(targets: &[SocketAddr]) -> Result<Layout, Failure> {
+    let mut is_told = false;
+    loop {
+        let layout = super::member::repeated(|| status::layout(targets))?;
+        let Some(slot_move) = layout.table.slot_move else { return Ok(layout) };
+        if !std::mem::replace(&mut is_told, true) {
+            eprintln!("ringraft: waiting for the end of a move: {slot_move}");
+        }
+        std::thread::sleep(ASK_INTERVAL);
+    }
+}
+
+/// Splits the one group of an empty cluster as far as its balancer would for `bytes` of keys, so that those need not move later.
+pub(crate) fn split_for(targets: &[SocketAddr], bytes: u64) -> Result<(), Failure> {
+    let balance = super::balance::fetch(targets)?;
+    let shards = status::fetch(targets)?.members.iter().map(|member| member.shards).min().unwrap_or(1);
+    let count = bytes.div_ceil(balance.group_bytes_max.max(1)).min(shards.into());
+    for place in (1..count).rev().filter(|_| balance.on) {
+        let at =
+            u16::try_from(place * u64::from(SLOT_COUNT) / count).expect("it is below the number of slots");
+        eprintln!("ringraft: splitting the empty target at slot {at}, for {} MiB of keys", bytes >> 20);
+        command(targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
+        let deadline = Instant::now() + LEARNED_WITHIN;
+        while !await_rest(targets)?.has_boundary(at) {
+            if Instant::now() >= deadline {
+                return Err(Failure::timeout("the node has not heard of the split"));
+            }
+            std::thread::sleep(ASK_INTERVAL);
+        }
+    }
+    Ok(())
 }
 
 fn listed(layout: &Layout) -> String {

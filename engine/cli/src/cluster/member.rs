@@ -183,13 +183,19 @@ pub(crate) fn transfer(targets: &[SocketAddr], group: u32, to: u16) -> Result<()
 
 /// Repeats a command until a node accepts or refuses it. All admin commands are safe to repeat.
 pub(crate) fn command(targets: &[SocketAddr], words: &[&[u8]]) -> Result<(), Failure> {
-    let deadline = Instant::now() + RETRY_FOR;
-    loop {
-        let tried = ask_any(targets, words, |reply| match reply {
+    repeated(|| {
+        ask_any(targets, words, |reply| match reply {
             Reply::Simple(b"OK") => Ok(()),
             other => Err(format!("OK was expected, not {other:?}")),
-        });
-        match tried {
+        })
+    })
+}
+
+/// Asks again for some time while the cluster is unavailable.
+pub(super) fn repeated<T>(ask: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let deadline = Instant::now() + RETRY_FOR;
+    loop {
+        match ask() {
             Err(failure) if failure.exit == Exit::Unavailable && Instant::now() < deadline => {
                 std::thread::sleep(ASK_INTERVAL);
             }

@@ -1,5 +1,6 @@
 //! The tools that look at a running cluster and change its members, its groups or its level.
 
+pub(crate) mod balance;
 pub(crate) mod group;
 pub mod member;
 pub mod status;

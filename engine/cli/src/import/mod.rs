@@ -198,7 +198,8 @@ impl Job<'_> {
         let can_be_checked = self.source.as_ref().is_some_and(Source::can_be_checked);
         let checked = can_be_checked.then(|| self.check(any_target())).transpose()?;
         let targets = status::resolve(&args.target)?;
-        let cluster = restore::open_target(&targets, args.into_existing || args.release_deadlines)?;
+        let (cluster, _hold) =
+            restore::open_target(&targets, args.into_existing || args.release_deadlines, self.bytes())?;
         let Target { ref map, keys, level, .. } = cluster;
         // Whether this cluster can take the data is known only once its level, its groups and its keys are.
         if checked
@@ -233,6 +234,24 @@ impl Job<'_> {
             outcome => outcome.and(sink.release_deadlines())?,
         }
         Ok(sink.summary)
+    }
+
+    /// About how many bytes of keys the source has: what the server says, or the size of the files. 0: it does not tell.
+    fn bytes(&self) -> u64 {
+        let size = |path: &std::path::Path| path.metadata().map_or(0, |file| file.len());
+        let of_files = |path: &PathBuf| {
+            path.read_dir()
+                .map_or_else(|_| size(path), |files| files.flatten().map(|file| size(&file.path())).sum())
+        };
+        let of_server = |server: &Server| {
+            crate::link::info_field(&server.connect().ok()?.info("memory").ok()?, "used_memory")?.parse().ok()
+        };
+        self.args
+            .file
+            .as_ref()
+            .map(of_files)
+            .or_else(|| self.server.as_ref().and_then(of_server))
+            .unwrap_or(0)
     }
 
     /// Scans the server, or reads the files.

@@ -24,7 +24,8 @@ use serde::Serialize;
 use crate::arguments::settings::Address;
 use crate::backup::leaders::with_other_nodes;
 use crate::backup::{archive, setup};
-use crate::cluster::status;
+use crate::cluster::balance::Hold;
+use crate::cluster::{group, status};
 use crate::link::encoded;
 use crate::process::progress::Amount;
 use load::routes::owners;
@@ -44,6 +45,8 @@ use writer::Writer;
 
 /// The groups that are restored at a time. Each holds a batch and some megabytes in memory.
 const WORKERS_MAX: usize = 4;
+/// No `--group-mib` has a target split for fewer bytes of keys.
+const SPLIT_BYTES_MIN: u64 = 1 << 20;
 /// How long the target may take to find its leaders, and later to count its keys.
 const TARGET_WAIT: Duration = Duration::from_secs(30);
 /// How long a wrong key count is retried, as the sum over all ports is wrong while a leader changes.
@@ -143,7 +146,7 @@ fn run_part(args: &RestoreArgs, only: Option<Part>) -> Result<(), Failure> {
     checked.clear();
     if !args.check {
         let targets = status::resolve(&args.target)?;
-        let target = open_target(&targets, args.into_existing || !has_data)?;
+        let (target, _hold) = open_target(&targets, args.into_existing || !has_data, content.bytes)?;
         let targets = with_other_nodes(&targets)?;
         let missing = setup::missing(&saved.unwrap_or_default(), &targets, target.level);
         let missing = match missing {
@@ -176,18 +179,18 @@ pub(super) struct Target {
     pub(super) spans_groups: bool,
 }
 
-/// Waits for the target's leaders.
-pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result<Target, Failure> {
+/// Waits for the target's leaders, and makes its groups fit for about `bytes` of keys. They stay so while the hold lasts.
+pub(super) fn open_target(
+    targets: &[SocketAddr],
+    into_existing: bool,
+    bytes: u64,
+) -> Result<(Target, Option<Hold>), Failure> {
     status::fetch(targets)?; // an unreachable target is a different error than a missing leader
     status::wait_for_leaders(targets, TARGET_WAIT, || false)?;
     if let Some(machine) = status::machine(targets)? {
         return Err(Failure::usage(format!("the target takes no keys of Redis: it runs {}", machine.id)));
     }
-    let layout = status::layout(targets)?;
-    let map = layout.ranges().ok_or_else(|| Failure::failed("the target has no groups of keys"))?;
-    if let Some(slot_move) = layout.table.slot_move {
-        return Err(Failure::unavailable(format!("{slot_move}: run this again when that has ended")));
-    }
+
     let before = count_keys(targets)?;
     if before > 0 && !into_existing {
         let keys = grouped(before);
@@ -196,10 +199,20 @@ pub(super) fn open_target(targets: &[SocketAddr], into_existing: bool) -> Result
         )));
     }
     let level = settled_level(targets)?;
+    let hold = (level >= redis::spanning::SPANNING.needs).then(|| Hold::take(targets));
+    if group::await_rest(targets)?.groups.len() == 1
+        && before == 0
+        && hold.is_some()
+        && bytes > SPLIT_BYTES_MIN
+    {
+        group::split_for(targets, bytes)?;
+    }
+    let layout = group::await_rest(targets)?;
+    let map = layout.ranges().ok_or_else(|| Failure::failed("the target has no groups of keys"))?;
     let mut modes =
         targets.iter().flat_map(|target| is_cluster(&mut Client::connect(*target, ANSWER_TIMEOUT)?));
     let spans_groups = level >= redis::spanning::SPANNING.needs && modes.next() == Some(false);
-    Ok(Target { map, table_version: layout.table.version, keys: before, level, spans_groups })
+    Ok((Target { map, table_version: layout.table.version, keys: before, level, spans_groups }, hold))
 }
 
 /// The target's feature level. A cluster that has just formed gets time to reach the newest.

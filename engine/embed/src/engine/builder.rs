@@ -10,6 +10,7 @@ use net::slot::Redirect;
 use raft::GroupId;
 
 use crate::engine::{Engine, in_thread};
+use node::balance::Wish;
 use node::base::address::Peer;
 use node::base::error::StartError;
 use node::base::fatal::Fatal;
@@ -177,8 +178,8 @@ impl Builder {
         self
     }
 
-    /// How many shards (threads) this node has: stored at the first start, then used when not given; another
-    /// number is refused. Default: the cores this process may use, or one for [`Engine::embedded`].
+    /// How many shards (threads) this node has: stored at the first start, then used when not given. From feature level 3
+    /// on, a start with another number moves the groups to their new shards first. Default: the cores this process may use, or one for [`Engine::embedded`].
     #[must_use]
     pub fn shards(mut self, shards: u16) -> Builder {
         self.config.options.shards = Some(shards.into());
@@ -194,7 +195,21 @@ impl Builder {
         self
     }
 
-    /// How many groups the cluster has: stored at the first start like the shards. Default: 16, and at least
+    /// Lets the groups of [`Builder::start_kv`] split and merge by themselves, if all nodes say so. The program must then find the group of a
+    /// key by [`Engine::group_of_slot`].
+    #[must_use]
+    pub fn balance(self) -> Builder {
+        self.wish(Wish::Balance)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wish(mut self, wish: Wish) -> Builder {
+        self.config.wish = wish;
+        self
+    }
+
+    /// How many groups the cluster begins with: stored at the first start. Default: 16, and at least
     /// one for every shard of every node; or one for [`Engine::embedded`].
     #[must_use]
     pub fn groups(mut self, groups: u32) -> Builder {

@@ -5,6 +5,7 @@ mod builder;
 mod local;
 mod operating;
 mod ready;
+mod regrouping;
 mod skip;
 
 use std::net::SocketAddr;
@@ -74,11 +75,7 @@ impl Engine {
             waiting.into_iter().flatten().for_each(|waiter| waiter.complete(fatal.clone()));
         });
         let running = Running::start(config, make_apps)?;
-        let link = Arc::new(NodeLink {
-            directory: Arc::clone(&running.directory),
-            deadline: running.deadline,
-            tasks: None,
-        });
+        let link = Arc::new(NodeLink::new(Arc::clone(&running.directory), running.deadline));
         Ok(Engine { running, link, ending })
     }
 
@@ -135,10 +132,12 @@ impl Engine {
         self.handle::<MapMachine>().map(|handle| Map::new(handle.group().clone()))
     }
 
-    /// The handle to a group; `None` when there is no such group. Groups are numbered from 1.
+    /// The handle to a group; `None` when there is no such group. Groups are numbered from 1. Where they split and merge,
+    /// [`Engine::group_of_slot`] gives the handles.
     pub fn group(&self, id: impl Into<GroupId>) -> Option<Group> {
         let id = id.into();
-        self.running.directory.placement.contains(id).then(|| Group::new(id, self.link.clone()))
+        (id.0 > 0 && self.running.directory.groups.get(id).is_some())
+            .then(|| Group::new(id, self.link.clone()))
     }
 
     /// This node's number.
@@ -151,7 +150,7 @@ impl Engine {
         self.running.directory.placement.shards
     }
 
-    /// How many groups the cluster has.
+    /// How many groups the cluster began with. [`Engine::ranges`] has the present ones.
     pub fn groups(&self) -> u32 {
         self.running.directory.placement.groups
     }
@@ -168,17 +167,12 @@ impl Engine {
 
     /// The node believed to lead `group` now.
     pub fn leader(&self, group: GroupId) -> Option<NodeId> {
-        self.running.directory.table().has(group).then(|| self.running.directory.groups.get(group)?.leader)?
+        self.running.directory.groups.get(group)?.leader
     }
 
     /// The newest entry of `group` whose effect is in this node's state.
     pub fn applied(&self, group: GroupId) -> Option<Index> {
-        self.running
-            .directory
-            .groups
-            .get(group)
-            .filter(|_| self.running.directory.table().has(group))
-            .map(|facts| facts.applied)
+        self.running.directory.groups.get(group).map(|facts| facts.applied)
     }
 
     /// Has every shard save the states of its groups and compact its log behind them, in the background.

@@ -202,7 +202,7 @@ impl Engine {
     }
 }
 
-fn verdict(answer: &CallAnswer) -> Option<Verdict> {
+pub(super) fn verdict(answer: &CallAnswer) -> Option<Verdict> {
     match answer {
         (Outcome::Done, bytes) => bytes.first().copied().and_then(Verdict::from_byte),
         _ => None,

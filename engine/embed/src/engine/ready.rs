@@ -180,7 +180,7 @@ impl Asked {
 
     /// Those of `groups` whose leader does not answer now.
     fn ask(&self, groups: &[GroupId]) -> Result<Vec<GroupId>, ReadyError> {
-        let link = NodeLink { directory: Arc::clone(&self.directory), deadline: ANSWER_WITHIN, tasks: None };
+        let link = NodeLink::new(Arc::clone(&self.directory), ANSWER_WITHIN);
         // With a fallback the call waits until a new cluster has compared its machines, as those of a typed handle do.
         let fallback =
             || self.directory.machine.has_versions.then(|| Fallback::new(Ok(serves_request())).into());

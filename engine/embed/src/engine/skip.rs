@@ -40,7 +40,7 @@ impl Engine {
     }
 
     fn ask_to_skip(&self, group: GroupId, index: Index) -> Result<Completion<CallAnswer>, SkipError> {
-        if !self.running.directory.placement.contains(group) {
+        if self.group(group).is_none() {
             return Err(SkipError::NoSuchGroup(group));
         }
         self.running.directory.allows(&SKIP).map_err(|too_low| SkipError::TooLow(too_low.to_string()))?;

@@ -5,7 +5,8 @@
 //!
 //! The keys stand in an [ordered map](snapshot::Store), by slot, 32-bit hash and key: see [`Position`].
 //!
-//! A program that embeds the engine finds the group of a key as the server does:
+//! A program that embeds the engine finds the group of a key as follows. If its groups split and merge, it takes
+//! [`Engine::group_of_slot`](crate::Engine::group_of_slot) instead.
 //!
 //! ```no_run
 //! # use ringraft_embed as ringraft;

@@ -38,7 +38,10 @@ pub mod simulation {
         let (directory, deadline) = (node.directory().clone(), ::node::options::Options::default().deadline);
         client::Group::new(
             id,
-            std::sync::Arc::new(crate::link::NodeLink { directory, deadline, tasks: Some(tasks.clone()) }),
+            std::sync::Arc::new(crate::link::NodeLink {
+                tasks: Some(tasks.clone()),
+                ..crate::link::NodeLink::new(directory, deadline)
+            }),
         )
     }
 }

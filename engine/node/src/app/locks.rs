@@ -8,6 +8,9 @@ pub trait Locks {
     /// Begins with the locks that the state records, and returns the version of the group's range. The whole log is applied.
     fn open(&self, term: Term) -> RangeVersion;
 
+    /// The group's slots, and whether a prepared transaction may change them. The simulator checks that each slot has one owner.
+    fn ownership(&self) -> (std::ops::Range<u16>, bool);
+
     /// Whether any lock is held. If not, only [steps](crate::request::Lane::STEP) are asked about.
     fn is_any_held(&self) -> bool;
 

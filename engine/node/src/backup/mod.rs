@@ -8,7 +8,7 @@
 //! | `seeding.rs` | a new data directory with those |
 
 pub mod catalog;
-mod seeding;
+pub(crate) mod seeding;
 pub mod setup;
 pub mod source;
 

@@ -125,7 +125,7 @@ async fn write_log(
 }
 
 /// Makes all records durable, and the segments that they need.
-async fn drain(log: &mut Log<RealDisk>, disk: &RealDisk) -> Result<(), BackupError> {
+pub(crate) async fn drain<D: runtime::Disk>(log: &mut Log<D>, disk: &D) -> Result<(), BackupError> {
     loop {
         let drained = log.drain().await;
         let Some(job) = log.wanted() else { return drained.map(drop).map_err(failed) };

@@ -80,7 +80,13 @@ pub fn lock_stopped(dir: &Path) -> Result<(Identity, Option<DirLock>), BackupErr
     })?;
     let missing =
         || BackupError::Directory(format!("{shown} is no data directory of a node: it has no node.toml"));
-    Ok((Identity::read(dir).map_err(damaged)?.ok_or_else(missing)?, lock))
+    let identity = Identity::read(dir).map_err(damaged)?.ok_or_else(missing)?;
+    if crate::data_dir::is_half_changed(dir, &identity) {
+        return Err(BackupError::Directory(format!(
+            "the node of {shown} has stopped while it changed its shards: start it once"
+        )));
+    }
+    Ok((identity, lock))
 }
 
 /// The log of a stopped node's shard, as a start would find it.

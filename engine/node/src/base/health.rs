@@ -102,7 +102,11 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn start(shards: Vec<Arc<Health>>) -> io::Result<Monitor> {
+    /// Starts the thread, which calls `each_second` after each look.
+    pub(crate) fn start(
+        shards: Vec<Arc<Health>>,
+        mut each_second: impl FnMut() + Send + 'static,
+    ) -> io::Result<Monitor> {
         let (stop, stopped) = mpsc::channel();
         std::thread::Builder::new().name("ringraft-health".to_owned()).spawn(move || {
             let mut seen = vec![Seen::default(); shards.len()];
@@ -110,6 +114,7 @@ impl Monitor {
                 for (shard, (health, seen)) in shards.iter().zip(&mut seen).enumerate() {
                     seen.look(shard, health);
                 }
+                each_second();
             }
         })?;
         Ok(Monitor { _stop: stop })

@@ -1,6 +1,7 @@
 //! The inputs and outputs of a turn, as values.
 //! The driver connects them to real sockets, the simulator to simulated ones.
 
+use std::any::Any;
 use std::net::SocketAddr;
 
 use runtime::{BufferMut, Part, ReceivedBuffer, SocketId};
@@ -34,6 +35,13 @@ pub enum Input {
         address: SocketAddr,
         /// The address that it connected to.
         local_address: SocketAddr,
+    },
+    /// A client's connection has come from another shard. Its later bytes follow.
+    ClientResettled {
+        /// Its connection.
+        socket: SocketId,
+        /// What that shard's front knew of it.
+        state: Box<dyn Any + Send>,
     },
     /// Another node connected.
     PeerAccepted {
@@ -144,6 +152,15 @@ pub enum Action {
     Finish {
         /// The connection.
         socket: SocketId,
+    },
+    /// Give a client's connection, on which no send is under way, to another shard. This one hears no more of it.
+    Resettle {
+        /// The connection.
+        socket: SocketId,
+        /// That shard.
+        shard: u16,
+        /// What its front gets in [`Input::ClientResettled`].
+        state: Box<dyn Any + Send>,
     },
     /// Close the connection, even with operations under way.
     Close {

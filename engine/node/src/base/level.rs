@@ -43,4 +43,4 @@ pub const VERSIONS: Feature = Feature { what: "a machine with versions", needs: 
 pub(crate) const TOLD_TIME: Feature = Feature { what: "one time for all groups", needs: Level(3) };
 
 /// The table of groups, the steps of a slot move, and requests that name the version of a range.
-pub(crate) const SLOT_MOVES: Feature = Feature { what: "a split or a merge", needs: Level(3) };
+pub const SLOT_MOVES: Feature = Feature { what: "a split or a merge", needs: Level(3) };

@@ -2,7 +2,7 @@
 
 use raft::{GroupId, NodeId};
 
-/// The counts that place groups. Fixed when the data directory is created.
+/// The counts that place groups. They are fixed while a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement {
     /// The node's shards.
@@ -16,6 +16,11 @@ impl Placement {
     pub fn shard_of(self, group: GroupId) -> u16 {
         let place = group.0.saturating_sub(1) % u32::from(self.shards);
         u16::try_from(place).expect("less than the number of shards")
+    }
+
+    /// The number of data groups that the cluster was founded with, as the table counts it.
+    pub fn founded(self) -> u16 {
+        u16::try_from(self.groups).expect("the data directory bounds the groups")
     }
 
     /// True for a data group that the cluster was founded with.

@@ -40,7 +40,7 @@ pub struct Identity {
     pub incarnation: Incarnation,
     /// Another random number of the directory, which its log and snapshot files carry.
     pub store: [u8; 16],
-    /// How many shards the directory has: fixed for its life.
+    /// How many shards the directory has.
     pub shards: u32,
     /// How many groups the cluster has.
     pub groups: u32,

@@ -12,6 +12,7 @@
 //! DIR/restored                     only if it is made from a backup: whether that has ended
 //! DIR/peers                        whether other nodes have the data, once that has changed
 //! DIR/groups                       the table of groups, from the first split or merge on
+//! DIR/shards-N                     only while the node changes to N shards: the new ones
 //! DIR/shard-000/log                the shard's log
 //! DIR/shard-000/snapshots          the shard's snapshot files
 //! ```
@@ -27,6 +28,7 @@ mod machine;
 mod opening;
 mod peers;
 mod record;
+mod resharding;
 mod restoring;
 mod table;
 #[cfg(test)]
@@ -39,6 +41,7 @@ pub(crate) use opening::read_passwords;
 pub use opening::{DataDir, GROUPS_MAX, GROUPS_MIN, NODES_MAX, Random, SHARDS_MAX, Wanted};
 pub use opening::{is_new, shards_of, system_random};
 pub use record::RECORD_BYTES_MAX;
+pub(crate) use resharding::{change_shards, is_half_changed};
 pub(crate) use restoring::Restoring;
 pub(crate) use table::read_table;
 

@@ -34,8 +34,8 @@ pub const GROUPS_MIN: u32 = 16;
 const LOCK_FILE_NAME: &str = "LOCK";
 /// The entry that a file system may create by itself.
 const TOLERATED: &str = "lost+found";
-const SHARD_PREFIX: &str = "shard-";
-const SHARD_FOLDERS: [&str; 2] = ["log", "snapshots"];
+pub(super) const SHARD_PREFIX: &str = "shard-";
+pub(super) const SHARD_FOLDERS: [&str; 2] = ["log", "snapshots"];
 
 /// The settings that a data directory is opened with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,8 +92,7 @@ impl DataDir {
     /// # Errors
     /// As [`DataDir::open`].
     pub fn open_with(dir: &Path, wanted: Wanted, random: Random<'_>) -> Result<DataDir, DataDirError> {
-        check_wanted(&wanted)?;
-        survey(dir)?.check(dir, &wanted)?;
+        check(dir, &wanted)?;
         durable::create_dirs(dir)?;
         let lock = lock(dir)?;
         // Another process may have worked here until the lock was ours.
@@ -223,6 +222,12 @@ impl DataDir {
     pub(crate) fn store_groups(&mut self, groups: u32) -> Result<(), DataDirError> {
         let identity = Identity { groups, ..self.identity.clone() };
         identity.write(&self.dir)
+    }
+
+    /// Stores another number of shards. The simulator has their folders on disks of its own.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn store_shards(self, shards: u32) -> Result<(), DataDirError> {
+        create_shards(&self.dir, shards).and_then(|()| Identity { shards, ..self.identity }.write(&self.dir))
     }
 
     /// Stores both levels durably. From then on, programs that do not support `prepared` refuse the directory.
@@ -357,7 +362,12 @@ impl Found {
             return Err(contradiction("node", stored, wanted, "this is the data directory of another node"));
         }
         let counts = [
-            ("shards", identity.shards, wanted.shards, "to change it, back up and restore"),
+            (
+                "shards",
+                identity.shards,
+                wanted.shards,
+                "it can change once the node is in a cluster of feature level 3 (`ringraft upgrade`)",
+            ),
             (
                 "groups",
                 identity.groups,
@@ -376,6 +386,12 @@ impl Found {
         }
         Ok(())
     }
+}
+
+/// Checks that a start with `wanted` may use the directory, and changes nothing.
+pub(super) fn check(dir: &Path, wanted: &Wanted) -> Result<(), DataDirError> {
+    check_wanted(wanted)?;
+    survey(dir)?.check(dir, wanted)
 }
 
 fn invalid(field: &'static str, problem: String) -> DataDirError {
@@ -486,7 +502,7 @@ fn check_formed(
     Ok(())
 }
 
-fn names(dir: &Path) -> Result<Vec<String>, DataDirError> {
+pub(super) fn names(dir: &Path) -> Result<Vec<String>, DataDirError> {
     let listed = fs::read_dir(dir).and_then(|entries| {
         entries
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
@@ -497,7 +513,7 @@ fn names(dir: &Path) -> Result<Vec<String>, DataDirError> {
     Ok(names)
 }
 
-fn lock(dir: &Path) -> Result<DirLock, DataDirError> {
+pub(super) fn lock(dir: &Path) -> Result<DirLock, DataDirError> {
     runtime::lock_dir(dir).map_err(|error| match error {
         LockError::InUse(_) => {
             let holder = fs::read_to_string(dir.join(LOCK_FILE_NAME)).unwrap_or_default();
@@ -563,7 +579,7 @@ fn bear(dir: &Path, wanted: &Wanted, random: Random<'_>) -> Result<Identity, Dat
     Ok(identity)
 }
 
-fn create_shards(dir: &Path, shards: u32) -> Result<(), DataDirError> {
+pub(super) fn create_shards(dir: &Path, shards: u32) -> Result<(), DataDirError> {
     for shard in 0..shards {
         for folder in SHARD_FOLDERS {
             durable::create_dirs(&dir.join(shard_name(shard)).join(folder))?;

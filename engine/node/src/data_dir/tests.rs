@@ -118,7 +118,7 @@ fn contradictions_are_refused() {
     let text = "DIR/node.toml: node is 1, not 2: this is the data directory of another node";
     assert_eq!(refusal(dir.path(), node), text);
     let shards = Wanted { shards: Some(3), ..later() };
-    let text = "DIR/node.toml: shards is 2, not 3: to change it, back up and restore";
+    let text = "DIR/node.toml: shards is 2, not 3: it can change once the node is in a cluster of feature level 3 (`ringraft upgrade`)";
     assert_eq!(refusal(dir.path(), shards), text);
     let groups = Wanted { groups: Some(17), ..later() };
     let text = "DIR/node.toml: groups is 16, not 17: it is the number that the cluster began with; `ringraft group` splits and merges groups";

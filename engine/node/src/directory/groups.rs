@@ -1,7 +1,7 @@
 //! The published status of this node's replicas. The shard that owns a group writes the group's line, and all shards
 //! read it without a lock.
 
-use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -65,6 +65,10 @@ struct GroupLine {
     members: RwLock<Arc<GroupMembers>>,
     /// The time at which this node stopped leading the group; 0: never.
     led_until: AtomicU64,
+    /// The size of its keys, while the balancer gets reports.
+    bytes: AtomicU64,
+    /// The table has the group.
+    exists: AtomicBool,
     lag: Lag,
 }
 
@@ -103,6 +107,11 @@ impl GroupTable {
             let lines = || (0..CHUNK_LINES).map(|_| GroupLine::default()).collect();
             self.chunks[group.0 as usize / CHUNK_LINES].get_or_init(lines);
             count += 1;
+        }
+        for (first, lines) in (0..).step_by(CHUNK_LINES).zip(&self.chunks) {
+            for (id, line) in (first..).zip(lines.get().into_iter().flatten()) {
+                line.exists.store(table.has(GroupId(id)), Ordering::Relaxed);
+            }
         }
         if self.count.swap(count, Ordering::Relaxed) != 0 {
             self.epoch.fetch_add(1, Ordering::Release);
@@ -236,9 +245,18 @@ impl GroupTable {
         until > 0 && now.saturating_sub(Time(until)) < LATELY
     }
 
-    /// What this node knows of `group`, which is one of [the table](super::Directory::table).
+    pub(crate) fn publish_bytes(&self, group: GroupId, bytes: u64) {
+        self.line(group).into_iter().for_each(|line| line.bytes.store(bytes, Ordering::Relaxed));
+    }
+
+    /// The size of a group's keys on this node.
+    pub(crate) fn bytes(&self, group: GroupId) -> u64 {
+        self.line(group).map_or(0, |line| line.bytes.load(Ordering::Relaxed))
+    }
+
+    /// What this node knows of `group`. `None`: [the table](super::Directory::table) lacks it.
     pub fn get(&self, group: GroupId) -> Option<GroupFacts> {
-        let line = self.line(group)?;
+        let line = self.line(group).filter(|line| line.exists.load(Ordering::Relaxed))?;
         let leaders = line.leaders.load(Ordering::Relaxed);
         Some(GroupFacts {
             role: role_from(line.role.load(Ordering::Relaxed)),

@@ -59,6 +59,8 @@ pub struct Directory {
     pub for_apps: AssertUnwindSafe<OnceLock<FrontFacts>>,
     /// Clients of other nodes wait to hear of changed keys, so this node's leaders tell each commit at once. The front sets it.
     pub has_remote_listeners: AtomicBool,
+    /// The balancer gets reports, so cores and requests are measured.
+    pub is_measured: AtomicBool,
     members: RwLock<Arc<Members>>,
     table: RwLock<Arc<Table>>,
     /// The cluster's feature level.
@@ -93,6 +95,7 @@ impl Directory {
             streak: alone::Streak::default(),
             for_apps: AssertUnwindSafe::default(),
             has_remote_listeners: AtomicBool::new(false),
+            is_measured: AtomicBool::new(false),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
             clients_max: AtomicU64::new(u64::MAX),

@@ -2,11 +2,14 @@
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use runtime::{CoreLoad, MeteredThread};
 
 use super::beats::Beats;
 use super::transfers::TransferFacts;
 use crate::app::KeyCount;
+use crate::balance::Traffic;
 use crate::metrics::ShardMetrics;
 use crate::request::calls::CallQueue;
 
@@ -22,11 +25,30 @@ pub struct ShardFacts {
     /// The bytes that the shard has flushed since it last deleted files. That much disk space will be freed.
     pub(crate) flushed_bytes: AtomicU64,
     key_counts: Mutex<Vec<KeyCount>>,
+    /// Its thread, once that runs.
+    pub(crate) thread: OnceLock<MeteredThread>,
+    /// The load of that thread's core, and the requests of its clients since the last report.
+    load: Mutex<(CoreLoad, Traffic)>,
     /// The calls through the library that wait for the shard.
     pub calls: Arc<CallQueue>,
 }
 
 impl ShardFacts {
+    pub(crate) fn set_core_load(&self, core: CoreLoad) {
+        self.load.lock().unwrap_or_else(PoisonError::into_inner).0 = core;
+    }
+
+    /// Adds requests of its clients to the next report.
+    pub fn add_traffic(&self, traffic: Traffic) {
+        self.load.lock().unwrap_or_else(PoisonError::into_inner).1.add(traffic);
+    }
+
+    /// Takes its part of a report.
+    pub(crate) fn take_load(&self) -> (CoreLoad, Traffic) {
+        let (core, traffic) = &mut *self.load.lock().unwrap_or_else(PoisonError::into_inner);
+        (*core, std::mem::take(traffic))
+    }
+
     /// Publishes how many keys its groups have.
     pub(crate) fn set_key_counts(&self, counts: Vec<KeyCount>) {
         *self.key_counts.lock().unwrap_or_else(PoisonError::into_inner) = counts;
@@ -54,6 +76,13 @@ impl ShardTable {
             KeyCount::add(&mut sums, &shard.key_counts.lock().unwrap_or_else(PoisonError::into_inner));
         }
         sums
+    }
+
+    /// Publishes the load of each shard's core since the last call.
+    pub(crate) fn measure_cores(&self, meter: &mut runtime::CoreMeter) {
+        if let Some(threads) = self.iter().map(|shard| shard.thread.get()).collect::<Option<Vec<_>>>() {
+            self.iter().zip(meter.measure(&threads)).for_each(|(shard, core)| shard.set_core_load(core));
+        }
     }
 
     /// Refuses all further calls through the library.

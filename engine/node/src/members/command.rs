@@ -16,8 +16,10 @@
 //! | 10 | passwords | whether the old ones go 1, how many are added 1, each 32, how many are removed 1, each 32 |
 //! | 11 | setup | length 4, a [`SetupChange`]; its answer is its index, 8 bytes, and the reply for its client |
 //! | 12 | table | a [`TableChange`] |
+//! | 13 | balance | whether it is on 1 |
+//! | 14 | shards | node 2, incarnation 8, shards 2 |
 //!
-//! Kinds from 7 on need [level](crate::base::level) 2, and kind 12 needs level 3.
+//! Kinds from 7 on need [level](crate::base::level) 2, and those from 12 on need level 3.
 //!
 //! An address is its host as text and its port, 2 bytes; a text is its length, 2 bytes, and its UTF-8. A version, kind
 //! or field that this program does not know stops the group: to skip it would fork the replicas. The answer is one byte,
@@ -64,6 +66,10 @@ pub enum Command {
     Setup(SetupChange),
     /// Changes the table of groups. Needs feature level 3.
     Table(TableChange),
+    /// Turns the balancer on or off. Needs feature level 3, as does `Shards`.
+    Balance(bool),
+    /// Records that a disk has another number of shards.
+    Shards { node: NodeId, incarnation: u64, shards: u16 },
 }
 
 /// An atomic change of the passwords of the user `default`.
@@ -147,6 +153,13 @@ impl Command {
                 put_u64(&mut out, index.0);
             }
             Command::Setup(change) => put_change(&mut out, change),
+            Command::Balance(is_on) => out.extend([13, u8::from(*is_on)]),
+            Command::Shards { node, incarnation, shards } => {
+                out.push(14);
+                put_u16(&mut out, node.0);
+                put_u64(&mut out, *incarnation);
+                put_u16(&mut out, *shards);
+            }
             Command::Table(change) => {
                 out.push(12);
                 change.put(&mut out);
@@ -199,6 +212,8 @@ impl Command {
             }
             11 => Command::Setup(SetupChange(fields.long_bytes()?.to_vec())),
             12 => Command::Table(TableChange::read(&mut fields)?),
+            13 => Command::Balance(fields.byte()? != 0),
+            14 => Command::Shards { node: fields.node()?, incarnation: fields.u64()?, shards: fields.u16()? },
             _ => return Err(Malformed),
         };
         fields.end()?;
@@ -219,7 +234,7 @@ pub(crate) fn level_needed(command: &[u8]) -> Level {
         Ok(Command::Unset { .. }) => UNSET.needs,
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
         Ok(Command::Passwords(_) | Command::Setup(_)) => PASSWORDS.needs,
-        Ok(Command::Table(_)) => SLOT_MOVES.needs,
+        Ok(Command::Table(_) | Command::Balance(_) | Command::Shards { .. }) => SLOT_MOVES.needs,
         _ => Level::FIRST,
     }
 }

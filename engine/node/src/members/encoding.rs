@@ -5,33 +5,33 @@ use raft::NodeId;
 
 /// The bytes are not what this version writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Malformed;
+pub(crate) struct Malformed;
 
-pub(super) fn put_u16(out: &mut Vec<u8>, value: u16) {
+pub(crate) fn put_u16(out: &mut Vec<u8>, value: u16) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
-pub(super) fn put_u32(out: &mut Vec<u8>, value: u32) {
+pub(crate) fn put_u32(out: &mut Vec<u8>, value: u32) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
-pub(super) fn put_u64(out: &mut Vec<u8>, value: u64) {
+pub(crate) fn put_u64(out: &mut Vec<u8>, value: u64) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
 /// An address; `None` is an empty host.
-pub(super) fn put_address(out: &mut Vec<u8>, address: Option<&Address>) {
+pub(crate) fn put_address(out: &mut Vec<u8>, address: Option<&Address>) {
     put_text(out, address.map_or("", Address::host));
     put_u16(out, address.map_or(0, Address::port));
 }
 
-pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(crate) fn put_text(out: &mut Vec<u8>, text: &str) {
     put_u16(out, u16::try_from(text.len()).expect("texts of the directory are short"));
     out.extend_from_slice(text.as_bytes());
 }
 
 /// Reads fields from the front of bytes.
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Fields<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
@@ -40,41 +40,41 @@ impl<'a> Fields<'a> {
         Ok(front)
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, Malformed> {
+    pub(crate) fn byte(&mut self) -> Result<u8, Malformed> {
         Ok(self.take(1)?[0])
     }
 
-    pub(super) fn u16(&mut self) -> Result<u16, Malformed> {
+    pub(crate) fn u16(&mut self) -> Result<u16, Malformed> {
         self.take(2)?.try_into().map(u16::from_le_bytes).map_err(|_| Malformed)
     }
 
-    pub(super) fn u32(&mut self) -> Result<u32, Malformed> {
+    pub(crate) fn u32(&mut self) -> Result<u32, Malformed> {
         self.take(4)?.try_into().map(u32::from_le_bytes).map_err(|_| Malformed)
     }
 
-    pub(super) fn u64(&mut self) -> Result<u64, Malformed> {
+    pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
         self.take(8)?.try_into().map(u64::from_le_bytes).map_err(|_| Malformed)
     }
 
-    pub(super) fn long_bytes(&mut self) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn long_bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.u32()?;
         self.take(len as usize)
     }
 
-    pub(super) fn digest(&mut self) -> Result<[u8; 32], Malformed> {
+    pub(crate) fn digest(&mut self) -> Result<[u8; 32], Malformed> {
         self.take(32)?.try_into().map_err(|_| Malformed)
     }
 
-    pub(super) fn node(&mut self) -> Result<NodeId, Malformed> {
+    pub(crate) fn node(&mut self) -> Result<NodeId, Malformed> {
         self.u16().map(NodeId)
     }
 
-    pub(super) fn text(&mut self) -> Result<&'a str, Malformed> {
+    pub(crate) fn text(&mut self) -> Result<&'a str, Malformed> {
         let len = usize::from(self.u16()?);
         std::str::from_utf8(self.take(len)?).map_err(|_| Malformed)
     }
 
-    pub(super) fn address(&mut self) -> Result<Option<Address>, Malformed> {
+    pub(crate) fn address(&mut self) -> Result<Option<Address>, Malformed> {
         let (host, port) = (self.text()?, self.u16()?);
         if host.is_empty() && port == 0 {
             return Ok(None);
@@ -82,12 +82,12 @@ impl<'a> Fields<'a> {
         Address::new(host, port).map(Some).map_err(|_| Malformed)
     }
 
-    pub(super) fn some_address(&mut self) -> Result<Address, Malformed> {
+    pub(crate) fn some_address(&mut self) -> Result<Address, Malformed> {
         self.address()?.ok_or(Malformed)
     }
 
     /// Checks that no bytes are left.
-    pub(super) fn end(self) -> Result<(), Malformed> {
+    pub(crate) fn end(self) -> Result<(), Malformed> {
         if self.0.is_empty() { Ok(()) } else { Err(Malformed) }
     }
 }

@@ -14,8 +14,9 @@
 //! A removal goes the same way: [`Command::Remove`], out of every group, [`Command::Left`]. Each step depends only on
 //! replicated state, so a new leader continues after a crash. Applying a command twice is harmless.
 
+mod balancing;
 mod command;
-mod encoding;
+pub(crate) mod encoding;
 mod levels;
 mod machine;
 mod passwords;
@@ -26,6 +27,7 @@ mod table;
 mod versions;
 mod whereabouts;
 
+pub(crate) use balancing::Trial;
 #[cfg(feature = "fuzzing")]
 pub use command::command_again;
 #[cfg(feature = "simulation")]
@@ -38,5 +40,5 @@ pub use skips::{GroupEntry, Stop, names_behind, read_words};
 pub use state::{Member, MemberState};
 pub use state::{Members, Node};
 pub(crate) use table::Founders;
-pub use table::{Order, Table, TableChange};
+pub use table::{MoveOrder, Table, TableChange};
 pub(crate) use versions::{Lineage, Program};

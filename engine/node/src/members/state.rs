@@ -159,7 +159,7 @@ impl Members {
     }
 
     /// Carries out a command of entry `index`.
-    pub(super) fn carry_out(&mut self, index: u64, command: Command) -> Verdict {
+    pub(crate) fn carry_out(&mut self, index: u64, command: Command) -> Verdict {
         let before = self.clone();
         let verdict = match command {
             Command::Add { node, peer } => self.add(node, peer),
@@ -178,6 +178,8 @@ impl Members {
             Command::Skip { group, index } => self.skip(group, index),
             Command::Passwords(change) => self.change_passwords(&change),
             Command::Table(change) => self.change_table(&change),
+            Command::Balance(is_on) => self.set_balance(is_on),
+            Command::Shards { node, incarnation, shards } => self.set_shards(node, incarnation, shards),
             Command::Setup(_) => unreachable!("its answer is no verdict"),
         };
         if *self != before {
@@ -260,6 +262,13 @@ impl Members {
             Some(known) if known.incarnation == incarnation && known.shards == shards => Verdict::Done,
             _ => Verdict::Outdated,
         }
+    }
+
+    fn set_shards(&mut self, node: NodeId, incarnation: u64, shards: u16) -> Verdict {
+        let known = self
+            .node_mut(node)
+            .filter(|known| known.is_identified() && known.incarnation == incarnation && shards != 0);
+        known.map(|known| known.shards = shards).map_or(Verdict::Outdated, |()| Verdict::Done)
     }
 
     fn joined(&mut self, node: NodeId, incarnation: u64) -> Verdict {

@@ -3,7 +3,7 @@
 //! A node makes and destroys replicas only as this table says. Its ranges are hints for planning: each group's own state decides
 //! which slots it has. A merge takes these steps, and a split the first two:
 //!
-//! 1. [`TableChange::Split`] or [`TableChange::Merge`] records the [`Order`].
+//! 1. [`TableChange::Split`] or [`TableChange::Merge`] records the [`MoveOrder`].
 //! 2. The leader of the group that gives slots moves them, some at a time, and reports each step by [`TableChange::Moved`].
 //! 3. [`TableChange::Retire`] takes the empty group out. Its id is never used again.
 
@@ -23,7 +23,7 @@ pub(crate) type Founders = Vec<(NodeId, u64)>;
 
 /// A slot move. A cluster has one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Order {
+pub struct MoveOrder {
     /// The group that gives the slots.
     pub from: GroupId,
     /// The group that takes them.
@@ -36,11 +36,11 @@ pub struct Order {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants name their fields")]
 pub enum TableChange {
-    /// Makes a new group for the slots from `at` to the end of their range, on the one of `shards` that has the fewest slots.
-    Split { founded: u16, at: u16, shards: u16 },
+    /// Makes a new group for the slots from `at` to the end of their range, on `shard` of a node with `shards`, or else on the one that has the fewest slots.
+    Split { founded: u16, at: u16, shards: u16, shard: Option<u16> },
     /// Gives all slots of a group to its neighbour.
     Merge { founded: u16, from: GroupId, to: GroupId },
-    /// Records that slots of the order have moved. The giving group had the version `before`.
+    /// Records that slots of the order have moved. The giving group had the version `before`. Without slots the order is given up.
     Moved { from: GroupId, before: RangeVersion, slots: Range<u16> },
     /// Takes out the group that a merge has emptied, once it remembers no transaction.
     Retire { group: GroupId },
@@ -54,7 +54,7 @@ pub struct Table {
     /// The groups with their slots.
     pub ranges: Ranges,
     /// The slot move under way.
-    pub order: Option<Order>,
+    pub order: Option<MoveOrder>,
     /// The founders of the groups that splits have made.
     founders: BTreeMap<GroupId, Founders>,
     retired: BTreeSet<GroupId>,
@@ -89,8 +89,17 @@ impl Table {
     }
 
     /// The groups of a shard, with group 0 last.
-    pub fn hosted_by(&self, placement: Placement, shard: u16) -> impl Iterator<Item = GroupId> + use<> {
+    pub fn hosted_by(
+        &self,
+        placement: Placement,
+        shard: u16,
+    ) -> impl Iterator<Item = GroupId> + Clone + use<> {
         self.groups().skip(1).chain([GroupId(0)]).filter(move |group| placement.shard_of(*group) == shard)
+    }
+
+    /// The shards whose groups have slots, ascending.
+    pub(crate) fn hosts(&self, placement: Placement) -> Vec<u16> {
+        BTreeSet::from_iter(self.ranges.all().map(|group| placement.shard_of(group))).into_iter().collect()
     }
 
     /// The founders of a group. `None`: they are those of the cluster.
@@ -100,7 +109,7 @@ impl Table {
 
     /// The slots of the order that have not moved yet.
     pub fn left_to_move(&self) -> Range<u16> {
-        let Some(Order { from, slots, .. }) = &self.order else { return 0..0 };
+        let Some(MoveOrder { from, slots, .. }) = &self.order else { return 0..0 };
         let own = self.ranges.slots(*from);
         Some(own.start.max(slots.start)..own.end.min(slots.end))
             .filter(|left| !left.is_empty())
@@ -113,17 +122,17 @@ impl Table {
         let mut all: Vec<GroupRange> = self.ranges.by_id().collect();
         let is_free = self.order.is_none();
         match *change {
-            TableChange::Split { at: at @ ..SLOT_COUNT, shards: shards @ 1.., .. } => {
+            TableChange::Split { at: at @ ..SLOT_COUNT, shards: shards @ 1.., shard, .. } => {
                 let from = self.ranges.group(at);
                 let own = self.ranges.slots(from);
                 if own.start == at || self.left_to_move().start == at {
                     return Err(Verdict::Done);
                 }
                 let founders = founders.filter(|_| is_free).ok_or(Verdict::Busy)?;
-                let to = self.unused_id(shards).ok_or(Verdict::TooManyGroups)?;
+                let to = self.unused_id(shards, shard).ok_or(Verdict::TooManyGroups)?;
                 all.push(GroupRange { group: to, slots: 0..0, version: RangeVersion::FIRST });
                 next.founders.insert(to, founders);
-                next.order = Some(Order { from, to, slots: at..own.end });
+                next.order = Some(MoveOrder { from, to, slots: at..own.end });
             }
             TableChange::Split { .. } => return Err(Verdict::Outdated),
             TableChange::Merge { from, to, .. } => {
@@ -135,19 +144,23 @@ impl Table {
                 is_free.then_some(()).ok_or(Verdict::Busy)?;
                 let (slots, other) = (self.ranges.slots(from), self.ranges.slots(to));
                 joined(&other, &slots).filter(|_| !other.is_empty()).ok_or(Verdict::NoNeighbours)?;
-                next.order = Some(Order { from, to, slots });
+                next.order = Some(MoveOrder { from, to, slots });
             }
             TableChange::Moved { from, before, ref slots } => {
-                let is_due = |order: &&Order| order.from == from && self.ranges.version(from) == before;
-                let Order { to, .. } = self.order.as_ref().filter(is_due).ok_or(Verdict::Outdated)?;
+                let is_due = |order: &&MoveOrder| order.from == from && self.ranges.version(from) == before;
+                let MoveOrder { to, .. } = self.order.as_ref().filter(is_due).ok_or(Verdict::Outdated)?;
                 for range in all.iter_mut().filter(|range| [from, *to].contains(&range.group)) {
                     let change = if range.group == from { without } else { joined };
-                    range.slots = change(&range.slots, slots).ok_or(Verdict::Outdated)?;
+                    if !slots.is_empty() {
+                        range.slots = change(&range.slots, slots).ok_or(Verdict::Outdated)?;
+                    }
                     range.version = range.version.next();
                 }
+                next.order.take_if(|_| slots.is_empty());
             }
             TableChange::Retire { group } => {
-                let is_due = |order: &mut Order| order.from == group && self.ranges.slots(group).is_empty();
+                let is_due =
+                    |order: &mut MoveOrder| order.from == group && self.ranges.slots(group).is_empty();
                 next.order.take_if(is_due).ok_or(Verdict::Outdated)?;
                 all.retain(|range| range.group != group);
                 next.founders.remove(&group);
@@ -160,15 +173,17 @@ impl Table {
         Ok(next)
     }
 
-    /// The lowest id that was never used, among those of the shard with the fewest slots. Ids have 16 bits.
-    fn unused_id(&self, shards: u16) -> Option<GroupId> {
+    /// The lowest id that was never used, among those of the `wanted` shard or else of that with the fewest slots. Ids have 16 bits.
+    fn unused_id(&self, shards: u16, wanted: Option<u16>) -> Option<GroupId> {
         let (placement, mut slots) = (Placement { shards, groups: 0 }, vec![0; shards.into()]);
         self.ranges
             .by_id()
             .for_each(|range| slots[usize::from(placement.shard_of(range.group))] += range.slots.len());
         let unused =
             (1..=u16::MAX).map(|id| GroupId(id.into())).filter(|id| !self.has(*id) && !self.is_retired(*id));
-        unused.min_by_key(|id| slots[usize::from(placement.shard_of(*id))])
+        unused.min_by_key(|id| {
+            (Some(placement.shard_of(*id)) != wanted, slots[usize::from(placement.shard_of(*id))])
+        })
     }
 
     /// `[version 8][groups 2 ..][retired 2 ..][has an order 1 ..]`. A group is its id 2, first slot 2, end 2, version 2, and its
@@ -189,7 +204,7 @@ impl Table {
         put_count(&mut out, self.retired.len());
         self.retired.iter().for_each(|group| put_u16(&mut out, id_of(*group)));
         out.push(self.order.is_some().into());
-        if let Some(Order { from, to, slots }) = &self.order {
+        if let Some(MoveOrder { from, to, slots }) = &self.order {
             put_all(&mut out, [id_of(*from), id_of(*to), slots.start, slots.end]);
         }
         out
@@ -218,7 +233,7 @@ impl Table {
         let retired = (0..fields.u16()?).map(|_| read_id(fields)).collect::<Result<_, _>>()?;
         let order = match fields.byte()? {
             0 => None,
-            _ => Some(Order { from: read_id(fields)?, to: read_id(fields)?, slots: read_slots(fields)? }),
+            _ => Some(MoveOrder { from: read_id(fields)?, to: read_id(fields)?, slots: read_slots(fields)? }),
         };
         Ok(Table { version, ranges: Ranges::listed(all).ok_or(Malformed)?, order, founders, retired })
     }
@@ -236,7 +251,9 @@ impl TableChange {
     /// Appends its kind and its fields in their order, 2 bytes each.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         match *self {
-            TableChange::Split { founded, at, shards } => put_all(out, [1, founded, at, shards]),
+            TableChange::Split { founded, at, shards, shard } => {
+                put_all(out, [1, founded, at, shards, shard.unwrap_or(u16::MAX)])
+            }
             TableChange::Merge { founded, from, to } => put_all(out, [2, founded, id_of(from), id_of(to)]),
             TableChange::Moved { from, before, ref slots } => {
                 put_all(out, [3, id_of(from), before.0, slots.start, slots.end])
@@ -247,7 +264,12 @@ impl TableChange {
 
     pub(super) fn read(fields: &mut Fields<'_>) -> Result<TableChange, Malformed> {
         Ok(match fields.u16()? {
-            1 => TableChange::Split { founded: fields.u16()?, at: fields.u16()?, shards: fields.u16()? },
+            1 => TableChange::Split {
+                founded: fields.u16()?,
+                at: fields.u16()?,
+                shards: fields.u16()?,
+                shard: Some(fields.u16()?).filter(|shard| *shard != u16::MAX),
+            },
             2 => TableChange::Merge { founded: fields.u16()?, from: read_id(fields)?, to: read_id(fields)? },
             3 => TableChange::Moved {
                 from: read_id(fields)?,
@@ -299,7 +321,7 @@ mod tests {
     }
 
     fn split(at: u16) -> TableChange {
-        TableChange::Split { founded: 1, at, shards: 2 }
+        TableChange::Split { founded: 1, at, shards: 2, shard: None }
     }
 
     fn merge(from: u32, to: u32) -> TableChange {
@@ -335,7 +357,7 @@ mod tests {
             assert_eq!((change(table, &next), table.version), (verdict, version), "{next:?}");
         }
         // Group 4 is the next one of the second shard.
-        assert_eq!(table.order, Some(Order { from: GroupId(1), to: GroupId(4), slots: 100..SLOT_COUNT }));
+        assert_eq!(table.order, Some(MoveOrder { from: GroupId(1), to: GroupId(4), slots: 100..SLOT_COUNT }));
         assert!(table.is_retired(GroupId(2)) && !table.has(GroupId(2)) && !table.is_retired(GroupId(3)));
     }
 

@@ -60,6 +60,7 @@ metrics! {
         monitors: Gauge, "connections in MONITOR";
         connections_total: Counter, "connections of clients that were accepted";
         rejected_total: Counter, "connections that were turned away: there were too many, or the node was stopping";
+        resettled_total: Counter, "connections that went to another shard of this node, after groups had split or merged";
         commands_total: Counter, "commands that were answered, or will be";
         commands_per_second: Gauge, "the same in the last second";
         received_bytes_total: Counter, "bytes received from clients";

@@ -13,7 +13,7 @@ use crate::base::level::Level;
 use crate::directory::Directory;
 use crate::directory::missing::{Missing, MissingNode};
 use crate::directory::transfers::{Direction, TransferStatus};
-use crate::members::{Member, Members, Order, Table};
+use crate::members::{Member, Members, MoveOrder, Table};
 use crate::metrics::{Counter, ShardMetrics};
 
 /// What one node knows of itself, its groups and its cluster.
@@ -241,7 +241,7 @@ fn write_table(out: &mut String, table: &Table) -> std::fmt::Result {
         return Ok(());
     }
     write!(out, ",\"table\":{{\"version\":{},\"move\":", table.version)?;
-    let Some(Order { from, to, slots }) = &table.order else { return out.write_str("null}") };
+    let Some(MoveOrder { from, to, slots }) = &table.order else { return out.write_str("null}") };
     let (all, left) = (slots.len(), table.left_to_move().len());
     write!(out, "{{\"from\":{from},\"to\":{to},\"slots\":{all},\"slots_left\":{left}}}}}")
 }
@@ -266,7 +266,7 @@ fn write_machine(out: &mut String, directory: &Directory, status: &EngineStatus)
 }
 
 /// Writes a text as an escaped JSON string, or `null`.
-fn write_text(out: &mut String, text: Option<&str>) -> std::fmt::Result {
+pub(super) fn write_text(out: &mut String, text: Option<&str>) -> std::fmt::Result {
     let Some(text) = text else { return out.write_str("null") };
     out.push('"');
     for letter in text.chars() {

@@ -16,9 +16,13 @@ use crate::base::placement::Placement;
 use crate::compat::peer_list::parse_member;
 use crate::members::{Ask, Command, PasswordChange, TableChange};
 use crate::request::Kind;
-use crate::request::control::{VERSION_REQUEST, raise_request, transfer_request};
+use crate::request::control::{
+    BALANCE_REQUEST, HOLD_REQUEST, VERSION_REQUEST, raise_request, transfer_request,
+};
 pub use words::files_in_words;
-use words::{handover_in_words, list_in_words, upgrade_in_words, verdict_in_words, version_in_words};
+use words::{
+    balance_in_words, handover_in_words, list_in_words, upgrade_in_words, verdict_in_words, version_in_words,
+};
 
 /// Writes a group's answer as a reply. `None`: it is no answer to that request.
 pub type InWords = fn(&[u8], &mut Vec<u8>) -> Option<()>;
@@ -54,7 +58,7 @@ impl Operation {
     /// The error reply.
     pub fn change_groups(args: &[&[u8]], placement: Placement, level: Level) -> Result<Operation, String> {
         SLOT_MOVES.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
-        let founded = u16::try_from(placement.groups).expect("the data directory bounds the groups");
+        let founded = placement.founded();
         let group = |word| {
             number::<u16>(word).map(|id| GroupId(id.into())).ok_or("ERR a group is a number up to 65535")
         };
@@ -62,7 +66,7 @@ impl Operation {
             [verb, slot] if verb.eq_ignore_ascii_case(b"split") => {
                 let at = number(slot).filter(|slot| (1..SLOT_COUNT).contains(slot));
                 let at = at.ok_or("ERR the first slot of a new group is a number from 1 to 16383")?;
-                TableChange::Split { founded, at, shards: placement.shards }
+                TableChange::Split { founded, at, shards: placement.shards, shard: None }
             }
             [verb, from, to] if verb.eq_ignore_ascii_case(b"merge") => {
                 TableChange::Merge { founded, from: group(from)?, to: group(to)? }
@@ -70,6 +74,24 @@ impl Operation {
             _ => return Err("ERR syntax error".to_owned()),
         };
         Ok(Operation::Ask(GroupId(0), Kind::Write, Command::Table(change).encode(), verdict_in_words))
+    }
+
+    /// Parses the argument of RINGRAFT BALANCE: `ON`, `OFF`, `STATUS` or `HOLD`.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn balance(verb: &[u8], level: Level) -> Result<Operation, String> {
+        SLOT_MOVES.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+        let turn = |is_on| {
+            Operation::Ask(GroupId(0), Kind::Write, Command::Balance(is_on).encode(), verdict_in_words)
+        };
+        Ok(match &*verb.to_ascii_lowercase() {
+            b"on" => turn(true),
+            b"off" => turn(false),
+            b"status" => Operation::Ask(GroupId(0), Kind::Control, BALANCE_REQUEST.into(), balance_in_words),
+            b"hold" => Operation::Ask(GroupId(0), Kind::Control, HOLD_REQUEST.into(), handover_in_words),
+            _ => return Err("ERR syntax error".to_owned()),
+        })
     }
 
     /// Parses a subcommand with its arguments, for a cluster with these groups.

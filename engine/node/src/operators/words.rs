@@ -64,6 +64,10 @@ pub(super) fn handover_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> 
     Some(())
 }
 
+pub(super) fn balance_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    answer.strip_prefix(&[ControlAnswer::Begun as u8]).map(|json| reply::bulk(out, json))
+}
+
 pub(super) fn upgrade_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let (code, reason) = answer.split_first()?;
     match ControlAnswer::from_byte(*code) {

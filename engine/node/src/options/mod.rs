@@ -145,10 +145,14 @@ options! {
     sentinel_masters: Vec<String>, "NAME,...", Is("mymaster");
     /// Where pages about this node are served: / for people, /metrics, /healthz, /readyz, /stopz
     http: Option<Address>, "HOST:PORT", Found("nowhere");
-    /// Shards, fixed at the first start
+    /// Shards. A start with another number than the last moves the groups to their new shards first
     shards: Option<u32>, "N", Found("the cores that the process may use, by its affinity and its quota"), 1..=SHARDS_MAX as u64;
-    /// Groups, fixed when the cluster forms
+    /// The groups that a new cluster begins with. If it is given, they stay as they are until `ringraft balance on`
     groups: Option<u32>, "N", Found("1; with --redirect moved 16, and at least nodes x shards"), 1..=GROUPS_MAX as u64;
+    /// How long a shard must be too busy, or a group too large, before the balancer splits the group; a merge waits 60 times as long
+    balance_after: Duration, "TIME", Is("10s"), 100..=3600000;
+    /// The balancer splits a larger group if another shard has far fewer keys, and merges quiet ones below a sixteenth of this
+    group_mib: Mib, "MIB", Is("4096"), 1..=1048576;
     /// Keys led elsewhere are passed on (proxy) or answered with -MOVED (moved)
     redirect: Redirect, "HOW", Is("proxy");
     /// A node that stops, or reaches no quorum, closes its clients' connections; false: it answers -CLUSTERDOWN

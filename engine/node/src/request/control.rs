@@ -8,6 +8,8 @@
 //! | wait for replicas | `[version 1][4][wanted 2][milliseconds 4]` | their number, 2 bytes |
 //! | fence | `[version 1][5]` | the leader's last index, 8 bytes |
 //! | raise the machine's version (group 0) | `[version 1][6]` | that version in 4 bytes, or the reason of a refusal |
+//! | how the balancer stands (group 0) | `[version 1][7]` | JSON |
+//! | hold the balancer (group 0) | `[version 1][8]` | |
 //!
 //! A release that does not know a request answers [`ControlAnswer::NotUnderstood`].
 
@@ -28,6 +30,10 @@ pub const FENCE_REQUEST: [u8; 2] = [VERSION, 5];
 
 /// Asks the leader of group 0 to put the version of the machine in force that all members run.
 pub const VERSION_REQUEST: [u8; 2] = [VERSION, 6];
+/// Asks the leader of group 0 what its balancer finds, and what it waits for.
+pub const BALANCE_REQUEST: [u8; 2] = [VERSION, 7];
+/// Asks that balancer to begin no move for some seconds.
+pub const HOLD_REQUEST: [u8; 2] = [VERSION, 8];
 
 /// The limit for a wait for replicas, also one without a timeout. No idle connection lasts longer.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(3600);

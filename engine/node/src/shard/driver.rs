@@ -15,6 +15,7 @@ use super::front::Fronts;
 use super::groups::Machines;
 use super::message::{MAILBOX_MESSAGES_MAX, ShardMessage};
 use super::opening::{Places, open};
+use super::resettling::{LOOK_INTERVAL, Leavers};
 use super::settings::ShardSettings;
 use crate::base::clock::{now, wall_ms};
 use crate::base::error::StartError;
@@ -86,6 +87,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
     // When file descriptors run out, accepting fails ten times a second.
     let accept_log = LogBudget::new(1, Duration::from_secs(10));
     directory.shard(shard_number).calls.open(ring.doorbell());
+    directory.shard(shard_number).thread.get_or_init(runtime::MeteredThread::current);
     // A panic on a shard's thread is a bug and ends the node: all shards stop sending, then the hook runs.
     let (panic_directory, panic_hook) = (Arc::clone(&directory), Arc::clone(&fatal_hook));
     context.on_panic(move |message| {
@@ -103,6 +105,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         inputs: Vec::new(),
         messages: Vec::new(),
         accept_log,
+        leavers: Leavers::default(),
         nudge_at: now(),
     };
     if let Err(fatal) = driver.run(&directory.shard(shard_number).health).await {
@@ -154,6 +157,7 @@ struct Driver {
     inputs: Vec<Input>,
     messages: Vec<ShardMessage>,
     accept_log: LogBudget,
+    leavers: Leavers,
     /// When [`nudge_allocator`] is due next.
     nudge_at: Time,
 }
@@ -186,6 +190,12 @@ impl Driver {
             }
             self.handle_messages();
             let now = now();
+            if !self.leavers.is_empty() {
+                let Driver { leavers, sockets, inputs, shard, .. } = self;
+                leavers.advance(now, sockets, inputs, |to, settler| {
+                    shard.send_to_shard(to, ShardMessage::Resettled(Box::new(settler)))
+                });
+            }
             let (count, bytes) = self.shard.room_for_calls();
             let calls_wait = self.calls.0.take(now, count.min(MESSAGES_PER_TURN_MAX), bytes, |call| {
                 self.messages.push(ShardMessage::Call(call));
@@ -196,7 +206,8 @@ impl Driver {
                 nudge_allocator();
             }
             self.carry_out();
-            self.ring.set_timer(Duration::from_micros(self.shard.deadline().0));
+            let look_at = if self.leavers.is_empty() { Time::NEVER } else { now + LOOK_INTERVAL };
+            self.ring.set_timer(Duration::from_micros(self.shard.deadline().min(look_at).0));
             self.ring.submit();
             let takes_calls = calls_wait && self.shard.room_for_calls().0 > 0;
             let has_inputs = !self.inputs.is_empty() || self.sockets.has_more();
@@ -264,10 +275,11 @@ impl Driver {
 
     /// Drains the mailbox. Connections from other shards become inputs.
     fn handle_messages(&mut self) {
-        let Driver { mailbox, messages, .. } = self;
+        let Driver { mailbox, messages, ring, sockets, inputs, .. } = self;
         let mut connections = Vec::new();
         mailbox.drain(MESSAGES_PER_TURN_MAX, |message| match message {
             ShardMessage::Connection(connection) => connections.push(connection),
+            ShardMessage::Resettled(settler) => settler.settle(ring, sockets, inputs),
             message => messages.push(message),
         });
         for connection in connections {
@@ -278,7 +290,7 @@ impl Driver {
 
     /// Carries out the turn's socket actions, and starts its background jobs.
     fn carry_out(&mut self) {
-        let Driver { ring, sockets, shard, context, inputs, listeners, calls, .. } = self;
+        let Driver { ring, sockets, shard, context, inputs, listeners, calls, leavers, .. } = self;
         if shard.is_stopping() {
             calls.0.close();
             listeners.clients.drain(..).for_each(|listener| ring.close_listener(listener));
@@ -296,6 +308,10 @@ impl Driver {
                     inputs.extend(ring.bytes_taken(socket).map(|bytes| Input::Taken { socket, bytes }));
                 }
                 Action::Finish { socket } => sockets.finish(socket, inputs),
+                Action::Resettle { socket, shard, state } => {
+                    sockets.pause(socket);
+                    leavers.add(now(), socket, shard, state);
+                }
                 Action::Close { socket } => sockets.close(socket),
             }
         }

@@ -209,6 +209,21 @@ impl Host<'_> {
         self.groups.table()
     }
 
+    /// The shards of this node whose groups have slots, ascending.
+    pub fn hosts_of_keys(&self) -> &[u16] {
+        self.groups.hosts_of_keys()
+    }
+
+    /// The count of the requests that this shard's leaders have taken.
+    pub fn requests_led(&self) -> u64 {
+        self.groups.led
+    }
+
+    /// Asks for a turn no later than `time`.
+    pub fn wake_by(&mut self, time: Time) {
+        self.turn.wake_by(time);
+    }
+
     /// Whether this shard leads a group.
     pub fn leads(&self, group: GroupId) -> bool {
         self.groups.leads(group) && !self.turn.is_stopping

@@ -23,11 +23,14 @@ impl Mesh {
         self.shards = shards;
     }
 
-    /// Gives a client's connection to the next of the first `among` shards.
+    /// Gives a client's connection to the next of some shards.
     /// It comes back if that shard's mailbox is full or not known yet.
-    pub(super) fn share(&mut self, connection: OwnedFd, among: usize) -> Option<OwnedFd> {
+    pub(super) fn share(&mut self, connection: OwnedFd, among: &[u16]) -> Option<OwnedFd> {
         self.connections += 1;
-        let Some(to) = self.shards.get(self.connections % among.max(1)) else {
+        let Some(to) = among
+            .get(self.connections % among.len().max(1))
+            .and_then(|shard| self.shards.get(usize::from(*shard)))
+        else {
             return Some(connection);
         };
         match to.try_send(ShardMessage::Connection(connection)) {

@@ -30,6 +30,7 @@ pub(crate) mod message;
 pub(crate) mod opening;
 mod pacer;
 pub(crate) mod peers;
+mod resettling;
 pub mod settings;
 mod stopping;
 pub(crate) mod store;
@@ -259,9 +260,10 @@ impl<D: Disk> Shard<D> {
             }
             let Some(input) = store.handle_input(now, input, peers.local()) else { continue };
             match input {
-                Input::ClientAccepted { .. } | Input::ClientData { .. } | Input::Taken { .. } => {
-                    front.handle_input(input, &mut turn.actions)
-                }
+                Input::ClientAccepted { .. }
+                | Input::ClientResettled { .. }
+                | Input::ClientData { .. }
+                | Input::Taken { .. } => front.handle_input(input, &mut turn.actions),
                 Input::Sent { socket, .. } | Input::Ended { socket, .. } if front.has_socket(socket) => {
                     front.handle_input(input, &mut turn.actions)
                 }
@@ -361,6 +363,8 @@ impl<D: Disk> Shard<D> {
                 self.applier().handle_busy_leader(group);
             } else if let Some(handover) = Peers::handle_handover(&mut self.turn, head.reply_to, bytes) {
                 self.groups.inherit(handover);
+            } else if let Some(report) = Peers::handle_report(&mut self.turn, head.reply_to, bytes) {
+                self.groups.balancer.hear(now, peer.node, report);
             } else if let Some(question) = self.peers.answer_question(&mut self.turn, head.reply_to, bytes)
                 && !self.with_front(|front, host| front.handle_question(host, question, head.reply_to))
             {
@@ -526,7 +530,7 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Formed(record) => cluster.handle_formed(turn, log, peers, groups, &record),
             ShardMessage::Members(new) => self.adopt_members(new),
             ShardMessage::Shutdown => self.begin_stop(),
-            ShardMessage::Connection(connection) => drop(connection), // the driver takes these
+            ShardMessage::Connection(_) | ShardMessage::Resettled(_) => {} // the driver takes these
         }
         None
     }
@@ -631,6 +635,7 @@ impl<D: Disk> Shard<D> {
         cluster.review(turn, log, peers, groups);
         turn.metrics().record_log(&log.stats());
         self.applier().measure();
+        self.store.publish_sizes(&self.turn, &self.groups);
         self.with_front(|front, host| front.review(host));
         self.applier().evict_if_due();
         self.intake().review_locks();
@@ -852,18 +857,19 @@ impl<D: Disk> Shard<D> {
     pub(crate) fn shares_connections(&self) -> bool {
         self.turn.shard == 0
             && self.turn.settings.options.redirect == Redirect::Proxy
-            && self.shards_with_groups() > 1
+            && self.groups.hosts_of_keys() != [0]
     }
 
-    /// Gives a connection to the next shard in turn. One that this shard is to serve comes back.
+    /// Gives a connection to the next shard that has groups, as any other would pass every request on. One that this shard is to
+    /// serve comes back.
     pub(crate) fn share_connection(&mut self, connection: OwnedFd) -> Option<OwnedFd> {
-        self.turn.mesh.share(connection, self.shards_with_groups())
+        self.turn.mesh.share(connection, self.groups.hosts_of_keys())
     }
 
-    /// A shard without groups serves no clients of the shared port: it would pass every request on.
-    fn shards_with_groups(&self) -> usize {
-        let placement = self.turn.directory.placement;
-        usize::from(placement.shards).min(self.groups.table().ranges.groups().into())
+    /// Sends a message to another shard, in the next turn at the latest.
+    pub(crate) fn send_to_shard(&mut self, shard: u16, message: ShardMessage) {
+        self.turn.mesh.send(shard, message);
+        self.turn.has_more |= self.turn.mesh.flush();
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

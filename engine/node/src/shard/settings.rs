@@ -60,6 +60,7 @@ pub struct ShardSettings {
     pub(crate) cluster_candidate: [u8; 16],
     /// The number of groups is only a default. That of a formed cluster replaces it.
     pub(crate) guesses_groups: bool,
+    pub(crate) wish: crate::balance::Wish,
     /// The newest feature level that this program supports.
     pub supports: Level,
     /// The newest feature level of the program that made the data directory.

@@ -37,7 +37,7 @@ use crate::shard::Shard;
 use crate::shard::front::Fronts;
 use crate::shard::groups::Machines;
 use crate::shard::message::ShardMessage;
-use crate::start::{Config, Prepared, places};
+use crate::start::{Config, Prepared, places, resharding};
 use slot::{Slot, Stage, open_on};
 
 /// Bytes of entries looked at in one go; a single one may be larger.
@@ -49,6 +49,40 @@ const LOOK_BYTES: usize = 1 << 20;
 /// [`StartError`] as in production.
 pub fn open_data_dir(builder: &impl AsRef<Config>, random: Random<'_>) -> Result<DataDir, StartError> {
     crate::start::open_data_dir(builder.as_ref(), random)
+}
+
+/// Copies the groups of a stopped node from the disks of its shards to those of another number, and stores that number. `link` copies
+/// a file. False: the node's feature level does not allow it.
+///
+/// # Errors
+/// A disk has failed, or a log has lost entries.
+pub async fn change_shards<D: Disk>(
+    data_dir: DataDir,
+    [old, new]: [Vec<D>; 2],
+    segment_bytes: u64,
+    link: impl Fn((&D, &std::path::Path), (&D, &std::path::Path)) -> std::io::Result<()>,
+) -> std::io::Result<bool> {
+    let (identity, dir) = (data_dir.identity(), data_dir.dir());
+    if identity.cluster.is_none() || identity.level < crate::base::level::SLOT_MOVES.needs {
+        return Ok(false);
+    }
+    for (shard, disk) in (0..).zip(&new) {
+        slot::create_folders(
+            disk,
+            &crate::data_dir::log_dir(dir, shard),
+            &crate::data_dir::snapshots_dir(dir, shard),
+        )
+        .await?;
+    }
+    let shards = u32::try_from(new.len()).expect("shards are counted in 16 bits");
+    let options = raftlog::Options {
+        segment_bytes,
+        seed: data_dir.boot(),
+        ..raftlog::Options::new(identity.store, 0, 1)
+    };
+    let [old, new] = [old, new].map(|disks| resharding::Shards { dir: dir.to_owned(), disks });
+    resharding::copy_groups(&old, &new, &options, &link).await?;
+    data_dir.store_shards(shards).map(|()| true).map_err(std::io::Error::other)
 }
 
 /// The feature level that the data directory `dir` is prepared for; `None`: there is none yet.
@@ -173,6 +207,11 @@ impl<D: Disk> Node<D> {
                 settings.entry_bytes_max = bytes.min(settings.entry_bytes_max);
             }
         }
+    }
+
+    /// Sets what the system would say of the core of a shard.
+    pub fn set_core_load(&self, shard: u16, load: runtime::CoreLoad) {
+        self.directory.shard(shard).set_core_load(load);
     }
 
     /// How long the work of the last visit has taken. It is asked before any other node is visited.

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::Future;
+use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -54,12 +55,20 @@ pub(super) async fn open_on<D: Disk>(
     places: Places,
     machines: Machines,
 ) -> Result<Opened<D>, StartError> {
-    let shard_dir = places.log_dir.parent().expect("folders of a shard stand in its own");
-    for dir in [shard_dir, &places.log_dir, &places.snapshots_dir] {
-        let made = disk.create_dir(dir).await;
-        made.map_err(|error| StartError::DataDir(format!("{}: {error}", dir.display())))?;
-    }
+    let made = create_folders(&disk, &places.log_dir, &places.snapshots_dir).await;
+    made.map_err(|error| StartError::DataDir(format!("{}: {error}", places.log_dir.display())))?;
     open(&disk, &places, &machines, Pager::Simulated).await
+}
+
+pub(super) async fn create_folders(
+    disk: &impl Disk,
+    log_dir: &Path,
+    snapshots_dir: &Path,
+) -> std::io::Result<()> {
+    for dir in [log_dir.parent().expect("folders of a shard stand in its own"), log_dir, snapshots_dir] {
+        disk.create_dir(dir).await?;
+    }
+    Ok(())
 }
 
 impl<D: Disk> Slot<D> {

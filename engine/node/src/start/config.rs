@@ -7,6 +7,7 @@ use raft::NodeId;
 use runtime::Limits;
 
 use crate::address_book::{Names, SystemNames};
+use crate::balance::Wish;
 use crate::base::address::Peer;
 use crate::base::error::StartError;
 use crate::base::fatal::{FatalHook, abort_hook};
@@ -48,6 +49,8 @@ pub struct Config {
     pub unsaved_bytes_max: Option<u64>,
     /// The default number of groups of a new cluster. A cluster that has formed keeps its own number.
     pub groups_if_new: Option<u32>,
+    /// Whether the groups should split and merge by themselves.
+    pub wish: Wish,
     /// The newest feature level that the node supports.
     pub supports: Level,
     /// Called when the node cannot go on.
@@ -71,6 +74,7 @@ impl From<Options> for Config {
             memory_bytes: u64::MAX,
             unsaved_bytes_max: None,
             groups_if_new: None,
+            wish: Wish::Silence,
             supports: Level::NEWEST,
             fatal: abort_hook(),
             protocol: Protocol::default(),
@@ -162,6 +166,7 @@ impl Config {
             seed: u64::from_le_bytes(*seed),
             cluster_candidate: *candidate,
             guesses_groups: self.options.groups.is_none() && self.groups_if_new.is_some(),
+            wish: self.wish,
             supports: self.supports,
             born: identity.born,
             prepared: identity.prepared,

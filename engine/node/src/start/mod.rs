@@ -2,6 +2,7 @@
 
 mod config;
 mod recovering;
+pub(crate) mod resharding;
 mod restoring;
 mod running;
 
@@ -114,8 +115,8 @@ fn stored_machine(config: &Config) -> Result<MachineId, StartError> {
     }
 }
 
-/// Opens the node's directory for a start.
-pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, StartError> {
+/// What the settings ask of the data directory.
+fn wanted(config: &Config) -> Result<Wanted, StartError> {
     let listed = config.listed()?;
     if !listed.iter().any(|(node, _)| *node == config.node()) {
         return Err(not_listed(config));
@@ -125,20 +126,28 @@ pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, Sta
         let ip = address.host().parse().unwrap_or(IpAddr::from([0, 0, 0, 0]));
         SocketAddr::new(ip, address.port())
     };
-    let wanted = Wanted {
+    Ok(Wanted {
         node: config.node(),
         shards: config.shards(),
         groups: config.groups(),
         cluster: listed.iter().map(|(node, address)| (*node, written(address))).collect(),
         supports: config.supports,
-    };
-    let unusable = |error: crate::data_dir::DataDirError| match error.is_passing() {
+    })
+}
+
+fn unusable(error: crate::data_dir::DataDirError) -> StartError {
+    match error.is_passing() {
         true => runtime::StartError::DataDir(format!(
             "{error}: make room there, or raise the limit, and start again"
         ))
         .into(),
         false => StartError::DataDir(error.to_string()),
-    };
+    }
+}
+
+/// Opens the node's directory for a start.
+pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, StartError> {
+    let wanted = wanted(config)?;
     config.machine.check(&config.options.data).map_err(unusable)?;
     stored_machine(config)?;
     let mut data_dir = DataDir::open_with(&config.options.data, wanted, random).map_err(unusable)?;

@@ -54,6 +54,7 @@ impl Running {
         config.check()?;
         let credentials = Credentials::read(&config.options).map_err(StartError::Settings)?;
         super::restoring::restore(&config)?;
+        super::resharding::on_real_disk(&config)?;
         let data_dir = open_data_dir(&config, &mut system_random)?;
         let host = runtime::check_host(
             &config.options.data,
@@ -191,8 +192,15 @@ fn randomness() -> Result<[u8; 24], StartError> {
         .map_err(|error| StartError::Settings(format!("no randomness: {error}")))
 }
 
-fn monitor(directory: &Directory) -> Result<Monitor, StartError> {
-    Monitor::start(directory.shards.iter().map(|shard| Arc::clone(&shard.health)).collect())
+fn monitor(directory: &Arc<Directory>) -> Result<Monitor, StartError> {
+    let (watched, mut meter) = (Arc::downgrade(directory), runtime::CoreMeter::default());
+    let measure = move || {
+        let measured = watched
+            .upgrade()
+            .filter(|directory| directory.is_measured.load(std::sync::atomic::Ordering::Relaxed));
+        measured.inspect(|directory| directory.shards.measure_cores(&mut meter));
+    };
+    Monitor::start(directory.shards.iter().map(|shard| Arc::clone(&shard.health)).collect(), measure)
         .map_err(|error| StartError::Settings(format!("no thread to watch the shards: {error}")))
 }
 

@@ -21,8 +21,8 @@ mod sockets;
 pub mod words;
 
 #[cfg(not(feature = "tls"))]
-pub(crate) use plain::{Sockets, Tls, password_of};
+pub(crate) use plain::{Sockets, Tls, TlsState, password_of};
 #[cfg(feature = "fuzzing")]
 pub use provider::strangers_words;
 #[cfg(feature = "tls")]
-pub(crate) use {provider::Tls, provider::password_of, sockets::Sockets};
+pub(crate) use {provider::Tls, provider::password_of, sockets::Sockets, sockets::TlsState};

@@ -33,6 +33,9 @@ impl Tls {
     }
 }
 
+/// The TLS of a client's connection that goes to another shard.
+pub(crate) struct TlsState;
+
 /// All sockets of a shard.
 pub(crate) struct Sockets(Ring);
 
@@ -48,6 +51,12 @@ impl Sockets {
     }
 
     pub(crate) fn accept_client(&mut self, _socket: SocketId) {}
+
+    pub(crate) fn release(&mut self, socket: SocketId) -> Option<(std::os::fd::OwnedFd, TlsState)> {
+        (!self.0.is_in_use(socket)).then(|| Some((self.0.release(socket)?, TlsState)))?
+    }
+
+    pub(crate) fn adopt(&mut self, _socket: SocketId, _tls: TlsState) {}
 
     pub(crate) fn accept_peer(&mut self, _socket: SocketId) {}
 

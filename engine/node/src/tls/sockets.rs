@@ -92,6 +92,9 @@ struct Entry {
     ended: Option<bool>,
 }
 
+/// The TLS of a client's connection that goes to another shard. `None`: it is plain.
+pub(crate) struct TlsState(Option<Stage>);
+
 /// All sockets of a shard.
 pub(crate) struct Sockets {
     ring: Ring,
@@ -171,6 +174,20 @@ impl Sockets {
     /// A client has connected.
     pub(crate) fn accept_client(&mut self, socket: SocketId) {
         self.insert(socket, Role::Client);
+    }
+
+    /// Gives up a client's connection that has been served. `None`: it is still in use.
+    pub(crate) fn release(&mut self, socket: SocketId) -> Option<(std::os::fd::OwnedFd, TlsState)> {
+        let connection = (!self.ring.is_in_use(socket)).then(|| self.ring.release(socket))??;
+        Some((connection, TlsState(self.take(socket).map(|entry| entry.stage))))
+    }
+
+    /// Goes on with the TLS of a connection that another shard has given up.
+    pub(crate) fn adopt(&mut self, socket: SocketId, TlsState(stage): TlsState) {
+        let Some(stage) = stage else { return };
+        self.insert(socket, Role::Client);
+        let entry = self.table[socket.slot() as usize].as_mut().expect("inserted by the line above");
+        (entry.stage, entry.is_open) = (stage, true);
     }
 
     /// A peer has connected.

@@ -17,7 +17,7 @@ use crate::front::gather::{Answered, Gather, Picked};
 use crate::front::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, check_rights, plan, refuse};
 use crate::front::session::Session;
 use crate::front::table::{Front, InMulti, Row, find};
-use crate::front::transaction::{Transaction, Watch};
+use crate::front::transaction::{Transaction, Watch, owners};
 use crate::spec::{Flag, Keys, Mark};
 
 const fn row(name: &'static str, arity: i8, front: Front) -> Row {
@@ -73,20 +73,19 @@ fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let is_elsewhere = |key: &&[u8]| map.group(key_slot(key)) != group;
     let token = ask.session.next_token();
     let previous = ask.session.watch().map(|watch| watch.token);
-    let watch = ask.session.watch.get_or_insert(Watch::new(group, token));
+    let watch = ask.session.watch.get_or_insert_with(|| Watch::new(map.clone(), token));
     if let Err(too_low) = CALLS.allowed_at(ask.view.level()) {
         watch.is_broken = true; // the level may rise before EXEC
         return refuse(ask.out, format_args!("LEVEL {too_low}"));
     }
-    if watch.is_lost(&map) {
-        return ask.ok();
-    }
-    let spans = keys.iter().any(is_elsewhere) || watch.groups[..] != [group];
+    let before = owners(&watch.slots, &map);
+    let spans = keys.iter().any(is_elsewhere) || before.iter().any(|other| *other != group);
     if spans && !ask.view.spans_groups() {
         watch.is_broken = true;
         return refuse(ask.out, format_args!("{CROSSED}"));
     }
-    (watch.token, watch.keys) = (token, watch.keys + keys.len());
+    watch.token = token;
+    watch.add(keys, &map);
     let db = ask.session.db;
     let command = |previous, keys| match previous {
         Some(previous) => Command::WatchMore { previous, token, db, keys },
@@ -96,16 +95,15 @@ fn watch<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         return Plan::One(Request { group, slot, command: command(previous, List::slice(keys)) });
     }
     // The groups of the earlier calls get the new token too.
-    let mut parts: BTreeMap<_, _> =
-        watch.groups.iter().map(|group| (*group, (previous, Picked::new()))).collect();
+    let mut parts: BTreeMap<_, _> = before.iter().map(|group| (*group, (previous, Picked::new()))).collect();
     (0..).zip(keys).for_each(|(at, key)| parts.entry(map.group(key_slot(key))).or_default().1.push(at));
-    watch.groups = parts.keys().copied().collect();
+    let gather = Gather::ok(parts.len());
     let request = |(group, (previous, picked))| Request {
         group,
         slot: map.slots(group).start,
         command: command(previous, List::picked(keys, picked)),
     };
-    Plan::Scatter(parts.into_iter().map(request).collect(), Gather::ok(watch.groups.len()))
+    Plan::Scatter(parts.into_iter().map(request).collect(), gather)
 }
 
 fn error(words: &str) -> Option<Vec<u8>> {
@@ -123,8 +121,9 @@ fn exec<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if transaction.is_broken {
         return refuse(out, format_args!("EXECABORT Transaction discarded because of previous errors."));
     }
-    if watch.as_ref().is_some_and(|watch| watch.is_broken || watch.is_lost(&view.ranges()))
-        && CALLS.allowed_at(view.level()).is_ok()
+    if watch.as_ref().is_some_and(|watch| {
+        watch.is_broken || view.redirect() != crate::Redirect::Proxy && watch.is_in_doubt(&view.ranges())
+    }) && CALLS.allowed_at(view.level()).is_ok()
     {
         reply::null_array(out, session.proto);
         return Plan::Done;
@@ -144,7 +143,11 @@ fn plan_queued<'a>(
     out: &mut Vec<u8>,
 ) -> Plan<'a> {
     let map = view.ranges();
-    let mut group = watch.map(|watch| if let [group] = watch.groups[..] { group } else { ACROSS });
+    let mut group = watch.and_then(|watch| match owners(&watch.slots, &map)[..] {
+        [] => None,
+        [group] if !watch.is_in_doubt(&map) => Some(group),
+        _ => Some(ACROSS),
+    });
     let (mut answered, mut calls, mut needs_leader) = (Answered::new(), Vec::new(), watch.is_some());
     for (called, words) in &transaction.queued {
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -170,7 +173,7 @@ fn plan_queued<'a>(
         let mut places = row.keys.places(&args).map(|at| map.group(key_slot(args[at]))).peekable();
         let is_on_all = places.peek().is_none() && map.groups() > 1 && !row.has(Flag::PubSub);
         let is_crossed = places.any(|other| *group.get_or_insert(other) != other);
-        if view.spans_groups() {
+        if view.spans_groups() || group == Some(ACROSS) {
             group = if is_crossed || row.reaches_all(&args) { Some(ACROSS) } else { group };
         } else if is_on_all || is_crossed {
             return refuse(out, format_args!("EXECABORT {CROSSED}: nothing was applied"));

@@ -209,9 +209,11 @@ impl Migration {
         })
     }
 
-    /// The watch of its keys, before the first step.
-    pub fn watch(&self) -> Watch {
-        Watch { groups: self.unwatched.keys().copied().collect(), ..Watch::new(self.group, self.token) }
+    /// The watch of its keys, in a cluster with these ranges.
+    pub fn watch(&self, ranges: &Ranges) -> Watch {
+        let mut watch = Watch::new(ranges.clone(), self.token);
+        watch.add(&Vec::from_iter(self.names.iter().map(Vec::as_slice)), ranges);
+        watch
     }
 
     /// The first step, and the next one until all groups watch their keys.

@@ -20,27 +20,25 @@ pub enum Anew {
     Changed(GroupId, Vec<u8>),
     /// It is a part of a command for all groups, and each of them gets one.
     Everywhere,
-    /// It gets this answer. A watch does not follow its keys, so its EXEC answers nil.
+    /// It gets this answer. A WATCH has no effect then, so its EXEC answers nil.
     Answer(&'static [u8]),
     /// It is a step of a suspended command, which plans its steps itself.
     Step,
 }
 
-/// Plans a request that was planned for `group`. An EXEC has keys in the groups `watched`.
-pub fn plan_anew(request: &[u8], group: GroupId, watched: &[GroupId], ranges: &Ranges) -> Anew {
-    let has_slots = |group: &GroupId| !ranges.slots(*group).is_empty();
+/// Plans a request by new ranges. An EXEC watches keys in the slots `watched`.
+pub fn plan_anew(request: &[u8], watched: &[u16], ranges: &Ranges) -> Anew {
     let Some(command) = Command::unwrapped(request) else { return Anew::Step };
     let owner = |cursor| ranges.group(Position::from_cursor(cursor).slot().min(SLOT_COUNT - 1));
-    let of_keys = || group_of_keys(&command, watched, ranges);
+    let of_keys = |watched| group_of_keys(&command, watched, ranges);
     match command.with_limits().0 {
         Command::Wait(_) | Command::Stage(_) | Command::Staged { .. } => Anew::Step,
-        Command::Watch { .. } | Command::WatchMore { .. }
-            if !has_slots(&group) || of_keys().is_some_and(|now| now != group) =>
-        {
-            Anew::Answer(b"+OK\r\n")
+        Command::Watch { .. } => {
+            of_keys(&[]).filter(|group| *group != ACROSS).map_or(Anew::Answer(b"+OK\r\n"), Anew::To)
         }
-        Command::Watch { .. } | Command::WatchMore { .. } => Anew::To(group),
-        Command::Exec { .. } if !watched.iter().all(has_slots) => Anew::Answer(b"*-1\r\n"),
+        // Its keys could stand in for those that a move has lost.
+        Command::WatchMore { .. } => Anew::Answer(b"+OK\r\n"),
+        Command::Exec { watch: 1.., .. } if watched.len() != 1 => Anew::To(ACROSS),
         &Command::Scan { cursor, count, pattern, kind, .. } => {
             let end = ranges.slots(owner(cursor)).end;
             let then = if end < SLOT_COUNT { Position::slot_start(end).cursor() } else { 0 };
@@ -64,15 +62,15 @@ pub fn plan_anew(request: &[u8], group: GroupId, watched: &[GroupId], ranges: &R
                 Command::Call(Call::writing(Dialect::Redis8, 0, number, List::slice(&[]))).to_vec(),
             )
         }
-        _ => Anew::To(of_keys().unwrap_or_else(|| ranges.group(0))),
+        _ => Anew::To(of_keys(watched).unwrap_or_else(|| ranges.group(0))),
     }
 }
 
 /// The group of a command's keys, or [`ACROSS`]. `None`: it has none.
-fn group_of_keys(command: &Command<'_>, watched: &[GroupId], ranges: &Ranges) -> Option<GroupId> {
+fn group_of_keys(command: &Command<'_>, watched: &[u16], ranges: &Ranges) -> Option<GroupId> {
     let mut found = None;
     let mut add = |group| found = Some(if found.is_none_or(|known| known == group) { group } else { ACROSS });
-    watched.iter().copied().for_each(&mut add);
+    watched.iter().for_each(|slot| add(ranges.group(*slot)));
     command.for_each_key(|_, key| add(ranges.group(key_slot(key))));
     command.for_each_call(|call| {
         // These two keep to the group of their first argument.

@@ -2,10 +2,13 @@
 
 use net::resp::reply;
 use raft::GroupId;
+use smallvec::SmallVec;
 
 use super::plan::{Asked, Way};
 use super::session::Session;
 use super::table::{InMulti, Row};
+use crate::Ranges;
+use crate::base::slot::key_slot;
 use crate::entry::command::Command;
 
 /// The commands since MULTI.
@@ -29,12 +32,28 @@ impl Transaction {
     }
 }
 
+/// The slots of a watch's keys, ascending and each once.
+pub type WatchedSlots = SmallVec<[u16; 8]>;
+
+/// The groups that own some ascending slots, each once.
+pub(crate) fn owners(slots: &[u16], ranges: &Ranges) -> SmallVec<[GroupId; 4]> {
+    let mut groups: SmallVec<_> = slots.iter().map(|slot| ranges.group(*slot)).collect();
+    groups.dedup();
+    groups
+}
+
 /// Keys that are watched. The leaders of their groups know them by the token of the newest WATCH.
+///
+/// The watched keys of one slot change their group together, or are lost together. So a watch of several slots holds after a move only if
+/// a transaction finds a key of each slot.
 #[derive(Clone, Debug)]
 pub struct Watch {
-    /// Those groups.
-    pub groups: smallvec::SmallVec<[GroupId; 4]>,
-    pub(crate) token: u64,
+    /// The slots of those keys.
+    pub slots: WatchedSlots,
+    /// The ranges at its first WATCH.
+    ranges: Ranges,
+    /// That token.
+    pub token: u64,
     /// How many keys its calls of WATCH have named.
     pub(crate) keys: usize,
     /// This node has refused a WATCH, so EXEC answers nil.
@@ -42,19 +61,36 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(crate) fn new(group: GroupId, token: u64) -> Watch {
-        Watch { groups: smallvec::smallvec![group], token, keys: 0, is_broken: false }
+    pub(crate) fn new(ranges: Ranges, token: u64) -> Watch {
+        Watch { slots: SmallVec::new(), ranges, token, keys: 0, is_broken: false }
     }
 
-    /// Whether one of its groups has given all slots away, which breaks it.
-    pub(crate) fn is_lost(&self, ranges: &crate::Ranges) -> bool {
-        self.groups.iter().any(|group| ranges.slots(*group).is_empty())
+    /// Adds keys, which go to their groups by `ranges`.
+    pub(crate) fn add(&mut self, keys: &[&[u8]], ranges: &Ranges) {
+        // A new key would stand in for one of its slot that a move has lost.
+        self.is_broken |= self.is_in_doubt(ranges)
+            && keys.iter().any(|key| self.slots.binary_search(&key_slot(key)).is_ok());
+        for slot in keys.iter().map(|key| key_slot(key)) {
+            if let Err(place) = self.slots.binary_search(&slot) {
+                self.slots.insert(place, slot);
+            }
+        }
+        self.keys += keys.len();
+    }
+
+    /// Whether a group may have the watch without all the keys that are its own now.
+    pub(crate) fn is_in_doubt(&self, ranges: &Ranges) -> bool {
+        self.slots.len() > 1 && self.ranges != *ranges
     }
 
     /// The requests that end the watch. A leader of release 0.2.0 answers with a harmless error.
-    pub fn release(self) -> impl Iterator<Item = Asked> {
+    pub fn release(self, ranges: &Ranges) -> impl Iterator<Item = Asked> + use<> {
         let unwatch = Command::Unwatch { token: self.token };
-        self.groups.into_iter().map(move |group| Asked { group, way: Way::Read, bytes: unwatch.to_vec() })
+        owners(&self.slots, ranges).into_iter().map(move |group| Asked {
+            group,
+            way: Way::Read,
+            bytes: unwatch.to_vec(),
+        })
     }
 }
 
@@ -79,6 +115,14 @@ impl Session {
         if let Some(transaction) = &mut self.transaction {
             transaction.is_broken = true;
         }
+    }
+
+    /// Whether no shard and no group keeps anything for it between its commands.
+    pub fn is_plain(&self) -> bool {
+        let is_between = self.transaction.is_none()
+            && self.watch.is_none()
+            && self.login != super::session::Login::Missing;
+        is_between && self.tracking.is_none() && !self.is_subscriber() && !self.is_monitor
     }
 
     /// Whether MULTI has come, and no command is queued yet.

@@ -101,7 +101,12 @@ impl Ring {
         self.core.queue(|state| state.pause(socket));
     }
 
-    /// Gives up a connection that was accepted and not used yet, so that the ring of another thread can [adopt](Ring::adopt) it. `None`
+    /// Whether a socket has an operation in flight, or an event that was not handed out.
+    pub fn is_in_use(&self, socket: SocketId) -> bool {
+        self.core.with(|state| state.is_in_use(socket))
+    }
+
+    /// Gives up a connection that is not [in use](Ring::is_in_use), so that the ring of another thread can [adopt](Ring::adopt) it. `None`
     /// if it is gone or in use.
     pub fn release(&self, socket: SocketId) -> Option<OwnedFd> {
         self.core.with(|state| state.release(socket))

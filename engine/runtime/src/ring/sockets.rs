@@ -111,6 +111,13 @@ impl State {
         SocketId::from_key(self.sockets.insert(Socket::new(connection)))
     }
 
+    pub(super) fn is_in_use(&mut self, id: SocketId) -> bool {
+        self.sockets
+            .get_mut(id.key())
+            .is_some_and(|socket| socket.receiving.is_some() || socket.sending.is_some())
+            || self.events.iter().any(|event| event.socket() == Some(id))
+    }
+
     pub(super) fn release(&mut self, id: SocketId) -> Option<OwnedFd> {
         let Socket { descriptor, .. } = self.sockets.remove(id.key())?;
         Rc::into_inner(descriptor)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Clients;
 use super::caches::send_invalidation;
 use super::connection::Connection;
-use super::ids::is_of_shard;
+use super::ids::{is_of_shard, node_of};
 use node::base::io::Action;
 use node::request::ReplyTo;
 use redis::{Broadcast, ClientsAsk, ClusterView};
@@ -66,13 +66,15 @@ impl Clients {
     /// Delivers an invalidation from another node, if its connection belongs to this shard. Empty keys only announce
     /// the redirection.
     pub(super) fn on_redirected(&mut self, to: u64, keys: Option<&[Vec<u8>]>) {
-        if !is_of_shard(&self.directory, self.shard, to) {
+        if node_of(to) != u64::from(self.directory.node.0) {
             return;
         }
         let is_target =
             |index: &usize| self.connections.get(*index).is_some_and(|client| client.session.id == to);
         let Some(index) = self.connections.indexes().find(is_target) else {
-            return self.connections.for_nodes.push(Broadcast::RedirectLost(to));
+            // The connection may have gone to another shard than the one that gave out its id.
+            let is_lost = is_of_shard(&self.directory, self.shard, to) && !self.view.has_client(to);
+            return self.connections.for_nodes.extend(is_lost.then_some(Broadcast::RedirectLost(to)));
         };
         self.connections[index].is_redirect_target = true;
         if keys != Some(&[]) {

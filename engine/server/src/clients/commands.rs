@@ -463,7 +463,7 @@ impl Clients {
     ) {
         let client = &mut self.connections[command.client];
         client.suspend(Suspension::Migrating(None), command.end);
-        client.watches.end(migration.watch(), &client.replies);
+        client.watches.end(migration.watch(&self.view.ranges), &client.replies);
         let step = migration.start();
         self.migrations.advance(&mut self.connections, command.client, migration, step);
     }

@@ -209,6 +209,7 @@ pub(super) struct Connection {
     pub(super) mixes_commands: bool,
     pub(super) written: WrittenGroups,
     pub(super) watches: Watches,
+    pub(super) leaning: super::resettling::Leaning,
     /// The replies before this number are of commands that were planned by an earlier table of groups.
     outdated_before: u64,
     /// Replies that are put together from several answers, by reply number.
@@ -275,6 +276,7 @@ impl Connection {
             mixes_commands: false,
             written: WrittenGroups::default(),
             watches: Watches::default(),
+            leaning: Default::default(),
             outdated_before: 0,
             gathering: Vec::new(),
             unwanted: Vec::new(),
@@ -482,6 +484,7 @@ impl Connection {
             || self.suspended.is_some()
             || self.watches.holds_commands(&self.replies)
             || self.is_outdated()
+            || self.leaning.leaves_for.is_some()
             || self.unread_bytes() > UNREAD_PAUSE_BYTES
         {
             return Room { requests: 0, bytes };

@@ -200,7 +200,7 @@ impl Connections {
     /// Gives a client's watch back to the leader.
     pub(super) fn give_back(&mut self, socket: SocketId, watch: redis::Watch) {
         watch
-            .release()
+            .release(&self.table.ranges)
             .for_each(|asked| self.tell_group(socket, asked.group, request_kind(asked.way), asked.bytes));
     }
 

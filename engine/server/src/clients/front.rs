@@ -77,6 +77,7 @@ impl Front for Clients {
             Input::ClientAccepted { socket, address, local_address } => {
                 self.accept(now, socket, [address, local_address], actions)
             }
+            Input::ClientResettled { socket, state } => self.settle(socket, state, actions),
             Input::ClientData { socket, data } => self.on_data(socket, data),
             Input::Taken { socket, bytes } => self.on_taken(now, socket, bytes),
             Input::Sent { socket, parts } => self.on_sent(socket, parts),
@@ -87,6 +88,7 @@ impl Front for Clients {
 
     fn gather_input(&mut self) -> bool {
         self.gathered = self.take_arrivals();
+        self.resettling.has_all_input = self.has_leavers();
         !self.gathered.is_empty()
     }
 
@@ -127,7 +129,11 @@ impl Front for Clients {
         {
             let (quoted, mut requests) = (parsed.quoted(), Requests::new());
             self.plan(self.connections.now, &parsed, &quoted, &mut requests);
+            self.sampler.note(&requests);
             if self.has_groups {
+                if self.resettling.is_on {
+                    self.note_leanings(&requests);
+                }
                 self.order_requests(&mut requests);
             }
             dispatch(&offers(&requests));
@@ -177,6 +183,12 @@ impl Front for Clients {
         self.review_service(host);
         self.review_transactions(host);
         self.follow_table(host);
+        self.review_resettling(host);
+        if self.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed) {
+            self.directory
+                .shard(self.shard)
+                .add_traffic(self.sampler.review(self.view.is_proxy() && host.orders_pipelines()));
+        }
         self.probe(host, false);
         self.review_counts(host);
         let overdue = self.open_broadcasts.ranks.take_overdue(self.connections.now);
@@ -249,6 +261,9 @@ impl Front for Clients {
         }
         self.record_answered(|| host.read_clock());
         self.advance_sync();
+        if self.has_leavers() {
+            self.send_off_leavers(host.actions());
+        }
         self.send_replies(self.connections.now, host.actions());
     }
 

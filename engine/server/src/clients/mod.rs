@@ -33,6 +33,8 @@ mod regrouping;
 mod relay;
 mod replies;
 mod requests;
+mod resettling;
+mod sampling;
 mod sentinel;
 mod setup;
 mod shared;
@@ -117,6 +119,8 @@ struct Clients {
     /// There are several groups, or have been. Before that `spanning` is never used.
     has_groups: bool,
     spanning: Spanning,
+    sampler: sampling::Sampler,
+    resettling: resettling::Resettling,
     caches: Caches,
     /// The subscriptions.
     channels: Channels<SocketId>,
@@ -170,6 +174,8 @@ impl Clients {
                 shard: settings.shard,
                 start: settings.seed,
             }),
+            sampler: Default::default(),
+            resettling: Default::default(),
             caches: Caches::default(),
             channels: Channels::default(),
             event_order: EventOrder::default(),

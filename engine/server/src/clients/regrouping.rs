@@ -37,9 +37,9 @@ impl Clients {
         let table = host.table();
         if table.version > self.connections.table.version {
             self.has_groups = true;
-            (self.connections.table, self.view.ranges) = (table.clone(), table.ranges.clone());
+            (self.connections.table, self.view.ranges) = (table.clone(), table.ranges.unshared());
             self.connections.iter_mut().for_each(|client| client.outdate());
-            self.spanning.follow_ranges(&table.ranges);
+            self.spanning.follow_ranges(&self.view.ranges);
             self.blocking.follow_table(&mut self.connections);
         }
         self.spanning.drive_order(host);
@@ -88,12 +88,12 @@ impl Clients {
     fn plan_item(&mut self, item: &mut Item, ranges: &Ranges) -> Anew {
         let client = self.connections.find(item.to.socket).map(|index| &mut self.connections[index]);
         match (
-            plan_anew(&item.bytes, item.group, &item.watched, ranges),
+            plan_anew(&item.bytes, &item.watched, ranges),
             client.and_then(|client| client.suspended.as_mut()),
         ) {
             // A stage stays in its group. If the keys have left that, a transaction carries the whole request.
             (Anew::Step, Some((reply, Suspension::Staging(staging)))) if *reply == item.to.reply => {
-                let whole = plan_anew(staging.request(), item.group, &item.watched, ranges);
+                let whole = plan_anew(staging.request(), &item.watched, ranges);
                 if whole == Anew::To(item.group) {
                     return whole;
                 }

@@ -104,6 +104,7 @@ impl Spanning {
         let texts = Box::new(move |sha: &[u8; 40]| with_texts.script_texts().text(sha));
         let mut coordinator =
             Coordinator::new(ranges, seed, PIECE_BYTES.min(settings.entry_bytes_max), texts);
+        coordinator.move_rate = settings.options.transfer_mib_per_second.bytes();
         coordinator.receivers = Some(Arc::clone(&shared.audience) as _);
         let mut order = Order::default();
         order.is_loose = settings.options.pipeline_order == Some(false);
@@ -208,13 +209,13 @@ impl Spanning {
     }
 }
 
-/// Gives an EXEC the groups of its watch, and keeps the writes of a client with NOLOOP apart from those of others.
+/// Gives an EXEC the slots of its watch, and keeps the writes of a client with NOLOOP apart from those of others.
 fn complete(connections: &Connections, item: &mut Item) {
     let Some(client) = connections.find(item.to.socket).map(|index| &connections[index]) else { return };
     if item.kind == Kind::Decide
         && let Some(watch) = client.watches.of_exec(item.to.reply)
     {
-        item.watched.clone_from(&watch.groups);
+        item.watched.clone_from(&watch.slots);
     }
     if item.kind != Kind::Read
         && client.session.tracking.as_ref().is_some_and(|tracking| tracking.has_no_loop)
@@ -313,6 +314,10 @@ impl Clients {
         self.spanning.coordinator.now.set(self.connections.now);
         self.spanning.coordinator.has_caches.set(self.connections.metrics().tracking_clients.get() > 0);
         self.spanning.has_more = false;
+        if let Some(mover) = self.spanning.running.get(&self.spanning.mover) {
+            self.spanning.coordinator.requests_led.set(host.requests_led());
+            mover.link.wake_if_due();
+        }
         self.spanning.wall_ms = host.unix_ms().unwrap_or(self.spanning.wall_ms);
         self.run_transactions(host, 0);
         if !self.spanning.order.ready.is_empty() {
@@ -321,6 +326,10 @@ impl Clients {
             self.run_transactions(host, first);
         }
         self.spanning.has_more |= !self.spanning.requests.is_empty();
+        self.spanning
+            .running
+            .get(&self.spanning.mover)
+            .inspect(|mover| host.wake_by(mover.link.sleeps_until.get()));
     }
 
     fn advance_backlogs(&mut self) {

@@ -27,7 +27,10 @@ impl Watches {
         if watch.is_none() && self.current.is_none() {
             return false;
         }
-        if let (Some(ended), None) = (std::mem::replace(&mut self.current, watch.cloned()), watch) {
+        // Each WATCH takes a new token, so the slots are not copied for any other command.
+        if watch.map(|watch| watch.token) != self.current.as_ref().map(|watch| watch.token)
+            && let (Some(ended), None) = (std::mem::replace(&mut self.current, watch.cloned()), watch)
+        {
             self.end(ended, replies);
         }
         let waits = watch.is_some() && session.has_begun_transaction() && !replies.is_empty();

@@ -43,6 +43,8 @@ pub struct Kv {
     pub(super) function_counts: FunctionCounts,
     pub(super) freeing: Option<Freeing>,
     pub(super) watches: RefCell<Watches>,
+    /// The watches of the keys that have come ahead of their slots, with the id of their step and the shift of their deadlines.
+    pub(super) arriving_watches: RefCell<Option<(redis::spanning::TransactionId, Vec<u8>, i64)>>,
     /// The cleanup of the parts of deleted values, if any may be left.
     pub(super) sweep: Option<Sweep>,
     pub(super) eviction: Eviction,
@@ -87,6 +89,7 @@ impl Kv {
             function_counts: FunctionCounts::default(),
             freeing: None,
             watches: RefCell::default(),
+            arriving_watches: RefCell::default(),
             sweep: None,
             eviction: Eviction::default(),
             tuning: Tuning::default(),

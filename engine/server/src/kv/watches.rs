@@ -2,11 +2,15 @@
 //!
 //! A watch goes by the token of its newest WATCH, and a later WATCH names the token that it continues. So a token is
 //! intact only if this replica has seen every WATCH of its chain and no change since. Any other token makes EXEC answer nil.
-//! A leader that hands over gives its intact watches to the next one.
+//! A leader that hands over gives its intact watches to the next one, and a slot move takes the watched keys of its slots along.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use redis::{Command, List, Watched};
+use std::num::NonZeroU64;
+use std::ops::Range;
+
+use redis::pack::{self, Pack};
+use redis::{Command, List, Watched, key_slot};
 
 /// The memory of a group's watches, at most. Beyond it the oldest are dropped, which breaks them.
 const BYTES_MAX: usize = 16 << 20;
@@ -152,6 +156,49 @@ impl Watches {
             }
         }
         queries
+    }
+
+    /// Encodes the keys that intact watches have in some slots. Those of a watch are left out together if they exceed `bytes_max`.
+    pub(super) fn in_slots(&self, slots: &Range<u16>, bytes_max: usize) -> Vec<u8> {
+        let mut out = Vec::new();
+        for Watch { token, keys, .. } in self.all.values() {
+            let before = out.len();
+            for Watched { db, key, expires } in
+                keys.iter().flatten().filter(|watched| slots.contains(&key_slot(&watched.key)))
+            {
+                pack::put_numbers(&mut out, [*token, (*db).into(), expires.map_or(0, u64::from)]);
+                pack::put(&mut out, key);
+            }
+            out.truncate(if out.len() > bytes_max { before } else { usize::MAX });
+        }
+        out
+    }
+
+    /// Adds what [`Watches::in_slots`] has encoded in a group whose time is `shift_ms` earlier.
+    pub(super) fn adopt(&mut self, bytes: &[u8], shift_ms: i64) -> Option<()> {
+        let (mut by_token, rest) = (BTreeMap::<u64, Vec<Watched>>::new(), &mut Pack(bytes));
+        while !rest.0.is_empty() {
+            let (token, db, at) = (rest.number()?, rest.number()?, rest.number::<u64>()?);
+            let expires =
+                NonZeroU64::new(if at == 0 { 0 } else { at.saturating_add_signed(shift_ms).max(1) });
+            by_token.entry(token).or_default().push(Watched { db, key: rest.next()?.to_vec(), expires });
+        }
+        // A watch that is too large with them is broken.
+        by_token.into_iter().for_each(|(token, keys)| _ = self.add(None, token, keys));
+        Some(())
+    }
+
+    /// Takes the keys of some slots out of all watches, and removes a watch that has no others.
+    pub(super) fn forget(&mut self, slots: &Range<u16>) {
+        let has_gone = |watched: &Watched| slots.contains(&key_slot(&watched.key));
+        let affected = self.all.values().filter(|watch| watch.keys.iter().flatten().any(has_gone));
+        for (token, keys) in Vec::from_iter(affected.map(|watch| (watch.token, watch.keys.clone()))) {
+            let left = Vec::from_iter(keys.into_iter().flatten().filter(|watched| !has_gone(watched)));
+            self.remove(token);
+            if !left.is_empty() {
+                _ = self.add(None, token, left);
+            }
+        }
     }
 
     fn break_watch(&mut self, id: Id) {

@@ -55,8 +55,8 @@ pub(crate) struct Item {
     pub(crate) is_behind: bool,
     pub(crate) deadline: Time,
     pub(crate) bytes: Vec<u8>,
-    /// The groups in which an EXEC watches keys.
-    pub(crate) watched: SmallVec<[GroupId; 4]>,
+    /// The slots in which an EXEC watches keys.
+    pub(crate) watched: redis::WatchedSlots,
     pub(crate) company: Company,
     /// Its reply depends on the time, which only borrowed keys have in common.
     pub(crate) is_timed: bool,
@@ -94,8 +94,7 @@ impl Item {
     pub(crate) fn is_outdated(&self, ranges: &Ranges) -> bool {
         match self.group {
             _ if self.version == RangeVersion::ANY || self.kind == Kind::Control => false,
-            GroupId(0) => false,
-            ACROSS => self.watched.iter().any(|group| ranges.slots(*group).is_empty()),
+            GroupId(0) | ACROSS => false,
             group => ranges.of(group).is_none_or(|range| range.version != self.version),
         }
     }

@@ -108,6 +108,8 @@ pub(crate) struct Link {
     pub(crate) has_answered: Cell<bool>,
     /// It may be able to go on.
     pub(crate) is_due: Cell<bool>,
+    /// The end of its sleep.
+    pub(crate) sleeps_until: Cell<Time>,
 }
 
 impl Link {
@@ -125,6 +127,7 @@ impl Link {
             writer: Cell::new(SocketId::NONE),
             has_answered: Cell::new(false),
             is_due: Cell::new(true),
+            sleeps_until: Cell::new(Time::NEVER),
         })
     }
 
@@ -213,8 +216,17 @@ impl Link {
         answers.values().find_map(trouble_of).map_or(Ok(answers), Err)
     }
 
+    /// Lets it go on if its sleep is over. Without this call a sleep ends at the next [tick](Link::tick).
+    pub(crate) fn wake_if_due(&self) {
+        if self.now() >= self.sleeps_until.get() {
+            self.sleeps_until.set(Time::NEVER);
+            self.is_due.set(true);
+        }
+    }
+
     pub(super) async fn sleep(&self, time: Duration) {
         let until = self.now() + time;
+        self.sleeps_until.set(until);
         std::future::poll_fn(|_| if self.now() >= until { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 

@@ -69,6 +69,9 @@ pub(crate) struct Coordinator {
     pub(crate) ranges: RefCell<Ranges>,
     /// This shard leads the group that gives slots away.
     pub(crate) is_mover: Cell<bool>,
+    /// The bytes a second that it moves while its leaders take other requests, and the count of all that they have taken.
+    pub(crate) move_rate: u64,
+    pub(crate) requests_led: Cell<u64>,
     /// A longer body travels in pieces.
     piece_bytes: usize,
     texts: Texts,
@@ -93,6 +96,8 @@ impl Coordinator {
         Coordinator {
             ranges: RefCell::new(ranges),
             is_mover: Cell::new(false),
+            move_rate: u64::MAX,
+            requests_led: Cell::new(0),
             piece_bytes,
             texts,
             receivers: None,

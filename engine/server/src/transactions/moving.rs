@@ -6,21 +6,23 @@ use std::ops::Range;
 use std::time::Duration;
 
 use net::ranges::{RangeVersion, without};
-use node::members::{Command, Order, Table, TableChange};
+use node::members::{Command, MoveOrder, Table, TableChange};
 use node::request::Kind;
-use raft::GroupId;
+use raft::{GroupId, Time};
 use redis::pack;
 use redis::spanning::{Change, Claim, Needs, StepAction, TransactionId, encode_groups};
 
 use super::Output;
 use super::commit::{self, Verdict};
 use super::link::{Link, MALFORMED, Trouble};
-use crate::kv::moving::steps::{Handing, Left, Move, Standing};
+use crate::kv::moving::steps::{Handing, Holdings, Left, Move, SAME_TIME_MS, have_field_deadlines};
 
 /// A step takes the slots that have about this many times the bytes of a piece.
 const STEP_PIECES: u64 = 32;
 /// The records of a round. The clients of the taking group wait for one round at most.
 const ROUND_BYTES: usize = 64 << 10;
+/// The requests of a round: its Export and its Fill.
+const ROUND_REQUESTS: u64 = 2;
 /// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to half a
 /// piece.
 const CATCHING_ROUNDS: u32 = 24;
@@ -29,8 +31,6 @@ const PATIENCE: Duration = Duration::from_millis(200);
 const LOCK_ATTEMPTS: u32 = 16;
 /// The time for which an empty group stays, so that the requests on their way to it are given back by its leader.
 const EMPTY_FOR: Duration = Duration::from_millis(500);
-/// The times of two groups count as one within this.
-const SAME_TIME_MS: u64 = 1000;
 
 /// Takes the next step of the table's order.
 pub(super) async fn advance(link: &Link, table: &Table) {
@@ -46,7 +46,7 @@ pub(super) async fn advance(link: &Link, table: &Table) {
 struct Mover<'m> {
     link: &'m Link,
     table: &'m Table,
-    order: &'m Order,
+    order: &'m MoveOrder,
     id: TransactionId,
     /// The last round of the export, and the last one that had records.
     rounds: [u64; 2],
@@ -56,12 +56,18 @@ struct Mover<'m> {
 
 impl Mover<'_> {
     async fn step(&mut self) -> Result<(), Trouble> {
-        let (&Order { from, to, .. }, ranges) = (self.order, &self.table.ranges);
+        let (&MoveOrder { from, to, .. }, ranges) = (self.order, &self.table.ranges);
         let [giver, taker] = self.look().await?;
         if giver.version == ranges.version(from).next() {
             runtime::mark!("moving.reported_late");
             let before = ranges.slots(from);
-            let slots = if giver.slots.is_empty() { Some(before) } else { without(&before, &giver.slots) };
+            let slots = if giver.slots.is_empty() {
+                Some(before)
+            } else if giver.slots == before {
+                Some(0..0)
+            } else {
+                without(&before, &giver.slots)
+            };
             return self.report(slots.ok_or(MALFORMED)?).await;
         }
         if [giver.version, taker.version] != [from, to].map(|group| ranges.version(group)) {
@@ -85,14 +91,18 @@ impl Mover<'_> {
             (to, Move::Take { version: taker.version, slots: slots.clone() }),
         ])
         .await?;
-        self.copy(CATCHING_ROUNDS).await?;
+        let can_move = self.copy(CATCHING_ROUNDS).await?;
         self.lock().await?;
-        self.copy(u32::MAX).await?;
-        self.hand_over(slots).await
+        if can_move && self.copy(u32::MAX).await? {
+            return self.hand_over(slots).await;
+        }
+        runtime::mark!("moving.given_up");
+        tracing::warn!(%from, %to, apart_ms = self.shift_ms, "gives the slot move up: the times of the groups differ since the clocks were set back, and deadlines of hash fields would change");
+        self.hand_over(0..0).await
     }
 
     /// The slots of this step: some at that end of the range which the taking group has.
-    fn next_slots(&self, giver: &Standing, taker: &Standing) -> Range<u16> {
+    fn next_slots(&self, giver: &Holdings, taker: &Holdings) -> Range<u16> {
         let (left, step_bytes) =
             (self.table.left_to_move(), STEP_PIECES * self.link.shard.piece_bytes as u64);
         let count = giver.slots.len() as u64 * step_bytes / giver.bytes.max(1);
@@ -119,20 +129,24 @@ impl Mover<'_> {
         Ok(())
     }
 
-    async fn look(&self) -> Result<[Standing; 2], Trouble> {
+    async fn look(&self) -> Result<[Holdings; 2], Trouble> {
         let [giver, taker] = self.ask([(self.order.from, Move::Look), (self.order.to, Move::Look)]).await?;
-        Ok([Standing::decode(&giver).ok_or(MALFORMED)?, Standing::decode(&taker).ok_or(MALFORMED)?])
+        Ok([Holdings::decode(&giver).ok_or(MALFORMED)?, Holdings::decode(&taker).ok_or(MALFORMED)?])
     }
 
-    /// Copies until nothing is left, or for `catching_max` rounds once all keys have been sent.
-    async fn copy(&mut self, catching_max: u32) -> Result<(), Trouble> {
+    /// Copies until nothing is left, or for `catching_max` rounds once all keys have been sent. False: some keys cannot move.
+    async fn copy(&mut self, catching_max: u32) -> Result<bool, Trouble> {
         let (bytes_max, is_locked) = (self.link.shard.piece_bytes / 2, catching_max == u32::MAX);
         let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
         while catching < catching_max {
+            let (began, led) = (self.link.now(), self.link.shard.requests_led.get());
             self.rounds[0] += 1;
             let [answer] =
                 self.ask([(self.order.from, Move::Export { round: self.rounds[0], bytes })]).await?;
             let (left, records) = Left::split(&answer).ok_or(MALFORMED)?;
+            if self.shift_ms.unsigned_abs() > SAME_TIME_MS && have_field_deadlines(records) {
+                return Ok(false);
+            }
             if !records.is_empty() {
                 self.rounds[1] += 1;
                 self.ask([(
@@ -143,11 +157,21 @@ impl Mover<'_> {
             }
             match left {
                 Left::Nothing => break,
-                Left::Unsent if catching == 0 => {}
+                Left::Unsent if catching == 0 && !is_locked => self.rest(began, led, records.len()).await,
                 Left::Unsent | Left::Changed => (bytes, catching) = (bytes_max.min(2 * bytes), catching + 1),
             }
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Keeps the pace after a round of `bytes`, if the shard has led more requests than the round's own since it had led `led`.
+    async fn rest(&self, began: Time, led: u64, bytes: usize) {
+        let (link, shard) = (self.link, &self.link.shard);
+        let until = began + Duration::from_micros(bytes as u64 * 1_000_000 / shard.move_rate.max(1));
+        if shard.requests_led.get() > led + ROUND_REQUESTS && until > link.now() {
+            runtime::mark!("moving.rests");
+            link.sleep(until.saturating_sub(link.now())).await;
+        }
     }
 
     /// Locks both groups as a whole.
@@ -170,12 +194,16 @@ impl Mover<'_> {
 
     /// Changes both ranges in one transaction. It ends without an error once that may be committed.
     async fn hand_over(&self, slots: Range<u16>) -> Result<(), Trouble> {
-        let (link, &Order { from, to, .. }) = (self.link, self.order);
+        let (link, &MoveOrder { from, to, .. }) = (self.link, self.order);
         let [giver, taker] = self.look().await?;
         if taker.ahead_ms.wrapping_sub(giver.ahead_ms).cast_signed() != self.shift_ms {
             return Err(Trouble::Lost);
         }
-        let handing = Handing { id: self.id, slots: slots.clone(), drawn: giver.drawn, tally: taker.arrived };
+        if !giver.watches.is_empty() {
+            runtime::mark!("moving.watches");
+            self.ask([(to, Move::Watch { shift_ms: self.shift_ms, watches: &giver.watches })]).await?;
+        }
+        let handing = Handing { id: self.id, slots: slots.clone(), drawn: giver.drawn, sums: taker.arrived };
         let mut body = Vec::new();
         Claim { is_whole: true, ..Claim::default() }.put(&mut body);
         pack::put_number(&mut body, 0);

@@ -15,6 +15,7 @@ mod leader_append_only;
 mod leader_completeness;
 mod levels;
 mod log_matching;
+mod one_owner;
 mod one_vote;
 mod restarts;
 #[cfg(test)]
@@ -29,6 +30,7 @@ use ringraft::simulation::{EntryLook, Said};
 pub use bounds::{BoundsLook, check_queues, check_rest};
 pub use damage::check_losses;
 pub use files_in_use::Files;
+pub use one_owner::{Owners, Ownership};
 
 /// A replica after a turn.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ pub use command::{StatusArgs, fetch, run, wait_for_leaders};
 pub(crate) use command::{answer, layout, machine, resolve};
 pub(crate) use question::Question;
 pub(crate) use show::{levels, slots};
-pub(crate) use table::Layout;
+pub(crate) use table::{Layout, SlotMove};
 
 use node::base::level::Level;
 use serde::{Deserialize, Serialize};

@@ -52,6 +52,11 @@ impl Layout {
         Layout { table: table.unwrap_or_default(), groups }
     }
 
+    /// Whether a group begins at a slot.
+    pub(crate) fn has_boundary(&self, at: u16) -> bool {
+        self.groups.iter().any(|group| group.slots.first().is_some_and(|(first, _)| *first == at))
+    }
+
     /// The ranges of the groups that have slots. `None`: not every slot has one owner.
     pub(crate) fn ranges(&self) -> Option<Ranges> {
         let range = |group: &GroupStatus| {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use net::forming::{Cluster, Member, Roster};
 use net::handshake::{Address, Refusal};
-use net::link::PeerShard;
+
 use raft::NodeId;
 
 use super::bootstrap::Bootstrap;
@@ -63,7 +63,7 @@ impl MemberList {
         }
         for member in roster.members.iter().filter(|member| member.node != me) {
             turn.directory.nodes.learn_member(facts(member));
-            connect(turn, peers, member);
+            connect(turn, peers, groups, member);
         }
         if turn.shard == 0 {
             self.awaited.iter().for_each(|node| peers.await_node(turn.now, *node));
@@ -74,13 +74,20 @@ impl MemberList {
     }
 }
 
-/// Makes links to the shards of a member that share groups with this one.
-fn connect(turn: &Turn, peers: &mut Peers, member: &Member) {
+/// Keeps links to those shards of a member that share groups with this one.
+fn connect(turn: &Turn, peers: &mut Peers, groups: &mut Groups, member: &Member) {
     let placement = turn.directory.placement;
     let theirs = Placement { shards: member.shard_count, ..placement };
     let hosted = turn.directory.table().hosted_by(placement, turn.shard);
-    for shard in hosted.map(|group| theirs.shard_of(group)).collect::<BTreeSet<_>>() {
-        peers.connect(turn.now, PeerShard { node: member.node, shard }, member.shard_count);
+    let (wanted, node): (BTreeSet<u16>, _) =
+        (hosted.map(|group| theirs.shard_of(group)).collect(), member.node);
+    let has_other_shards = peers.keep_links(turn.now, node, member.shard_count, &wanted);
+
+    // Its groups go over other links now, and what was sent on the old ones is lost.
+    for link in (0..peers.len()).filter(|link| has_other_shards && peers.peer(*link).node == node) {
+        runtime::mark!("shards.of_peer");
+        groups.for_link(peers, link, |raft| raft.unreachable(node));
+        groups.for_link(peers, link, |raft| raft.peer_lost(turn.now, node));
     }
 }
 

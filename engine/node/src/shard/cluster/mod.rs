@@ -13,8 +13,10 @@
 //! | `level_wait.rs` | how long the clients of a new cluster wait for its level |
 //! | `machines.rs` | whether this node runs the cluster's machine |
 //! | `reports.rs` | what shard 0 tells group 0 of this node |
+//! | `balancing.rs` | the reports of load, and the balancer |
 //! | `missing.rs` | log lines about nodes that are missing |
 
+mod balancing;
 mod bootstrap;
 mod level_wait;
 mod levels;
@@ -64,6 +66,7 @@ pub(super) struct ClusterDriver {
     machines: machines::Comparison,
     reports: Reports,
     missing: MissingLog,
+    balancing: balancing::Balancing,
 }
 
 impl ClusterDriver {
@@ -78,6 +81,7 @@ impl ClusterDriver {
             machines: machines::Comparison::default(),
             reports: Reports::default(),
             missing: MissingLog::default(),
+            balancing: balancing::Balancing::default(),
         }
     }
 
@@ -299,7 +303,12 @@ impl ClusterDriver {
                         + if self.awaits_level(turn) { REVIEW_INTERVAL / 10 } else { REVIEW_INTERVAL };
                 }
             }
-            for command in self.reports.stops(turn, &members) {
+            let balancing = if turn.shard == 0 {
+                self.balancing.review(turn, peers, groups, &members)
+            } else {
+                Vec::new()
+            };
+            for command in self.reports.stops(turn, &members).into_iter().chain(balancing) {
                 Intake { turn, log, peers, groups }.propose_to_members(&command);
             }
         }
@@ -333,9 +342,9 @@ impl ClusterDriver {
             Intake { turn, log, peers, groups }.propose_to_members(&command);
         }
         is_unsettled |= self.levels.follow(turn, log, peers, groups, members);
-        if let Some(command) = reports::address(turn, members) {
+        if let Some(command) = reports::shards(turn, members).or_else(|| reports::address(turn, members)) {
             is_unsettled = true;
-            if self.reports.may_repeat_address(turn.now) {
+            if self.reports.may_repeat_news(turn.now) {
                 Intake { turn, log, peers, groups }.propose_to_members(&command);
             }
         }

@@ -18,7 +18,7 @@ pub(super) const REPEAT_AFTER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Reports {
     progress: Time,
-    address: Time,
+    news: Time,
     password: Time,
     stops: Time,
 }
@@ -75,8 +75,9 @@ impl Reports {
         commands
     }
 
-    pub(super) fn may_repeat_address(&mut self, now: Time) -> bool {
-        take_due(&mut self.address, now, REPEAT_AFTER)
+    /// Whether the news of this node's shards or address may be sent again.
+    pub(super) fn may_repeat_news(&mut self, now: Time) -> bool {
+        take_due(&mut self.news, now, REPEAT_AFTER)
     }
 
     /// The password that this node was started with, for a cluster that has none.
@@ -98,6 +99,16 @@ impl Reports {
         }
         stops.into_iter().map(|stop| Command::Stop { node, incarnation, stop }).collect()
     }
+}
+
+/// This node's number of shards, if the members have another one.
+pub(super) fn shards(turn: &Turn, members: &Members) -> Option<Command> {
+    let (node, incarnation, shards) =
+        (turn.node(), turn.settings.incarnation, turn.directory.placement.shards);
+    let is_other = |own: &&Node| {
+        own.incarnation == incarnation && own.shards != shards && !runtime::mutant!("shards.not_told")
+    };
+    members.node(node).filter(is_other).map(|_| Command::Shards { node, incarnation, shards })
 }
 
 /// This node's address, if the members have another one.

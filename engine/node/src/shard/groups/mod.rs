@@ -39,6 +39,7 @@ use super::peers::{Configs, Peers};
 use super::settings::ShardSettings;
 use super::turn::Turn;
 use crate::app::Events;
+use crate::balance::Balancer;
 use crate::base::placement::Placement;
 use crate::members::{Founders, Members, Table};
 use crate::request::Outcome;
@@ -85,6 +86,8 @@ pub(crate) struct Groups {
     raft_settings: Rc<raft::Settings>,
     /// The table of groups that the replicas follow.
     table: Arc<Table>,
+    /// The shards on which that table has slots, ascending.
+    hosts_of_keys: Vec<u16>,
     /// The founders of the cluster, once it has formed.
     founders: Option<Founders>,
     /// The recovered groups whose replicas have not started.
@@ -118,9 +121,13 @@ pub(crate) struct Groups {
 
     preferences: Preferences,
     demand: Demand,
+    /// It has reports only while this shard leads group 0.
+    pub(super) balancer: Balancer,
     backlog: Backlog,
     /// Replicas that met a contradictory history in this start.
     faults: u64,
+    /// The requests that its leaders have taken.
+    pub(super) led: u64,
     /// A request is held because the log or a link had no room.
     lacked_room: bool,
     /// A replica became leader or committed a configuration.
@@ -147,6 +154,7 @@ impl Groups {
             machines,
             raft_settings: Rc::new(settings.raft()),
             table: settings.directory.table(),
+            hosts_of_keys: settings.directory.table().hosts(settings.directory.placement),
             founders: None,
             recovered,
             live: Rc::default(),
@@ -165,8 +173,10 @@ impl Groups {
             timers: Timers::default(),
             preferences: Preferences::default(),
             demand: Demand::default(),
+            balancer: Balancer::default(),
             backlog: Backlog::default(),
             faults: 0,
+            led: 0,
             lacked_room: false,
             has_new_config: false,
             outputs: VecDeque::new(),
@@ -194,6 +204,10 @@ impl Groups {
 
     pub(super) fn table(&self) -> &Arc<Table> {
         &self.table
+    }
+
+    pub(super) fn hosts_of_keys(&self) -> &[u16] {
+        &self.hosts_of_keys
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Replica> {

@@ -6,12 +6,14 @@
 //! | one for its front | `[version 1][2]`, the question | that of the front |
 //! | patience, as a leader does long work | `[version 1][3]`, the group in 4 bytes | nothing |
 //! | a leader hands over to it | `[version 1][4]`, the [`Handover`] | nothing |
+//! | the load of a node, to the leader of group 0 | `[version 1][5]`, the [`Report`] | nothing |
 
 use std::time::Duration;
 
 use raft::{GroupId, NodeId, Time};
 
 use super::{Answered, Peers, clocks};
+use crate::balance::Report;
 use crate::base::level::{Level, QUESTIONS, TOLD_TIME};
 use crate::members::Members;
 use crate::request::handover::Handover;
@@ -22,6 +24,7 @@ const READ_CLOCK: [u8; 2] = [1, 1];
 const FOR_FRONT: [u8; 2] = [1, 2];
 const BUSY: [u8; 2] = [1, 3];
 const HANDS_OVER: [u8; 2] = [1, 4];
+const REPORTS: [u8; 2] = [1, 5];
 /// The time in which news must reach a node.
 const NEWS_TIME: Duration = Duration::from_secs(1);
 
@@ -78,6 +81,20 @@ impl Peers {
         let handover = Handover::decode(question.strip_prefix(&HANDS_OVER)?)?;
         turn.answers.fail(to, Outcome::Done);
         Some(handover)
+    }
+
+    /// Sends this node's load to the leader of group 0.
+    pub(in crate::shard) fn report(&mut self, now: Time, leader: NodeId, report: &Report) {
+        let mut news = REPORTS.to_vec();
+        report.encode(&mut news);
+        self.tell(now, (leader, GroupId(0)), &news);
+    }
+
+    /// Takes the load of a node. `None`: the question is another one.
+    pub(in crate::shard) fn handle_report(turn: &mut Turn, to: ReplyTo, question: &[u8]) -> Option<Report> {
+        let report = Report::decode(question.strip_prefix(&REPORTS)?)?;
+        turn.answers.fail(to, Outcome::Done);
+        Some(report)
     }
 
     /// Sends news to the shard that has a group on another node, if its link has room.
@@ -148,14 +165,15 @@ impl Peers {
         deadline: Time,
         reply_to: impl Fn(NodeId) -> ReplyTo,
     ) -> usize {
-        let mut asked = 0;
+        let mut asked = Vec::new();
         for link in 0..self.len() {
             let node = self.peer(link).node;
             let head = RequestHead::new(GroupId(0), Kind::Node, reply_to(node), deadline);
-            let is_first = (0..link).all(|other| self.peer(other).node != node);
-            asked += usize::from(is_first && self.pass_on(link, head, Trace::default(), &question).is_some());
+            if !asked.contains(&node) && self.pass_on(link, head, Trace::default(), &question).is_some() {
+                asked.push(node);
+            }
         }
-        asked
+        asked.len()
     }
 
     /// The agreed wall time. `None`: no quorum has answered yet.

@@ -1,6 +1,6 @@
 //! The set of links: to members, to nodes that were added, and to nodes that wait to be added.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use net::handshake::Identity;
 use net::link::{Link, PeerShard};
@@ -124,6 +124,31 @@ impl Peers {
                 }
             }
         }
+    }
+
+    /// Has the links to a member with `shards` be those to the `wanted` ones. True: that number is new.
+    pub(in crate::shard) fn keep_links(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        shards: u16,
+        wanted: &BTreeSet<u16>,
+    ) -> bool {
+        let Peers { links, heartbeats, directory, shard, .. } = self;
+        let is_to_member = |state: &PeerLink| state.peer.node == node && state.role == Role::Member;
+        let mut is_new = false;
+        for (number, state) in links.iter_mut().enumerate().filter(|(_, state)| is_to_member(state)) {
+            is_new |= ![0, shards].contains(&state.shards);
+            // The other end has no such link after its next start, and would count as missing.
+            if !wanted.contains(&state.peer.shard) {
+                state.link.as_mut().expect("not taken out").stop(now);
+                heartbeats.forget(number);
+                directory.address_book.is_well(node, (state.peer.shard, *shard));
+                state.role = Role::Retired { since: now };
+            }
+        }
+        wanted.iter().for_each(|shard| self.connect(now, PeerShard { node, shard: *shard }, shards));
+        is_new
     }
 
     /// Retires the links of unknown nodes that have disconnected.

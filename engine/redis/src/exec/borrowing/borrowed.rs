@@ -97,6 +97,8 @@ pub struct Borrowed {
     places: HashMap<(GroupId, u64), usize>,
     /// `None`: some group does not have the watch intact.
     watches: HashMap<u64, Option<Vec<Watched>>>,
+    /// The number of slots that each watch must have keys of. A slot move may have lost some.
+    pub(super) watched_slots: HashMap<u64, usize>,
     /// The loans of [`Need::Skips`], joined.
     pub(super) skips: HashMap<Vec<u8>, Vec<u8>>,
     /// The libraries, behind their digest.
@@ -140,6 +142,7 @@ impl Borrowed {
             large: Vec::new(),
             places: HashMap::default(),
             watches: HashMap::default(),
+            watched_slots: HashMap::default(),
             skips: HashMap::default(),
             libraries,
             scripts: StoredScripts::default(),
@@ -513,7 +516,11 @@ impl Keyspace for Borrowed {
 
     fn watched(&self, token: u64) -> Option<Vec<Watched>> {
         let converted = |one: &Watched| Watched { expires: self.in_own_time(one.expires), ..one.clone() };
-        Some(self.watches.get(&token)?.as_ref()?.iter().map(converted).collect())
+        let watched = self.watches.get(&token)?.as_ref()?;
+        let slots = std::collections::BTreeSet::from_iter(watched.iter().map(|one| key_slot(&one.key)));
+        let is_whole =
+            slots.len() >= *self.watched_slots.get(&token)? || runtime::mutant!("moving.lost_watch_holds");
+        is_whole.then(|| watched.iter().map(converted).collect())
     }
 
     unchanging! {

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use raft::GroupId;
-
 use super::borrowed::{Borrowed, Depth};
 use super::changes::{Change, Changes};
 use super::needs::Need;
@@ -143,11 +141,11 @@ impl Reach for Borrowed {
 }
 
 impl Borrowed {
-    /// Notes what a request is known to need. It watches keys in the groups `watched`, and `text_of` has the node's scripts.
+    /// Notes what a request is known to need. It watches keys in the slots `watched`, and `text_of` has the node's scripts.
     pub fn foresee(
         &mut self,
         request: &[u8],
-        watched: &[GroupId],
+        watched: &[u16],
         events: Events,
         text_of: &dyn Fn(&Sha) -> Option<Arc<[u8]>>,
     ) {
@@ -161,7 +159,10 @@ impl Borrowed {
         command.for_each_call(|call| self.foresee_call(call, text_of));
         match command {
             Command::Exec { watch: token @ 1.., .. } => {
-                watched.iter().for_each(|group| self.needs.get_mut().add(*group, Need::Watch { token }));
+                self.watched_slots.insert(token, watched.len());
+                let mut groups = Vec::from_iter(watched.iter().map(|slot| self.map.group(*slot)));
+                groups.dedup();
+                groups.into_iter().for_each(|group| self.needs.get_mut().add(group, Need::Watch { token }));
             }
             Command::Wait(_) => {
                 let mut groups = std::collections::BTreeSet::new();

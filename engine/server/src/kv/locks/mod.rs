@@ -61,6 +61,10 @@ impl Locks for Kv {
         self.range_version()
     }
 
+    fn ownership(&self) -> (std::ops::Range<u16>, bool) {
+        (self.slots(), self.databases.ledger.records.values().any(|record| record.state == State::Prepared))
+    }
+
     fn is_any_held(&self) -> bool {
         !self.locking.borrow().table.holders.is_empty()
     }

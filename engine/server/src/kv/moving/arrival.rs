@@ -10,18 +10,15 @@ use redis::spanning::TransactionId;
 use redis::types::Extent;
 use redis::{Expires, Keyspace, StoredScripts, Value};
 
-use super::steps::{Record, Tally};
+use super::steps::{Record, SAME_TIME_MS, Sums};
 use crate::kv::counts::Counts;
 use crate::kv::hash::Position;
 use crate::kv::ledger::State;
 use crate::kv::machine::Kv;
 
-/// The deadlines of fields come as they are, so the times of the two groups may differ by this much at most. Logs depend on it.
-const FIELD_ERROR_MS_MAX: u64 = 1000;
-
 /// The keys of one attempt to move some slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::kv) struct Arrival {
+pub(in crate::kv) struct Inflow {
     pub(super) id: TransactionId,
     /// The last round that has come.
     round: u64,
@@ -35,15 +32,15 @@ pub(in crate::kv) struct Arrival {
     pub(in crate::kv) is_estimate: bool,
 }
 
-impl Arrival {
+impl Inflow {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         [self.id, self.prepared_by].into_iter().for_each(|id| id.put(out));
         put_numbers(out, [self.round, self.first_due.cursor(), self.first_field_ms]);
         pack::put(out, &self.counts.save());
     }
 
-    pub(super) fn take(pack: &mut Pack<'_>) -> Option<Arrival> {
-        Some(Arrival {
+    pub(super) fn take(pack: &mut Pack<'_>) -> Option<Inflow> {
+        Some(Inflow {
             id: TransactionId::take(pack)?,
             prepared_by: TransactionId::take(pack)?,
             round: pack.number()?,
@@ -54,13 +51,13 @@ impl Arrival {
         })
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        Tally { is_estimate: self.is_estimate, databases: self.counts.sums() }
+    pub(super) fn sums(&self) -> Sums {
+        Sums { is_estimate: self.is_estimate, databases: self.counts.sums() }
     }
 }
 
 impl Kv {
-    pub(in crate::kv) fn arrival_mut(&mut self) -> Option<&mut Arrival> {
+    pub(in crate::kv) fn arrival_mut(&mut self) -> Option<&mut Inflow> {
         self.databases.moves.as_mut()?.arrival.as_deref_mut()
     }
 
@@ -93,7 +90,7 @@ impl Kv {
             runtime::mark!("moving.wiped");
             self.free_leftovers();
         }
-        self.begin_moves().arrival = Some(Box::new(Arrival {
+        self.begin_moves().arrival = Some(Box::new(Inflow {
             id,
             round: 0,
             prepared_by: TransactionId::default(),
@@ -136,8 +133,7 @@ impl Kv {
         match record {
             Record::Put { db, key, value, is_new } => {
                 if let Some(at) = value.field_deadline() {
-                    let arrival =
-                        self.arrival_mut().filter(|_| shift_ms.unsigned_abs() <= FIELD_ERROR_MS_MAX)?;
+                    let arrival = self.arrival_mut().filter(|_| shift_ms.unsigned_abs() <= SAME_TIME_MS)?;
                     arrival.first_field_ms = arrival.first_field_ms.min(at.get());
                 }
                 let shifted = |at: NonZeroU64| {
@@ -179,6 +175,13 @@ impl Kv {
         );
         if arrival.is_estimate {
             self.doubt_counts();
+        }
+        if let Some((_, watches, shift_ms)) = self
+            .arriving_watches
+            .take()
+            .filter(|(id, ..)| *id == arrival.id && !runtime::mutant!("moving.watches_left_behind"))
+        {
+            self.watches.get_mut().adopt(&watches, shift_ms);
         }
         self.databases.note_due(arrival.first_due);
         self.databases.first_field_ms = self.databases.first_field_ms.min(arrival.first_field_ms);

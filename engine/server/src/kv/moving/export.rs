@@ -19,7 +19,7 @@ type Key = (u8, Vec<u8>);
 #[derive(Debug, Default)]
 pub(in crate::kv) struct Export {
     id: TransactionId,
-    slots: Range<u16>,
+    pub(super) slots: Range<u16>,
     round: u64,
     /// The records of that round, and the size at which it takes no further one.
     records: Vec<u8>,

@@ -26,15 +26,18 @@ use redis::{Keyspace, SLOT_COUNT, key_slot};
 
 use super::hash::Position;
 use super::machine::Kv;
-use arrival::Arrival;
+use arrival::Inflow;
 pub(super) use export::Export;
-use steps::{Handing, Move, Standing, put_slots, take_slots};
+use steps::{Handing, Holdings, Move, put_slots, take_slots};
+
+/// The most bytes of watched keys that one step takes along. Further watches break.
+const WATCH_BYTES_MAX: usize = 1 << 20;
 
 /// What a group's state has from its first slot move on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Moves {
     version: RangeVersion,
-    arrival: Option<Box<Arrival>>,
+    arrival: Option<Box<Inflow>>,
     /// Slots whose keys are still to be freed, each with the lowest space that may have some. They differ between replicas.
     leftovers: Vec<(Range<u16>, u16)>,
 }
@@ -56,7 +59,7 @@ impl Moves {
         let (version, count) = (RangeVersion(rest.number()?), rest.number::<usize>()?);
         let leftovers =
             (0..count).map(|_| Some((take_slots(rest)?, rest.number()?))).collect::<Option<_>>()?;
-        let arrival = if rest.0.is_empty() { None } else { Some(Box::new(Arrival::take(rest)?)) };
+        let arrival = if rest.0.is_empty() { None } else { Some(Box::new(Inflow::take(rest)?)) };
         Some(Moves { version, arrival, leftovers })
     }
 
@@ -109,9 +112,13 @@ impl Kv {
     /// Ends the step under way, because whole databases have changed.
     pub(super) fn void_move(&mut self) {
         if !runtime::mutant!("moving.outlives_flush") {
-            *self.export.get_mut() = None;
-            self.databases.moves.iter_mut().for_each(|moves| moves.drop_arrival());
+            self.end_step();
         }
+    }
+
+    fn end_step(&mut self) {
+        *self.export.get_mut() = None;
+        self.databases.moves.iter_mut().for_each(|moves| moves.drop_arrival());
     }
 
     /// Applies a step. Its answer says whether it holds.
@@ -127,7 +134,7 @@ impl Kv {
             }
             Move::Take { ref slots, .. } => self.begin_arrival(id, slots),
             Move::Fill { round, shift_ms, records } => self.fill(id, round, shift_ms, records).is_some(),
-            Move::Look | Move::Export { .. } => false,
+            Move::Look | Move::Export { .. } | Move::Watch { .. } => false,
         };
         if is_done { YES } else { NEVER }
     }
@@ -135,8 +142,12 @@ impl Kv {
     /// Answers a step that only reads.
     pub(super) fn answer_move(&self, id: TransactionId, time_ms: u64, step: &Move<'_>, out: &mut Vec<u8>) {
         match *step {
-            Move::Look => self.standing(time_ms).put(out),
+            Move::Look => self.holdings(time_ms).put(out),
             Move::Export { round, bytes } => self.export_round(id, round, bytes, out),
+            Move::Watch { shift_ms, watches } => {
+                self.arriving_watches.replace(Some((id, watches.to_vec(), shift_ms)));
+                out.extend_from_slice(YES);
+            }
             Move::Give { .. } | Move::Take { .. } | Move::Fill { .. } => out.extend_from_slice(NEVER),
         }
     }
@@ -148,10 +159,10 @@ impl Kv {
         self.databases.moves.get_or_insert_default()
     }
 
-    fn standing(&self, time_ms: u64) -> Standing {
+    fn holdings(&self, time_ms: u64) -> Holdings {
         let moves = self.databases.moves.as_ref();
         let arrival = moves.and_then(|moves| moves.arrival.as_ref());
-        Standing {
+        Holdings {
             version: self.range_version(),
             slots: self.slots(),
             time_ms: time_ms.max(self.databases.now_ms),
@@ -161,7 +172,10 @@ impl Kv {
             has_records: !self.databases.ledger.records.is_empty(),
             has_hidden_keys: moves
                 .is_some_and(|moves| moves.arrival.is_some() || !moves.leftovers.is_empty()),
-            arrived: arrival.map(|arrival| arrival.tally()).unwrap_or_default(),
+            arrived: arrival.map(|arrival| arrival.sums()).unwrap_or_default(),
+            watches: self.export.borrow().as_ref().map_or_else(Vec::new, |export| {
+                self.watches.borrow().in_slots(&export.slots, WATCH_BYTES_MAX)
+            }),
         }
     }
 
@@ -169,8 +183,9 @@ impl Kv {
     fn range_after(&self, handing: &Handing) -> Option<Range<u16>> {
         let moves = self.databases.moves.as_ref()?;
         let has_arrived =
-            |arrival: &Arrival| arrival.id == handing.id && arrival.counts.slots() == handing.slots;
+            |arrival: &Inflow| arrival.id == handing.id && arrival.counts.slots() == handing.slots;
         match moves.arrival.as_deref() {
+            _ if handing.slots.is_empty() => Some(self.slots()),
             Some(arrival) if has_arrived(arrival) => joined(&self.slots(), &handing.slots),
             _ => without(&self.slots(), &handing.slots),
         }
@@ -191,7 +206,9 @@ impl Kv {
         let Some(slots) = self.range_after(&handing) else { return };
         runtime::mark!("moving.committed");
         self.forget_count();
-        if overlap(&slots, &handing.slots) {
+        if handing.slots.is_empty() {
+            self.end_step();
+        } else if overlap(&slots, &handing.slots) {
             self.adopt_arrival(slots, handing.drawn);
         } else {
             self.give_up(slots, &handing);
@@ -200,20 +217,18 @@ impl Kv {
         moves.version = moves.version.next();
     }
 
-    /// Keeps only `slots`. The waiters of the other keys try again at their new group, and the watches of those break.
+    /// Keeps only `slots`. The waiters of the other keys try again at their new group.
     fn give_up(&mut self, slots: Range<u16>, handing: &Handing) {
         let has_gone = |key: &[u8]| handing.slots.contains(&key_slot(key));
         *self.export.get_mut() = None;
         self.counts.set_slots(slots, None);
-        self.counts.take_off(&handing.tally.databases);
-        if handing.tally.is_estimate {
+        self.counts.take_off(&handing.sums.databases);
+        if handing.sums.is_estimate {
             self.doubt_counts();
         }
         self.begin_moves().leftovers.push((handing.slots.clone(), 0));
         self.databases.queues.dismiss_for(has_gone);
-        let watches = self.watches.get_mut();
-        let watched = watches.keys(|_| !runtime::mutant!("moving.watches_stay"));
-        watched.iter().filter(|(_, key)| has_gone(key)).for_each(|(db, key)| watches.touch(*db, key));
+        self.watches.get_mut().forget(&handing.slots);
     }
 
     pub(super) fn has_leftovers(&self) -> bool {

@@ -9,6 +9,9 @@ use redis::spanning::answers::YES;
 use redis::spanning::{Step, StepAction, TransactionId};
 use redis::{DATABASES, SLOT_COUNT, Type, Value};
 
+/// The deadlines of fields move as they are, so the times of the two groups may differ by this much at most. Logs depend on it.
+pub(crate) const SAME_TIME_MS: u64 = 1000;
+
 pub(super) fn put_slots(out: &mut Vec<u8>, slots: &Range<u16>) {
     put_numbers(out, [slots.start.into(), slots.end.into()]);
 }
@@ -20,7 +23,7 @@ pub(super) fn take_slots(pack: &mut Pack<'_>) -> Option<Range<u16>> {
 /// A step. Those of one attempt to move some slots have one id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Move<'a> {
-    /// A read that answers the group's [`Standing`].
+    /// A read that answers the group's [`Holdings`].
     Look,
     /// The group begins to note what changes in some slots, and with `with_code` in its functions and scripts.
     Give { version: RangeVersion, slots: Range<u16>, with_code: bool },
@@ -30,6 +33,8 @@ pub(crate) enum Move<'a> {
     Export { round: u64, bytes: usize },
     /// Stores records, whose deadlines are `shift_ms` later in this group. Rounds count from 1.
     Fill { round: u64, shift_ms: i64, records: &'a [u8] },
+    /// A read that gives the leader the watches of the keys that have come. They hold once the slots are its own.
+    Watch { shift_ms: i64, watches: &'a [u8] },
 }
 
 impl<'a> Move<'a> {
@@ -52,8 +57,12 @@ impl<'a> Move<'a> {
                 put_numbers(out, [4, round, shift_ms.cast_unsigned()]);
                 out.extend_from_slice(records);
             }
+            Move::Watch { shift_ms, watches } => {
+                put_numbers(out, [5, shift_ms.cast_unsigned()]);
+                out.extend_from_slice(watches);
+            }
         }
-        let is_write = !matches!(self, Move::Look | Move::Export { .. });
+        let is_write = !matches!(self, Move::Look | Move::Export { .. } | Move::Watch { .. });
         send(&Step::new(id, StepAction::Move { is_write, bytes: out }));
     }
 
@@ -73,6 +82,7 @@ impl<'a> Move<'a> {
                 shift_ms: pack.number::<u64>()?.cast_signed(),
                 records: pack.0,
             },
+            5 => Move::Watch { shift_ms: pack.number::<u64>()?.cast_signed(), watches: pack.0 },
             _ => return None,
         })
     }
@@ -98,30 +108,30 @@ impl Left {
 
 /// The sums over some keys that a group does not keep by slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct Sums {
     pub(super) is_estimate: bool,
     /// For each database: the keys with a deadline, and the bytes of all keys.
     pub(super) databases: [(u64, u64); DATABASES as usize],
 }
 
-impl Tally {
+impl Sums {
     fn put(&self, out: &mut Vec<u8>) {
         put_number(out, self.is_estimate.into());
         self.databases.iter().for_each(|(expiring, bytes)| put_numbers(out, [*expiring, *bytes]));
     }
 
-    fn take(pack: &mut Pack<'_>) -> Option<Tally> {
-        let mut tally = Tally { is_estimate: pack.flag()?, ..Tally::default() };
-        for database in &mut tally.databases {
+    fn take(pack: &mut Pack<'_>) -> Option<Sums> {
+        let mut sums = Sums { is_estimate: pack.flag()?, ..Sums::default() };
+        for database in &mut sums.databases {
             *database = (pack.number()?, pack.number()?);
         }
-        Some(tally)
+        Some(sums)
     }
 }
 
 /// A group as its leader has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct Holdings {
     pub(crate) version: RangeVersion,
     pub(crate) slots: Range<u16>,
     /// Its time, and how far that is ahead of the wall clock.
@@ -136,10 +146,12 @@ pub(crate) struct Standing {
     /// Keys have come ahead of their slots, or are still to be freed.
     pub(crate) has_hidden_keys: bool,
     /// The sums of the first kind.
-    pub(crate) arrived: Tally,
+    pub(crate) arrived: Sums,
+    /// The watches of the slots that it is giving away.
+    pub(crate) watches: Vec<u8>,
 }
 
-impl Standing {
+impl Holdings {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(YES);
         put_number(out, self.version.0.into());
@@ -156,11 +168,12 @@ impl Standing {
             ],
         );
         self.arrived.put(out);
+        out.extend_from_slice(&self.watches);
     }
 
-    pub(crate) fn decode(answer: &[u8]) -> Option<Standing> {
+    pub(crate) fn decode(answer: &[u8]) -> Option<Holdings> {
         let pack = &mut Pack(answer.strip_prefix(YES)?);
-        Some(Standing {
+        Some(Holdings {
             version: RangeVersion(pack.number()?),
             slots: take_slots(pack)?,
             time_ms: pack.number()?,
@@ -169,12 +182,14 @@ impl Standing {
             bytes: pack.number()?,
             has_records: pack.flag()?,
             has_hidden_keys: pack.flag()?,
-            arrived: Tally::take(pack)?,
+            arrived: Sums::take(pack)?,
+            watches: pack.0.to_vec(),
         })
     }
 }
 
-/// The [change](redis::spanning::Change::Slots) by which slots go to the group in which their keys have arrived.
+/// The [change](redis::spanning::Change::Slots) by which slots go to the group in which their keys have arrived. Without
+/// slots only the versions change, which ends every step that is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Handing {
     /// The id of the steps that have sent the keys.
@@ -182,7 +197,7 @@ pub(crate) struct Handing {
     pub(crate) slots: Range<u16>,
     /// The last number that the giving group has drawn. Its waiters bring their tickets along.
     pub(crate) drawn: u64,
-    pub(crate) tally: Tally,
+    pub(crate) sums: Sums,
 }
 
 impl Handing {
@@ -191,7 +206,7 @@ impl Handing {
         self.id.put(&mut out);
         put_slots(&mut out, &self.slots);
         put_number(&mut out, self.drawn);
-        self.tally.put(&mut out);
+        self.sums.put(&mut out);
         out
     }
 
@@ -201,7 +216,7 @@ impl Handing {
             id: TransactionId::take(pack)?,
             slots: take_slots(pack)?,
             drawn: pack.number()?,
-            tally: Tally::take(pack)?,
+            sums: Sums::take(pack)?,
         })
     }
 }
@@ -229,6 +244,13 @@ pub(super) enum Record<'a> {
     },
     Libraries(&'a [u8]),
     Scripts(&'a [u8]),
+}
+
+/// Whether some records have a hash with the deadline of a field.
+pub(crate) fn have_field_deadlines(records: &[u8]) -> bool {
+    let mut rest = Pack(records);
+    std::iter::from_fn(|| Record::take(&mut rest))
+        .any(|record| matches!(record, Record::Put { value, .. } if value.field_deadline().is_some()))
 }
 
 impl<'a> Record<'a> {

@@ -55,7 +55,7 @@ fn copy(giver: &mut Kv, taker: &mut Kv, nonce: u64) -> u64 {
 
 fn prepare(giver: &mut Kv, taker: &mut Kv, nonce: u64) {
     let handing =
-        Handing { id: id(nonce), slots: UPPER, drawn: giver.drawn(), tally: taker.standing(0).arrived };
+        Handing { id: id(nonce), slots: UPPER, drawn: giver.drawn(), sums: taker.holdings(0).arrived };
     let mut body = Vec::new();
     Claim { is_whole: true, ..Claim::default() }.put(&mut body);
     put_number(&mut body, 0);

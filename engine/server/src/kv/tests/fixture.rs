@@ -128,7 +128,7 @@ impl FakeCluster {
     /// The reply to a request, as it goes to the client.
     pub fn run(&mut self, args: &[&[u8]]) -> Vec<u8> {
         let mut out = Vec::new();
-        let watched = self.session.watch().map(|watch| watch.groups.to_vec()).unwrap_or_default();
+        let watched = self.session.watch().map(|watch| watch.slots.to_vec()).unwrap_or_default();
         let plan = plan(&mut self.session, args, &self.view, &mut out);
         match self.in_transaction(plan, &watched, &mut out) {
             Plan::Done | Plan::ResetStatistics | Plan::TakeSnapshots => {}

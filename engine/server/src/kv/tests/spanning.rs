@@ -28,7 +28,7 @@ impl FakeCluster {
     pub(super) fn in_transaction<'a>(
         &mut self,
         plan: Plan<'a>,
-        watched: &[GroupId],
+        watched: &[u16],
         out: &mut Vec<u8>,
     ) -> Plan<'a> {
         let asked = |request: &Request<'_>| Asked {

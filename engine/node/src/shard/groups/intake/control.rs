@@ -9,8 +9,8 @@ use super::Intake;
 use crate::base::level::Level;
 use crate::members::Command;
 use crate::request::control::{
-    ControlAnswer, FENCE_REQUEST, VERSION_REQUEST, fence_answer, raise_target, replicas_wanted,
-    serves_request, transfer_target,
+    BALANCE_REQUEST, ControlAnswer, FENCE_REQUEST, HOLD_REQUEST, VERSION_REQUEST, fence_answer, raise_target,
+    replicas_wanted, serves_request, transfer_target,
 };
 use crate::request::{Offer, Outcome, ReplyTo, RequestHead, encoded};
 use crate::shard::groups::replica::{Replica, ReplicasWaiter};
@@ -37,6 +37,19 @@ impl<D: Disk> Intake<'_, D> {
         }
         if bytes == VERSION_REQUEST && head.group == GroupId(0) {
             return self.raise_version(head.reply_to);
+        }
+        if (bytes == BALANCE_REQUEST || bytes == HOLD_REQUEST) && head.group == GroupId(0) {
+            let mut answer = vec![ControlAnswer::Begun as u8];
+            if bytes == HOLD_REQUEST {
+                self.groups.balancer.hold(self.turn.now);
+            } else {
+                let (balancer, options) = (&self.groups.balancer, &self.turn.settings.options);
+                answer.extend(
+                    crate::observe::balance::json(balancer, &self.turn.directory, options, self.turn.now)
+                        .bytes(),
+                );
+            }
+            return self.turn.answers.push_bytes(head.reply_to, Outcome::Done, answer.into());
         }
         if let Some((wanted, timeout)) =
             replicas_wanted(&bytes).filter(|_| self.turn.settings.supports > Level::FIRST)

@@ -124,6 +124,7 @@ impl<D: Disk> Intake<'_, D> {
             Some(target) if target.node == me => {
                 let current = requests.iter().take_while(|(head, _)| replica.may_lead(head)).count();
                 let led = self.lead(number, &requests[..current]);
+                self.groups.led += led as u64;
                 // Clients that follow redirections come to the leader, so they attract no group.
                 if self.turn.settings.options.redirect != Redirect::Moved {
                     self.count_demand(number, &requests[..led]);

@@ -149,6 +149,7 @@ impl<D: Disk> Transfers<D> {
             Input::NotConnected { socket, .. } => *socket,
             Input::PeerData { socket, .. } => *socket,
             Input::ClientAccepted { .. }
+            | Input::ClientResettled { .. }
             | Input::PeerAccepted { .. }
             | Input::ClientData { .. }
             | Input::Taken { .. } => {

@@ -1,0 +1,186 @@
+#!/usr/bin/env python3
+"""What the balancer gains, and what a slot move costs.
+
+    benches/balance.py RINGRAFT [cores] [move] [jobs]
+
+`cores` needs root and the cpu controller of control groups of version 1. `jobs` needs the packages that `.ci/run tests` installs.
+"""
+
+import binascii
+import contextlib
+import json
+import os
+import random
+import selectors
+import signal
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+from groups import ROOT, ROUNDS, TARGET, output
+
+CONTROLLER = Path("/sys/fs/cgroup/cpu")
+# The share of a core that each shard is held to, and the period of that quota in microseconds.
+SHARE, PERIOD = 0.25, 20_000
+CONNECTIONS, PIPELINE, TAGS, SECONDS = 32, 16, 64, 8
+# The keys of a move, of 139 bytes each with their names, and the requests a second beside it.
+MOVED_KEYS, RATE = int(os.environ.get("KEYS", 7_700_000)), 10_000
+
+
+def cpu_seconds(task: Path) -> float:
+    fields = (task / "stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def set_request(key: bytes, value: bytes) -> bytes:
+    return b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, len(value), value)
+
+
+class Node:
+    """A cluster of one node with two shards, which ends with `stack`."""
+
+    def __init__(self, stack: contextlib.ExitStack, *args: str) -> None:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(dir=TARGET))
+        self.stack, self.port = stack, random.randrange(10_000, 20_000, 10)
+        self.target = ["--target", f"127.0.0.1:{self.port}"]
+        own = ["--node", "1", "--data", folder, "--cluster", f"1=127.0.0.1:{self.port + 5}", "--client", f"127.0.0.1:{self.port}"]
+        words = [sys.argv[1], "serve", "--log", "error", "--shards", "2", *own, *args]
+        self.process = stack.enter_context(subprocess.Popen(words, stdout=subprocess.DEVNULL))
+        stack.callback(self.process.kill)
+        self.tool("status", "--wait", "60s")
+        tasks = Path(f"/proc/{self.process.pid}/task").iterdir()
+        named = {(task / "comm").read_text().strip(): task for task in sorted(tasks, key=lambda task: -int(task.name))}
+        self.shards = [named[f"ringraft-1-{shard}"] for shard in (0, 1)]
+
+    def tool(self, *words: object) -> str:
+        return output(sys.argv[1], *words, *self.target)
+
+    def layout(self) -> dict:
+        return json.loads(self.tool("group", "ls", "--json"))
+
+    def hold_shards(self) -> None:
+        """Holds each shard to its share of a core."""
+        for task in self.shards:
+            group = CONTROLLER / f"ringraft-bench-{task.name}"
+            group.mkdir()
+            self.stack.callback(group.rmdir)
+            self.stack.callback(self.process.wait)
+            self.stack.callback(self.process.kill)
+            for name, value in (("cpu.cfs_period_us", PERIOD), ("cpu.cfs_quota_us", int(SHARE * PERIOD)), ("tasks", task.name)):
+                (group / name).write_text(str(value))
+
+
+class Pipelines:
+    """Lasting connections that send pipelines of SETs, each within one hash tag."""
+
+    def __init__(self, node: Node, keeps_tag: bool) -> None:
+        self.node, self.selector = node, selectors.DefaultSelector()
+        tags = sorted((b"%d" % number for number in range(TAGS)), key=lambda tag: binascii.crc_hqx(tag, 0) % 16384)
+        pipeline = lambda tag: b"".join(set_request(b"{%s}%d" % (tag, random.randrange(2000)), b"xxx") for _ in range(PIPELINE))
+        for number in range(CONNECTIONS):
+            own = [tags[number * TAGS // CONNECTIONS]] * TAGS if keeps_tag else tags
+            connection = node.stack.enter_context(socket.create_connection(("127.0.0.1", node.port)))
+            self.selector.register(connection, selectors.EVENT_READ, [[pipeline(tag) for tag in own], 0])
+
+    def run(self, seconds: float) -> list[float]:
+        """The SETs a second, and the busier shard's share of the CPU of both."""
+        began, before, replies, waiting = time.monotonic(), [cpu_seconds(task) for task in self.node.shards], 0, CONNECTIONS
+        for key in self.selector.get_map().values():
+            key.fileobj.sendall(random.choice(key.data[0]))
+        while waiting:
+            for key, _ in self.selector.select():
+                answer = key.fileobj.recv(4096)
+                assert answer and b"-" not in answer, answer
+                key.data[1] += len(answer)
+                if key.data[1] == PIPELINE * len(b"+OK\r\n"):
+                    key.data[1], replies = 0, replies + PIPELINE
+                    if time.monotonic() < began + seconds:
+                        key.fileobj.sendall(random.choice(key.data[0]))
+                    else:
+                        waiting -= 1
+        used = [cpu_seconds(task) - first for task, first in zip(self.node.shards, before)]
+        return [replies / (time.monotonic() - began), max(used) / sum(used)]
+
+
+def cores(keeps_tag: bool) -> None:
+    with contextlib.ExitStack() as stack:
+        fixed, default = Node(stack, "--groups", "1"), Node(stack)
+        for node in (fixed, default):
+            node.hold_shards()
+        sides = [Pipelines(node, keeps_tag) for node in (fixed, default)]
+        sides[1].run(45)
+        rounds = [[side.run(SECONDS) for side in sides] for _ in range(ROUNDS)]
+        (one, _), (many, share) = ([statistics.median(figure) for figure in zip(*side)] for side in zip(*rounds))
+        tags = "each connection keeps its hash tag" if keeps_tag else "each pipeline draws a hash tag"
+        groups = len(default.layout()["groups"])
+        print(f"{tags}: {one:,.0f} SETs a second with one group, {many:,.0f} with {groups}: {many / one:.2f} times", end="; ")
+        print(f"the busier shard has {share:.2f} of the CPU", flush=True)
+
+
+def paced(node: Node, seconds: float = 3600) -> subprocess.Popen:
+    words = [sys.argv[1], "bench", "--json", "--rate", str(RATE), "--duration", f"{seconds}s", *node.target]
+    return subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+
+
+def move() -> None:
+    with contextlib.ExitStack() as stack:
+        node = Node(stack, "--groups", "1")
+        process = Path(f"/proc/{node.process.pid}")
+        with subprocess.Popen(["redis-cli", "-p", str(node.port), "--pipe"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as pipe:
+            for number in range(MOVED_KEYS):
+                pipe.stdin.write(set_request(b"d:%09d" % number, os.urandom(128)))
+        paced(node, 30).communicate()
+        figures = []
+        for is_moving in (False, True):
+            began, cpu, load = time.monotonic(), cpu_seconds(process), paced(node, 3600 if is_moving else 60)
+            if is_moving:
+                node.tool("group", "split", "1", "--at", "1", "--wait", "1h")
+                load.send_signal(signal.SIGINT)
+            report = json.loads(load.communicate()[0])
+            figures.append((time.monotonic() - began, cpu_seconds(process) - cpu, report["latency"]["p99_us"] / 1000))
+            assert load.returncode == 0, report
+        (calm, calm_cpu, before), (seconds, cpu, during) = figures
+        print(f"{MOVED_KEYS:,} keys move in {seconds:.0f} s, with {cpu - calm_cpu / calm * seconds:.0f} s of CPU beyond the load's", end="; ")
+        print(f"p99 {before:.1f} ms before and {during:.1f} ms meanwhile: {during / before:.2f} times", flush=True)
+
+
+def jobs() -> None:
+    with contextlib.ExitStack() as stack:
+        node = Node(stack, "--balance-after", "2s")
+        node.hold_shards()
+        env = {"RINGRAFT_NODE_PACKAGES": str(TARGET / "node"), "REDIS_URL": f"redis://127.0.0.1:{node.port}", "CONCURRENCY": "64"}
+        for queue in ("jobs", "{jobs}"):
+            findings, began = set(), time.monotonic()
+            while time.monotonic() < began + 20:
+                work = threading.Thread(target=output, args=("node", ROOT / "benches/jobs/bullmq.mjs"), kwargs=env | {"QUEUE": queue})
+                work.start()
+                while work.is_alive():
+                    status = json.loads(node.tool("balance", "status", "--json"))
+                    findings.update(finding["text"].partition("whole: ")[2][:20] for finding in status["findings"])
+                    work.join(0.5)
+            print(f"BullMQ, queue `{queue}`: {node.layout()['version']} changes of the groups; hindered by {sorted(findings)}", flush=True)
+
+
+def main() -> None:
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    parts = sys.argv[2:] or ["cores", "move", "jobs"]
+    if {"cores", "jobs"} & set(parts) and not os.access(CONTROLLER / "tasks", os.W_OK):
+        sys.exit(f"{CONTROLLER} cannot be written, so the shards cannot be held to a share of a core")
+    if "cores" in parts:
+        for keeps_tag in (True, False):
+            cores(keeps_tag)
+    if "move" in parts:
+        move()
+    if "jobs" in parts:
+        jobs()
+
+
+if __name__ == "__main__":
+    main()

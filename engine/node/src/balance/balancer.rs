@@ -1,0 +1,286 @@
+//! From findings to commands of group 0: how long a finding must hold, and the trial that follows a split.
+//!
+//! A new leader of group 0 begins with no reports, which only delays its commands. What must outlive a leader is a
+//! [setting of the members](crate::members::Trial).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use raft::{GroupId, NodeId, Time};
+
+use super::findings::{Facts, Finding, Strain, findings};
+use super::report::{Report, interval};
+use crate::members::{Command, Members, Table, TableChange, Trial};
+
+/// The reports of a node whose mean counts.
+const WINDOW: usize = 5;
+/// A node's reports are dropped after this many intervals without a new one.
+const MISSED_MAX: u32 = 5;
+/// A merge waits this many times as long as a split, so that no pause of the load undoes a split.
+const MERGE_PATIENCES: u32 = 60;
+/// How long one request of a tool holds the balancer.
+const HELD_FOR: Duration = Duration::from_secs(10);
+/// A split has failed if the cluster serves less than this percentage of its requests, with at least the other one of its CPU.
+/// With less CPU the load has gone.
+const RATE_PERCENT_MIN: u64 = 95;
+const USED_PERCENT_MIN: u64 = 90;
+
+/// Gives the bytes of a group's keys.
+pub(crate) type Sizes<'s> = &'s dyn Fn(GroupId) -> u64;
+
+/// What the balancer goes by, beside the reports.
+pub(crate) struct Basis<'b> {
+    pub(crate) members: &'b Members,
+    pub(crate) table: &'b Table,
+    /// The number of groups that the cluster began with.
+    pub(crate) founded: u16,
+    pub(crate) sizes: Sizes<'b>,
+    /// How long the finding of a split must hold.
+    pub(crate) patience: Duration,
+    pub(crate) group_bytes_max: u64,
+}
+
+/// Why the balancer judges nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pause {
+    Move,
+    Members,
+    Reports(NodeId),
+    Tool,
+    Trial,
+}
+
+/// What makes two findings one, though their numbers differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Split(GroupId),
+    Hindered(GroupId),
+    Boundary(u16),
+}
+
+/// A finding of the last review.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lasting {
+    pub(crate) finding: Finding,
+    /// When it has held for long enough.
+    pub(crate) due: Time,
+    is_logged: bool,
+}
+
+impl Finding {
+    /// Whether a slot move follows from it.
+    pub(crate) fn is_move(&self) -> bool {
+        !matches!(self, Finding::Hindered { .. })
+    }
+
+    fn subject(&self) -> Subject {
+        match *self {
+            Finding::Split { group, .. } => Subject::Split(group),
+            Finding::Hindered { group, .. } => Subject::Hindered(group),
+            Finding::Merge { at, .. } => Subject::Boundary(at),
+        }
+    }
+}
+
+/// The memory of the leader of group 0.
+#[derive(Debug, Default)]
+pub(crate) struct Balancer {
+    /// The newest reports of each node, and when the last one came.
+    reports: BTreeMap<NodeId, (VecDeque<Report>, Time)>,
+    /// The version of the table that they are of, and since when it is in force.
+    table: Option<(u64, Time)>,
+    /// The nodes whose last report did not want balance.
+    unwilling: Vec<NodeId>,
+    held_until: Time,
+    /// No command is sent before this time, because the last ones may be on their way.
+    rests_until: Time,
+    pub(crate) findings: Vec<Lasting>,
+    pub(crate) pause: Option<Pause>,
+}
+
+impl Balancer {
+    /// Takes a node's report.
+    pub(crate) fn hear(&mut self, now: Time, node: NodeId, report: Report) {
+        self.unwilling.retain(|other| *other != node);
+        self.unwilling.extend((!report.wants_balance).then_some(node));
+        let (reports, last) = self.reports.entry(node).or_default();
+        reports.drain(..reports.len().saturating_sub(WINDOW - 1));
+        reports.push_back(report);
+        *last = now;
+    }
+
+    /// Has no move begin for a while, because a tool relies on the groups as they are.
+    pub(crate) fn hold(&mut self, now: Time) {
+        self.held_until = now + HELD_FOR;
+    }
+
+    /// The node that keeps a cluster without the setting from balancing.
+    pub(crate) fn unwilling(&self, members: &Members) -> Option<NodeId> {
+        self.unwilling.iter().copied().filter(|node| members.node(*node).is_some()).min()
+    }
+
+    /// Whether findings lead to commands.
+    pub(crate) fn is_on(&self, members: &Members) -> bool {
+        members.balance().unwrap_or_else(|| self.table.is_some() && self.unwilling(members).is_none())
+    }
+
+    /// The mean report of each node.
+    pub(crate) fn loads(&self) -> Vec<(NodeId, Report)> {
+        self.reports
+            .iter()
+            .filter_map(|(node, (reports, _))| Some((*node, Report::mean(reports.iter())?)))
+            .collect()
+    }
+
+    /// Judges the reports, and returns the commands for group 0 in their order.
+    pub(crate) fn review(&mut self, now: Time, basis: &Basis<'_>) -> Vec<Command> {
+        let &Basis { members, table, sizes, patience, group_bytes_max, .. } = basis;
+        if self.table.is_none_or(|(version, _)| version != table.version) {
+            (self.table, self.rests_until) = (Some((table.version, now)), now);
+            self.reports.clear();
+        }
+        let is_recent = |last: Time| now.saturating_sub(last) <= interval(patience) * MISSED_MAX;
+        self.reports.retain(|node, (_, last)| is_recent(*last) && members.node(*node).is_some());
+        self.pause = self.reason_to_pause(now, basis);
+        if self.pause.is_some() {
+            // The other merges have waited long enough when this move ends.
+            self.findings.retain(|lasting| matches!(lasting.finding, Finding::Merge { .. }));
+        }
+        let loads = match self.pause {
+            None | Some(Pause::Trial) if now >= self.rests_until => self.loads(),
+            _ => return Vec::new(),
+        };
+        let commands = match members.trial() {
+            Some(_) if self.table.is_some_and(|(_, since)| now < since + patience) => Vec::new(),
+            Some(trial) => self.judge(trial, &loads, basis),
+            None => {
+                let undone = &members.undone();
+                self.follow(
+                    now,
+                    patience,
+                    findings(&Facts { ranges: &table.ranges, sizes, group_bytes_max, undone, loads: &loads }),
+                );
+                self.act(now, &loads, basis)
+            }
+        };
+        if !commands.is_empty() {
+            self.rests_until = now + interval(patience) * MISSED_MAX;
+        }
+        commands
+    }
+
+    fn reason_to_pause(&self, now: Time, Basis { members, table, .. }: &Basis<'_>) -> Option<Pause> {
+        let lacks_reports =
+            |node: &NodeId| self.reports.get(node).is_none_or(|(reports, _)| reports.len() < WINDOW);
+        match () {
+            () if table.order.is_some() => Some(Pause::Move),
+            () if members.is_changing() => Some(Pause::Members),
+            () if now < self.held_until => Some(Pause::Tool),
+            () => members
+                .active()
+                .into_iter()
+                .find(lacks_reports)
+                .map(Pause::Reports)
+                .or(members.trial().map(|_| Pause::Trial)),
+        }
+    }
+
+    /// Takes new findings in place of the last ones. One that has held keeps its time.
+    fn follow(&mut self, now: Time, patience: Duration, found: Vec<Finding>) {
+        let before: BTreeMap<Subject, Lasting> =
+            self.findings.drain(..).map(|lasting| (lasting.finding.subject(), lasting)).collect();
+        let mut subjects = std::collections::BTreeSet::new();
+        for finding in found.into_iter().filter(|finding| subjects.insert(finding.subject())) {
+            let is_merge =
+                matches!(finding, Finding::Merge { .. }) && !runtime::mutant!("balance.merges_at_once");
+            let new = Lasting {
+                finding,
+                due: now + patience * if is_merge { MERGE_PATIENCES } else { 1 },
+                is_logged: false,
+            };
+            self.findings
+                .push(before.get(&finding.subject()).map_or(new, |known| Lasting { finding, ..*known }));
+        }
+    }
+
+    /// Logs the findings that are due, and carries out the first that can be.
+    fn act(&mut self, now: Time, loads: &[(NodeId, Report)], basis: &Basis<'_>) -> Vec<Command> {
+        let &Basis { members, table, founded, sizes, group_bytes_max, .. } = basis;
+        let is_on = self.is_on(members);
+        let can_be_done = |lasting: &Lasting| is_on && lasting.due <= now && lasting.finding.is_move();
+        let Some(place) = self.findings.iter().position(can_be_done) else {
+            let is_advice = |lasting: &&mut Lasting| {
+                lasting.due <= now && !matches!(lasting.finding, Finding::Merge { .. })
+            };
+            for lasting in self.findings.iter_mut().filter(is_advice).filter(|lasting| !lasting.is_logged) {
+                lasting.is_logged = true;
+                tracing::info!(balance = if is_on { "on" } else { "off" }, "{}", lasting.finding);
+            }
+            return Vec::new();
+        };
+        let finding = self.findings.remove(place).finding;
+        tracing::info!("{finding}");
+        match finding {
+            Finding::Split { at, shard, shards, strain, .. } => {
+                runtime::mark!("balance.split");
+                let (rate, used) = sums(loads);
+                let trial = matches!(strain, Strain::Busy { .. }).then(|| Trial { at, rate, used }.begin());
+                trial
+                    .into_iter()
+                    .chain([Command::Table(TableChange::Split { founded, at, shards, shard: Some(shard) })])
+                    .collect()
+            }
+            Finding::Merge { from, to, .. } => {
+                runtime::mark!("balance.merge");
+                // Its size would split it again.
+                let undone = (sizes(from) + sizes(to) > group_bytes_max)
+                    .then(|| members.note_undone(&table.ranges, [from, to]));
+                undone.into_iter().chain([Command::Table(TableChange::Merge { founded, from, to })]).collect()
+            }
+            Finding::Hindered { .. } => Vec::new(),
+        }
+    }
+
+    /// Ends the trial of a split, and undoes one that has lowered the rate.
+    fn judge(
+        &self,
+        trial: Trial,
+        loads: &[(NodeId, Report)],
+        Basis { members, table, founded, .. }: &Basis<'_>,
+    ) -> Vec<Command> {
+        let (rate, used) = sums(loads);
+        let [to, from] = [trial.at - 1, trial.at].map(|slot| table.ranges.group(slot));
+        let has_failed =
+            100 * rate < RATE_PERCENT_MIN * trial.rate && 100 * used >= USED_PERCENT_MIN * trial.used;
+        if from == to || !has_failed || !self.is_on(members) {
+            return vec![Trial::end()];
+        }
+        runtime::mark!("balance.undone");
+        tracing::info!(
+            before = trial.rate,
+            now = rate,
+            "group {from} merges into group {to} again: its split has lowered the requests a second"
+        );
+        let merge = Command::Table(TableChange::Merge { founded: *founded, from, to });
+        vec![members.note_undone(&table.ranges, [from, to]), merge, Trial::end()]
+    }
+}
+
+/// The requests of all nodes in a second, and the thousandths of a core that their shards use.
+fn sums(loads: &[(NodeId, Report)]) -> (u64, u64) {
+    let used = loads.iter().flat_map(|(_, load)| &load.cores).map(|core| u64::from(core.used));
+    (loads.iter().map(|(_, load)| u64::from(load.rate)).sum(), used.sum())
+}
+
+impl fmt::Display for Pause {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Pause::Move => write!(out, "the end of the slot move"),
+            Pause::Members => write!(out, "a node that joins or leaves"),
+            Pause::Reports(node) => write!(out, "reports of node {node}"),
+            Pause::Tool => write!(out, "the end of a backup, restore or import"),
+            Pause::Trial => write!(out, "the rate after the last split, which is undone if that is lower"),
+        }
+    }
+}

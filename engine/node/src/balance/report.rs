@@ -1,0 +1,145 @@
+//! What a node says of its cores and its requests.
+
+use std::time::Duration;
+
+use net::slot::SLOT_COUNT;
+use runtime::CoreLoad;
+
+use crate::members::encoding::{Fields, Malformed, put_u16, put_u32};
+
+/// The most samples in a report, and of a shard between two reports.
+const SAMPLES_MAX: usize = 512;
+
+/// The time between two reports, if a finding must hold for `patience`.
+pub(crate) fn interval(patience: Duration) -> Duration {
+    (patience / 10).clamp(Duration::from_millis(100), Duration::from_secs(1))
+}
+
+/// Requests that belong together: one command, or a pipeline that keeps its order. A boundary among their slots would *cut* them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sample {
+    /// The lowest slot of their keys.
+    pub first: u16,
+    /// The highest one.
+    pub last: u16,
+    /// Their number. In a report it is that of the requests a second which they stand for.
+    pub requests: u32,
+}
+
+/// The requests of a shard's clients since the last report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Their number.
+    pub requests: u64,
+    /// Some of them.
+    pub samples: Vec<Sample>,
+}
+
+impl Traffic {
+    /// Adds later requests.
+    pub fn add(&mut self, later: Traffic) {
+        self.requests += later.requests;
+        self.samples.extend(later.samples);
+        self.samples.truncate(SAMPLES_MAX);
+    }
+}
+
+/// The load of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Report {
+    /// Its [wish](super::Wish) is balance.
+    pub(crate) wants_balance: bool,
+    /// The requests of its clients in a second.
+    pub(crate) rate: u32,
+    /// One for each shard.
+    pub(crate) cores: Vec<CoreLoad>,
+    pub(crate) samples: Vec<Sample>,
+}
+
+impl Report {
+    /// The report of some shards, whose traffic has taken `elapsed`.
+    pub(crate) fn new(wants_balance: bool, shards: Vec<(CoreLoad, Traffic)>, elapsed: Duration) -> Report {
+        let (mut report, each_max) =
+            (Report { wants_balance, ..Report::default() }, SAMPLES_MAX / shards.len().max(1));
+        for (core, Traffic { requests, samples }) in shards {
+            let rate = u128::from(requests) * 1_000_000 / elapsed.as_micros().max(1);
+            let rate = u32::try_from(rate).unwrap_or(u32::MAX);
+            let kept = samples.iter().step_by(samples.len().div_ceil(each_max).max(1));
+            let sampled: u64 = kept.clone().map(|sample| u64::from(sample.requests)).sum();
+            report.samples.extend(kept.map(|sample| {
+                let share = (u64::from(sample.requests) * u64::from(rate)).div_ceil(sampled.max(1));
+                Sample { requests: u32::try_from(share).unwrap_or(rate), ..*sample }
+            }));
+            report.rate = report.rate.saturating_add(rate);
+            report.cores.push(core);
+        }
+        report
+    }
+
+    /// The mean of a node's reports. It has the samples of all, which therefore weigh as many seconds.
+    pub(super) fn mean<'r>(reports: impl ExactSizeIterator<Item = &'r Report> + Clone) -> Option<Report> {
+        let (newest, count) = (reports.clone().last()?, reports.len() as u64);
+        let mean = |of: &dyn Fn(&Report) -> u64| reports.clone().map(of).sum::<u64>() / count;
+        let core = |shard: usize| {
+            let part = |part: fn(&CoreLoad) -> u16| {
+                u16::try_from(mean(&|report| report.cores.get(shard).map_or(0, part).into()))
+                    .unwrap_or(u16::MAX)
+            };
+            CoreLoad {
+                busy: part(|core| core.busy),
+                used: part(|core| core.used),
+                room: part(|core| core.room),
+            }
+        };
+        Some(Report {
+            wants_balance: newest.wants_balance,
+            rate: u32::try_from(mean(&|report| report.rate.into())).unwrap_or(u32::MAX),
+            cores: (0..newest.cores.len()).map(core).collect(),
+            samples: reports.clone().flat_map(|report| &report.samples).copied().collect(),
+        })
+    }
+
+    /// Appends `[wants balance 1][rate 4][cores 2 ..][samples 2 ..]`. A core is busy 2, used 2, room 2. A sample is first 2,
+    /// last 2, requests 4.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let count = |len: usize| u16::try_from(len).expect("shards and samples are bounded");
+        out.push(self.wants_balance.into());
+        put_u32(out, self.rate);
+        put_u16(out, count(self.cores.len()));
+        self.cores
+            .iter()
+            .flat_map(|core| [core.busy, core.used, core.room])
+            .for_each(|share| put_u16(out, share));
+        put_u16(out, count(self.samples.len()));
+        for Sample { first, last, requests } in &self.samples {
+            [*first, *last].into_iter().for_each(|slot| put_u16(out, slot));
+            put_u32(out, *requests);
+        }
+    }
+
+    /// Reads what [`Report::encode`] wrote. Later releases may append fields.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
+        let read = |fields: &mut Fields<'_>| -> Result<Report, Malformed> {
+            let mut report =
+                Report { wants_balance: fields.byte()? != 0, rate: fields.u32()?, ..Report::default() };
+            for _ in 0..fields.u16()? {
+                report.cores.push(CoreLoad { busy: fields.u16()?, used: fields.u16()?, room: fields.u16()? });
+            }
+            for _ in 0..fields.u16()? {
+                report.samples.push(Sample {
+                    first: fields.u16()?,
+                    last: fields.u16()?,
+                    requests: fields.u32()?,
+                });
+            }
+            Ok(report)
+        };
+        read(&mut Fields(bytes)).ok().filter(|report| {
+            let is_share = |core: &CoreLoad| core.busy.max(core.used).max(core.room) <= CoreLoad::WHOLE;
+            let has_slots = |sample: &Sample| sample.first <= sample.last && sample.last < SLOT_COUNT;
+            !report.cores.is_empty()
+                && report.cores.iter().all(is_share)
+                && report.samples.iter().all(has_slots)
+        })
+    }
+}

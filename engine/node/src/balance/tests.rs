@@ -1,0 +1,207 @@
+//! The balancer beside a model of one node, whose cores are as busy as their groups' requests make them.
+
+use std::time::Duration;
+
+use net::slot::SLOT_COUNT;
+use raft::{GroupId, NodeId, Time};
+use runtime::CoreLoad;
+
+use super::findings::{Finding, Hindrance};
+use super::*;
+use crate::base::placement::Placement;
+use crate::members::{Command, MemberState, Members, Node, Table, TableChange};
+
+/// The requests a second that fill a core.
+const CAPACITY: u64 = 100_000;
+const GIB: u64 = 1 << 30;
+
+struct Model {
+    members: Members,
+    balancer: Balancer,
+    now: Time,
+    shards: u16,
+    /// The requests of each second.
+    work: Vec<Sample>,
+    /// The bytes of all keys, which are spread evenly.
+    bytes: u64,
+    moves: usize,
+}
+
+/// Requests on single keys all over the slots.
+fn spread(rate: u32) -> Vec<Sample> {
+    (0..256).map(|place| Sample { first: place * 64, last: place * 64, requests: rate / 256 }).collect()
+}
+
+impl Model {
+    fn new(shards: u16, work: Vec<Sample>) -> Model {
+        let peer = net::handshake::Address::new("127.0.0.1", 1).unwrap();
+        let node =
+            Node { node: NodeId(1), incarnation: 1, shards, peer, client: None, state: MemberState::Active };
+        let members = Members { nodes: vec![node], ..Members::default() };
+        Model { members, balancer: Balancer::default(), now: Time(0), shards, work, bytes: 0, moves: 0 }
+    }
+
+    fn table(&self) -> Table {
+        self.members.table.as_deref().cloned().unwrap_or_else(|| Table::founded(1))
+    }
+
+    fn cores(&self) -> Vec<CoreLoad> {
+        let (placement, ranges) = (Placement { shards: self.shards, groups: 1 }, self.table().ranges);
+        let core = |shard| {
+            let own =
+                self.work.iter().filter(|sample| placement.shard_of(ranges.group(sample.first)) == shard);
+            let busy = u16::try_from(
+                (own.map(|sample| u64::from(sample.requests)).sum::<u64>() * 1000 / CAPACITY).min(1000),
+            )
+            .unwrap();
+            CoreLoad { busy, used: busy, room: 1000 - busy }
+        };
+        (0..self.shards).map(core).collect()
+    }
+
+    /// Lets time pass. A move takes one second.
+    fn pass(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.now = self.now + Duration::from_secs(1);
+            let (table, rate) = (self.table(), self.work.iter().map(|sample| sample.requests).sum());
+            self.balancer.hear(
+                self.now,
+                NodeId(1),
+                Report { wants_balance: true, rate, cores: self.cores(), samples: self.work.clone() },
+            );
+            let sizes = |group| self.bytes / u64::from(SLOT_COUNT) * table.ranges.slots(group).len() as u64;
+            let patience = Duration::from_secs(10);
+            let basis = Basis {
+                members: &self.members,
+                table: &table,
+                founded: 1,
+                sizes: &sizes,
+                patience,
+                group_bytes_max: 4 * GIB,
+            };
+            let mut commands = self.balancer.review(self.now, &basis);
+            if let Some(order) = table.order {
+                let (from, before) = (order.from, table.ranges.version(order.from));
+                commands.extend(
+                    [
+                        TableChange::Moved { from, before, slots: order.slots },
+                        TableChange::Retire { group: from },
+                    ]
+                    .map(Command::Table),
+                );
+                self.moves += 1;
+            }
+            commands.into_iter().for_each(|command| _ = self.members.carry_out(self.now.0, command));
+        }
+    }
+
+    fn hindrance(&self) -> Option<Hindrance> {
+        self.balancer.findings.iter().find_map(|lasting| {
+            if let Finding::Hindered { by, .. } = lasting.finding { Some(by) } else { None }
+        })
+    }
+}
+
+#[test]
+fn load_spreads_until_no_core_is_too_busy_and_comes_to_rest() {
+    for (shards, rate) in [(2, 110_000), (3, 150_000), (8, 400_000), (64, 3_000_000)] {
+        let mut model = Model::new(shards, spread(rate));
+        model.pass(3600);
+        let (moves, groups) = (model.moves, usize::from(model.table().ranges.groups()));
+        assert!(
+            model.cores().iter().all(|core| core.busy < 800) && moves == groups - 1,
+            "{:?} after {moves} moves",
+            model.cores()
+        );
+        model.pass(3600);
+        assert_eq!(model.moves, moves);
+    }
+}
+
+#[test]
+fn a_pause_of_the_load_undoes_nothing_and_its_end_leaves_one_group() {
+    let mut model = Model::new(8, spread(400_000));
+    model.pass(600);
+    let (work, moves) = (std::mem::take(&mut model.work), model.moves);
+    model.pass(590);
+    model.work = work;
+    model.pass(600);
+    assert_eq!(model.moves, moves);
+    model.work.clear();
+    model.pass(800);
+    assert_eq!((model.table().ranges.groups(), model.moves), (1, 2 * moves));
+}
+
+#[test]
+fn work_that_no_boundary_divides_stays_in_one_group_with_the_cause() {
+    let all = |first, last| vec![Sample { first, last, requests: 2000 }; 50];
+    for (shards, work, cause) in [
+        (2, all(100, 16_000), Hindrance::Cut(100)),
+        (2, all(7, 7), Hindrance::OneSlot),
+        (1, spread(100_000), Hindrance::NoRoom),
+    ] {
+        let mut model = Model::new(shards, work);
+        model.pass(100);
+        assert_eq!((model.moves, model.hindrance()), (0, Some(cause)));
+    }
+}
+
+#[test]
+fn a_boundary_goes_between_the_keys_that_belong_together() {
+    let work = [(0, 9000), (9001, 16_383)]
+        .map(|(first, last)| vec![Sample { first, last, requests: 2000 }; 25])
+        .concat();
+    let mut model = Model::new(2, work);
+    model.pass(100);
+    assert_eq!((model.table().ranges.slots(GroupId(2)), model.moves), (9001..SLOT_COUNT, 1));
+}
+
+#[test]
+fn a_large_group_splits_for_an_empty_shard_and_neighbours_that_share_their_work_merge_for_good() {
+    let mut model = Model::new(2, spread(1000));
+    model.bytes = 40 * GIB;
+    model.pass(1000);
+    assert_eq!(model.moves, 1, "a third group would gain no shard");
+    model.work = vec![Sample { first: 0, last: 16_000, requests: 10 }; 50];
+    model.pass(1000);
+    assert_eq!((model.table().ranges.groups(), model.moves), (1, 2));
+    model.work = spread(1000);
+    model.pass(1000);
+    assert_eq!((model.moves, model.hindrance()), (2, Some(Hindrance::Undone)));
+}
+
+#[test]
+fn nothing_moves_while_it_is_off_or_a_tool_holds_it() {
+    let mut model = Model::new(2, spread(110_000));
+    model.members.carry_out(1, Command::Balance(false));
+    model.pass(100);
+    assert!(matches!(model.balancer.findings[0].finding, Finding::Split { .. }));
+    model.members.carry_out(2, Command::Balance(true));
+    for _ in 0..20 {
+        model.balancer.hold(model.now);
+        model.pass(5);
+    }
+    assert_eq!(model.moves, 0);
+    model.pass(30);
+    assert_eq!(model.moves, 1);
+}
+
+#[test]
+fn a_report_keeps_its_rate_in_few_samples_and_no_damaged_one_panics() {
+    let traffic =
+        Traffic { requests: 50_000, samples: vec![Sample { first: 1, last: 2, requests: 16 }; 500] };
+    let report = Report::new(true, vec![(CoreLoad::default(), traffic); 4], Duration::from_millis(500));
+    assert_eq!((report.rate, report.samples.len(), report.samples[0].requests), (400_000, 500, 800));
+    let mut bytes = Vec::new();
+    Report { samples: spread(9000)[..40].into(), ..report }.encode(&mut bytes);
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..300 {
+        let (mut damaged, mut model) = (bytes.clone(), Model::new(2, Vec::new()));
+        damaged[random.usize(..bytes.len())] = random.u8(..);
+        for report in std::iter::repeat_n(Report::decode(&damaged), 5).flatten() {
+            model.balancer.hear(Time(0), NodeId(1), report);
+            model.pass(1);
+        }
+        assert_eq!(Report::decode(&bytes[..random.usize(..bytes.len())]), None);
+    }
+}

@@ -1,0 +1,142 @@
+//! Scripts about the balancer, connections that change their shard, and nodes that change their number of shards.
+
+use fastrand::Rng;
+use raft::GroupId;
+use runtime::CoreLoad;
+use testkit::client::Value;
+
+use super::moving_scripts::{await_rest, bulk, expect, regroup};
+use super::script::Script;
+use crate::core_sim::trace::Trace;
+
+/// Requests on one key at a time, in both halves of the slots, and requests on both at once.
+const APART: &[&str] = &["INCR b", "INCR d"];
+const TOGETHER: &[&str] = &["MSET {b}x 1 {d}x 1"];
+/// The loads of the two cores of each node.
+const BUSY: CoreLoad = CoreLoad { busy: 900, used: 900, room: 0 };
+const FREE: CoreLoad = CoreLoad { busy: 0, used: 0, room: 900 };
+const TAKEN: CoreLoad = CoreLoad { room: 100, ..FREE };
+const HALF: CoreLoad = CoreLoad { busy: 600, used: 600, room: 400 };
+/// The time between two requests at the usual rate.
+const GAP_US: u64 = 4_000;
+
+fn three_nodes(random: &mut Rng, trace: Trace, groups: u32, balances: bool) -> Script {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.spanning_clients, profile.regroups, profile.balances, profile.shards, profile.groups) =
+            (1, true, balances, 2, groups);
+        (profile.links.jitter_us, profile.links.lost_per_mille) = (profile.links.jitter_us / 12, 0);
+    });
+    (0..3).for_each(|machine| script.until_done(machine, "DEL none"));
+    script
+}
+
+fn groups(script: &Script) -> usize {
+    script.world.groups().len() - 1
+}
+
+/// Sends `lines` in turn on one connection for a time, or until the number of groups changes. Each gets a good answer.
+fn drive(script: &mut Script, cores: [CoreLoad; 2], lines: &[&str], gap_us: u64, for_us: u64) {
+    script.world.set_core_loads(|shard| cores[usize::from(shard)]);
+    let (until_us, before, mut sent) = (script.now_us() + for_us, groups(script), 1);
+    script.send(0, &["PING".to_owned()]);
+    while script.now_us() < until_us && groups(script) == before {
+        script.world.caller_adds(lines[sent % lines.len()]);
+        script.pass(gap_us);
+        sent += 1;
+    }
+    let replies = script.replies(sent);
+    let wrong = replies.iter().find(|reply| reply.error_code().is_some());
+    script.claim(
+        replies.len() == sent && wrong.is_none(),
+        &format!("{} of {sent} replies have {wrong:?}", replies.len()),
+    );
+}
+
+fn claim_groups(script: &mut Script, count: usize, when: &str) {
+    let found = groups(script);
+    script.claim(found == count, &format!("{found} groups {when}"));
+}
+
+/// A busy group splits only where a core has room and no work is cut. A pause undoes nothing, and a long rest leaves one group.
+pub fn a_group_splits_where_that_pays_and_merges_after_its_load(mut random: Rng, trace: Trace) {
+    let mut script = three_nodes(&mut random, trace, 1, true);
+    drive(&mut script, [BUSY, FREE], TOGETHER, GAP_US, 2_000_000);
+    claim_groups(&mut script, 1, "though a boundary cuts all work");
+    drive(&mut script, [BUSY, TAKEN], &["PING"], GAP_US, 1_000_000);
+    drive(&mut script, [BUSY, TAKEN], APART, GAP_US, 2_000_000);
+    claim_groups(&mut script, 1, "though no core has room");
+    drive(&mut script, [BUSY, FREE], APART, GAP_US, 5_000_000);
+    drive(&mut script, [HALF, HALF], APART, GAP_US / 2, 2_000_000);
+    drive(&mut script, [FREE, FREE], &["PING"], 100_000, 3_000_000);
+    claim_groups(&mut script, 2, "after a split that has paid, and a pause");
+    drive(&mut script, [FREE, FREE], &["PING"], 100_000, 20_000_000);
+    claim_groups(&mut script, 1, "long after the load");
+    script.end();
+}
+
+/// A split that lowers the rate is undone, and is not made again before `balance on`, whichever node leads group 0.
+pub fn a_split_that_lowers_the_rate_is_undone_once(mut random: Rng, trace: Trace) {
+    let mut script = three_nodes(&mut random, trace, 1, true);
+    for round in 1..=2 {
+        drive(&mut script, [BUSY, FREE], APART, GAP_US, 5_000_000);
+        claim_groups(&mut script, 2, "under load");
+        script.lead_group(GroupId(0), round);
+        drive(&mut script, [HALF, HALF], APART, 2 * GAP_US, 5_000_000);
+        claim_groups(&mut script, 1, "after a split that has halved the rate");
+        script.lead_group(GroupId(0), 0);
+        drive(&mut script, [BUSY, FREE], APART, GAP_US, 2_000_000);
+        claim_groups(&mut script, 1, "after a split was undone");
+        script.until_done(1, "RINGRAFT BALANCE ON");
+    }
+    script.end();
+}
+
+/// A connection goes to the shard of its keys while its commands come, and keeps their order, its name and its database.
+pub fn a_connection_follows_its_keys_to_another_shard(mut random: Rng, trace: Trace) {
+    let mut script = three_nodes(&mut random, trace, 1, false);
+    regroup(&mut script, "SPLIT 8000");
+    script.send(0, &["SELECT 3", "CLIENT SETNAME mine"].map(str::to_owned));
+    let count = 2_000;
+    for number in 0..count {
+        script.world.caller_adds(if number < count / 2 { "INCR d" } else { "INCR b" });
+        script.pass(random.u64(..GAP_US + 2_000));
+    }
+    ["CLIENT GETNAME", "GET d"].into_iter().for_each(|line| script.world.caller_adds(line));
+    let replies = script.replies(count + 4);
+    let counted = (1..=1_000).chain(1..=1_000).map(Value::Integer).chain([bulk("mine"), bulk("1000")]);
+    script.claim(
+        replies.iter().skip(2).cloned().eq(counted),
+        &format!("{} replies end in {:?}", replies.len(), replies.last()),
+    );
+    let info = super::race_scripts::ask(&mut script, 0, "INFO everything").text().unwrap_or_default();
+    script.claim(info.contains("ringraft_resettled_total:2\r"), "the connection has not gone there and back");
+    script.end();
+}
+
+/// Nodes change their shards one at a time, and all at once right after a write. Every key stays.
+pub fn keys_outlast_changes_of_shards(mut random: Rng, trace: Trace) {
+    let mut script = three_nodes(&mut random, trace, 4, false);
+    let keys = ["a", "b", "c", "d"];
+    for round in 0..6 {
+        if random.bool() {
+            script.save(random.usize(..3));
+        }
+        keys.into_iter().for_each(|key| script.until_done(round % 3, &format!("SET {key} {round}")));
+        let machines = if round % 2 == 0 { 0..3 } else { round % 3..round % 3 + 1 };
+        machines.clone().for_each(|machine| script.kill(machine));
+        for machine in machines {
+            let other = (script.world.machines[machine].shards() + random.u16(..3)) % 4 + 1;
+            script.world.change_shards(machine, other);
+            script.restart(machine);
+        }
+        (0..3).for_each(|machine| script.until_done(machine, "MSET {a}x 1 {b}x 1 {c}x 1 {d}x 1"));
+        await_rest(&mut script);
+        expect(
+            &mut script,
+            random.usize(..3),
+            "MGET a b c d",
+            &Value::Array(vec![bulk(&round.to_string()); 4]),
+        );
+    }
+    script.end();
+}
