@@ -488,13 +488,18 @@ fn a_start_writes_no_key_into_the_group_that_it_has_left() {
 }
 
 #[test]
+fn keys_expire_once_during_moves() {
+    on_many_seeds(moving_scripts::keys_expire_once_during_moves);
+}
+
+#[test]
 fn watches_follow_their_keys() {
     on_many_seeds(moving_scripts::watches_follow_their_keys);
 }
 
 #[test]
-fn a_merge_that_would_change_a_field_s_deadline_is_given_up() {
-    on_many_seeds(moving_scripts::a_merge_that_would_change_a_field_s_deadline_is_given_up);
+fn deadlines_move_between_groups_whose_times_differ() {
+    on_many_seeds(moving_scripts::deadlines_move_between_groups_whose_times_differ);
 }
 
 #[test]

@@ -119,9 +119,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("moving.watches", Reached::ByMovingSeeds),
     (
         "moving.given_up",
-        Elsewhere(
-            "needs groups whose times differ: a_merge_that_would_change_a_field_s_deadline_is_given_up",
-        ),
+        Elsewhere("needs groups whose times differ: deadlines_move_between_groups_whose_times_differ"),
     ),
     ("balance.split", Reached::ByMovingSeeds),
     ("balance.merge", Reached::ByMovingSeeds),

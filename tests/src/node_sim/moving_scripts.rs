@@ -247,27 +247,54 @@ pub fn watches_follow_their_keys(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// The clocks are set back while one group is idle and the other is not, so their times differ. A merge that would change the deadline
-/// of a field is given up, and leaves the way free for other moves.
-pub fn a_merge_that_would_change_a_field_s_deadline_is_given_up(mut random: Rng, trace: Trace) {
+/// Each key that expires while its slot moves gives one event.
+pub fn keys_expire_once_during_moves(mut random: Rng, trace: Trace) {
+    const KEYS: usize = 100;
+    let mut script = one_group(&mut random, trace, true);
+    script.until_done(0, "CONFIG SET notify-keyspace-events Ex");
+    let sets = (0..KEYS)
+        .map(|number| format!("SET {{d}}{number} {number:0>300} PX {}", 500 + 30 * (number * 37 % KEYS)));
+    let lines = Vec::from_iter(sets.chain(["SUBSCRIBE __keyevent@0__:expired".to_owned()]));
+    script.send(1, &lines);
+    script.pass(200_000);
+    script.world.weather.slow(|_, _| 10_000);
+    script.send_aside(0, "RINGRAFT GROUP SPLIT 8000");
+    script.pass(8_000_000);
+    let events = script.replies(0).split_off(lines.len());
+    script.claim(events.len() == KEYS, &format!("{} events for {KEYS} keys", events.len()));
+    script.end();
+}
+
+/// The clocks are set back while group 1 has long been idle and group 2 has not, so the time of group 2 is ahead afterwards. A merge keeps
+/// the time that each key has left. One that would change that of a field is given up, and leaves the way free for other moves.
+pub fn deadlines_move_between_groups_whose_times_differ(mut random: Rng, trace: Trace) {
     let mut script = one_group(&mut random, trace, true);
     regroup(&mut script, "SPLIT 8000");
     script.until_done(0, "SET b 1 EX 9999");
-    script.pass(20_000_000);
-    ["HSET d field 1", "HEXPIRE d 9999 FIELDS 1 field"]
+    script.pass(100_000_000);
+    (0..3).for_each(|machine| script.kill(machine));
+    (0..3).for_each(|machine| script.restart(machine));
+    ["SET d 1 EX 9999", "HSET {d}h field 1", "HEXPIRE {d}h 9999 FIELDS 1 field"]
         .into_iter()
-        .for_each(|line| _ = ask(&mut script, 0, line));
-    script.step_wall_clocks(-10_000);
-    script.pass(3_000_000);
-    ["SET b 2 EX 9999", "HTTL d FIELDS 1 field"].into_iter().for_each(|line| _ = ask(&mut script, 0, line));
-    for change in ["MERGE 2 1", "SPLIT 4000"] {
-        regroup(&mut script, change);
-        let left = ask(&mut script, 0, "HTTL d FIELDS 1 field");
-        script.claim(
-            matches!(left.items(), Some([Value::Integer(9990..=9999)])),
-            &format!("a field has {left:?} after {change}"),
-        );
-    }
+        .for_each(|line| script.until_done(0, line));
+    (0..3).for_each(|machine| script.kill(machine));
+    script.step_wall_clocks(-90_000);
+    (0..3).for_each(|machine| script.restart(machine));
+    ["SET b 2 EX 9999", "SET {d}x 1 EX 9999"].into_iter().for_each(|line| script.until_done(0, line));
+    regroup(&mut script, "MERGE 2 1");
+    let groups = script.world.groups().len() - 1;
+    let left = ask(&mut script, 0, "HTTL {d}h FIELDS 1 field");
+    script.claim(
+        groups == 2 && matches!(left.items(), Some([Value::Integer(9950..=9999)])),
+        &format!("a field has {left:?} in {groups} groups"),
+    );
+    script.until_done(0, "DEL {d}h");
+    regroup(&mut script, "MERGE 2 1");
+    let (groups, left) = (script.world.groups().len() - 1, ask(&mut script, 0, "TTL d"));
+    script.claim(
+        groups == 1 && matches!(left, Value::Integer(9950..=9999)),
+        &format!("a key has {left:?} in {groups} groups"),
+    );
     script.end();
 }
 

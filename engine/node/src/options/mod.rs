@@ -169,7 +169,8 @@ options! {
     /// answers, more for shorter logs
     save_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;
     /// While clients are served, a shard sends snapshots to nodes that were away no faster than this, or than four times
-    /// what its log writes: less for steadier answers, more for nodes that are back sooner
+    /// what its log writes: less for steadier answers, more for nodes that are back sooner. Slots move between groups
+    /// no faster than this, too
     transfer_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;
     /// Memory for the keys that are saved; what is more is read from the snapshot files
     state_memory_mib: Option<Mib>, "MIB", Found("1024, or a quarter of what the process may use"), 1..=1048576;

@@ -200,6 +200,7 @@ impl RequestHead {
         self.version.is_before(present)
             && self.kind != Kind::Control
             && !runtime::mutant!("range.not_compared")
+            && !(self.kind == Kind::Read && runtime::mutant!("range.read_not_compared"))
     }
 
     /// The head of a write that the shard proposes itself.

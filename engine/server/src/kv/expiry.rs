@@ -119,7 +119,10 @@ impl Kv {
             }
             let Some((position, _)) = Position::from_saved(of) else { continue };
             // None: the database was emptied, or the slot is not this group's.
-            let db = self.databases.of(position).filter(|_| !self.is_hidden(position));
+            let db = self
+                .databases
+                .of(position)
+                .filter(|_| !self.is_hidden(position) || runtime::mutant!("moving.hidden_keys_expire"));
             // A deadline may be left from an older value that was overwritten without being read.
             let keys = self.all_from(position).take_while(|found| found.0 == position && db.is_some());
             let keys = keys.filter(|(_, _, at)| at.is_some_and(|at| at.get() <= now_ms));

@@ -220,6 +220,9 @@ impl Mover<'_> {
             );
         }
         if let Verdict::Committed(groups) = commit::await_prepared(link, groups).await? {
+            if runtime::mutant!("moving.aborted_and_committed") {
+                link.tell(to, StepAction::Abort);
+            }
             commit::send_commits(link, &groups);
             self.tell_table(self.moved(slots));
             commit::await_commits(link).await;

@@ -137,6 +137,7 @@ impl Kv {
                     arrival.first_field_ms = arrival.first_field_ms.min(at.get());
                 }
                 let shifted = |at: NonZeroU64| {
+                    let shift_ms = if runtime::mutant!("moving.time_left_behind") { 0 } else { shift_ms };
                     NonZeroU64::new(at.get().saturating_add_signed(shift_ms)).unwrap_or(NonZeroU64::MIN)
                 };
                 let (Value { kind, bytes, .. }, expires) =
@@ -169,6 +170,9 @@ impl Kv {
     /// Makes the keys that have come the group's own, with the range `slots`.
     pub(super) fn adopt_arrival(&mut self, slots: Range<u16>, drawn: u64) {
         let Some(arrival) = self.begin_moves().arrival.take() else { return };
+        if runtime::mutant!("moving.counted_twice") {
+            self.counts.set_slots(slots.clone(), Some(&arrival.counts));
+        }
         self.counts.set_slots(
             slots,
             Some(&arrival.counts).filter(|_| !runtime::mutant!("moving.counts_left_behind")),

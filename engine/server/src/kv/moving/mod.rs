@@ -32,6 +32,8 @@ use steps::{Handing, Holdings, Move, put_slots, take_slots};
 
 /// The most bytes of watched keys that one step takes along. Further watches break.
 const WATCH_BYTES_MAX: usize = 1 << 20;
+/// The least that a key counts for in the size of a step. After a start, keys are weighed only in the background.
+const UNWEIGHED_KEY_BYTES: u64 = 64;
 
 /// What a group's state has from its first slot move on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -168,7 +170,7 @@ impl Kv {
             time_ms: time_ms.max(self.databases.now_ms),
             ahead_ms: self.databases.ahead_ms,
             drawn: self.databases.drawn,
-            bytes: self.counts.bytes(),
+            bytes: self.counts.bytes().max(self.counts.len() as u64 * UNWEIGHED_KEY_BYTES),
             has_records: !self.databases.ledger.records.is_empty(),
             has_hidden_keys: moves
                 .is_some_and(|moves| moves.arrival.is_some() || !moves.leftovers.is_empty()),
