@@ -23,9 +23,9 @@ pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::containe
         row("addsetup", "ringraft|addsetup", 3, redis::transfer::add)
             .about("", "7.0.0", "Adds the users and settings that RINGRAFT GETSETUP gave: SETUP"),
         row("balance", "ringraft|balance", 3, |ask| carry_out(Operation::balance(ask.args[2], ask.view.level()), ask))
- .hints("", CHANGES)
- .about("", "7.0.0", "Lets groups split and merge by themselves: ON, OFF, STATUS, or HOLD for some seconds"),
- row("files", "ringraft|files", 3, operate)
+            .hints("", CHANGES)
+            .about("", "7.0.0", "Lets groups split and merge by themselves: ON, OFF, STATUS, or HOLD for some seconds"),
+        row("files", "ringraft|files", 3, operate)
             .hints("", CHANGES)
             .about("", "7.0.0", "The snapshot files of a group of this shard, kept for RINGRAFT READ: GROUP"),
         row("getsetup", "ringraft|getsetup", 2, redis::transfer::get)

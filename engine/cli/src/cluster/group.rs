@@ -78,7 +78,6 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
             let (targets, layout) = open(&waiting.target)?;
             let at = first_new_slot(find(&layout, *group)?, *at)?;
             command(&targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
-
             follow(&targets, waiting.wait, (*group, layout.table.version), |layout| layout.has_boundary(at))
         }
         Action::Merge { group, into, waiting } => {

@@ -190,7 +190,6 @@ pub(super) fn open_target(
     if let Some(machine) = status::machine(targets)? {
         return Err(Failure::usage(format!("the target takes no keys of Redis: it runs {}", machine.id)));
     }
-
     let before = count_keys(targets)?;
     if before > 0 && !into_existing {
         let keys = grouped(before);

@@ -97,7 +97,13 @@ impl Mover<'_> {
             return self.hand_over(slots).await;
         }
         runtime::mark!("moving.given_up");
-        tracing::warn!(%from, %to, apart_ms = self.shift_ms, "gives the slot move up: the times of the groups differ since the clocks were set back, and deadlines of hash fields would change");
+        tracing::warn!(
+            %from,
+            %to,
+            apart_ms = self.shift_ms,
+            "gives the slot move up: the times of the groups differ since the clocks were set back, and deadlines of hash fields \
+             would change"
+        );
         self.hand_over(0..0).await
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use net::forming::{Cluster, Member, Roster};
 use net::handshake::{Address, Refusal};
-
 use raft::NodeId;
 
 use super::bootstrap::Bootstrap;
@@ -82,7 +81,6 @@ fn connect(turn: &Turn, peers: &mut Peers, groups: &mut Groups, member: &Member)
     let (wanted, node): (BTreeSet<u16>, _) =
         (hosted.map(|group| theirs.shard_of(group)).collect(), member.node);
     let has_other_shards = peers.keep_links(turn.now, node, member.shard_count, &wanted);
-
     // Its groups go over other links now, and what was sent on the old ones is lost.
     for link in (0..peers.len()).filter(|link| has_other_shards && peers.peer(*link).node == node) {
         runtime::mark!("shards.of_peer");

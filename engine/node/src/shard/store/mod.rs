@@ -159,6 +159,19 @@ impl<D: Disk> Store<D> {
         }
     }
 
+    /// Publishes the size of each group for the balancer. The files stand in for keys that were not weighed since the start.
+    pub(super) fn publish_sizes(&self, turn: &Turn, groups: &Groups) {
+        if turn.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed) {
+            for replica in groups.iter() {
+                let (dataset, folder) = (replica.dataset, self.checkpoints.files().folder());
+                let files = (!dataset.is_weighed).then(|| folder.manifest(replica.group)).flatten();
+                turn.directory
+                    .groups
+                    .publish_bytes(replica.group, dataset.bytes.max(files.map_or(0, |files| files.bytes())));
+            }
+        }
+    }
+
     /// Plans the checkpoints that are due.
     pub(super) fn review(&mut self, turn: &mut Turn, log: &mut Log<D>, groups: &mut Groups) {
         self.checkpoints.review(turn, log, groups);
@@ -338,20 +351,5 @@ impl<D: Disk> Store<D> {
         let in_use = files.iter().flat_map(|file| file.uses.iter().filter(|usage| is_left(usage, file.live)));
         self.transfers.leftovers(left);
         left.push(("snapshot files in use", in_use.count()));
-    }
-}
-
-impl<D: Disk> Store<D> {
-    /// Publishes the size of each group for the balancer. The files stand in for keys that were not weighed since the start.
-    pub(super) fn publish_sizes(&self, turn: &Turn, groups: &Groups) {
-        if turn.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed) {
-            for replica in groups.iter() {
-                let (dataset, folder) = (replica.dataset, self.checkpoints.files().folder());
-                let files = (!dataset.is_weighed).then(|| folder.manifest(replica.group)).flatten();
-                turn.directory
-                    .groups
-                    .publish_bytes(replica.group, dataset.bytes.max(files.map_or(0, |files| files.bytes())));
-            }
-        }
     }
 }
