@@ -149,15 +149,30 @@ fn a_full_disk_of_two_shards_is_emptied_by_commands_that_delete() {
     full_disks_are_emptied(1, 2);
 }
 
+fn take_all_room(path: &std::path::Path) {
+    let mut file = std::fs::File::create(path).unwrap();
+    for bytes in [1 << 20, 4096] {
+        while file.write_all(&vec![7; bytes]).is_ok() {}
+    }
+}
+
+#[test]
+fn a_node_starts_on_a_disk_that_a_half_received_snapshot_has_filled() {
+    let Some(Small { cluster, .. }) = &mut on_small_disks(1, 1) else { return };
+    set(cluster, 0..100);
+    cluster.kill_all();
+    take_all_room(&cluster.data(1).join("shard-000/snapshots/g1-i9999-t1-b1.run.part"));
+    restart(cluster);
+    set(cluster, 100..200);
+    assert_eq!(last_reply(cluster, &["DBSIZE"]), Value::Integer(200));
+}
+
 #[test]
 fn a_disk_that_another_program_has_filled_is_emptied_too() {
     let Some(Small { cluster, .. }) = &mut on_small_disks(1, 1) else { return };
     set(cluster, 0..900);
     save(cluster);
-    let mut ballast = std::fs::File::create(cluster.data(1).join("ballast")).unwrap();
-    for bytes in [1 << 20, 4096] {
-        while ballast.write_all(&vec![7; bytes]).is_ok() {}
-    }
+    take_all_room(&cluster.data(1).join("ballast"));
     fill(cluster, 900);
     restart(cluster);
     on_keys(cluster, "DEL", 0..100, &[]);

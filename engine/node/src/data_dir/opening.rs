@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use raft::NodeId;
 use runtime::{DirLock, LockError};
+use snapshot::Stage;
 
 use super::durable::{self, ASIDE_SUFFIX};
 use super::error::DataDirError;
@@ -114,6 +115,7 @@ impl DataDir {
             passwords: read_passwords(dir)?,
             _lock: lock,
         };
+        remove_partial_files(dir, opened.identity.shards);
         opened.finish_forming(record)?;
         opened.adopt_corrections(&wanted)?;
         if opened.identity.cluster.is_none() {
@@ -530,6 +532,17 @@ fn write_pid(dir: &Path) {
     if let Err(error) = fs::write(&path, format!("{}\n", std::process::id())) {
         tracing::warn!(path = %path.display(), %error, "cannot write which process works here");
     }
+}
+
+/// Removes the snapshot files that a crash has left half written, ahead of the shards. They may have taken the room that the start needs.
+fn remove_partial_files(dir: &Path, shards: u32) {
+    let is_partial = |file: &fs::DirEntry| {
+        Stage::parse(&file.file_name().to_string_lossy()).is_some_and(|(_, stage)| stage != Stage::Complete)
+    };
+    // A shard reports what is wrong with its folder.
+    let files =
+        (0..shards).flat_map(|shard| fs::read_dir(super::snapshots_dir(dir, shard))).flatten().flatten();
+    files.filter(is_partial).for_each(|file| drop(fs::remove_file(file.path())));
 }
 
 /// The default number of shards of a new node.
