@@ -9,6 +9,7 @@
 import binascii
 import contextlib
 import json
+import math
 import os
 import random
 import selectors
@@ -20,6 +21,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -31,6 +33,8 @@ SHARE, PERIOD = 0.25, 20_000
 CONNECTIONS, PIPELINE, TAGS, SECONDS = 32, 16, 64, 8
 # The keys of a move, of 139 bytes each with their names, and the requests a second beside it.
 MOVED_KEYS, RATE = int(os.environ.get("KEYS", 7_700_000)), 10_000
+# The keys that a client writes at a time: about those of one round of a move.
+ROUND_KEYS = 500
 
 
 def cpu_seconds(task: Path) -> float:
@@ -123,31 +127,43 @@ def cores(keeps_tag: bool) -> None:
         print(f"the busier shard has {share:.2f} of the CPU", flush=True)
 
 
-def paced(node: Node, seconds: float = 3600) -> subprocess.Popen:
-    words = [sys.argv[1], "bench", "--json", "--rate", str(RATE), "--duration", f"{seconds}s", *node.target]
-    return subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+def write_keys(node: Node, prefix: bytes, keys_a_second: float = math.inf) -> None:
+    began = time.monotonic()
+    with socket.create_connection(("127.0.0.1", node.port)) as connection, connection.makefile("rb") as replies:
+        for first in range(0, MOVED_KEYS, ROUND_KEYS):
+            numbers = range(first, first + ROUND_KEYS)
+            connection.sendall(b"".join(set_request(b"%s:%09d" % (prefix, number), os.urandom(128)) for number in numbers))
+            assert replies.read(ROUND_KEYS * len(b"+OK\r\n")) == ROUND_KEYS * b"+OK\r\n"
+            time.sleep(max(0.0, began + first / keys_a_second - time.monotonic()))
+
+
+def beside_load(node: Node, work: Callable[[], object]) -> tuple[float, float, float]:
+    """The seconds that `work` takes, the node's CPU in them, and the 99th percentile of a steady load in milliseconds."""
+    process, words = Path(f"/proc/{node.process.pid}"), ["bench", "--json", "--rate", str(RATE), "--duration", "1h", *node.target]
+    began, cpu = time.monotonic(), cpu_seconds(process)
+    with subprocess.Popen([sys.argv[1], *words], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as load:
+        try:
+            work()
+        finally:
+            load.send_signal(signal.SIGINT)
+        report = json.loads(load.communicate()[0])
+    assert load.returncode == 0, report
+    return time.monotonic() - began, cpu_seconds(process) - cpu, report["latency"]["p99_us"] / 1000
 
 
 def move() -> None:
     with contextlib.ExitStack() as stack:
         node = Node(stack, "--groups", "1")
-        process = Path(f"/proc/{node.process.pid}")
-        with subprocess.Popen(["redis-cli", "-p", str(node.port), "--pipe"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as pipe:
-            for number in range(MOVED_KEYS):
-                pipe.stdin.write(set_request(b"d:%09d" % number, os.urandom(128)))
-        paced(node, 30).communicate()
-        figures = []
-        for is_moving in (False, True):
-            began, cpu, load = time.monotonic(), cpu_seconds(process), paced(node, 3600 if is_moving else 60)
-            if is_moving:
-                node.tool("group", "split", "1", "--at", "1", "--wait", "1h")
-                load.send_signal(signal.SIGINT)
-            report = json.loads(load.communicate()[0])
-            figures.append((time.monotonic() - began, cpu_seconds(process) - cpu, report["latency"]["p99_us"] / 1000))
-            assert load.returncode == 0, report
-        (calm, calm_cpu, before), (seconds, cpu, during) = figures
+        write_keys(node, b"d")
+        beside_load(node, lambda: time.sleep(20))
+        calm, calm_cpu, before = beside_load(node, lambda: time.sleep(40))
+        seconds, cpu, during = beside_load(node, lambda: node.tool("group", "split", "1", "--at", "1", "--wait", "1h"))
         print(f"{MOVED_KEYS:,} keys move in {seconds:.0f} s, with {cpu - calm_cpu / calm * seconds:.0f} s of CPU beyond the load's", end="; ")
         print(f"p99 {before:.1f} ms before and {during:.1f} ms meanwhile: {during / before:.2f} times", flush=True)
+    with contextlib.ExitStack() as stack:
+        node = Node(stack, "--groups", "1")
+        _, _, during = beside_load(node, lambda: write_keys(node, b"d", MOVED_KEYS / seconds))
+        print(f"a client writes them at that pace, and nothing moves: p99 {during:.1f} ms, {during / before:.2f} times", flush=True)
 
 
 def jobs() -> None:

@@ -212,6 +212,8 @@ fn members_and_those_who_may_become_one_are_welcome() {
     assert_eq!(judged(same, |hello| hello.kind = Kind::Snapshot), Ok(()));
     // Shard counts are each node's own; so is the client address.
     assert_eq!(judged(|ours| ours.shard_count = 9, |_| {}), Ok(()));
+    // The shards 0 stay connected when a node changes its number.
+    assert_eq!(judged(same, |hello| hello.caller.shard_count = 8), Ok(()));
     // Forming: both unformed, or one; then the groups of the formed one count.
     assert_eq!(judged(unform, |hello| unform(&mut hello.caller)), Ok(()));
     assert_eq!(judged(same, |hello| unform(&mut hello.caller)), Ok(()));
@@ -295,7 +297,7 @@ fn every_refusal_has_its_sentence() {
             "node 1 was replaced: this is not the disk that belongs to the cluster".into(),
         ),
         (
-            |hello| hello.caller.shard_count = 8,
+            |hello| (hello.caller.shard, hello.caller.shard_count) = (1, 8),
             "node 1 has 4 shards in this cluster, the caller has 8".into(),
         ),
         (
