@@ -65,6 +65,7 @@ fn seeds_that_failed_once_pass() {
         run::SPANNING_FROM + 3159,
         run::MOVING_FROM + 417,
         run::MOVING_FROM + 648,
+        run::MOVING_FROM + 1571,
     ];
     for seed in seeds {
         if let Err(failure) = run::seed(seed, &Trace::silent()) {

@@ -106,7 +106,10 @@ impl<D: Disk> Flush<D> {
             self;
         let (name, membership, folder) = (slot.name(), spec.membership.clone(), &loader.folder);
         let sizes: Vec<u64> = merged.iter().map(|(file, _)| file.bytes).collect();
-        let kept = merged.drain(merges.count(image.bytes(), &sizes)..).map(|(file, _)| file).collect();
+        // Maintenance changes a state between two entries, and no two files of a checkpoint may stand at one entry.
+        let of_this_entry = merged.iter().take_while(|(file, _)| file.name.id == name.id).count();
+        let count = merges.count(image.bytes(), &sizes).max(of_this_entry);
+        let kept = merged.drain(count..).map(|(file, _)| file).collect();
         let below = Below { merged, kept, is_deleted: image.changes() };
         let replaced_bytes = before_bytes - below.kept.iter().map(|file| file.bytes).sum::<u64>();
         let free_bytes = folder.disk().free_bytes(folder.dir()).await.unwrap_or(u64::MAX);

@@ -44,6 +44,19 @@ fn deleted_keys_count_with_their_values_until_a_merge_drops_them() {
 }
 
 #[test]
+fn a_second_flush_at_one_entry_takes_the_place_of_the_first() {
+    let mut group = Group::new(u64::MAX, u64::MAX);
+    (0..KEYS).for_each(|number| group.store.put(&key(number), (&[1; 30], b""), |_| ()));
+    flush(&mut group, Merges::BySize).unwrap();
+    for number in 0..3 {
+        group.index = 1;
+        group.store.delete(&key(number));
+        let files = flush(&mut group, Merges::Fewest).unwrap().manifest.runs;
+        assert_eq!(Vec::from_iter(files.iter().map(|file| file.name.id.index)), [Index(2), Index(1)]);
+    }
+}
+
+#[test]
 fn keys_that_are_not_in_memory_and_ranges_count_once() {
     let (mut group, files) = cold(&[KEYS], u64::MAX);
     (0..KEYS / 4).for_each(|number| group.store.delete(&key((KEYS - 1 - number) * 10)));

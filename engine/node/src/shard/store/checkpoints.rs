@@ -24,6 +24,7 @@ use super::files::{Files, count_milestone};
 use super::maintenance::MaintenanceQueue;
 use super::mutants;
 use super::plan::{CheckpointPlan, LogFacts, REVIEWS_PER_ROUND, due_by_work};
+use super::restore::check_files;
 use super::space::{Needs, Space, file_bytes_of};
 use crate::base::level::DEAD_BYTES;
 use crate::metrics::milestones::Milestone;
@@ -526,6 +527,7 @@ impl<D: Disk> Checkpoints<D> {
         self.frozen.pop_front().into_iter().for_each(|job| self.jobs.spawn(job));
         match result {
             Ok(Flushed { mut manifest, guard, files: served, dropped_bytes }) => {
+                assert_eq!(check_files(&manifest), Ok(()), "no start could use this checkpoint");
                 let dead_bytes =
                     if manifest.runs.len() > 1 { dead_bytes.saturating_sub(dropped_bytes) } else { 0 };
                 if turn.directory.allows(&DEAD_BYTES).is_ok() {
