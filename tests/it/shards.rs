@@ -54,6 +54,21 @@ fn nodes_change_their_shards_one_after_the_other_under_load() {
 }
 
 #[test]
+fn a_taken_port_of_a_new_shard_leaves_the_shards_as_they_are() {
+    let mut cluster = start(Options { nodes: 1, groups: Some(2), shards: 2, ..Options::default() });
+    cluster.command("RINGRAFT BALANCE OFF", PATIENCE).expect("it has level 3");
+    cluster.kill(1);
+    restart(&mut cluster, 1, 1);
+    cluster.kill(1);
+    let _taken =
+        std::net::TcpListener::bind(("127.0.0.1", cluster.address(1).port() + 1)).expect("it is free");
+    launch(&mut cluster, 1, 2);
+    let refusal = cluster.wait_ready(1).expect_err("it cannot listen");
+    assert!(refusal.contains("the shards that it had: cannot listen"), "{refusal}");
+    assert!(!cluster.data(1).join("shard-001").exists());
+}
+
+#[test]
 fn a_power_cut_during_the_change_loses_no_key() {
     if !fuse_disk::available() {
         return;

@@ -30,7 +30,7 @@ pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::containe
             .about("", "7.0.0", "The snapshot files of a group of this shard, kept for RINGRAFT READ: GROUP"),
         row("getsetup", "ringraft|getsetup", 2, redis::transfer::get)
             .about("", "7.0.0", "The users and settings, for a backup"),
-        row("group", "ringraft|group", -4, regroup).about("", "7.0.0", "Splits and merges groups in the background: SPLIT SLOT, MERGE GROUP INTO"),
+        row("group", "ringraft|group", -3, regroup).about("", "7.0.0", "Splits and merges groups in the background: SPLIT SLOT, MERGE GROUP INTO"),
         row("help", "ringraft|help", 2, redis::help)
             .flags("loading stale")
             .about("", "7.0.0", "Lists the subcommands"),

@@ -66,7 +66,7 @@ pub fn a_group_splits_where_that_pays_and_merges_after_its_load(mut random: Rng,
     drive(&mut script, [BUSY, TAKEN], APART, GAP_US, 2_000_000);
     claim_groups(&mut script, 1, "though no core has room");
     drive(&mut script, [BUSY, FREE], APART, GAP_US, 5_000_000);
-    drive(&mut script, [HALF, HALF], APART, GAP_US / 2, 2_000_000);
+    drive(&mut script, [HALF, HALF], APART, GAP_US / 2, 4_000_000);
     drive(&mut script, [FREE, FREE], &["PING"], 100_000, 3_000_000);
     claim_groups(&mut script, 2, "after a split that has paid, and a pause");
     drive(&mut script, [FREE, FREE], &["PING"], 100_000, 20_000_000);

@@ -123,7 +123,10 @@ pub const MARKS: &[(&str, Reached)] = &[
     ),
     ("balance.split", Reached::ByMovingSeeds),
     ("balance.merge", Reached::ByMovingSeeds),
-    ("balance.undone", Reached::ByMovingSeeds),
+    (
+        "balance.undone",
+        Elsewhere("needs a load that outlasts the trial: a_split_that_lowers_the_rate_is_undone_once"),
+    ),
     ("resettling.left", Reached::ByMovingSeeds),
     ("shards.of_peer", Reached::ByMovingSeeds),
     ("waiting.enqueued", Reached::ByTypedSeeds),

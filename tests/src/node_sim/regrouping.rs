@@ -94,15 +94,15 @@ impl World {
             match change.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(outcome) => break outcome,
                 // The old disks run ahead of the world, and are not used again.
-                Poll::Pending => old
-                    .iter()
-                    .for_each(|disk| disk.next_due().into_iter().for_each(|due| _ = disk.advance(due))),
+                Poll::Pending => {
+                    old.iter().for_each(|disk| disk.next_due().into_iter().for_each(|due| disk.advance(due)))
+                }
             }
         };
         if outcome.unwrap_or_else(|error| violated("shards", format!("machine {machine}: {error}"))) {
             self.say(|| format!("machine {machine}: {shards} shards"));
             let here = &mut self.machines[machine];
-            new.iter().for_each(|disk| _ = disk.crash(self.random.u64(..)));
+            new.iter().for_each(|disk| disk.crash(self.random.u64(..)));
             here.disks = new;
             here.slots.resize_with(shards.into(), || Slot { visit_at: u64::MAX, ..Slot::default() });
             here.time_disks(&self.profile, &mut self.random);

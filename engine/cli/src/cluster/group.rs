@@ -135,6 +135,7 @@ fn follow(
     has_ended: impl Fn(&Layout) -> bool,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + wait.unwrap_or(LEARNED_WITHIN);
+    let targets = &crate::backup::leaders::with_other_nodes(targets).unwrap_or_else(|_| targets.to_vec());
     loop {
         let state = match status::layout(targets) {
             Ok(layout) => match layout.table.slot_move.filter(|slot_move| slot_move.from == from) {

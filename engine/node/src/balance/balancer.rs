@@ -19,6 +19,8 @@ const WINDOW: usize = 5;
 const MISSED_MAX: u32 = 5;
 /// A merge waits this many times as long as a split, so that no pause of the load undoes a split.
 const MERGE_PATIENCES: u32 = 60;
+/// The shortest trial. The connections change their shards in the first half of it.
+const TRIAL_MIN: Duration = Duration::from_secs(3);
 /// How long one request of a tool holds the balancer.
 const HELD_FOR: Duration = Duration::from_secs(10);
 /// A split has failed if the cluster serves less than this percentage of its requests, with at least the other one of its CPU.
@@ -96,7 +98,6 @@ pub(crate) struct Balancer {
     /// No command is sent before this time, because the last ones may be on their way.
     rests_until: Time,
     pub(crate) findings: Vec<Lasting>,
-    pub(crate) pause: Option<Pause>,
 }
 
 impl Balancer {
@@ -142,17 +143,19 @@ impl Balancer {
         }
         let is_recent = |last: Time| now.saturating_sub(last) <= interval(patience) * MISSED_MAX;
         self.reports.retain(|node, (_, last)| is_recent(*last) && members.node(*node).is_some());
-        self.pause = self.reason_to_pause(now, basis);
-        if self.pause.is_some() {
+        let pause = self.pause(now, members, table);
+        if pause.is_some() {
             // The other merges have waited long enough when this move ends.
             self.findings.retain(|lasting| matches!(lasting.finding, Finding::Merge { .. }));
         }
-        let loads = match self.pause {
+        let loads = match pause {
             None | Some(Pause::Trial) if now >= self.rests_until => self.loads(),
             _ => return Vec::new(),
         };
         let commands = match members.trial() {
-            Some(_) if self.table.is_some_and(|(_, since)| now < since + patience) => Vec::new(),
+            Some(_) if self.table.is_some_and(|(_, since)| now < since + patience.max(TRIAL_MIN)) => {
+                Vec::new()
+            }
             Some(trial) => self.judge(trial, &loads, basis),
             None => {
                 let undone = &members.undone();
@@ -170,9 +173,12 @@ impl Balancer {
         commands
     }
 
-    fn reason_to_pause(&self, now: Time, Basis { members, table, .. }: &Basis<'_>) -> Option<Pause> {
-        let lacks_reports =
-            |node: &NodeId| self.reports.get(node).is_none_or(|(reports, _)| reports.len() < WINDOW);
+    /// Why it judges nothing now.
+    pub(crate) fn pause(&self, now: Time, members: &Members, table: &Table) -> Option<Pause> {
+        let is_outdated = self.table.is_none_or(|(version, _)| version != table.version);
+        let lacks_reports = |node: &NodeId| {
+            is_outdated || self.reports.get(node).is_none_or(|(reports, _)| reports.len() < WINDOW)
+        };
         match () {
             () if table.order.is_some() => Some(Pause::Move),
             () if members.is_changing() => Some(Pause::Members),
@@ -278,7 +284,9 @@ impl fmt::Display for Pause {
         match self {
             Pause::Move => write!(out, "the end of the slot move"),
             Pause::Members => write!(out, "a node that joins or leaves"),
-            Pause::Reports(node) => write!(out, "reports of node {node}"),
+            Pause::Reports(node) => {
+                write!(out, "{WINDOW} reports of node {node} on the groups as they are now")
+            }
             Pause::Tool => write!(out, "the end of a backup, restore or import"),
             Pause::Trial => write!(out, "the rate after the last split, which is undone if that is lower"),
         }

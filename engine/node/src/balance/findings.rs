@@ -125,7 +125,7 @@ impl Work {
             }
         }
         best.map(|(.., at)| at)
-            .ok_or(least_cut.map_or(Hindrance::OneSlot, |cut| Hindrance::Cut(100 * cut / sum)))
+            .ok_or(least_cut.map_or(Hindrance::OneSlot, |cut| Hindrance::Cut((100 * cut).div_ceil(sum))))
     }
 }
 
@@ -294,8 +294,8 @@ impl fmt::Display for Hindrance {
             Hindrance::NoRoom => write!(out, "no other shard there has a core with room"),
             Hindrance::Cut(percent) => write!(
                 out,
-                "a boundary would cut {percent} % of its work; give the keys that a command, script or pipeline uses together one \
-                 hash tag, as in {{user:7}}:cart"
+                "each boundary would cut at least {percent} % of its work; give the keys that are used together one hash tag, as in \
+                 {{user:7}}:cart, or run pipelines of unrelated keys with --pipeline-order false"
             ),
             Hindrance::OneSlot => {
                 write!(out, "nearly all of its work is on one key or hash tag, and a slot does not split")

@@ -119,6 +119,19 @@ fn load_spreads_until_no_core_is_too_busy_and_comes_to_rest() {
 }
 
 #[test]
+fn groups_that_have_met_on_one_shard_spread_again() {
+    let mut model = Model::new(3, spread(110_000));
+    let split = TableChange::Split { founded: 1, at: 8192, shards: 3, shard: Some(2) };
+    _ = model.members.carry_out(1, Command::Table(split));
+    model.pass(60);
+    model.shards = 2;
+    assert_eq!(model.cores()[1].busy, 0);
+    model.pass(3600);
+    assert!(model.cores().iter().all(|core| core.busy < 700), "{:?}", model.cores());
+    assert_eq!(model.table().ranges.groups(), 2);
+}
+
+#[test]
 fn a_pause_of_the_load_undoes_nothing_and_its_end_leaves_one_group() {
     let mut model = Model::new(8, spread(400_000));
     model.pass(600);

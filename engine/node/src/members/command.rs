@@ -94,6 +94,13 @@ impl std::fmt::Debug for SetupChange {
     }
 }
 
+/// Begins a command of `kind` about one disk of a node.
+fn put_disk(out: &mut Vec<u8>, kind: u8, node: NodeId, incarnation: u64) {
+    out.push(kind);
+    put_u16(out, node.0);
+    put_u64(out, incarnation);
+}
+
 impl Command {
     /// Encodes the command.
     pub fn encode(&self) -> Vec<u8> {
@@ -109,22 +116,12 @@ impl Command {
                 put_u16(&mut out, node.0);
             }
             Command::Identify { node, incarnation, shards, client } => {
-                out.push(3);
-                put_u16(&mut out, node.0);
-                put_u64(&mut out, *incarnation);
+                put_disk(&mut out, 3, *node, *incarnation);
                 put_u16(&mut out, *shards);
                 put_address(&mut out, Some(client));
             }
-            Command::Joined { node, incarnation } => {
-                out.push(4);
-                put_u16(&mut out, node.0);
-                put_u64(&mut out, *incarnation);
-            }
-            Command::Left { node, incarnation } => {
-                out.push(5);
-                put_u16(&mut out, node.0);
-                put_u64(&mut out, *incarnation);
-            }
+            Command::Joined { node, incarnation } => put_disk(&mut out, 4, *node, *incarnation),
+            Command::Left { node, incarnation } => put_disk(&mut out, 5, *node, *incarnation),
             Command::Set { name, value } => {
                 out.push(6);
                 put_text(&mut out, name);
@@ -139,9 +136,7 @@ impl Command {
                 incarnation,
                 stop: Stop { at: GroupEntry { group, entry }, taken_back },
             } => {
-                out.push(8);
-                put_u16(&mut out, node.0);
-                put_u64(&mut out, *incarnation);
+                put_disk(&mut out, 8, *node, *incarnation);
                 put_u32(&mut out, group.0);
                 put_u64(&mut out, entry.index.0);
                 put_u64(&mut out, entry.term.0);
@@ -155,9 +150,7 @@ impl Command {
             Command::Setup(change) => put_change(&mut out, change),
             Command::Balance(is_on) => out.extend([13, u8::from(*is_on)]),
             Command::Shards { node, incarnation, shards } => {
-                out.push(14);
-                put_u16(&mut out, node.0);
-                put_u64(&mut out, *incarnation);
+                put_disk(&mut out, 14, *node, *incarnation);
                 put_u16(&mut out, *shards);
             }
             Command::Table(change) => {

@@ -25,7 +25,7 @@ fn write_all(
     now: Time,
 ) -> fmt::Result {
     let (members, table) = (directory.members(), directory.table());
-    let is_on = balancer.is_on(&members);
+    let (is_on, pause) = (balancer.is_on(&members), balancer.pause(now, &members, &table));
     let why_off = match (members.balance(), balancer.unwilling(&members)) {
         (Some(_), _) => "it was turned off".to_owned(),
         (None, Some(node)) => {
@@ -36,9 +36,9 @@ fn write_all(
     write!(out, "{{\"on\":{is_on},\"group_bytes_max\":{},\"why_off\":", options.group_mib.bytes())?;
     write_text(out, (!is_on).then_some(&why_off))?;
     out.push_str(",\"waits_for\":");
-    write_text(out, balancer.pause.map(|pause| pause.to_string()).as_deref())?;
+    write_text(out, pause.map(|pause| pause.to_string()).as_deref())?;
     out.push_str(",\"findings\":[");
-    for (place, lasting) in balancer.findings.iter().filter(|_| balancer.pause.is_none()).enumerate() {
+    for (place, lasting) in balancer.findings.iter().filter(|_| pause.is_none()).enumerate() {
         out.push_str(if place > 0 { ",{\"text\":" } else { "{\"text\":" });
         write_text(out, Some(&lasting.finding.to_string()))?;
         let seconds = lasting.due.saturating_sub(now).as_millis().div_ceil(1000);

@@ -71,7 +71,12 @@ impl Operation {
             [verb, from, to] if verb.eq_ignore_ascii_case(b"merge") => {
                 TableChange::Merge { founded, from: group(from)?, to: group(to)? }
             }
-            _ => return Err("ERR syntax error".to_owned()),
+            _ => {
+                return Err(
+                    "ERR the words are SPLIT slot, or MERGE group into; RINGRAFT STATUS lists the groups"
+                        .to_owned(),
+                );
+            }
         };
         Ok(Operation::Ask(GroupId(0), Kind::Write, Command::Table(change).encode(), verdict_in_words))
     }
@@ -90,7 +95,7 @@ impl Operation {
             b"off" => turn(false),
             b"status" => Operation::Ask(GroupId(0), Kind::Control, BALANCE_REQUEST.into(), balance_in_words),
             b"hold" => Operation::Ask(GroupId(0), Kind::Control, HOLD_REQUEST.into(), handover_in_words),
-            _ => return Err("ERR syntax error".to_owned()),
+            _ => return Err("ERR the word is ON, OFF, STATUS or HOLD".to_owned()),
         })
     }
 

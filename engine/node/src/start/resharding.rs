@@ -30,10 +30,21 @@ pub(crate) struct Shards<D> {
 /// Gives a file of an old shard a second name on a new shard.
 pub(crate) type LinkFile<'l, D> = &'l dyn Fn((&D, &Path), (&D, &Path)) -> io::Result<()>;
 
-/// Changes the number of shards, if the settings ask for another one.
-pub(super) fn on_real_disk(config: &Config) -> Result<(), StartError> {
+/// Changes the number of shards, if the settings ask for another one and `check` accepts it.
+pub(super) fn on_real_disk(
+    config: &Config,
+    check: impl Fn(u16) -> Result<(), StartError>,
+) -> Result<(), StartError> {
     let data = &config.options.data;
     let write = |identity: &Identity, shards: u32, stage: &Path| {
+        let refused = |error: io::Error| DataDirError::Invalid {
+            field: "shards",
+            problem: format!("cannot change, and the node has the shards that it had: {error}"),
+        };
+        u16::try_from(shards)
+            .map_err(failed)
+            .and_then(|shards| check(shards).map_err(failed))
+            .map_err(refused)?;
         tracing::info!(from = identity.shards, to = shards, "changes its number of shards");
         let (sender, copied) = mpsc::channel();
         let (dirs, identity, segment_bytes) =
@@ -53,10 +64,7 @@ pub(super) fn on_real_disk(config: &Config) -> Result<(), StartError> {
         let outcome = thread
             .and_then(|thread| thread.join().map_err(failed))
             .and_then(|()| copied.recv().map_err(failed)?);
-        outcome.map_err(|error| DataDirError::Invalid {
-            field: "shards",
-            problem: format!("cannot change, and the node has the shards that it had: {error}"),
-        })
+        outcome.map_err(refused)
     };
     change_shards(data, &wanted(config)?, write).map_err(unusable)
 }

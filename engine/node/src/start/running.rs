@@ -54,7 +54,7 @@ impl Running {
         config.check()?;
         let credentials = Credentials::read(&config.options).map_err(StartError::Settings)?;
         super::restoring::restore(&config)?;
-        super::resharding::on_real_disk(&config)?;
+        super::resharding::on_real_disk(&config, |shards| check_ports(&config, shards))?;
         let data_dir = open_data_dir(&config, &mut system_random)?;
         let host = runtime::check_host(
             &config.options.data,
@@ -107,10 +107,7 @@ impl Running {
         if let Err(error) = prepared.data_dir.belongs_to(|| prepared.directory.machine.of_data()) {
             tracing::warn!(%error, "the data directory does not say whose it is before the next start");
         }
-        for mailbox in &mailboxes {
-            let all = mailboxes.iter().map(|sender| MailboxSender::clone(sender)).collect();
-            let _full = mailbox.try_send(ShardMessage::Mesh(all)); // the first message of an empty mailbox
-        }
+        connect_shards(&mailboxes);
         Ok(Running {
             mailboxes,
             threads,
@@ -220,6 +217,26 @@ fn serve_pages(address: SocketAddr, directory: &Arc<Directory>) -> Result<Pages,
 }
 
 /// Binds a shard's client addresses. The first must succeed; the others are optional.
+/// Gives each shard the mailboxes of all.
+fn connect_shards(mailboxes: &[Arc<MailboxSender<ShardMessage>>]) {
+    for mailbox in mailboxes {
+        let all = mailboxes.iter().map(|sender| MailboxSender::clone(sender)).collect();
+        let _full = mailbox.try_send(ShardMessage::Mesh(all)); // the first message of an empty mailbox
+    }
+}
+
+/// Checks that a node with this number of shards could listen.
+fn check_ports(config: &Config, shards: u16) -> Result<(), StartError> {
+    let addresses =
+        crate::address_book::AddressBook::new(config.node(), config.listed()?, Arc::clone(&config.names));
+    addresses.look_up_all();
+    let (peer, clients) =
+        (super::listening(config, &addresses)?, resolved("client", config.options.client.as_ref())?);
+    (0..shards).try_for_each(|shard| {
+        listen_for_clients(&clients, shard, "clients").and_then(|_| listen(peer, shard, "peers")).map(drop)
+    })
+}
+
 fn listen_for_clients(
     addresses: &[SocketAddr],
     shard: u16,
