@@ -68,6 +68,13 @@ class Node:
     def layout(self) -> dict:
         return json.loads(self.tool("group", "ls", "--json"))
 
+    def await_rest(self) -> None:
+        """Waits until checkpoints and their maintenance take no more CPU."""
+        process, before = Path(f"/proc/{self.process.pid}"), -math.inf
+        while (cpu := cpu_seconds(process)) > before + 0.1:
+            before = cpu
+            time.sleep(5)
+
     def hold_shards(self) -> None:
         """Holds each shard to its share of a core."""
         for task in self.shards:
@@ -155,7 +162,8 @@ def move() -> None:
     with contextlib.ExitStack() as stack:
         node = Node(stack, "--groups", "1")
         write_keys(node, b"d")
-        beside_load(node, lambda: time.sleep(20))
+        node.await_rest()
+        beside_load(node, lambda: time.sleep(10))
         calm, calm_cpu, before = beside_load(node, lambda: time.sleep(40))
         seconds, cpu, during = beside_load(node, lambda: node.tool("group", "split", "1", "--at", "1", "--wait", "1h"))
         print(f"{MOVED_KEYS:,} keys move in {seconds:.0f} s, with {cpu - calm_cpu / calm * seconds:.0f} s of CPU beyond the load's", end="; ")
