@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
+use std::borrow::BorrowMut;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -41,9 +42,13 @@ fn waiting_clients(cluster: &Cluster, id: u16) -> Vec<Client> {
     vec![client(address, &["SUBSCRIBE news"]), tracking, blocked]
 }
 
-fn assert_closed_without_a_word(clients: impl IntoIterator<Item = Client>) {
+fn assert_closed_without_a_word(clients: impl IntoIterator<Item = impl BorrowMut<Client>>) {
     for (place, mut client) in clients.into_iter().enumerate() {
-        assert_eq!(client.receive_to_end().unwrap().escape_ascii().to_string(), "", "client {place}");
+        assert_eq!(
+            client.borrow_mut().receive_to_end().unwrap().escape_ascii().to_string(),
+            "",
+            "client {place}"
+        );
     }
 }
 
@@ -151,7 +156,7 @@ fn only_subscribers_that_have_missed_a_message_are_closed() {
     soon("the end of the link", || !reaches(&cluster, 1, 3));
     assert_eq!(publisher.line("PUBLISH news second").unwrap(), Value::Integer(1));
     cluster.resume(3);
-    assert_closed_without_a_word(missing);
+    assert_closed_without_a_word(&mut missing); // their sockets stay open, and count no more
     let mut again = subscriber(cluster.address(3));
     assert_eq!(publisher.line("PUBLISH news third").unwrap(), Value::Integer(2));
     let next = |client: &mut Client| client.receive().unwrap().items().unwrap()[2].text().unwrap();

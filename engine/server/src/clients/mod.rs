@@ -266,6 +266,9 @@ impl Clients {
             if client.is_done() {
                 if client.lingers && !client.ended {
                     client.finish(now, actions);
+                    // The client may keep its socket for a while, and is no subscriber any more.
+                    let changes = client.session.end();
+                    self.change_subscriptions(socket, changes);
                 } else {
                     self.close(index, actions);
                 }
