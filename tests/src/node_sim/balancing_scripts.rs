@@ -45,6 +45,7 @@ fn drive(script: &mut Script, cores: [CoreLoad; 2], lines: &[&str], gap_us: u64,
         sent += 1;
     }
     let replies = script.replies(sent);
+    script.world.set_core_loads(|_| FREE);
     let wrong = replies.iter().find(|reply| reply.error_code().is_some());
     script.claim(
         replies.len() == sent && wrong.is_none(),
