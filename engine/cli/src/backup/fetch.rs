@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use snapshot::FileReference;
 
 use super::copying::{GroupCopy, Next};
-use super::leaders::Leader;
+use crate::cluster::leaders::Leader;
 use crate::cluster::status::{self, Role};
 use crate::process::progress::Amount;
 use node::backup::catalog::Group;

@@ -3,7 +3,6 @@
 pub(crate) mod archive;
 pub mod copying;
 pub mod fetch;
-pub mod leaders;
 mod moment;
 pub(crate) mod setup;
 
@@ -16,12 +15,12 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::arguments::settings::Address;
+use crate::cluster::leaders::{Leader, Look};
 use crate::cluster::{member, status};
 use crate::process::progress::Amount;
 use crate::process::scratch::Scratch;
 use crate::process::streams;
 use fetch::FetchError;
-use leaders::{Leader, Look};
 use node::backup::catalog::{Catalog, Group};
 use node::backup::{SLOTS_HAVE_MOVED, prepare};
 use node::base::address::without_login;

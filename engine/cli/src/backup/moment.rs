@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::fetch::{self, ANSWER_TIMEOUT, FetchError};
-use super::leaders::{Leader, Look};
 use super::{ATTEMPTS_MAX, remove_begun};
+use crate::cluster::leaders::{Leader, Look};
 use crate::process::progress::Amount;
 use net::ranges::GroupRange;
 use node::backup::catalog::Group;

@@ -8,6 +8,7 @@ use net::slot::SLOT_COUNT;
 use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::{output, quantity};
 
+use super::leaders::with_other_nodes;
 use super::member::{Target, command};
 use super::status::{self, GroupStatus, Layout};
 
@@ -76,12 +77,14 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
         }
         Action::Split { group, at, waiting } => {
             let (targets, layout) = open(&waiting.target)?;
+            let targets = with_other_nodes(&targets)?;
             let at = first_new_slot(find(&layout, *group)?, *at)?;
             command(&targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
             follow(&targets, waiting.wait, (*group, layout.table.version), |layout| layout.has_boundary(at))
         }
         Action::Merge { group, into, waiting } => {
             let (targets, layout) = open(&waiting.target)?;
+            let targets = with_other_nodes(&targets)?;
             let [from, into] =
                 [find(&layout, *group)?, find(&layout, *into)?].map(|group| group.id.to_string());
             command(&targets, &[b"RINGRAFT", b"GROUP", b"MERGE", from.as_bytes(), into.as_bytes()])?;
@@ -135,7 +138,6 @@ fn follow(
     has_ended: impl Fn(&Layout) -> bool,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + wait.unwrap_or(LEARNED_WITHIN);
-    let targets = &crate::backup::leaders::with_other_nodes(targets).unwrap_or_else(|_| targets.to_vec());
     loop {
         let state = match status::layout(targets) {
             Ok(layout) => match layout.table.slot_move.filter(|slot_move| slot_move.from == from) {

@@ -11,7 +11,7 @@ use tool::connection::access::{self, Stream};
 use tool::connection::resp::Reply;
 use tool::terminal::exit::Failure;
 
-use crate::backup::leaders::Look;
+use crate::cluster::leaders::Look;
 use crate::cluster::status;
 use crate::link::{Link, bulk, encoded, unexpected};
 

@@ -17,7 +17,7 @@ use super::feed::Feed;
 use super::mirror::Mirror;
 use super::state::State;
 use super::{ExportArgs, Summary};
-use crate::backup::leaders::with_other_nodes;
+use crate::cluster::leaders::with_other_nodes;
 use crate::cluster::status;
 use crate::link::{Server, bulk, encoded};
 use crate::process::scratch::Scratch;

@@ -17,7 +17,7 @@ use clap::{ArgGroup, Args};
 use serde::Serialize;
 
 use crate::arguments::settings::Address;
-use crate::backup::leaders::with_other_nodes;
+use crate::cluster::leaders::with_other_nodes;
 use crate::cluster::status;
 use crate::link::{DEFAULT_AUTHORITIES, Flags, Server};
 use crate::restore::replayer::Replayer;

@@ -22,9 +22,9 @@ use redis::rdb::Rebuild;
 use serde::Serialize;
 
 use crate::arguments::settings::Address;
-use crate::backup::leaders::with_other_nodes;
 use crate::backup::{archive, setup};
 use crate::cluster::balance::Hold;
+use crate::cluster::leaders::with_other_nodes;
 use crate::cluster::{group, status};
 use crate::link::encoded;
 use crate::process::progress::Amount;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::backup::copying::GroupCopy;
 use crate::backup::fetch::{Arriving, FetchError};
-use crate::backup::leaders::{Leader, Look};
+use crate::cluster::leaders::{Leader, Look};
 use crate::cluster::status::Status;
 use crate::process::progress::Amount;
 use crate::restore::batch::{Answer, Batch, answer};
