@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What the balancer gains, and what a slot move costs.
 
-    benches/balance.py RINGRAFT [cores] [move] [jobs]
+    benches/balance.py RINGRAFT [cores] [move] [quiet] [jobs]
 
 `cores` needs root and the cpu controller of control groups of version 1. `jobs` needs the packages that `.ci/run tests` installs.
 """
@@ -174,6 +174,20 @@ def move() -> None:
         print(f"a client writes them at that pace, and nothing moves: p99 {during:.1f} ms, {during / before:.2f} times", flush=True)
 
 
+def quiet(policy: str) -> None:
+    with contextlib.ExitStack() as stack:
+        node = Node(stack, "--groups", "1")
+        process = Path(f"/proc/{node.process.pid}")
+        write_keys(node, b"d")
+        node.await_rest()
+        output("redis-cli", "-p", node.port, "config", "set", "maxmemory-policy", policy)
+        began, cpu = time.monotonic(), cpu_seconds(process)
+        node.tool("group", "split", "1", "--at", "1", "--wait", "1h")
+        seconds = time.monotonic() - began
+        node.await_rest()
+        print(f"without a load, under {policy}: the move takes {seconds:.0f} s, and {cpu_seconds(process) - cpu:.0f} s of CPU", flush=True)
+
+
 def jobs() -> None:
     with contextlib.ExitStack() as stack:
         node = Node(stack, "--balance-after", "2s")
@@ -194,7 +208,7 @@ def jobs() -> None:
 def main() -> None:
     if len(sys.argv) < 2:
         sys.exit(__doc__)
-    parts = sys.argv[2:] or ["cores", "move", "jobs"]
+    parts = sys.argv[2:] or ["cores", "move", "quiet", "jobs"]
     if {"cores", "jobs"} & set(parts) and not os.access(CONTROLLER / "tasks", os.W_OK):
         sys.exit(f"{CONTROLLER} cannot be written, so the shards cannot be held to a share of a core")
     if "cores" in parts:
@@ -202,6 +216,9 @@ def main() -> None:
             cores(keeps_tag)
     if "move" in parts:
         move()
+    if "quiet" in parts:
+        for policy in ("noeviction", "allkeys-lru"):
+            quiet(policy)
     if "jobs" in parts:
         jobs()
 

@@ -10,7 +10,7 @@ use testkit::needs::size;
 use testkit::poll;
 use testkit::process::{Cluster, Options, data_dir};
 
-use super::backups::{backup, refused, restore, run, start, succeeded};
+use super::backups::{backup, check, refused, restore, run, start, succeeded};
 use super::import::{PATIENCE, connect, lines, repeated, shell};
 use super::import_sources::one_node;
 use super::spanning::assert_balanced;
@@ -177,6 +177,66 @@ fn keys_outlast_moves_and_come_back_from_a_crash_an_export_and_a_stopped_node() 
         succeeded(&restore(to, &cluster.data(1), &[]));
         assert_eq!(summary(&copy), right);
     }
+}
+
+#[test]
+fn a_key_that_was_deleted_between_a_split_and_a_merge_is_in_no_backup_and_no_dump() {
+    let (mut cluster, copy, dir) = (one_node(1), one_node(1), data_dir().expect("a directory"));
+    let (from, client) = (cluster.address(1), &mut connect(cluster.address(1)));
+    let save = || {
+        assert!(run(&["snapshot", "take", "--wait", "1m", "--target", &from.to_string()]).status.success())
+    };
+    // The first file is too large to be merged with the next one, so it keeps the key.
+    lines(client, &repeated(200, |n| format!("SET {{b}}{n} {n:0>20000};")));
+    lines(client, "MSET {d}gone 1 {d}kept 1");
+    save();
+    regroup(&cluster, "split 1");
+    lines(client, "DEL {d}gone");
+    regroup(&cluster, &format!("merge {} 1", listed(&cluster)[1].0));
+    save();
+    succeeded(&backup(from, &dir.path().join("saved")));
+    succeeded(&restore(copy.address(1), &dir.path().join("saved"), &[]));
+    assert_eq!(
+        lines(&mut connect(copy.address(1)), "KEYS {d}*"),
+        Value::Array(vec![Value::Bulk("{d}kept".into())])
+    );
+    cluster.kill_all();
+    let dumped = run(&["snapshot", "dump", "--data", cluster.data(1).to_str().expect("text")]).stdout;
+    assert_eq!(
+        ["{d}gone", "{d}kept"].map(|key| String::from_utf8_lossy(&dumped).contains(key)),
+        [false, true]
+    );
+}
+
+#[test]
+fn a_stopped_node_with_half_a_move_is_refused_as_a_source() {
+    let mut cluster = start(Options { nodes: 1, groups: Some(2), shards: 2, ..Options::default() });
+    let data = cluster.data(1);
+    let in_data = |line| assert!(shell(&data, line).status.success());
+    cluster.stop(1).expect("it stops");
+    in_data("cp -r shard-001 ../before");
+    cluster.start_all().expect("it starts");
+    cluster.wait_leaders(PATIENCE).expect("it finds its leaders");
+    regroup(&cluster, "split 2");
+    assert_eq!(listed(&cluster)[2].0, 3, "the new group is on shard 0");
+    cluster.stop(1).expect("it stops");
+    in_data("rm -r shard-001 && mv ../before shard-001");
+    refused(&check(&data), 1, &["one half of a slot move"]);
+}
+
+#[test]
+fn the_wait_for_a_split_outlasts_its_only_target() {
+    let mut cluster = start(Options { groups: Some(1), shards: 2, ..Options::default() });
+    lines(&mut connect(cluster.address(1)), &repeated(1000, |n| format!("SET key{n} {n:0>20000};")));
+    let [first, second] = [1, 2].map(|id| cluster.address(id).to_string());
+    let output = std::thread::scope(|scope| {
+        let split = scope.spawn(|| run(&["group", "split", "1", "--wait", "10m", "--target", &first]));
+        let is_ordered = || succeeded(&run(&["group", "ls", "--json", "--target", &second]))["version"] != 0;
+        assert!(poll::until(Instant::now() + PATIENCE, is_ordered));
+        cluster.kill(1);
+        split.join().expect("it does not panic")
+    });
+    assert!(output.status.success() && listed(&cluster).len() == 2, "{output:?}");
 }
 
 #[test]

@@ -513,6 +513,11 @@ fn a_split_that_lowers_the_rate_is_undone_once() {
 }
 
 #[test]
+fn deleted_keys_stay_away_through_saves_and_starts() {
+    on_many_seeds(moving_scripts::deleted_keys_stay_away_through_saves_and_starts);
+}
+
+#[test]
 fn a_connection_follows_its_keys_to_another_shard() {
     on_many_seeds(balancing_scripts::a_connection_follows_its_keys_to_another_shard);
 }

@@ -65,7 +65,11 @@ impl<F: File> Merge<F> {
     }
 
     /// The same, with the entry that the item's file stands at.
-    pub(crate) async fn peek_with_file(&mut self) -> Result<Option<(Item<'_>, raft::Index)>, SnapshotError> {
+    ///
+    /// # Errors
+    ///
+    /// As [`Merge::peek`].
+    pub async fn peek_with_file(&mut self) -> Result<Option<(Item<'_>, raft::Index)>, SnapshotError> {
         if self.next.is_none() {
             for source in &mut self.sources {
                 if source.at == source.places.len() && source.blocks.is_some() {

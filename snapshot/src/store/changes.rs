@@ -13,9 +13,6 @@ use crate::cache::lookups::NotYet;
 /// A range with more entries than this gets a range tombstone. Smaller ones are deleted key by key.
 const FEW_ENTRIES: usize = 32;
 
-/// Beyond so many bytes of range tombstones every range is deleted key by key: each flush writes all of them.
-const RANGE_TOMBSTONE_BYTES_MAX: usize = 256 << 10;
-
 /// Changes above a store.
 #[derive(Debug, Default)]
 pub struct Changes {
@@ -61,7 +58,7 @@ impl Changes {
             + self.ranges.bytes()
             + start.len()
             + end.as_ref().map_or(0, Vec::len);
-        let few = if bytes < RANGE_TOMBSTONE_BYTES_MAX { FEW_ENTRIES } else { usize::MAX - 1 };
+        let few = if bytes < RangeTombstones::BYTES_MAX { FEW_ENTRIES } else { usize::MAX - 1 };
         let entries: Vec<_> =
             self.range(store, ends, false).entries().take(few + 1).collect::<Result<_, _>>()?;
         if entries.len() <= few {

@@ -45,6 +45,14 @@ impl Store {
         self.rows.lower(sought.spot, sought.item(value));
     }
 
+    /// Takes back the range tombstones of a file's head, before the [entries](Self::restore) of that file and after those of the older ones.
+    pub fn restore_ranges(&mut self, tombstones: &RangeTombstones) {
+        let known = self.rows.tombstones.newest();
+        for (span, index) in tombstones.iter().filter(|(_, index)| *index > known) {
+            self.delete_span(span, index);
+        }
+    }
+
     /// The deleted ranges. A machine that deletes ranges writes them into its head before each flush.
     pub fn range_tombstones(&self) -> &RangeTombstones {
         &self.rows.tombstones

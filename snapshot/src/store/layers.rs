@@ -159,10 +159,11 @@ impl Store {
     }
 
     /// Deletes the keys of a span, as the entry `index` does, without a look at any file.
-    pub(super) fn delete_span(&mut self, span: Span<'_>, index: Index) {
-        self.hidden_bytes += self.rows.visible_bytes(span);
+    pub fn delete_span(&mut self, span: Span<'_>, index: Index) {
+        let rows_bytes = self.rows.table.saved_bytes();
         self.garbage.extend(self.memtable.take_span(span));
         self.garbage.extend(self.rows.table.take_span(span));
+        self.hidden_bytes += self.rows.visible_bytes(span).max(rows_bytes - self.rows.table.saved_bytes());
         self.rows.tombstones.add(span, index);
     }
 

@@ -108,13 +108,14 @@ impl Saved {
         move || lookups.has_missed()
     }
 
-    /// All entries as they are, and nothing is noted; `None` if some are damaged. Of tests, which watch.
+    /// All entries but those of the ranges that the head names as `deleted`, and nothing is noted; `None` if some are damaged. Of tests, which watch.
     #[doc(hidden)]
-    pub fn peek(&self) -> Option<Vec<(&[u8], &[u8])>> {
-        let all = (Bound::Unbounded, Bound::Unbounded);
-        Items::new(self.sources(Access::Peek), all, false, [None; 2], None)
+    pub fn peek(&self, deleted: impl FnOnce(&[u8]) -> RangeTombstones) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+        let head = self.search(b"", Access::Peek).ok()?;
+        let (all, tombstones) = ((Bound::Unbounded, Bound::Unbounded), head.map(|(head, _)| deleted(head)));
+        Items::new(self.sources(Access::Peek), all, false, [tombstones.as_ref(), None], None)
             .entries()
-            .map(Result::ok)
+            .map(|entry| entry.ok().map(|(key, value)| (key.to_vec(), value.to_vec())))
             .collect()
     }
 

@@ -18,13 +18,12 @@ pub fn is_deleted(value: &[u8]) -> bool {
 }
 
 /// The keys from the first up to, and without, the second; `None`: all that follow.
-pub(super) type Span<'k> = (&'k [u8], Option<&'k [u8]>);
+pub type Span<'k> = (&'k [u8], Option<&'k [u8]>);
 
 /// The range tombstones of a store. No two overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeTombstones {
     by_start: BTreeMap<Vec<u8>, Tombstone>,
-    /// The length of the encoded form.
     bytes: usize,
 }
 
@@ -45,7 +44,11 @@ impl Tombstone {
 }
 
 impl RangeTombstones {
-    pub(super) fn bytes(&self) -> usize {
+    /// Beyond this size every further range is to be deleted key by key: each flush writes all range tombstones.
+    pub const BYTES_MAX: usize = 256 << 10;
+
+    /// The length of the encoded form.
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -56,8 +59,13 @@ impl RangeTombstones {
     }
 
     /// The index of the newest.
-    pub(super) fn newest(&self) -> Index {
+    pub fn newest(&self) -> Index {
         self.iter().map(|(_, index)| index).max().unwrap_or_default()
+    }
+
+    /// Whether a key of the layer that stands at the entry `layer` is deleted.
+    pub fn hide(&self, key: &[u8], layer: Index) -> bool {
+        self.hiding(key, layer).is_some()
     }
 
     /// The range that hides a key of the layer that stands at the entry `layer`.

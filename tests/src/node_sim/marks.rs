@@ -114,6 +114,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("table.destroyed", Reached::ByMovingSeeds),
     ("moving.committed", Reached::ByMovingSeeds),
     ("moving.wiped", Reached::ByMovingSeeds),
+    ("moving.range_deleted", Reached::ByMovingSeeds),
     ("moving.reported_late", Reached::ByMovingSeeds),
     ("moving.rests", Reached::ByMovingSeeds),
     ("moving.watches", Reached::ByMovingSeeds),

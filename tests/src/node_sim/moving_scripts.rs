@@ -344,3 +344,31 @@ pub fn a_start_writes_no_key_into_the_group_that_it_has_left(mut random: Rng, tr
     }
     script.end();
 }
+
+/// Keys that were deleted in another group do not come back with their slots, though a file from before the split still has them.
+pub fn deleted_keys_stay_away_through_saves_and_starts(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.spanning_clients, profile.regroups) = (1, true)
+    });
+    // The first file is too large to be merged with the later ones.
+    (0..60).for_each(|number| script.until_done(0, &format!("SET {{b}}{number} {number:0>20000}")));
+    script.until_done(0, "MSET {d}gone 1 {d}kept 1");
+    (0..3).for_each(|machine| script.save(machine));
+    regroup(&mut script, "SPLIT 8000");
+    script.until_done(0, "DEL {d}gone");
+    for change in [None, Some("MERGE 2 1")] {
+        change.into_iter().for_each(|change| regroup(&mut script, change));
+        script.until_done(0, "SET b 1");
+        (0..3).for_each(|machine| script.save(machine));
+        (0..3).for_each(|machine| script.kill(machine));
+        (0..3).for_each(|machine| script.restart(machine));
+        script.until_done(0, "MSET b 1 {d}kept 1");
+        expect(
+            &mut script,
+            random.usize(..3),
+            "MGET {d}gone {d}kept",
+            &Value::Array(vec![Value::Null, bulk("1")]),
+        );
+    }
+    script.end();
+}

@@ -211,6 +211,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("moving.not_sealed", "a late step changes what has arrived, though the move is prepared"),
     ("moving.old_keys_return", "the keys that a group has left behind show again when their slots come back"),
     ("moving.counts_left_behind", "a group does not count the keys that it has taken"),
+    (
+        "moving.deleted_ranges_not_saved",
+        "a checkpoint lacks the range tombstones of the keys that a group has left behind",
+    ),
 ];
 
 /// Scripts that meet bugs which random lives hardly ever do. Without the bug they pass: `tests/it/scripted_sim.rs` plays them, too.
@@ -297,6 +301,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("moving.key_not_sent_again", moving_scripts::keys_come_through_moves),
     ("moving.part_not_sent_again", moving_scripts::keys_come_through_moves),
     ("moving.counts_left_behind", moving_scripts::keys_come_through_moves),
+    ("moving.deleted_ranges_not_saved", moving_scripts::deleted_keys_stay_away_through_saves_and_starts),
     ("moving.hidden_keys_expire", moving_scripts::keys_expire_once_during_moves),
     ("moving.counted_twice", moving_scripts::keys_come_through_moves),
     ("moving.time_left_behind", moving_scripts::deadlines_move_between_groups_whose_times_differ),

@@ -14,7 +14,7 @@ use ringraft::{
 use ringraft::kv::Command;
 use ringraft::kv::entry::Entry as SavedEntry;
 use ringraft::simulation::app::{self, Ahead, App, Pass, Ran, Storage};
-use ringraft::simulation::each_saved_key;
+use ringraft::simulation::{deleted_ranges, each_saved_key};
 
 use super::checks::{Owners, Ownership};
 use super::told;
@@ -158,6 +158,20 @@ fn is_deleted(value: &[u8]) -> bool {
     SavedEntry::restore(value).is_ok_and(|entry| !entry.is_live())
 }
 
+/// Lays an entry of a newer file over a state. A head deletes the ranges that the head before it has not named.
+fn lay(items: &mut Items, key: Vec<u8>, value: Vec<u8>) {
+    if key == app::HEAD_KEY {
+        let known = items.get(&key).map(|head| deleted_ranges(head).newest()).unwrap_or_default();
+        let deleted = deleted_ranges(&value);
+        items.retain(|key, _| !deleted.hide(key, known));
+    }
+    if is_deleted(&value) {
+        items.remove(&key)
+    } else {
+        items.insert(key, value)
+    };
+}
+
 impl<S: App> Witnessed<S> {
     /// The machine of `group`, which begins empty.
     pub fn new(group: GroupId, machine: S) -> Self {
@@ -281,10 +295,9 @@ impl<S: App> Storage for Witnessed<S> {
     }
 
     fn use_files(&mut self, saved: Saved) -> bool {
-        let items = saved.peek().map(|entries| {
-            let live = entries.into_iter().filter(|(_, value)| !is_deleted(value));
-            live.map(|(key, value)| (key.to_vec(), value.to_vec())).collect::<Items>()
-        });
+        let items = saved
+            .peek(deleted_ranges)
+            .map(|entries| entries.into_iter().filter(|(_, value)| !is_deleted(value)).collect());
         self.has_missed = Some(Box::new(saved.has_missed()));
         let id = saved.id();
         if self.was_frozen {
@@ -302,12 +315,7 @@ impl<S: App> Storage for Witnessed<S> {
     }
 
     fn load_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
-        let snapshot = self.snapshot.as_mut().expect("nothing is served");
-        if is_deleted(value) {
-            snapshot.remove(key);
-        } else {
-            snapshot.insert(key.to_vec(), value.to_vec());
-        }
+        lay(self.snapshot.as_mut().expect("nothing is served"), key.to_vec(), value.to_vec());
         self.machine.load_entry(key, value)
     }
 
@@ -336,14 +344,9 @@ struct Copying<'a> {
 
 impl Copying<'_> {
     fn close(&mut self) {
-        let Some((key, value)) = self.open.take() else { return };
-        let mut items = self.image.borrow_mut();
-        let Some(items) = items.as_mut() else { return };
-        if is_deleted(&value) {
-            items.remove(&key)
-        } else {
-            items.insert(key, value)
-        };
+        if let (Some((key, value)), Some(items)) = (self.open.take(), self.image.borrow_mut().as_mut()) {
+            lay(items, key, value);
+        }
     }
 }
 
@@ -393,5 +396,9 @@ impl Frozen for Image {
 
     fn bytes(&self) -> u64 {
         self.image.bytes()
+    }
+
+    fn hides(&self, key: &[u8], file: Index) -> bool {
+        self.image.hides(key, file)
     }
 }

@@ -138,7 +138,8 @@ impl<A: Stored> Storage for A {
     fn load_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         A::CHECK(key, value)?;
         if key == HEAD_KEY {
-            self.restore_head(Head::Loaded(value))?;
+            let tombstones = self.restore_head(Head::Loaded(value))?;
+            self.as_mut().restore_ranges(&tombstones);
         } else if self.as_ref().is_fresh() {
             self.restore_head(Head::Missing)?;
         }

@@ -11,7 +11,7 @@ use redis::{Command, Limits};
 use smallvec::SmallVec;
 use snapshot::{CheckEntry, Maintenance, RangeTombstones, RestoreError, Spots, Store};
 
-use super::databases::{restore_head, save_head};
+use super::databases::{deleted_ranges, restore_head, save_deleted_ranges, save_head};
 use super::entry::{self, map_key, restore_key};
 use super::machine::{Kv, TOUCHED_MAX, refuse};
 use super::parts::{Sweep, is_of_parts};
@@ -105,7 +105,9 @@ impl App for Kv {
         if let (receivers @ None, Some(facts)) = (&mut self.decider.get_mut().receivers, conditions.front) {
             *receivers = Arc::clone(facts).downcast::<Audience>().ok().map(|audience| audience as _);
         }
-        self.share_memory(conditions.founded_groups);
+        if let Some(bytes) = self.memory_share(conditions.founded_groups) {
+            self.store.set_rows_bytes_max(bytes);
+        }
         self.retune(Tuning {
             settings: RedisSetup::of(setup).map(|setup| setup.settings).unwrap_or_default(),
             dataset_bytes,
@@ -126,7 +128,7 @@ impl App for Kv {
         }
     }
 
-    fn apply(&mut self, _entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
+    fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
         if !pass.in_task && redis::codec::may_take_long(command) {
             return Ran::NeedsTask;
         }
@@ -142,6 +144,7 @@ impl App for Kv {
                 if self.run(command, reply) { Ran::Done } else { Ran::Unknown }
             }
             Err(error) => {
+                self.step_index = entry.index;
                 match Step::decode(command) {
                     Some(step) if !pass.has_blocks(|| self.look_at_step(&step, level)) => {
                         return Ran::NeedsBlocks;
@@ -248,24 +251,26 @@ impl Stored for Kv {
     const CHECK: CheckEntry = check_entry;
 
     fn save_head(&self) -> Vec<u8> {
-        save_head(&self.counts, &self.databases)
+        [save_deleted_ranges(self.store.range_tombstones()), save_head(&self.counts, &self.databases)]
+            .concat()
     }
 
     fn restore_head(&mut self, head: Head<'_>) -> Result<RangeTombstones, RestoreError> {
+        let mut tombstones = RangeTombstones::default();
         if let Head::InFiles(bytes) | Head::Loaded(bytes) = head {
             let (counts, databases) = restore_head(bytes)?;
             if matches!(head, Head::InFiles(_)) && databases.moves.is_none() && counts.slots() != self.slots()
             {
                 return Err(RestoreError::new("the files are those of other slots"));
             }
-            self.counting.unweighed = usize::MAX;
+            (self.counting.unweighed, tombstones) = (usize::MAX, deleted_ranges(bytes));
             self.sweep = (databases.drawn > 0).then(Sweep::default);
             (self.counts, self.databases, self.notices) = (counts, databases, vec![Notice::Restored]);
             let scripts = &self.databases.scripts;
             self.notices.extend((!scripts.is_unused()).then(|| Notice::Scripts(scripts.clone())));
         }
         self.counting.is_estimate = true; // a checkpoint does not say whether its counts are exact
-        Ok(RangeTombstones::default())
+        Ok(tombstones)
     }
 }
 

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use redis::pack::{self, Pack};
 use redis::waiting::Queues;
 use redis::{DATABASES, StoredScripts};
+use snapshot::RangeTombstones;
 
 use super::counts::Counts;
 use super::hash::Position;
@@ -38,8 +39,32 @@ const HAS_STAGES: u8 = 5;
 
 /// Saved flag, from feature level 3 on: the length and the ledger of transactions follow, then a head without this flag.
 const HAS_LEDGER: u8 = 6;
+
 /// Saved flag, from feature level 3 on: the length and the state of slot moves follow, then a head without this flag.
 const HAS_MOVES: u8 = 7;
+
+/// Saved flag, from feature level 3 on: the length and the store's range tombstones follow, then a head without this flag.
+const HAS_DELETED_RANGES: u8 = 8;
+
+/// What stands in front of the rest of the head, if the store has range tombstones.
+pub(super) fn save_deleted_ranges(tombstones: &RangeTombstones) -> Vec<u8> {
+    let (mut head, mut encoded) = (Vec::new(), Vec::new());
+    tombstones.encode(&mut encoded);
+    if !encoded.is_empty() && !runtime::mutant!("moving.deleted_ranges_not_saved") {
+        head.extend([DATABASES_TYPE, HAS_DELETED_RANGES]);
+        pack::put(&mut head, &encoded);
+    }
+    head
+}
+
+/// The range tombstones in a head. The head of another machine has none.
+pub fn deleted_ranges(head: &[u8]) -> RangeTombstones {
+    take_deleted_ranges(&mut Pack(head)).unwrap_or_default()
+}
+
+fn take_deleted_ranges(rest: &mut Pack<'_>) -> Result<RangeTombstones, RestoreError> {
+    Ok(section(rest, HAS_DELETED_RANGES, |rest| RangeTombstones::decode(rest.next()?))?.unwrap_or_default())
+}
 
 /// Encodes the head, which is saved under the empty key. It ends with the key counts; the databases and their length
 /// precede them unless the databases are in their default state.
@@ -92,6 +117,7 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 /// This version does not know the head's form.
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let rest = &mut Pack(bytes);
+    take_deleted_ranges(rest)?;
     let moves = section(rest, HAS_MOVES, |rest| Moves::decode(rest.next()?))?;
     let ledger = section(rest, HAS_LEDGER, |rest| Ledger::decode(rest.next()?))?.unwrap_or_default();
     let stages = section(rest, HAS_STAGES, |rest| Stages::decode(rest.next()?))?.unwrap_or_default();
@@ -205,6 +231,11 @@ impl Databases {
     /// The space of a database.
     pub(super) fn space(&self, db: u8) -> u16 {
         self.spaces[usize::from(db)]
+    }
+
+    /// The spaces of all databases.
+    pub(super) fn spaces(&self) -> [u16; COUNT] {
+        self.spaces
     }
 
     /// The database that a position belongs to. `None`: that database was emptied.

@@ -28,10 +28,19 @@ struct Expired {
     keys: Vec<Vec<u8>>,
 }
 
+/// What the store still has of a range of keys that are gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remains {
+    /// The keys, with their deadlines and all that they own.
+    Keys,
+    /// Only what they own, because a range tombstone has taken the keys.
+    Owned,
+}
+
 /// How far a range of keys has been freed.
 #[derive(Clone, Debug)]
 pub(super) struct Freeing {
-    range: Range<Position>,
+    range: (Range<Position>, Remains),
     from: Position,
     /// The number of slices in a row that made no progress.
     rounds: u32,
@@ -165,23 +174,30 @@ impl Kv {
     pub(super) fn free_space(&mut self) {
         let Some(space) = self.databases.dropped() else { return };
         let [start, end] = [0, redis::SLOT_COUNT].map(|slot| Position::slot_start(slot).within(space));
-        if self.free_some(start..end) {
+        if self.free_some(start..end, Remains::Keys) {
             self.databases.freed(space);
         }
     }
 
     /// Frees some keys of a range that no count has. True: none is left.
-    pub(super) fn free_some(&mut self, range: Range<Position>) -> bool {
+    pub(super) fn free_some(&mut self, range: Range<Position>, remains: Remains) -> bool {
+        let (Range { start, end }, range) = (range.clone(), (range, remains));
         // The scan skips the keys that earlier slices have deleted.
         let freeing = self.freeing.take().filter(|freeing| freeing.range == range);
-        let (from, rounds) = freeing.map_or((range.start, 0), |freeing| (freeing.from, freeing.rounds));
+        let (from, rounds) = freeing.map_or((start, 0), |freeing| (freeing.from, freeing.rounds));
         let waits = rounds == ROUNDS_MAX;
         let look = || {
-            let keys = self.values_from(from).take_while(|(position, _, _)| *position < range.end);
-            let keys = keys.map(|(position, key, value)| {
-                (position, key.to_vec(), value.expires, Owned::weighed(key, value).1)
-            });
-            keys.take((FREED_MAX >> rounds).max(1)).collect::<Vec<_>>()
+            let keys: &mut dyn Iterator<Item = _> = match remains {
+                Remains::Keys => &mut self.values_from(from).map(|(position, key, value)| {
+                    (position, key, value.expires, Owned::weighed(key, value).1)
+                }),
+                Remains::Owned => {
+                    &mut self.owners_from(from).map(|(position, key, owned)| (position, key, None, owned))
+                }
+            };
+            let keys = keys.take_while(|(position, ..)| *position < end).take((FREED_MAX >> rounds).max(1));
+            keys.map(|(position, key, expires, owned)| (position, key.to_vec(), expires, owned))
+                .collect::<Vec<_>>()
         };
         // A scan that missed a block may have skipped keys, so it is retried with fewer keys.
         let Ok(some) = (if waits { Ok(look()) } else { self.store.resident_only(look) }) else {

@@ -62,6 +62,8 @@ pub struct Kv {
     pub(super) saved_bytes_max: u64,
     /// The running entry removes no key with a later deadline.
     pub(super) removes_to_ms: u64,
+    /// The entry of the running step.
+    pub(super) step_index: raft::Index,
 }
 
 impl Kv {
@@ -100,6 +102,7 @@ impl Kv {
             locking: RefCell::default(),
             export: RefCell::default(),
             removes_to_ms: u64::MAX,
+            step_index: raft::Index::default(),
         }
     }
 

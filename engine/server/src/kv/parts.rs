@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use snapshot::Spots;
 
 use super::counting::Weight;
+use super::hash::Position;
 use super::keys::{LOOKUP_UNITS, STEP_UNITS, units_of};
 use super::machine::Kv;
 
@@ -76,6 +77,11 @@ pub(super) struct Owned {
 }
 
 impl Owned {
+    fn decode(owner: &[u8]) -> Owned {
+        let mut numbers = owner.as_rchunks().1.iter().rev().copied().map(u64::from_le_bytes);
+        Owned { id: numbers.next().unwrap_or(0), field_deadline: numbers.next().and_then(NonZeroU64::new) }
+    }
+
     /// The weight of a key, and what its value owns.
     #[inline(always)] // every write asks twice
     pub(super) fn weighed(key: &[u8], value: Value<'_>) -> (Weight, Owned) {
@@ -167,9 +173,17 @@ impl Kv {
     pub(super) fn owned(&self, map_key: &[u8]) -> Owned {
         let owner =
             self.databases.may_have_owners().then(|| self.store.get(&owner_key(map_key)).ok()?).flatten();
-        let mut numbers =
-            owner.unwrap_or_default().as_rchunks().1.iter().rev().copied().map(u64::from_le_bytes);
-        Owned { id: numbers.next().unwrap_or(0), field_deadline: numbers.next().and_then(NonZeroU64::new) }
+        Owned::decode(owner.unwrap_or_default())
+    }
+
+    /// The keys whose values own something, from a position on.
+    pub(super) fn owners_from(&self, from: Position) -> impl Iterator<Item = (Position, &[u8], Owned)> {
+        let first = owner_key(&from.to_saved());
+        let ends = (Bound::Included(&first[..]), Bound::Excluded(&[OWNERS + 1][..]));
+        self.store.range(ends, false).map_while(Result::ok).filter_map(|(key, owner)| {
+            let ((position, key), owned) = (Position::from_saved(&key[1..])?, Owned::decode(owner));
+            (owned != Owned::default()).then_some((position, key, owned))
+        })
     }
 
     /// Records what the value under a key owns.

@@ -1,11 +1,33 @@
 //! The entries of a group's files, each key once.
 
+use node::app::HEAD_KEY;
 use node::backup::source::SourceGroup;
 use node::backup::{BackupError, open_file};
 use runtime::{ReadDisk, ReadFile};
-use snapshot::Merge;
+use snapshot::{Merge, RangeTombstones, Scan, SnapshotError};
 
+use crate::kv::saved::deleted_ranges;
 use crate::kv::{SavedKey, SavedKeys, key_slot};
+
+/// Visits the newest entry of each key in a group's files, which are given newest first. It leaves deleted ranges out.
+pub fn each_merged<E>(
+    scans: Vec<Scan<ReadFile>>,
+    failed: impl Fn(SnapshotError) -> E,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let (mut merge, mut deleted) =
+        (ReadDisk::answer(Merge::new(scans)).map_err(&failed)?, RangeTombstones::default());
+    while let Some((item, file)) = ReadDisk::answer(merge.peek_with_file()).map_err(&failed)? {
+        if item.key == HEAD_KEY {
+            deleted = deleted_ranges(item.value);
+        }
+        if !deleted.hide(item.key, file) {
+            visit(item.key, item.value)?;
+        }
+        merge.pass();
+    }
+    Ok(())
+}
 
 /// Visits the entries of the group's files, each with its decoded key if it is one.
 pub fn each_entry<E: From<BackupError>>(
@@ -17,21 +39,23 @@ pub fn each_entry<E: From<BackupError>>(
     for (path, reference) in &group.files {
         scans.push(ReadDisk::answer(open_file(path, reference)?.scan()).map_err(BackupError::from)?);
     }
-    let mut merge: Merge<ReadFile> = ReadDisk::answer(Merge::new(scans)).map_err(BackupError::from)?;
-    while let Some(item) = ReadDisk::answer(merge.peek()).map_err(BackupError::from)? {
-        let odd =
-            |what: &dyn std::fmt::Display| BackupError::Damaged(format!("{}: {what}", group.dir.display()));
-        let saved = keys.read(item.key, item.value).map_err(|error| odd(&error))?;
-        let is_other = |own: &std::ops::Range<u16>| group.slots != [(own.start, own.end.wrapping_sub(1))];
-        if group.first_slots.is_none() && keys.slots.as_ref().is_some_and(is_other) {
-            return Err(odd(&node::backup::SLOTS_HAVE_MOVED).into());
-        }
-        let slot = saved.map_or(group.slots[0].0, |saved| key_slot(saved.key));
-        if !group.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)) {
-            return Err(odd(&format!("a key of slot {slot}, which is not of group {}", group.id)).into());
-        }
-        visit(saved, item.key, item.value)?;
-        merge.pass();
-    }
-    Ok(())
+    each_merged(
+        scans,
+        |error| BackupError::from(error).into(),
+        |key, value| {
+            let odd = |what: &dyn std::fmt::Display| {
+                BackupError::Damaged(format!("{}: {what}", group.dir.display()))
+            };
+            let saved = keys.read(key, value).map_err(|error| odd(&error))?;
+            let is_other = |own: &std::ops::Range<u16>| group.slots != [(own.start, own.end.wrapping_sub(1))];
+            if group.first_slots.is_none() && keys.slots.as_ref().is_some_and(is_other) {
+                return Err(odd(&node::backup::SLOTS_HAVE_MOVED).into());
+            }
+            let slot = saved.map_or(group.slots[0].0, |saved| key_slot(saved.key));
+            if !group.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)) {
+                return Err(odd(&format!("a key of slot {slot}, which is not of group {}", group.id)).into());
+            }
+            visit(saved, key, value)
+        },
+    )
 }

@@ -14,7 +14,7 @@ pub mod scratch;
 mod unfinished;
 mod values;
 
-pub use entries::each_entry;
+pub use entries::{each_entry, each_merged};
 pub use parts::ValueParts;
 pub use unfinished::finish_transactions;
 pub use values::{Code, Visit, each_value};

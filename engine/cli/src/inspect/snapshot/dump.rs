@@ -7,12 +7,11 @@ use redis::rdb::Element;
 use redis::types::StoredString;
 use runtime::ReadDisk;
 use serde::Serialize;
-use snapshot::Merge;
 
 use super::files::{Files, Found, State, failure, missing};
 use crate::inspect::stopped::{Of, Stopped};
 use server::kv::{SavedKey, SavedKeys, key_slot};
-use server::saves::{ValueParts, Visit, each_value};
+use server::saves::{ValueParts, Visit, each_merged, each_value};
 use tool::terminal::exit::Failure;
 use tool::terminal::output;
 
@@ -168,12 +167,7 @@ fn each_entry(files: &[&Found], visit: &mut Visit<'_, Failure>) -> Result<(), Fa
         }
         scans.push(ReadDisk::answer(found.open().map_err(failure)?.scan()).map_err(failure)?);
     }
-    let mut merge = ReadDisk::answer(Merge::new(scans)).map_err(failure)?;
-    while let Some(item) = ReadDisk::answer(merge.peek()).map_err(failure)? {
-        visit(item.key, item.value)?;
-        merge.pass();
-    }
-    Ok(())
+    each_merged(scans, failure, visit)
 }
 
 pub(super) fn run(args: &DumpArgs) -> Result<(), Failure> {

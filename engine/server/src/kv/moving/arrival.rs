@@ -74,18 +74,26 @@ impl Kv {
         record.is_some_and(|record| record.state == State::Prepared) && !runtime::mutant!("moving.not_sealed")
     }
 
+    /// Drops the keys that have come.
+    pub(super) fn drop_arrival(&mut self) {
+        if let Some(arrival) = self.databases.moves.as_mut().and_then(|moves| moves.arrival.take()) {
+            self.leave(&arrival.counts.slots());
+        }
+    }
+
     /// Awaits the keys of `slots`, or without slots only drops what has come.
     pub(super) fn begin_arrival(&mut self, id: TransactionId, slots: &Range<u16>) -> bool {
         if self.is_arrival_sealed() || !slots.is_empty() && joined(&self.slots(), slots).is_none() {
             return false;
         }
-        self.begin_moves().drop_arrival();
+        self.begin_moves();
+        self.drop_arrival();
         if slots.is_empty() {
             return true;
         }
         // The leader has freed its leftovers by now, and the other replicas nearly all of theirs.
         let is_in_the_way =
-            |kv: &mut Kv| kv.begin_moves().leftovers.iter().any(|(old, _)| super::overlap(old, slots));
+            |kv: &mut Kv| kv.begin_moves().leftovers.iter().any(|old| super::overlap(&old.slots, slots));
         while is_in_the_way(self) && !runtime::mutant!("moving.old_keys_return") {
             runtime::mark!("moving.wiped");
             self.free_leftovers();

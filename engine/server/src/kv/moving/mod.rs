@@ -5,13 +5,15 @@
 //! | `steps.rs` | the steps, their answers, and the records that carry keys |
 //! | `export.rs` | the giving group: which keys and parts its leader has still to send |
 //! | `arrival.rs` | the taking group: the keys that have come ahead of their slots |
-//! | this one | the change of the range, and the keys that are left outside of it |
+//! | `leftovers.rs` | the keys that are left outside of the range |
+//! | this one | the change of the range |
 //!
 //! From its first move on, the keys outside of a group's range are *hidden*: no walk finds them, no count has them, and none
 //! expires or is evicted.
 
 mod arrival;
 mod export;
+mod leftovers;
 pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
@@ -19,7 +21,7 @@ mod tests;
 use std::ops::Range;
 
 use net::ranges::{RangeVersion, joined, without};
-use redis::pack::{Pack, put_number, put_numbers};
+use redis::pack::{Pack, put_numbers};
 use redis::spanning::TransactionId;
 use redis::spanning::answers::{NEVER, YES};
 use redis::{Keyspace, SLOT_COUNT, key_slot};
@@ -28,7 +30,8 @@ use super::hash::Position;
 use super::machine::Kv;
 use arrival::Inflow;
 pub(super) use export::Export;
-use steps::{Handing, Holdings, Move, put_slots, take_slots};
+use leftovers::Leftover;
+use steps::{Handing, Holdings, Move};
 
 /// The most bytes of watched keys that one step takes along. Further watches break.
 const WATCH_BYTES_MAX: usize = 1 << 20;
@@ -40,18 +43,15 @@ const UNWEIGHED_KEY_BYTES: u64 = 64;
 pub(super) struct Moves {
     version: RangeVersion,
     arrival: Option<Box<Inflow>>,
-    /// Slots whose keys are still to be freed, each with the lowest space that may have some. They differ between replicas.
-    leftovers: Vec<(Range<u16>, u16)>,
+    /// They differ between replicas.
+    leftovers: Vec<Leftover>,
 }
 
 impl Moves {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_numbers(&mut out, [self.version.0.into(), self.leftovers.len() as u64]);
-        for (slots, space) in &self.leftovers {
-            put_slots(&mut out, slots);
-            put_number(&mut out, (*space).into());
-        }
+        self.leftovers.iter().for_each(|leftover| leftover.put(&mut out));
         self.arrival.iter().for_each(|arrival| arrival.put(&mut out));
         out
     }
@@ -59,8 +59,7 @@ impl Moves {
     pub(super) fn decode(bytes: &[u8]) -> Option<Moves> {
         let rest = &mut Pack(bytes);
         let (version, count) = (RangeVersion(rest.number()?), rest.number::<usize>()?);
-        let leftovers =
-            (0..count).map(|_| Some((take_slots(rest)?, rest.number()?))).collect::<Option<_>>()?;
+        let leftovers = (0..count).map(|_| Leftover::take(rest)).collect::<Option<_>>()?;
         let arrival = if rest.0.is_empty() { None } else { Some(Box::new(Inflow::take(rest)?)) };
         Some(Moves { version, arrival, leftovers })
     }
@@ -68,11 +67,6 @@ impl Moves {
     /// Notes that the store has been emptied.
     pub(super) fn clear(&mut self) {
         self.leftovers.clear();
-    }
-
-    /// Drops the keys that have come ahead.
-    fn drop_arrival(&mut self) {
-        self.leftovers.extend(self.arrival.take().map(|arrival| (arrival.counts.slots(), 0)));
     }
 }
 
@@ -100,15 +94,13 @@ impl Kv {
         self.databases.moves.is_some() && !self.slots().contains(&position.slot())
     }
 
-    /// Takes the share of the node's memory that its slots stand for, once those are not the share of a founded group.
+    /// The share of the node's memory for rows that its slots stand for. `None`: it has that of a founded group.
     #[inline]
-    pub(super) fn share_memory(&mut self, founded_groups: u32) {
-        if let Some(moves) = &self.databases.moves {
-            let slots =
-                self.slots().len() + moves.arrival.as_ref().map_or(0, |arrival| arrival.counts.slots().len());
-            let of_node = self.saved_bytes_max.saturating_mul(founded_groups.into());
-            self.store.set_rows_bytes_max((of_node / u64::from(SLOT_COUNT)).saturating_mul(slots as u64));
-        }
+    pub(super) fn memory_share(&self, founded_groups: u32) -> Option<u64> {
+        let arrival = self.databases.moves.as_ref()?.arrival.as_ref();
+        let slots = self.slots().len() + arrival.map_or(0, |arrival| arrival.counts.slots().len());
+        let of_node = self.saved_bytes_max.saturating_mul(founded_groups.into());
+        Some((of_node / u64::from(SLOT_COUNT)).saturating_mul(slots as u64))
     }
 
     /// Ends the step under way, because whole databases have changed.
@@ -120,7 +112,7 @@ impl Kv {
 
     fn end_step(&mut self) {
         *self.export.get_mut() = None;
-        self.databases.moves.iter_mut().for_each(|moves| moves.drop_arrival());
+        self.drop_arrival();
     }
 
     /// Applies a step. Its answer says whether it holds.
@@ -223,38 +215,14 @@ impl Kv {
     fn give_up(&mut self, slots: Range<u16>, handing: &Handing) {
         let has_gone = |key: &[u8]| handing.slots.contains(&key_slot(key));
         *self.export.get_mut() = None;
+        let keys_before = self.counts.len();
         self.counts.set_slots(slots, None);
         self.counts.take_off(&handing.sums.databases);
         if handing.sums.is_estimate {
             self.doubt_counts();
         }
-        self.begin_moves().leftovers.push((handing.slots.clone(), 0));
+        self.leave_handed(handing, keys_before.saturating_sub(self.counts.len()));
         self.databases.queues.dismiss_for(has_gone);
         self.watches.get_mut().forget(&handing.slots);
-    }
-
-    pub(super) fn has_leftovers(&self) -> bool {
-        self.databases.moves.as_ref().is_some_and(|moves| !moves.leftovers.is_empty())
-    }
-
-    /// Frees some of the keys that moves have left behind, as far as their blocks are in memory.
-    pub(super) fn free_leftovers(&mut self) {
-        let Some((slots, from)) =
-            self.databases.moves.as_ref().and_then(|moves| moves.leftovers.last().cloned())
-        else {
-            return;
-        };
-        // The keys of a database that was emptied go with its space.
-        let spaces = (0..redis::DATABASES).map(|db| self.databases.space(db));
-        let Some(space) = spaces.filter(|space| *space >= from).min() else {
-            self.begin_moves().leftovers.pop();
-            return;
-        };
-        let [start, end] = [slots.start, slots.end].map(|slot| Position::slot_start(slot).within(space));
-        if self.free_some(start..end) {
-            let leftovers = &mut self.begin_moves().leftovers;
-            leftovers.pop();
-            leftovers.extend(space.checked_add(1).map(|next| (slots, next)));
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! The steps of a slot move between two machines. The key `b` is in the lower half of the slots, and `d` in the upper one.
 
 use raft::EntryId;
+use redis::pack::put_number;
 use redis::spanning::{Change, Claim, Step, StepAction};
 use redis::{Command, Parts, Redirect};
 
@@ -150,4 +151,30 @@ fn a_key_that_was_left_behind_does_not_come_back_with_its_slot() {
     assert!(one.groups[0].has_leftovers());
     move_upper(&mut other, &mut one, 2);
     assert_eq!((one.line("EXISTS d {d}kept"), keys(&one.groups[0])), (":1\r\n".to_owned(), [1; 2]));
+}
+
+#[test]
+fn keys_without_deadlines_go_at_once_and_their_parts_follow_though_their_database_is_emptied() {
+    let (mut one, mut other) = (group(0..SLOT_COUNT), group(0..0));
+    one.line("MSET b 1 d 2");
+    one.run(&[b"EVAL", FILL, b"1", b"{d}list"]);
+    move_upper(&mut one, &mut other, 1);
+    assert_eq!(one.groups[0].values_from(Position::slot_start(0)).count(), 1);
+    ["SELECT 1", "SET b 1", "SELECT 0", "FLUSHDB"].into_iter().for_each(|line| drop(one.line(line)));
+    let giver = &mut one.groups[0];
+    (0..200).for_each(|_| node::app::App::maintain(giver));
+    assert!((1..=giver.drawn()).all(|id| giver.parts(id, 0).next().is_none()));
+    assert_eq!(giver.owners_from(Position::slot_start(0)).count(), 0);
+}
+
+#[test]
+fn the_memory_for_rows_follows_the_slots() {
+    let (mut one, mut other) = (group(0..SLOT_COUNT), group(0..0));
+    [&mut one, &mut other].into_iter().for_each(|cluster| cluster.groups[0].saved_bytes_max = 1 << 20);
+    let share = |cluster: &FakeCluster| cluster.groups[0].memory_share(1);
+    assert_eq!(share(&one), None);
+    copy(&mut one.groups[0], &mut other.groups[0], 1);
+    assert_eq!([share(&one), share(&other)], [Some(1 << 20), Some(1 << 19)]);
+    move_upper(&mut one, &mut other, 2);
+    assert_eq!([share(&one), share(&other)], [Some(1 << 19); 2]);
 }
