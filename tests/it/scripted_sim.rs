@@ -490,6 +490,8 @@ fn a_start_writes_no_key_into_the_group_that_it_has_left() {
 #[test]
 fn keys_expire_once_during_moves() {
     on_many_seeds(moving_scripts::keys_expire_once_during_moves);
+    // Here keys expire while the last rounds hold the lock.
+    run::script(10, &Trace::silent(), moving_scripts::keys_expire_once_during_moves).unwrap();
 }
 
 #[test]

@@ -261,7 +261,9 @@ pub fn keys_expire_once_during_moves(mut random: Rng, trace: Trace) {
     script.send_aside(0, "RINGRAFT GROUP SPLIT 8000");
     script.pass(8_000_000);
     let events = script.replies(0).split_off(lines.len());
-    script.claim(events.len() == KEYS, &format!("{} events for {KEYS} keys", events.len()));
+    let keys = Vec::from_iter(events.iter().filter_map(|event| event.items()?.last()?.text()));
+    script
+        .claim(events.len() == KEYS, &format!("{} events for {KEYS} keys: {}", events.len(), keys.join(" ")));
     script.end();
 }
 

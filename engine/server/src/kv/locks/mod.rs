@@ -230,12 +230,13 @@ impl Kv {
         claim.numbers.extend(watched.iter().flatten().map(|watched| lock_number(watched.db, &watched.key)));
     }
 
-    /// The time of the oldest lock of a transaction that writes.
+    /// The time of the oldest lock of a transaction that writes. One of the whole group holds all removals back, because a slot move
+    /// takes expired keys along, and their new group tells of them.
     fn locked_since_ms(&self) -> Option<u64> {
         let locking = self.locking.borrow();
         let writers = locking.table.holders.values().filter(|holder| !holder.claim.is_shared);
         writers
-            .map(|holder| holder.since_ms)
+            .map(|holder| if holder.claim.is_whole { 0 } else { holder.since_ms })
             .min()
             .filter(|_| !runtime::mutant!("locks.locked_key_is_removed"))
     }
