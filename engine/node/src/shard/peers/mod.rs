@@ -499,6 +499,9 @@ impl Peers {
     /// Notes a failed dial. The next one goes to another address of the peer, if it has one.
     fn note_failed_dial(&mut self, link: usize, now: Time, reason: String) {
         let state = &mut self.links[link];
+        if matches!(state.role, link::Role::Retired { .. }) {
+            return; // this shard has ended the link, and no later handshake would clear the trouble
+        }
         state.failures += 1;
         let (node, shard_pair) = (state.peer.node, (state.peer.shard, self.shard));
         self.directory.address_book.failed(node, shard_pair, state.dialing.take(), reason);
