@@ -33,7 +33,7 @@ SHARE, PERIOD = 0.25, 20_000
 CONNECTIONS, PIPELINE, TAGS, SECONDS = 32, 16, 64, 8
 # The keys of a move, of 139 bytes each with their names, and the requests a second beside it.
 MOVED_KEYS, RATE = int(os.environ.get("KEYS", 7_700_000)), 10_000
-# The keys that a client writes at a time: about those of one round of a move.
+# The keys that a client writes at a time.
 ROUND_KEYS = 500
 
 
@@ -134,14 +134,12 @@ def cores(keeps_tag: bool) -> None:
         print(f"the busier shard has {share:.2f} of the CPU", flush=True)
 
 
-def write_keys(node: Node, prefix: bytes, keys_a_second: float = math.inf) -> None:
-    began = time.monotonic()
+def write_keys(node: Node, prefix: bytes) -> None:
     with socket.create_connection(("127.0.0.1", node.port)) as connection, connection.makefile("rb") as replies:
         for first in range(0, MOVED_KEYS, ROUND_KEYS):
             numbers = range(first, first + ROUND_KEYS)
             connection.sendall(b"".join(set_request(b"%s:%09d" % (prefix, number), os.urandom(128)) for number in numbers))
             assert replies.read(ROUND_KEYS * len(b"+OK\r\n")) == ROUND_KEYS * b"+OK\r\n"
-            time.sleep(max(0.0, began + first / keys_a_second - time.monotonic()))
 
 
 def beside_load(node: Node, work: Callable[[], object]) -> tuple[float, float, float]:
@@ -166,12 +164,17 @@ def move() -> None:
         beside_load(node, lambda: time.sleep(10))
         calm, calm_cpu, before = beside_load(node, lambda: time.sleep(40))
         seconds, cpu, during = beside_load(node, lambda: node.tool("group", "split", "1", "--at", "1", "--wait", "1h"))
-        print(f"{MOVED_KEYS:,} keys move in {seconds:.0f} s, with {cpu - calm_cpu / calm * seconds:.0f} s of CPU beyond the load's", end="; ")
+        # The taking group merges its files after the move.
+        process = Path(f"/proc/{node.process.pid}")
+        unmerged = cpu_seconds(process)
+        node.await_rest()
+        merging = cpu_seconds(process) - unmerged
+        # The load's keys go evenly to the other shard, so its own CPU is the mean of that before and after.
+        moved, moved_cpu, _ = beside_load(node, lambda: time.sleep(40))
+        own_cpu = cpu - seconds * (calm_cpu / calm + moved_cpu / moved) / 2
+        print(f"{MOVED_KEYS:,} keys move in {seconds:.0f} s, with {cpu:.0f} s of CPU, and {own_cpu:.0f} s beyond the load's", end="; ")
+        print(f"the merges behind it take {merging:.0f} s", end="; ")
         print(f"p99 {before:.1f} ms before and {during:.1f} ms meanwhile: {during / before:.2f} times", flush=True)
-    with contextlib.ExitStack() as stack:
-        node = Node(stack, "--groups", "1")
-        _, _, during = beside_load(node, lambda: write_keys(node, b"d", MOVED_KEYS / seconds))
-        print(f"a client writes them at that pace, and nothing moves: p99 {during:.1f} ms, {during / before:.2f} times", flush=True)
 
 
 def quiet(policy: str) -> None:

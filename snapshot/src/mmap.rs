@@ -7,7 +7,6 @@ use std::ops::{Deref, Range};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use crate::format::file::PAGE_BYTES;
 use memmap2::{Advice, Mmap, UncheckedAdvice};
 use rustix::mm::{MlockFlags, mlock_with, munlock};
 
@@ -141,7 +140,8 @@ impl Map {
     /// Takes the pages that are wholly in `range` out of the address space, as far as the system lets it. They are counted
     /// as this process's memory no more, and read again when they are touched.
     pub fn give_back(&self, range: Range<usize>) {
-        let (start, end) = (range.start.next_multiple_of(PAGE_BYTES), range.end / PAGE_BYTES * PAGE_BYTES);
+        let page_bytes = rustix::param::page_size();
+        let (start, end) = (range.start.next_multiple_of(page_bytes), range.end / page_bytes * page_bytes);
         if start >= end {
             return;
         }

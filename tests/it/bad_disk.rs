@@ -179,22 +179,21 @@ fn a_full_disk_refuses_writes_and_serves_reads_until_there_is_space() {
     let mut client = bench.cluster.client(1).expect("a ready node");
     let value = vec![b'x'; 256 << 10];
     assert_eq!(client.line("SET early yes").unwrap(), Value::Simple("OK".into()));
-    let refused = (0..400).find_map(|at| {
-        let key = format!("big{at}");
-        match client.call(&[b"SET", key.as_bytes(), &value]) {
-            Ok(Value::Simple(_)) => None,
-            other => Some(other),
-        }
+    // The reads go with the write, since a save may make room right after a refusal.
+    let answers = (0..400).find_map(|at| {
+        let key = format!("big{at}").into_bytes();
+        let commands = [vec![b"SET", &key[..], &value], vec![b"GET", b"early"], vec![b"EXISTS", &key]];
+        Some(client.pipeline(&commands).expect("answers")).filter(|all| !matches!(all[0], Value::Simple(_)))
     });
-    let refused = refused.expect("48 MiB do not hold 100 MiB");
-    println!("a full disk says {refused:?}");
+    let answers = answers.expect("48 MiB do not hold 100 MiB");
     let words = ["NOSPACE", "disk", "full", "not applied"];
-    let named = matches!(&refused, Ok(Value::Error(text)) if words.iter().all(|word| text.contains(word)));
-    assert!(named, "{refused:?}\n{}", bench.cluster.log(1));
-    let mut readers = bench.cluster.client(1).unwrap();
-    let answers = readers.pipeline(&[vec![b"SET", b"early", b"no"], vec![b"GET", b"early"]]).unwrap();
-    assert_eq!(answers[0].error_code(), Some("NOSPACE"), "{answers:?}");
-    assert_eq!(answers[1], Value::Bulk(b"yes".to_vec()), "a read behind a refused write is answered");
+    let named = matches!(&answers[0], Value::Error(text) if words.iter().all(|word| text.contains(word)));
+    assert!(named, "{answers:?}\n{}", bench.cluster.log(1));
+    assert_eq!(
+        answers[1..],
+        [Value::Bulk(b"yes".to_vec()), Value::Integer(0)],
+        "the reads behind a refused write"
+    );
     assert_eq!(bench.cluster.client(1).unwrap().line("GET early").unwrap(), Value::Bulk(b"yes".to_vec()));
     std::fs::remove_file(&ballast).unwrap();
     bench.assert_served(1, "there is space again");

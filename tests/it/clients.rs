@@ -144,8 +144,10 @@ fn python() -> Option<PathBuf> {
     if imports.is_ok_and(|output| output.status.success()) {
         return Some(python);
     }
-    let why =
-        format!("{} has no package `redis` (see {PYTHON_VARIABLE} in docs/TESTING.md)", python.display());
+    let why = format!(
+        "{} has no package `redis` (see {PYTHON_VARIABLE} in docs/internals/testing.md)",
+        python.display()
+    );
     needs::skip("python-packages", why);
     None
 }

@@ -19,7 +19,14 @@ const CHANGE_TIME: Duration = Duration::from_secs(60);
 const SOON: Duration = Duration::from_secs(20);
 
 fn start(spare: u16) -> (Cluster, Workload) {
-    let options = Options { spare, shards: 2, groups: Some(8), ..Options::default() };
+    // Every node holds every group here. `growing.rs` has the clusters in which they do not.
+    let options = Options {
+        spare,
+        shards: 2,
+        groups: Some(8),
+        args: vec!["--replicas=7".into()],
+        ..Options::default()
+    };
     let mut cluster = Cluster::start(&options).unwrap();
     cluster.wait_leaders(SOON).unwrap();
     let seed = fastrand::u64(..);
@@ -352,7 +359,8 @@ fn members_come_and_go_at_random() {
 
 #[test]
 fn a_node_learns_from_the_cluster_how_many_groups_there_are() {
-    let options = Options { spare: 1, groups: Some(8), ..Options::default() };
+    let options =
+        Options { spare: 1, groups: Some(8), args: vec!["--replicas=4".into()], ..Options::default() };
     let mut cluster = Cluster::start(&options).unwrap();
     cluster.wait_leaders(SOON).unwrap();
     let mut spec = cluster.spec(4);

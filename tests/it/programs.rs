@@ -3,6 +3,7 @@
 //!
 //! redis-py's client-side cache runs with its demand for Redis 7.4 lowered.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -18,54 +19,63 @@ const FILE_SECONDS: &str = "600";
 pub fn setting(need: &str, variable: &str) -> Option<PathBuf> {
     let path = std::env::var_os(variable).map(PathBuf::from);
     if path.is_none() {
-        needs::skip(need, format_args!("{variable} is not set (see docs/TESTING.md)"));
+        needs::skip(need, format_args!("{variable} is not set (see docs/internals/testing.md)"));
     }
     path
 }
 
-/// Runs the programs of a kind with one group and with many, and in a long run while groups split and merge.
+/// Runs the programs of a kind with one group and with many, and in a long run while groups split and merge, and while nodes come and go.
 fn run(kind: &str) {
-    [(1, false), (16, false), (1, true)]
-        .into_iter()
-        .take(needs::size(2, 3))
-        .for_each(|(groups, moves)| run_with(kind, groups, moves));
-}
-
-/// Runs the programs of a kind in both languages, each language through another node.
-fn run_with(kind: &str, groups: u32, moves: bool) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("it/programs").join(kind);
     let python = setting("python-packages", "RINGRAFT_PYTHON")
         .map(|python| [python, "-B".into(), file.with_extension("py")]);
     let node = setting("node-packages", "RINGRAFT_NODE_PACKAGES")
         .map(|packages| ["node".into(), file.with_extension("mjs"), packages]);
-    if python.is_none() && node.is_none() {
+    let commands = Vec::from_iter(python.into_iter().chain(node));
+    if commands.is_empty() {
         return;
     }
-    // Other tests may stall the disk for so long that a leader is replaced.
-    let args = ["--deadline", "20s"].map(String::from).into();
-    let cluster = Cluster::start(&Options { args, groups: Some(groups), ..Options::default() })
-        .unwrap_or_else(|error| panic!("{error}"));
-    cluster.wait_leaders(Duration::from_secs(20)).unwrap_or_else(|error| panic!("{error}"));
-    let ports = [2, 3].map(|id| cluster.address(id).port());
-    let run_all = || {
-        for (words, port) in python.into_iter().chain(node).zip(ports) {
-            let mut command = Command::new("timeout");
-            command.arg(FILE_SECONDS).args(&words).arg(port.to_string());
-            let output = command.env("FREE_PORT", free_ports(1).to_string()).output().expect("timeout runs");
-            let (text, errors) =
-                (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-            assert!(
-                output.status.success() && text.ends_with("all good\n"),
-                "{words:?}, {groups} groups: {text}\n{errors}"
-            );
-            print!("{text}");
-        }
-    };
-    if moves {
-        println!("beside {} moves", super::groups::beside_moves(&cluster, run_all));
-    } else {
-        run_all();
+    // Other tests may stall the disk for so long that a leader is replaced. In a long run, a request waits for the locks of a script
+    // that deletes 200,000 jobs.
+    let args = ["--deadline", needs::size("20s", "60s")];
+    if needs::size(false, true) {
+        super::growing::beside_growth(&args, |nodes| run_through(&commands, nodes, "nodes that come and go"));
     }
+    for (groups, moves) in [(1, false), (16, false), (1, true)].into_iter().take(needs::size(2, 3)) {
+        let cluster = Cluster::start(&Options {
+            args: args.map(String::from).into(),
+            groups: Some(groups),
+            ..Options::default()
+        })
+        .unwrap_or_else(|error| panic!("{error}"));
+        cluster.wait_leaders(Duration::from_secs(20)).unwrap_or_else(|error| panic!("{error}"));
+        let nodes = [2, 3].map(|id| cluster.address(id));
+        let run_all = || run_through(&commands, &nodes, &format!("{groups} groups"));
+        if moves {
+            println!("beside {} moves", super::groups::beside_moves(&cluster, run_all));
+        } else {
+            run_all();
+        }
+    }
+}
+
+/// Runs the programs of both languages, each language through another node.
+fn run_through(commands: &[[PathBuf; 3]], nodes: &[SocketAddr], setting: &str) {
+    // The programs expect no keys of an earlier round.
+    super::import::lines(&mut super::import::connect(nodes[0]), "FLUSHALL");
+    for (words, node) in commands.iter().zip(nodes) {
+        let mut command = Command::new("timeout");
+        command.arg(FILE_SECONDS).args(words).arg(node.port().to_string());
+        let output = command.env("FREE_PORT", free_ports(1).to_string()).output().expect("timeout runs");
+        let (text, errors) =
+            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success() && text.ends_with("all good\n"),
+            "{words:?}, {setting}: {text}\n{errors}"
+        );
+        print!("{text}");
+    }
+    println!("they work with {setting}");
 }
 
 #[test]

@@ -113,7 +113,13 @@ fn nodes_stay_ready_under_load_while_leaders_move_and_stop() {
 
 #[test]
 fn exit_codes_and_probes_tell_of_a_new_node_a_frozen_one_and_a_lost_quorum() {
-    let mut cluster = start(Options { pages: true, spare: 1, groups: Some(4), ..Options::default() });
+    let mut cluster = start(Options {
+        pages: true,
+        spare: 1,
+        groups: Some(4),
+        args: vec!["--replicas=4".into()],
+        ..Options::default()
+    });
     wait(&cluster, 1, "--check");
     assert!(poll::until(Instant::now() + START, || cluster.page(1, "/stopz").is_ok()));
     refused(&status(&cluster, 1, "--may-stop 4"), 1, &["knows no node 4"]);

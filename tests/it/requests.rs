@@ -79,7 +79,9 @@ fn a_planned_stop_answers_whatever_was_applied() {
 
 #[test]
 fn large_writes_are_slowed_down_and_not_refused() {
-    let cluster = cluster(3, 1);
+    // The writes of other tests can stall the disk until the leader steps down.
+    let cluster =
+        started(&Options { has_small_segments: false, share: Share::Machine, ..Options::default() });
     let value = vec![b'v'; 512 << 10];
     for id in cluster.ids() {
         let keys: Vec<String> = (0..60).map(|number| format!("{id}-{number}")).collect();

@@ -24,7 +24,15 @@ fn big(at: usize) -> String {
 
 /// A cluster that cannot bring a newcomer up to date from its logs, and a node to be added.
 fn start() -> Cluster {
-    let args = ["--segment-bytes", "4194304", "--snapshot-after-mib", "4", "--log-bytes-max", "134217728"];
+    let args = [
+        "--segment-bytes",
+        "4194304",
+        "--snapshot-after-mib",
+        "4",
+        "--log-bytes-max",
+        "134217728",
+        "--replicas=4",
+    ];
     let args = args.map(String::from).to_vec();
     let options = Options { spare: 1, groups: Some(8), args, ..Options::default() };
     let cluster = Cluster::start(&options).unwrap();

@@ -9,7 +9,8 @@ use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
     balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts,
-    moving_scripts, race_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
+    moving_scripts, placing_scripts, race_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts,
+    storage_scripts,
 };
 use testkit::needs::size;
 
@@ -572,4 +573,44 @@ fn leaders_stay_for_a_long_transaction() {
 #[test]
 fn time_never_goes_back_between_groups() {
     on_many_seeds(race_scripts::time_never_goes_back_between_groups);
+}
+
+#[test]
+fn a_guest_writes_exactly_once() {
+    on_many_seeds(placing_scripts::a_guest_writes_exactly_once);
+}
+
+#[test]
+fn events_reach_a_node_whatever_it_holds() {
+    on_many_seeds(placing_scripts::events_reach_a_node_whatever_it_holds);
+}
+
+#[test]
+fn a_waiter_at_a_guest_gets_its_element() {
+    on_many_seeds(placing_scripts::a_waiter_at_a_guest_gets_its_element);
+}
+
+#[test]
+fn a_cache_at_a_guest_is_invalidated() {
+    on_many_seeds(placing_scripts::a_cache_at_a_guest_is_invalidated);
+}
+
+#[test]
+fn a_move_to_a_silent_node_takes_no_voter() {
+    on_many_seeds(placing_scripts::a_move_to_a_silent_node_takes_no_voter);
+}
+
+#[test]
+fn a_lost_zone_is_replaced_and_comes_back() {
+    on_many_seeds(placing_scripts::a_lost_zone_is_replaced_and_comes_back);
+}
+
+#[test]
+fn a_replica_that_returns_elects_no_stale_voter() {
+    on_many_seeds(placing_scripts::a_replica_that_returns_elects_no_stale_voter);
+}
+
+#[test]
+fn wait_counts_replicas_and_maxmemory_all_groups() {
+    on_many_seeds(placing_scripts::wait_counts_replicas_and_maxmemory_all_groups);
 }

@@ -176,6 +176,18 @@ fn only_the_new_release_takes_part(cluster: &mut Cluster, release: Release, old:
     start_node(cluster, 4, new);
     wait_members(cluster, &[1, 2, 3, 4]);
     wait_level(cluster, NEWEST);
+    // An updated cluster keeps a copy on every node until it is given a number of replicas.
+    let status = || super::backups::succeeded(&ringraft(cluster, &[1], &["status", "--json"]));
+    let has_voters = |count| {
+        status()["groups"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|group| group["config"]["voters"].as_array().unwrap().len() == count)
+    };
+    assert!(poll::until(Instant::now() + SOON, || has_voters(4)) && status()["placing"].is_null());
+    assert!(ringraft(cluster, &[1], &["balance", "replicas", "3"]).status.success());
+    assert!(poll::until(Instant::now() + SOON, || has_voters(3)));
 }
 
 /// Makes a node the leader of the only group of keys, and connects to it.

@@ -172,7 +172,7 @@ pub(super) fn has_saved(cluster: &Cluster, id: u16, goal: &BTreeMap<u64, u64>) -
     cluster.status(id).is_ok_and(|status| reaches(&status, goal, |group| group.snapshot))
 }
 
-/// What a node counts under `name` (docs/METRICS.md).
+/// What a node counts under `name` (docs/reference/metrics.md).
 pub(super) fn count(cluster: &Cluster, id: u16, name: &str) -> anyhow::Result<u64> {
     let Value::Bulk(text) = cluster.client(id)?.line("INFO ringraft")? else {
         return Err(anyhow!("INFO answered something else than text"));

@@ -1,5 +1,4 @@
-//! The command line: what `ringraft serve | bench | demo | dev | status | member | group | balance | transfer | upgrade | backup |
-//! restore | import | export | log | snapshot` do.
+//! The command line: `ringraft serve`, and the tools of operators.
 //!
 //! Data goes to standard output, everything else to standard error; how a command ended is its
 //! [exit code](Exit). The load client in [`load`] shares no code with the server, so that a fault of one
@@ -9,6 +8,7 @@ mod arguments;
 pub mod backup;
 pub mod bench;
 mod cluster;
+mod doctor;
 mod export;
 pub mod import;
 mod inspect;
@@ -27,7 +27,7 @@ pub use process::{logging, progress, ready, signals};
 pub use tool::connection::{access, client, resp};
 pub use tool::terminal::{exit, output, quantity};
 
-use arguments::{hidden, spellings};
+use arguments::{help, hidden, spellings};
 use clap::error::{ContextKind, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -60,15 +60,15 @@ fn version() -> String {
 /// The binary's commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run one node of a cluster
+    /// Run one node of a cluster, or without arguments a single node for trying
     Serve(Box<settings::ServeArgs>),
     /// Load a RESP server (ringraft, Redis, any other) and measure it
     Bench(Box<bench::BenchArgs>),
-    /// Three nodes under load, one killed half way: shows speed, and that nothing was lost
+    /// Load three local nodes, kill one half way, and show that nothing was lost
     Demo(demo::DemoArgs),
-    /// A local cluster that stays until Ctrl-C
+    /// Run a local cluster until Ctrl-C
     Dev(dev::DevArgs),
-    /// Who leads what, and how far every group is
+    /// Show the nodes, the leader of each group, and its progress
     Status(status::StatusArgs),
     /// Add, remove and list the nodes of a cluster
     Member(member::MemberArgs),
@@ -92,14 +92,26 @@ pub enum Command {
 
 /// All commands and flags. [`Cli`] lacks those that would add a field or a variant to a released type.
 fn command_line() -> clap::Command {
-    Cli::command()
+    let format = clap::Arg::new("log_format")
+        .long("log-format")
+        .global(true)
+        .env("RINGRAFT_LOG_FORMAT")
+        .value_name("FORMAT");
+    let format = format.value_parser(["text", "json"]).ignore_case(true).default_value("text");
+    let root = Cli::command()
+        .arg(format.help("The form of the lines that are logged"))
         .subcommand(export::ExportArgs::command())
         .subcommand(cluster::group::GroupArgs::command())
         .subcommand(cluster::balance::BalanceArgs::command())
+        .subcommand(doctor::DoctorArgs::command())
+        .subcommand(help::CompletionsArgs::command())
+        .subcommand(help::ManArgs::command())
         .mut_subcommand("bench", bench::SweepArgs::add_flags)
+        .mut_subcommand("demo", demo::add_flags)
         .mut_subcommand("status", status::Question::add_flags)
         .mut_subcommand("restore", <restore::directory::DirectoryArgs as clap::Args>::augment_args)
-        .mut_subcommand("upgrade", <upgrade::MachineArgs as clap::Args>::augment_args)
+        .mut_subcommand("upgrade", <upgrade::MachineArgs as clap::Args>::augment_args);
+    help::arrange(root)
 }
 
 /// The flags that [`command_line`] has added to the chosen command.
@@ -123,12 +135,14 @@ pub fn main() -> ExitCode {
         Err(error) => return refuse(&error),
     };
     let log = matches.get_one::<String>("log").expect("it has a default");
-    let outcome = logging::start(log).and_then(|()| run(log, access, command, &matches));
+    let is_json =
+        matches.get_one::<String>("log_format").is_some_and(|format| format.eq_ignore_ascii_case("json"));
+    let outcome = logging::start_as(log, is_json).and_then(|()| run(log, access, command, &matches));
     logging::flush();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("ringraft: {}", hidden::without_logins(format!("{:#}", failure.error)));
+            logging::say_last(&hidden::without_logins(format!("{:#}", failure.error)));
             ExitCode::from(failure.exit)
         }
     }
@@ -148,7 +162,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
     Exit::Usage.into()
 }
 
-/// Runs a command. `None` is `export`, `group` or `balance`, which [`Command`] lacks.
+/// Runs a command. `None` is one that [`Command`] lacks.
 fn run(
     log: &str,
     access: access::AccessArgs,
@@ -170,6 +184,7 @@ fn run(
         let beside = serve::Beside {
             tls_flags: given(&["--tls", "--tls-ca", "--tls-name"]),
             log: logging::doubt(log),
+            login: access,
         };
         return serve::run_as_told(&args, &beside);
     }
@@ -189,13 +204,16 @@ fn run(
         return match matches.subcommand_name() {
             Some("group") => cluster::group::run(&added(matches)?),
             Some("balance") => cluster::balance::run(&added(matches)?),
+            Some("doctor") => doctor::run(&added(matches)?),
+            Some("completions") => help::print_completions(command_line(), &added(matches)?),
+            Some("man") => help::write_man_pages(command_line(), &added(matches)?),
             _ => export::run(&added(matches)?),
         };
     };
     match command {
         Command::Serve(_) => unreachable!("it has returned"),
         Command::Bench(args) => bench::run_with(&args, added::<bench::SweepArgs>(matches)?.factor()),
-        Command::Demo(args) => demo::run(&args),
+        Command::Demo(args) => demo::run_with(&args, matches),
         Command::Dev(args) => dev::run(&args),
         Command::Status(args) => status::answer(&args, status::Question::of(matches)),
         Command::Member(args) => member::run(&args),
@@ -217,6 +235,34 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         command_line().debug_assert();
+    }
+
+    #[test]
+    fn every_example_of_the_help_is_accepted() {
+        for example in help::examples() {
+            let words = ["ringraft"].into_iter().chain(example.split(' ').take_while(|word| *word != "|"));
+            command_line().try_get_matches_from(words).unwrap_or_else(|error| panic!("{example}: {error}"));
+        }
+    }
+
+    #[test]
+    fn a_shared_flag_is_shown_where_it_has_an_effect_and_accepted_everywhere() {
+        let help =
+            |words: &str| command_line().try_get_matches_from(words.split(' ')).unwrap_err().to_string();
+        assert!(help("ringraft member ls --help").contains("Login and TLS:\n      --user"));
+        assert!(!help("ringraft log ls --help").contains("--tls"));
+        for line in [
+            "ringraft log ls --data d --tls-key k",
+            "ringraft --tls-key k log ls --data d",
+            "ringraft log --tls-key k ls --data d",
+        ] {
+            let matches = command_line().get_matches_from(line.split(' '));
+            assert_eq!(
+                access::AccessArgs::from_arg_matches(&matches).unwrap().tls_key.as_deref(),
+                Some("k"),
+                "{line}"
+            );
+        }
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! `ringraft serve`: runs one node through the library's public API.
 
 use crate::arguments::settings::{Options, ServeArgs};
-use crate::process::logging;
 use crate::process::ready::Ready;
 use crate::process::signals::Ending;
+use crate::process::{logging, service_manager};
 use embed::{Builder, Engine, Fatal, Redirect, StartError};
 use node::access::Credentials;
 use node::balance::Wish;
@@ -26,6 +26,8 @@ pub(super) struct Beside {
     pub(super) tls_flags: Vec<&'static str>,
     /// What is wrong with `--log`.
     pub(super) log: Option<String>,
+    /// How a node with `--join` gets in.
+    pub(super) login: tool::connection::access::AccessArgs,
 }
 
 impl Beside {
@@ -37,7 +39,7 @@ impl Beside {
             crate::arguments::places::doubt(&options.data)
                 .map(|why| format!("the data directory {data} {why}")),
         );
-        for flag in &self.tls_flags {
+        for flag in self.tls_flags.iter().filter(|_| options.join.is_none()) {
             let advice = match *flag {
                 "--tls" if options.tls_only => continue,
                 "--tls" if options.tls_cert.is_some() => {
@@ -63,6 +65,8 @@ impl Beside {
 
 /// [`run`] with the flags that all commands share.
 pub(super) fn run_as_told(args: &ServeArgs, beside: &Beside) -> Result<(), Failure> {
+    let args = &crate::arguments::implied::complete(args)?;
+    let args = &crate::cluster::join::complete(args, &beside.login, |options| beside.check(options))?;
     let (options, layers) = Options::load(args).exit(Exit::Usage)?;
     beside.check(&options)?;
     if args.print_config {
@@ -75,7 +79,7 @@ pub(super) fn run_as_told(args: &ServeArgs, beside: &Beside) -> Result<(), Failu
     runtime::raise_descriptor_limit();
     let engine = start(args, &options)?;
     output::print(ready_line(&options, &engine)?)?;
-    ending.wait().map_err(Failure::failed)?;
+    service_manager::report_during(&engine, || ending.wait()).map_err(Failure::failed)?;
     tracing::info!("stopping: handing leaderships over");
     engine.shutdown().map_err(Failure::failed)
 }
@@ -83,13 +87,16 @@ pub(super) fn run_as_told(args: &ServeArgs, beside: &Beside) -> Result<(), Failu
 fn start(args: &ServeArgs, options: &Options) -> Result<Engine, Failure> {
     let mut builder = sized(args, options.clone().into());
     // One group holds all keys, so that a command on several keys is one entry of one log, as atomic as in Redis.
-    if options.redirect == Redirect::Proxy {
+    // A node that joins takes the cluster's number.
+    if options.redirect == Redirect::Proxy || options.join.is_some() {
         builder = builder.groups_if_new(1);
     }
     let balances = options.redirect == Redirect::Proxy && options.groups.is_none();
-    builder = builder.wish(if balances { Wish::BalanceIfNew } else { Wish::Advice });
+    builder = builder.wish(if balances { Wish::BalanceIfNew } else { Wish::Advice }).default_replicas();
     let builder = builder.on_fatal(|fatal| {
-        eprintln!("ringraft: fatal: {fatal}");
+        // A removal and a second start are no faults.
+        let is_planned = matches!(fatal, Fatal::NoMember(_) | Fatal::OtherGroups(_));
+        logging::say_last(&format!("{}{fatal}", if is_planned { "" } else { "fatal: " }));
         logging::flush();
         if let Fatal::OtherGroups(_) = fatal {
             start_again();

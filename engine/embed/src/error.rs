@@ -49,7 +49,11 @@ pub enum AddMemberError {
     #[error("node {0} is still being removed: wait until it is gone")]
     StillLeaving(NodeId),
     /// The cluster has as many nodes as it can have: remove one first.
-    #[error("a cluster has at most {} nodes", net::forming::MEMBERS_MAX)]
+    #[error(
+        "a cluster has at most {} nodes, and {} with a number of replicas",
+        net::forming::FOUNDERS_MAX,
+        net::forming::MEMBERS_MAX
+    )]
     TooMany,
     /// Another node has this address.
     #[error("another node has this address")]

@@ -1,4 +1,4 @@
-//! The programs of docs/EMBEDDING.md: a bank from its first test to three nodes, a second version and a restore. Here all nodes
+//! The programs of docs/guide/embedding.md: a bank from its first test to three nodes, a second version and a restore. Here all nodes
 //! share one process. `cargo run --example bank`
 
 mod first;

@@ -97,7 +97,7 @@ impl Raft {
         let deadline = self.now + self.settings.election_timeout_min;
         let membership = &self.configs.membership;
         let State::Leader(leading) = &mut self.state else { return };
-        if leading.transfer.is_some_and(|transfer| transfer.resigning) {
+        if leading.transfer.as_ref().is_some_and(|transfer| transfer.resigning) {
             return;
         }
         let voters = leading.peers.iter().map(|(slot, peer)| (membership.nodes()[slot], peer));
@@ -105,7 +105,7 @@ impl Raft {
         // Of equals the first: the same everywhere and always.
         let best = voters.rev().max_by_key(|(_, peer)| peer.matched);
         if let Some((to, _)) = best {
-            leading.transfer = Some(Transfer { to, deadline, sent: false, resigning: true });
+            leading.transfer = Some(Box::new(Transfer { to, deadline, sent: false, resigning: true }));
         }
     }
 }

@@ -277,7 +277,7 @@ mod tests {
         assert_eq!(one.change(&[Change::Remove(NodeId(1))]), Err(ConfigError::NoVoters));
         assert_eq!(one.change(&[Change::Voter(NodeId(0))]), Err(ConfigError::ZeroNode));
         assert_eq!(one.leave(), Err(ConfigError::NotJoint));
-        let many: Vec<_> = (2..40).map(|node| Change::Learner(NodeId(node))).collect();
+        let many: Vec<_> = (2..66).map(|node| Change::Learner(NodeId(node))).collect();
         assert_eq!(one.change(&many), Err(ConfigError::TooManyMembers));
         assert_eq!(one.change(&[Change::Remove(NodeId(9))]).as_ref(), Ok(&one), "nothing to do");
     }

@@ -125,7 +125,7 @@ impl Raft {
         self.set_leader(None);
         let (own, mut poll) = self.poll(false);
         poll.granted = own.map_or(poll.granted, |own| poll.granted.with(own));
-        self.state = State::PreCandidate(poll);
+        self.state = State::PreCandidate(Box::new(poll));
         self.count_votes();
     }
 
@@ -138,7 +138,7 @@ impl Raft {
         self.set_leader(None);
         self.vote = Some(self.settings.node);
         let (_, poll) = self.poll(transfer);
-        self.state = State::Candidate(poll);
+        self.state = State::Candidate(Box::new(poll));
     }
 
     /// Whether the own term and vote are durable.
@@ -160,8 +160,8 @@ impl Raft {
 
     fn count_votes(&mut self) {
         let (poll, real) = match &self.state {
-            State::PreCandidate(poll) => (*poll, false),
-            State::Candidate(poll) => (*poll, true),
+            State::PreCandidate(poll) => (**poll, false),
+            State::Candidate(poll) => (**poll, true),
             State::Follower | State::Leader(_) => return,
         };
         match self.configs.membership.tally(poll.granted, poll.rejected) {

@@ -25,7 +25,7 @@ pub(crate) struct Leading {
     /// The round in which the group came to rest: an answer to it comes from a follower that did not.
     pub(crate) quiesced_round: u64,
     pub(crate) reads: Reads,
-    pub(crate) transfer: Option<Transfer>,
+    pub(crate) transfer: Option<Box<Transfer>>,
     beat_deadline: Time,
     /// Whether a beat has passed. An election may end on a clock read long ago (a slow sync), so
     /// silence is counted from the first beat on.
@@ -67,7 +67,7 @@ impl Leading {
 
     pub(crate) fn deadline(&self) -> Time {
         let own = self.beat_deadline.min(self.reads.patience_ends());
-        self.transfer.map_or(own, |transfer| transfer.deadline.min(own))
+        self.transfer.as_ref().map_or(own, |transfer| transfer.deadline.min(own))
     }
 
     /// A group that rested wakes: silence counts from the next beat on, which is due at once.
@@ -89,7 +89,7 @@ impl Leading {
     }
 
     pub(crate) fn transferring_to(&self) -> Option<NodeId> {
-        self.transfer.map(|transfer| transfer.to)
+        self.transfer.as_ref().map(|transfer| transfer.to)
     }
 }
 
@@ -185,8 +185,8 @@ impl Raft {
             return Err(TransferError::NotAVoter { to });
         }
         if leading.transferring_to() != Some(to) {
-            let resigning = leading.transfer.is_some_and(|transfer| transfer.resigning);
-            leading.transfer = Some(Transfer { to, deadline, sent: false, resigning });
+            let resigning = leading.transfer.as_ref().is_some_and(|transfer| transfer.resigning);
+            leading.transfer = Some(Box::new(Transfer { to, deadline, sent: false, resigning }));
         }
         Ok(())
     }
@@ -267,12 +267,12 @@ impl Raft {
         let (now, commit) = (self.now, self.commit);
         let next = self.next_beat(now);
         let State::Leader(leading) = &mut self.state else { return };
-        if let Some(transfer) = leading.transfer.filter(|transfer| now >= transfer.deadline) {
-            leading.transfer = None;
-            if transfer.resigning {
-                self.become_follower(self.term);
-                return;
-            }
+        if leading
+            .transfer
+            .take_if(|transfer| now >= transfer.deadline)
+            .is_some_and(|transfer| transfer.resigning)
+        {
+            return self.become_follower(self.term);
         }
         let State::Leader(leading) = &mut self.state else { return };
         if now >= leading.reads.patience_ends() {

@@ -14,7 +14,6 @@ pub(crate) struct Membership {
     nodes: SmallVec<[NodeId; 8]>,
     /// Incoming and outgoing voters.
     halves: [Slots; 2],
-    learners: Slots,
     learners_next: Slots,
 }
 
@@ -29,7 +28,7 @@ impl Membership {
         };
         Membership {
             halves: [slots(&config.voters), slots(&config.outgoing)],
-            learners: slots(&config.learners),
+
             learners_next: slots(&config.learners_next),
             nodes,
         }
@@ -40,9 +39,14 @@ impl Membership {
         Config {
             voters: list(self.halves[0]),
             outgoing: list(self.halves[1]),
-            learners: list(self.learners),
+            learners: list(self.learners()),
             learners_next: list(self.learners_next),
         }
+    }
+
+    /// The members that vote in neither half.
+    fn learners(&self) -> Slots {
+        (0..self.nodes.len()).filter(|slot| !self.voting().has(*slot)).fold(Slots::default(), Slots::with)
     }
 
     /// All members, by slot.
@@ -79,7 +83,7 @@ impl Membership {
 
     /// See [`quorum::quorum_value`].
     pub(crate) fn quorum_value(&self, value: impl Fn(usize) -> u64) -> u64 {
-        let learning = if mutant!(LearnersCount) { self.learners } else { Slots::default() };
+        let learning = if mutant!(LearnersCount) { self.learners() } else { Slots::default() };
         let [incoming, outgoing] = self.halves;
         quorum::quorum_value([Slots(incoming.0 | learning.0), outgoing], value)
     }

@@ -3,10 +3,10 @@
 
 /// A set of slots, as bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Slots(pub u32);
+pub(crate) struct Slots(pub u64);
 
-/// Slots are bits of a `u32`: seven nodes are the most there are, and a change may replace them all.
-pub(crate) const SLOTS_MAX: usize = 32;
+/// Slots are bits of a `u64`. Few members vote, but a group may have every node of a cluster as a learner.
+pub(crate) const SLOTS_MAX: usize = 64;
 
 impl Slots {
     pub(crate) fn with(self, slot: usize) -> Slots {
@@ -43,7 +43,7 @@ impl Slots {
         core::iter::from_fn(move || {
             let slot = rest.trailing_zeros();
             rest &= rest.wrapping_sub(1);
-            (slot < u32::BITS).then_some(slot as usize)
+            (slot < u64::BITS).then_some(slot as usize)
         })
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     proptest! {
         #[test]
         fn quorum_value_agrees_with_its_definition(
-            values in proptest::collection::vec(0_u64..20, 9), incoming in 0_u32..512, outgoing in 0_u32..512,
+            values in proptest::collection::vec(0_u64..20, 9), incoming in 0_u64..512, outgoing in 0_u64..512,
         ) {
             let halves = [Slots(incoming), Slots(outgoing)];
             let expected = naive(halves[0], &values).min(naive(halves[1], &values));
@@ -131,7 +131,7 @@ mod tests {
 
         #[test]
         fn an_election_is_won_exactly_if_the_quorum_value_of_its_grants_is_one(
-            granted in 0_u32..512, rejected in 0_u32..512, incoming in 1_u32..512, outgoing in 0_u32..512,
+            granted in 0_u64..512, rejected in 0_u64..512, incoming in 1_u64..512, outgoing in 0_u64..512,
         ) {
             let (granted, rejected) = (Slots(granted), Slots(rejected & !granted));
             let halves = [Slots(incoming), Slots(outgoing)];

@@ -76,8 +76,8 @@ pub struct Raft {
 #[derive(Clone, Debug)]
 pub(crate) enum State {
     Follower,
-    PreCandidate(Poll),
-    Candidate(Poll),
+    PreCandidate(Box<Poll>),
+    Candidate(Box<Poll>),
     Leader(Box<Leading>),
 }
 

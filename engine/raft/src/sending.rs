@@ -69,7 +69,7 @@ impl Raft {
         if peer.floor_due.is_some() {
             return Some(Owes::Floor);
         }
-        if leading.transfer.is_some_and(handing_over) && peer.matched == last {
+        if leading.transfer.as_deref().copied().is_some_and(handing_over) && peer.matched == last {
             return Some(Owes::TimeoutNow);
         }
         if peer.offer().is_some() {

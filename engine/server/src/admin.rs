@@ -39,7 +39,7 @@ pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::containe
             .about("", "7.0.0", "Carries out one command in a database, whatever SELECT says: DB COMMAND [ARGUMENT ...]"),
         row("member", "ringraft|member", -3, operate)
             .hints("", CHANGES)
-            .about("", "7.0.0", "Adds, removes and lists nodes: ADD NODE=IP:PORT, REMOVE NODE, LIST"),
+            .about("", "7.0.0", "Changes the nodes and what they hold: ADD NODE=IP:PORT, REMOVE NODE, LIST, REPLICAS COUNT, MOVE GROUP FROM TO"),
         row("moment", MOMENT, 2, moment)
             .hints("", CHANGES)
             .about("", "7.0.0", "Saves all groups of this node at one moment, for RINGRAFT FILES on this connection"),

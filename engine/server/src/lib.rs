@@ -7,6 +7,7 @@ mod admin;
 mod audience;
 mod clients;
 pub mod kv;
+mod relayed;
 pub mod saves;
 mod setup;
 mod transactions;

@@ -59,7 +59,7 @@ fn settings_that_cannot_work_are_refused_by_name_and_nothing_is_touched() {
         peers.iter().fold(builder, |builder, (node, address)| builder.peer(*node, address.parse().unwrap()))
     };
     let good = || of(1, &[(1, "127.0.0.1:7101"), (2, "127.0.0.1:7201")]);
-    refused(&dir, of(1, &[]), "must name 1 to 7");
+    refused(&dir, of(1, &[]), "must name 1 to 64");
     refused(&dir, of(1, &[(1, "127.0.0.1:0")]), "peer 1=127.0.0.1:0: 0 is not a port");
     refused(&dir, of(1, &[(1, "127.0.0.1:7101"), (1, "127.0.0.1:7201")]), "names node 1 twice");
     refused(&dir, of(0, &[(0, "127.0.0.1:7101")]), "from 1 to 65535");

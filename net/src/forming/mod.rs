@@ -29,8 +29,11 @@ pub use roster::{Cluster, REMOVED_MAX, Roster, Tombstone};
 
 use crate::wire::{Address, ClusterId, Fields, HandshakeError, Writer};
 
-/// A cluster has at most so many nodes, as every group has a replica on each.
-pub const MEMBERS_MAX: usize = 7;
+/// The most nodes that found a cluster, and that a cluster has while every group has a replica on each.
+pub const FOUNDERS_MAX: usize = 7;
+
+/// The most nodes of any cluster. Each is a member of group 0.
+pub const MEMBERS_MAX: usize = raft::MEMBERS_MAX;
 /// A cluster has at most so many groups that hold keys: one hash slot each.
 pub const GROUPS_MAX: u32 = 16_384;
 
@@ -81,7 +84,7 @@ impl Birth {
 
     /// Whether it can be true: ids ascend, this node is listed, every count is within its bounds.
     pub fn is_possible(&self) -> bool {
-        (1..=MEMBERS_MAX).contains(&self.list.len())
+        (1..=FOUNDERS_MAX).contains(&self.list.len())
             && self.list.is_sorted_by(|(one, _), (next, _)| one < next)
             && self.list.iter().any(|(node, _)| *node == self.node)
             && self.incarnation != 0
@@ -95,7 +98,7 @@ impl Birth {
         writer.u16(self.node.0);
         writer.u16(self.shard_count);
         writer.address(&self.client);
-        writer.u16(u16::try_from(self.list.len()).expect("at most MEMBERS_MAX nodes"));
+        writer.u16(u16::try_from(self.list.len()).expect("at most FOUNDERS_MAX nodes"));
         for (node, address) in &self.list {
             writer.u16(node.0);
             writer.address(address);
@@ -109,7 +112,7 @@ impl Birth {
         let shard_count = fields.u16("the shard count")?;
         let client = fields.address("the client address")?;
         let listed = fields.u16("the number of nodes")?;
-        if usize::from(listed) > MEMBERS_MAX {
+        if usize::from(listed) > FOUNDERS_MAX {
             return Err(fields.wrong("the number of nodes"));
         }
         let mut list = Vec::with_capacity(usize::from(listed));

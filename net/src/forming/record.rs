@@ -2,7 +2,7 @@
 
 use raft::NodeId;
 
-use super::{GROUPS_MAX, MEMBERS_MAX};
+use super::{FOUNDERS_MAX, GROUPS_MAX, MEMBERS_MAX};
 use crate::wire::{Address, ClusterId, Fields, HandshakeError, Writer};
 
 /// One member of a cluster.
@@ -29,7 +29,7 @@ pub struct Record {
     pub cluster_id: ClusterId,
     /// Groups that hold keys, 1 to [`GROUPS_MAX`].
     pub group_count: u32,
-    /// The members, by ascending id, at most [`MEMBERS_MAX`].
+    /// The members, by ascending id, at most [`FOUNDERS_MAX`].
     pub members: Vec<Member>,
 }
 
@@ -48,6 +48,7 @@ impl Record {
     pub fn is_possible(&self) -> bool {
         self.cluster_id.is_formed()
             && (1..=GROUPS_MAX).contains(&self.group_count)
+            && self.members.len() <= FOUNDERS_MAX
             && members_are_possible(&self.members)
     }
 

@@ -2,8 +2,8 @@
 
 use raft::NodeId;
 
-use super::{Hello, Identity, Kind, Message, Refused, Welcome};
-use crate::forming::Forming;
+use super::{Hello, Identity, JoinAnswer, JoinRequest, Kind, Message, Refused, Welcome};
+use crate::forming::{FOUNDERS_MAX, Forming};
 use crate::frame::padded;
 use crate::wire::{ClusterId, Fields, HANDSHAKE_VERSION, HandshakeError, HandshakeFault, Writer};
 
@@ -12,12 +12,14 @@ pub const HANDSHAKE_MAGIC: [u8; 4] = *b"rrhs";
 /// Checksum, magic, version, kind, length.
 pub const HANDSHAKE_HEADER_BYTES: usize = 16;
 /// The longest message.
-pub const HANDSHAKE_BYTES_MAX: usize = 8192;
+pub const HANDSHAKE_BYTES_MAX: usize = 40 << 10;
 
 const KIND_HELLO: u16 = 1;
 const KIND_WELCOME: u16 = 2;
 /// Its layout stays as it is in all versions, so that a node of another version can read why it is refused.
 const KIND_REFUSED: u16 = 3;
+const KIND_JOIN_REQUEST: u16 = 4;
+const KIND_JOIN_ANSWER: u16 = 5;
 const KIND_FORMING_FIRST: u16 = 16;
 
 pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
@@ -45,6 +47,22 @@ pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
             writer.bytes(&refused.cluster_id.0);
             writer.u64(refused.directory_version);
             KIND_REFUSED
+        }
+        Message::JoinRequest(request) => {
+            writer.u16(request.node.map_or(0, |node| node.0));
+            writer.bytes(&[request.is_meant.into()]);
+            writer.address(&request.peer);
+            KIND_JOIN_REQUEST
+        }
+        Message::JoinAnswer(answer) => {
+            writer.u16(answer.node.0);
+            let count = u8::try_from(answer.others.len()).expect("they are few");
+            writer.bytes(&[answer.verdict, answer.is_added.into(), count]);
+            for (node, peer) in &answer.others {
+                writer.u16(node.0);
+                writer.address(peer);
+            }
+            KIND_JOIN_ANSWER
         }
         Message::Forming(forming) => KIND_FORMING_FIRST + forming.encode(&mut writer),
     };
@@ -117,6 +135,21 @@ fn body_decode(kind: u16, fields: &mut Fields<'_>) -> Result<Message, HandshakeE
             let cluster_id = ClusterId(fields.array("the cluster id")?);
             let directory_version = fields.u64("the directory version")?;
             Message::Refused(Refused { code, reason, cluster_id, directory_version })
+        }
+        KIND_JOIN_REQUEST => Message::JoinRequest(JoinRequest {
+            node: Some(NodeId(fields.u16("the node")?)).filter(|node| node.0 > 0),
+            is_meant: fields.array("whether it is meant")? != [0],
+            peer: fields.address("the peer address")?,
+        }),
+        KIND_JOIN_ANSWER => {
+            let (node, [verdict, is_added, count]) =
+                (NodeId(fields.u16("the node")?), fields.array("the verdict")?);
+            if usize::from(count) >= FOUNDERS_MAX {
+                return Err(fields.wrong("the number of members"));
+            }
+            let other = |_| Ok((NodeId(fields.u16("a member")?), fields.address("a member's address")?));
+            let others = (0..count).map(other).collect::<Result<_, HandshakeError>>()?;
+            Message::JoinAnswer(JoinAnswer { node, verdict, is_added: is_added != 0, others })
         }
         KIND_FORMING_FIRST.. => match Forming::decode(kind - KIND_FORMING_FIRST, fields)? {
             Some(forming) => Message::Forming(forming),

@@ -120,6 +120,30 @@ impl Refused {
     }
 }
 
+/// The only message of a node that has no id and no list of members yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JoinRequest {
+    /// The id that it wants. `None`: any free one.
+    pub node: Option<NodeId>,
+    /// Where it will listen for peers.
+    pub peer: Address,
+    /// False: it only asks what the answer would be.
+    pub is_meant: bool,
+}
+
+/// A member's answer to a [`JoinRequest`]. The connection is closed behind it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JoinAnswer {
+    /// The id of the new node.
+    pub node: NodeId,
+    /// Group 0's verdict on that addition, as far as the member can tell.
+    pub verdict: u8,
+    /// Group 0 has the addition. Until then the node asks again.
+    pub is_added: bool,
+    /// Fewer than [`crate::forming::FOUNDERS_MAX`] other members, with their addresses for peers.
+    pub others: Vec<(NodeId, Address)>,
+}
+
 /// Everything that is said before frames flow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
@@ -129,6 +153,10 @@ pub enum Message {
     Welcome(Welcome),
     /// The answer to an unwelcome one.
     Refused(Refused),
+    /// In place of a hello: a new node asks to be added.
+    JoinRequest(JoinRequest),
+    /// The answer to that.
+    JoinAnswer(JoinAnswer),
     /// Between two welcome ends of which at least one is unformed.
     Forming(Forming),
 }

@@ -4,7 +4,9 @@ use proptest::prelude::*;
 use raft::NodeId;
 
 use super::*;
-use crate::forming::{Birth, Cluster, MEMBERS_MAX, Member, REMOVED_MAX, Record, Roster, State, Tombstone};
+use crate::forming::{
+    Birth, Cluster, FOUNDERS_MAX, MEMBERS_MAX, Member, REMOVED_MAX, Record, Roster, State, Tombstone,
+};
 
 fn identity(node: u16) -> Identity {
     Identity {
@@ -36,7 +38,7 @@ fn record() -> Record {
         peer: address.clone(),
         client: address.clone(),
     };
-    let members = (1..=u16::try_from(MEMBERS_MAX).unwrap()).map(member).collect();
+    let members = (1..=u16::try_from(FOUNDERS_MAX).unwrap()).map(member).collect();
     Record { cluster_id: ClusterId([9; 16]), group_count: 16_384, members }
 }
 
@@ -44,7 +46,9 @@ fn record() -> Record {
 fn cluster() -> Cluster {
     let record = record();
     let removed = vec![Tombstone { node: NodeId(9), incarnation: 1 }; REMOVED_MAX];
-    Cluster { roster: Roster { version: 9, members: record.members.clone(), removed }, record }
+    let member = |node| Member { node: NodeId(node), ..record.members[0].clone() };
+    let members = (1..=u16::try_from(MEMBERS_MAX).unwrap()).map(member).collect();
+    Cluster { roster: Roster { version: 9, members, removed }, record }
 }
 
 fn refused(code: u16, reason: impl Into<String>) -> Refused {
@@ -76,6 +80,17 @@ fn messages() -> Vec<Message> {
         Message::Hello(Hello { kind: Kind::Snapshot, wanted_shard: 3, ..hello(2, 1) }),
         Message::Welcome(Welcome { answerer: identity(2) }),
         Message::Refused(refused(8, "node 2 lost its disk")),
+        Message::JoinRequest(JoinRequest {
+            node: Some(NodeId(4)),
+            peer: identity(4).client_address,
+            is_meant: true,
+        }),
+        Message::JoinAnswer(JoinAnswer {
+            node: NodeId(4),
+            verdict: 10,
+            is_added: false,
+            others: vec![(NodeId(1), identity(1).client_address)],
+        }),
     ];
     messages.extend(forming.map(Message::Forming));
     messages
@@ -156,7 +171,7 @@ fn what_is_no_message_is_named() {
         (with(10, 21), 10, HandshakeFault::Kind(21)),
         (with(12, 0), 12, HandshakeFault::Length(0)),
         (with(12, 97), 12, HandshakeFault::Length(97)),
-        (with(12, 8208), 12, HandshakeFault::Length(8208)),
+        (with(12, 40_976), 12, HandshakeFault::Length(40_976)),
         (with(16, 2), 16, HandshakeFault::Value("the purpose")),
         (with(76, 300), 76, HandshakeFault::Value("the client address")),
         (with(76, 19), 78, HandshakeFault::Short("the client address")),

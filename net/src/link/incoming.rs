@@ -8,7 +8,7 @@ use runtime::{BufferMut, Part};
 use super::{Local, Settings};
 use crate::frame::FrameReader;
 use crate::handshake::{
-    HANDSHAKE_BYTES_MAX, HandshakeError, HandshakeFault, Hello, Message, Refusal, Refused, judge,
+    HANDSHAKE_BYTES_MAX, HandshakeError, HandshakeFault, Hello, JoinRequest, Message, Refusal, Refused, judge,
 };
 
 /// Waits for the greeting of an accepted connection and judges it.
@@ -42,6 +42,8 @@ pub enum IncomingOutput<S> {
     Close,
     /// The caller is welcome: hand this to the [`super::Link`] of its shard; [`Incoming`] is done.
     Greeted(Greeted<S>),
+    /// A new node asks to be added: send the answer, then call [`Incoming::sent_or_closed`].
+    Joins(JoinRequest),
     /// Why the caller is turned away, for log and counters; the actions follow.
     Rejected(Rejection),
 }
@@ -121,6 +123,7 @@ impl<S: Copy + Eq + Debug> Incoming<S> {
                     Err(refusal) => self.refuse(refusal, hello, local),
                 }
             }
+            Ok(Some((Message::JoinRequest(request), _))) => self.outputs.push(IncomingOutput::Joins(request)),
             Ok(Some(_)) => self.reject(Rejection::NoHello, local),
             Err(error) => self.reject(Rejection::NotAHello(error), local),
         }

@@ -36,7 +36,7 @@ fn moves(site: &mut Site) {
     }
 }
 
-/// The nodes are restarted as docs/OPERATIONS.md says, without regard for the programs.
+/// The nodes are restarted as docs/guide/operating.md says, without regard for the programs.
 fn rolling_restart(site: &mut Site) {
     for id in site.cluster.ids() {
         site.status(id, &format!("--may-stop {id}"));

@@ -32,7 +32,7 @@ export async function waitFor (what) {
 // Runs the programs, then ends the process with all its connections.
 export async function run (programs) {
   for (const name of chosen.length > 0 ? chosen : Object.keys(programs)) {
-    const patience = setTimeout(() => { throw new Error(`${name} hangs`) }, 120000)
+    const patience = setTimeout(() => { throw new Error(`${name} hangs`) }, process.env.RINGRAFT_LONG ? 400000 : 120000)
     await programs[name]()
     clearTimeout(patience)
     console.log(name, 'works')

@@ -1,6 +1,6 @@
 //! The log against a model, on a disk that loses what a disk may lose.
 //!
-//! The numbers of invariants in the tests' comments are those of the table in `docs/TESTING.md`.
+//! The numbers of invariants in the tests' comments are those of the table in `docs/internals/testing.md`.
 
 mod copies;
 mod crashes;

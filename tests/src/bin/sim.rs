@@ -11,7 +11,7 @@ use ringraft_tests::core_sim::run::{self, Failure, Plan};
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim;
 use ringraft_tests::node_sim::marks::{MARKS, Reached};
-use ringraft_tests::node_sim::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
+use ringraft_tests::node_sim::run::{MOVING_FROM, PLACED_FROM, SPANNING_FROM, TYPED_FROM};
 
 /// Thousands of lives with aligned buffers: the C library's heap grows by megabytes with each of them.
 #[global_allocator]
@@ -80,6 +80,9 @@ struct Node {
     /// Lives moving lives, whose groups split and merge: seeds count from 3000000000.
     #[arg(long, conflicts_with_all = ["seed", "types", "spanning"])]
     moving: bool,
+    /// Lives placed lives, whose groups are on some of the nodes: seeds count from 4000000000.
+    #[arg(long, conflicts_with_all = ["seed", "types", "spanning", "moving"])]
+    placed: bool,
     /// Lives seed after seed until one fails, and says how fast.
     #[arg(long, conflicts_with = "seed")]
     forever: bool,
@@ -94,6 +97,7 @@ impl Node {
             + u64::from(self.types) * TYPED_FROM
             + u64::from(self.spanning) * SPANNING_FROM
             + u64::from(self.moving) * MOVING_FROM
+            + u64::from(self.placed) * PLACED_FROM
     }
 }
 
@@ -261,7 +265,8 @@ fn many_clusters(node: &Node) -> bool {
         ..TYPED_FROM => Reached::BySeeds,
         TYPED_FROM..SPANNING_FROM => Reached::ByTypedSeeds,
         SPANNING_FROM..MOVING_FROM => Reached::BySpanningSeeds,
-        _ => Reached::ByMovingSeeds,
+        MOVING_FROM..PLACED_FROM => Reached::ByMovingSeeds,
+        _ => Reached::ByPlacedSeeds,
     };
     let unreached = unreached(&summary.marks, lives);
     if node.marks {

@@ -1,5 +1,5 @@
 //! The Raft core under simulation: random lives of small clusters, judged after every step by
-//! [`checks`] and followed step by step by a naive Raft, [`spec`]. See `docs/TESTING.md`.
+//! [`checks`] and followed step by step by a naive Raft, [`spec`]. See `docs/internals/testing.md`.
 
 pub mod beats;
 pub mod calm;

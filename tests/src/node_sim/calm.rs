@@ -15,6 +15,8 @@ const CALM_US: u64 = 60_000_000;
 const BEYOND_US: u64 = 10_000_000;
 /// All states are saved within this.
 const SAVES_US: u64 = 5_000_000;
+/// A holder keeps files for the backup of a guest for less than this after its last question.
+const REMOTE_FILES_US: u64 = 40_000_000;
 /// Between two looks.
 const LOOK_US: u64 = 500_000;
 
@@ -56,6 +58,9 @@ impl World {
         self.end_typed();
         self.end_spanning();
         self.wait_for_rest("the last reads began");
+        if self.profile.placement.is_some() && self.profile.faults.backup > 0 {
+            self.run_until(self.now_us + REMOTE_FILES_US);
+        }
         // States are compared as they are saved.
         for machine in running {
             self.save_all(machine);
@@ -126,11 +131,14 @@ impl World {
             .find_map(|group| self.group_unrest(group))
             .or_else(|| self.table_unrest())
             .or_else(|| self.balance_unrest())
+            .or_else(|| self.placing_unrest())
     }
 
     /// What is wrong with a group: it must have one leader, whom all follow, and the same applied entries everywhere.
     fn group_unrest(&mut self, group: raft::GroupId) -> Option<String> {
         let (mut leaders, mut followers, mut cursors) = (Vec::new(), Vec::new(), Vec::new());
+        let holders = Vec::from_iter((0..self.machines.len()).map(|machine| self.is_holder(machine, group)));
+        let mut guests = Vec::new();
         for (at, machine) in self.machines.iter_mut().enumerate() {
             let (node, starts) = (machine.node, machine.starts);
             let Some(running) = machine.running() else {
@@ -140,6 +148,12 @@ impl World {
                 continue;
             };
             let replica = (0..running.shards()).find_map(|shard| running.raft(shard, group));
+            if !holders[at] && replica.is_some() {
+                return Some(format!("machine {at} still has a replica of {group}"));
+            } else if !holders[at] {
+                guests.push(running.leader(group));
+                continue;
+            }
             let Some(replica) = replica else {
                 if self.operator.is_idle() {
                     return Some(format!("machine {at} has no replica of {group}"));
@@ -154,13 +168,15 @@ impl World {
             cursors.push((at, replica.leader(), replica.applied_index(), replica.last(), replica.standing()));
         }
         let first = cursors.first()?;
-        let alike = cursors.iter().all(|cursor| {
-            (cursor.1, cursor.2) == (first.1, first.2)
-                && cursor.1.is_some()
-                && cursor.2 == cursor.3
-                && cursor.4 == raft::Standing::Normal
-        });
-        (leaders.len() != 1 || !alike)
-            .then(|| format!("group {group}: leaders {leaders:?}, {followers:?}, {cursors:?}"))
+        let alike = guests.iter().all(|leader| *leader == first.1)
+            && cursors.iter().all(|cursor| {
+                (cursor.1, cursor.2) == (first.1, first.2)
+                    && cursor.1.is_some()
+                    && cursor.2 == cursor.3
+                    && cursor.4 == raft::Standing::Normal
+            });
+        (leaders.len() != 1 || !alike).then(|| {
+            format!("group {group}: leaders {leaders:?}, {followers:?}, {cursors:?}, at guests {guests:?}")
+        })
     }
 }

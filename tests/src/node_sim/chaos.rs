@@ -181,16 +181,18 @@ impl World {
         }
     }
 
-    /// Whether a machine's node runs, and votes in all groups. A new node that moves before that must be added again.
+    /// Whether a machine's node runs, and votes in all its groups. A new node that moves before that must be added again.
     fn is_active(&self, machine: usize) -> bool {
         match &self.machines[machine].process {
-            Process::Up(node) => self.groups().into_iter().all(|group| {
-                let raft = (0..node.shards()).find_map(|shard| node.raft(shard, group));
-                let own = raft::NodeId(self.machines[machine].node);
-                raft.is_some_and(|raft| {
-                    raft.standing() == raft::Standing::Normal && raft.config().is_voter(own)
-                })
-            }),
+            Process::Up(node) => {
+                (node.is_active() || self.holders(raft::GroupId(0)).is_none())
+                    && self.groups_of(machine).into_iter().all(|group| {
+                        let own = raft::NodeId(self.machines[machine].node);
+                        self.machines[machine].raft(group).is_some_and(|raft| {
+                            raft.standing() == raft::Standing::Normal && raft.config().is_voter(own)
+                        })
+                    })
+            }
             Process::Down | Process::Ended => false,
         }
     }
@@ -321,7 +323,7 @@ impl World {
         self.replace_node(machine);
     }
 
-    /// Whether every node that was ever started is a voter of every group, and none lacks anything for good. Only then a disk
+    /// Whether every node that was ever started is a voter of all its groups, and none lacks anything for good. Only then a disk
     /// may be lost or rot: a replica that still has to catch up may be needed for a majority.
     pub fn is_whole(&self) -> bool {
         let begun: Vec<&Machine> = self.machines.iter().filter(|machine| machine.starts > 0).collect();
@@ -329,13 +331,18 @@ impl World {
         let is_whole = |machine: &&Machine| {
             let Process::Up(node) = &machine.process else { return false };
             !machine.is_damaged
+                && (node.is_active() || self.holders(raft::GroupId(0)).is_none())
                 && self.groups().into_iter().all(|group| {
-                    let replica = (0..node.shards()).find_map(|shard| node.raft(shard, group));
-                    replica.is_some_and(|replica| {
-                        let config = replica.config();
-                        let settled = replica.is_config_committed() && config.outgoing.is_empty();
-                        settled && replica.standing() == raft::Standing::Normal && config.voters == nodes
-                    })
+                    let nodes = self
+                        .holders(group)
+                        .filter(|voters| voters.len() >= 3)
+                        .unwrap_or_else(|| nodes.clone());
+                    !nodes.contains(&raft::NodeId(machine.node))
+                        || machine.raft(group).is_some_and(|replica| {
+                            let config = replica.config();
+                            let settled = replica.is_config_committed() && config.outgoing.is_empty();
+                            settled && replica.standing() == raft::Standing::Normal && config.voters == nodes
+                        })
                 })
         };
         begun.iter().all(is_whole)

@@ -284,9 +284,8 @@ impl World {
         let Process::Up(node) = &here.process else {
             return self.plan(HEALED_AFTER_US, Happening::CheckHealed { machine });
         };
-        let is_whole = self.groups().into_iter().all(|group| {
-            let replica = (0..node.shards()).find_map(|shard| node.raft(shard, group));
-            replica.is_some_and(|replica| replica.standing() == raft::Standing::Normal)
+        let is_whole = self.groups_of(machine).into_iter().all(|group| {
+            here.raft(group).is_some_and(|replica| replica.standing() == raft::Standing::Normal)
         });
         let has_seen_all = (0..node.shards()).all(|shard| node.has_seen_files(shard));
         if !is_whole || !has_seen_all || here.is_unsealed() {

@@ -50,7 +50,7 @@ fn counting(random: &mut Rng, key: &str, has_scripts: bool) -> (Vec<String>, Vec
     pipeline.into_iter().unzip()
 }
 
-fn claim_replies(script: &mut Script, (asked, expected): &(Vec<String>, Vec<Value>), what: &str) {
+pub(super) fn claim_replies(script: &mut Script, (asked, expected): &(Vec<String>, Vec<Value>), what: &str) {
     let replies = script.replies(asked.len());
     let wrong = (0..asked.len()).find(|at| replies.get(*at) != expected.get(*at));
     let told = wrong.map(|at| format!("after {what} {} (number {at}) gets {:?}", asked[at], replies.get(at)));

@@ -15,7 +15,7 @@ use testkit::disk::SimDisk;
 
 use super::embedder::Drawn;
 use super::expiring::WallClock;
-use super::profile::Profile;
+use super::profile::{Placement, Profile};
 use super::versions::{Version, Versioned};
 use super::witnessed::Witnessed;
 
@@ -257,6 +257,14 @@ pub fn builder(profile: &Profile, machine: usize, node: u16, dir: PathBuf) -> Bu
         .lease_reads(profile.lease_reads)
         .redirect(profile.redirect)
         .pipeline_order(profile.spanning_clients > 0);
+    let builder = builder.options(|options| {
+        if let Some(Placement { replicas, zones, replace_after_us, .. }) = profile.placement {
+            (options.replicas, options.zone) =
+                (Some(replicas), (zones > 0).then(|| format!("zone-{}", machine % zones)));
+            (options.replace_after, options.balance_after) =
+                (Duration::from_micros(replace_after_us), 10 * BALANCE_AFTER);
+        }
+    });
     if profile.balances {
         builder.of_machine::<Kv>().balance().options(|options| options.balance_after = BALANCE_AFTER)
     } else {

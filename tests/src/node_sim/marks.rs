@@ -11,6 +11,8 @@ pub enum Reached {
     BySpanningSeeds,
     /// Some moving life of such a run.
     ByMovingSeeds,
+    /// Some placed life of such a run.
+    ByPlacedSeeds,
     /// Not by it, and why not; by which test instead.
     Elsewhere(&'static str),
 }
@@ -130,6 +132,15 @@ pub const MARKS: &[(&str, Reached)] = &[
     ),
     ("resettling.left", Reached::ByMovingSeeds),
     ("shards.of_peer", Reached::ByMovingSeeds),
+    ("guest.begins", Reached::ByPlacedSeeds),
+    ("guest.ends", Reached::ByPlacedSeeds),
+    ("guest.has_gap", Reached::ByPlacedSeeds),
+    ("guest.claimed", Reached::ByPlacedSeeds),
+    ("placing.dropped", Reached::ByPlacedSeeds),
+    ("placing.ordered", Reached::ByPlacedSeeds),
+    ("placing.withdrawn", Reached::ByPlacedSeeds),
+    ("placing.split", Elsewhere("a group needs 4 MiB for it; tests/it/growing.rs has such a one")),
+    ("backup.of_other_node", Reached::ByPlacedSeeds),
     ("waiting.enqueued", Reached::ByTypedSeeds),
     ("waiting.turn_lapsed", Reached::ByTypedSeeds),
     ("cache.filters_loaded", BySeeds),

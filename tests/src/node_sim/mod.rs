@@ -34,6 +34,8 @@ pub mod moving_scripts;
 pub mod mutants;
 mod net;
 mod operator;
+mod placing;
+pub mod placing_scripts;
 mod process;
 pub mod profile;
 pub mod race_scripts;

@@ -9,8 +9,8 @@
 use super::library::{locks, updates};
 use super::{
     balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, full_disks, limit_scripts,
-    long_work, message_scripts, moving_scripts, race_scripts, redis_scripts, scripts, stage_scripts,
-    storage_scripts,
+    long_work, message_scripts, moving_scripts, placing_scripts, race_scripts, redis_scripts, scripts,
+    stage_scripts, storage_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -110,6 +110,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("snapshot.block_unverified", "a block of a snapshot is taken without a look at its checksum"),
     ("write.vote_forgotten", "terms are written without the votes in them"),
     ("read.behind_later_writes", "a read in front of writes is asked elsewhere when the leader steps down"),
+    (
+        "read.behind_given_up_write",
+        "a read is asked elsewhere although the write behind it has an unknown outcome",
+    ),
     ("read.without_round", "a read is answered without proof that its leader still leads"),
     (
         "level.raised_unprepared",
@@ -202,17 +206,36 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("resettling.leaves_replies", "a connection goes to another shard without its last replies"),
     ("shards.not_told", "a node does not tell group 0 of its new number of shards"),
     (
+        "shards.address_waits",
+        "a node tells its new address only once it has seen that group 0 has its new number of shards",
+    ),
+    (
         "shards.uncommitted_dropped",
         "a change of shards copies only the entries that are known to be committed",
     ),
     ("moving.key_not_sent_again", "a key that changes after it was copied is not sent again"),
     ("moving.part_not_sent_again", "a part that changes after it was copied is not sent again"),
     ("moving.functions_left_behind", "a new group does not get the functions"),
+    ("placing.voter_goes_first", "a replica that moves stops voting before its successor has caught up"),
+    ("placing.named_copy_dropped", "a node drops its replica as soon as the move is ordered"),
+    ("placing.vote_forgotten", "a node that drops its replica forgets its term and vote"),
+    ("placing.returning_votes", "a replica that returns to a node votes before it has caught up"),
+    (
+        "placing.message_makes_replica",
+        "a Raft message makes a replica on a node that the table does not name",
+    ),
+    ("placing.old_order_followed", "a leader follows an order that was given for other voters"),
+    ("placing.zones_ignored", "two replicas of a group share a zone while there are enough zones"),
+    ("wait.counts_all_nodes", "WAIT takes a write to be on half of all nodes"),
+    ("guest.bytes_left_out", "maxmemory counts only the replicas of the own node"),
+    ("feed.reply_dropped_early", "a replica forgets a reply that its guest may still lack"),
+    ("feed.gap_unnoticed", "a guest is not told that events are missing"),
+    ("guest.entry_overlooked", "a guest sends a write again that has an entry"),
     ("moving.not_sealed", "a late step changes what has arrived, though the move is prepared"),
     ("moving.old_keys_return", "the keys that a group has left behind show again when their slots come back"),
     ("moving.counts_left_behind", "a group does not count the keys that it has taken"),
     (
-        "moving.deleted_ranges_not_saved",
+        "moving.range_tombstones_not_saved",
         "a checkpoint lacks the range tombstones of the keys that a group has left behind",
     ),
 ];
@@ -301,7 +324,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("moving.key_not_sent_again", moving_scripts::keys_come_through_moves),
     ("moving.part_not_sent_again", moving_scripts::keys_come_through_moves),
     ("moving.counts_left_behind", moving_scripts::keys_come_through_moves),
-    ("moving.deleted_ranges_not_saved", moving_scripts::deleted_keys_stay_away_through_saves_and_starts),
+    ("moving.range_tombstones_not_saved", moving_scripts::deleted_keys_stay_away_through_saves_and_starts),
     ("moving.hidden_keys_expire", moving_scripts::keys_expire_once_during_moves),
     ("moving.counted_twice", moving_scripts::keys_come_through_moves),
     ("moving.time_left_behind", moving_scripts::deadlines_move_between_groups_whose_times_differ),
@@ -316,6 +339,18 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("shards.not_told", balancing_scripts::keys_outlast_changes_of_shards),
     ("shards.uncommitted_dropped", balancing_scripts::keys_outlast_changes_of_shards),
     ("moving.functions_left_behind", moving_scripts::waiters_watches_and_code_come_through_moves),
+    ("placing.voter_goes_first", placing_scripts::a_move_to_a_silent_node_takes_no_voter),
+    ("placing.named_copy_dropped", placing_scripts::a_move_to_a_silent_node_takes_no_voter),
+    ("placing.vote_forgotten", placing_scripts::events_reach_a_node_whatever_it_holds),
+    ("placing.returning_votes", placing_scripts::a_replica_that_returns_elects_no_stale_voter),
+    ("placing.message_makes_replica", placing_scripts::a_replica_that_returns_elects_no_stale_voter),
+    ("placing.old_order_followed", placing_scripts::a_move_to_a_silent_node_takes_no_voter),
+    ("placing.zones_ignored", placing_scripts::a_lost_zone_is_replaced_and_comes_back),
+    ("wait.counts_all_nodes", placing_scripts::wait_counts_replicas_and_maxmemory_all_groups),
+    ("guest.bytes_left_out", placing_scripts::wait_counts_replicas_and_maxmemory_all_groups),
+    ("feed.reply_dropped_early", placing_scripts::a_guest_writes_exactly_once),
+    ("feed.gap_unnoticed", placing_scripts::a_cache_at_a_guest_is_invalidated),
+    ("guest.entry_overlooked", placing_scripts::a_guest_writes_exactly_once),
 ];
 
 /// A script.
@@ -344,6 +379,8 @@ pub const MET_BY: &[(&str, u64)] = &[
     ("table.not_stored", 3_000_000_003),
     ("moving.not_sealed", 3_000_000_262),
     ("moving.old_keys_return", 3_000_000_022),
+    ("shards.address_waits", 3_000_003_056),
+    ("read.behind_given_up_write", 3_000_004_032),
     ("log.failed_write_ignored", 22),
     ("log.loss_forgotten", 19),
     ("log.relocation_truncates", 125),

@@ -22,7 +22,8 @@ impl Machine {
     /// A machine that nothing has run on yet.
     pub fn new(at: usize, profile: &Profile, random: &mut fastrand::Rng) -> Machine {
         let node = u16::try_from(at + 1).expect("few machines");
-        let shards = usize::from(profile.shards);
+        let is_unequal = profile.placement.is_some_and(|placement| placement.is_restless);
+        let shards = usize::from(profile.shards) + usize::from(is_unequal && at % 3 == 2);
         let mut machine = Machine {
             node,
             process: Process::Down,
@@ -140,7 +141,8 @@ impl World {
         let prepared = ringraft::simulation::prepared_level(&dir).unwrap_or(Level::FIRST);
         let mut release = if here.release == Level::FIRST { Level::NEWEST } else { Level::FIRST };
         if prepared > release {
-            let builder = builder(&self.profile, machine, here.node, dir).supports(release);
+            let builder =
+                builder(&self.profile, machine, here.node, dir).shards(here.shards()).supports(release);
             let builder = self.list(builder, machine, &self.known(machine));
             let opened = ringraft::simulation::open_data_dir(&builder, &mut |_| Ok(()));
             let refused = matches!(&opened, Err(StartError::DataDir(text)) if text.contains("use the program that wrote it"));
@@ -185,7 +187,7 @@ impl World {
             return self.change_shards(machine, shards);
         }
         let mut profile = self.profile.clone();
-        profile.shards += 1;
+        profile.shards = here.shards() + 1;
         let builder = builder(&profile, machine, here.node, dir);
         let builder = self.list(builder, machine, &self.known(machine));
         let opened = ringraft::simulation::open_data_dir(&builder, &mut |_| Ok(()));

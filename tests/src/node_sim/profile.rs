@@ -76,6 +76,19 @@ pub struct Faults {
     pub moves: u8,
 }
 
+/// The settings of a cluster whose groups are on some of its nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct Placement {
+    /// The voters of each group.
+    pub replicas: u32,
+    /// The number of zones, to which the machines belong in turn. 0: none is named.
+    pub zones: usize,
+    /// The time after which a node that is away is replaced.
+    pub replace_after_us: u64,
+    /// The operator moves replicas all the time, and the machines have unequal shards.
+    pub is_restless: bool,
+}
+
 /// A kind of life.
 #[derive(Clone, Debug)]
 pub struct Profile {
@@ -153,6 +166,8 @@ pub struct Profile {
     pub regroups: bool,
     /// Its balancer is on, and hears of loads that are drawn.
     pub balances: bool,
+    /// How replicas are placed. `None`: every node holds every group.
+    pub placement: Option<Placement>,
 }
 
 /// A good solid-state disk.
@@ -351,6 +366,27 @@ impl Profile {
         profile
     }
 
+    /// Draws a placed life: one of the other kinds, on up to 12 nodes that each hold some of the groups.
+    #[must_use]
+    pub fn draw_placed(random: &mut fastrand::Rng) -> Profile {
+        let mut profile =
+            if random.u8(..4) == 0 { Profile::draw(random) } else { Profile::draw_moving(random) };
+        (profile.older, profile.faults.release, profile.groups) = (0, 0, profile.groups.min(4));
+        (profile.life_us, profile.shards) = (profile.life_us.min(8_000_000), profile.shards.min(2));
+        profile.founders = pick(random, &[3, 4, 4, 5, 5, 6, 7]);
+        if !profile.is_beyond {
+            profile.spares = pick(random, &[0, 1, 1, 2, 5]).max(u16::from(profile.founders == 3));
+            profile.faults.members = 10 * u8::try_from(profile.spares).expect("few machines");
+        }
+        profile.placement = Some(Placement {
+            replicas: if profile.founders > 5 { pick(random, &[3, 5]) } else { 3 },
+            zones: pick(random, &[0, 0, 2, 3]),
+            replace_after_us: pick(random, &[1_000_000, 3_000_000, 1_800_000_000]),
+            is_restless: true,
+        });
+        profile
+    }
+
     /// A calm cluster of so many nodes.
     #[must_use]
     pub fn plain(founders: u16) -> Profile {
@@ -398,6 +434,7 @@ impl Profile {
             spanning_clients: 0,
             regroups: false,
             balances: false,
+            placement: None,
         }
     }
 }

@@ -30,7 +30,7 @@ impl World {
 
     /// The newest table that a running node knows.
     pub fn table(&self) -> Option<Arc<Table>> {
-        self.tables().max_by_key(|table| table.version)
+        self.tables().max_by_key(|table| table.age())
     }
 
     /// The groups of that table, from group 0 on.
@@ -54,7 +54,9 @@ impl World {
             .table()
             .filter(|_| self.profile.balances && self.profile.redirect == ringraft::Redirect::Proxy)?;
         self.set_core_loads(|_| CoreLoad::default());
-        (table.ranges.groups() > 1).then(|| format!("small groups are not merged: {table:?}"))
+        // Groups on different nodes merge only while they are very small.
+        let may_stay = table.placing.is_placed() && self.profile.value_bytes_max > 4_000;
+        (table.ranges.groups() > 1 && !may_stay).then(|| format!("small groups are not merged: {table:?}"))
     }
 
     /// Sets the load of each shard's core on all nodes.

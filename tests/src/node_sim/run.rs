@@ -20,6 +20,9 @@ pub const SPANNING_FROM: u64 = 2 * TYPED_FROM;
 /// Seeds from this one on make moving lives: their groups split and merge.
 pub const MOVING_FROM: u64 = 3 * TYPED_FROM;
 
+/// Seeds from this one on make placed lives: their groups are on some of the nodes, and their replicas move.
+pub const PLACED_FROM: u64 = 4 * TYPED_FROM;
+
 /// Lives the life of one seed.
 ///
 /// # Errors
@@ -63,7 +66,8 @@ fn live(seed: u64, trace: Trace) -> Counts {
         ..TYPED_FROM => Profile::draw(&mut random),
         TYPED_FROM..SPANNING_FROM => Profile::draw_typed(&mut random),
         SPANNING_FROM..MOVING_FROM => Profile::draw_spanning(&mut random),
-        _ => Profile::draw_moving(&mut random),
+        MOVING_FROM..PLACED_FROM => Profile::draw_moving(&mut random),
+        _ => Profile::draw_placed(&mut random),
     };
     trace.say(|| format!("seed {seed}: {profile:?}"));
     live_as(World::new(random, profile, trace))
@@ -80,6 +84,9 @@ pub(super) fn live_as(mut world: World) -> Counts {
     }
     if world.profile.regroups {
         world.plan(0, Happening::Regroup);
+    }
+    if world.profile.placement.is_some_and(|placement| placement.is_restless) {
+        world.plan(0, Happening::MoveReplica);
     }
     world.plan(world.profile.chaos_us, Happening::Chaos);
     world.run_until(world.profile.life_us);

@@ -281,7 +281,8 @@ impl Script {
 
     /// The machine whose node a replica takes for the leader.
     fn follows(&mut self, machine: usize) -> Option<usize> {
-        let leader = self.world.machines[machine].running()?.raft(0, GROUP)?.leader()?;
+        let node = self.world.machines[machine].running()?;
+        let leader = node.raft(0, GROUP).map_or_else(|| node.leader(GROUP), raft::Raft::leader)?;
         self.world.machines.iter().position(|machine| machine.node == leader.0)
     }
 

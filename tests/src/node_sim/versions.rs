@@ -93,6 +93,14 @@ macro_rules! passes_on_app {
             self.machine.take_events()
         }
 
+        fn relay_events(&mut self, put: &mut dyn FnMut(app::Addressee, &[u8])) {
+            self.machine.relay_events(put);
+        }
+
+        fn relay_state(&self) -> Option<Vec<u8>> {
+            self.machine.relay_state()
+        }
+
         fn maintain(&mut self) {
             self.machine.maintain();
         }

@@ -25,6 +25,10 @@ impl World {
         if self.profile.regroups {
             self.checks.files.forget(place, |group| node.table().is_retired(group));
         }
+        let placement = self.profile.placement;
+        if placement.is_some() && node.table().placing.is_placed() {
+            self.checks.files.forget(place, |group| node.raft(shard, group).is_none());
+        }
         self.checks.files.removed(place, start, &here.disks[usize::from(shard)].take_removed());
         if node.log(shard).is_some() {
             check_losses(here.was_damaged, node.losses(shard));
@@ -37,7 +41,12 @@ impl World {
         touched.dedup();
         let mut asks_for_votes = None;
         for group in touched {
-            let Some(raft) = node.raft(shard, group) else { continue };
+            let Some(raft) = node.raft(shard, group) else {
+                if placement.is_some() && node.table().placing.of(group).is_some() {
+                    self.checks.dropped((group, node_id, life));
+                }
+                continue;
+            };
             if raft.role() == raft::Role::Candidate {
                 asks_for_votes = Some((group, raft.term()));
             }
@@ -59,6 +68,12 @@ impl World {
                 config_index: raft.config_index(),
             };
             let last = look.last.index;
+            if let Some(placement) = placement {
+                // One more node may have been added since the move was ordered.
+                self.checks
+                    .copies
+                    .check(&look, node.staying().saturating_sub(1).min(placement.replicas as usize));
+            }
             self.checks.touched(
                 look,
                 |index| raft.term_at(index),
@@ -66,6 +81,15 @@ impl World {
                 &|| ringraft::simulation::prepared_level(&dir).unwrap_or(Level::FIRST),
             );
         }
+        self.check_bounds(machine, shard);
+        if let Some((group, term)) = asks_for_votes {
+            self.keep_from_leader(group, term);
+        }
+    }
+
+    fn check_bounds(&mut self, machine: usize, shard: u16) {
+        let here = &mut self.machines[machine];
+        let Process::Up(node) = &mut here.process else { return };
         if self.counts.visits.is_multiple_of(QUEUES_EVERY) {
             check_queues(&node.bounds(shard));
         }
@@ -79,9 +103,6 @@ impl World {
                 unsynced_bytes_max: UNSYNCED_BYTES_MAX,
                 inputs: here.slots[usize::from(shard)].inputs.len(),
             });
-        }
-        if let Some((group, term)) = asks_for_votes {
-            self.keep_from_leader(group, term);
         }
     }
 

@@ -14,7 +14,7 @@ use ringraft::{
 use ringraft::kv::Command;
 use ringraft::kv::entry::Entry as SavedEntry;
 use ringraft::simulation::app::{self, Ahead, App, Pass, Ran, Storage};
-use ringraft::simulation::{deleted_ranges, each_saved_key};
+use ringraft::simulation::{each_saved_key, range_tombstones};
 
 use super::checks::{Owners, Ownership};
 use super::told;
@@ -161,8 +161,8 @@ fn is_deleted(value: &[u8]) -> bool {
 /// Lays an entry of a newer file over a state. A head deletes the ranges that the head before it has not named.
 fn lay(items: &mut Items, key: Vec<u8>, value: Vec<u8>) {
     if key == app::HEAD_KEY {
-        let known = items.get(&key).map(|head| deleted_ranges(head).newest()).unwrap_or_default();
-        let deleted = deleted_ranges(&value);
+        let known = items.get(&key).map(|head| range_tombstones(head).newest()).unwrap_or_default();
+        let deleted = range_tombstones(&value);
         items.retain(|key, _| !deleted.hide(key, known));
     }
     if is_deleted(&value) {
@@ -296,7 +296,7 @@ impl<S: App> Storage for Witnessed<S> {
 
     fn use_files(&mut self, saved: Saved) -> bool {
         let items = saved
-            .peek(deleted_ranges)
+            .peek(range_tombstones)
             .map(|entries| entries.into_iter().filter(|(_, value)| !is_deleted(value)).collect());
         self.has_missed = Some(Box::new(saved.has_missed()));
         let id = saved.id();

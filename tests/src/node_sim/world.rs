@@ -61,6 +61,8 @@ pub enum Happening {
     Backup,
     /// The operator splits or merges groups.
     Regroup,
+    /// The operator moves a replica.
+    MoveReplica,
     /// Chaos takes its next step.
     Chaos,
     /// A machine's node is started, if none runs.
@@ -278,6 +280,7 @@ impl World {
             Happening::Operator => self.operator_goes_on(),
             Happening::Backup => self.backup_goes_on(),
             Happening::Regroup => self.regroup(),
+            Happening::MoveReplica => self.move_replica(),
             Happening::Chaos => self.chaos(),
             Happening::Start { machine } => self.start(machine),
             Happening::CutShort { machine, start, power } => self.cut_short(machine, start, power),

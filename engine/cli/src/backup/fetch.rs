@@ -133,7 +133,10 @@ impl Waits {
             Next::Saving => {}
             Next::Busy => {
                 if self.busy_since.get_or_insert_with(Instant::now).elapsed() >= BUSY_MAX {
-                    let what = format!("{}: others back up for {BUSY_MAX:?}", leader.address);
+                    let what = format!(
+                        "{}: for {BUSY_MAX:?} others back up, or no holder of group {group} answers",
+                        leader.address
+                    );
                     return Err(FetchError::Again(Failure::unavailable(what)));
                 }
             }

@@ -28,8 +28,16 @@ pub(crate) struct BalanceArgs {
 enum Action {
     /// Split busy and large groups, and merge small ones; splits that were undone are allowed again
     On(Target),
-    /// Begin no further split or merge
+    /// Begin no further split or merge, and move replicas only where a group needs that
     Off(Target),
+    /// Set the number of copies of each group. A cluster with more nodes than that spreads them over its nodes
+    Replicas {
+        /// The number of copies
+        #[arg(value_parser = clap::value_parser!(u8).range(3..=7))]
+        count: u8,
+        #[command(flatten)]
+        target: Target,
+    },
     /// Show the load of each shard, what is uneven, what is under way, and what waits for what
     Status {
         /// Print JSON
@@ -74,8 +82,12 @@ struct ShardLoad {
 
 /// Runs `ringraft balance`.
 pub(crate) fn run(args: &BalanceArgs) -> Result<(), Failure> {
-    let (Action::On(target) | Action::Off(target) | Action::Status { target, .. }) = &args.action;
-    let (targets, _) = super::group::open(target)?;
+    let targets = match &args.action {
+        Action::Replicas { target, .. } => target.resolve()?,
+        Action::On(target) | Action::Off(target) | Action::Status { target, .. } => {
+            super::group::open(target)?.0
+        }
+    };
     let turn = |word: &str| {
         command(&targets, &[b"RINGRAFT", b"BALANCE", word.as_bytes()])
             .and_then(|()| output::print(format!("balance is {word}")))
@@ -83,6 +95,10 @@ pub(crate) fn run(args: &BalanceArgs) -> Result<(), Failure> {
     match args.action {
         Action::On(_) => turn("on"),
         Action::Off(_) => turn("off"),
+        Action::Replicas { count, .. } => {
+            command(&targets, &[b"RINGRAFT", b"MEMBER", b"REPLICAS", count.to_string().as_bytes()])?;
+            output::print(format!("each group gets {count} replicas: `ringraft status` shows the moves"))
+        }
         Action::Status { json, .. } => {
             let balance =
                 BalanceStatus { slot_move: status::layout(&targets)?.table.slot_move, ..fetch(&targets)? };

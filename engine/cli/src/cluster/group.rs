@@ -1,4 +1,4 @@
-//! `ringraft group`: lists, splits and merges the groups of a running cluster.
+//! `ringraft group`: lists, splits, merges and moves the groups of a running cluster.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::{output, quantity};
 
 use super::leaders::with_other_nodes;
-use super::member::{Target, command};
+use super::member::{Target, command, repeated};
 use super::status::{self, GroupStatus, Layout};
 
 /// How often `--wait` looks.
@@ -20,7 +20,7 @@ const LEARNED_WITHIN: Duration = Duration::from_secs(10);
 const GIVEN_UP: &str = "the move was given up, or undone at once: deadlines of hash fields do not move between groups whose times differ, \
     as they can after the clocks were set back";
 
-/// List, split and merge the groups of a running cluster
+/// List, split, merge and move the groups of a running cluster
 #[derive(Debug, Parser)]
 #[command(name = "group")]
 pub(crate) struct GroupArgs {
@@ -57,11 +57,22 @@ enum Action {
         #[command(flatten)]
         waiting: Waiting,
     },
+    /// Move a replica of a group to another node, in the background. The balancer moves others if that makes the nodes uneven
+    Move {
+        /// The group
+        group: u32,
+        /// The node that has the replica
+        from: u16,
+        /// The node that gets it
+        to: u16,
+        #[command(flatten)]
+        waiting: Waiting,
+    },
 }
 
 #[derive(Debug, clap::Args)]
 struct Waiting {
-    /// Wait until all slots have moved; exit code 4 if that takes longer
+    /// Wait until the move has ended; exit code 4 if that takes longer
     #[arg(long, value_name = "TIME", value_parser = quantity::parse_duration)]
     wait: Option<Duration>,
     #[command(flatten)]
@@ -82,6 +93,7 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
             command(&targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
             follow(&targets, waiting.wait, (*group, layout.table.version), |layout| layout.has_boundary(at))
         }
+        Action::Move { group, from, to, waiting } => move_replica(*group, [*from, *to], waiting),
         Action::Merge { group, into, waiting } => {
             let (targets, layout) = open(&waiting.target)?;
             let targets = with_other_nodes(&targets)?;
@@ -91,6 +103,42 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
             follow(&targets, waiting.wait, (*group, layout.table.version), |layout| {
                 find(layout, *group).is_err()
             })
+        }
+    }
+}
+
+fn move_replica(group: u32, [from, to]: [u16; 2], waiting: &Waiting) -> Result<(), Failure> {
+    let (targets, words) =
+        (waiting.target.resolve()?, [group, from.into(), to.into()].map(|number| number.to_string()));
+    let known = status::fetch(&targets)?.groups.into_iter().find(|known| known.id == group);
+    if let Some(known) =
+        known.filter(|known| !known.config.voters.contains(&from) || known.config.voters.contains(&to))
+    {
+        return Err(Failure::usage(format!(
+            "a replica moves from a voter to a node that is none, and the voters of group {group} are {}",
+            status::members(&known)
+        )));
+    }
+    command(
+        &targets,
+        &[b"RINGRAFT", b"MEMBER", b"MOVE", words[0].as_bytes(), words[1].as_bytes(), words[2].as_bytes()],
+    )?;
+    let Some(deadline) = waiting.wait.map(|wait| Instant::now() + wait) else {
+        return output::print(format!("group {group} moves a replica from node {from} to node {to}"));
+    };
+    loop {
+        let is_moving = repeated(|| status::placing(&targets))?
+            .is_some_and(|placing| placing.moves.iter().any(|order| order.group == group));
+        let groups = repeated(|| status::fetch(&targets))?.groups;
+        let has_moved = groups.iter().any(|known| {
+            known.id == group && known.config.voters.contains(&to) && !known.config.voters.contains(&from)
+        });
+        match (is_moving, has_moved) {
+            (false, true) => return output::print(format!("group {group} has its replica on node {to}")),
+            _ if Instant::now() >= deadline => {
+                return Err(Failure::timeout(format!("node {to} is no voter of group {group} yet")));
+            }
+            _ => std::thread::sleep(ASK_INTERVAL),
         }
     }
 }
@@ -162,7 +210,7 @@ fn follow(
 pub(crate) fn await_rest(targets: &[SocketAddr]) -> Result<Layout, Failure> {
     let mut is_told = false;
     loop {
-        let layout = super::member::repeated(|| status::layout(targets))?;
+        let layout = repeated(|| status::layout(targets))?;
         let Some(slot_move) = layout.table.slot_move else { return Ok(layout) };
         if !std::mem::replace(&mut is_told, true) {
             eprintln!("ringraft: waiting for the end of a move: {slot_move}");
@@ -193,10 +241,10 @@ pub(crate) fn split_for(targets: &[SocketAddr], bytes: u64) -> Result<(), Failur
 }
 
 fn listed(layout: &Layout) -> String {
-    let mut table = output::table(&["group", "slots", "leader"]);
+    let mut table = output::table(&["group", "slots", "leader", "voters"]);
     for group in &layout.groups {
         let leader = group.leader.map_or("-".to_owned(), |node| node.to_string());
-        table.add_row([group.id.to_string(), status::slots(group), leader]);
+        table.add_row([group.id.to_string(), status::slots(group), leader, status::members(group)]);
     }
     layout.table.slot_move.map_or(table.to_string(), |slot_move| format!("{table}\n{slot_move}"))
 }

@@ -28,7 +28,7 @@ pub struct MemberArgs {
 /// What can be done about members.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Action {
-    /// Add a node: it gets all data, then a vote in every group
+    /// Add a node: it gets its share of the replicas, or all data while the cluster has no more nodes than replicas
     Add {
         /// Its id and where its shard 0 listens for peers
         #[arg(value_name = "NODE=HOST:PORT")]
@@ -40,7 +40,7 @@ pub enum Action {
         #[command(flatten)]
         target: Target,
     },
-    /// Remove a node, also one that is dead or lost its disk
+    /// Remove a node, also one that is dead or lost its disk. Its replicas go to other nodes first
     Remove {
         /// Its id
         node: u16,
@@ -247,8 +247,12 @@ fn wait_for(
         let members = list(targets)?;
         Ok(members.into_iter().find(|member| member.id == node).map(|member| member.state))
     };
+    let mut told = None;
     loop {
         let state = state_of();
+        if wait.is_some() && matches!(&state, Ok(Some(state)) if state == "leaving") {
+            tell_holding(targets, node, &mut told);
+        }
         match (state, wait) {
             (Ok(state), _) if is_done(state.as_deref()) => return Ok(state),
             (Ok(state), None) => return Ok(state),
@@ -262,6 +266,16 @@ fn wait_for(
             }
             _ => std::thread::sleep(ASK_INTERVAL),
         }
+    }
+}
+
+/// Says what a node that leaves still holds, whenever the number of its replicas is not the one that was `told`.
+fn tell_holding(targets: &[SocketAddr], node: u16, told: &mut Option<u32>) {
+    let Ok(Some(placing)) = status::placing(targets) else { return };
+    let holding = placing.nodes.iter().find(|holding| holding.node == node && !placing.moves.is_empty());
+    if let Some(holding) = holding.filter(|holding| told.replace(holding.replicas) != Some(holding.replicas))
+    {
+        eprintln!("ringraft: {holding}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod group;
+pub(crate) mod join;
 pub(crate) mod leaders;
 pub mod member;
 pub mod status;

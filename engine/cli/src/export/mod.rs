@@ -1,4 +1,4 @@
-//! `ringraft export`: the data of a cluster into an RDB file, or into a running Redis. See docs/MIGRATING.md.
+//! `ringraft export`: the data of a cluster into an RDB file, or into a running Redis. See docs/guide/coming-from-redis.md.
 //!
 //! | file | job |
 //! |---|---|

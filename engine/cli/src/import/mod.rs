@@ -1,4 +1,4 @@
-//! `ringraft import`: the data of Redis into a running cluster, from its files or from a server. See docs/MIGRATING.md.
+//! `ringraft import`: the data of Redis into a running cluster, from its files or from a server. See docs/guide/coming-from-redis.md.
 
 mod changes;
 mod deadlines;

@@ -1,6 +1,7 @@
 //! `ringraft demo`: a real cluster under load loses a node half way, and no acknowledged write.
 
 use crate::bench::failure;
+use crate::local::growth::{self, Growth};
 use crate::local::launch::{Cluster, ClusterSpec, Directory, is_memory};
 use crate::process::progress::Bar;
 use crate::process::signals;
@@ -60,12 +61,47 @@ fn default_shards() -> u16 {
 /// [`Exit::Failed`] when anything acknowledged was lost (the data is kept then), a node failed, or it was
 /// interrupted.
 pub fn run(args: &DemoArgs) -> Result<(), Failure> {
+    play(args, false)
+}
+
+/// Adds the flag that [`DemoArgs`] lacks.
+pub(crate) fn add_flags(demo: clap::Command) -> clap::Command {
+    let help =
+        "Double the number of nodes under the load, and kill none; the load then lasts 30 seconds by default";
+    demo.arg(
+        clap::Arg::new("grow")
+            .long("grow")
+            .action(clap::ArgAction::SetTrue)
+            .conflicts_with("nodes")
+            .help(help),
+    )
+}
+
+/// [`run`] with that flag.
+pub(crate) fn run_with(args: &DemoArgs, matches: &clap::ArgMatches) -> Result<(), Failure> {
+    let Some(flags) = matches.subcommand_matches("demo").filter(|flags| flags.get_flag("grow")) else {
+        return run(args);
+    };
+    if args.groups < 2 {
+        return Err(Failure::usage("--grow needs at least 2 groups to spread"));
+    }
+    let is_default = flags.value_source("seconds") == Some(clap::parser::ValueSource::DefaultValue);
+    play(&DemoArgs { seconds: if is_default { 30 } else { args.seconds }, ..args.clone() }, true)
+}
+
+fn play(args: &DemoArgs, grows: bool) -> Result<(), Failure> {
     let interrupted = signals::interrupted().exit(Exit::Failed)?;
     let stop = || interrupted.load(Ordering::Relaxed);
     let mut directory = Directory::new(args.dir.as_deref(), "ringraft-demo")?;
     let mut bar = Bar::new();
     announce(args, &directory, &bar)?;
-    let data = (1..=args.nodes).map(|node| directory.subdirectory(&format!("node-{node}"))).collect();
+    let (nodes, mut flags) = (if grows { 2 * args.nodes } else { args.nodes }, Vec::new());
+    if grows {
+        let page;
+        (flags, page) = growth::flags(nodes)?;
+        bar.say(&format!("the live page is at http://{page}"));
+    }
+    let data = (1..=nodes).map(|node| directory.subdirectory(&format!("node-{node}"))).collect();
     let spec = ClusterSpec {
         tls: None,
         executable: args.executable.clone().map_or_else(std::env::current_exe, Ok).exit(Exit::Failed)?,
@@ -74,11 +110,11 @@ pub fn run(args: &DemoArgs) -> Result<(), Failure> {
         groups: args.groups,
         loud: args.verbose,
     };
-    let cluster = match Cluster::start(spec, &stop) {
+    let cluster = match Cluster::start_some(spec, args.nodes, flags, &stop) {
         Err(_) if stop() => return Err(Failure::failed("interrupted")),
         other => other?,
     };
-    let outcome = show(args, cluster, &mut bar, &interrupted);
+    let outcome = show(args, cluster, grows, &mut bar, &interrupted);
     bar.clear();
     let lost = matches!(&outcome, Ok(report) if !is_clean(report));
     if args.keep || lost {
@@ -107,12 +143,13 @@ fn announce(args: &DemoArgs, directory: &Directory, bar: &Bar) -> Result<(), Fai
 fn show(
     args: &DemoArgs,
     cluster: Cluster,
+    grows: bool,
     bar: &mut Bar,
     interrupted: &AtomicBool,
 ) -> Result<Report, Failure> {
     let time = Duration::from_secs(args.seconds);
     let workload = Workload {
-        targets: cluster.clients(),
+        targets: cluster.clients()[..args.nodes.into()].to_vec(),
         cluster: true,
         connections: 8 * usize::from(args.nodes),
         pipeline: 16,
@@ -128,10 +165,14 @@ fn show(
         seed: fastrand::u64(..),
         ..Workload::default()
     };
-    let mut drama = Drama::new(cluster, time);
+    let (mut drama, mut growth) = (Drama::new(cluster, time), grows.then(|| Growth::new(args.nodes, time)));
     let outcome = load::run(&workload, &mut |progress| {
         bar.show(progress);
-        match drama.play(progress, bar) {
+        let played = match &mut growth {
+            Some(growth) => growth.play(&mut drama.cluster, progress, bar),
+            None => drama.play(progress, bar),
+        };
+        match played {
             Ok(()) if !interrupted.load(Ordering::Relaxed) => ControlFlow::Continue(()),
             Ok(()) => ControlFlow::Break(()),
             Err(failed) => {
@@ -141,6 +182,9 @@ fn show(
         }
     });
     let failed = drama.failed.take().or_else(|| drama.cluster.check().exit(Exit::Failed).err());
+    let stop = || interrupted.load(Ordering::Relaxed);
+    let failed =
+        failed.or_else(|| growth.filter(|_| outcome.is_ok())?.finish(&mut drama.cluster, bar, &stop).err());
     drama.cluster.end();
     if interrupted.load(Ordering::Relaxed) {
         return Err(Failure::failed("interrupted"));

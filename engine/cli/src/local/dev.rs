@@ -21,7 +21,7 @@ const AWAY: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Args)]
 pub struct DevArgs {
     /// Nodes, each a process
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub nodes: u16,
     /// Shards of each node
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]

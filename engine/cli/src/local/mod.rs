@@ -3,4 +3,5 @@
 pub mod certificates;
 pub mod demo;
 pub mod dev;
+mod growth;
 pub mod launch;

@@ -6,12 +6,14 @@
 use node::options::LogLevel;
 use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::Duration;
 use tool::terminal::exit::Failure;
 use tracing::level_filters::LevelFilter;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::time::FormatTime as _;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, fmt, reload};
 
 /// Lines that may wait.
 const QUEUE_LINES: usize = 4096;
@@ -41,12 +43,19 @@ const MOVED: [(&str, &[&str]); 10] = [
 ];
 
 static QUEUE: OnceLock<Queue> = OnceLock::new();
+static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// Starts logging what `filter` lets through (a level, also by its name in Redis, or `info,ringraft::shard=debug`).
 ///
 /// # Errors
 /// [`Exit::Usage`](tool::terminal::exit::Exit::Usage): the filter makes no sense.
 pub fn start(filter: &str) -> Result<(), Failure> {
+    start_as(filter, false)
+}
+
+/// The same, with a JSON object on each line if `is_json`.
+pub(crate) fn start_as(filter: &str, is_json: bool) -> Result<(), Failure> {
+    IS_JSON.store(is_json, Ordering::Relaxed);
     let filter = EnvFilter::try_new(with_crates(&understood(filter)))
         .map_err(|_| Failure::usage(format!("--log {filter:?}: {FORM}")))?;
     let (queue, items) = Queue::new();
@@ -56,11 +65,11 @@ pub fn start(filter: &str) -> Result<(), Failure> {
         .map_err(|error| Failure::failed(format!("cannot start the log thread: {error}")))?;
     let ansi = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let queue = QUEUE.get_or_init(|| queue);
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| queue.line()).with_ansi(ansi);
-    let builder = builder.with_filter_reloading();
-    let handle = builder.reload_handle();
-    builder.init();
+    let (filter, handle) = reload::Layer::new(filter);
+    let lines = fmt::layer().with_writer(|| queue.line());
+    let lines =
+        if is_json { lines.json().flatten_event(true).boxed() } else { lines.with_ansi(ansi).boxed() };
+    tracing_subscriber::registry().with(filter).with(lines).init();
     let name = match LevelFilter::current() {
         LevelFilter::OFF => "nothing",
         LevelFilter::ERROR | LevelFilter::WARN => "warning",
@@ -124,6 +133,20 @@ pub fn flush() {
     }
 }
 
+/// Writes why the process ends, whatever the filter says, and past the queue.
+pub(crate) fn say_last(words: &str) {
+    eprintln!("{}", as_json("ERROR", words).unwrap_or_else(|| format!("ringraft: {words}")));
+}
+
+/// A message as a line of a log in JSON. `None`: the log is text.
+fn as_json(level: &str, message: &str) -> Option<String> {
+    IS_JSON.load(Ordering::Relaxed).then(|| {
+        let mut timestamp = String::new();
+        let _into_memory = fmt::time::SystemTime.format_time(&mut fmt::format::Writer::new(&mut timestamp));
+        serde_json::json!({ "timestamp": timestamp, "level": level, "message": message, "target": "ringraft" }).to_string()
+    })
+}
+
 enum Item {
     Line(Vec<u8>),
     /// Everything before it is written: say so.
@@ -150,7 +173,10 @@ impl Queue {
         let dropped = self.dropped.swap(0, Ordering::Relaxed);
         let line = match dropped {
             0 => line,
-            _ => [format!("({dropped} lines of this log were dropped)\n").as_bytes(), &line].concat(),
+            _ => {
+                let note = format!("({dropped} lines of this log were dropped)");
+                [as_json("WARN", &note).unwrap_or(note).as_bytes(), b"\n", &line].concat()
+            }
         };
         if self.items.try_send(Item::Line(line)).is_err() {
             self.dropped.fetch_add(dropped + 1, Ordering::Relaxed);

@@ -173,7 +173,7 @@ impl Session {
         let may_repeat =
             now.saturating_sub(call.made) < self.timeout && (call.request.is_typed || !call.is_in_doubt);
         match outcome {
-            Outcome::NotLeader | Outcome::Refused | Outcome::Unknown if may_repeat => {
+            Outcome::NotLeader | Outcome::Refused | Outcome::Busy | Outcome::Unknown if may_repeat => {
                 return self.refused.push(call.rank(id));
             }
             Outcome::TooLong => return self.refused.push(call.rank(id)),
@@ -271,6 +271,15 @@ mod tests {
         sent(session);
         let second = slot_and_number(&session.calls[&overtaken]);
         assert!((first.0, second.0) == (Some(1), Some(1)) && first.1 < second.1);
+    }
+
+    #[test]
+    fn a_call_that_a_busy_leader_refuses_is_sent_again() {
+        let session = &mut Session::new([7; 16], TIMEOUT);
+        let (_answer, first) = (write(session, false), sent(session));
+        session.handle_answer(NOW, 1, Outcome::Busy, &[]);
+        session.tick(NOW);
+        assert_eq!(sent(session), first);
     }
 
     #[test]

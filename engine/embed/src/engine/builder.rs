@@ -61,7 +61,7 @@ impl Builder {
 
     pub(crate) fn guest(node: u16, data: PathBuf) -> Builder {
         let mut builder = Builder::from(Options { node, data, ..Options::default() });
-        builder.config.is_guest = true;
+        builder.config.shares_process = true;
         builder
     }
 
@@ -206,6 +206,13 @@ impl Builder {
     #[must_use]
     pub fn wish(mut self, wish: Wish) -> Builder {
         self.config.wish = wish;
+        self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn default_replicas(mut self) -> Builder {
+        self.config.has_default_replicas = true;
         self
     }
 

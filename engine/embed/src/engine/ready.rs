@@ -173,8 +173,11 @@ impl Asked {
     /// A sentence about the data or the vote that this node lacks.
     fn lack(&self) -> Option<String> {
         let EngineStatus { node, groups, behind, .. } = EngineStatus::of(&self.directory);
-        let voteless =
-            groups.iter().find(|of| !of.config.voters.contains(&node) || !of.config.outgoing.is_empty());
+        let table = self.directory.table();
+        let voteless = groups
+            .iter()
+            .filter(|of| table.placing.of(of.group).is_none())
+            .find(|of| !of.config.voters.contains(&node) || !of.config.outgoing.is_empty());
         behind.or(voteless.map(|of| format!("this node has no vote in group {} yet", of.group)))
     }
 

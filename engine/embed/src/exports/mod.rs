@@ -31,7 +31,7 @@ pub mod resp {
 pub mod simulation {
     pub use ::node::simulation::*;
     pub use client::link::tasks::Tasks;
-    pub use server::kv::saved::{deleted_ranges, each_saved_key};
+    pub use server::kv::saved::{each_saved_key, range_tombstones};
 
     /// The handle to a group of a simulated node, whose calls [`Node::take_calls`] takes.
     pub fn group<D: runtime::Disk>(node: &Node<D>, id: raft::GroupId, tasks: &Tasks) -> client::Group {

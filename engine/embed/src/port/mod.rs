@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use client::link::hub::Hub;
 use machine::call::changes::News;
-use node::app::Events;
+use node::app::{Events, Fed};
 use node::base::io::{Action, Input};
 use node::directory::Directory;
 use node::request::{Offer, Outcome};
@@ -129,9 +129,13 @@ impl Front for Port {
         let (now, is_alone) = (self.asking.now, self.asking.directory.is_alone());
         self.close_where(actions, |client| client.is_overdue(now) || is_alone && client.is_greeted);
         self.asking.metrics().clients.set(self.clients.len() as u64);
-        // A replica that has stopped, or a program's own wrapper of a machine, tells no changes. Its watchers ask the leader.
+        // A guest, a replica that has stopped, and a program's own wrapper of a machine tell no changes. Their watchers ask the leader.
         let directory = &self.asking.directory;
-        let is_silent = |group| !directory.machine.has_versions || directory.groups.stopped(group).is_some();
+        let (table, me) = (directory.table(), directory.node);
+        let is_guest = |group| table.placing.of(group).is_some_and(|holders| !holders.keeps(me));
+        let is_silent = |group| {
+            !directory.machine.has_versions || is_guest(group) || directory.groups.stopped(group).is_some()
+        };
         let silent = self.hubs().filter(|(group, _)| is_silent(*group));
         silent.for_each(|(_, hub)| hub.publish(&News { has_gap: true, entries: Vec::new() }));
     }
@@ -140,6 +144,13 @@ impl Front for Port {
         if let Some((hub, news)) = hub(&self.asking.directory, group).zip(events.downcast_ref()) {
             hub.publish(news);
         }
+    }
+
+    /// Machines relay no events. So the watchers ask the leader for those of the time in which this node has become a holder.
+    fn handle_fed(&mut self, _host: &mut Host<'_>, group: GroupId, _fed: Fed) {
+        hub(&self.asking.directory, group)
+            .into_iter()
+            .for_each(|hub| hub.publish(&News { has_gap: true, entries: Vec::new() }));
     }
 
     fn handle_answer(

@@ -20,7 +20,7 @@ pub enum Outcome {
     Stopped = 6,
     /// The machine panicked during a read.
     Failed = 7,
-    /// Surely not applied: the leader is overloaded. Peers are told [`Outcome::Refused`].
+    /// Surely not applied: the leader is overloaded, or the keys have stayed locked.
     Busy = 8,
     /// Surely not applied: this node stops. Peers are told [`Outcome::Refused`].
     Stopping = 9,
@@ -33,11 +33,11 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The byte for a peer, which may be of an older version.
+    /// The byte for a peer.
     #[inline]
     pub fn to_wire(self) -> u8 {
         match self {
-            Outcome::Busy | Outcome::Stopping => Outcome::Refused as u8,
+            Outcome::Stopping => Outcome::Refused as u8,
             other => other as u8,
         }
     }
@@ -53,6 +53,7 @@ impl Outcome {
             5 => Outcome::NotKnown,
             6 => Outcome::Stopped,
             7 => Outcome::Failed,
+            8 => Outcome::Busy,
             10 => Outcome::TooLong,
             11 => Outcome::Spans,
             12 => Outcome::Outdated,

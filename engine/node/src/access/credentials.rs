@@ -45,6 +45,19 @@ impl Credentials {
         Ok(Credentials { passwords: passwords.meant, tls })
     }
 
+    /// Sends a message to the peer port of a node, proves the secret to it, and waits for its answer.
+    ///
+    /// # Errors
+    /// There is no answer.
+    #[cfg(feature = "tls")]
+    pub fn ask(
+        &self,
+        node: std::net::SocketAddr,
+        message: &net::handshake::Message,
+    ) -> Result<net::handshake::Message, crate::tls::AskError> {
+        self.tls.ask(node, message)
+    }
+
     /// The access rules of the client ports. `cluster` has the passwords stored by this node's last run.
     pub(crate) fn access(&self, is_insecure: bool, first: &SharedSetup, cluster: Valid) -> Access {
         let digest = |mark: &str, clear: &Secret| {

@@ -15,7 +15,6 @@ use net::password::Password;
 use raft::Time;
 
 use crate::app::{SharedSetup, Valid};
-use crate::members::PasswordChange;
 
 pub use credentials::Credentials;
 
@@ -105,10 +104,10 @@ impl Access {
         *valid = Valid { version, setup };
     }
 
-    /// The change that gives this node's passwords to the cluster, if the cluster has none.
-    pub(crate) fn offer(&self) -> Option<PasswordChange> {
+    /// This node's passwords, if the cluster has none.
+    pub(crate) fn offer(&self) -> Option<Vec<Password>> {
         let is_new = !self.own.is_empty() && !self.is_cluster_s.load(Ordering::Relaxed);
-        is_new.then(|| PasswordChange { add: self.own.clone(), ..PasswordChange::default() })
+        is_new.then(|| self.own.clone())
     }
 
     /// Records that this node has caught up with the setup that the cluster had at the node's start.
@@ -147,7 +146,7 @@ mod tests {
         assert!(access.needs_login() && is_password(&access, "own") && !is_password(&access, "other"));
         adopt(&access, &[]);
         assert!(access.needs_login(), "a cluster without one is told of it");
-        assert_eq!(access.offer().unwrap().add, [password("own")]);
+        assert_eq!(access.offer().unwrap(), [password("own")]);
         adopt(&access, &["old", "new"]);
         assert!(is_password(&access, "old") && is_password(&access, "new") && !is_password(&access, "own"));
         assert_eq!(access.offer(), None);

@@ -11,6 +11,7 @@
 //! | a leader takes a script, or time has passed | [`App::rehearses`], [`App::decide`] |
 //! | entries are committed, or reads confirmed | [`App::tune`], [`App::look_ahead`], [`App::apply`], [`App::query`] |
 //! | after those | [`App::status`], [`App::take_events`] |
+//! | guests are to hear of them | [`App::relay_events`], [`App::relay_state`] |
 //! | between turns | [`App::maintain`] |
 //! | a checkpoint is written or opened | [`Stored::save_head`], [`Stored::restore_head`] |
 //!
@@ -24,7 +25,7 @@ mod versions;
 use std::any::Any;
 use std::sync::Arc;
 
-use raft::{EntryId, GroupId, Term, Time};
+use raft::{EntryId, GroupId, NodeId, Term, Time};
 use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
 
 use crate::base::level::Level;
@@ -96,6 +97,14 @@ pub trait App: Storage + 'static {
 
     /// Hands out what the clients of this node are to learn of the work since the last call.
     fn take_events(&mut self) -> Option<Events> {
+        None
+    }
+
+    /// Encodes the events since the last call for the nodes without a replica, and leaves them for [`App::take_events`].
+    fn relay_events(&mut self, _put: &mut dyn FnMut(Addressee, &[u8])) {}
+
+    /// Encodes what such nodes must know of the present state, as one event.
+    fn relay_state(&self) -> Option<Vec<u8>> {
         None
     }
 
@@ -277,7 +286,7 @@ pub struct Conditions<'c> {
     pub founded_groups: u32,
     /// The longest reply.
     pub reply_bytes: usize,
-    /// The sum of [`Dataset::bytes`] over the node's replicas. It is 0 while no limit is in force.
+    /// The sum of [`Dataset::bytes`] over all groups. It is 0 while no limit is in force.
     pub dataset_bytes: u64,
     /// Some replica says [`Dataset::can_spare`].
     pub some_can_spare: bool,
@@ -337,6 +346,30 @@ pub enum Ran {
 
 /// What an application tells the clients of its node. Only the node's front reads it.
 pub type Events = Box<dyn Any>;
+
+/// The guests of a group that get an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Addressee {
+    /// All of them.
+    All,
+    /// Those with clients that want to know which keys change.
+    Caches,
+    /// One node.
+    Node(NodeId),
+    /// All of them get [`App::relay_state`] in its place.
+    State,
+}
+
+/// The events of a group that have come from another node.
+#[derive(Debug, Default)]
+pub struct Fed {
+    /// Some events before these are lost.
+    pub has_gap: bool,
+    /// Only some for [`Addressee::Caches`] are.
+    pub lacks_changes: bool,
+    /// Their bytes, each with the client of this node whose command has caused it.
+    pub events: Vec<(Option<Writer>, Vec<u8>)>,
+}
 
 /// The facts of an application that its replica acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,7 +19,7 @@ pub trait Stored: AsRef<Store> + AsMut<Store> {
     /// Encodes the head.
     fn save_head(&self) -> Vec<u8>;
 
-    /// Takes the head of a checkpoint, and returns the deleted ranges that it names.
+    /// Takes the head of a checkpoint, and returns its range tombstones.
     ///
     /// # Errors
     /// The head cannot be used in this way. Nothing has changed.

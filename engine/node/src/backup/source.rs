@@ -15,6 +15,7 @@ use snapshot::{FileReference, Manifest};
 use super::catalog::{Catalog, CatalogError};
 use super::{BackupError, verify_file};
 use crate::data_dir::{Identity, MachineId, held, log_dir, read_table, snapshots_dir};
+use crate::members::Table;
 
 /// What is restored.
 pub struct Source {
@@ -150,6 +151,8 @@ impl Source {
             || BackupError::Directory(format!("the node of {} has never been in a cluster", dir.display()));
         let cluster = identity.cluster.ok_or_else(unformed)?.to_string();
         let table = read_table(dir).map_err(damaged)?;
+        table.iter().try_for_each(|table| check_whole(dir, table, identity.node))?;
+        let table = table.filter(|table| table.version > 0);
         let has_keys =
             |group: GroupId| group.0 > 0 && table.as_ref().is_none_or(|table| !table.is_retired(group));
         let slots = SlotMap::new(u16::try_from(identity.groups).map_err(damaged)?);
@@ -225,5 +228,17 @@ pub fn entries(record: &RecordView) -> Result<Vec<EntryView>, BackupError> {
             BackupError::Disk
         };
         kind(format!("{} at byte {}: {error}", record.path.display(), record.body_offset))
+    })
+}
+
+/// Refuses the directory of a node that lacks some groups.
+fn check_whole(dir: &Path, table: &Table, node: raft::NodeId) -> Result<(), BackupError> {
+    let is_missing =
+        |group: &GroupId| table.placing.of(*group).is_some_and(|holders| !holders.voters.contains(&node));
+    table.groups().skip(1).find(is_missing).map_or(Ok(()), |group| {
+        Err(BackupError::Directory(format!(
+            "the node of {} has no replica of group {group}, and so only a part of the keys: start its cluster, and take a backup",
+            dir.display()
+        )))
     })
 }

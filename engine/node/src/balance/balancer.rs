@@ -10,13 +10,14 @@ use std::time::Duration;
 use raft::{GroupId, NodeId, Time};
 
 use super::findings::{Facts, Finding, Strain, findings};
+use super::planner::{Leave, Outlook, Planner};
 use super::report::{Report, interval};
 use crate::members::{Command, Members, Table, TableChange, Trial};
 
 /// The reports of a node whose mean counts.
 const WINDOW: usize = 5;
 /// A node's reports are dropped after this many intervals without a new one.
-const MISSED_MAX: u32 = 5;
+pub(super) const MISSED_MAX: u32 = 5;
 /// A merge waits this many times as long as a split, so that no pause of the load undoes a split.
 const MERGE_PATIENCES: u32 = 60;
 /// The shortest trial. The connections change their shards in the first half of it.
@@ -98,11 +99,13 @@ pub(crate) struct Balancer {
     /// No command is sent before this time, because the last ones may be on their way.
     rests_until: Time,
     pub(crate) findings: Vec<Lasting>,
+    pub(crate) planner: Planner,
 }
 
 impl Balancer {
     /// Takes a node's report.
     pub(crate) fn hear(&mut self, now: Time, node: NodeId, report: Report) {
+        self.planner.hear(now, node, &report);
         self.unwilling.retain(|other| *other != node);
         self.unwilling.extend((!report.wants_balance).then_some(node));
         let (reports, last) = self.reports.entry(node).or_default();
@@ -162,7 +165,14 @@ impl Balancer {
                 self.follow(
                     now,
                     patience,
-                    findings(&Facts { ranges: &table.ranges, sizes, group_bytes_max, undone, loads: &loads }),
+                    findings(&Facts {
+                        ranges: &table.ranges,
+                        placing: &table.placing,
+                        sizes,
+                        group_bytes_max,
+                        undone,
+                        loads: &loads,
+                    }),
                 );
                 self.act(now, &loads, basis)
             }
@@ -171,6 +181,16 @@ impl Balancer {
             self.rests_until = now + interval(patience) * MISSED_MAX;
         }
         commands
+    }
+
+    /// The commands that move replicas and leaders in a placed cluster.
+    pub(crate) fn place(&mut self, now: Time, basis: &Basis<'_>, outlook: &Outlook<'_>) -> Vec<Command> {
+        let (members, mut planner) = (basis.members, std::mem::take(&mut self.planner));
+        let evens = members.balance() != Some(false) && now >= self.held_until && members.trial().is_none();
+        let splits = outlook.can_split && self.is_on(members);
+        let changes = planner.review(now, basis, outlook, &Leave { evens, splits, loads: &|| self.loads() });
+        self.planner = planner;
+        changes.into_iter().map(|change| Command::Placing { founded: basis.founded, change }).collect()
     }
 
     /// Why it judges nothing now.
@@ -237,11 +257,12 @@ impl Balancer {
                     .chain([Command::Table(TableChange::Split { founded, at, shards, shard: Some(shard) })])
                     .collect()
             }
-            Finding::Merge { from, to, .. } => {
+            Finding::Merge { from, to, shared, .. } => {
                 runtime::mark!("balance.merge");
-                // Its size would split it again.
-                let undone = (sizes(from) + sizes(to) > group_bytes_max)
-                    .then(|| members.note_undone(&table.ranges, [from, to]));
+                // Its size would split it again, or the shares of the nodes would.
+                let undone = (sizes(from) + sizes(to) > group_bytes_max
+                    || shared.is_some() && table.placing.are_apart(from, to))
+                .then(|| members.note_undone(&table.ranges, [from, to]));
                 undone.into_iter().chain([Command::Table(TableChange::Merge { founded, from, to })]).collect()
             }
             Finding::Hindered { .. } => Vec::new(),

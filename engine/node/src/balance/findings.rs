@@ -11,6 +11,7 @@ use runtime::CoreLoad;
 use super::Sizes;
 use super::report::{Report, Sample};
 use crate::base::placement::Placement;
+use crate::members::Placing;
 
 /// A shard is too busy from this share of the time on, in thousandths. Two shards are quiet below half of it together.
 const BUSY_MIN: u16 = 700;
@@ -24,6 +25,8 @@ const SIDE_PERCENT_MIN: u64 = 20;
 const IDLE_RATIO: u64 = 20;
 /// A group is small up to this part of the size at which it splits.
 const SMALL_PARTS: u64 = 16;
+/// Small groups on different nodes merge only up to this size together. The placing would split a larger one again.
+const APART_BYTES_MAX: u64 = 2 << 20;
 /// Fewer samples than this show nothing of where the work is.
 const SAMPLES_MIN: usize = 32;
 /// No split gives a node more groups than this for each shard.
@@ -32,6 +35,7 @@ const GROUPS_PER_SHARD_MAX: usize = 4;
 /// What the findings follow from.
 pub(super) struct Facts<'f> {
     pub(super) ranges: &'f Ranges,
+    pub(super) placing: &'f Placing,
     pub(super) sizes: Sizes<'f>,
     /// A larger group is split.
     pub(super) group_bytes_max: u64,
@@ -170,18 +174,24 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         .collect()
 }
 
-impl Survey<'_> {
-    fn work_in(&self, slots: Range<u16>) -> Work {
-        let all = self.facts.loads.iter().flat_map(|(_, load)| &load.samples);
-        let within = all.filter(|sample| slots.contains(&sample.first) || slots.contains(&sample.last));
-        let clip = |sample: &Sample| Sample {
-            first: sample.first.max(slots.start),
-            last: sample.last.min(slots.end - 1),
-            ..*sample
-        };
-        Work { samples: within.map(clip).collect(), slots }
-    }
+/// Whether a boundary before `at` would cut too much of the work on some slots.
+pub(super) fn cuts_much(loads: &[(NodeId, Report)], slots: Range<u16>, at: u16) -> bool {
+    let work = work_in(loads, slots);
+    work.samples.len() >= SAMPLES_MIN && 100 * work.cut_at(at) > CUT_PERCENT_MAX * work.sum()
+}
 
+fn work_in(loads: &[(NodeId, Report)], slots: Range<u16>) -> Work {
+    let all = loads.iter().flat_map(|(_, load)| &load.samples);
+    let within = all.filter(|sample| slots.contains(&sample.first) || slots.contains(&sample.last));
+    let clip = |sample: &Sample| Sample {
+        first: sample.first.max(slots.start),
+        last: sample.last.min(slots.end - 1),
+        ..*sample
+    };
+    Work { samples: within.map(clip).collect(), slots }
+}
+
+impl Survey<'_> {
     /// The groups of a shard, each with its work.
     fn on_shard(&self, shard: u16, cores: &[CoreLoad]) -> impl Iterator<Item = (GroupId, u64)> {
         self.work
@@ -191,8 +201,8 @@ impl Survey<'_> {
     }
 
     fn of_busy_shard(&self, node: NodeId, shard: u16, cores: &[CoreLoad]) -> Option<Finding> {
-        let (own, (group, _)) =
-            (cores[usize::from(shard)], self.on_shard(shard, cores).max_by_key(|(_, work)| *work)?);
+        let held = || self.on_shard(shard, cores).filter(|(group, _)| self.facts.placing.holds(*group, node));
+        let (own, (group, _)) = (cores[usize::from(shard)], held().max_by_key(|(_, work)| *work)?);
         let room = |core: &CoreLoad| core.room.min(CoreLoad::WHOLE - core.busy);
         let others = (0..).zip(cores).filter(|(other, _)| *other != shard);
         let roomiest = others.min_by_key(|(_, core)| (std::cmp::Reverse(room(core)), core.busy));
@@ -200,7 +210,7 @@ impl Survey<'_> {
             100 * u32::from(room(core)) >= ROOM_PERCENT * u32::from(own.used) && 2 * core.busy < own.busy
                 || runtime::mutant!("balance.needs_no_room")
         };
-        let of_shard: u64 = self.on_shard(shard, cores).map(|(_, work)| work).sum();
+        let of_shard: u64 = held().map(|(_, work)| work).sum();
         let target = roomiest.filter(has_room).map(|(other, core)| {
             (other, of_shard * u64::from(own.busy.saturating_sub(core.busy)) / (2 * u64::from(own.busy)))
         });
@@ -224,6 +234,15 @@ impl Survey<'_> {
         )
     }
 
+    /// The number of groups on the first node that holds one.
+    fn beside(&self, group: GroupId) -> usize {
+        let node = self.facts.placing.of(group).and_then(|holders| holders.voters.first());
+        self.work
+            .keys()
+            .filter(|other| node.is_none_or(|node| self.facts.placing.holds(**other, *node)))
+            .count()
+    }
+
     /// `target` is the shard that has room, with the work that it should take.
     fn split(
         &self,
@@ -233,7 +252,7 @@ impl Survey<'_> {
         of_shard: u64,
         cores: &[CoreLoad],
     ) -> Option<Finding> {
-        let work = Some(self.work_in(self.facts.ranges.slots(group)))
+        let work = Some(work_in(self.facts.loads, self.facts.ranges.slots(group)))
             .filter(|work| work.samples.len() >= SAMPLES_MIN)?;
         let covers = |undone: &Range<u16>| undone.start <= work.slots.start && work.slots.end <= undone.end;
         let split = || {
@@ -244,7 +263,7 @@ impl Survey<'_> {
                 () if self.facts.undone.iter().any(covers) && !runtime::mutant!("balance.forgets") => {
                     Err(Hindrance::Undone)
                 }
-                () if self.work.len() >= GROUPS_PER_SHARD_MAX * cores.len() => Err(Hindrance::ManyGroups),
+                () if self.beside(group) >= GROUPS_PER_SHARD_MAX * cores.len() => Err(Hindrance::ManyGroups),
                 () => Ok(Finding::Split { group, strain, at, shard, shards: shard_count(cores) }),
             }
         };
@@ -261,7 +280,7 @@ impl Survey<'_> {
             })
         };
         if self.work[&lower] > 0 && self.work[&upper] > 0 && fit_one_core(|core| core.used, CoreLoad::WHOLE) {
-            let work = self.work_in(ranges.slots(lower).start..ranges.slots(upper).end);
+            let work = work_in(loads, ranges.slots(lower).start..ranges.slots(upper).end);
             let shared = 100 * work.cut_at(at) / work.sum().max(1);
             if shared > 2 * CUT_PERCENT_MAX && work.samples.len() >= SAMPLES_MIN {
                 let (from, to) = if sizes(lower) < sizes(upper) { (lower, upper) } else { (upper, lower) };
@@ -269,7 +288,9 @@ impl Survey<'_> {
             }
         }
         let (from, to) = if weight(lower) < weight(upper) { (lower, upper) } else { (upper, lower) };
-        let are_small = sizes(lower).max(sizes(upper)) <= group_bytes_max / SMALL_PARTS;
+        let are_small = sizes(lower).max(sizes(upper)) <= group_bytes_max / SMALL_PARTS
+            && (sizes(lower) + sizes(upper) <= APART_BYTES_MAX
+                || !self.facts.placing.are_apart(lower, upper));
         let is_harmless = || {
             self.work[&from] * IDLE_RATIO <= self.work[&to] || fit_one_core(|core| core.busy, BUSY_MIN / 2)
         };

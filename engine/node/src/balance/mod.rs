@@ -1,4 +1,4 @@
-//! The balancer, which splits and merges groups. docs/BALANCE.md has its rules for operators.
+//! The balancer, which splits and merges groups and moves their replicas. docs/guide/balance.md and docs/guide/growing.md have its rules for operators.
 //!
 //! Each node reports its load to the leader of group 0, which runs the balancer. Nothing here reads a clock or does I/O.
 //!
@@ -7,14 +7,19 @@
 //! | `report.rs` | what a node says of its cores and its requests |
 //! | `findings.rs` | what is uneven at one moment, as a function of the table and the reports |
 //! | `balancer.rs` | how long a finding must hold, the trial of a split, and the commands that follow |
+//! | `planner.rs` | which nodes are away, and the commands that follow from the decisions of `placing/` |
+//! | `placing/` | which nodes hold the replicas of each group |
 
 mod balancer;
 mod findings;
+mod placing;
+mod planner;
 mod report;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use balancer::{Balancer, Basis, Sizes};
+pub(crate) use planner::Outlook;
 pub(crate) use report::{Report, interval};
 pub use report::{Sample, Traffic};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use net::slot::SLOT_COUNT;
 use runtime::CoreLoad;
 
-use crate::members::encoding::{Fields, Malformed, put_u16, put_u32};
+use crate::members::encoding::{Fields, Malformed, put_u16, put_u32, put_u64};
 
 /// The most samples in a report, and of a shard between two reports.
 const SAMPLES_MAX: usize = 512;
@@ -51,6 +51,8 @@ pub(crate) struct Report {
     pub(crate) wants_balance: bool,
     /// The requests of its clients in a second.
     pub(crate) rate: u32,
+    /// The room on its disk.
+    pub(crate) free_bytes: u64,
     /// One for each shard.
     pub(crate) cores: Vec<CoreLoad>,
     pub(crate) samples: Vec<Sample>,
@@ -93,18 +95,20 @@ impl Report {
         };
         Some(Report {
             wants_balance: newest.wants_balance,
+            free_bytes: newest.free_bytes,
             rate: u32::try_from(mean(&|report| report.rate.into())).unwrap_or(u32::MAX),
             cores: (0..newest.cores.len()).map(core).collect(),
             samples: reports.clone().flat_map(|report| &report.samples).copied().collect(),
         })
     }
 
-    /// Appends `[wants balance 1][rate 4][cores 2 ..][samples 2 ..]`. A core is busy 2, used 2, room 2. A sample is first 2,
+    /// Appends `[wants balance 1][rate 4][free bytes 8][cores 2 ..][samples 2 ..]`. A core is busy 2, used 2, room 2. A sample is first 2,
     /// last 2, requests 4.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let count = |len: usize| u16::try_from(len).expect("shards and samples are bounded");
         out.push(self.wants_balance.into());
         put_u32(out, self.rate);
+        put_u64(out, self.free_bytes);
         put_u16(out, count(self.cores.len()));
         self.cores
             .iter()
@@ -120,8 +124,12 @@ impl Report {
     /// Reads what [`Report::encode`] wrote. Later releases may append fields.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
         let read = |fields: &mut Fields<'_>| -> Result<Report, Malformed> {
-            let mut report =
-                Report { wants_balance: fields.byte()? != 0, rate: fields.u32()?, ..Report::default() };
+            let mut report = Report {
+                wants_balance: fields.byte()? != 0,
+                rate: fields.u32()?,
+                free_bytes: fields.u64()?,
+                ..Report::default()
+            };
             for _ in 0..fields.u16()? {
                 report.cores.push(CoreLoad { busy: fields.u16()?, used: fields.u16()?, room: fields.u16()? });
             }

@@ -67,7 +67,13 @@ impl Model {
             self.balancer.hear(
                 self.now,
                 NodeId(1),
-                Report { wants_balance: true, rate, cores: self.cores(), samples: self.work.clone() },
+                Report {
+                    wants_balance: true,
+                    rate,
+                    cores: self.cores(),
+                    samples: self.work.clone(),
+                    free_bytes: u64::MAX,
+                },
             );
             let sizes = |group| self.bytes / u64::from(SLOT_COUNT) * table.ranges.slots(group).len() as u64;
             let patience = Duration::from_secs(10);

@@ -22,6 +22,10 @@ pub const ESTIMATES: Feature = Feature { what: "estimated numbers of keys", need
 /// Answers that travel between nodes in several frames.
 pub(crate) const LONG_REPLIES: Feature = Feature { what: "a reply of more than 32 MiB", needs: Level(3) };
 
+/// The answer to a peer that the leader is there, but busy. Below this level the peer is told that no leader was found.
+pub(crate) const BUSY_ANSWERS: Feature =
+    Feature { what: "the answer that a leader is busy", needs: Level(3) };
+
 /// The count of dead bytes in a checkpoint's manifest. Below this level a restart forgets it.
 pub(crate) const DEAD_BYTES: Feature = Feature { what: "dead bytes in a manifest", needs: Level(3) };
 
@@ -44,3 +48,10 @@ pub(crate) const TOLD_TIME: Feature = Feature { what: "one time for all groups",
 
 /// The table of groups, the steps of a slot move, and requests that name the version of a range.
 pub const SLOT_MOVES: Feature = Feature { what: "a split or a merge", needs: Level(3) };
+
+/// Group 0's command that takes a node's passwords only if the cluster has none. Below this level they are added to any others.
+pub(crate) const FIRST_PASSWORDS: Feature =
+    Feature { what: "the offer of a first password", needs: Level(3) };
+
+/// Zones, a number of replicas, and all that nodes tell each other of groups that they do not hold.
+pub const PLACING: Feature = Feature { what: "placing replicas", needs: Level(3) };

@@ -24,7 +24,7 @@ use crate::base::level::Level;
 use crate::members::{GroupEntry, Table};
 
 /// The most nodes of a cluster: every group has a replica on every node.
-pub const NODES_MAX: usize = net::forming::MEMBERS_MAX;
+pub const NODES_MAX: usize = net::forming::FOUNDERS_MAX;
 /// The most shards a node can have.
 pub const SHARDS_MAX: u32 = 256;
 /// The most groups a cluster can have: one per hash slot.

@@ -1,5 +1,4 @@
-//! The file `groups`: the [table of groups](Table) as of its first change or the last group that was made or retired, and a
-//! checksum.
+//! The file `groups`: the [table of groups](Table) as of its first move or the last change of this node's replicas, and a checksum.
 //!
 //! A start must know the groups before it has read group 0. Else it would make an empty replica of a retired group, and two
 //! of those could elect a leader.
@@ -32,11 +31,15 @@ impl DataDir {
         self.table.clone().unwrap_or_else(|| Table::founded(self.identity().groups))
     }
 
-    /// Stores a table durably, if it is the first, or newer than the stored one with other groups.
+    /// Stores a table durably, if it is newer than the stored one and a start would act otherwise by it.
     pub(crate) fn store_table(&mut self, table: &Table) -> Result<(), DataDirError> {
         runtime::mutant!("table.not_stored" => return Ok(()));
-        let stored = self.table();
-        if stored.version < table.version && (stored.version == 0 || !stored.groups().eq(table.groups())) {
+        let (stored, node) = (self.table(), self.identity().node);
+        let facts = |table: &Table| {
+            let groups = table.groups().map(|group| (group, table.placing.holds(group, node)));
+            (table.version > 0, table.placing.is_placed(), Vec::from_iter(groups))
+        };
+        if stored.age() < table.age() && facts(&stored) != facts(table) {
             let mut bytes = table.encode();
             bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
             durable::replace(self.dir(), FILE_NAME, &bytes)?;

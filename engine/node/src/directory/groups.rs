@@ -11,6 +11,7 @@ use raft::{
 
 use super::lag::{Lag, Pace, Progress};
 use crate::members::Table;
+use crate::request::bulletin::Bulletin;
 
 /// The lines that are allocated together. The ids of groups have 16 bits.
 const CHUNK_LINES: usize = 64;
@@ -82,6 +83,8 @@ pub struct GroupTable {
     common: RwLock<Arc<GroupMembers>>,
     /// Counts the changes of leaders.
     pub(super) epoch: AtomicU64,
+    /// How often a group has got another node as its leader.
+    pub(crate) leader_changes: AtomicU64,
     /// The number of replicas whose pace is [`Pace::Current`].
     current: AtomicUsize,
 }
@@ -94,6 +97,7 @@ impl GroupTable {
             count: AtomicU32::new(0),
             common: RwLock::default(),
             epoch: AtomicU64::new(0),
+            leader_changes: AtomicU64::new(0),
             current: AtomicUsize::new(0),
         };
         groups.follow(table);
@@ -170,8 +174,52 @@ impl GroupTable {
         };
         let is_in_term = || raft.term_at(progress.applied) == Some(raft.term());
         self.set_pace(line, line.lag.measure(now, progress, is_in_term));
+        self.set_leader(now, line, raft.leader());
+    }
+
+    /// Publishes what this node has heard of a group as its guest. Called by its owner only.
+    pub(crate) fn publish_heard(
+        &self,
+        now: Time,
+        group: GroupId,
+        leader: Option<NodeId>,
+        bulletin: &Bulletin,
+    ) {
+        let (Some(line), &Bulletin { term, applied, ref config, is_config_committed, .. }) =
+            (self.line(group), bulletin)
+        else {
+            return;
+        };
+        line.role.store(Role::Follower as u8, Ordering::Relaxed);
+        line.flags.store(0, Ordering::Relaxed);
+        line.term.store(term.0, Ordering::Relaxed);
+        [&line.last, &line.committed, &line.applied]
+            .iter()
+            .for_each(|index| index.store(applied.0, Ordering::Relaxed));
+        [&line.snapshot, &line.config_mark].iter().for_each(|number| number.store(0, Ordering::Relaxed));
+        let known = line.members();
+        if (&known.config, known.committed) != (config, is_config_committed) {
+            self.change_members(line, |members| {
+                (members.config, members.committed) = (config.clone(), is_config_committed)
+            });
+        }
+        // A guest lacks no data.
+        let progress = Progress {
+            has_leader: leader.is_some(),
+            leads: true,
+            is_normal: true,
+            committed: applied,
+            applied,
+        };
+        line.lag.forget_goal();
+        self.set_pace(line, line.lag.measure(now, progress, || true));
+        self.set_leader(now, line, leader);
+    }
+
+    #[inline]
+    fn set_leader(&self, now: Time, line: &GroupLine, leader: Option<NodeId>) {
         let before = line.leaders.load(Ordering::Relaxed);
-        let leader = raft.leader().map_or(0, |node| u32::from(node.0));
+        let leader = leader.map_or(0, |node| u32::from(node.0));
         let last = if leader == 0 { before >> 16 } else { leader };
         let leaders = last << 16 | leader;
         let me = u32::from(self.node.0);
@@ -180,6 +228,7 @@ impl GroupTable {
         }
         if leaders != before {
             line.leaders.store(leaders, Ordering::Relaxed);
+            self.leader_changes.fetch_add(u64::from(![0, last].contains(&(before >> 16))), Ordering::Relaxed);
             self.epoch.fetch_add(1, Ordering::Release);
         }
     }
@@ -249,7 +298,7 @@ impl GroupTable {
         self.line(group).into_iter().for_each(|line| line.bytes.store(bytes, Ordering::Relaxed));
     }
 
-    /// The size of a group's keys on this node.
+    /// The size of a group's keys.
     pub(crate) fn bytes(&self, group: GroupId) -> u64 {
         self.line(group).map_or(0, |line| line.bytes.load(Ordering::Relaxed))
     }

@@ -75,6 +75,10 @@ impl Lag {
     /// Notes that the leader offers a snapshot. The replica cannot catch up before it has applied that.
     pub(super) fn await_snapshot(&self, index: Index) {
         self.heard.fetch_max(index.0, Relaxed);
+        self.forget_goal();
+    }
+
+    pub(super) fn forget_goal(&self) {
         self.goal.store(0, Relaxed);
     }
 

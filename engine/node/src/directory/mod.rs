@@ -24,7 +24,7 @@ use crate::address_book::AddressBook;
 use crate::app::FrontFacts;
 use crate::base::level::{Feature, Level, TooLow};
 use crate::base::placement::Placement;
-use crate::members::{Members, Table};
+use crate::members::{Holders, MemberState, Members, Table};
 use crate::metrics::ShardMetrics;
 pub use alone::Contact;
 use groups::GroupTable;
@@ -57,6 +57,8 @@ pub struct Directory {
     pub access: Access,
     /// What the node's fronts tell its applications. The wrapper keeps the released handles unwind safe.
     pub for_apps: AssertUnwindSafe<OnceLock<FrontFacts>>,
+    /// The certificates and secrets of its sockets.
+    pub(crate) tls: AssertUnwindSafe<crate::tls::Tls>,
     /// Clients of other nodes wait to hear of changed keys, so this node's leaders tell each commit at once. The front sets it.
     pub has_remote_listeners: AtomicBool,
     /// The balancer gets reports, so cores and requests are measured.
@@ -65,14 +67,16 @@ pub struct Directory {
     table: RwLock<Arc<Table>>,
     /// The cluster's feature level.
     level: AtomicU16,
+    /// See [`Directory::oldest_born`].
+    oldest_born: AtomicU16,
     /// The most clients of each shard that the host has descriptors for.
     clients_max: AtomicU64,
     /// True once a shard cannot go on: every shard falls silent.
     dead: AtomicBool,
     /// Held during a backup from within the process, because the shards keep files for only one.
     pub(crate) backing_up: std::sync::Mutex<()>,
-    /// When any backup last asked for files.
-    pub(crate) backup_asked_us: AtomicU64,
+    /// When a backup of this node last asked for files, and when another node last said that one goes on there.
+    pub(crate) backup_asked_us: [AtomicU64; 2],
 }
 
 impl Directory {
@@ -94,14 +98,16 @@ impl Directory {
             latest_time: latest_time::LatestTime::default(),
             streak: alone::Streak::default(),
             for_apps: AssertUnwindSafe::default(),
+            tls: AssertUnwindSafe::default(),
             has_remote_listeners: AtomicBool::new(false),
             is_measured: AtomicBool::new(false),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
+            oldest_born: AtomicU16::new(u16::MAX),
             clients_max: AtomicU64::new(u64::MAX),
             dead: AtomicBool::new(false),
             backing_up: Default::default(),
-            backup_asked_us: AtomicU64::new(0),
+            backup_asked_us: Default::default(),
             address_book,
             access,
         }
@@ -110,6 +116,11 @@ impl Directory {
     /// The cluster's feature level, as far as this node knows: it never falls.
     pub fn level(&self) -> Level {
         Level(self.level.load(Ordering::Relaxed))
+    }
+
+    /// The level of the oldest release that has made the data directory of a member. It is kept here because every turn asks for it.
+    pub(crate) fn oldest_born(&self) -> Level {
+        Level(self.oldest_born.load(Ordering::Relaxed))
     }
 
     /// Records a level that group 0 has announced.
@@ -137,9 +148,21 @@ impl Directory {
 
     /// The number of groups whose configuration matches the node directory, and of all groups, group 0 included.
     pub(crate) fn groups_settled(&self) -> (u32, u32) {
-        let members = self.members();
-        let is_right = |config: &Config| crate::members::is_as_wanted(config, &members.nodes);
-        let settled = self.table().groups().filter(|group| self.groups.has_settled(*group, is_right)).count();
+        let (members, table) = (self.members(), self.table());
+        let stays =
+            |node: &NodeId| members.node(*node).is_some_and(|node| node.state != MemberState::Leaving);
+        let is_right = |group, config: &Config| match table.placing.of(group) {
+            None => crate::members::is_as_wanted(config, &members.nodes),
+            Some(Holders { voters, order, .. }) => {
+                order.is_none()
+                    && voters.iter().all(stays)
+                    && voters.len() == table.placing.voters_wanted(group, members.staying())
+            }
+        };
+        let settled = table
+            .groups()
+            .filter(|group| self.groups.has_settled(*group, |config| is_right(*group, config)))
+            .count();
         (u32::try_from(settled).unwrap_or(u32::MAX), self.groups.count())
     }
 
@@ -156,7 +179,7 @@ impl Directory {
     /// Takes a table of groups, unless it is an old one that a start replays.
     pub(crate) fn set_table(&self, table: &Arc<Table>) {
         let mut known = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        if known.version < table.version || runtime::mutant!("table.replayed_is_taken") {
+        if known.age() < table.age() || runtime::mutant!("table.replayed_is_taken") {
             self.groups.follow(table);
             *known = Arc::clone(table);
         }
@@ -164,6 +187,8 @@ impl Directory {
 
     pub(crate) fn set_members(&self, members: &Arc<Members>) {
         self.access.adopt(members.valid());
+        let born = members.nodes.iter().filter_map(|node| Some(members.release(node, None)?.born.0));
+        self.oldest_born.store(born.min().unwrap_or(u16::MAX), Ordering::Relaxed);
         *self.members.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(members);
     }
 

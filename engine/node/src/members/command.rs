@@ -18,6 +18,8 @@
 //! | 12 | table | a [`TableChange`] |
 //! | 13 | balance | whether it is on 1 |
 //! | 14 | shards | node 2, incarnation 8, shards 2 |
+//! | 15 | first passwords | how many 1, each 32 |
+//! | 16 | placing | the groups that the cluster began with 2, a [`PlacingChange`] |
 //!
 //! Kinds from 7 on need [level](crate::base::level) 2, and those from 12 on need level 3.
 //!
@@ -30,9 +32,10 @@ use net::password::Password;
 use raft::{EntryId, GroupId, Index, NodeId, Term};
 
 #[cfg(feature = "simulation")]
-use crate::base::level::{Level, PASSWORDS, SKIP, SLOT_MOVES, UNSET};
+use crate::base::level::{FIRST_PASSWORDS, Level, PASSWORDS, PLACING, SKIP, SLOT_MOVES, UNSET};
 
-use super::encoding::{Fields, Malformed, put_address, put_text, put_u16, put_u32, put_u64};
+use super::encoding::{Fields, Malformed, put_address, put_long_bytes, put_text, put_u16, put_u32, put_u64};
+use super::placing::PlacingChange;
 use super::skips::{GroupEntry, Stop};
 use super::table::TableChange;
 
@@ -70,6 +73,10 @@ pub enum Command {
     Balance(bool),
     /// Records that a disk has another number of shards.
     Shards { node: NodeId, incarnation: u64, shards: u16 },
+    /// Gives passwords to a cluster that demands no login, and changes nothing in any other. Needs `FIRST_PASSWORDS`.
+    FirstPasswords(Vec<Password>),
+    /// Changes which nodes hold the groups, in a cluster that began with `founded` of them. Needs [`crate::base::level::PLACING`].
+    Placing { founded: u16, change: PlacingChange },
 }
 
 /// An atomic change of the passwords of the user `default`.
@@ -131,23 +138,19 @@ impl Command {
                 out.push(7);
                 put_text(&mut out, name);
             }
-            Command::Stop {
-                node,
-                incarnation,
-                stop: Stop { at: GroupEntry { group, entry }, taken_back },
-            } => {
+            Command::Stop { node, incarnation, stop } => {
                 put_disk(&mut out, 8, *node, *incarnation);
-                put_u32(&mut out, group.0);
-                put_u64(&mut out, entry.index.0);
-                put_u64(&mut out, entry.term.0);
-                put_u64(&mut out, *taken_back);
+                put_stop(&mut out, stop);
             }
             Command::Skip { group, index } => {
                 out.push(9);
                 put_u32(&mut out, group.0);
                 put_u64(&mut out, index.0);
             }
-            Command::Setup(change) => put_change(&mut out, change),
+            Command::Setup(change) => {
+                out.push(11);
+                put_long_bytes(&mut out, &change.0);
+            }
             Command::Balance(is_on) => out.extend([13, u8::from(*is_on)]),
             Command::Shards { node, incarnation, shards } => {
                 put_disk(&mut out, 14, *node, *incarnation);
@@ -159,10 +162,16 @@ impl Command {
             }
             Command::Passwords(PasswordChange { clear, add, remove }) => {
                 out.extend([10, u8::from(*clear)]);
-                for passwords in [add, remove] {
-                    out.push(u8::try_from(passwords.len()).expect("few are changed at a time"));
-                    passwords.iter().for_each(|password| out.extend(password.bytes()));
-                }
+                [add, remove].into_iter().for_each(|passwords| put_passwords(&mut out, passwords));
+            }
+            Command::Placing { founded, change } => {
+                out.push(16);
+                put_u16(&mut out, *founded);
+                change.put(&mut out);
+            }
+            Command::FirstPasswords(passwords) => {
+                out.push(15);
+                put_passwords(&mut out, passwords);
             }
         }
         out
@@ -193,20 +202,17 @@ impl Command {
                 Command::Stop { node, incarnation, stop: Stop { at, taken_back: fields.u64()? } }
             }
             9 => Command::Skip { group: GroupId(fields.u32()?), index: Index(fields.u64()?) },
-            10 => {
-                let clear = fields.byte()? != 0;
-                let [mut add, mut remove] = [Vec::new(), Vec::new()];
-                for passwords in [&mut add, &mut remove] {
-                    for _ in 0..fields.byte()? {
-                        passwords.push(Password::from_bytes(fields.digest()?));
-                    }
-                }
-                Command::Passwords(PasswordChange { clear, add, remove })
-            }
+            10 => Command::Passwords(PasswordChange {
+                clear: fields.byte()? != 0,
+                add: read_passwords(&mut fields)?,
+                remove: read_passwords(&mut fields)?,
+            }),
             11 => Command::Setup(SetupChange(fields.long_bytes()?.to_vec())),
             12 => Command::Table(TableChange::read(&mut fields)?),
             13 => Command::Balance(fields.byte()? != 0),
             14 => Command::Shards { node: fields.node()?, incarnation: fields.u64()?, shards: fields.u16()? },
+            15 => Command::FirstPasswords(read_passwords(&mut fields)?),
+            16 => Command::Placing { founded: fields.u16()?, change: PlacingChange::read(&mut fields)? },
             _ => return Err(Malformed),
         };
         fields.end()?;
@@ -214,10 +220,18 @@ impl Command {
     }
 }
 
-fn put_change(out: &mut Vec<u8>, change: &SetupChange) {
-    out.push(11);
-    put_u32(out, u32::try_from(change.0.len()).expect("a change is bounded"));
-    out.extend(&change.0);
+fn put_stop(out: &mut Vec<u8>, Stop { at: GroupEntry { group, entry }, taken_back }: &Stop) {
+    put_u32(out, group.0);
+    [entry.index.0, entry.term.0, *taken_back].into_iter().for_each(|number| put_u64(out, number));
+}
+
+fn put_passwords(out: &mut Vec<u8>, passwords: &[Password]) {
+    out.push(u8::try_from(passwords.len()).expect("few are changed at a time"));
+    passwords.iter().for_each(|password| out.extend(password.bytes()));
+}
+
+fn read_passwords(fields: &mut Fields<'_>) -> Result<Vec<Password>, Malformed> {
+    (0..fields.byte()?).map(|_| fields.digest().map(Password::from_bytes)).collect()
 }
 
 /// The feature level that a command needs to be in a log.
@@ -228,6 +242,8 @@ pub(crate) fn level_needed(command: &[u8]) -> Level {
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
         Ok(Command::Passwords(_) | Command::Setup(_)) => PASSWORDS.needs,
         Ok(Command::Table(_) | Command::Balance(_) | Command::Shards { .. }) => SLOT_MOVES.needs,
+        Ok(Command::FirstPasswords(_)) => FIRST_PASSWORDS.needs,
+        Ok(Command::Placing { .. }) => PLACING.needs,
         _ => Level::FIRST,
     }
 }
@@ -281,12 +297,14 @@ pub enum Verdict {
     Outdated = 8,
     /// Some members have not stopped at the entry: their ids follow this byte, 2 bytes each.
     NotStopped = 9,
-    /// Another slot move, or a change of the members, is under way.
+    /// Another move of slots or of that replica, or a change of the members, is under way.
     Busy = 10,
     /// Two groups do not both exist with ranges next to each other.
     NoNeighbours = 11,
     /// All ids of groups have been used.
     TooManyGroups = 12,
+    /// A replica cannot move between these nodes.
+    NoMove = 13,
 }
 
 impl Verdict {
@@ -306,6 +324,7 @@ impl Verdict {
             Verdict::Busy,
             Verdict::NoNeighbours,
             Verdict::TooManyGroups,
+            Verdict::NoMove,
         ]
         .into_iter()
         .find(|verdict| *verdict as u8 == byte)
@@ -345,6 +364,7 @@ mod tests {
                 remove: Vec::new(),
             }),
             Command::Setup(SetupChange(vec![3, 2, 1, b'u'])),
+            Command::FirstPasswords(vec![Password::from_bytes([0xcd; 32])]),
         ]
     }
 
@@ -365,6 +385,7 @@ mod tests {
             "0109050000000700000000000000",
             "010a0101abababababababababababababababababababababababababababababababab00",
             "010b0400000003020175",
+            "010f01cdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcd",
         ];
         for (command, expected) in all().iter().zip(expected) {
             assert_eq!(hex(command), expected, "{command:?}");
@@ -389,7 +410,7 @@ mod tests {
     #[test]
     fn verdicts_are_no_errors_of_resp() {
         let known: Vec<Verdict> = (0..=255).filter_map(Verdict::from_byte).collect();
-        assert_eq!(known.len(), 13);
+        assert_eq!(known.len(), 14);
         assert!(known.iter().all(|verdict| (*verdict as u8) < 32));
     }
 }

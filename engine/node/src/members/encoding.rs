@@ -30,6 +30,11 @@ pub(crate) fn put_text(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
 }
 
+pub(crate) fn put_long_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_u32(out, u32::try_from(bytes.len()).expect("no message is that long"));
+    out.extend_from_slice(bytes);
+}
+
 /// Reads fields from the front of bytes.
 pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
@@ -42,6 +47,10 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn byte(&mut self) -> Result<u8, Malformed> {
         Ok(self.take(1)?[0])
+    }
+
+    pub(crate) fn flag(&mut self) -> Result<bool, Malformed> {
+        Ok(self.byte()? != 0)
     }
 
     pub(crate) fn u16(&mut self) -> Result<u16, Malformed> {

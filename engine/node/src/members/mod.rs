@@ -8,18 +8,22 @@
 //!    tell the node that it is a member, and it starts its replicas.
 //! 3. The leader of each group compares the group's configuration with the directory (`reconcile`): the new node
 //!    becomes a learner, and a voter once it has caught up. Group 0 changes its own voters last.
-//! 4. The leader of group 0, which has a replica of every group, sees when all configurations are committed and as they
+//! 4. The leader of group 0 sees when all configurations are committed and as they
 //!    should be, and proposes [`Command::Joined`].
 //!
 //! A removal goes the same way: [`Command::Remove`], out of every group, [`Command::Left`]. Each step depends only on
 //! replicated state, so a new leader continues after a crash. Applying a command twice is harmless.
+//!
+//! In a [placed](Placing) cluster step 3 concerns only group 0. The other groups gain and lose replicas by orders of the balancer.
 
 mod balancing;
 mod command;
 pub(crate) mod encoding;
+mod joining;
 mod levels;
 mod machine;
 mod passwords;
+mod placing;
 mod reconcile;
 mod skips;
 mod state;
@@ -34,7 +38,10 @@ pub use command::command_again;
 pub(crate) use command::level_needed;
 pub use command::{Ask, Command, PasswordChange, SetupChange, Verdict};
 pub(crate) use levels::Release;
-pub(crate) use reconcile::{Follower, Situation, is_as_wanted, is_done_with, reconcile};
+pub use placing::{Holders, Placing, PlacingChange, REPLICAS, ReplicaMove, ZONE_BYTES_MAX};
+pub(crate) use reconcile::{
+    Follower, PlacedStep, Situation, is_as_wanted, is_done_with, placed_step, reconcile,
+};
 pub(crate) use skips::write_words;
 pub use skips::{GroupEntry, Stop, names_behind, read_words};
 pub use state::{Member, MemberState};

@@ -24,6 +24,14 @@ impl Members {
         }
     }
 
+    /// Takes a node's own passwords. An offer that arrives late must not bring back a password that an operator has replaced.
+    pub(super) fn take_first_passwords(&mut self, add: Vec<Password>) -> Verdict {
+        if self.setup.needs_login() {
+            return Verdict::Done;
+        }
+        self.change_passwords(&PasswordChange { add, ..PasswordChange::default() })
+    }
+
     pub(super) fn change_passwords(&mut self, change: &PasswordChange) -> Verdict {
         let mut passwords = if change.clear { Vec::new() } else { self.passwords() };
         passwords.retain(|password| !change.remove.contains(password));
@@ -50,6 +58,20 @@ mod tests {
         let mut old = Members::default();
         old.set("passwords".into(), Password::from_bytes([1; 32]).to_string());
         assert_eq!(Members::decode(&old.encode()).unwrap().passwords(), [Password::from_bytes([1; 32])]);
+    }
+
+    #[test]
+    fn a_late_offer_does_not_bring_a_replaced_password_back() {
+        let [own, new] = [100, 101].map(|byte| Password::from_bytes([byte; 32]));
+        let mut members = Members::default();
+        members.carry_out(1, Command::FirstPasswords(vec![own]));
+        assert_eq!(members.passwords(), [own]);
+        members.carry_out(
+            2,
+            Command::Passwords(PasswordChange { clear: true, add: vec![new], remove: Vec::new() }),
+        );
+        assert_eq!(members.carry_out(3, Command::FirstPasswords(vec![own])), Verdict::Done);
+        assert_eq!((members.passwords(), members.version), (vec![new], 2));
     }
 
     #[test]

@@ -154,7 +154,7 @@ impl Members {
         if skipped.iter().any(|at| at.group == group && at.entry.index == index) {
             return Verdict::Done;
         }
-        let stop = self.nodes.first().and_then(|node| self.stop_of(node.node, group));
+        let stop = self.nodes_of(group).next().and_then(|node| self.stop_of(node, group));
         let Some(stop) = stop.filter(|_| self.not_stopped(group, index).is_empty()) else {
             return Verdict::NotStopped;
         };
@@ -162,11 +162,16 @@ impl Members {
         self.set_words(SKIPPED, &skipped)
     }
 
-    /// The members on which a group has not stopped at an entry: they have applied it, or may.
+    /// The members that hold a group.
+    fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
+        let nodes = self.nodes.iter().map(|node| node.node);
+        nodes.filter(move |node| self.placing().is_none_or(|placing| placing.holds(group, *node)))
+    }
+
+    /// The holders on which a group has not stopped at an entry: they have applied it, or may.
     pub(crate) fn not_stopped(&self, group: GroupId, index: Index) -> Vec<NodeId> {
         let is_there = |stop: Stop| stop.at.entry.index == index && stop.taken_back == 0;
-        let nodes = self.nodes.iter().map(|node| node.node);
-        nodes.filter(|node| !self.stop_of(*node, group).is_some_and(is_there)).collect()
+        self.nodes_of(group).filter(|node| !self.stop_of(*node, group).is_some_and(is_there)).collect()
     }
 
     /// Forgets the stops of a removed disk, as they do not hold for the node's next disk.

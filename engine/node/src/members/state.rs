@@ -1,10 +1,12 @@
 //! The state of group 0: the nodes, the removed disks, the table of groups, and the settings of the whole cluster.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
-use net::forming::{MEMBERS_MAX, REMOVED_MAX, Record, Roster, Tombstone};
+use net::forming::{FOUNDERS_MAX, MEMBERS_MAX, REMOVED_MAX, Record, Roster, Tombstone};
 use net::handshake::Address;
+use net::slot::SLOT_COUNT;
 use raft::NodeId;
 
 use super::command::{Command, SetupChange, Verdict};
@@ -19,6 +21,8 @@ const VERSION_WITH_TABLE: u8 = 2;
 
 /// The most settings that a cluster may have. Each release uses only a handful.
 const SETTINGS_MAX: usize = 64;
+/// The same in a placed cluster, whose nodes have two settings each.
+const PLACED_SETTINGS_MAX: usize = SETTINGS_MAX + 2 * MEMBERS_MAX;
 
 /// The stage of a node's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -177,7 +181,13 @@ impl Members {
             Command::Stop { node, incarnation, stop } => self.stop(node, incarnation, stop),
             Command::Skip { group, index } => self.skip(group, index),
             Command::Passwords(change) => self.change_passwords(&change),
-            Command::Table(change) => self.change_table(&change),
+            Command::FirstPasswords(passwords) => self.take_first_passwords(passwords),
+            Command::Table(change) => {
+                self.change_table(change.founded(), |members, table| members.with_slots(table, &change))
+            }
+            Command::Placing { founded, change } => {
+                self.change_table(founded, |members, table| members.with_placing(table, change))
+            }
             Command::Balance(is_on) => self.set_balance(is_on),
             Command::Shards { node, incarnation, shards } => self.set_shards(node, incarnation, shards),
             Command::Setup(_) => unreachable!("its answer is no verdict"),
@@ -195,17 +205,39 @@ impl Members {
         Some(())
     }
 
-    fn change_table(&mut self, change: &TableChange) -> Verdict {
-        let founded = || change.founded().map(|groups| Arc::new(Table::founded(groups.into())));
+    /// The table after a change of its slots. A new group begins on the nodes of the group that it is split from.
+    fn with_slots(&self, table: &Table, change: &TableChange) -> Result<Table, Verdict> {
+        let holders = match *change {
+            TableChange::Split { at: at @ ..SLOT_COUNT, .. } => table.placing.of(table.ranges.group(at)),
+            _ => None,
+        };
+        table.changed(
+            change,
+            self.founders(|node| holders.is_none_or(|holders| holders.voters.contains(&node))),
+        )
+    }
+
+    /// Changes the table. If there is none yet, the cluster has the `founded` groups.
+    fn change_table(
+        &mut self,
+        founded: u16,
+        change: impl FnOnce(&Members, &Table) -> Result<Table, Verdict>,
+    ) -> Verdict {
+        let founded =
+            || (1..=SLOT_COUNT).contains(&founded).then(|| Arc::new(Table::founded(founded.into())));
         let Some(table) = self.table.clone().or_else(founded) else { return Verdict::Outdated };
-        let disks = self.nodes.iter().map(|node| (node.node, node.incarnation));
-        match table.changed(change, (!self.is_changing()).then(|| disks.collect())) {
+        match change(self, &table) {
             Ok(next) => {
                 self.table = Some(Arc::new(next));
                 Verdict::Done
             }
             Err(verdict) => verdict,
         }
+    }
+
+    /// The most nodes that it may have.
+    pub(super) fn nodes_max(&self) -> usize {
+        if self.is_placed() { MEMBERS_MAX } else { FOUNDERS_MAX }
     }
 
     fn node_mut(&mut self, node: NodeId) -> Option<&mut Node> {
@@ -225,7 +257,13 @@ impl Members {
         if self.nodes.iter().any(|known| known.peer == peer) {
             return Verdict::AddressTaken;
         }
-        if self.nodes.len() >= MEMBERS_MAX {
+        if let Some(mut table) = self.table.as_deref().cloned() {
+            if let Err(verdict) = self.place_for(self.staying() + 1, &mut table) {
+                return verdict;
+            }
+            self.table = Some(Arc::new(table));
+        }
+        if self.nodes.len() >= self.nodes_max() {
             return Verdict::TooMany;
         }
         let state = MemberState::Joining;
@@ -290,6 +328,7 @@ impl Members {
         }
         self.nodes.retain(|known| known.node != node);
         self.forget_stops(node);
+        self.forget_zone(node);
         self.removed.push(Tombstone { node, incarnation });
         if self.removed.len() > REMOVED_MAX {
             self.removed.remove(0);
@@ -298,11 +337,22 @@ impl Members {
     }
 
     pub(super) fn set(&mut self, name: String, value: String) -> Verdict {
-        if self.settings.len() >= SETTINGS_MAX && !self.settings.contains_key(&name) {
+        let settings_max = if self.is_placed() { PLACED_SETTINGS_MAX } else { SETTINGS_MAX };
+        if self.settings.len() >= settings_max && !self.settings.contains_key(&name) {
             return Verdict::TooMany;
         }
         self.settings.insert(name, value);
         Verdict::Done
+    }
+
+    /// The settings whose names begin with `prefix`.
+    pub(super) fn settings_from<'m>(
+        &'m self,
+        prefix: &'m str,
+    ) -> impl Iterator<Item = (&'m String, &'m String)> {
+        self.settings
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
+            .take_while(move |(name, _)| name.starts_with(prefix))
     }
 
     /// `[version 1][index 8][format 2][nodes 2 ..][removed 2 ..][settings 2 ..][setup ..]`; a node is its id 2, incarnation 8,
@@ -382,7 +432,7 @@ impl Members {
         members.setup = like.decode(fields.0).ok_or(Malformed)?;
         members.migrate_passwords();
         let sound = members.nodes.is_sorted_by(|one, next| one.node < next.node)
-            && members.nodes.len() <= MEMBERS_MAX
+            && members.nodes.len() <= members.nodes_max()
             && members.removed.len() <= REMOVED_MAX
             // The member list is sent to other nodes, so it must be valid.
             && (members.is_unfounded() || members.roster().is_possible());

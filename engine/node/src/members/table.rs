@@ -1,4 +1,4 @@
-//! The table of groups: which groups exist, which slots they own, and the slot move that is under way.
+//! The table of groups: which groups exist, which slots they own, which nodes hold them, and the slot move that is under way.
 //!
 //! A node makes and destroys replicas only as this table says. Its ranges are hints for planning: each group's own state decides
 //! which slots it has. A merge takes these steps, and a split the first two:
@@ -16,6 +16,7 @@ use raft::{GroupId, NodeId};
 
 use super::command::Verdict;
 use super::encoding::{Fields, Malformed, put_u16, put_u64};
+use super::placing::Placing;
 use crate::base::placement::Placement;
 
 /// The disks that are the first voters of a group.
@@ -49,12 +50,14 @@ pub enum TableChange {
 /// The table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
-    /// The count of its changes.
+    /// The count of the changes of its groups and their slots.
     pub version: u64,
     /// The groups with their slots.
     pub ranges: Ranges,
     /// The slot move under way.
     pub order: Option<MoveOrder>,
+    /// The nodes that hold each group.
+    pub placing: Placing,
     /// The founders of the groups that splits have made.
     founders: BTreeMap<GroupId, Founders>,
     retired: BTreeSet<GroupId>,
@@ -68,9 +71,15 @@ impl Table {
             version: 0,
             ranges: map.into(),
             order: None,
+            placing: Placing::default(),
             founders: BTreeMap::new(),
             retired: BTreeSet::new(),
         }
+    }
+
+    /// The count of all its changes.
+    pub fn age(&self) -> u64 {
+        self.version + self.placing.version
     }
 
     /// All groups by ascending id, from group 0 on.
@@ -131,6 +140,7 @@ impl Table {
                 let founders = founders.filter(|_| is_free).ok_or(Verdict::Busy)?;
                 let to = self.unused_id(shards, shard).ok_or(Verdict::TooManyGroups)?;
                 all.push(GroupRange { group: to, slots: 0..0, version: RangeVersion::FIRST });
+                next.placing.found(to, &founders);
                 next.founders.insert(to, founders);
                 next.order = Some(MoveOrder { from, to, slots: at..own.end });
             }
@@ -164,6 +174,7 @@ impl Table {
                 next.order.take_if(is_due).ok_or(Verdict::Outdated)?;
                 all.retain(|range| range.group != group);
                 next.founders.remove(&group);
+                next.placing.retire(group);
                 next.retired.insert(group);
             }
         }
@@ -186,7 +197,7 @@ impl Table {
         })
     }
 
-    /// `[version 8][groups 2 ..][retired 2 ..][has an order 1 ..]`. A group is its id 2, first slot 2, end 2, version 2, and its
+    /// `[version 8][groups 2 ..][retired 2 ..][has an order 1 ..][placing ..]`. A group is its id 2, first slot 2, end 2, version 2, and its
     /// founders 2 .., each a node 2 and an incarnation 8. An order is two groups, the first slot and the end, 2 bytes each.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -207,6 +218,7 @@ impl Table {
         if let Some(MoveOrder { from, to, slots }) = &self.order {
             put_all(&mut out, [id_of(*from), id_of(*to), slots.start, slots.end]);
         }
+        self.placing.put(&mut out);
         out
     }
 
@@ -235,17 +247,20 @@ impl Table {
             0 => None,
             _ => Some(MoveOrder { from: read_id(fields)?, to: read_id(fields)?, slots: read_slots(fields)? }),
         };
-        Ok(Table { version, ranges: Ranges::listed(all).ok_or(Malformed)?, order, founders, retired })
+        let (ranges, placing) = (Ranges::listed(all).ok_or(Malformed)?, Placing::read(fields)?);
+        // Ranges that have never changed need no list.
+        let ranges = if version == 0 { Table::founded(ranges.groups().into()).ranges } else { ranges };
+        Ok(Table { version, ranges, order, placing, founders, retired })
     }
 }
 
 impl TableChange {
-    /// The number of groups that the cluster began with, if it can be the first change of the table.
-    pub(super) fn founded(&self) -> Option<u16> {
-        let (TableChange::Split { founded, .. } | TableChange::Merge { founded, .. }) = *self else {
-            return None;
-        };
-        (1..=SLOT_COUNT).contains(&founded).then_some(founded)
+    /// The number of groups that the cluster began with, or 0 if it cannot be the first change of the table.
+    pub(super) fn founded(&self) -> u16 {
+        match *self {
+            TableChange::Split { founded, .. } | TableChange::Merge { founded, .. } => founded,
+            TableChange::Moved { .. } | TableChange::Retire { .. } => 0,
+        }
     }
 
     /// Appends its kind and its fields in their order, 2 bytes each.

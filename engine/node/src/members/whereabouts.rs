@@ -4,15 +4,16 @@
 //! A setting `peer-K` holds `INCARNATION HOST:PORT` of one member. Settings are few and permanent, so members share the
 //! numbers K: a member without a number takes a free one. If two take the same number at once, the loser retries.
 
-use net::forming::MEMBERS_MAX;
 use net::handshake::Address;
 use raft::NodeId;
 
 use super::command::Command;
 use super::state::{Members, Node};
 
+const PEER: &str = "peer-";
+
 fn name(place: usize) -> String {
-    format!("peer-{place}")
+    format!("{PEER}{place}")
 }
 
 impl Members {
@@ -24,7 +25,8 @@ impl Members {
 
     /// The slot that holds a disk's address.
     fn place_of(&self, incarnation: u64) -> Option<usize> {
-        (0..MEMBERS_MAX).find(|place| self.told_in(*place).is_some_and(|(of, _)| of == incarnation))
+        let mut places = self.settings_from(PEER).filter_map(|(name, _)| name[PEER.len()..].parse().ok());
+        places.find(|place| self.told_in(*place).is_some_and(|(of, _)| of == incarnation))
     }
 
     /// The peer address of a member's shard 0: the last announced one, or else the one that the member joined with.
@@ -46,7 +48,7 @@ impl Members {
         };
         // The search starts at the node's id, so that nodes that move together rarely pick the same slot.
         let from = usize::from(node.0);
-        let free = || (from..from + MEMBERS_MAX).map(|place| place % MEMBERS_MAX).find(is_free);
+        let free = || (from..from + self.nodes_max()).map(|place| place % self.nodes_max()).find(is_free);
         let place = self.place_of(incarnation).or_else(free)?;
         Some(Command::Set { name: name(place), value: format!("{incarnation:016x} {address}") })
     }

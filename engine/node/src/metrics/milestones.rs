@@ -1,4 +1,4 @@
-//! The eleven steps of a snapshot. Each is counted for INFO (docs/METRICS.md) and logged, so that a snapshot can be
+//! The eleven steps of a snapshot. Each is counted for INFO (docs/reference/metrics.md) and logged, so that a snapshot can be
 //! followed across nodes with `RINGRAFT_LOG=info,ringraft::snapshots=debug`.
 
 use crate::metrics::{Counter, ShardMetrics};

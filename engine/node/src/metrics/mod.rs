@@ -1,10 +1,10 @@
-//! The registry of metrics: INFO, `/metrics`, `status --json` and docs/METRICS.md are made of it.
+//! The registry of metrics: INFO, `/metrics`, `status --json` and docs/reference/metrics.md are made of it.
 //!
 //! # To add a metric
 //!
 //! One line in `list.rs` declares it, with its kind and its help; one line counts it where it happens:
 //! `turn.metrics().my_metric.add(1)`. A metric of the whole node is a line in `observe/metrics/mod.rs`. Then
-//! `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-node metrics` writes docs/METRICS.md anew.
+//! `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-node metrics` writes docs/reference/metrics.md anew.
 
 mod list;
 pub(crate) mod milestones;
@@ -61,9 +61,9 @@ impl Counter {
         self.0.load(Relaxed)
     }
 
-    /// Resets the counter to zero, for CONFIG RESETSTAT.
-    pub(crate) fn reset(&self) {
-        self.0.store(0, Relaxed);
+    /// Takes a count that is kept elsewhere.
+    pub fn set(&self, count: u64) {
+        self.0.store(count, Relaxed);
     }
 }
 
@@ -155,7 +155,7 @@ impl ShardMetrics {
         let of_clients = [&self.connections_total, &self.rejected_total, &self.commands_total];
         let others =
             [&self.received_bytes_total, &self.sent_bytes_total, &self.hits_total, &self.misses_total];
-        of_clients.into_iter().chain(others).for_each(Counter::reset);
+        of_clients.into_iter().chain(others).for_each(|counter| counter.set(0));
         self.evicted_keys.set(0);
         self.expired_fields.set(0);
         self.expired_before_reset.set(self.expired_keys.get());
@@ -248,7 +248,10 @@ pub(crate) struct Row {
 }
 
 /// Metrics that belong together.
-#[cfg_attr(not(test), expect(dead_code, reason = "docs/METRICS.md, which a test writes, has titles"))]
+#[cfg_attr(
+    not(test),
+    expect(dead_code, reason = "docs/reference/metrics.md, which a test writes, has titles")
+)]
 pub(crate) struct Section {
     pub(crate) title: &'static str,
     pub(crate) about: &'static str,

@@ -50,7 +50,9 @@ fn write_all(
         let placement =
             Placement { shards: u16::try_from(load.cores.len()).unwrap_or(u16::MAX), ..directory.placement };
         for (shard, core) in (0..).zip(&load.cores) {
-            let groups = table.hosted_by(placement, shard).filter(|group| group.0 > 0);
+            let groups = table
+                .hosted_by(placement, shard)
+                .filter(|group| group.0 > 0 && table.placing.holds(*group, node));
             let mib = groups.clone().map(|group| directory.groups.bytes(group)).sum::<u64>() >> 20;
             let groups = Vec::from_iter(groups.map(|group| group.to_string())).join(",");
             let (busy, room) = (core.busy / 10, core.room / 10);

@@ -3,5 +3,6 @@
 pub(crate) mod balance;
 pub(crate) mod http;
 pub mod metrics;
+mod placing;
 mod readiness;
 pub mod status;

@@ -93,6 +93,21 @@ impl Quorums {
         })
     }
 
+    /// The number of nodes that every group can lose beside the `lost` ones and those that are not reachable. `None`: some group would stop.
+    pub(super) fn margin(&self, lost: impl Fn(NodeId) -> bool) -> Option<usize> {
+        let counts = |voter: &&NodeId| {
+            !lost(**voter) && self.doubts.get(voter).is_some_and(|doubt| *doubt != Some(UNREACHABLE))
+        };
+        let sets = self
+            .configs
+            .iter()
+            .flat_map(|(_, config)| [Some(&config.voters), config.is_joint().then_some(&config.outgoing)])
+            .flatten();
+        sets.map(|voters| voters.iter().filter(counts).count().checked_sub(voters.len() / 2 + 1))
+            .min()
+            .flatten()
+    }
+
     fn need_among(&self, group: GroupId, voters: &[NodeId], node: NodeId) -> Option<String> {
         let others = voters.iter().filter(|voter| **voter != node);
         let doubt = |voter: &NodeId| {

@@ -60,7 +60,7 @@ pub struct EngineStatus {
     pub runs: Vec<(NodeId, u32)>,
 }
 
-/// One group, as one node's replica knows it.
+/// One group, as one node's replica knows it. A node without a replica gives what the leader has told it, as a follower.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct GroupStatus {
@@ -177,7 +177,9 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     let table = directory.table();
     for (place, group) in status.groups.iter().enumerate() {
         out.push_str(if place > 0 { "," } else { "" });
-        write_group(out, status.node, group, table.ranges.slots(group.group))?;
+        let role =
+            if table.placing.holds(group.group, status.node) { role(status.node, group) } else { "guest" };
+        write_group(out, role, group, table.ranges.slots(group.group))?;
     }
     out.push_str("],\"nodes\":[");
     for (place, node) in directory.nodes.all().iter().enumerate() {
@@ -220,8 +222,9 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     write_text(out, status.behind.as_deref())?;
     write_machine(out, directory, status)?;
     write_table(out, &table)?;
-    out.push_str(",\"stops\":[");
     let quorums = Quorums::of(directory, now());
+    super::placing::write(out, directory, &quorums)?;
+    out.push_str(",\"stops\":[");
     for (place, node) in directory.nodes.all().iter().enumerate() {
         write!(out, "{}{{\"node\":{},\"refusal\":", if place > 0 { "," } else { "" }, node.node)?;
         write_text(out, quorums.need(node.node).as_deref())?;
@@ -282,7 +285,7 @@ pub(super) fn write_text(out: &mut String, text: Option<&str>) -> std::fmt::Resu
 
 fn write_group(
     out: &mut String,
-    node: NodeId,
+    role: &str,
     group: &GroupStatus,
     slots: std::ops::Range<u16>,
 ) -> std::fmt::Result {
@@ -291,7 +294,7 @@ fn write_group(
         write!(out, "[{},{}]", slots.start, slots.end - 1)?;
     }
     let leader = group.leader.map_or("null".to_owned(), |node| node.to_string());
-    write!(out, "],\"leader\":{leader},\"role\":\"{}\",\"term\":{}", role(node, group), group.term)?;
+    write!(out, "],\"leader\":{leader},\"role\":\"{role}\",\"term\":{}", group.term)?;
     write!(out, ",\"last\":{},\"committed\":{},\"applied\":{}", group.last, group.committed, group.applied)?;
     write!(out, ",\"snapshot\":{},\"quiesced\":{},\"config\":{{", group.snapshot, group.quiesced)?;
     let Config { voters, outgoing, learners, learners_next } = &group.config;

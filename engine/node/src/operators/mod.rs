@@ -11,10 +11,10 @@ use raft::{GroupId, Index, NodeId};
 use snapshot::Stage;
 use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
-use crate::base::level::{Level, PASSWORDS, SKIP, SLOT_MOVES};
+use crate::base::level::{Level, PASSWORDS, PLACING, SKIP, SLOT_MOVES};
 use crate::base::placement::Placement;
 use crate::compat::peer_list::parse_member;
-use crate::members::{Ask, Command, PasswordChange, TableChange};
+use crate::members::{Ask, Command, PasswordChange, PlacingChange, REPLICAS, ReplicaMove, TableChange};
 use crate::request::Kind;
 use crate::request::control::{
     BALANCE_REQUEST, HOLD_REQUEST, VERSION_REQUEST, raise_request, transfer_request,
@@ -130,6 +130,15 @@ impl Operation {
             (b"member", &[verb, node]) if is(verb, "remove") => {
                 change(Command::Remove { node: parse_node(node)? })
             }
+            (b"member", &[verb, ref rest @ ..]) if is(verb, "replicas") || is(verb, "move") => {
+                PLACING.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+                // That number counts only while no group has split or merged.
+                let founded = u16::try_from(ranges.by_id().count()).unwrap_or(0);
+                change(Command::Placing {
+                    founded,
+                    change: parse_placing(is(verb, "move"), rest, |word| group(word, 0, "a group"))?,
+                })
+            }
             (b"transfer", &[word, node]) => Operation::Ask(
                 group(word, 0, "a group")?,
                 Kind::Control,
@@ -169,6 +178,28 @@ impl Operation {
 
 fn number<N: TryFrom<i64>>(word: &[u8]) -> Option<N> {
     parse_integer(word)?.try_into().ok()
+}
+
+/// Parses the arguments of MEMBER MOVE, or else of MEMBER REPLICAS.
+fn parse_placing<'w>(
+    is_move: bool,
+    args: &[&'w [u8]],
+    group: impl Fn(&'w [u8]) -> Result<GroupId, String>,
+) -> Result<PlacingChange, String> {
+    match *args {
+        [word, from, to] if is_move => Ok(PlacingChange::Order {
+            group: group(word)?,
+            order: ReplicaMove { from: Some(parse_node(from)?), to: Some(parse_node(to)?) },
+        }),
+        [count] if !is_move => {
+            let outside = || format!("ERR a group has {} to {} replicas", REPLICAS.start(), REPLICAS.end());
+            Ok(PlacingChange::Replicas {
+                count: number(count).filter(|count| REPLICAS.contains(count)).ok_or_else(outside)?,
+                is_first: false,
+            })
+        }
+        _ => Err("ERR the words are REPLICAS count, or MOVE group from to".to_owned()),
+    }
 }
 
 fn parse_node(word: &[u8]) -> Result<NodeId, &'static str> {

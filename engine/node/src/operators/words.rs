@@ -1,6 +1,6 @@
 //! The replies to the operators' commands.
 
-use net::forming::MEMBERS_MAX;
+use net::forming::{FOUNDERS_MAX, MEMBERS_MAX};
 use net::resp::reply;
 use snapshot::Manifest;
 
@@ -28,19 +28,28 @@ pub(super) fn verdict_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
         Verdict::NotMember => "NOMEMBER there is no such node, or it is gone already",
         Verdict::StillLeaving => "TRYAGAIN the node is still being removed: wait until it is gone",
         Verdict::TooMany => {
-            reply::error(out, format_args!("TOOMANY a cluster has at most {MEMBERS_MAX} nodes"));
+            reply::error(
+                out,
+                format_args!(
+                    "TOOMANY a cluster has at most {FOUNDERS_MAX} nodes, and {MEMBERS_MAX} after `ringraft balance replicas`"
+                ),
+            );
             return Some(());
         }
         Verdict::LastNode => "LASTNODE it is the last active node",
         Verdict::AddressTaken => "EXISTS another node has this address",
         Verdict::Busy => {
-            "BUSY another split or merge, or a change of the members, is under way: ask again when it has ended"
+            "BUSY another split, merge or move, or a change of the members, is under way: ask again when it has ended"
         }
         Verdict::NoNeighbours => {
             "ERR only two groups whose slots follow each other can merge: `ringraft group ls` shows them"
         }
         Verdict::TooManyGroups => {
             "TOOMANY all 65,535 ids of groups have been used: back up, and restore into a new cluster"
+        }
+        Verdict::NoMove => {
+            "ERR a replica moves from a voter of its group to a member that has none, in a cluster with more nodes than replicas: \
+             `ringraft group ls` shows the voters"
         }
         Verdict::NoNode | Verdict::Outdated => "ERR no node can have this id",
         Verdict::NotStopped => {

@@ -41,13 +41,12 @@ macro_rules! serve_args {
 }
 pub(super) use serve_args;
 
-impl Options {
-    /// Layers flags, this process's environment, the settings file and the defaults, and checks the result.
+impl Layers {
+    /// Layers flags, this process's environment, the settings file and the defaults. No value is parsed yet.
     ///
     /// # Errors
-    /// A sentence that names the setting, and the file, variable or flag at fault. The caller ends with
-    /// the exit code for wrong usage.
-    pub fn load(args: &ServeArgs) -> Result<(Options, Layers), SettingsError> {
+    /// The settings file cannot be read, or is wrong.
+    pub fn load(args: &ServeArgs) -> Result<Layers, SettingsError> {
         let environment = |name: &str| std::env::var(name).ok();
         let config = args.config.clone().or_else(|| environment("RINGRAFT_CONFIG").map(PathBuf::from));
         let text = config.as_deref().map(|path| {
@@ -55,8 +54,18 @@ impl Options {
                 .map_err(|error| SettingsError::new(format!("cannot read {}: {error}", path.display())))
         });
         let text = text.transpose()?;
-        let file = config.as_deref().zip(text.as_deref());
-        Options::resolve(args, environment, file)
+        Layers::resolve(SETTINGS, &args.flags(), environment, config.as_deref().zip(text.as_deref()))
+    }
+}
+
+impl Options {
+    /// Layers flags, this process's environment, the settings file and the defaults, and checks the result.
+    ///
+    /// # Errors
+    /// A sentence that names the setting, and the file, variable or flag at fault. The caller ends with
+    /// the exit code for wrong usage.
+    pub fn load(args: &ServeArgs) -> Result<(Options, Layers), SettingsError> {
+        Options::checked(Layers::load(args)?)
     }
 
     /// [`Options::load`] with the environment and the file handed in.
@@ -68,7 +77,10 @@ impl Options {
         environment: impl Fn(&str) -> Option<String>,
         file: Option<(&Path, &str)>,
     ) -> Result<(Options, Layers), SettingsError> {
-        let layers = Layers::resolve(SETTINGS, &args.flags(), environment, file)?;
+        Options::checked(Layers::resolve(SETTINGS, &args.flags(), environment, file)?)
+    }
+
+    fn checked(layers: Layers) -> Result<(Options, Layers), SettingsError> {
         let options = Options::from_layers(&layers)?;
         let shards = crate::data_dir::shards_of(&options.data, options.shards);
         let is_advertised = options.advertise.is_some();

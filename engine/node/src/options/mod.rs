@@ -125,13 +125,15 @@ macro_rules! options {
 use Fallback::{Found, Is, Required};
 
 options! {
-    /// This node's id, one of --cluster
+    /// This node's id, one of --cluster. The name of a pod that ends in -N stands for the id N + 1
     node: u16, "ID", Required;
-    /// Data directory; created if it does not exist
+    /// The data directory, which is created if it does not exist
     data: PathBuf, "DIR", Required;
     /// All members as ID=HOST:PORT, separated by commas: the peer address of shard 0; shard k uses PORT + k. Once the cluster has
     /// formed it only names the nodes to ask first
     cluster: Vec<Peer>, "ID=HOST:PORT,...", Required;
+    /// The address of any member, for peers or for clients, in place of --cluster: a new node has itself added, and takes a free id unless it has --node
+    join: Option<Address>, "HOST:PORT", Found("");
     /// Where shard 0 listens for peers, if not at its address in --cluster: behind a translation of addresses, or at all
     /// addresses of the host; shard k listens on PORT + k
     peer_listen: Option<Address>, "HOST:PORT", Found("");
@@ -145,10 +147,16 @@ options! {
     sentinel_masters: Vec<String>, "NAME,...", Is("mymaster");
     /// Where pages about this node are served: / for people, /metrics, /healthz, /readyz, /stopz
     http: Option<Address>, "HOST:PORT", Found("nowhere");
-    /// Shards. A start with another number than the last moves the groups to their new shards first
+    /// The number of shards, each on a core. A start with another number than the last moves the groups to their new shards first
     shards: Option<u32>, "N", Found("the cores that the process may use, by its affinity and its quota"), 1..=SHARDS_MAX as u64;
     /// The groups that a new cluster begins with. If it is given, they stay as they are until `ringraft balance on`
     groups: Option<u32>, "N", Found("1; with --redirect moved 16, and at least nodes x shards"), 1..=GROUPS_MAX as u64;
+    /// The copies of each group, for a cluster that has no such number yet; `ringraft balance replicas` changes it
+    replicas: Option<u32>, "N", Found("3, or 5 with five or more founders; in an updated cluster or a program, a copy on every node"), 3..=7;
+    /// The rack or data center of this node: no two copies of a group share a zone while there are enough zones
+    zone: Option<String>, "NAME", Found("");
+    /// The replicas of a node that is away for this long are made anew on other nodes
+    replace_after: Duration, "TIME", Is("30m"), 1000..=18446744073709551615;
     /// How long a shard must be too busy, or a group too large, before the balancer splits the group; a merge waits 60 times as long
     balance_after: Duration, "TIME", Is("10s"), 100..=3600000;
     /// The balancer splits a larger group if another shard has far fewer keys, and merges quiet ones below a sixteenth of this
@@ -163,6 +171,9 @@ options! {
     deadline: Duration, "TIME", Is("2s"), 10..=60000;
     /// A leader that is silent for 1 to 1.5 times this long is replaced; one whose process has ended is replaced at once
     election_timeout: Duration, "TIME", Is("1s"), 300..=30000;
+    /// Leaders answer reads by lease, without a round of messages: for clocks that run within 20 % of each other's speed, and for
+    /// machines that are never paused, as virtual ones may be: one that wakes up may answer with old values for a moment. The same on all nodes
+    lease_reads: bool, "BOOL", Is("false");
     /// A shard saves its groups' states after this amount of log: less for quicker restarts, more for fewer writes
     snapshot_after_mib: Option<Mib>, "MIB", Found("256, or less where the process may use little memory"), 1..=2048;
     /// While clients are served, a shard saves no faster than this, or than twice what its log writes: less for steadier
@@ -181,22 +192,19 @@ options! {
     check_at_start_mib: Mib, "MIB", Is("128"), 1..=1048576;
     /// The log's entries are read and verified at this interval, so that rot is found while other nodes can mend it
     scrub_every: Duration, "TIME", Is("24h"), 1000..=18446744073709551615;
-    /// Leaders answer reads by lease, without a round of messages: for clocks that run within 20 % of each other's speed, and for
-    /// machines that are never paused, as virtual ones may be: one that wakes up may answer with old values for a moment. The same on all nodes
-    lease_reads: bool, "BOOL", Is("false");
-    /// What clients must log in with. It holds for the whole cluster, once that has one: CONFIG SET requirepass changes it everywhere
+    /// The password that clients must log in with. It holds for the whole cluster, once that has one: CONFIG SET requirepass changes it everywhere
     password: Option<Secret>, "PASSWORD", Found("");
-    /// The same from a file, a password in each line and no comments: all of them are valid
+    /// A file with a password in each line and no comments: all of them are valid
     password_file: Option<PathBuf>, "FILE", Found("");
     /// A secret that only the nodes of the cluster know: they prove it to each other, and talk under TLS. At least 16 characters
     secret: Option<Secret>, "SECRET", Found("");
-    /// The same from a file. While it is replaced there may be two lines, the old one and the new one
+    /// A file with the secret. While it is replaced there may be two lines, the old one and the new one
     secret_file: Option<PathBuf>, "FILE", Found("");
     /// Talk to nodes without a secret, too, while those of a cluster are given one, one by one
     plain_peers: bool, "BOOL", Is("false");
     /// The certificate, in PEM, with which this node serves clients under TLS, at the same ports; a new one is taken when the file changes
     tls_cert: Option<PathBuf>, "FILE", Found("");
-    /// The key of that certificate
+    /// The private key of --tls-cert
     tls_key: Option<PathBuf>, "FILE", Found("");
     /// Refuse clients that do not speak TLS
     tls_only: bool, "BOOL", Is("false");

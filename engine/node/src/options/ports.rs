@@ -1,10 +1,12 @@
 //! The check that a node's addresses fit together, shared by `ringraft serve` and programs that embed the engine.
 
+use net::forming::MEMBERS_MAX;
 use net::slot::Redirect;
 
 use super::Options;
 use crate::base::address::Address;
-use crate::data_dir::NODES_MAX;
+
+use crate::members::ZONE_BYTES_MAX;
 
 /// The names of the settings in error messages.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +59,14 @@ impl Given<'_> {
     /// Returns a sentence about the first problem with the addresses. Changes nothing.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.check_members()?;
+        let is_name = |zone: &String| {
+            (1..=ZONE_BYTES_MAX).contains(&zone.len()) && zone.chars().all(|letter| letter.is_ascii_graphic())
+        };
+        if let Some(zone) = self.options.zone.as_ref().filter(|zone| !is_name(zone)) {
+            return Err(format!(
+                "zone {zone:?} must be 1 to {ZONE_BYTES_MAX} letters, digits and signs of ASCII, without a space"
+            ));
+        }
         let Names { advertise, .. } = self.names;
         if let Some(client) = self.options.client.as_ref().filter(|client| client.is_wildcard())
             && !self.is_advertised
@@ -89,8 +99,8 @@ impl Given<'_> {
             names: Names { cluster, member, .. },
             ..
         } = self;
-        if members.is_empty() || members.len() > NODES_MAX {
-            return Err(format!("{cluster} must name 1 to {NODES_MAX} members, not {}", members.len()));
+        if members.is_empty() || members.len() > MEMBERS_MAX {
+            return Err(format!("{cluster} must name 1 to {MEMBERS_MAX} members, not {}", members.len()));
         }
         let mut ids: Vec<u16> = members.iter().map(|member| member.node).collect();
         ids.sort_unstable();
@@ -225,7 +235,7 @@ mod tests {
 
     #[test]
     fn lists_that_no_cluster_can_have_are_refused_by_name() {
-        refused(&[], "must name 1 to 7 members, not 0");
+        refused(&[], "must name 1 to 64 members, not 0");
         refused(&[(0, "127.0.0.1:7101"), (1, "127.0.0.1:7201")], "1 to 65535");
         refused(&[(1, "127.0.0.1:7101"), (1, "127.0.0.1:7201")], "(Builder::peer) names node 1 twice");
         refused(&[(3, "127.0.0.1:7101"), (2, "127.0.0.1:7201")], "node 1 is not in the cluster's list");

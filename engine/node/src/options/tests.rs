@@ -220,7 +220,7 @@ fn a_node_may_listen_elsewhere_than_others_reach_it() {
 
 #[test]
 fn members_are_checked() {
-    refused(&["--cluster="], &["1 to 7"]);
+    refused(&["--cluster="], &["1 to 64"]);
     refused(&["--cluster=1=a"], &["HOST:PORT"]);
     refused(&["--cluster=a:1"], &["ID=HOST:PORT"]);
     refused(&["--cluster=1=localhost:1,1=localhost:2"], &["node 1 twice"]);

@@ -10,6 +10,7 @@
 //! | raise the machine's version (group 0) | `[version 1][6]` | that version in 4 bytes, or the reason of a refusal |
 //! | how the balancer stands (group 0) | `[version 1][7]` | JSON |
 //! | hold the balancer (group 0) | `[version 1][8]` | |
+//! | what became of the requests of a guest? | `[version 1][9]`, an inquiry | their outcomes |
 //!
 //! A release that does not know a request answers [`ControlAnswer::NotUnderstood`].
 
@@ -34,6 +35,9 @@ pub const VERSION_REQUEST: [u8; 2] = [VERSION, 6];
 pub const BALANCE_REQUEST: [u8; 2] = [VERSION, 7];
 /// Asks that balancer to begin no move for some seconds.
 pub const HOLD_REQUEST: [u8; 2] = [VERSION, 8];
+
+/// Stands in front of an [`Inquiry`](super::feed::Inquiry).
+pub(crate) const INQUIRY_REQUEST: [u8; 2] = [VERSION, 9];
 
 /// The limit for a wait for replicas, also one without a timeout. No idle connection lasts longer.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(3600);

@@ -1,7 +1,9 @@
 //! Requests to groups, their outcomes, and where their answers go.
 
+pub(crate) mod bulletin;
 pub mod calls;
 pub mod control;
+pub(crate) mod feed;
 pub mod files;
 pub(crate) mod handover;
 pub(crate) mod lane;
@@ -38,6 +40,8 @@ pub enum ReplyTo {
     Shard { shard: u16, number: u64 },
     /// Question `number` of this shard's front, for an answer from another node.
     Front { number: u64 },
+    /// Request `number` of this shard for the files of a group that another node holds.
+    Files { number: u64 },
     /// The answer is dropped: the connection has closed, or the shard proposed the entry itself.
     Nobody,
 }

@@ -6,8 +6,10 @@
 //! | bytes of an annex | hold |
 //! |---|---|
 //! | 2, 8 | the node, and the request's number |
-//! | 1 | 1 if the leader has decided the command, so that applying it does not give its reply |
+//! | 1 | bit 0: the leader has decided the command, so that applying it does not give its reply. Above it: 0, or 1 more than the bits of [`Trace::awaited`] if the reply is to be kept |
 //! | 8, 4, n, repeated | the number, length and bytes of an answer that only the leader has |
+//!
+//! A *guest* has no replica that could tell it. So all replicas keep the replies to its requests, until a later entry shows that it has them.
 //!
 //! The answer to the entry's own request is its reply. That to an earlier one, which was decided and changed nothing, is a query.
 
@@ -25,10 +27,13 @@ const ANSWER_HEAD_BYTES: usize = 12;
 /// The largest request that is traced. It leaves room for an annex, and for what screening adds.
 pub(crate) const REQUEST_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX - 1024;
 
+/// The bit of a tag that has the replicas keep the reply.
+const KEPT: u32 = 1 << 31;
+
 /// What a request says of itself if it is traced. The default is that of any other request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// The lower 32 bits of the term in which it may be led. In a term that has 0 there, no request is traced.
+    /// The lower 31 bits of the term in which it may be led, and [`KEPT`]. In a term that has 0 there, no request is traced.
     pub(crate) term_tag: u32,
     /// How far its number is beyond that of the oldest request to its group whose answer its origin awaits. It is 0 without one.
     pub(crate) awaited: u16,
@@ -39,8 +44,13 @@ pub struct Trace {
 impl Trace {
     /// The trace of a request for `term`, or none.
     pub(crate) fn new(term: Option<Term>, awaited: u16) -> Trace {
-        let tag = |term: Term| u32::try_from(term.0 & u64::from(u32::MAX)).expect("masked");
+        let tag = |term: Term| u32::try_from(term.0 & u64::from(!KEPT)).expect("masked");
         term.map_or(Trace::default(), |term| Trace { term_tag: tag(term), awaited, ..Trace::default() })
+    }
+
+    /// The same trace for a guest.
+    pub(crate) fn kept(self) -> Trace {
+        Trace { term_tag: self.term_tag | if self.is_traced() { KEPT } else { 0 }, ..self }
     }
 
     #[inline]
@@ -56,7 +66,7 @@ impl Trace {
     /// Whether the request is traced, and may be led only in another term than this.
     #[inline]
     pub(crate) fn is_stale_in(self, term: Term) -> bool {
-        self.is_traced() && self.term_tag != Trace::new(Some(term), 0).term_tag
+        self.is_traced() && self.term_tag & !KEPT != Trace::new(Some(term), 0).term_tag
     }
 }
 
@@ -66,6 +76,8 @@ pub(crate) struct Origin<'a> {
     pub(crate) node: NodeId,
     pub(crate) sequence: u64,
     pub(crate) is_decided: bool,
+    /// If its reply is to be kept: the origin has the outcomes of the requests whose numbers are lower by more than this.
+    pub(crate) window: Option<u64>,
     answers: &'a [u8],
 }
 
@@ -73,13 +85,15 @@ impl<'a> Origin<'a> {
     /// Appends the annex for a command of `command_bytes`. It gets those of the `answers` that fit, the last one first.
     pub(crate) fn write(
         (node, sequence, is_decided): (NodeId, u64, bool),
+        trace: Trace,
         answers: impl DoubleEndedIterator<Item = (u64, &'a [u8])>,
         command_bytes: usize,
         out: &mut Vec<u8>,
     ) {
         out.extend(node.0.to_le_bytes());
         out.extend(sequence.to_le_bytes());
-        out.push(is_decided.into());
+        let bits = u8::try_from(u16::BITS - trace.awaited.leading_zeros()).expect("at most 16");
+        out.push(u8::from(is_decided) | if trace.term_tag & KEPT == 0 { 0 } else { (bits + 1) << 1 });
         let in_entry = raft::COMMAND_BYTES_MAX.saturating_sub(raft::annexed_bytes(command_bytes, HEAD_BYTES));
         let mut room = in_entry.min(ANSWER_BYTES_MAX);
         for (sequence, answer) in answers.rev() {
@@ -96,9 +110,11 @@ impl<'a> Origin<'a> {
     pub(crate) fn read(annex: &'a [u8]) -> Option<Origin<'a>> {
         let (node, rest) = annex.split_first_chunk()?;
         let (sequence, rest) = rest.split_first_chunk()?;
-        let (is_decided, answers) = rest.split_first()?;
+        let (flags, answers) = rest.split_first()?;
         let (node, sequence) = (NodeId(u16::from_le_bytes(*node)), u64::from_le_bytes(*sequence));
-        Some(Origin { node, sequence, is_decided: *is_decided != 0, answers })
+        // The count of awaited requests stops at its largest number.
+        let window = (flags >> 1).checked_sub(1).map(|bits| if bits < 16 { 1 << bits } else { u64::MAX });
+        Some(Origin { node, sequence, is_decided: flags & 1 != 0, window, answers })
     }
 
     /// The answers, each with the number of its request.
@@ -120,7 +136,13 @@ mod tests {
 
     fn annex(answers: &[(u64, &[u8])], command_bytes: usize) -> Vec<u8> {
         let mut annex = Vec::new();
-        Origin::write((NodeId(2), 9, true), answers.iter().copied(), command_bytes, &mut annex);
+        Origin::write(
+            (NodeId(2), 9, true),
+            Trace::default(),
+            answers.iter().copied(),
+            command_bytes,
+            &mut annex,
+        );
         annex
     }
 
@@ -141,6 +163,21 @@ mod tests {
                 (cut >= HEAD_BYTES).then_some(0)
             );
         }
+    }
+
+    #[test]
+    fn the_window_of_a_guest_covers_all_that_it_awaits() {
+        let window = |trace: Trace| {
+            let mut annex = Vec::new();
+            Origin::write((NodeId(2), 9, false), trace, std::iter::empty(), 5, &mut annex);
+            Origin::read(&annex).unwrap().window
+        };
+        let trace = |awaited| Trace::new(Some(Term(3)), awaited);
+        assert_eq!(
+            [0, 1, 5, 8, u16::MAX].map(|awaited| window(trace(awaited).kept())),
+            [1, 2, 8, 16, u64::MAX].map(Some)
+        );
+        assert_eq!((window(trace(5)), trace(5).kept().is_stale_in(Term(3))), (None, false));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::peers::Peers;
 use super::settings::ShardSettings;
 pub use super::stopping::StopAction;
 use super::turn::Turn;
-use crate::app::{Events, SharedSetup, Valid};
+use crate::app::{Events, Fed, SharedSetup, Valid};
 use crate::base::io::{Action, Input};
 use crate::base::level::{Level, QUESTIONS};
 use crate::directory::Directory;
@@ -96,6 +96,9 @@ pub trait Front {
 
     /// Handles the events of a group's application.
     fn handle_events(&mut self, _host: &mut Host<'_>, _group: GroupId, _events: Events) {}
+
+    /// Handles the events of a group of which this node is a guest.
+    fn handle_fed(&mut self, _host: &mut Host<'_>, _group: GroupId, _fed: Fed) {}
 
     /// Handles a message that a decided command has published.
     fn handle_published(&mut self, _host: &mut Host<'_>, _message: &[u8]) {}
@@ -193,10 +196,7 @@ impl Host<'_> {
 
     fn is_new_cluster(&self) -> bool {
         let ShardSettings { directory, born, .. } = &self.turn.settings;
-        let members = directory.members();
-        let others = members.nodes.iter().filter_map(|node| members.release(node, None));
-        let mut levels = others.map(|release| release.born).chain([*born, directory.level()]);
-        levels.all(|level| level >= NEW_FROM)
+        [*born, directory.oldest_born(), directory.level()].into_iter().all(|level| level >= NEW_FROM)
     }
 
     /// The time that the clocks of a quorum agree on, in milliseconds since 1970.

@@ -22,6 +22,7 @@ pub(crate) mod driver;
 mod fixtures;
 pub mod front;
 pub(crate) mod groups;
+mod guests;
 #[cfg(feature = "simulation")]
 pub(crate) mod inspection;
 mod log;
@@ -30,6 +31,7 @@ pub(crate) mod message;
 pub(crate) mod opening;
 mod pacer;
 pub(crate) mod peers;
+mod remote_files;
 mod resettling;
 pub mod settings;
 mod stopping;
@@ -44,7 +46,7 @@ use std::sync::Arc;
 
 use net::link::{PeerShard, Received};
 use net::slot::Redirect;
-use raft::Time;
+use raft::{NodeId, Time};
 use runtime::{Disk, SocketId};
 use smallvec::SmallVec;
 use snapshot::Pause;
@@ -71,7 +73,8 @@ use log::{LogJob, ShardLog};
 use message::ShardMessage;
 use opening::Opened;
 use pacer::Pacer;
-use peers::{LinkEvent, Peers, WallClock};
+use peers::{GuestNews, LinkEvent, Peers, WallClock};
+use remote_files::RemoteFiles;
 use settings::ShardSettings;
 use stopping::{PlannedStop, StopAction};
 use store::{Store, StoreJob};
@@ -79,6 +82,8 @@ use turn::{Clock, Turn};
 
 /// The time between two heartbeats. They fall on its multiples, so that an idle shard wakes once for everything.
 const HEARTBEAT_INTERVAL_US: u64 = 100_000;
+/// The same on an idle link to a node that shares no replica with this one, if the election timeout is twice as long.
+const SLOW_HEARTBEAT_INTERVAL_US: u64 = 500_000;
 
 /// A shard that lacks its peers' setup at more heartbeats in a row than this gives up its leaderships.
 const BEATS_BEHIND_MAX: u8 = 5;
@@ -95,8 +100,10 @@ pub(crate) struct Shard<D: Disk> {
     turn: Turn,
     calls: Calls,
     deferred: Deferred,
+    remote_files: RemoteFiles,
     background: Background<Finished<D>>,
     next_heartbeat: Time,
+    next_heartbeat_for_all: Time,
     /// The heartbeats in a row at which a peer had a newer setup.
     beats_behind: u8,
     stop: Option<PlannedStop>,
@@ -136,8 +143,10 @@ impl<D: Disk> Shard<D> {
             turn,
             calls: Calls::default(),
             deferred: Deferred::default(),
+            remote_files: RemoteFiles::default(),
             background,
             next_heartbeat: now,
+            next_heartbeat_for_all: now,
             beats_behind: 0,
             stop: None,
             is_stopped: false,
@@ -359,16 +368,8 @@ impl<D: Disk> Shard<D> {
                 self.deferred.requests.push(Request { head, bytes: bytes.to_vec() });
             } else if head.kind != Kind::Node {
                 requests.push((head, bytes));
-            } else if let Some(group) = self.peers.handle_busy(&mut self.turn, head.reply_to, bytes) {
-                self.applier().handle_busy_leader(group);
-            } else if let Some(handover) = Peers::handle_handover(&mut self.turn, head.reply_to, bytes) {
-                self.groups.inherit(handover);
-            } else if let Some(report) = Peers::handle_report(&mut self.turn, head.reply_to, bytes) {
-                self.groups.balancer.hear(now, peer.node, report);
-            } else if let Some(question) = self.peers.answer_question(&mut self.turn, head.reply_to, bytes)
-                && !self.with_front(|front, host| front.handle_question(host, question, head.reply_to))
-            {
-                self.turn.answers.fail(head.reply_to, Outcome::NotKnown);
+            } else {
+                self.handle_question(peer.node, head.reply_to, bytes);
             }
         }
         if !requests.is_empty() {
@@ -376,6 +377,23 @@ impl<D: Disk> Shard<D> {
         }
         self.route_outputs();
         true
+    }
+
+    /// Routes a question of another node to this one.
+    fn handle_question(&mut self, from: NodeId, reply_to: ReplyTo, bytes: &[u8]) {
+        if let Some(group) = self.peers.handle_busy(&mut self.turn, reply_to, bytes) {
+            self.applier().handle_busy_leader(group);
+        } else if let Some(handover) = Peers::handle_handover(&mut self.turn, reply_to, bytes) {
+            self.groups.inherit(handover);
+        } else if let Some(report) = Peers::handle_report(&mut self.turn, reply_to, bytes) {
+            self.groups.balancer.hear(self.turn.now, from, report);
+        } else if let Ok(news) = GuestNews::read(bytes, reply_to) {
+            self.handle_guest_news(from, news, reply_to);
+        } else if let Some(question) = self.peers.answer_question(&mut self.turn, reply_to, bytes)
+            && !self.with_front(|front, host| front.handle_question(host, question, reply_to))
+        {
+            self.turn.answers.fail(reply_to, Outcome::NotKnown);
+        }
     }
 
     /// Turns the links' outputs into socket actions, and routes their events.
@@ -418,6 +436,15 @@ impl<D: Disk> Shard<D> {
                 store.accept_sender(turn, *greeted, peers.local())
             }
             LinkEvent::Snapshot(greeted) => turn.actions.push(Action::Close { socket: greeted.socket }),
+            LinkEvent::Join { socket, request } => {
+                let (answer, command) =
+                    cluster.current().unwrap_or(&Members::default()).answer_join(&request);
+                let mut bytes = Vec::new();
+                net::handshake::Message::JoinAnswer(answer).encode(&mut bytes);
+                turn.actions.push(Action::Send { socket, parts: vec![runtime::Part::Bytes(bytes)] });
+                command.iter().for_each(|command| self.intake().propose_to_members(command));
+                self.turn.has_more = true;
+            }
             LinkEvent::NoMember { reason } => cluster::end_membership(turn, reason),
             LinkEvent::Forming { node, incarnation } => cluster.connected(turn.now, node, incarnation),
         }
@@ -426,6 +453,7 @@ impl<D: Disk> Shard<D> {
     /// Has the groups of a link send what they held back.
     fn link_is_up(&mut self, link: usize) {
         self.peers.ask_clock_soon(link);
+        self.groups.greet_guests(&self.peers, link);
         self.groups.for_link(&self.peers, link, |_| {});
     }
 
@@ -454,6 +482,7 @@ impl<D: Disk> Shard<D> {
                 let part = if outcome == Outcome::Done { bytes } else { &[] };
                 self.with_front(|front, host| front.handle_part(host, number, part));
             }
+            (ReplyTo::Files { number }, _) => self.handle_files(number, bytes),
             (to, Kind::Node) => self.turn.answers.push(to, outcome, |out| out.extend_from_slice(bytes)),
             _ => return false,
         }
@@ -503,7 +532,7 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Request { head, bytes } => return Some(Request { head, bytes }),
             ShardMessage::Call(Call { files: Some(ask), completer, .. }) => {
                 let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
-                store.answer_backup(turn, groups, FilesRequest::of_library(*ask, reply_to));
+                self.ask_for_files(FilesRequest::of_library(*ask, reply_to));
             }
             ShardMessage::Call(Call { kind: Kind::Node, bytes, completer, .. }) => {
                 let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
@@ -521,7 +550,7 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Part { number, bytes } => {
                 self.with_front(|front, host| front.handle_part(host, number, &bytes))
             }
-            ShardMessage::Files(request) => store.answer_backup(turn, groups, request),
+            ShardMessage::Files(request) => self.ask_for_files(request),
             ShardMessage::TakeSnapshots => store.checkpoint_all(turn, log, groups),
             ShardMessage::Mesh(shards) => {
                 turn.mesh.connect(shards);
@@ -544,7 +573,7 @@ impl<D: Disk> Shard<D> {
                 turn.mesh.others(turn.shard).for_each(|shard| turn.mesh.ask_for_snapshots(shard));
             }
             StoreRequest::Files(request) => match turn.directory.placement.shard_of(request.ask.group()) {
-                owner if owner == turn.shard => store.answer_backup(turn, groups, request),
+                owner if owner == turn.shard => self.ask_for_files(request),
                 owner => {
                     let reply_to = request.reply_to.seen_from_other_shards(turn.shard);
                     turn.mesh.send(owner, ShardMessage::Files(FilesRequest { reply_to, ..request }));
@@ -592,7 +621,15 @@ impl<D: Disk> Shard<D> {
             setup_version: turn.setup_version(),
         };
         turn.directory.shard(turn.shard).beats.record(turn.now, (turn.node(), turn.shard), beat);
-        peers.queue_heartbeat(beat);
+        let is_for_all = turn.now >= self.next_heartbeat_for_all;
+        if is_for_all {
+            // These fall on the times of bulletins, and share their frames.
+            let is_patient = turn.settings.options.election_timeout.as_micros()
+                >= u128::from(2 * SLOW_HEARTBEAT_INTERVAL_US);
+            let interval_us = if is_patient { SLOW_HEARTBEAT_INTERVAL_US } else { HEARTBEAT_INTERVAL_US };
+            self.next_heartbeat_for_all = Time((turn.now.0 / interval_us + 1) * interval_us);
+        }
+        peers.queue_heartbeat(beat, (!is_for_all).then(|| groups.partners(turn)).flatten().as_ref());
         if lacks_setup {
             Placer { turn, peers, groups }
                 .transfer_all("this node lacks the newest users and settings", false);
@@ -625,6 +662,7 @@ impl<D: Disk> Shard<D> {
             });
         }
         groups.review_room(turn, peers, log.is_disk_full());
+        groups.review_holding(turn, log, peers);
         if let Some(replica) = store.destroy_retired(turn, log, groups) {
             peers.forget_replica(replica);
         }
@@ -638,6 +676,7 @@ impl<D: Disk> Shard<D> {
         self.store.publish_sizes(&self.turn, &self.groups);
         self.with_front(|front, host| front.review(host));
         self.applier().evict_if_due();
+        self.remind_holders();
         self.intake().review_locks();
         self.intake().propose_times();
     }
@@ -719,6 +758,7 @@ impl<D: Disk> Shard<D> {
             Output::Events(group, events) => {
                 self.with_front(|front, host| front.handle_events(host, group, events))
             }
+            Output::Fed(group, fed) => self.with_front(|front, host| front.handle_fed(host, group, fed)),
             Output::Published(message) => {
                 self.with_front(|front, host| front.handle_published(host, &message))
             }
@@ -747,10 +787,13 @@ impl<D: Disk> Shard<D> {
                     peers.handle_clock(*now, cluster.current(), (node, u64::from_le_bytes(unix_ms), asked));
                 }
             }
-            ReplyTo::Front { .. } | ReplyTo::Nobody => {}
+            ReplyTo::Front { .. } | ReplyTo::Files { .. } | ReplyTo::Nobody => {}
         });
         turn.has_more |= turn.mesh.flush();
-        peers.flush(turn.now, log, groups.senders());
+        groups.post_bulletins(turn, peers);
+        peers.flush(turn.now, log, groups.senders(), |bytes| {
+            turn.pacer.take_entries(turn.now, bytes as u64).map_err(|time| turn.wake_by(time)).is_ok()
+        });
         self.follow_links();
         self.with_front(|front, host| front.flush(host));
     }

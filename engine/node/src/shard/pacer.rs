@@ -7,7 +7,7 @@
 //! |---|---|---|---|
 //! | flush and compaction | no limit | `--save-mib-per-second`, or twice the log's rate | no limit, more slices a turn |
 //! | maintenance | 4 slices a turn | optional work: a slice in 8 ms | as many slices as a flush |
-//! | sending snapshots | 256 MiB/s | `--transfer-mib-per-second`, or four times the log's rate | |
+//! | sending snapshots, and entries for a replica that moves | 256 MiB/s | `--transfer-mib-per-second`, or four times the log's rate | |
 //! | receiving snapshots, backups | 256 MiB/s | the same | |
 //! | scrubbing the log, and sorted files | 4 MiB/s | the same | |
 //! | clients | every turn | every turn | down to an eighth of the time |
@@ -219,6 +219,14 @@ impl Pacer {
     /// Lets a transfer move `bytes`, or says when to ask again.
     pub(super) fn take(&mut self, now: Time, transfer: Transfer, bytes: u64) -> Result<(), Time> {
         self.transfers[transfer as usize].take(since_start(now), bytes).map_err(|wait| now + wait)
+    }
+
+    /// The same for entries that go to the receiver of a replica. They share the rate of snapshots, since a short log takes a snapshot's place.
+    #[cold]
+    pub(super) fn take_entries(&mut self, now: Time, bytes: u64) -> Result<(), Time> {
+        let rate = send_rate(self.load(), self.send_rate_min);
+        self.transfers[Transfer::Send as usize].set_rate(since_start(now), rate);
+        self.take(now, Transfer::Send, bytes)
     }
 
     /// When a chore may take its next step.

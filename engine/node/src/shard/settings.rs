@@ -61,6 +61,8 @@ pub struct ShardSettings {
     /// The number of groups is only a default. That of a formed cluster replaces it.
     pub(crate) guesses_groups: bool,
     pub(crate) wish: crate::balance::Wish,
+    /// A cluster that this node founds gets the default number of replicas.
+    pub(crate) has_default_replicas: bool,
     /// The newest feature level that this program supports.
     pub supports: Level,
     /// The newest feature level of the program that made the data directory.

@@ -35,6 +35,8 @@ pub(crate) struct Turn {
     pub(super) setup: Rc<Valid>,
     /// That setup limits the sum of all keys.
     pub(super) has_dataset_limit: bool,
+    /// The room on the disk: 0 while it counts as full, and the largest number while it is unknown.
+    pub(super) free_bytes: u64,
     pub(super) pacer: Pacer,
     /// Pauses the long work of state machines.
     pub(super) pulse: Pulse,
@@ -73,6 +75,7 @@ impl Turn {
             directory: Arc::clone(&settings.directory),
             settings,
             is_stopping: false,
+            free_bytes: u64::MAX,
             pacer,
             clock,
             answers: Answers::new(lookups),

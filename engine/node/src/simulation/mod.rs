@@ -21,7 +21,7 @@ use runtime::{Disk, Doorbell, MailboxSender, SocketId, pulse};
 pub use crate::address_book::{Answer, Names};
 pub use crate::app;
 pub use crate::base::io::{Action, ClientData, Dialer, Input};
-pub use crate::members::Table;
+pub use crate::members::{Holders, Table};
 pub use crate::shard::inspection::{Bound, Promise, Said, SnapshotLook};
 pub use calls::Pending;
 
@@ -340,10 +340,25 @@ impl<D: Disk> Node<D> {
         replicas.into_iter().flatten().map(|replica| replica.group).collect()
     }
 
-    /// The core of a replica.
+    /// The number of members that do not leave, as far as this node knows.
+    pub fn staying(&self) -> usize {
+        self.directory.members().staying()
+    }
+
+    /// Whether this node knows that it has joined.
+    pub fn is_active(&self) -> bool {
+        self.directory.members().active().contains(&self.directory.node)
+    }
+
+    /// The leader of a group, as far as this node knows.
+    pub fn leader(&self, group: GroupId) -> Option<raft::NodeId> {
+        self.directory.groups.get(group)?.leader
+    }
+
+    /// The core of a replica. `None`: the node does not hold the group.
     pub fn raft(&self, shard: u16, group: GroupId) -> Option<&Raft> {
         let running = self.running(shard)?;
-        running.groups.number_of(group).map(|number| &running.groups[number].raft)
+        running.groups.held_number_of(group).map(|number| &running.groups[number].raft)
     }
 
     /// Whether a replica's machine is in a paused task.
@@ -355,7 +370,7 @@ impl<D: Disk> Node<D> {
     /// The user's machine of a replica. `None`: it has stopped, or is busy.
     pub fn machine(&mut self, shard: u16, group: GroupId) -> Option<&mut dyn App> {
         let Stage::Running(running) = &mut self.shards[usize::from(shard)].stage else { return None };
-        let number = running.groups.number_of(group)?;
+        let number = running.groups.held_number_of(group)?;
         running.groups[number].machine.user()
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use net::forming::FOUNDERS_MAX;
 use net::slot::Redirect;
 use raft::NodeId;
 use runtime::Limits;
@@ -34,7 +35,7 @@ pub struct Config {
     pub has_versions: bool,
     /// The node shares its process: a new one has one shard and one group, no shard is tied to a core, and peers on other hosts
     /// need a secret.
-    pub is_guest: bool,
+    pub shares_process: bool,
     /// The backup or stopped node that a new directory is made from.
     pub restore_from: Option<std::path::PathBuf>,
     /// Looks the names of peers up.
@@ -51,6 +52,8 @@ pub struct Config {
     pub groups_if_new: Option<u32>,
     /// Whether the groups should split and merge by themselves.
     pub wish: Wish,
+    /// A new cluster gets the default number of replicas, unless the options name one.
+    pub has_default_replicas: bool,
     /// The newest feature level that the node supports.
     pub supports: Level,
     /// Called when the node cannot go on.
@@ -66,7 +69,7 @@ impl From<Options> for Config {
             wrong: None,
             machine: MachineId { name: String::new(), version: 0, first: None },
             has_versions: false,
-            is_guest: false,
+            shares_process: false,
             restore_from: None,
             names: Arc::new(SystemNames),
             segment_bytes: 64 << 20,
@@ -75,6 +78,7 @@ impl From<Options> for Config {
             unsaved_bytes_max: None,
             groups_if_new: None,
             wish: Wish::Silence,
+            has_default_replicas: false,
             supports: Level::NEWEST,
             fatal: abort_hook(),
             protocol: Protocol::default(),
@@ -99,16 +103,16 @@ impl Config {
             is_new(&self.options.data)
                 || matches!(Restoring::read(&self.options.data), Ok(Some(Restoring::Begun)))
         };
-        self.options.shards.or_else(|| (self.is_guest && is_new()).then_some(1))
+        self.options.shards.or_else(|| (self.shares_process && is_new()).then_some(1))
     }
 
     /// The number of groups, if the settings decide it.
     pub(crate) fn groups(&self) -> Option<u32> {
-        let if_new = self.groups_if_new.or(self.is_guest.then_some(1));
+        let if_new = self.groups_if_new.or(self.shares_process.then_some(1));
         self.options.groups.or_else(|| if_new.filter(|_| is_new(&self.options.data)))
     }
 
-    /// The nodes of the cluster with their addresses as they were given.
+    /// The nodes of the cluster with their addresses as they were given. Of a long list these are the founders, and this node in place of the last.
     pub(crate) fn listed(&self) -> Result<Vec<(NodeId, net::handshake::Address)>, StartError> {
         let mut listed = Vec::new();
         for Peer { node, address } in &self.options.cluster {
@@ -117,6 +121,12 @@ impl Config {
             listed.push((NodeId(*node), wire.map_err(wrong)?));
         }
         listed.sort_by_key(|(node, _)| *node);
+        if let Some(own) =
+            listed.iter().position(|(node, _)| *node == self.node()).filter(|own| *own >= FOUNDERS_MAX)
+        {
+            listed.swap(FOUNDERS_MAX - 1, own);
+        }
+        listed.truncate(FOUNDERS_MAX);
         Ok(listed)
     }
 
@@ -167,6 +177,7 @@ impl Config {
             cluster_candidate: *candidate,
             guesses_groups: self.options.groups.is_none() && self.groups_if_new.is_some(),
             wish: self.wish,
+            has_default_replicas: self.has_default_replicas || self.options.cluster.len() > FOUNDERS_MAX,
             supports: self.supports,
             born: identity.born,
             prepared: identity.prepared,
@@ -187,7 +198,7 @@ impl Config {
             shards: shards_of(&options.data, self.shards()),
         };
         given.check().map_err(StartError::Settings)?;
-        if self.is_guest {
+        if self.shares_process {
             options.check_reach("Builder::secret", "call Builder::insecure").map_err(StartError::Settings)?;
         }
         let log = raftlog::Options {

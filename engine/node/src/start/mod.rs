@@ -64,6 +64,7 @@ impl Prepared {
             credentials.access(config.options.insecure, setup, passwords),
         );
         directory.machine = MachineFacts::new(&config.machine, config.has_versions, &stored_machine(config)?);
+        directory.tls.0 = credentials.tls.clone();
         let directory = Arc::new(directory);
         directory.raise_level(identity.level);
         directory.nodes.learn(own_facts(config, &identity, &own, shards)?);

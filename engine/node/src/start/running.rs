@@ -96,7 +96,8 @@ impl Running {
                 settings,
             };
             let name = format!("ringraft-{}-{shard}", config.options.node);
-            let spec = ShardSpec { name, cpu: cpu_for(shard, shards, &cpus).filter(|_| !config.is_guest) };
+            let spec =
+                ShardSpec { name, cpu: cpu_for(shard, shards, &cpus).filter(|_| !config.shares_process) };
             threads.push(spawn_shard(spec, move |context| run(context, start))?);
         }
         drop(ready);

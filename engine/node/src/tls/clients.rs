@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 
-use super::files::{certificates, private_key, roots};
+use super::files::{certificates, end_of, private_key, roots};
 use super::provider::default_provider;
 use super::words::in_words;
 use crate::options::{ClientCertificates, Options};
@@ -30,6 +30,8 @@ pub(crate) struct ClientTls {
 
 struct Current {
     config: Arc<ServerConfig>,
+    /// When the first certificate of the chain ends, in seconds since 1970.
+    end: Option<u64>,
     /// The modification times of the files.
     written: Vec<Option<SystemTime>>,
     looked_at: Duration,
@@ -48,14 +50,14 @@ impl ClientTls {
         let files: Vec<&Path> =
             [&cert, &key].into_iter().chain(tls_client_ca).map(PathBuf::as_path).collect();
         let written = files.into_iter().map(written_at).collect();
-        let config = read(&cert, &key, tls_client_ca.as_deref(), *tls_client_certs)?;
+        let (config, end) = read(&cert, &key, tls_client_ca.as_deref(), *tls_client_certs)?;
         Ok(Some(ClientTls {
             cert,
             key,
             client_ca: tls_client_ca.clone(),
             client_certs: *tls_client_certs,
             is_required: *tls_only,
-            current: Mutex::new(Current { config, written, looked_at: runtime::now() }),
+            current: Mutex::new(Current { config, end, written, looked_at: runtime::now() }),
         }))
     }
 
@@ -69,15 +71,21 @@ impl ClientTls {
             let written: Vec<_> = files.map(|file| written_at(file)).collect();
             if written != current.written {
                 match read(&self.cert, &self.key, self.client_ca.as_deref(), self.client_certs) {
-                    Ok(config) => {
+                    Ok((config, end)) => {
                         tracing::info!("the certificate for clients was replaced");
-                        (current.config, current.written) = (config, written);
+                        (current.config, current.end, current.written) = (config, end, written);
                     }
                     Err(reason) => tracing::error!("the certificate for clients stays as it was: {reason}"),
                 }
             }
         }
         Arc::clone(&current.config)
+    }
+
+    /// The end of the chain that a new client would be shown.
+    pub(super) fn end(&self) -> Option<u64> {
+        self.config();
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).end
     }
 }
 
@@ -96,9 +104,10 @@ fn read(
     key: &Path,
     client_ca: Option<&Path>,
     client_certs: ClientCertificates,
-) -> Result<Arc<ServerConfig>, String> {
+) -> Result<(Arc<ServerConfig>, Option<u64>), String> {
     let provider = Arc::new(default_provider());
     let chain = certificates("tls_cert", cert)?;
+    let end = chain.iter().filter_map(|certificate| end_of(certificate)).min();
     let private = private_key("tls_key", key)?;
     let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
@@ -120,5 +129,5 @@ fn read(
     };
     let config = config.with_single_cert(chain, private);
     let shown = format!("tls_cert {} with tls_key {}", cert.display(), key.display());
-    config.map(Arc::new).map_err(|error| format!("{shown}: {}", in_words(&error)))
+    config.map(|config| (Arc::new(config), end)).map_err(|error| format!("{shown}: {}", in_words(&error)))
 }

@@ -25,6 +25,20 @@ fn pem(name: &str, path: &Path) -> Result<String, String> {
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
+/// The end of a certificate's validity, in seconds since 1970.
+pub(super) fn end_of(certificate: &[u8]) -> Option<u64> {
+    let items =
+        |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|item| item.read_der())).ok();
+    // The signed part of version 3 begins with version, serial number, algorithm, issuer and validity.
+    let validity = items(items(items(certificate)?.first()?)?.get(4)?)?;
+    let end = validity.get(1)?;
+    let short = yasna::parse_der(end, |reader| reader.read_utctime()).map(|time| *time.datetime());
+    let time = short.or_else(|_| {
+        yasna::parse_der(end, |reader| reader.read_generalized_time()).map(|time| *time.datetime())
+    });
+    time.ok()?.unix_timestamp().try_into().ok()
+}
+
 /// Reads the certificates of a file. A file without any is an error.
 pub fn certificates(name: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_slice_iter(pem(name, path)?.as_bytes()).collect::<Result<Vec<_>, _>>() {

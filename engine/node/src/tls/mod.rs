@@ -4,6 +4,8 @@
 //! encrypts outgoing bytes, and reports a peer as connected once the peer has proved that it knows the secret.
 
 #[cfg(feature = "tls")]
+mod asking;
+#[cfg(feature = "tls")]
 mod clients;
 #[cfg(feature = "tls")]
 pub mod files;
@@ -20,6 +22,8 @@ mod sockets;
 #[cfg(feature = "tls")]
 pub mod words;
 
+#[cfg(feature = "tls")]
+pub use asking::AskError;
 #[cfg(not(feature = "tls"))]
 pub(crate) use plain::{Sockets, Tls, TlsState, password_of};
 #[cfg(feature = "fuzzing")]

@@ -16,6 +16,10 @@ pub(crate) fn password_of(_clear: &[u8]) -> Option<Password> {
 pub(crate) struct Tls(());
 
 impl Tls {
+    pub(crate) fn certificates_end(&self) -> Option<u64> {
+        None
+    }
+
     pub(crate) fn new(options: &Options, _secrets: &Secrets) -> Result<Tls, String> {
         let given = [
             ("password", options.password.is_some() || options.password_file.is_some()),

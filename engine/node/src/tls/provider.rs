@@ -52,6 +52,11 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
+    /// When the first of the certificates for clients ends, in seconds since 1970.
+    pub(crate) fn certificates_end(&self) -> Option<u64> {
+        self.clients.as_ref()?.end()
+    }
+
     /// Reads the files that a node's settings name.
     ///
     /// # Errors

@@ -1,4 +1,5 @@
-//! SENTINEL: each node names itself as the master of any name, and the other nodes as its replicas and Sentinels.
+//! SENTINEL: each node names itself as the master of any name, and the other nodes as its replicas and Sentinels. In a
+//! placed cluster the master depends on the client.
 //!
 //! A node that does not [serve](ClusterView::serves) answers each question in the way that makes clients ask their next Sentinel.
 
@@ -94,7 +95,13 @@ fn as_master(ask: &Ask<'_, '_>, name: &[u8]) -> Option<Fields> {
         ("num-other-sentinels", &others),
         ("quorum", &quorum),
     ];
-    Some(instance(name, (&host, port), run_id(view, view.own().node), flags("master", view.serves()), &more))
+    Some(instance(
+        name,
+        (&host, port),
+        run_id(view, ask.session.master(view)?.id),
+        flags("master", view.serves()),
+        &more,
+    ))
 }
 
 fn master_address<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
@@ -153,7 +160,13 @@ fn replicas<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
             &more,
         )
     };
-    list(ask, &other_nodes(view).map(replica).collect::<Vec<_>>())
+    let master = ask.session.master(view).map_or(view.own().node, |master| master.id);
+    let replicas = if master == view.own().node {
+        Vec::from_iter(other_nodes(view).map(replica))
+    } else {
+        view.nodes().iter().filter(|node| node.id != master).map(replica).collect()
+    };
+    list(ask, &replicas)
 }
 
 /// A client of the Sentinel port has no password, so it is told only the Sentinel ports of the other nodes.

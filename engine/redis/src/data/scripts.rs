@@ -122,6 +122,20 @@ impl StoredScripts {
         Arc::make_mut(&mut self.by_name).insert(sha, (Origin::Reused, text));
     }
 
+    /// Appends the names alone, for a node without a replica.
+    pub fn put_names(&self, out: &mut Vec<u8>) {
+        self.names().for_each(|sha| out.extend(sha));
+    }
+
+    /// Scripts of those names, without their texts.
+    pub fn of_names(bytes: &[u8]) -> StoredScripts {
+        let textless: Stored = (Origin::Reused, Arc::default());
+        StoredScripts {
+            flushes: 0,
+            by_name: Arc::new(bytes.as_chunks().0.iter().map(|sha| (*sha, textless.clone())).collect()),
+        }
+    }
+
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(bytes: &[u8]) -> Option<StoredScripts> {
         let mut rest = Pack(bytes);

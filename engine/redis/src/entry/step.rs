@@ -1,4 +1,4 @@
-//! The steps of a transaction over several groups. docs/TRANSACTIONS.md draws the protocol.
+//! The steps of a transaction over several groups. docs/internals/transactions.md draws the protocol.
 //!
 //! A step is operation 19, the time in 8 bytes, and a [pack]: the id, the number of the action, and the action's fields in order.
 //! Its last field is the rest of the bytes.

@@ -75,6 +75,14 @@ impl CallStatistics {
         self.count_code(code, 1);
     }
 
+    /// The number of all error replies, and of those that blame the cluster and not the command.
+    pub fn error_counts(&self) -> (u64, u64) {
+        let of_cluster = ["CLUSTERDOWN", "TRYAGAIN", "TIMEOUT", "NOSPACE"]
+            .iter()
+            .filter_map(|code| self.errors.get(code.as_bytes()));
+        (self.errors_total, of_cluster.sum())
+    }
+
     fn count_code(&mut self, code: &[u8], more: u64) {
         if let Some(count) = self.errors.get_mut(code) {
             *count += more;

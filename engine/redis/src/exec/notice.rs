@@ -1,5 +1,4 @@
-//! What a replica tells its own node of the entries that it applies. Every node has a replica of every group, so no
-//! notice crosses the network.
+//! What a replica tells its own node of the entries that it applies. A node without a replica gets them from the leader.
 
 use crate::base::limits::Limits;
 use crate::data::scripts::StoredScripts;

@@ -3,6 +3,8 @@
 //! A connection to the Sentinel port never logs in. It may send only the commands of [`COMMANDS`], and its subscriptions
 //! are in no table of channels, so it learns addresses and nothing else.
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::channels::message;
 use super::session::Session;
 use super::view::{ClusterView, Node};
@@ -17,6 +19,10 @@ punsubscribe quit reset role subscribe unsubscribe";
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 32;
 
 const SWITCH: &[u8] = b"+switch-master";
+
+fn is_wildcard(node: &Node) -> bool {
+    node.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+}
 
 /// Whether the Sentinel port has the command of this full name.
 pub(crate) fn has_command(name: &str) -> bool {
@@ -36,20 +42,38 @@ pub(crate) fn replicas(view: &dyn ClusterView) -> impl Iterator<Item = &Node> + 
 }
 
 impl Session {
-    /// The host and the port at which its client reaches this node for commands.
+    /// The node that this client is told to use: this one, or in a placed cluster the one that its IP address draws. All nodes draw alike,
+    /// since some clients drop their connections when the answer changes.
+    pub(crate) fn master<'v>(&self, view: &'v dyn ClusterView) -> Option<&'v Node> {
+        let is_placed = view.is_placed();
+        let may_be = |node: &&Node| {
+            node.id == view.own().node || is_placed && node.reachable && node.port != 0 && !is_wildcard(node)
+        };
+        let address = self.address.ip().to_canonical().to_string();
+        view.nodes()
+            .iter()
+            .filter(may_be)
+            .max_by_key(|node| xxh3_64_with_seed(address.as_bytes(), node.id.0.into()))
+    }
+
+    /// The address of that node.
     pub(crate) fn master_address(&self, view: &dyn ClusterView) -> Option<(String, u16)> {
-        let own = view.nodes().iter().find(|node| node.id == view.own().node)?;
-        let is_wildcard = own.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        let master = self.master(view)?;
         Some((
-            if is_wildcard { self.local_address.ip().to_canonical().to_string() } else { own.host.clone() },
-            own.port,
+            if is_wildcard(master) {
+                self.local_address.ip().to_canonical().to_string()
+            } else {
+                master.host.clone()
+            },
+            master.port,
         ))
     }
 
     /// Writes `+switch-master` from this node to another one for each master's name, if it has subscribed to that. Patterns
     /// count only at the Sentinel port: an application that listens to `*` expects only its own messages.
     pub fn switch_master(&self, view: &dyn ClusterView, names: &[Vec<u8>], out: &mut Vec<u8>) {
-        let next = replicas(view).chain(other_nodes(view)).next();
+        let is_master = self.master(view).is_some_and(|master| master.id == view.own().node);
+        let next = replicas(view).chain(other_nodes(view)).next().filter(|_| is_master);
         let (Some((host, port)), Some(next)) = (self.master_address(view), next) else { return };
         let direct =
             self.subscriptions.names(Sort::Channel).iter().any(|name| name == SWITCH).then_some(None);

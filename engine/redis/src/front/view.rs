@@ -155,6 +155,10 @@ pub trait ClusterView {
     fn serves(&self) -> bool {
         true
     }
+    /// Whether the nodes hold different groups, so that Sentinel clients are led to different nodes.
+    fn is_placed(&self) -> bool {
+        false
+    }
     /// Whether this node is alone and turns its clients away.
     fn turns_clients_away(&self) -> bool {
         false

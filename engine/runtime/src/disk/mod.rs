@@ -1,8 +1,9 @@
-//! Files: the traits that the log and the snapshots use (`seam`), the real file system on a shard's ring (`real`,
+//! Files: the traits that the log and the snapshots use (`seam`), the real file system on a shard's ring (`real`, `removal`,
 //! `sync_probe`), and a blocking one for tools (`read_only`).
 
 mod read_only;
 mod real;
+mod removal;
 mod seam;
 mod sync_probe;
 

@@ -214,8 +214,7 @@ impl Disk for RealDisk {
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        let path = path.to_owned();
-        blocking(&self.ring, move || std::fs::remove_file(path)).await
+        super::removal::remove(&self.ring, path.to_owned()).await
     }
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {

@@ -26,6 +26,18 @@ impl SocketId {
         SocketId { slot, generation }
     }
 
+    /// The id as a number, by which another node tells this node's clients apart.
+    pub fn to_bits(self) -> u64 {
+        u64::from(self.slot) << 32 | u64::from(self.generation)
+    }
+
+    /// The id of another node's connection, which is only compared.
+    pub fn from_bits(bits: u64) -> SocketId {
+        let [slot, generation] =
+            [bits >> 32, bits].map(|half| u32::try_from(half & u64::from(u32::MAX)).unwrap_or(0));
+        SocketId { slot, generation }
+    }
+
     /// Its place in the shard's table of connections: small and dense, taken over by a later connection after close.
     pub fn slot(self) -> u32 {
         self.slot

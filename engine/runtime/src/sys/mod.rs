@@ -1,5 +1,5 @@
 //! The only unsafe code of the crate: memory that the kernel works on while an operation is in flight, a signal handler,
-//! the handle of a running fiber, and an allocator.
+//! the handle of a running fiber, an allocator, and system calls that `rustix` lacks.
 //!
 //! [`Uring`] is a safe ring: whoever starts an [`Operation`] gives away all memory and file descriptors it uses, and
 //! gets them back with its completion, never before. `buffer` and `ids` are safe code: they stand here because
@@ -13,6 +13,7 @@ mod eventfd;
 pub(crate) mod fiber;
 mod ids;
 mod lent;
+mod only_user;
 mod operation;
 mod receive_pool;
 mod sigbus;
@@ -25,6 +26,7 @@ pub use buffer::{Buffer, BufferMut};
 pub(crate) use eventfd::EventfdReader;
 pub use ids::{ListenerId, SocketId};
 pub(crate) use lent::{Lent, Pinned};
+pub(crate) use only_user::is_only_user;
 pub(crate) use operation::{Gathered, Operation, Target};
 pub use operation::{MappedBytes, Part};
 pub use receive_pool::ReceivedBuffer;

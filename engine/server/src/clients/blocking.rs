@@ -236,6 +236,7 @@ impl Blocking {
                 (blocked.phase, blocked.is_due) = (Phase::Parked, true);
             }
             (News::Fenced(_), _) => {}
+            (News::TooLong, _) => blocked.has_missed_news = true,
         }
         self.advance(connections, waiter.number);
     }

@@ -42,7 +42,7 @@ const STOPPED: &[u8] =
 /// A read made the state machine panic.
 const FAILED: &[u8] = b"-ERR the state machine panicked at this query; nothing was changed\r\n";
 
-/// Not applied: the leader is overloaded.
+/// Not applied: the leader is overloaded, or a transaction has kept the keys locked.
 const BUSY: &[u8] =
     b"-TRYAGAIN more requests wait for this slot's leader than it took in time; nothing was applied, try again\r\n";
 

@@ -18,7 +18,7 @@ use super::requests::Requests;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
 use crate::transactions::Target;
-use node::app::{Events, SharedSetup};
+use node::app::{Events, Fed, SharedSetup};
 use node::base::io::{Action, Input};
 use node::request::files::MOMENT_QUESTION;
 use node::request::{Offer, Outcome, ReplyTo, offers};
@@ -51,6 +51,17 @@ pub(super) enum Message {
 }
 
 impl Clients {
+    /// Gives a group's notices to the clients of this shard, and of each other one that they concern.
+    fn spread_notices(&mut self, host: &mut Host<'_>, group: GroupId, notices: Vec<Notice>) {
+        self.on_notices(group, &notices);
+        let notices: Arc<[Notice]> = notices.into();
+        for shard in host.other_shards() {
+            if notices.iter().any(|notice| concerns(notice, &self.directory, shard)) {
+                host.send(shard, Message::Notices(group, Arc::clone(&notices)));
+            }
+        }
+    }
+
     fn answer_ask(&mut self, host: &mut Host<'_>, ask: &ClientsAsk, reply_to: ReplyTo) {
         let (lines, count) = self.on_clients_ask(ask, reply_to, host.actions());
         let mut answer = Vec::new();
@@ -200,7 +211,6 @@ impl Front for Clients {
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }
 
-    /// Gives a replica's notices to the clients of this shard, and of each other one that they concern.
     fn handle_events(&mut self, host: &mut Host<'_>, group: GroupId, events: Events) {
         let notices: Vec<Notice> = *events.downcast().expect("only the key-value machine has events");
         if let Some(Notice::Calls(calls)) = notices.last() {
@@ -217,13 +227,11 @@ impl Front for Clients {
                 self.spanning.recover(group, *id, &groups, *is_committed);
             }
         }
-        self.on_notices(group, &notices);
-        let notices: Arc<[Notice]> = notices.into();
-        for shard in host.other_shards() {
-            if notices.iter().any(|notice| concerns(notice, &self.directory, shard)) {
-                host.send(shard, Message::Notices(group, Arc::clone(&notices)));
-            }
-        }
+        self.spread_notices(host, group, notices);
+    }
+
+    fn handle_fed(&mut self, host: &mut Host<'_>, group: GroupId, fed: Fed) {
+        self.spread_notices(host, group, crate::relayed::decode_all(fed));
     }
 
     fn handle_published(&mut self, host: &mut Host<'_>, message: &[u8]) {

@@ -194,10 +194,13 @@ impl Clients {
         }
     }
 
-    /// Sets the gauge of commands per second.
+    /// Sets the metrics of rates, errors and channels.
     pub(crate) fn measure(&mut self, now: Time) {
         let metrics = self.directory.metrics(self.shard);
         self.rates.measure(now, metrics);
+        let (errors, of_cluster) = self.shared.call_statistics(self.shard).error_counts();
+        metrics.error_replies_total.set(errors);
+        metrics.unavailable_replies_total.set(of_cluster);
         for (gauge, count) in [&metrics.channels, &metrics.patterns, &metrics.shard_channels]
             .into_iter()
             .zip(self.channels.counts())

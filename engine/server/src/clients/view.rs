@@ -264,6 +264,10 @@ impl ClusterView for View {
         self.service.is_interrupted && self.service.closes
     }
 
+    fn is_placed(&self) -> bool {
+        self.directory.table().placing.is_placed()
+    }
+
     fn master_names(&self) -> &[String] {
         &self.options.sentinel_masters
     }

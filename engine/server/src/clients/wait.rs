@@ -12,7 +12,7 @@ use redis::Gather;
 
 impl Clients {
     /// Asks the leader of each group that the client has written to how many other nodes have its log. A
-    /// client that has written nothing gets the number of other reachable nodes. The reply's beginning is in `scratch`.
+    /// client that has written nothing gets the number of other reachable nodes, as far as a group has replicas. The reply's beginning is in `scratch`.
     pub(super) fn wait_for_replicas(
         &mut self,
         index: usize,
@@ -23,15 +23,25 @@ impl Clients {
         let client = &mut self.connections[index];
         let groups: Vec<GroupId> = client.written.groups(self.view.ranges.all()).collect();
         let nodes = self.directory.nodes.all();
+        let copies = self
+            .directory
+            .table()
+            .placing
+            .replicas
+            .filter(|_| !runtime::mutant!("wait.counts_all_nodes"))
+            .map_or(nodes.len(), |replicas| nodes.len().min(replicas.into()));
         if groups.is_empty() {
             let others = nodes.iter().filter(|facts| facts.node != self.directory.node);
-            let reachable = others.filter(|facts| self.directory.nodes.is_reachable(facts.node)).count();
+            let reachable = others
+                .filter(|facts| self.directory.nodes.is_reachable(facts.node))
+                .take(copies.saturating_sub(1))
+                .count();
             net::resp::reply::integer(&mut self.scratch, i64::try_from(reachable).unwrap_or(i64::MAX));
             return client.replies.push(&self.scratch, &mut client.out);
         }
         let reply = client.replies.reserve();
         // An acknowledged write is on a quorum, so at least this many other nodes have it.
-        let known = u16::try_from(nodes.len() / 2).unwrap_or(u16::MAX);
+        let known = u16::try_from(copies / 2).unwrap_or(u16::MAX);
         let gather = Gather::replicas_behind(self.scratch.clone(), groups.len(), known, replicas_in_answer);
         client.gathering.push((reply, gather));
         for (part, group) in (0..).zip(groups) {

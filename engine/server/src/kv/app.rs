@@ -11,16 +11,17 @@ use redis::{Command, Limits};
 use smallvec::SmallVec;
 use snapshot::{CheckEntry, Maintenance, RangeTombstones, RestoreError, Spots, Store};
 
-use super::databases::{deleted_ranges, restore_head, save_deleted_ranges, save_head};
+use super::databases::{range_tombstones, restore_head, save_head, save_range_tombstones};
 use super::entry::{self, map_key, restore_key};
 use super::machine::{Kv, TOUCHED_MAX, refuse};
 use super::parts::{Sweep, is_of_parts};
 use super::removals::only_removes;
 use crate::audience::Audience;
+use crate::relayed;
 use crate::setup::RedisSetup;
 use node::app::{
-    Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY, Head, Intake,
-    Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, Status, Stored, Verdict,
+    Addressee, Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY,
+    Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, Status, Stored, Verdict,
 };
 use node::base::level::{ESTIMATES, Level};
 
@@ -228,7 +229,21 @@ impl App for Kv {
         }
     }
 
+    fn relay_events(&mut self, put: &mut dyn FnMut(Addressee, &[u8])) {
+        let mut bytes = Vec::new();
+        for notice in self.notices.iter().skip(std::mem::replace(&mut self.relayed, self.notices.len())) {
+            bytes.clear();
+            relayed::encode(notice, &mut bytes).into_iter().for_each(|addressee| put(addressee, &bytes));
+        }
+    }
+
+    fn relay_state(&self) -> Option<Vec<u8>> {
+        let scripts = &self.databases.scripts;
+        (!scripts.is_unused()).then(|| relayed::encode_scripts(scripts))
+    }
+
     fn take_events(&mut self) -> Option<Events> {
+        self.relayed = 0;
         if !self.locking.get_mut().notices.is_empty() {
             self.notices.append(&mut self.locking.get_mut().notices);
         }
@@ -251,7 +266,7 @@ impl Stored for Kv {
     const CHECK: CheckEntry = check_entry;
 
     fn save_head(&self) -> Vec<u8> {
-        [save_deleted_ranges(self.store.range_tombstones()), save_head(&self.counts, &self.databases)]
+        [save_range_tombstones(self.store.range_tombstones()), save_head(&self.counts, &self.databases)]
             .concat()
     }
 
@@ -263,7 +278,7 @@ impl Stored for Kv {
             {
                 return Err(RestoreError::new("the files are those of other slots"));
             }
-            (self.counting.unweighed, tombstones) = (usize::MAX, deleted_ranges(bytes));
+            (self.counting.unweighed, tombstones) = (usize::MAX, range_tombstones(bytes));
             self.sweep = (databases.drawn > 0).then(Sweep::default);
             (self.counts, self.databases, self.notices) = (counts, databases, vec![Notice::Restored]);
             let scripts = &self.databases.scripts;

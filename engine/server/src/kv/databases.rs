@@ -44,26 +44,26 @@ const HAS_LEDGER: u8 = 6;
 const HAS_MOVES: u8 = 7;
 
 /// Saved flag, from feature level 3 on: the length and the store's range tombstones follow, then a head without this flag.
-const HAS_DELETED_RANGES: u8 = 8;
+const HAS_RANGE_TOMBSTONES: u8 = 8;
 
 /// What stands in front of the rest of the head, if the store has range tombstones.
-pub(super) fn save_deleted_ranges(tombstones: &RangeTombstones) -> Vec<u8> {
+pub(super) fn save_range_tombstones(tombstones: &RangeTombstones) -> Vec<u8> {
     let (mut head, mut encoded) = (Vec::new(), Vec::new());
     tombstones.encode(&mut encoded);
-    if !encoded.is_empty() && !runtime::mutant!("moving.deleted_ranges_not_saved") {
-        head.extend([DATABASES_TYPE, HAS_DELETED_RANGES]);
+    if !encoded.is_empty() && !runtime::mutant!("moving.range_tombstones_not_saved") {
+        head.extend([DATABASES_TYPE, HAS_RANGE_TOMBSTONES]);
         pack::put(&mut head, &encoded);
     }
     head
 }
 
 /// The range tombstones in a head. The head of another machine has none.
-pub fn deleted_ranges(head: &[u8]) -> RangeTombstones {
-    take_deleted_ranges(&mut Pack(head)).unwrap_or_default()
+pub fn range_tombstones(head: &[u8]) -> RangeTombstones {
+    take_range_tombstones(&mut Pack(head)).unwrap_or_default()
 }
 
-fn take_deleted_ranges(rest: &mut Pack<'_>) -> Result<RangeTombstones, RestoreError> {
-    Ok(section(rest, HAS_DELETED_RANGES, |rest| RangeTombstones::decode(rest.next()?))?.unwrap_or_default())
+fn take_range_tombstones(rest: &mut Pack<'_>) -> Result<RangeTombstones, RestoreError> {
+    Ok(section(rest, HAS_RANGE_TOMBSTONES, |rest| RangeTombstones::decode(rest.next()?))?.unwrap_or_default())
 }
 
 /// Encodes the head, which is saved under the empty key. It ends with the key counts; the databases and their length
@@ -117,7 +117,7 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 /// This version does not know the head's form.
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let rest = &mut Pack(bytes);
-    take_deleted_ranges(rest)?;
+    take_range_tombstones(rest)?;
     let moves = section(rest, HAS_MOVES, |rest| Moves::decode(rest.next()?))?;
     let ledger = section(rest, HAS_LEDGER, |rest| Ledger::decode(rest.next()?))?.unwrap_or_default();
     let stages = section(rest, HAS_STAGES, |rest| Stages::decode(rest.next()?))?.unwrap_or_default();

@@ -40,7 +40,8 @@ pub(super) enum Remains {
 /// How far a range of keys has been freed.
 #[derive(Clone, Debug)]
 pub(super) struct Freeing {
-    range: (Range<Position>, Remains),
+    range: Range<Position>,
+    remains: Remains,
     from: Position,
     /// The number of slices in a row that made no progress.
     rounds: u32,
@@ -181,9 +182,10 @@ impl Kv {
 
     /// Frees some keys of a range that no count has. True: none is left.
     pub(super) fn free_some(&mut self, range: Range<Position>, remains: Remains) -> bool {
-        let (Range { start, end }, range) = (range.clone(), (range, remains));
+        let Range { start, end } = range;
         // The scan skips the keys that earlier slices have deleted.
-        let freeing = self.freeing.take().filter(|freeing| freeing.range == range);
+        let freeing =
+            self.freeing.take().filter(|freeing| freeing.range == range && freeing.remains == remains);
         let (from, rounds) = freeing.map_or((start, 0), |freeing| (freeing.from, freeing.rounds));
         let waits = rounds == ROUNDS_MAX;
         let look = || {
@@ -201,11 +203,11 @@ impl Kv {
         };
         // A scan that missed a block may have skipped keys, so it is retried with fewer keys.
         let Ok(some) = (if waits { Ok(look()) } else { self.store.resident_only(look) }) else {
-            self.freeing = Some(Freeing { range, from, rounds: rounds + 1 });
+            self.freeing = Some(Freeing { range, remains, from, rounds: rounds + 1 });
             return false;
         };
         let Some((last, ..)) = some.last() else { return true };
-        self.freeing = Some(Freeing { range, from: *last, rounds: 0 });
+        self.freeing = Some(Freeing { range, remains, from: *last, rounds: 0 });
         for (position, key, expires, owned) in some {
             self.set_owned(&map_key(position, &key), owned, Owned::default());
             if owned.id != 0 {

@@ -52,6 +52,8 @@ pub struct Kv {
     /// The limits of the running command. Every entry point of the machine sets them.
     pub(super) limits: Cell<Limits>,
     pub(super) notices: Vec<Notice>,
+    /// How many of them the guests of the group have been given.
+    pub(super) relayed: usize,
     /// [`Pass::writer`](node::app::Pass::writer) of the last entry.
     pub(super) writer: Option<node::app::Writer>,
     pub(super) decider: RefCell<Decider>,
@@ -97,6 +99,7 @@ impl Kv {
             tuning: Tuning::default(),
             limits: Cell::new(Limits::RELEASED),
             notices: Vec::new(),
+            relayed: 0,
             writer: None,
             decider: RefCell::default(),
             locking: RefCell::default(),

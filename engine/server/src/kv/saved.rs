@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use redis::{Type, Value};
 
-pub use super::databases::deleted_ranges;
+pub use super::databases::range_tombstones;
 use super::databases::{Databases, restore_head};
 use super::entry::{checked_value, restore_key};
 use node::app::HEAD_KEY;

@@ -6,7 +6,7 @@ use node::backup::{BackupError, open_file};
 use runtime::{ReadDisk, ReadFile};
 use snapshot::{Merge, RangeTombstones, Scan, SnapshotError};
 
-use crate::kv::saved::deleted_ranges;
+use crate::kv::saved::range_tombstones;
 use crate::kv::{SavedKey, SavedKeys, key_slot};
 
 /// Visits the newest entry of each key in a group's files, which are given newest first. It leaves deleted ranges out.
@@ -19,7 +19,7 @@ pub fn each_merged<E>(
         (ReadDisk::answer(Merge::new(scans)).map_err(&failed)?, RangeTombstones::default());
     while let Some((item, file)) = ReadDisk::answer(merge.peek_with_file()).map_err(&failed)? {
         if item.key == HEAD_KEY {
-            deleted = deleted_ranges(item.value);
+            deleted = range_tombstones(item.value);
         }
         if !deleted.hide(item.key, file) {
             visit(item.key, item.value)?;

@@ -1,4 +1,4 @@
-//! The coordinator of transactions over several groups, without I/O. docs/TRANSACTIONS.md draws the protocol.
+//! The coordinator of transactions over several groups, without I/O. docs/internals/transactions.md draws the protocol.
 //!
 //! A [`Transaction`] is a function that awaits the answers to its steps. Its shard polls it, and carries out its [`Output`]s.
 //!

@@ -1,4 +1,4 @@
-//! One step of a slot move, driven by the shard that leads the giving group. docs/GROUPS.md draws the protocol.
+//! One step of a slot move, driven by the shard that leads the giving group. docs/internals/groups.md draws the protocol.
 //!
 //! Nothing here outlives the step. After any failure the next one finds out from the two groups how they stand.
 

@@ -19,13 +19,13 @@ use node::tls::words::in_words;
 /// Flags that every command has which connects to a cluster.
 #[derive(Debug, Clone, Default, Args)]
 pub struct AccessArgs {
-    /// The user whom a tool logs in as, in place of default
+    /// The user to log in as, in place of default
     #[arg(long, global = true, value_name = "NAME")]
     pub user: Option<String>,
     /// The password of the cluster
     #[arg(long, global = true, env = "RINGRAFT_PASSWORD", hide_env_values = true, value_name = "PASSWORD")]
     pub password: Option<String>,
-    /// A file whose first line it is
+    /// A file whose first line is the password
     #[arg(long, global = true, env = "RINGRAFT_PASSWORD_FILE", value_name = "FILE")]
     pub password_file: Option<String>,
     /// Connect under TLS
@@ -40,7 +40,7 @@ pub struct AccessArgs {
     /// The certificate to show, if the nodes want to see one
     #[arg(long, global = true, env = "RINGRAFT_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<String>,
-    /// Its key
+    /// The private key of that certificate
     #[arg(long, global = true, env = "RINGRAFT_TLS_KEY", value_name = "FILE")]
     pub tls_key: Option<String>,
 }

@@ -34,6 +34,7 @@ fn accepted(bytes: &[u8]) -> Vec<String> {
                 other => panic!("{other:?}"),
             },
             IncomingOutput::Close => actions.push("close".into()),
+            IncomingOutput::Joins(request) => actions.push(format!("{} joins", request.peer)),
             IncomingOutput::Greeted(greeted) => {
                 actions.push(format!("greeted by {}", greeted.hello.caller.node))
             }

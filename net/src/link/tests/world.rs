@@ -274,7 +274,7 @@ impl World {
                 self.cables[cable].bytes[1 - side].extend(parts[0].bytes());
                 self.cables[cable].closed[side] = true;
             }
-            IncomingOutput::Close => self.close(socket),
+            IncomingOutput::Close | IncomingOutput::Joins(_) => self.close(socket),
             IncomingOutput::Greeted(greeted) => {
                 let End { link, local, .. } = &mut self.ends[at];
                 link.adopt(self.now, greeted, local);

@@ -184,6 +184,7 @@ fn take(former: &mut Former, now: Time, from: u16, message: Message) {
         Message::Refused(refused) => {
             refused.ends_membership(&ours);
         }
+        Message::JoinRequest(_) | Message::JoinAnswer(_) => {}
         Message::Forming(message) => former.heard(now, NodeId(from), 100 + u64::from(from), message),
     }
     while let Some(output) = former.take_output() {

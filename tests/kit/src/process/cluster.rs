@@ -224,7 +224,9 @@ impl Cluster {
     pub fn kill_all(&mut self) {
         let running: Vec<Process> = self.nodes.iter_mut().filter_map(|node| node.process.take()).collect();
         let pids: Vec<String> = running.iter().map(|process| process.id().to_string()).collect();
-        let _ = std::process::Command::new("kill").arg("-9").args(pids).status();
+        if !pids.is_empty() {
+            let _ = std::process::Command::new("kill").arg("-9").args(pids).status();
+        }
         drop(running);
     }
 

@@ -6,6 +6,7 @@
 
 mod bounds;
 mod committed;
+mod copies;
 mod cursors;
 mod damage;
 mod durable_quorum;
@@ -83,6 +84,8 @@ pub struct Known {
     promised: (Term, Index),
     /// Entries that rot took, as `base` and `terms` had them: what was committed with their help stays so.
     lost: Vec<(u64, Vec<Term>)>,
+    /// Its node has been without a replica of the group, and the next one recovers.
+    was_dropped: bool,
 }
 
 impl Known {
@@ -171,6 +174,8 @@ pub struct Checks {
     committed: committed::Committed,
     /// Snapshot files that are named.
     pub files: Files,
+    /// The voters of placed groups.
+    pub copies: copies::Copies,
 }
 
 impl Checks {
@@ -192,7 +197,9 @@ impl Checks {
                 && (before.term, before.start) == (look.term, look.start)
         });
         self.votes.check(&look);
-        damage::check(&look);
+        if !known.was_dropped {
+            damage::check(&look);
+        }
         let forgets = known.forgets(&look);
         if forgets {
             known.lost.push((known.base, known.terms.clone()));
@@ -225,6 +232,17 @@ impl Checks {
         }
         if look.committed > newly_committed {
             self.commit(&look, newly_committed);
+        }
+    }
+
+    /// A node, on its disk of this life, has no replica of a placed group.
+    pub fn dropped(&mut self, replica: (GroupId, NodeId, u64)) {
+        let known = self.replicas.entry(replica).or_default();
+        known.was_dropped = true;
+        if let Some(look) = known.look.take() {
+            self.copies.check_dropped(&look);
+            known.lost.push((std::mem::take(&mut known.base), std::mem::take(&mut known.terms)));
+            known.promised = (Term(0), Index(0));
         }
     }
 

@@ -229,3 +229,25 @@ fn a_joint_configuration_counts_for_what_comes_after_it() {
     assert_eq!(two(joint(4)), None, "it was committed before");
     assert_eq!(two(joint(3)), Some("durable_quorum"), "one of two new voters is no quorum");
 }
+
+#[test]
+fn a_placed_group_keeps_its_voters_and_their_replicas() {
+    let leads = |index, voters: &[u16]| Look {
+        role: Role::Leader,
+        committed: Index(3),
+        config_index: Index(index),
+        config: Config::of_voters(&Vec::from_iter(voters.iter().copied().map(NodeId))),
+        ..look(1)
+    };
+    let after = |voters: &'static [u16]| {
+        condemned(|checks| {
+            checks.copies.check(&leads(1, &[1, 2, 3]), 3);
+            checks.copies.check(&leads(2, voters), 3);
+            checks.copies.check_dropped(&look(3));
+        })
+    };
+    assert_eq!(
+        [after(&[1, 2, 4]), after(&[1, 2]), after(&[1, 3, 4])],
+        [None, Some("copies"), Some("copies")]
+    );
+}

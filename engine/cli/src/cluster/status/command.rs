@@ -62,7 +62,13 @@ pub(crate) fn answer(args: &StatusArgs, question: Option<Question>) -> Result<()
         _ => {
             let slot_move =
                 report.table.and_then(|table| table.slot_move).map(|slot_move| slot_move.to_string());
-            let notes = report.machine.iter().map(ToString::to_string).chain(report.behind).chain(slot_move);
+            let notes = report
+                .machine
+                .iter()
+                .map(ToString::to_string)
+                .chain(report.behind)
+                .chain(slot_move)
+                .chain(report.placing.iter().flat_map(super::PlacingStatus::lines));
             output::print(show::tables(
                 &report.status,
                 notes.reduce(|one, next| format!("{one}\n{next}")).as_deref(),
@@ -91,6 +97,11 @@ pub fn fetch(targets: &[SocketAddr]) -> Result<Status, Failure> {
 /// The groups as the first target that answers knows them.
 pub(crate) fn layout(targets: &[SocketAddr]) -> Result<Layout, Failure> {
     look(targets, Question::Answers).map(|(report, _)| Layout::of(report))
+}
+
+/// The replicas of each node, as the first target that answers knows them.
+pub(crate) fn placing(targets: &[SocketAddr]) -> Result<Option<super::PlacingStatus>, Failure> {
+    look(targets, Question::Answers).map(|(report, _)| report.placing)
 }
 
 /// The machine of the first target that answers. `None`: it serves Redis.

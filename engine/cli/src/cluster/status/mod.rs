@@ -5,14 +5,16 @@
 
 mod command;
 mod machine;
+mod placing;
 mod question;
 mod show;
 mod table;
 
 pub use command::{StatusArgs, fetch, run, wait_for_leaders};
-pub(crate) use command::{answer, layout, machine, resolve};
+pub(crate) use command::{answer, layout, machine, placing, resolve};
+pub(crate) use placing::PlacingStatus;
 pub(crate) use question::Question;
-pub(crate) use show::{levels, slots};
+pub(crate) use show::{levels, members, slots};
 pub(crate) use table::{Layout, SlotMove};
 
 use node::base::level::Level;
@@ -30,7 +32,7 @@ pub struct Status {
     pub version: String,
     /// The node's shards.
     pub shards: u32,
-    /// Every group this node has a replica of, by id.
+    /// Every group, by id.
     pub groups: Vec<GroupStatus>,
     /// Every member, by id; the answering node too.
     pub nodes: Vec<NodeStatus>,
@@ -67,7 +69,7 @@ pub struct Status {
     /// A sentence about the missing nodes and their effect.
     #[serde(default)]
     pub waiting: Option<String>,
-    /// The node's metrics, by the names of docs/METRICS.md.
+    /// The node's metrics, by the names of docs/reference/metrics.md.
     #[serde(default)]
     pub metrics: BTreeMap<String, u64>,
 }
@@ -89,6 +91,9 @@ struct Report {
     /// The table of groups, once they have split or merged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     table: Option<table::TableStatus>,
+    /// The replicas of each node, and the losses that the cluster survives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    placing: Option<PlacingStatus>,
 }
 
 /// Whether a node may be stopped now.
@@ -242,7 +247,7 @@ pub enum Role {
     Recovering,
     /// The node's history contradicts the group's: remove the node and add it again.
     Faulted,
-    /// A role of a later version.
+    /// The node has no replica of the group, or has a role of a later version.
     #[serde(other)]
     Other,
 }

@@ -162,8 +162,14 @@ mod tests {
     #[test]
     fn only_a_node_that_knows_the_answer_decides_a_stop() {
         let judge = |stops, node| {
-            let report =
-                Report { table: None, machine: None, status: example(&[Some(1)]), behind: None, stops };
+            let report = Report {
+                placing: None,
+                table: None,
+                machine: None,
+                status: example(&[Some(1)]),
+                behind: None,
+                stops,
+            };
             Question::MayStop(node).judge(([127, 0, 0, 1], 0).into(), &report)
         };
         let stop =

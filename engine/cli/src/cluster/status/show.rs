@@ -130,11 +130,12 @@ fn groups(status: &Status) -> comfy_table::Table {
     ]);
     for group in &status.groups {
         let leader = group.leader.map_or("-".to_owned(), |node| node.to_string());
+        let is_guest = group.role == Role::Other && !group.config.voters.contains(&status.node);
         table.add_row([
             group.id.to_string(),
             slots(group),
             leader,
-            role(group.role).to_owned(),
+            if is_guest { "guest" } else { role(group.role) }.to_owned(),
             members(group),
             followers(group),
             grouped(group.term),
@@ -155,7 +156,7 @@ pub(crate) fn slots(group: &GroupStatus) -> String {
 }
 
 /// Voters, the voters before them while they change, and learners: `1 2 3 -> 1 2 4 +5`.
-fn members(group: &GroupStatus) -> String {
+pub(crate) fn members(group: &GroupStatus) -> String {
     let words = |ids: &[u16]| ids.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
     let config = &group.config;
     let mut shown = words(&config.voters);

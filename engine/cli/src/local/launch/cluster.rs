@@ -41,6 +41,10 @@ pub struct Cluster {
     spec: ClusterSpec,
     ports: Ports,
     nodes: Vec<Option<Child>>,
+    /// The number of nodes that found it. The others join when they are spawned.
+    founders: u16,
+    /// More flags for a node, by its place.
+    flags: Vec<Vec<String>>,
 }
 
 impl Cluster {
@@ -49,11 +53,22 @@ impl Cluster {
     /// # Errors
     /// A failed node's last log lines, or [`Exit::Timeout`] when groups stay without leaders.
     pub fn start(spec: ClusterSpec, stop: &dyn Fn() -> bool) -> Result<Cluster, Failure> {
+        let founders = u16::try_from(spec.data.len()).exit(Exit::Usage)?;
+        Cluster::start_some(spec, founders, Vec::new(), stop)
+    }
+
+    /// The same with only the first `founders` nodes. `flags` has more flags for each node.
+    pub(crate) fn start_some(
+        spec: ClusterSpec,
+        founders: u16,
+        flags: Vec<Vec<String>>,
+        stop: &dyn Fn() -> bool,
+    ) -> Result<Cluster, Failure> {
         let count = u16::try_from(spec.data.len()).exit(Exit::Usage)?;
         let ports = Ports::find(count, spec.shards).exit(Exit::Failed)?;
         let nodes = spec.data.iter().map(|_| None).collect();
-        let mut cluster = Cluster { spec, ports, nodes };
-        for node in 1..=count {
+        let mut cluster = Cluster { spec, ports, nodes, founders, flags };
+        for node in 1..=founders {
             cluster.spawn(node)?;
         }
         for child in cluster.nodes.iter_mut().flatten() {
@@ -157,7 +172,10 @@ impl Cluster {
 
     fn arguments(&self, node: u16) -> Vec<OsString> {
         let place = usize::from(node) - 1;
-        let members = (1u16..).zip(self.ports.plans()).map(|(id, ports)| format!("{id}={}", ports.peer));
+        let members = (1u16..)
+            .zip(self.ports.plans())
+            .filter(|(id, _)| if node > self.founders { *id == node } else { *id <= self.founders })
+            .map(|(id, ports)| format!("{id}={}", ports.peer));
         let members: Vec<String> = members.collect();
         let mut arguments: Vec<OsString> =
             ["serve", "--until-stdin-closes", "--data"].map(Into::into).to_vec();
@@ -167,9 +185,13 @@ impl Cluster {
             ("--cluster", members.join(",")),
             ("--client", self.ports.plans()[place].client.to_string()),
             ("--shards", self.spec.shards.to_string()),
-            ("--groups", self.spec.groups.to_string()),
         ];
-        for (flag, value) in values {
+        // One group of more nodes than replicas is left to the balancer, which splits it for the other nodes.
+        let groups = (self.spec.groups > 1 || self.nodes.len() <= 3)
+            .then(|| ("--groups", self.spec.groups.to_string()));
+        let member = (node > self.founders).then(|| ("--join", self.ports.plans()[0].peer.to_string()));
+        arguments.extend(self.flags.get(place).into_iter().flatten().map(Into::into));
+        for (flag, value) in values.into_iter().chain(groups).chain(member) {
             arguments.extend([flag.into(), value.into()]);
         }
         if let Some(Certificates { cert, key, .. }) = &self.spec.tls {

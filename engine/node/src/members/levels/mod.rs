@@ -4,14 +4,13 @@
 //! |---|---|
 //! | `level` | the cluster's level; none: 1 |
 //! | `level.next` | the level it goes to: its members prepare their data directories for that first |
-//! | `release.1` to `release.7` | a member's [`Release`], and its [`Program`] if that has a name; the slot of a removed node can be reused |
+//! | `release.1` and so on, one for each node | a member's [`Release`], and its [`Program`] if that has a name; the slot of a removed node can be reused |
 //!
 //! To raise the level, every member announces the level it supports. An operator sets `level.next`, or it is set
 //! because all members were created at that level. Each member stores it in `node.toml`, which older releases then
 //! refuse, and announces that. Then group 0's leader sets `level`. So no older release ever opens a directory with data
 //! of the new level.
 
-use net::forming::MEMBERS_MAX;
 use raft::NodeId;
 
 use super::command::Command;
@@ -21,6 +20,7 @@ use crate::base::level::Level;
 
 const LEVEL: &str = "level";
 const NEXT: &str = "level.next";
+const RELEASE: &str = "release.";
 
 /// A node's announcement of its release. In group 0, spaces separate the fields; later releases may add more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Release {
 }
 
 fn place(number: usize) -> String {
-    format!("release.{}", number + 1)
+    format!("{RELEASE}{}", number + 1)
 }
 
 impl Members {
@@ -105,9 +105,8 @@ impl Members {
 
     fn said_by(&self, node: NodeId, incarnation: u64) -> Option<(String, Release)> {
         let is_of = |release: &Release| (release.node, release.incarnation) == (node, incarnation);
-        (0..MEMBERS_MAX).map(place).find_map(|name| {
-            let release = self.settings.get(&name).and_then(|value| Release::read(value));
-            Some((name, release.filter(is_of)?))
+        self.settings_from(RELEASE).find_map(|(name, value)| {
+            Release::read(value).filter(is_of).map(|release| (name.clone(), release))
         })
     }
 
@@ -129,8 +128,8 @@ impl Members {
             }
             Some((name, _)) => name,
             // The search starts at the node's rank, so that simultaneous announcements take different slots.
-            None => (rank..rank + MEMBERS_MAX)
-                .map(|number| place(number % MEMBERS_MAX))
+            None => (rank..rank + self.nodes_max())
+                .map(|number| place(number % self.nodes_max()))
                 .find(|name| self.is_free(name))?,
         };
         let program =
@@ -165,7 +164,7 @@ impl Members {
 
     /// The command that removes the announcement of a node that has left.
     pub(crate) fn obsolete(&self) -> Option<Command> {
-        let mut names = (0..MEMBERS_MAX).map(place).filter(|name| self.settings.contains_key(name));
+        let mut names = self.settings_from(RELEASE).map(|(name, _)| name.clone());
         names.find(|name| self.is_free(name)).map(|name| Command::Unset { name })
     }
 

@@ -1,4 +1,4 @@
-use net::forming::{MEMBERS_MAX, REMOVED_MAX, Record, Tombstone};
+use net::forming::{FOUNDERS_MAX, REMOVED_MAX, Record, Tombstone};
 use net::handshake::{Address, ClusterId};
 use raft::{EntryId, Index, NodeId, Term};
 
@@ -112,7 +112,7 @@ fn limits_and_impossible_changes_have_their_own_verdicts() {
     for id in 4..=7 {
         assert_eq!(group.add(id), Verdict::Done);
     }
-    assert_eq!(group.0.nodes.len(), MEMBERS_MAX);
+    assert_eq!(group.0.nodes.len(), FOUNDERS_MAX);
     assert_eq!(group.add(8), Verdict::TooMany);
     assert_eq!(group.remove(5), Verdict::Done);
     assert_eq!(group.state(5), None, "never heard of: it is gone at once");

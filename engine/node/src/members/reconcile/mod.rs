@@ -1,10 +1,13 @@
 //! The changes with which a leader makes its group's configuration match the node directory. They depend only on the
 //! current state, so that the next leader can continue.
 
+mod placed;
+
 use net::forming::Tombstone;
 use raft::{Change, Config, FollowerState, FollowerStatus, Index, NodeId};
 
 use super::state::{MemberState, Node};
+pub(crate) use placed::{PlacedStep, placed_step};
 
 /// The most entries that a caught-up learner may lack. A busy group commits that number in a few milliseconds, so the
 /// learner is useful as soon as it becomes a voter.
@@ -59,11 +62,7 @@ pub(crate) fn reconcile(situation: &Situation<'_>) -> Vec<Change> {
         return Vec::new(); // the core leaves it by itself
     }
     let mut all: Vec<Change> = situation.nodes.iter().filter_map(|node| situation.change_for(node)).collect();
-    let gone = |member: &NodeId| {
-        let listed = situation.nodes.iter().any(|node| node.node == *member);
-        !listed && situation.removed.iter().any(|tombstone| tombstone.node == *member)
-    };
-    // A member that is not in the directory and has no tombstone is newer than this node's directory.
+    let gone = |member: &NodeId| situation.is_gone(*member);
     all.extend(situation.config.members().into_iter().filter(gone).map(Change::Remove));
     // A step that its new majority cannot commit would block the group for ever, so smaller steps are tried too.
     let without_living: Vec<Change> =
@@ -75,12 +74,22 @@ pub(crate) fn reconcile(situation: &Situation<'_>) -> Vec<Change> {
 }
 
 impl Situation<'_> {
+    /// Whether a member has left the cluster. One that is not in the directory and has no tombstone is newer than this node's directory.
+    fn is_gone(&self, member: NodeId) -> bool {
+        !self.nodes.iter().any(|node| node.node == member)
+            && self.removed.iter().any(|tombstone| tombstone.node == member)
+    }
+
+    fn follower(&self, node: NodeId) -> Option<&Follower> {
+        self.followers.iter().find(|follower| follower.node == node)
+    }
+
     fn change_for(&self, node: &Node) -> Option<Change> {
         let id = node.node;
         let is_voter = self.config.is_voter(id);
         let is_member = self.config.contains(id);
         let is_free = !self.held.contains(&id);
-        let follower = self.followers.iter().find(|follower| follower.node == id);
+        let follower = self.follower(id);
         let wanted = match node.state {
             MemberState::Joining | MemberState::Active => node.is_identified(),
             MemberState::Leaving => false,

@@ -236,3 +236,39 @@ fn every_configuration_converges_to_the_directory() {
         }
     }
 }
+
+/// The step of node 1 in a group of the first three of five nodes, which has the order to move a replica.
+fn placed(config: &Config, (from, to): (u16, u16), followers: &[Follower], has_all: bool) -> PlacedStep {
+    let order = crate::members::ReplicaMove { from: Some(NodeId(from)), to: Some(NodeId(to)) };
+    let holders = crate::members::Holders { voters: ids(&ALL), order: Some(order), ..Default::default() };
+    let nodes = nodes(&[1, 2, 3, 4, 5], &[], &[]);
+    placed_step(
+        &Situation { me: NodeId(1), config, nodes: &nodes, removed: &[], followers, held: &[] },
+        &holders,
+        has_all,
+    )
+}
+
+#[test]
+fn a_replica_moves_by_a_learner_and_one_exchange_of_voters() {
+    let (all, slow) = ([2, 3, 4].map(follower), Follower { is_caught_up: false, ..follower(4) });
+    assert_eq!(placed(&config(&ALL, &[5]), (2, 4), &all, false), PlacedStep::Change(vec![remove(5), add(4)]));
+    assert_eq!(placed(&config(&ALL, &[4]), (2, 4), &[all[0], all[1], slow], false), PlacedStep::Wait);
+    assert_eq!(
+        placed(&config(&ALL, &[4]), (2, 4), &all, false),
+        PlacedStep::Change(vec![promote(4), remove(2)])
+    );
+    assert_eq!(placed(&config(&ALL, &[4]), (1, 4), &all, false), PlacedStep::HandOver);
+    assert_eq!(
+        placed(&config(&ALL, &[4, 5]), (2, 4), &all, true),
+        PlacedStep::Change(vec![promote(4), add(2)])
+    );
+}
+
+#[test]
+fn an_order_for_other_voters_is_not_carried_out() {
+    assert_eq!(
+        placed(&config(&[1, 2, 5], &[]), (2, 4), &[follower(2), follower(5)], false),
+        PlacedStep::Settled
+    );
+}

@@ -1,13 +1,15 @@
-//! Pages for operators and their tools: `/`, `/metrics`, `/healthz`, `/readyz`, `/stopz` and `/status`.
+//! Pages for operators and their tools: the live page, the metrics, the probes and the status.
 //!
 //! Separate threads serve the pages from data that the shards publish. So no shard waits for a page, and the pages
 //! answer even when a shard hangs.
 
+mod history;
 mod request;
 
 use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -17,9 +19,10 @@ use base64::{Engine as _, prelude::BASE64_STANDARD as STANDARD};
 use crate::app::Admission;
 use crate::base::clock::now;
 use crate::directory::Directory;
-use crate::observe::metrics::Format;
+use crate::observe::metrics::{Format, Naming};
 use crate::observe::readiness::{Quorums, unready};
 use crate::observe::status;
+use history::History;
 use request::{Request, Waiting};
 
 /// The most pages that are served at once; further requests get a 503. Health probes do not count.
@@ -37,6 +40,12 @@ pub(crate) struct Pages {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
+/// What the pages are made of.
+struct Site {
+    directory: Arc<Directory>,
+    history: History,
+}
+
 struct Answer {
     status: &'static str,
     kind: &'static str,
@@ -50,7 +59,8 @@ impl Pages {
         let listener = Arc::new(listener);
         let accepts = Arc::clone(&listener);
         let thread = std::thread::Builder::new().name("ringraft-http".to_owned());
-        let thread = thread.spawn(move || accept(&accepts, &directory))?;
+        let thread = thread
+            .spawn(move || run(&accepts, &Arc::new(Site { directory, history: History::default() })))?;
         Ok(Pages { listener, thread: Mutex::new(Some(thread)) })
     }
 
@@ -69,10 +79,29 @@ impl Drop for Pages {
     }
 }
 
-fn accept(listener: &TcpListener, directory: &Arc<Directory>) {
+/// Serves the pages, and keeps the history in a second thread until the listener is shut down.
+fn run(listener: &TcpListener, site: &Arc<Site>) {
+    let (serving, has_ended) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        let keep_history = move || {
+            while has_ended.recv_timeout(history::INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                site.history.sample(&site.directory);
+            }
+        };
+        if let Err(error) =
+            std::thread::Builder::new().name("ringraft-charts".to_owned()).spawn_scoped(scope, keep_history)
+        {
+            tracing::warn!(%error, "the live page has no charts");
+        }
+        accept(listener, site);
+        drop(serving);
+    });
+}
+
+fn accept(listener: &TcpListener, site: &Arc<Site>) {
     let (under_way, mut waiting) = (Arc::new(AtomicUsize::new(0)), Waiting::default());
     loop {
-        match waiting.turn(listener, |stream, request| dispatch(stream, request, directory, &under_way)) {
+        match waiting.turn(listener, |stream, request| dispatch(stream, request, site, &under_way)) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return, // it was shut down
             Err(error) => {
@@ -85,28 +114,23 @@ fn accept(listener: &TcpListener, directory: &Arc<Directory>) {
 }
 
 /// Answers probes and refusals at once, as they fit into any socket's buffer. Other pages get a thread.
-fn dispatch(
-    stream: TcpStream,
-    request: Option<Request>,
-    directory: &Arc<Directory>,
-    under_way: &Arc<AtomicUsize>,
-) {
+fn dispatch(stream: TcpStream, request: Option<Request>, site: &Arc<Site>, under_way: &Arc<AtomicUsize>) {
     let only_head = request.as_ref().is_some_and(|request| request.method == "HEAD");
     let short = match request {
         None => answer("400 Bad Request", "this is no request of HTTP/1, or a very long one\n".to_owned()),
         Some(request) if request.method != "GET" && !only_head => {
             answer(OTHER_METHOD, "pages are read with GET\n".to_owned())
         }
-        Some(request) if is_open(&request.path) => page(&request, directory),
+        Some(request) if is_open(&request.path) => page(&request, site),
         Some(_) if under_way.load(SeqCst) >= REQUESTS_MAX => {
             answer("503 Service Unavailable", "too many requests at a time\n".to_owned())
         }
         Some(request) => {
             under_way.fetch_add(1, SeqCst);
-            let (directory, guard) = (Arc::clone(directory), Busy(Arc::clone(under_way)));
+            let (site, guard) = (Arc::clone(site), Busy(Arc::clone(under_way)));
             let started = std::thread::Builder::new().name("ringraft-page".to_owned()).spawn(move || {
                 let _busy = guard;
-                if let Err(error) = serve(stream, &request, &directory) {
+                if let Err(error) = serve(stream, &request, &site) {
                     tracing::debug!(%error, "a page was not delivered");
                 }
             });
@@ -128,10 +152,10 @@ impl Drop for Busy {
     }
 }
 
-fn serve(stream: TcpStream, request: &Request, directory: &Directory) -> io::Result<()> {
+fn serve(stream: TcpStream, request: &Request, site: &Site) -> io::Result<()> {
     stream.set_nonblocking(false)?;
-    let is_known = is_login(directory, stream.peer_addr()?, request.login.as_deref());
-    let answer = if is_known { page(request, directory) } else { login_first() };
+    let is_known = is_login(&site.directory, stream.peer_addr()?, request.login.as_deref());
+    let answer = if is_known { page(request, site) } else { login_first() };
     send(stream, &answer, request.method == "HEAD")
 }
 
@@ -194,14 +218,18 @@ fn verdict(yes: &str, objection: Option<String>) -> Answer {
     }
 }
 
-fn page(request: &Request, directory: &Directory) -> Answer {
+fn page(request: &Request, Site { directory, history }: &Site) -> Answer {
     let of = |kind: &'static str, body: String| Answer { status: "200 OK", kind, body };
     match request.path.as_str() {
         "/" => of("text/html; charset=utf-8", include_str!("page.html").to_owned()),
-        "/metrics" => {
+        path @ ("/metrics" | "/metrics/standard") => {
             let format = if request.takes_open_metrics { Format::OpenMetrics } else { Format::Prometheus };
-            of(format.content_type(), format.text(directory))
+            of(
+                format.content_type(),
+                format.text(directory, if path == "/metrics" { Naming::All } else { Naming::Standard }),
+            )
         }
+        "/history" => of("application/json", history.json()),
         "/status" => of("application/json", status::node_status(directory)),
         "/healthz" if directory.is_dead() => {
             answer("503 Service Unavailable", "the engine has ended\n".to_owned())
@@ -214,7 +242,8 @@ fn page(request: &Request, directory: &Directory) -> Answer {
         "/stopz" => verdict("may stop", Quorums::of(directory, now()).need(directory.node)),
         _ => answer(
             "404 Not Found",
-            "there are /, /metrics, /healthz, /readyz, /stopz and /status\n".to_owned(),
+            "there are /, /metrics, /metrics/standard, /healthz, /readyz, /stopz, /history and /status\n"
+                .to_owned(),
         ),
     }
 }

@@ -4,13 +4,14 @@
 mod tests;
 mod text;
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft::{GroupId, Role, Standing};
 
 use crate::directory::Directory;
 use crate::metrics::{Names, Row, Section, Value};
-pub(crate) use text::Format;
+pub(crate) use text::{Format, Naming};
 
 /// The metrics that concern the node as a whole.
 fn of_node(directory: &Directory) -> Section {
@@ -31,13 +32,20 @@ fn of_node(directory: &Directory) -> Section {
     let differing: Vec<_> = table.groups().filter_map(differs).collect();
     let (group, entry) = differing.first().copied().unwrap_or_default();
     let usage = runtime::Usage::of_process();
+    let now = crate::base::clock::now();
+    let may_lose = super::readiness::Quorums::of(directory, now).margin(|_| false);
     let rows = rows! {
         "ringraft_groups_led": Gauge = groups().skip(1).filter(|group| group.role == Role::Leader).count() as u64,
             "groups that this node leads";
+        "ringraft_groups_leaderless": Gauge = groups().filter(|group| group.leader.is_none()).count() as u64,
+            "groups of which this node knows no leader; their keys are not served here";
+        "ringraft_leader_changes_total": Counter = directory.groups.leader_changes.load(Ordering::Relaxed),
+            "how often a group has got another leader, by an election or by a planned move";
+        "ringraft_lag_entries": Gauge = lag_entries(directory), "the most entries that a replica of this node has heard of and has not applied";
         "ringraft_groups_behind": Gauge = super::readiness::groups_behind(directory).count() as u64,
             "replicas that have not caught up with their leaders, so that the node is not ready: `ringraft status` says what the first one lacks";
         "ringraft_groups_recovering": Gauge = that_are(Standing::Recovering),
-            "replicas that lack what they had acknowledged: they neither vote nor lead until they have it again. For long: look whether these groups have leaders";
+            "replicas that lack what they had acknowledged: they neither vote nor lead until they have it again. If this lasts, see whether those groups have leaders";
         "ringraft_groups_faulted": Gauge = that_are(Standing::Faulted),
             "replicas whose history contradicts their group's, out of service: remove the node and add it again";
         "ringraft_groups_stopped": Gauge = table.groups().filter(stopped).count() as u64,
@@ -51,13 +59,23 @@ fn of_node(directory: &Directory) -> Section {
             "entries applied by the groups of this node";
         "ringraft_nodes_missing": Gauge = directory.address_book.troubles().len() as u64,
             "other nodes that this one does not reach: `ringraft status` says why";
+        "ringraft_nodes_spare": Gauge = may_lose.unwrap_or(0) as u64, "how many more nodes may fail before some group loses its quorum";
+        "ringraft_certificate_end_timestamp_seconds": Gauge = directory.tls.certificates_end().unwrap_or(0),
+            "when the first certificate in `--tls-cert` ends, in seconds since 1970; 0: the node has none";
         "ringraft_level": Gauge = u64::from(directory.level().0), "the feature level of the cluster";
         "ringraft_cpu_user_us_total": Counter = micros(usage.user), "processor time of the process, in steps of 10 ms";
-        "ringraft_cpu_system_us_total": Counter = micros(usage.system), "the same, spent in the kernel for it";
+        "ringraft_cpu_system_us_total": Counter = micros(usage.system), "processor time that the kernel has spent for the process";
         "ringraft_memory_bytes": Gauge = usage.memory_bytes, "memory of the process that is resident";
-        "ringraft_memory_bytes_peak": Gauge = usage.memory_bytes_peak, "the most that it was";
+        "ringraft_memory_bytes_peak": Gauge = usage.memory_bytes_peak, "the most memory that has been resident";
     };
     Section { title: "The node", about: "", rows }
+}
+
+/// The most entries that a replica has heard of and has not applied.
+fn lag_entries(directory: &Directory) -> u64 {
+    let lag =
+        |group| Some(directory.groups.newest(group).0.saturating_sub(directory.groups.get(group)?.applied.0));
+    directory.table().groups().filter_map(lag).max().unwrap_or(0)
 }
 
 fn micros(time: Duration) -> u64 {
@@ -83,7 +101,7 @@ pub fn all(directory: &Directory) -> Vec<(&'static str, u64)> {
     sections.flat_map(|section| section.rows).flat_map(|row| row.fields()).collect()
 }
 
-/// One metric of a node, with all of its shards joined. docs/METRICS.md lists them.
+/// One metric of a node, with all of its shards joined. docs/reference/metrics.md lists them.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Metric {
@@ -142,5 +160,5 @@ pub fn typed(directory: &Directory) -> Vec<Metric> {
 
 /// All metrics of a node in Prometheus's text format. It has no line that ends it, so a program's own may follow.
 pub fn as_text(directory: &Directory) -> String {
-    Format::Prometheus.text(directory).replace("# EOF\n", "")
+    Format::Prometheus.text(directory, Naming::All).replace("# EOF\n", "")
 }

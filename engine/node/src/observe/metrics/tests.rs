@@ -44,7 +44,7 @@ fn shards_are_joined_by_kind() {
 fn a_histogram_counts_upwards_and_each_family_stands_once() {
     let node = node(2);
     node.metrics(1).read.add(Duration::from_micros(33));
-    let text = Format::OpenMetrics.text(&node);
+    let text = Format::OpenMetrics.text(&node, Naming::All);
     assert!(text.contains("\nringraft_read_seconds_bucket{shard=\"1\",le=\"0.000032\"} 0\n"), "{text}");
     assert!(text.contains("\nringraft_read_seconds_bucket{shard=\"1\",le=\"0.000064\"} 1\n"), "{text}");
     assert!(text.contains("\nringraft_read_seconds_bucket{shard=\"1\",le=\"+Inf\"} 1\n"), "{text}");
@@ -58,6 +58,23 @@ fn a_histogram_counts_upwards_and_each_family_stands_once() {
 }
 
 #[test]
+fn times_stand_in_seconds_beside_their_released_names() {
+    let node = node(1);
+    node.metrics(0).log_wait_us_total.add(1_500_000);
+    node.metrics(0).time_ahead_ms_max.set(2500);
+    let [all, standard] =
+        [Naming::All, Naming::Standard].map(|naming| Format::Prometheus.text(&node, naming));
+    for line in
+        ["_log_wait_seconds_total{shard=\"0\"} 1.500000\n", "_time_ahead_max_seconds{shard=\"0\"} 2.500000\n"]
+    {
+        assert!(all.contains(line) && standard.contains(line), "{line}");
+    }
+    assert!(all.contains("\nringraft_log_wait_us_total{shard=\"0\"} 1500000\n"));
+    let names = standard.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    assert_eq!(Vec::from_iter(names.filter(|name| name.contains("_us_") || name.contains("_ms_"))), [""; 0]);
+}
+
+#[test]
 fn a_rate_is_that_of_the_last_second() {
     let mut rate = PerSecond::default();
     let at = |tenths: u64| Time(tenths * 100_000);
@@ -65,7 +82,7 @@ fn a_rate_is_that_of_the_last_second() {
     assert_eq!((seen[0], seen[5], seen[20], seen[25], seen[39]), (0, 1000, 1000, 500, 0));
 }
 
-/// Generates docs/METRICS.md from the registry.
+/// Generates docs/reference/metrics.md from the registry.
 fn page() -> String {
     let mut page = String::from(INTRODUCTION);
     let node = node(1);
@@ -87,25 +104,28 @@ fn page() -> String {
 }
 
 const INTRODUCTION: &str = "\
-# What a node measures
+# Metrics
 
-`INFO ringraft` has these fields for all shards of a node together, and so has `ringraft status --json`. `--http HOST:PORT` serves them as
-`/metrics` for Prometheus and others that read OpenMetrics, each shard apart. All are as of at most a tenth of a second ago. Names that end in `_total` only
-grow, from the node's start on: what happened lately is the difference of two looks. Those that end in `_max` are the greatest of the
-shards', all others the sum over them. `_us` are microseconds, `_bytes` bytes.
+A node shows these metrics in `INFO ringraft` and `ringraft status --json`, for all of its shards together. With `--http HOST:PORT` it also serves them
+to Prometheus at `/metrics`, with a label for each shard. [Monitoring](../guide/monitoring.md) has the alert rules and the dashboard.
 
-A shard measures with the clock of its turns: a write ends in the turn that sees it, so that a turn that takes long makes the writes
-under way look longer, as it does for those who wait for them.
+The values are at most a tenth of a second old. A name that ends in `_total` only grows while the node runs. For a name that ends in `_max`, and for the free
+space, the value of a node is the greatest of its shards; for all others it is their sum. `_us` stands for microseconds.
+
+Prometheus measures time in seconds, so `/metrics` has each name that ends in `_us_total` also as `_seconds_total`, and each that ends in `_us_max` or `_ms_max` also as
+`_max_seconds`. `/metrics/standard` leaves the names with `_us` and `_ms` out, and passes `promtool check metrics`. Both have `ringraft_build_info`, whose label `version` names the release.
+
+A shard reads its clock once in a turn. A long turn therefore makes the writes that are under way look longer, as it does for their clients.
 
 This page is written by `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-node metrics`.
 ";
 
 #[test]
 fn the_page_says_what_the_registry_says() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/METRICS.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
     if std::env::var_os("RINGRAFT_WRITE_DOCS").is_some() {
         std::fs::write(path, page()).unwrap();
     }
     let written = std::fs::read_to_string(path).unwrap();
-    assert!(written == page(), "docs/METRICS.md is outdated: run the command that it names");
+    assert!(written == page(), "docs/reference/metrics.md is outdated: run the command that it names");
 }

@@ -17,6 +17,15 @@ pub(crate) enum Format {
     Prometheus,
 }
 
+/// Which names a text has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Naming {
+    /// Those that follow Prometheus's conventions, which measure time in seconds.
+    Standard,
+    /// Also the released ones with `_us` and `_ms`.
+    All,
+}
+
 impl Format {
     pub(crate) fn content_type(self) -> &'static str {
         match self {
@@ -26,16 +35,21 @@ impl Format {
     }
 
     /// All metrics of a node as text, with separate samples for each shard.
-    pub(crate) fn text(self, directory: &Directory) -> String {
+    pub(crate) fn text(self, directory: &Directory, naming: Naming) -> String {
         let mut out = String::new();
-        write_all(&mut out, self, directory).expect("writing into a string cannot fail");
+        write_all(&mut out, (self, naming), directory).expect("writing into a string cannot fail");
         out
     }
 }
 
-fn write_all(out: &mut String, format: Format, directory: &Directory) -> fmt::Result {
+fn write_all(out: &mut String, style: (Format, Naming), directory: &Directory) -> fmt::Result {
+    let version = env!("CARGO_PKG_VERSION");
+    out.push_str(
+        "# TYPE ringraft_build_info gauge\n# HELP ringraft_build_info the release of this node, as a label\n",
+    );
+    writeln!(out, "ringraft_build_info{{version=\"{version}\"}} 1")?;
     for row in of_node(directory).rows {
-        write_family(out, format, &[row], &[""])?;
+        write_metric(out, style, &[row], &[""])?;
     }
     let shards: Vec<Vec<Row>> = directory
         .shards
@@ -50,17 +64,52 @@ fn write_all(out: &mut String, format: Format, directory: &Directory) -> fmt::Re
         if family.is_empty() {
             break;
         }
-        write_family(out, format, &family, &labels)?;
+        write_metric(out, style, &family, &labels)?;
     }
     out.write_str("# EOF\n")
 }
 
-/// One metric, with a line or a histogram for each of its labels.
-fn write_family(out: &mut String, format: Format, rows: &[Row], labels: &[&str]) -> fmt::Result {
+/// One metric under each of its names.
+fn write_metric(
+    out: &mut String,
+    (format, naming): (Format, Naming),
+    rows: &[Row],
+    labels: &[&str],
+) -> fmt::Result {
+    let name = rows[0].names.plain;
+    let units = [
+        ("_us_total", "_seconds_total", 1),
+        ("_us_max", "_max_seconds", 1),
+        ("_ms_max", "_max_seconds", 1000),
+    ];
+    let in_seconds = units
+        .into_iter()
+        .find_map(|(short, long, us)| Some((format!("{}{long}", name.strip_suffix(short)?), us)));
+    // The buckets with `_us_le_` in their names are those of the histogram of syncs.
+    if naming == Naming::All || in_seconds.is_none() && !name.contains("_us_le_") {
+        write_family(out, format, name, rows, labels, &|value| value.to_string())?;
+    }
+    match in_seconds {
+        Some((name, us)) => {
+            write_family(out, format, &name, rows, labels, &|value| seconds(value.saturating_mul(us)))
+        }
+        None => Ok(()),
+    }
+}
+
+/// One name of a metric, with a line or a histogram for each of its labels. `shown` writes a number in the name's unit.
+fn write_family(
+    out: &mut String,
+    format: Format,
+    name: &str,
+    rows: &[Row],
+    labels: &[&str],
+    shown: &dyn Fn(u64) -> String,
+) -> fmt::Result {
     let first = &rows[0];
     let (name, kind) = match first.value {
-        Value::Counter(_) => (first.names.plain.trim_end_matches("_total"), "counter"),
-        Value::Gauge(_) | Value::Greatest(_) => (first.names.plain, "gauge"),
+        Value::Counter(_) => (name.trim_end_matches("_total"), "counter"),
+        Value::Gauge(_) | Value::Greatest(_) => (name, "gauge"),
         Value::Times(_) => (first.names.seconds, "histogram"),
     };
     let help = first.help.replace('\\', "\\\\");
@@ -72,8 +121,10 @@ fn write_family(out: &mut String, format: Format, rows: &[Row], labels: &[&str])
     for (row, label) in rows.iter().zip(labels) {
         let in_braces = if label.is_empty() { String::new() } else { format!("{{{label}}}") };
         match row.value {
-            Value::Counter(value) => writeln!(out, "{name}_total{in_braces} {value}")?,
-            Value::Gauge(value) | Value::Greatest(value) => writeln!(out, "{name}{in_braces} {value}")?,
+            Value::Counter(value) => writeln!(out, "{name}_total{in_braces} {}", shown(value))?,
+            Value::Gauge(value) | Value::Greatest(value) => {
+                writeln!(out, "{name}{in_braces} {}", shown(value))?
+            }
             Value::Times(times) => write_histogram(out, name, label, &times)?,
         }
     }

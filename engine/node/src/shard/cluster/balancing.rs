@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 
 use raft::{GroupId, Time};
 
-use crate::balance::{Balancer, Basis, Report, Wish, interval};
+use super::reports;
+use crate::balance::{Balancer, Basis, Outlook, Report, Wish, interval};
 use crate::base::level::SLOT_MOVES;
 use crate::members::{Command, Members};
 use crate::shard::groups::Groups;
@@ -29,8 +30,9 @@ impl Balancing {
     ) -> Vec<Command> {
         let (directory, settings, now) = (&turn.directory, &turn.settings, turn.now);
         let is_wanted = settings.wish != Wish::Silence || members.balance().is_some();
+        let is_placed = members.is_placed();
         if now < self.next
-            || !is_wanted
+            || !is_wanted && !is_placed
             || directory.allows(&SLOT_MOVES).is_err()
             || !directory.knows_members()
         {
@@ -39,19 +41,19 @@ impl Balancing {
         let (patience, elapsed) = (settings.options.balance_after, now.saturating_sub(self.last));
         // Reviews come late by varying times, and none is to be left out for that.
         (self.last, self.next) = (now, now + interval(patience) * 19 / 20);
-        if !directory.is_measured.load(Ordering::Relaxed)
-            && directory.machine.of_data().of_program().is_some()
-        {
+        // Only groups of Redis's keys split.
+        let is_measured = is_wanted
+            && (directory.is_measured.load(Ordering::Relaxed)
+                || directory.machine.of_data().of_program().is_none());
+        directory.is_measured.fetch_or(is_measured, Ordering::Relaxed);
+        // A node gets no replica before its zone is known.
+        if !is_measured && !is_placed || is_placed && reports::zone(turn, members).is_some() {
             return Vec::new();
         }
-        directory.is_measured.store(true, Ordering::Relaxed);
         let wants_balance = settings.wish == Wish::Balance
             || settings.wish == Wish::BalanceIfNew && settings.born >= SLOT_MOVES.needs;
-        let report = Report::new(
-            wants_balance,
-            directory.shards.iter().map(|shard| shard.take_load()).collect(),
-            elapsed,
-        );
+        let loads = directory.shards.iter().map(|shard| shard.take_load()).collect();
+        let report = Report { free_bytes: turn.free_bytes, ..Report::new(wants_balance, loads, elapsed) };
         if !groups.leads(GroupId(0)) {
             groups.balancer = Balancer::default();
             let leader = directory.groups.get(GroupId(0)).and_then(|facts| facts.leader);
@@ -67,6 +69,17 @@ impl Balancing {
             group_bytes_max: settings.options.group_mib.bytes(),
         };
         groups.balancer.hear(now, turn.node(), report);
-        groups.balancer.review(now, &basis)
+        let mut commands = if is_measured { groups.balancer.review(now, &basis) } else { Vec::new() };
+        // The last orders must count before the next ones are given.
+        if is_placed
+            && commands.is_empty()
+            && groups.number_of(GroupId(0)).is_some_and(|number| groups[number].has_applied_all())
+        {
+            let leaders = &|group| directory.groups.get(group)?.leader;
+            let outlook =
+                Outlook { leaders, replace_after: settings.options.replace_after, can_split: is_measured };
+            commands = groups.balancer.place(now, &basis, &outlook);
+        }
+        commands
     }
 }

@@ -76,6 +76,8 @@ impl Bootstrap {
                         Err(error) => Fatal::DataDir { reason: error.to_string() },
                     });
                 }
+                // A node with `--join` is added already, and the members list it once they know its disk.
+                Output::Notice(Notice::NotMember { .. }) if turn.settings.options.join.is_some() => {}
                 Output::Notice(notice) => tracing::warn!("waiting: {notice}"),
             }
         }

@@ -4,7 +4,7 @@
 use raft::{GroupId, Time};
 use runtime::Disk;
 
-use super::reports::REPEAT_AFTER;
+use super::reconfiguring::REPEAT_AFTER;
 use crate::base::fatal::Fatal;
 use crate::base::level::{Level, UNSET};
 use crate::members::{Command, Members, Release};

@@ -260,7 +260,7 @@ impl ClusterDriver {
         if let Err(error) = turn.settings.data_dir.store_table(&turn.directory.table()) {
             tracing::warn!(%error, "the next start learns of the newest groups only from group 0");
         }
-        if groups.table().version != turn.directory.table().version {
+        if groups.table().age() != turn.directory.table().age() {
             groups.follow_table(turn, &roster);
             groups.tell_commit_of_table();
         }
@@ -308,7 +308,8 @@ impl ClusterDriver {
             } else {
                 Vec::new()
             };
-            for command in self.reports.stops(turn, &members).into_iter().chain(balancing) {
+            let late = self.reports.late_founders(turn, &members, self.bootstrap.former.as_ref());
+            for command in self.reports.stops(turn, &members).into_iter().chain(balancing).chain(late) {
                 Intake { turn, log, peers, groups }.propose_to_members(&command);
             }
         }
@@ -337,15 +338,27 @@ impl ClusterDriver {
         if let Some(command) = self.reports.password(turn) {
             Intake { turn, log, peers, groups }.propose_to_members(&command);
         }
+        let settings = reports::placing(turn, members, self.bootstrap.former.as_ref());
+        is_unsettled |= !settings.is_empty();
+        if !settings.is_empty() && self.reports.may_repeat_placing(turn.now) {
+            settings
+                .iter()
+                .for_each(|command| Intake { turn, log, peers, groups }.propose_to_members(command));
+        }
         reconfiguring::transfer_if_leaving(turn, peers, groups, members);
         for command in self.reports.progress(turn, groups, members, self.bootstrap.former.as_ref()) {
             Intake { turn, log, peers, groups }.propose_to_members(&command);
         }
         is_unsettled |= self.levels.follow(turn, log, peers, groups, members);
-        if let Some(command) = reports::shards(turn, members).or_else(|| reports::address(turn, members)) {
+        // The shards and the address are told together, because group 0 may not reach this node until it has the address.
+        let news = [reports::shards(turn, members), reports::address(turn, members)];
+        if news.iter().any(Option::is_some) {
             is_unsettled = true;
             if self.reports.may_repeat_news(turn.now) {
-                Intake { turn, log, peers, groups }.propose_to_members(&command);
+                let count = if runtime::mutant!("shards.address_waits") { 1 } else { news.len() };
+                for command in news.iter().flatten().take(count) {
+                    Intake { turn, log, peers, groups }.propose_to_members(command);
+                }
             }
         }
         is_unsettled

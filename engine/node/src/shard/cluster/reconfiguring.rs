@@ -1,23 +1,30 @@
 //! Changes of configuration. Each leader compares its group's with the members and takes the next step
 //! ([`reconcile`]). No state is kept between steps, so the next leader goes on after any crash.
 
-use raft::{ChangeError, FollowerStatus, GroupId, NodeId};
+use std::time::Duration;
+
+use raft::{Change, ChangeError, EntryId, FollowerStatus, GroupId, NodeId, Time};
 use runtime::Disk;
 
 use crate::members::{
-    Follower, MemberState, Members, Node, Situation, is_as_wanted, is_done_with, reconcile,
+    Command, Follower, Holders, MemberState, Members, Node, PlacedStep, PlacingChange, Situation,
+    is_as_wanted, is_done_with, placed_step, reconcile,
 };
 use crate::shard::groups::Groups;
 use crate::shard::groups::Replica;
+use crate::shard::groups::intake::Intake;
 use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
 
-/// Takes the next step in a group that is led here. True: its configuration is not yet the wanted one.
+/// The time before a command is repeated. It takes a round trip and a sync.
+pub(super) const REPEAT_AFTER: Duration = Duration::from_secs(1);
+
+/// Takes the next step in a group that is led here. True: its configuration is not yet the wanted one, or group 0 does not know it.
 pub(super) fn reconfigure<D: Disk>(
-    turn: &Turn,
+    turn: &mut Turn,
     log: &mut ShardLog<D>,
-    peers: &Peers,
+    peers: &mut Peers,
     groups: &mut Groups,
     number: usize,
     members: &Members,
@@ -26,50 +33,90 @@ pub(super) fn reconfigure<D: Disk>(
     if !replica.raft.is_leader() {
         return false;
     }
-    let (replaced, config) = (replaced_disks(replica, members), replica.raft.config());
-    if replaced.is_empty() && is_as_wanted(&config, &members.nodes) && replica.raft.is_config_committed() {
+    let (group, replaced, config) = (replica.group, replaced_disks(replica, members), replica.raft.config());
+    let (holders, is_committed) = (members.holders(group), replica.raft.is_config_committed());
+    if holders.is_none() && replaced.is_empty() && is_as_wanted(&config, &members.nodes) && is_committed {
         return false;
     }
-    if !log.takes_entries() {
+    if !log.takes_entries() || holders.is_some() && !is_committed {
         return true;
     }
     let status = replica.raft.status();
     let follower = |of: &FollowerStatus| {
-        Follower::new(
-            of,
-            status.committed,
-            peers.reaches(of.node, replica.group),
-            replaced.contains(&of.node),
-        )
+        let mut follower =
+            Follower::new(of, status.committed, peers.reaches(of.node, group), replaced.contains(&of.node));
+        // A node keeps its replica only by the entries behind the last report.
+        follower.is_caught_up &= holders.is_none() || of.matched >= replica.raft.config_index();
+        follower
     };
     let followers: Vec<Follower> = status.followers.iter().map(follower).collect();
     // Group 0 changes last, because changes are driven from it.
     let is_held = |node: &&Node| {
-        replica.group == GroupId(0) && node.state != MemberState::Active && !are_other_groups_done(turn, node)
+        group == GroupId(0)
+            && node.state != MemberState::Active
+            && !are_other_groups_done(turn, members, node)
     };
     let held: Vec<NodeId> = members.nodes.iter().filter(is_held).map(|node| node.node).collect();
-    let changes = reconcile(&Situation {
+    let situation = Situation {
         me: turn.node(),
         config: &config,
         nodes: &members.nodes,
         removed: &members.removed,
         followers: &followers,
         held: &held,
-    });
-    if !changes.is_empty() {
-        match replica.raft.change(turn.now, &changes) {
-            Ok(id) => {
-                tracing::info!(group = %replica.group, %id, ?changes, "brings its members up to date")
-            }
-            Err(ChangeError::Unchanged | ChangeError::Invalid(_)) => {
-                tracing::error!(group = %replica.group, ?changes, "wants a change that is none");
-            }
-            Err(not_now) => {
-                tracing::debug!(group = %replica.group, %not_now, "changes its members later")
-            }
+    };
+    match holders.map(|holders| (holders, placed_step(&situation, holders, group == GroupId(0)))) {
+        None => change(turn, log, groups, number, &reconcile(&situation)),
+        Some((_, PlacedStep::Change(changes))) => change(turn, log, groups, number, &changes),
+        Some((_, PlacedStep::HandOver)) => {
+            _ = groups.transfer_away(turn.now, peers, number, "its replica moves", true)
         }
-        groups.follow_core(log, number);
-        groups.mark_dirty(number);
+        Some((_, PlacedStep::Wait)) => {}
+        Some((holders, PlacedStep::Settled)) => {
+            return report(Intake { turn, log, peers, groups }, number, holders);
+        }
+    }
+    true
+}
+
+fn change<D: Disk>(
+    turn: &Turn,
+    log: &mut ShardLog<D>,
+    groups: &mut Groups,
+    number: usize,
+    changes: &[Change],
+) {
+    if changes.is_empty() {
+        return;
+    }
+    let Replica { group, raft, .. } = &mut groups[number];
+    match raft.change(turn.now, changes) {
+        Ok(id) => tracing::info!(%group, %id, ?changes, "brings its members up to date"),
+        Err(ChangeError::Unchanged | ChangeError::Invalid(_)) => {
+            tracing::error!(%group, ?changes, "wants a change that is none")
+        }
+        Err(not_now) => tracing::debug!(%group, %not_now, "changes its members later"),
+    }
+    groups.follow_core(log, number);
+    groups.mark_dirty(number);
+}
+
+/// Tells group 0 of a configuration that needs no change. False: the table has it.
+fn report<D: Disk>(mut intake: Intake<'_, D>, number: usize, holders: &Holders) -> bool {
+    let (Replica { group, raft, reports_at, .. }, now) = (&mut intake.groups[number], intake.turn.now);
+    let (group, voters) = (*group, raft.config().voters);
+    // A learner that has come and gone since the last report keeps its replica until the next.
+    let has_changed =
+        group != GroupId(0) && holders.as_of != EntryId::ZERO && raft.config_index() > holders.as_of.index;
+    if voters == holders.voters && !holders.is_withdrawn && !has_changed {
+        *reports_at = Time(0);
+        return false;
+    }
+    if now >= *reports_at && raft.term_at(raft.committed()) == Some(raft.term()) {
+        *reports_at = now + REPEAT_AFTER;
+        let as_of = EntryId::new(raft.term(), raft.committed());
+        let change = PlacingChange::Report { group, voters, as_of, knows_withdrawal: holders.is_withdrawn };
+        intake.propose_to_members(&Command::Placing { founded: 0, change });
     }
     true
 }
@@ -91,9 +138,27 @@ fn replaced_disks(replica: &mut Replica, members: &Members) -> Vec<NodeId> {
 }
 
 /// Whether all groups but 0 have committed the joining or leaving of `node`.
-pub(super) fn are_other_groups_done(turn: &Turn, node: &Node) -> bool {
-    let mut groups = turn.directory.table().groups().skip(1);
-    groups.all(|group| turn.directory.groups.has_settled(group, |config| is_done_with(config, node)))
+pub(super) fn are_other_groups_done(turn: &Turn, members: &Members, node: &Node) -> bool {
+    let table = turn.directory.table();
+    table.groups().skip(1).all(|group| match members.holders(group) {
+        None => turn.directory.groups.has_settled(group, |config| is_done_with(config, node)),
+        Some(holders) if node.state == MemberState::Leaving => !holders.has(node.node),
+        // Only a group that lacks voters waits for a new node.
+        Some(holders) => {
+            holders.voters.contains(&node.node)
+                || holders.voters.len() >= table.placing.voters_wanted(group, usize::MAX)
+        }
+    })
+}
+
+/// The same for group 0, at its leader. In a placed cluster a new node is done once it reports, for which it must have caught up.
+pub(super) fn is_group_0_done(turn: &Turn, groups: &Groups, members: &Members, node: &Node) -> bool {
+    turn.directory.groups.has_settled(GroupId(0), |config| match members.holders(GroupId(0)) {
+        Some(_) if node.state == MemberState::Joining => {
+            config.contains(node.node) && groups.balancer.planner.has_heard(node.node)
+        }
+        holders => is_done_with(config, node) && holders.is_none_or(|holders| !holders.has(node.node)),
+    })
 }
 
 /// Has a node that leaves give up the leadership of group 0. It could not see that all groups are done.

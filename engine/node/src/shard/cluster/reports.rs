@@ -2,17 +2,14 @@
 
 use std::time::Duration;
 
-use net::forming::Former;
+use net::forming::{FOUNDERS_MAX, Former};
 use raft::{GroupId, Time};
 
-use super::reconfiguring::are_other_groups_done;
-use crate::base::level::{PASSWORDS, SKIP};
-use crate::members::{Command, MemberState, Members, Node, Stop, is_done_with};
+use super::reconfiguring::{REPEAT_AFTER, are_other_groups_done, is_group_0_done};
+use crate::base::level::{FIRST_PASSWORDS, PASSWORDS, PLACING, SKIP};
+use crate::members::{Command, MemberState, Members, Node, PasswordChange, PlacingChange, Stop};
 use crate::shard::groups::Groups;
 use crate::shard::turn::Turn;
-
-/// The time before a command is repeated. It takes a round trip and a sync.
-pub(super) const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// When each kind of command may be sent again.
 #[derive(Default)]
@@ -20,6 +17,8 @@ pub(super) struct Reports {
     progress: Time,
     news: Time,
     password: Time,
+    placing: Time,
+    late_founders: Time,
     stops: Time,
 }
 
@@ -60,8 +59,8 @@ impl Reports {
 
         let is_done = |node: &&Node| {
             node.is_identified()
-                && turn.directory.groups.has_settled(GroupId(0), |config| is_done_with(config, node))
-                && are_other_groups_done(turn, node)
+                && is_group_0_done(turn, groups, members, node)
+                && are_other_groups_done(turn, members, node)
         };
         let changing =
             members.nodes.iter().filter(|node| node.state != MemberState::Active && groups.leads(GroupId(0)));
@@ -75,15 +74,49 @@ impl Reports {
         commands
     }
 
+    /// The additions of the nodes that wait with an empty disk, and that the first list names behind the founders.
+    pub(super) fn late_founders(
+        &mut self,
+        turn: &Turn,
+        members: &Members,
+        former: Option<&Former>,
+    ) -> Vec<Command> {
+        let listed = &turn.settings.options.cluster;
+        if listed.len() <= FOUNDERS_MAX || !take_due(&mut self.late_founders, turn.now, REPEAT_AFTER) {
+            return Vec::new();
+        }
+        let is_late = |node: u16| {
+            listed.iter().any(|peer| peer.node == node)
+                && listed.iter().filter(|peer| peer.node < node).count() >= FOUNDERS_MAX
+        };
+        let waiting = former
+            .into_iter()
+            .flat_map(Former::joiners)
+            .filter(|birth| is_late(birth.node.0) && members.node(birth.node).is_none());
+        waiting
+            .filter_map(|birth| Some(Command::Add { node: birth.node, peer: birth.peer()?.clone() }))
+            .collect()
+    }
+
     /// Whether the news of this node's shards or address may be sent again.
     pub(super) fn may_repeat_news(&mut self, now: Time) -> bool {
         take_due(&mut self.news, now, REPEAT_AFTER)
     }
 
+    /// Whether this node's zone and number of replicas may be sent again.
+    pub(super) fn may_repeat_placing(&mut self, now: Time) -> bool {
+        take_due(&mut self.placing, now, REPEAT_AFTER)
+    }
+
     /// The password that this node was started with, for a cluster that has none.
     pub(super) fn password(&mut self, turn: &Turn) -> Option<Command> {
-        let change = turn.directory.access.offer().filter(|_| turn.directory.allows(&PASSWORDS).is_ok())?;
-        take_due(&mut self.password, turn.now, REPEAT_AFTER).then_some(Command::Passwords(change))
+        let add = turn.directory.access.offer().filter(|_| turn.directory.allows(&PASSWORDS).is_ok())?;
+        take_due(&mut self.password, turn.now, REPEAT_AFTER).then(|| {
+            match turn.directory.allows(&FIRST_PASSWORDS) {
+                Ok(()) => Command::FirstPasswords(add),
+                Err(_) => Command::Passwords(PasswordChange { add, ..PasswordChange::default() }),
+            }
+        })
     }
 
     /// The entries at which replicas of this node have stopped.
@@ -109,6 +142,39 @@ pub(super) fn shards(turn: &Turn, members: &Members) -> Option<Command> {
         own.incarnation == incarnation && own.shards != shards && !runtime::mutant!("shards.not_told")
     };
     members.node(node).filter(is_other).map(|_| Command::Shards { node, incarnation, shards })
+}
+
+/// This node's zone, if the members have another one.
+pub(super) fn zone(turn: &Turn, members: &Members) -> Option<PlacingChange> {
+    let (node, name) = (turn.node(), turn.settings.options.zone.as_deref().unwrap_or_default());
+    let is_other = members.placing().map_or("", |placing| placing.zone(node)) != name;
+    is_other.then(|| PlacingChange::Zone {
+        node,
+        incarnation: turn.settings.incarnation,
+        name: name.to_owned(),
+    })
+}
+
+/// That zone, and the number of replicas that this node was started with, for a cluster that has none.
+pub(super) fn placing(turn: &Turn, members: &Members, former: Option<&Former>) -> Vec<Command> {
+    let settings = &turn.settings;
+    // An updated cluster keeps a copy on each node: its founders are older, and no later node counts.
+    let founded = former.and_then(Former::record).filter(|record| {
+        let is_founder =
+            record.member(turn.node()).is_some_and(|own| own.incarnation == settings.incarnation);
+        settings.has_default_replicas && settings.born >= PLACING.needs && is_founder
+    });
+    let default = founded.map(|record| if record.members.len() < 5 { 3 } else { 5 });
+    let own = settings.options.replicas.and_then(|count| u8::try_from(count).ok()).or(default);
+    let first = own.filter(|_| members.placing().is_none_or(|placing| placing.replicas.is_none()));
+    let changes = zone(turn, members)
+        .into_iter()
+        .chain(first.map(|count| PlacingChange::Replicas { count, is_first: true }));
+    let founded = turn.directory.placement.founded();
+    changes
+        .filter(|_| turn.directory.allows(&PLACING).is_ok())
+        .map(|change| Command::Placing { founded, change })
+        .collect()
 }
 
 /// This node's address, if the members have another one.

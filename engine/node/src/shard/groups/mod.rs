@@ -12,6 +12,7 @@
 pub(super) mod applier;
 mod backlog;
 mod healing;
+mod holding;
 #[cfg(feature = "simulation")]
 mod inspection;
 pub(super) mod intake;
@@ -38,13 +39,14 @@ use super::log::UnderWay;
 use super::peers::{Configs, Peers};
 use super::settings::ShardSettings;
 use super::turn::Turn;
-use crate::app::Events;
+use crate::app::{Events, Fed};
 use crate::balance::Balancer;
 use crate::base::placement::Placement;
 use crate::members::{Founders, Members, Table};
 use crate::request::Outcome;
 use crate::request::handover::Handover;
 use backlog::Backlog;
+
 use placer::demand::Demand;
 use placer::preferences::Preferences;
 pub(crate) use replica::Replica;
@@ -66,6 +68,8 @@ pub(super) enum Output {
     Published(Vec<u8>),
     /// What a group's application tells the clients.
     Events(GroupId, Events),
+    /// The same from another node.
+    Fed(GroupId, Fed),
 }
 
 /// A Raft message, with the entries of its append and the configurations among them.
@@ -119,6 +123,7 @@ pub(crate) struct Groups {
     worked: Vec<usize>,
     timers: Timers,
 
+    posting: Posting,
     preferences: Preferences,
     demand: Demand,
     /// It has reports only while this shard leads group 0.
@@ -171,6 +176,7 @@ impl Groups {
             busy: VecDeque::new(),
             worked: Vec::new(),
             timers: Timers::default(),
+            posting: Posting::default(),
             preferences: Preferences::default(),
             demand: Demand::default(),
             balancer: Balancer::default(),
@@ -190,6 +196,11 @@ impl Groups {
     /// The number of a group's replica. `None`: it is on another shard, has not started, or is retired.
     pub(crate) fn number_of(&self, group: GroupId) -> Option<usize> {
         Some((*self.by_group.get(group.0 as usize)?)? as usize)
+    }
+
+    /// The same if this node holds the group.
+    pub(crate) fn held_number_of(&self, group: GroupId) -> Option<usize> {
+        self.number_of(group).filter(|number| self.replicas[*number].is_held)
     }
 
     fn hosts(&self, group: GroupId) -> bool {
@@ -274,7 +285,9 @@ impl Groups {
         is_log_crowded: impl FnOnce(&Log<D>) -> bool,
     ) {
         let Incoming { from, message, entries, configs, is_sender_lost } = incoming;
-        let Some(number) = self.number_of(message.group) else { return };
+        runtime::mutant!("placing.message_makes_replica" => self.number_of(message.group).into_iter().for_each(|number| self.replicas[number].is_held = true));
+        // Only the table makes a replica.
+        let Some(number) = self.held_number_of(message.group) else { return };
         self.mark_dirty(number);
         let replica = &mut self.replicas[number];
         // A stopped replica never frees its entries, so it leaves half of the log to the others.
@@ -319,6 +332,7 @@ impl Groups {
             Event::ConfigCommitted { index, config } => {
                 tracing::debug!(group = %replica.group, %index, ?config, "has a new configuration");
                 self.has_new_config = true;
+                self.posting.due.extend(replica.is_placed.then_some(number));
             }
             Event::Recovered => tracing::info!(group = %replica.group, "has healed from its peers"),
             Event::NeedsSnapshot { to } => {
@@ -358,7 +372,9 @@ impl Groups {
         if replica.collect_write(log) {
             self.writing.push_back((log.building(), number));
         }
-        self.timers.schedule(number, replica.raft.deadline());
+        if replica.is_held {
+            self.timers.schedule(number, replica.raft.deadline());
+        }
         if !replica.is_listed_waiting && replica.has_waiting() {
             replica.is_listed_waiting = true;
             self.waiting.push(number);
@@ -389,7 +405,7 @@ impl Groups {
     /// Ticks the cores whose deadlines have come.
     pub(super) fn tick<D: Disk>(&mut self, now: Time, log: &mut Log<D>) {
         while let Some(number) = self.timers.take_due(now) {
-            if self.replicas[number].is_retired {
+            if self.replicas[number].is_retired || !self.replicas[number].is_held {
                 continue;
             }
             let raft = &mut self.replicas[number].raft;
@@ -534,4 +550,13 @@ impl IndexMut<usize> for Groups {
     fn index_mut(&mut self, number: usize) -> &mut Replica {
         &mut self.replicas[number]
     }
+}
+
+/// The bulletins that a shard owes.
+#[derive(Default)]
+struct Posting {
+    /// When those of all its leaders are due.
+    all_at: Time,
+    /// The replicas whose bulletins are due at once.
+    due: Vec<usize>,
 }

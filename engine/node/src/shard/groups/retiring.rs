@@ -1,4 +1,4 @@
-//! The end of a replica whose group has left the table.
+//! The end of a replica whose group has left the table, or this node.
 //!
 //! First it is *retired*: it gets no message, no request and no turn. Its state stays for the jobs that still name its number.
 //! Then it is *destroyed*: its entries, files and memory go, and a later replica may take its number.
@@ -23,31 +23,36 @@ impl Groups {
     /// Retires the replicas whose groups the table has retired.
     pub(super) fn retire_replicas(&mut self, turn: &mut Turn) {
         for number in self.numbers() {
-            let replica = &mut self.replicas[number];
-            if !self.table.is_retired(replica.group) {
-                continue;
+            let group = self.replicas[number].group;
+            if self.table.is_retired(group) {
+                runtime::mark!("table.retired");
+                tracing::info!(%group, "is retired");
+                self.retire(turn, number);
+                turn.directory.groups.retire(group);
             }
-            runtime::mark!("table.retired");
-            tracing::info!(group = %replica.group, "is retired");
-            replica.unpark();
-            replica.route.take_held().iter().for_each(|request| turn.answers.give_back(request.offer()));
-            replica.route.passed.give_up(|request, is_unapplied| match is_unapplied {
-                true => turn.answers.give_back(request.offer()),
-                false => turn.answers.fail(request.head.reply_to, Outcome::Unknown),
-            });
-            replica.expire(Time::NEVER, false, &mut turn.answers);
-            replica
-                .replicas_waiters
-                .drain(..)
-                .for_each(|waiter| turn.answers.fail(waiter.to, Outcome::Unknown));
-            (replica.is_retired, self.by_group[replica.group.0 as usize]) = (true, None);
-            turn.directory.groups.retire(replica.group);
-            for list in [&mut self.dirty, &mut self.waiting, &mut self.overdue, &mut self.worked] {
-                list.retain(|other| *other != number);
-            }
-            self.retired.push_back((turn.now + RETIRED_FOR, number));
-            self.list_live();
         }
+    }
+
+    /// The first step. It ends the replica's requests.
+    pub(super) fn retire(&mut self, turn: &mut Turn, number: usize) {
+        let replica = &mut self.replicas[number];
+        replica.unpark();
+        replica.route.take_held().iter().for_each(|request| turn.answers.give_back(request.offer()));
+        replica.route.passed.give_up(|request, is_unapplied| match is_unapplied {
+            true => turn.answers.give_back(request.offer()),
+            false => turn.answers.fail(request.head.reply_to, Outcome::Unknown),
+        });
+        replica.expire(Time::NEVER, false, &mut turn.answers);
+        replica.replicas_waiters.drain(..).for_each(|waiter| turn.answers.fail(waiter.to, Outcome::Unknown));
+        (replica.is_retired, self.by_group[replica.group.0 as usize]) = (true, None);
+        (replica.guest, replica.is_placed) = (None, false);
+        for list in
+            [&mut self.dirty, &mut self.waiting, &mut self.overdue, &mut self.worked, &mut self.posting.due]
+        {
+            list.retain(|other| *other != number);
+        }
+        self.retired.push_back((turn.now + RETIRED_FOR, number));
+        self.list_live();
     }
 
     /// Destroys the oldest retired replica, if no job names it any more. `is_stored` tells that of the store's jobs. The files of

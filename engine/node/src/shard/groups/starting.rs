@@ -51,25 +51,28 @@ impl Groups {
         );
         for group in self.table.hosted_by(self.placement, self.shard).chain(left) {
             if self.number_of(group).is_none() && self.have_started() {
+                let voters = self.table.placing.of(group).map_or(&nodes, |holders| &holders.voters);
                 self.start_replica(
                     turn,
                     group,
-                    preferred_leader(group, shards_min, &nodes) == Some(turn.node()),
+                    preferred_leader(group, shards_min, voters) == Some(turn.node()),
                 );
             }
         }
         self.list_live();
         self.retire_replicas(turn);
+        self.numbers().for_each(|number| self.follow_holders(turn, number));
     }
 
     /// Starts one replica, with the founders of its group as the voters. Its log or checkpoint has the later configurations.
-    fn start_replica(&mut self, turn: &mut Turn, group: GroupId, is_preferred: bool) {
+    pub(super) fn start_replica(&mut self, turn: &mut Turn, group: GroupId, is_preferred: bool) -> usize {
         let (known, machine) = match self.recovered.iter().position(|(known, _)| known.group == group) {
             Some(at) => self.recovered.swap_remove(at),
             None => (RecoveredGroup::default(), self.new_machine(group)),
         };
         let founders = self.table.founders(group).or(self.founders.as_ref()).expect("the cluster has formed");
         let founded = founders.contains(&(turn.node(), turn.settings.incarnation));
+        let is_held = known.last > Index::ZERO || self.table.placing.holds(group, turn.node());
         let restored = restored(known, &Vec::from_iter(founders.iter().map(|(node, _)| *node)), founded);
         let config = match self.replicas.last().map(|replica| &replica.config) {
             Some(shared) if **shared == restored.config => Rc::clone(shared),
@@ -88,11 +91,13 @@ impl Groups {
         let number = self.vacant.pop().unwrap_or(self.replicas.len());
         self.backlog.add(number, &raft);
         let mut replica = Replica::new(group, raft, machine, config, turn.pulse.clone());
-        replica.skips = Skips::at_start(&turn.settings, group, founded);
+        (replica.skips, replica.is_held) = (Skips::at_start(&turn.settings, group, founded), is_held);
         self.replicas.splice(number..self.replicas.len().min(number + 1), [replica]);
         self.by_group.resize(self.by_group.len().max(group.0 as usize + 1), None);
         self.by_group[group.0 as usize] = Some(u32::try_from(number).expect("no more replicas than ids"));
         self.mark_dirty(number);
+        self.follow_holders(turn, number);
+        number
     }
 
     pub(super) fn list_live(&mut self) {

@@ -8,7 +8,7 @@ use crate::shard::peers::Peers;
 impl Groups {
     /// Transfers a replica's leadership to the fit follower with the longest log, or to any if `also_to_unfit`. Returns
     /// whether a fit one exists.
-    pub(super) fn transfer_away(
+    pub(in crate::shard) fn transfer_away(
         &mut self,
         now: Time,
         peers: &Peers,

@@ -26,6 +26,8 @@ pub(crate) trait Sender {
     fn raft(&mut self) -> &mut Raft;
     /// Entries up to this one may be damaged on this disk, and are not read for followers.
     fn damaged_to(&self) -> Index;
+    /// The node to which a replica of the group moves. It gets entries at the pace of a snapshot.
+    fn receiver(&self) -> Option<NodeId>;
 }
 
 /// The frame being built. It is reused from frame to frame.
@@ -144,6 +146,11 @@ impl FrameBuilder {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.body.is_empty()
+    }
+
+    /// The bytes behind the body so far.
+    pub(crate) fn tail_bytes(&self) -> usize {
+        self.tail_bytes
     }
 
     /// Whether further groups must wait for the next frame.

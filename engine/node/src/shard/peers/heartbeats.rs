@@ -4,6 +4,8 @@
 //! link every 100 ms instead. It reports itself healthy only while its disk answers, because a leader that
 //! cannot write must be replaced. Quiescent groups are woken when a peer's shard is silent or unhealthy, or
 //! has restarted and may have forgotten that it led.
+//!
+//! In a placed cluster an idle link between nodes that share no replica carries only two heartbeats a second.
 
 use std::time::Duration;
 

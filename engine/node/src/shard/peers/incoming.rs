@@ -58,6 +58,7 @@ impl Peers {
                         actions.push(Action::Close { socket });
                         done = true;
                     }
+                    IncomingOutput::Joins(request) => events.push(LinkEvent::Join { socket, request }),
                     IncomingOutput::Rejected(rejection) => self.report_rejection(now, &rejection),
                     IncomingOutput::Greeted(greeted) if greeted.hello.kind == Kind::Snapshot => {
                         done = true;

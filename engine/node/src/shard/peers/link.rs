@@ -29,6 +29,17 @@ pub(super) enum Role {
     Retired { since: Time },
 }
 
+/// Whether a heartbeat waits on a link.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Queued {
+    #[default]
+    No,
+    /// It goes with the next frame that is sent for another reason.
+    Rides,
+    /// It gets a frame now.
+    Due,
+}
+
 /// A link to one shard of a peer, with its queues.
 pub(super) struct PeerLink {
     pub(super) peer: PeerShard,
@@ -43,8 +54,7 @@ pub(super) struct PeerLink {
     pub(super) role: Role,
     /// The peer's number of shards, or 0 while that is unknown.
     pub(super) shards: u16,
-    /// The next frame carries a heartbeat.
-    pub(super) heartbeat_due: bool,
+    pub(super) heartbeat: Queued,
     /// `None` while its frames are read.
     pub(super) link: Option<Box<Link<SocketId>>>,
     pub(super) outbox: Outbox,

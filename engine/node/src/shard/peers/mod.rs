@@ -5,6 +5,8 @@
 
 mod clocks;
 mod frames;
+mod guest_news;
+mod guests;
 mod heartbeats;
 mod incoming;
 mod link;
@@ -22,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net::forming::{Forming, Roster};
-use net::handshake::{ClusterId, Directory as KnownMembers, Identity, Refusal};
+use net::handshake::{ClusterId, Directory as KnownMembers, Identity, JoinRequest, Refusal};
 use net::link::{Greeted, Incoming, Link, Local, LogBudget, Lost, Output, PeerShard};
 use raft::{GroupId, NodeId, Time};
 use runtime::{BufferMut, SocketId};
@@ -30,7 +32,7 @@ use runtime::{BufferMut, SocketId};
 use super::settings::ShardSettings;
 use super::turn::Turn;
 use crate::base::io::{Action, Dialer};
-use crate::base::level::{LONG_REPLIES, Level};
+use crate::base::level::{BUSY_ANSWERS, LONG_REPLIES, Level};
 use crate::base::wire::Beat;
 use crate::directory::Directory;
 use crate::request::{Encode, Outcome, RequestHead, Trace};
@@ -38,8 +40,9 @@ use clocks::Clocks;
 pub(super) use clocks::{WallClock, WallTime};
 pub(super) use frames::Sender;
 use frames::{FrameBuilder, shards_own};
+pub(super) use guest_news::GuestNews;
 use heartbeats::Heartbeats;
-use link::PeerLink;
+use link::{PeerLink, Queued};
 pub(super) use outbox::Answered;
 pub(super) use received::Configs;
 pub(crate) use received::open_frame;
@@ -58,6 +61,8 @@ pub(super) enum LinkEvent {
     Refuses { link: usize },
     /// A peer has connected to send a snapshot.
     Snapshot(Box<Greeted<SocketId>>),
+    /// A new node asks to be added, and waits for the answer on `socket`.
+    Join { socket: SocketId, request: JoinRequest },
     /// A peer with a newer list of members says that this node was removed.
     NoMember { reason: String },
 }
@@ -193,7 +198,7 @@ impl Peers {
 
     /// Tells the peers of the setup in force with this turn's frames, so before any vote that this shard gives.
     pub(super) fn tell_setup(&mut self, turn: &Turn) {
-        self.queue_heartbeat(Beat { setup_version: turn.setup_version(), ..self.heartbeat });
+        self.queue_heartbeat(Beat { setup_version: turn.setup_version(), ..self.heartbeat }, None);
     }
 
     pub(super) fn is_any_disk_full(&self) -> bool {
@@ -286,6 +291,8 @@ impl Peers {
         outcome: Outcome,
         bytes: Cow<'_, [u8]>,
     ) {
+        let is_unknown = outcome == Outcome::Busy && self.directory.allows(&BUSY_ANSWERS).is_err();
+        let outcome = if is_unknown { Outcome::Refused } else { outcome };
         let peer = PeerShard { node, shard };
         if let Some(state) = self.links.iter_mut().find(|state| state.peer == peer && state.up) {
             state.outbox.reply(sequence, outcome, bytes, self.directory.allows(&LONG_REPLIES).is_ok());
@@ -433,7 +440,7 @@ impl Peers {
                 let state = &mut self.links[link];
                 tracing::info!(node = %peer.node, shard = peer.shard, "peer is connected");
                 self.directory.nodes.learn_client(identity.node, &identity.client_address);
-                (state.up, state.was_up, state.heartbeat_due) = (true, true, true);
+                (state.up, state.was_up, state.heartbeat) = (true, true, Queued::Due);
                 self.note_member_greeting(link, now, &identity);
                 self.directory.nodes.set_connected(peer.node, (peer.shard, self.shard), true);
                 self.directory.nodes.set_boot(peer.node, identity.boot);
@@ -466,7 +473,7 @@ impl Peers {
                     self.directory.metrics(self.shard).links_damaged_total.add(1);
                 }
                 tracing::info!(node = %peer.node, shard = peer.shard, "peer is gone: {lost}");
-                (state.up, state.heartbeat_due) = (false, false);
+                (state.up, state.heartbeat) = (false, Queued::No);
                 self.directory.nodes.set_connected(peer.node, (peer.shard, self.shard), false);
                 state.loaded.clear();
                 if peer.shard == 0 {

@@ -1,10 +1,13 @@
 //! Sending: the replicas' messages and the outbox go into a frame when a link can take one.
 
-use raft::{Check, GroupId, Raft, Time};
+use std::collections::BTreeSet;
+
+use raft::{Check, GroupId, NodeId, Raft, Time};
 use runtime::{Buffer, Disk};
 
 use super::Peers;
 use super::frames::{FRAME_ENTRY_BYTES_MAX, Filled, Sender};
+use super::link::Queued;
 use crate::base::wire::{Beat, Reply};
 use crate::shard::log::{Load, Purpose, ShardLog};
 
@@ -21,11 +24,13 @@ impl Peers {
         }
     }
 
-    /// Queues a heartbeat on every link that is up.
-    pub(in crate::shard) fn queue_heartbeat(&mut self, beat: Beat) {
+    /// Queues a heartbeat on every link that is up. With `partners`, one that tells nothing new gets a frame of its own only to those nodes.
+    pub(in crate::shard) fn queue_heartbeat(&mut self, beat: Beat, partners: Option<&BTreeSet<NodeId>>) {
+        let partners = partners.filter(|_| self.heartbeat == beat);
         self.heartbeat = beat;
-        for state in &mut self.links {
-            state.heartbeat_due = state.up;
+        for state in self.links.iter_mut().filter(|state| state.up) {
+            let is_due = partners.is_none_or(|partners| partners.contains(&state.peer.node));
+            state.heartbeat = state.heartbeat.max(if is_due { Queued::Due } else { Queued::Rides });
         }
     }
 
@@ -74,16 +79,17 @@ impl Peers {
         self.links.iter_mut().for_each(|state| state.loaded.retain(|(other, _)| *other != replica));
     }
 
-    /// Builds and sends a frame on every link that can take one.
+    /// Builds and sends a frame on every link that can take one. `pace` counts bytes for the receiver of a replica, or refuses them for now.
     pub(in crate::shard) fn flush<D: Disk>(
         &mut self,
         now: Time,
         log: &mut ShardLog<D>,
         replicas: &mut [impl Sender],
+        mut pace: impl FnMut(usize) -> bool,
     ) {
         for link in 0..self.links.len() {
             let state = &mut self.links[link];
-            let has_output = state.heartbeat_due
+            let has_output = state.heartbeat == Queued::Due
                 || !state.pending.is_empty()
                 || state.outbox.is_pending()
                 || !state.loaded.is_empty();
@@ -96,7 +102,9 @@ impl Peers {
                 state.is_pending[*replica] = false;
             }
             while let Some((replica, entries)) = state.loaded.pop_front() {
-                if !self.builder.has_room_for(entries.len()) {
+                if !self.builder.has_room_for(entries.len())
+                    || replicas[replica].receiver() == Some(to) && !pace(entries.len())
+                {
                     state.loaded.push_front((replica, entries));
                     break;
                 }
@@ -109,11 +117,14 @@ impl Peers {
             // Appends come first: they carry the commit index and the round, and so save a Raft heartbeat.
             for replica in &pending {
                 let sender = &mut replicas[*replica];
-                match if self.builder.is_full() || needs_own_frame {
-                    Filled::FrameFull
-                } else {
-                    self.builder.add_appends(sender, log, now, to)
-                } {
+                let (is_paced, before) = (sender.receiver() == Some(to), self.builder.tail_bytes());
+                let waits = self.builder.is_full() || needs_own_frame || is_paced && !pace(0);
+                let filled =
+                    if waits { Filled::FrameFull } else { self.builder.add_appends(sender, log, now, to) };
+                if is_paced {
+                    pace(self.builder.tail_bytes() - before);
+                }
+                match filled {
                     Filled::All => {}
                     Filled::FrameFull => self.queue_replica(link, *replica),
                     // Damaged entries cannot be sent. The peer gets a snapshot soon.
@@ -133,7 +144,8 @@ impl Peers {
                 state.pending = pending; // its memory serves the next frame
             }
             self.builder.add_outbox(&mut state.outbox, now);
-            self.builder.body.beat = std::mem::take(&mut state.heartbeat_due).then_some(self.heartbeat);
+            self.builder.body.beat =
+                (std::mem::take(&mut state.heartbeat) != Queued::No).then_some(self.heartbeat);
             if !self.builder.is_empty() {
                 self.send_frame(link, now, log.durable().0);
             }

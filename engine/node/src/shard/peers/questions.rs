@@ -7,6 +7,7 @@
 //! | patience, as a leader does long work | `[version 1][3]`, the group in 4 bytes | nothing |
 //! | a leader hands over to it | `[version 1][4]`, the [`Handover`] | nothing |
 //! | the load of a node, to the leader of group 0 | `[version 1][5]`, the [`Report`] | nothing |
+//! | those between holders and guests | `[version 1][6]` to `[version 1][10]`: see `guests.rs` | |
 
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ impl Peers {
     pub(in crate::shard) fn tell_busy(&mut self, now: Time, group: GroupId, nodes: &[NodeId]) {
         if self.directory.allows(&QUESTIONS).is_ok() {
             let news = [&BUSY[..], &group.0.to_le_bytes()].concat();
-            nodes.iter().for_each(|node| self.tell(now, (*node, group), &news));
+            nodes.iter().for_each(|node| _ = self.tell(now, (*node, group), &news));
         }
     }
 
@@ -97,12 +98,14 @@ impl Peers {
         Some(report)
     }
 
-    /// Sends news to the shard that has a group on another node, if its link has room.
-    fn tell(&mut self, now: Time, (node, group): (NodeId, GroupId), news: &[u8]) {
+    /// Sends news to the shard that has a group on another node. False: its link has no room.
+    pub(super) fn tell(&mut self, now: Time, (node, group): (NodeId, GroupId), news: &[u8]) -> bool {
+        self.for_group(node, group).is_some_and(|link| self.tell_link(now, link, news))
+    }
+
+    pub(super) fn tell_link(&mut self, now: Time, link: usize, news: &[u8]) -> bool {
         let head = RequestHead { kind: Kind::Node, ..RequestHead::own(GroupId(0), now + NEWS_TIME) };
-        if let Some(link) = self.for_group(node, group) {
-            self.pass_on(link, head, Trace::default(), &news);
-        }
+        self.pass_on(link, head, Trace::default(), &news).is_some()
     }
 
     /// Takes the news of long work, and returns its group. `None`: the question is another one.

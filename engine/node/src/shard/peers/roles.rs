@@ -7,11 +7,11 @@ use net::link::{Link, PeerShard};
 use raft::{NodeId, Time};
 
 use super::Peers;
-use super::link::{PeerLink, Role};
+use super::link::{PeerLink, Queued, Role};
 use super::outbox::Outbox;
 
 /// The most unknown nodes with links. A cluster has no more members than this.
-const UNKNOWN_NODES_MAX: usize = 8;
+const UNKNOWN_NODES_MAX: usize = net::forming::MEMBERS_MAX;
 
 /// An outbox sends fewer than 2 to the power of this many requests.
 const OUTBOX_SHIFT: u32 = 40;
@@ -93,7 +93,7 @@ impl Peers {
             is_unconfirmed: false,
             role,
             shards,
-            heartbeat_due: false,
+            heartbeat: Queued::No,
             link: Some(Box::new(link)),
             outbox,
             pending: Vec::new(),

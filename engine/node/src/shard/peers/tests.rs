@@ -62,7 +62,7 @@ fn exchange(ends: &mut [End; 2]) {
         let [End { parts: Parts { peers, log, groups, .. }, unread, receive, calls, replies }, other] = ends;
         let mut actions = std::mem::take(&mut accepted);
         peers.tick(START);
-        peers.flush(START, log, groups.senders());
+        peers.flush(START, log, groups.senders(), |_| true);
         peers.carry_out(START, &mut actions);
         for action in actions {
             match action {

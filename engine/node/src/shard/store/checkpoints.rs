@@ -41,6 +41,9 @@ const PINNING_MAX: usize = 16;
 /// Requests wait no longer than this for one flush, whose disk may hang.
 const FLUSH_AWAITED_MAX: Duration = Duration::from_secs(60);
 
+/// A group in a slot move merges no files while the disk has room for this multiple of them.
+const SPARING_ROOM_TIMES: u64 = 4;
+
 /// How long one step of a moment holds flushes back.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -255,10 +258,22 @@ impl<D: Disk> Checkpoints<D> {
         &mut self.group_files[replica]
     }
 
+    /// Whether a replica leaves its files as they are, because its group gives or takes slots and the disk has room. The taking group
+    /// would write each key several times, and the giving group would copy keys that are about to leave.
+    fn spares_merges(&mut self, now: Time, groups: &Groups, replica: usize) -> bool {
+        let (files, group) = (*self.files_of(groups, replica), groups[replica].group);
+        groups.table().order.as_ref().is_some_and(|order| [order.from, order.to].contains(&group))
+            && files.has_room()
+            && self.space.holds(now, SPARING_ROOM_TIMES * files.bytes)
+    }
+
     /// Plans the compactions that dead bytes call for.
     fn plan_compactions(&mut self, turn: &Turn, groups: &Groups, is_disk_full: bool) {
         let free_bytes = self.space.free_bytes;
         for number in groups.numbers() {
+            if !is_disk_full && self.spares_merges(turn.now, groups, number) {
+                continue;
+            }
             let replica = &groups[number];
             let (seen, files) =
                 ((replica.raft.applied_index(), replica.hidden_bytes), self.files_of(groups, number));
@@ -449,9 +464,12 @@ impl<D: Disk> Checkpoints<D> {
 
     /// Step 2. False: the folder has no place for the file yet.
     fn spawn_flush(&mut self, turn: &Turn, groups: &mut Groups, number: usize, id: EntryId) -> bool {
+        let spares_merges = self.spares_merges(turn.now, groups, number);
         let (files, replica) = (*self.files_of(groups, number), &mut groups[number]);
         let hidden_bytes = replica.machine.hidden_bytes();
-        let merges = if files.merges_all(turn.now, hidden_bytes, self.space.free_bytes) {
+        let merges = if spares_merges && !files.is_due {
+            Merges::Fewest
+        } else if files.merges_all(turn.now, hidden_bytes, self.space.free_bytes) {
             Merges::All
         } else if self.space.holds(turn.now, files.bytes + file_bytes_of(replica.unflushed.bytes())) {
             Merges::BySize
@@ -722,7 +740,7 @@ fn followers_need(turn: &Turn, replica: &Replica, index: Index) -> bool {
     let needs = |follower: &raft::FollowerStatus| {
         follower.matched < index && turn.directory.nodes.is_reachable(follower.node)
     };
-    replica.raft.is_leader()
+    replica.leads()
         && !replica.needs_checkpoint()
         && !replica.room.has_full_follower
         && replica.raft.status().followers.iter().any(needs)

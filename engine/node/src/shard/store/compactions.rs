@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use raft::{Index, Time};
-use snapshot::Manifest;
+use snapshot::{FILES_MAX, Manifest};
 
 /// A group is compacted once this part of its files is dead. The count leaves out some padding, so a fifth
 /// keeps the promise of a quarter.
@@ -27,8 +27,7 @@ pub(super) struct GroupFiles {
     pub(super) bytes: u64,
     /// Those of them that newer files hide.
     dead_bytes: u64,
-    /// They are more than one.
-    are_layered: bool,
+    count: usize,
     waiting: Option<Waiting>,
     /// A compaction of all files is planned.
     pub(super) is_due: bool,
@@ -59,7 +58,7 @@ impl GroupFiles {
         GroupFiles {
             bytes: manifest.bytes(),
             dead_bytes,
-            are_layered: manifest.runs.len() > 1,
+            count: manifest.runs.len(),
             ..GroupFiles::default()
         }
     }
@@ -78,7 +77,7 @@ impl GroupFiles {
     /// Corrects a count that is far too low, as that of an older release's files is, by the size of the keys
     /// that live. Files are at most twice as large as their items.
     pub(super) fn note_live(&mut self, live_bytes: u64, hidden_bytes: u64) {
-        if self.are_layered {
+        if self.count > 1 {
             let explained_bytes = live_bytes.saturating_mul(2).saturating_add(hidden_bytes);
             self.dead_bytes = self.dead_bytes.max(self.bytes.saturating_sub(explained_bytes));
         }
@@ -91,6 +90,11 @@ impl GroupFiles {
         let has_waited = now >= self.retry.at && free_bytes >= self.retry.free_bytes.min(live_bytes);
         let may_fit = live_bytes / 2 <= free_bytes && (has_waited || live_bytes < self.retry.live_bytes);
         dead_bytes >= DEAD_BYTES_MIN.max(self.bytes / parts) && may_fit
+    }
+
+    /// Whether a checkpoint can have one file more.
+    pub(super) fn has_room(&self) -> bool {
+        self.count < FILES_MAX
     }
 
     /// Whether a flush that begins now merges all files.
@@ -163,8 +167,8 @@ mod tests {
 
     #[test]
     fn files_without_a_count_are_judged_by_the_keys_that_live() {
-        for (are_layered, live_mib, dead_mib) in [(true, 10, 80), (true, 50, 0), (false, 10, 0)] {
-            let mut files = GroupFiles { are_layered, ..files(0) };
+        for (count, live_mib, dead_mib) in [(2, 10, 80), (2, 50, 0), (1, 10, 0)] {
+            let mut files = GroupFiles { count, ..files(0) };
             files.note_live(live_mib * MIB, 0);
             assert_eq!(files.dead_bytes(0), dead_mib * MIB);
         }

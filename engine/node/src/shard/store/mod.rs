@@ -118,7 +118,11 @@ impl<D: Disk> Store<D> {
                 self.checkpoints.note_deleted(turn);
                 files::count_deleted(turn, count);
             }
-            StoreJob::Measured(free_bytes) => self.checkpoints.judge_space(turn, log, groups, free_bytes),
+            StoreJob::Measured(free_bytes) => {
+                self.checkpoints.judge_space(turn, log, groups, free_bytes);
+                free_bytes.into_iter().for_each(|bytes| turn.metrics().disk_free_bytes.set(bytes));
+                turn.free_bytes = if log.is_disk_full() { 0 } else { free_bytes.unwrap_or(u64::MAX) };
+            }
         }
     }
 
@@ -161,13 +165,17 @@ impl<D: Disk> Store<D> {
 
     /// Publishes the size of each group for the balancer. The files stand in for keys that were not weighed since the start.
     pub(super) fn publish_sizes(&self, turn: &Turn, groups: &Groups) {
-        if turn.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed) {
+        if turn.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed)
+            || groups.table().placing.is_placed()
+        {
             for replica in groups.iter() {
                 let (dataset, folder) = (replica.dataset, self.checkpoints.files().folder());
                 let files = (!dataset.is_weighed).then(|| folder.manifest(replica.group)).flatten();
-                turn.directory
-                    .groups
-                    .publish_bytes(replica.group, dataset.bytes.max(files.map_or(0, |files| files.bytes())));
+                let own = dataset.bytes.max(files.map_or(0, |files| files.bytes()));
+                turn.directory.groups.publish_bytes(
+                    replica.group,
+                    replica.guest.as_ref().map_or(own, |guest| guest.bulletin.bytes),
+                );
             }
         }
     }
@@ -184,7 +192,8 @@ impl<D: Disk> Store<D> {
         log: &mut ShardLog<D>,
         groups: &mut Groups,
     ) -> Option<usize> {
-        let is_stored = |replica| !self.checkpoints.is_under_way(replica) && !self.transfers.has_snapshots();
+        let is_stored =
+            |replica| !self.checkpoints.is_under_way(replica) && !self.transfers.has_snapshot_of(replica);
         let (replica, group) = groups.destroy_retired(turn, log, is_stored)?;
         self.checkpoints.forget(log.building(), replica, group);
         Some(replica)
@@ -284,6 +293,11 @@ impl<D: Disk> Store<D> {
     /// The driver has dialed for a transfer.
     pub(super) fn dialed(&mut self, turn: &mut Turn, number: u64, socket: SocketId) {
         self.transfers.dialed(turn, number, socket);
+    }
+
+    /// Whether this shard keeps files of the request's group for its client.
+    pub(super) fn keeps_files_for(&self, request: &FilesRequest) -> bool {
+        self.transfers.keeps_files_for(request)
     }
 
     /// Answers a request of a backup's client.

@@ -1,4 +1,4 @@
-//! Values: how they are stored, read and changed. docs/TYPES.md has the formats.
+//! Values: how they are stored, read and changed. docs/internals/types.md has the formats.
 //!
 //! A small value stands whole under its key. A large one keeps its elements in [parts](crate::Parts), and its key has
 //! their id. All collections are made of two structures: a dictionary and a sequence.

@@ -19,7 +19,7 @@ use crate::base::errors::Stop;
 use crate::data::keyspace::Keyspace;
 use crate::data::types::{Collection, KeyIn, List, SortedSet, Stream, StreamId};
 
-/// What a waiter's node learns from its own replica.
+/// What a waiter's node learns from a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
     /// It is to try again.
@@ -28,6 +28,8 @@ pub enum News {
     Served(Vec<u8>),
     /// No attempt before this epoch will serve it.
     Fenced(u64),
+    /// An attempt has ended its command, with a reply that is too long to come from another node twice.
+    TooLong,
 }
 
 /// What a command waits for under a key. Each kind has its own queue.

@@ -18,7 +18,6 @@ const KEYS_PER_DEADLINE_MIN: u64 = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Leftover {
     pub(super) slots: Range<u16>,
-
     space: u16,
     remains: Remains,
 }

@@ -1,4 +1,4 @@
-//! A group's part in a slot move. docs/GROUPS.md draws the protocol.
+//! A group's part in a slot move. docs/internals/groups.md draws the protocol.
 //!
 //! | file | holds |
 //! |---|---|

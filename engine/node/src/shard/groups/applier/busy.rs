@@ -91,7 +91,10 @@ impl<D: Disk> Applier<'_, D> {
         for number in self.groups.worked.drain(..) {
             let replica = &self.groups.replicas[number];
             let followers = replica.raft.status().followers;
-            let nodes: Vec<NodeId> = followers.iter().map(|follower| follower.node).collect();
+            let nodes: Vec<NodeId> = match replica.is_placed {
+                true => self.turn.directory.nodes.all().iter().map(|facts| facts.node).collect(),
+                false => followers.iter().map(|follower| follower.node).collect(),
+            };
             if replica.raft.is_leader() && !runtime::mutant!("task.not_told") {
                 self.peers.tell_busy(self.turn.now, replica.group, &nodes);
             }

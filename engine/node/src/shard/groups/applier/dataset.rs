@@ -7,10 +7,13 @@ use crate::app::{Conditions, Counts, Dataset, KeyCount, Status};
 
 impl<D: Disk> Applier<'_, D> {
     /// Brings the node's sums up to date with a replica's share.
-    pub(super) fn follow_dataset(&mut self, number: usize, now: Dataset) {
+    pub(super) fn follow_dataset(&mut self, number: usize, own: Dataset) {
         let replica = &mut self.groups[number];
         replica.hidden_bytes = replica.machine.hidden_bytes();
-        let before = std::mem::replace(&mut replica.dataset, now);
+        let guest = replica.guest.as_ref().filter(|_| !runtime::mutant!("guest.bytes_left_out"));
+        let now = guest.map_or(own, |guest| guest.share(own));
+        let before = std::mem::replace(&mut replica.share, now);
+        replica.dataset = own;
         let metrics = self.turn.metrics();
         for (sum, before, now) in [
             (&metrics.dataset_bytes, before.bytes, now.bytes),
@@ -61,7 +64,7 @@ impl<D: Disk> Applier<'_, D> {
             if replica.is_busy() {
                 continue;
             }
-            replica.machine.change(|machine| machine.tune(&conditions));
+            replica.tune(self.turn, &conditions);
             let Status { due_ms, is_urgent, .. } = replica.machine.status();
             replica.due_ms = due_ms;
             if is_urgent && replica.raft.is_leader() && replica.time.index.0 == 0 && !self.log.is_disk_full()
@@ -77,7 +80,7 @@ impl<D: Disk> Applier<'_, D> {
     pub(crate) fn retune(&mut self) {
         let conditions = Conditions { dataset_bytes: 0, ..conditions(self.turn) };
         for replica in &mut self.groups.replicas {
-            replica.machine.change(|machine| machine.tune(&conditions));
+            replica.tune(self.turn, &conditions);
         }
         self.follow_datasets();
     }
@@ -103,7 +106,8 @@ impl<D: Disk> Applier<'_, D> {
                 }
                 replica.measured = (counts, bytes.unwrap_or(0));
             }
-            let (counts, bytes) = &replica.measured;
+            let (own, bytes) = &replica.measured;
+            let counts = replica.guest.as_ref().map_or(own, |guest| &guest.bulletin.counts);
             let own_keys = counts.keys.unwrap_or(0);
             (states_bytes, keys, expired) = (states_bytes + bytes, keys + own_keys, expired + counts.expired);
             keys_led += if replica.raft.is_leader() { own_keys } else { 0 };

@@ -81,7 +81,7 @@ impl<D: Disk> Applier<'_, D> {
         let conditions = conditions(self.turn);
         for number in numbers {
             let replica = &mut self.groups.replicas[*number];
-            replica.machine.change(|machine| machine.tune(&conditions));
+            replica.tune(self.turn, &conditions);
             replica.writers.wanted_on = conditions.tells_changes.then_some(self.turn.shard);
         }
     }
@@ -133,8 +133,12 @@ impl<D: Disk> Applier<'_, D> {
             self.groups[number].has_locks |= status.has_locks == Some(true);
         }
         self.follow_decisions(number);
+        let is_fed =
+            self.groups[number].is_placed && self.groups.follow_guests(self.turn, self.peers, number);
         let replica = &mut self.groups.replicas[number];
-        if let Some(events) = replica.machine.change(|machine| machine.take_events()).flatten() {
+        if let Some(events) =
+            replica.machine.change(|machine| machine.take_events()).flatten().filter(|_| !is_fed)
+        {
             self.groups.outputs.push_back(Output::Events(replica.group, events));
         }
         // The requests behind one that this turn has claimed may go on, too.
@@ -163,9 +167,13 @@ impl<D: Disk> Applier<'_, D> {
         {
             self.groups.outputs.push_back(Output::NeedsMaintenance(number));
         }
-        self.log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
-        self.turn.directory.groups.publish(self.turn.now, replica.group, &replica.raft);
-        self.peers.queue_messages(number, replica.group, &replica.raft);
+        if replica.guest.is_none() {
+            self.turn.directory.groups.publish(self.turn.now, replica.group, &replica.raft);
+        }
+        if replica.is_held {
+            self.log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
+            self.peers.queue_messages(number, replica.group, &replica.raft);
+        }
         self.publish_followers(number);
         if self.turn.has_more {
             self.groups.mark_dirty(number);

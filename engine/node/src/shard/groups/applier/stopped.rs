@@ -17,6 +17,9 @@ impl<D: Disk> Applier<'_, D> {
             self.report_stop(number);
         }
         if has_stopped {
+            let (deferred, answers) =
+                (&mut self.groups.replicas[number].deferred_reads, &mut self.turn.answers);
+            deferred.drop_before(Index(u64::MAX), |to| answers.fail(to, to.unapplied(Outcome::Refused)));
             self.groups.transfer_away(self.turn.now, self.peers, number, "the group has stopped here", false);
         }
     }

@@ -12,6 +12,7 @@ use crate::request::control::{
     BALANCE_REQUEST, ControlAnswer, FENCE_REQUEST, HOLD_REQUEST, VERSION_REQUEST, fence_answer, raise_target,
     replicas_wanted, serves_request, transfer_target,
 };
+use crate::request::feed::Inquiry;
 use crate::request::{Offer, Outcome, ReplyTo, RequestHead, encoded};
 use crate::shard::groups::replica::{Replica, ReplicasWaiter};
 
@@ -59,6 +60,20 @@ impl<D: Disk> Intake<'_, D> {
             let index = replica.raft.last();
             return replica.replicas_waiters.push(ReplicasWaiter { to, index, wanted, until });
         }
+        if let (Some(inquiry), ReplyTo::Peer { node, .. }) = (Inquiry::decode(&bytes), head.reply_to) {
+            let replica = &mut self.groups.replicas[replica];
+            replica.parked.fence(head.reply_to);
+            return self.turn.answers.push_bytes(
+                head.reply_to,
+                Outcome::Done,
+                replica.outcomes(node, inquiry).encode().into(),
+            );
+        }
+        self.answer_in_raft(replica, head, &bytes);
+    }
+
+    /// Answers a control request that concerns only the replica's core.
+    fn answer_in_raft(&mut self, replica: usize, head: &RequestHead, bytes: &[u8]) {
         let Replica { raft, parked, .. } = &mut self.groups.replicas[replica];
         if bytes == FENCE_REQUEST {
             parked.fence(head.reply_to);
@@ -72,7 +87,7 @@ impl<D: Disk> Intake<'_, D> {
         if bytes == serves_request() && raft.term_at(raft.applied_index()) != Some(raft.term()) {
             return self.turn.answers.fail(head.reply_to, Outcome::Refused);
         }
-        let handover = match transfer_target(&bytes) {
+        let handover = match transfer_target(bytes) {
             None if bytes == serves_request() => ControlAnswer::Begun,
             None => ControlAnswer::NotUnderstood,
             Some(to) if to == self.turn.node() => ControlAnswer::Begun,
@@ -111,11 +126,13 @@ impl<D: Disk> Intake<'_, D> {
         self.turn.answers.push_bytes(to, Outcome::Done, answer.into());
     }
 
-    /// Sends a command to group 0, on shard 0. Its answer is dropped.
+    /// Sends a command to group 0. Its answer is dropped.
     pub(crate) fn propose_to_members(&mut self, command: &Command) {
-        if self.groups.number_of(GroupId(0)).is_some() {
-            tracing::info!(?command, "to the node directory");
-            self.offer_one((&RequestHead::own(GroupId(0), self.turn.now + OWN_DEADLINE), &command.encode()));
+        tracing::info!(?command, "to the node directory");
+        let head = RequestHead::own(GroupId(0), self.turn.now + OWN_DEADLINE);
+        match self.turn.shard {
+            0 => self.offer_one((&head, &command.encode())),
+            _ => _ = self.turn.mesh.ask(0, head, command.encode()),
         }
     }
 }

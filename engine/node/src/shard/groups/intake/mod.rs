@@ -22,6 +22,7 @@ use runtime::Disk;
 use super::Groups;
 use super::replica::passed::Target;
 use crate::request::control::{FENCE_REQUEST, fence_in_answer};
+use crate::request::feed::Outcomes;
 use crate::request::{
     Kind, Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Trace, Unanswered, encoded, origin,
 };
@@ -153,6 +154,10 @@ impl<D: Disk> Intake<'_, D> {
         let (unix_ms, patience) =
             (replica.unix_ms(self.peers, self.turn.now).unwrap_or(0), replica.patience());
         let (mut count, keeps_writers) = (0, self.turn.directory.has_tracking_clients());
+        if keeps_writers && target.is_guest {
+            replica.poll(self.turn, self.peers);
+        }
+        let passed_at = (unix_ms, replica.heard_applied());
         for &(head, body) in requests.iter().take_while(|(head, _)| !head.proxied) {
             let term = target.term.filter(|_| body.encoded_bytes() <= origin::REQUEST_BYTES_MAX);
             // A leader can send only a traced script back, so any other becomes a transaction at once.
@@ -168,6 +173,7 @@ impl<D: Disk> Intake<'_, D> {
             }
             let mut trace = Trace::new(term, replica.route.passed.awaited(self.peers.next_sequence(link)));
             trace.lane = head.reply_to.lane();
+            let trace = if target.is_guest { trace.kept() } else { trace };
             let Some(sent) = self.peers.pass_on(link, RequestHead { deadline, ..*head }, trace, body) else {
                 (self.groups.lacked_room, replica.route.is_crowded) = (true, self.peers.is_up(link));
                 break;
@@ -175,10 +181,27 @@ impl<D: Disk> Intake<'_, D> {
             if let Some(term) = term.filter(|_| keeps_writers && head.kind.may_write()) {
                 replica.writers.push((term, sent.0), head.reply_to);
             }
-            replica.route.passed.push(target, sent, *head, unix_ms);
+            replica.route.passed.push(target, sent, *head, passed_at);
             count += 1;
         }
         count
+    }
+
+    /// Asks a leader what has become of the requests that this node has passed on as a guest.
+    fn inquire(&mut self, number: usize, target: Target, head: RequestHead) {
+        let replica = &mut self.groups.replicas[number];
+        let Some(inquiry) = replica.route.passed.inquiry(target.term.unwrap_or(replica.raft.term())) else {
+            return;
+        };
+        if target.node == self.turn.node() {
+            replica.take_outcomes(replica.outcomes(target.node, inquiry), &mut self.turn.answers);
+            replica.route.has_claimed = true;
+        } else if let Some(link) = self.peers.for_group(target.node, replica.group)
+            && let Some((sequence, _)) =
+                self.peers.pass_on(link, head, Trace::new(target.term, 0), &inquiry.encode())
+        {
+            replica.route.passed.inquiry_is_sent(sequence);
+        }
     }
 
     /// Asks a leader for a fence, if it still leads and its link has lost writes.
@@ -186,8 +209,13 @@ impl<D: Disk> Intake<'_, D> {
         let (replica, now) = (&mut self.groups.replicas[number], self.turn.now);
         let deadline = Time(now.0 + self.turn.settings.deadline_us);
         let head = RequestHead { kind: Kind::Control, ..RequestHead::own(replica.group, deadline) };
+        if replica.route.is_backing_off(target.node, now) {
+            return;
+        }
+        if replica.route.passed.are_of_guest() {
+            return self.inquire(number, target, head);
+        }
         if replica.route.passed.wants_fence(target)
-            && !replica.route.is_backing_off(target.node, now)
             && let Some(link) = self.peers.for_group(target.node, replica.group)
             && let Some((sequence, _)) =
                 self.peers.pass_on(link, head, Trace::new(target.term, 0), &FENCE_REQUEST)
@@ -204,6 +232,16 @@ impl<D: Disk> Intake<'_, D> {
     ) {
         let Some(number) = self.groups.number_of(head.group) else { return };
         let replica = &mut self.groups.replicas[number];
+        if replica.route.passed.end_inquiry(sequence) {
+            Outcomes::decode(&bytes)
+                .into_iter()
+                .for_each(|outcomes| replica.take_outcomes(outcomes, &mut self.turn.answers));
+            // The leader has not applied enough yet, or is none.
+            if !replica.settle_route(&mut self.turn.answers) && !replica.route.passed.is_empty() {
+                replica.route.sent_back_by(from, self.turn.now);
+            }
+            return self.groups.mark_dirty(number);
+        }
         match outcome {
             Outcome::NotLeader => replica.route.sent_back_by(from, self.turn.now),
             Outcome::Done => {
@@ -233,7 +271,10 @@ impl<D: Disk> Intake<'_, D> {
     pub(crate) fn handle_unanswered(&mut self, Unanswered { sequence, head, silence }: Unanswered) {
         let Some(number) = self.groups.number_of(head.group) else { return };
         let passed = &mut self.groups[number].route.passed;
-        if !passed.handle_fence(sequence, || None) && passed.handle_silence(sequence, silence) {
+        if !passed.end_inquiry(sequence)
+            && !passed.handle_fence(sequence, || None)
+            && passed.handle_silence(sequence, silence)
+        {
             self.turn.answers.fail(head.reply_to, Outcome::Unknown);
         }
         self.groups.mark_dirty(number);

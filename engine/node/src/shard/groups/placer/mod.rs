@@ -73,7 +73,18 @@ impl Placer<'_> {
             if !replica.raft.is_leader() {
                 continue;
             }
-            let preferred = || Some((preferred_leader(replica.group, shards_min, &nodes)?, CAUGHT_UP_FOR));
+            let holders = self.groups.table.placing.of(replica.group);
+            // Another leader would send the new replica its snapshot anew. The leaders are reviewed again when the move ends.
+            if holders.is_some_and(|holders| holders.moving().is_some()) {
+                continue;
+            }
+            let nodes = Vec::from_iter(
+                nodes.iter().copied().filter(|node| holders.is_none_or(|holders| holders.keeps(*node))),
+            );
+            let named = holders.and_then(|holders| holders.leader).filter(|node| nodes.contains(node));
+            let preferred = || {
+                Some((named.or_else(|| preferred_leader(replica.group, shards_min, &nodes))?, CAUGHT_UP_FOR))
+            };
             let attracted = self
                 .groups
                 .demand

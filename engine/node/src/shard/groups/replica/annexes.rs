@@ -83,7 +83,7 @@ impl Annexes {
         let is_decided = own().any(|answer| answer.sequence == sequence);
         let answers = own().filter_map(|answer| Some((answer.sequence, answer.bytes.as_deref()?)));
         self.ends.resize(write, self.bytes.len());
-        Origin::write((node, sequence, is_decided), answers, command_bytes, &mut self.bytes);
+        Origin::write((node, sequence, is_decided), trace, answers, command_bytes, &mut self.bytes);
         self.ends.push(self.bytes.len());
     }
 

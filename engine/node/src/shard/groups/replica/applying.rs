@@ -197,6 +197,9 @@ impl Replica {
         answers: &mut Answers,
     ) -> bool {
         let (id, command, writer) = (entry.id, entry.command, self.writer_of(entry));
+        if let Some(feed) = &mut self.feed {
+            feed.begin(entry);
+        }
         let (out, lookups) = answers.arena();
         let (start, pass) =
             (out.len(), Pass { in_task: false, level, blocks: Some((lookups, &mut self.attempts)), writer });
@@ -259,6 +262,9 @@ impl Replica {
         if ran != Ran::Done {
             answers.drop_written(start);
             return answers.fail(to, Outcome::Unknown);
+        }
+        if let Some(feed) = &mut self.feed {
+            feed.end(id, &answers.arena().0[start..], &mut self.machine);
         }
         match decided {
             None => answers.push_written(to, Outcome::Done, start),

@@ -16,7 +16,10 @@ impl Replica {
         let Some(origin) = Origin::read(entry.annex).filter(|origin| origin.node == self.raft.node()) else {
             return;
         };
-        if self.route.passed.term() != Some(entry.id.term) || runtime::mutant!("request.entry_overlooked") {
+        if self.route.passed.term() != Some(entry.id.term)
+            || self.route.passed.are_of_guest()
+            || runtime::mutant!("request.entry_overlooked")
+        {
             return;
         }
         let (before, mut reply) = (EntryId::new(entry.id.term, entry.id.index.previous()), None);

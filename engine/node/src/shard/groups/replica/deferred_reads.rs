@@ -21,8 +21,7 @@ use crate::request::{ReplyTo, Request};
 pub(crate) struct DeferredReads(VecDeque<Unserved>);
 
 impl DeferredReads {
-    /// Keeps the reads that precede a write of their term, and returns the others. `newest` is the newest entry that a writer
-    /// waits for.
+    /// Keeps the reads that precede a write of their term, and returns the others. `newest` is the entry of the newest write.
     pub(crate) fn keep(&mut self, reads: Vec<Unserved>, newest: Option<EntryId>) -> Vec<Request> {
         let mut rest = Vec::new();
         for read in reads {
@@ -61,7 +60,7 @@ impl DeferredReads {
         true
     }
 
-    /// Drops the reads before `to`, where a snapshot was installed. The states that they need were skipped.
+    /// Drops the reads before `to`, whose states this replica will not have.
     pub(crate) fn drop_before(&mut self, to: Index, mut dropped: impl FnMut(ReplyTo)) {
         while self.0.front().is_some_and(|read| read.at.index < to)
             && let Some(read) = self.0.pop_front()

@@ -23,10 +23,10 @@ impl Replica {
         self.defer_reads();
     }
 
-    /// Has the reads that precede waiting writes wait too. The other reads are retried at the new leader, behind the writes that
+    /// Has the reads that precede writes wait for those. The other reads are retried at the new leader, behind the writes that
     /// turn out to be lost.
     pub(super) fn defer_reads(&mut self) {
-        let reads = self.deferred_reads.keep(self.reads.take_all(), self.waiters.newest());
+        let reads = self.deferred_reads.keep(self.reads.take_all(), self.waiters.newest_write());
         self.route.hold_in_front(reads);
         self.route.awaits_own = !self.waiters.is_empty() || !self.deferred_reads.is_empty();
     }

@@ -3,13 +3,16 @@
 
 pub(crate) mod annexes;
 pub(crate) mod applying;
+mod as_guest;
 mod barriers;
 mod claiming;
 pub(crate) mod decisions;
 mod deferred_reads;
 mod deposed;
+pub(crate) mod feed;
 mod group_clock;
 mod growth;
+mod guest;
 mod handing_over;
 pub(crate) mod leading;
 mod leases;
@@ -28,6 +31,7 @@ mod writers;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use net::ranges::RangeVersion;
@@ -40,7 +44,7 @@ use runtime::pulse::Pulse;
 use runtime::{Buffer, Disk};
 use snapshot::{Attempts, Lookups};
 
-use crate::app::{Counts, Dataset, LoggedTime};
+use crate::app::{Conditions, Counts, Dataset, LoggedTime};
 use crate::base::health::Doing;
 use crate::base::level::TRACING;
 use crate::request::control::ControlAnswer;
@@ -51,8 +55,10 @@ use crate::shard::peers::Sender;
 use crate::shard::turn::Turn;
 use decisions::Decisions;
 use deferred_reads::DeferredReads;
+use feed::Feed;
 use group_clock::GroupClock;
 use growth::Growth;
+use guest::Guest;
 use machine::Machine;
 use parked::Parked;
 use passed::Target;
@@ -63,7 +69,7 @@ use task::{Ended, Paused, Worker};
 use waiters::Waiters;
 use writers::Writers;
 
-/// One group's member on this shard.
+/// One group's member on this shard. On a node that does not hold the group it is empty, and has only the route.
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
     incarnation: u32,
@@ -98,8 +104,21 @@ pub(crate) struct Replica {
     pub(crate) lockless_in: Option<Term>,
     /// The version of its range when it last opened its locks.
     pub(crate) range_version: RangeVersion,
-    /// The table of groups has its group no more.
+    /// The table of groups has its group no more, or an empty replica has taken its place.
     pub(crate) is_retired: bool,
+    /// The node holds the group. Else the core gets no message and no time.
+    pub(crate) is_held: bool,
+    /// The table gives its group holders of its own, and says that this node stays one of them.
+    pub(crate) is_placed: bool,
+    /// See [`Sender::receiver`].
+    pub(crate) receiver: Option<NodeId>,
+    pub(crate) stays: bool,
+    pub(crate) guest: Option<Box<Guest>>,
+    pub(crate) feed: Option<Box<Feed>>,
+    /// The last term in which it has sent a bulletin as the leader.
+    pub(crate) announced: Term,
+    /// It reports its voters to group 0 no earlier than this.
+    pub(crate) reports_at: Time,
     pub(crate) parked: Box<Parked>,
     /// The writes that wait for their entries to be applied.
     pub(crate) waiters: Waiters,
@@ -137,9 +156,10 @@ pub(crate) struct Replica {
     pub(crate) due_ms: u64,
     /// Batches in a row that looked like no-ops while entries were not applied.
     no_op_streak: u8,
-    /// Its share of the node's sums.
+    /// What its own keys take, and its group's share of the node's sums.
     pub(crate) dataset: Dataset,
-    /// [`Machine::hidden_bytes`] at the time of that share.
+    pub(crate) share: Dataset,
+    /// [`Machine::hidden_bytes`] at the time of those.
     pub(crate) hidden_bytes: u64,
     /// The time of its log, as of the last applied entry.
     pub(crate) logged_time: Option<LoggedTime>,
@@ -209,6 +229,14 @@ impl Replica {
             lockless_in: machine.status().has_locks.map(|_| Term(0)),
             range_version: RangeVersion::FIRST,
             is_retired: false,
+            is_held: true,
+            is_placed: false,
+            receiver: None,
+            stays: true,
+            guest: None,
+            feed: None,
+            announced: Term(0),
+            reports_at: Time(0),
             parked: Box::default(),
             raft,
             machine,
@@ -245,6 +273,7 @@ impl Replica {
             due_ms: 0,
             no_op_streak: 0,
             dataset: Dataset::default(),
+            share: Dataset::default(),
             hidden_bytes: 0,
             time: TimeEntry::default(),
             clock: GroupClock::default(),
@@ -257,13 +286,16 @@ impl Replica {
     /// Where requests go: to the node that leads, as far as this replica knows. A stopped replica cannot trace them.
     pub(crate) fn target(&self, turn: &Turn) -> Option<Target> {
         if self.raft.is_leader() {
-            return Some(Target { node: turn.node(), term: None });
+            return Some(Target { node: turn.node(), term: None, is_guest: false });
+        }
+        if let Some(guest) = &self.guest {
+            return guest.target();
         }
         let (node, term) = (self.raft.leader()?, self.raft.term());
         let is_traced = TRACING.needs <= turn.directory.level()
             && !self.has_stopped()
             && Trace::new(Some(term), 0).is_traced();
-        Some(Target { node, term: is_traced.then_some(term) })
+        Some(Target { node, term: is_traced.then_some(term), is_guest: false })
     }
 
     /// Whether this replica leads, and in the term that a traced request names.
@@ -285,9 +317,8 @@ impl Replica {
         if self.route.passed.is_empty() {
             return has_settled_own;
         }
-        let index = self.raft.applied_index();
-        let applied = EntryId::new(self.raft.term_at(index).unwrap_or_default(), index);
-        let again = self.route.passed.settle(applied, |head| answers.fail(head.reply_to, Outcome::Refused));
+        let again =
+            self.route.passed.settle(self.applied(), |head| answers.fail(head.reply_to, Outcome::Refused));
         self.route.hold_in_front(again);
         self.route.passed.is_empty()
     }
@@ -438,6 +469,11 @@ impl Replica {
         !self.writes.is_empty()
     }
 
+    /// Whether it leads its group. The core of a retired replica keeps its last role for ever.
+    pub(crate) fn leads(&self) -> bool {
+        self.raft.is_leader() && !self.is_retired
+    }
+
     /// Answers each WAIT that has enough replicas or has timed out.
     pub(crate) fn answer_replicas_waiters(&mut self, now: Time, answers: &mut Answers) {
         if self.replicas_waiters.is_empty() {
@@ -478,7 +514,32 @@ impl Replica {
         self.unflushed = Unflushed::default();
         self.waiters.drop_to(to, |waiter| answers.fail(waiter, Outcome::Unknown));
         self.deferred_reads.drop_before(to, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
-        self.route.passed.lose_track(|head| answers.fail(head.reply_to, Outcome::Unknown));
+        self.lose_track(answers);
+        if let Some(feed) = &mut self.feed {
+            feed.restart(EntryId::new(self.raft.term_at(to).unwrap_or(self.raft.term()), to));
+        }
+    }
+
+    /// Gives up the passed-on writes whose outcome only the entries that it skips could tell.
+    pub(crate) fn lose_track(&mut self, answers: &mut Answers) {
+        if !self.route.passed.are_of_guest() {
+            self.route.passed.lose_track(|head| answers.fail(head.reply_to, Outcome::Unknown));
+        }
+    }
+
+    /// Tells its machine the facts of the node.
+    #[inline]
+    pub(crate) fn tune(&mut self, turn: &Turn, conditions: &Conditions<'_>) {
+        let tells_changes = match &mut self.feed {
+            // A paused task keeps the facts with which it began.
+            Some(feed) if self.task.is_none() => {
+                let is_wanted =
+                    conditions.tells_changes || turn.directory.has_remote_listeners.load(Ordering::Relaxed);
+                feed.tells_changes(turn.now, is_wanted, self.raft.applied_index())
+            }
+            _ => conditions.tells_changes,
+        };
+        self.machine.change(|machine| machine.tune(&Conditions { tells_changes, ..*conditions }));
     }
 
     /// Fails the requests whose deadline has passed: appended writes as unknown, the others as not applied.
@@ -532,6 +593,10 @@ impl Sender for Replica {
 
     fn damaged_to(&self) -> Index {
         self.damaged_to
+    }
+
+    fn receiver(&self) -> Option<NodeId> {
+        self.receiver
     }
 }
 

@@ -9,6 +9,8 @@
 //! | an entry of a later term | has no entry, and is sent again |
 //! | the log up to a *fence*, which the same leader has named since | likewise |
 //!
+//! A [guest](super::guest) learns the same by an inquiry at the leader.
+//!
 //! One connection's requests take effect in the order sent. So nothing more is passed on while one is in doubt or has come back,
 //! and a request is not sent again once a later one of its connection has taken effect.
 
@@ -16,6 +18,7 @@ use std::collections::{HashMap, VecDeque};
 
 use raft::{EntryId, Index, NodeId, Term, Time};
 
+use crate::request::feed::Inquiry;
 use crate::request::{Kind, Outcome, Request, RequestHead, Silence};
 
 /// The capacity for bytes that an empty list keeps.
@@ -26,6 +29,8 @@ const BYTES_KEPT_MAX: usize = 64 << 10;
 pub(crate) struct Target {
     pub(crate) node: NodeId,
     pub(crate) term: Option<Term>,
+    /// They are sent by a guest, so the replicas keep their replies.
+    pub(crate) is_guest: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +55,8 @@ struct Open {
     state: State,
     /// The group's time when it was passed on.
     unix_ms: u64,
+    /// For a guest: an entry that was committed then.
+    after: Index,
     /// Where its bytes begin among all that were ever kept, and their length.
     start: usize,
     bytes: usize,
@@ -75,6 +82,9 @@ pub(crate) struct Passed {
     dropped_bytes: usize,
     target: Option<Target>,
     fence: Fence,
+    /// For a guest: the number of its open inquiry, and the entry up to which the last one has told all outcomes.
+    inquiry: Option<u64>,
+    inquired: EntryId,
 }
 
 impl Passed {
@@ -115,16 +125,18 @@ impl Passed {
         target: Target,
         (sequence, bytes): (u64, &[u8]),
         head: RequestHead,
-        unix_ms: u64,
+        (unix_ms, after): (u64, Index),
     ) {
         assert!(self.is_open_to(target), "a route changes only when it is empty");
-        (self.target, self.fence) = (Some(target), Fence::Missing);
+        (self.target, self.fence, self.inquiry, self.inquired) =
+            (Some(target), Fence::Missing, None, EntryId::ZERO);
         let start = self.dropped_bytes + self.bytes.len();
         self.list.push_back(Open {
             sequence,
             head,
             state: State::Awaited,
             unix_ms,
+            after,
             start,
             bytes: bytes.len(),
         });
@@ -224,7 +236,47 @@ impl Passed {
 
     /// Whether `target` is to be asked for a fence: it still leads in the term of the writes that are in doubt.
     pub(crate) fn wants_fence(&self, target: Target) -> bool {
-        self.count(State::InDoubt) > 0 && self.fence == Fence::Missing && self.target == Some(target)
+        self.count(State::InDoubt) > 0
+            && self.fence == Fence::Missing
+            && !self.are_of_guest()
+            && self.term().is_some()
+            && self.term() == target.term
+    }
+
+    /// Whether they were sent as those of a guest, so that this node's own log tells nothing of them.
+    #[inline]
+    pub(crate) fn are_of_guest(&self) -> bool {
+        self.target.is_some_and(|target| target.is_guest)
+    }
+
+    /// What a guest is to ask the leader of the term `present`, if anything.
+    pub(crate) fn inquiry(&self, present: Term) -> Option<Inquiry> {
+        let (term, oldest) = (self.term()?, self.list.front()?);
+        let is_open = self.count(State::InDoubt) > 0
+            || self.count(State::Awaited) > 0 && self.inquired.term <= term && term < present;
+        (is_open && self.are_of_guest() && self.inquiry.is_none()).then_some(Inquiry {
+            term,
+            oldest: oldest.sequence,
+            after: oldest.after,
+        })
+    }
+
+    pub(crate) fn inquiry_is_sent(&mut self, sequence: u64) {
+        self.inquiry = Some(sequence);
+    }
+
+    /// Ends the open inquiry if it is the request `sequence`, and returns whether it is.
+    #[inline]
+    pub(crate) fn end_inquiry(&mut self, sequence: u64) -> bool {
+        self.inquiry.take_if(|open| *open == sequence).is_some()
+    }
+
+    /// Notes that a leader has told the outcomes up to `applied`. Its `last` entry is the fence, if it leads the requests' term.
+    pub(super) fn note_inquired(&mut self, last: EntryId, applied: EntryId) {
+        self.inquired = applied;
+        if self.fence == Fence::Missing && self.term() == Some(last.term) {
+            self.fence = Fence::At(last.index);
+        }
     }
 
     pub(crate) fn fence_is_asked(&mut self, sequence: u64) {
@@ -247,6 +299,7 @@ impl Passed {
         applied: EntryId,
         mut overtaken: impl FnMut(RequestHead),
     ) -> Vec<Request> {
+        let applied = if self.are_of_guest() { self.inquired } else { applied };
         let is_term_over = self.term().is_some_and(|term| term < applied.term);
         let is_fenced = matches!(self.fence, Fence::At(index)
             if index <= applied.index || runtime::mutant!("request.fence_not_awaited"));
@@ -356,7 +409,7 @@ mod tests {
     use super::*;
     use crate::request::ReplyTo;
 
-    const TRACED: Target = Target { node: NodeId(2), term: Some(Term(4)) };
+    const TRACED: Target = Target { node: NodeId(2), term: Some(Term(4)), is_guest: false };
     const PLAIN: Target = Target { term: None, ..TRACED };
     const NONE: [u8; 0] = [];
 
@@ -366,7 +419,7 @@ mod tests {
         for (number, &(connection, kind)) in (0_u8..).zip(requests) {
             let reply_to = ReplyTo::Client { socket: SocketId::simulated(connection, 1), reply: 0, part: 0 };
             let head = RequestHead::new(GroupId(1), kind, reply_to, Time(number.into()));
-            passed.push(target, (number.into(), &[number]), head, 0);
+            passed.push(target, (number.into(), &[number]), head, (0, Index::ZERO));
         }
         passed
     }

@@ -34,6 +34,8 @@ pub(crate) struct Waiters {
     arrivals: VecDeque<Index>,
     /// The deadlines of answered writes, until the latency metrics take them.
     answered: Vec<Time>,
+    /// The newest entry whose writer has been told that the outcome is unknown.
+    given_up: Option<EntryId>,
 }
 
 impl Waiters {
@@ -88,6 +90,7 @@ impl Waiters {
         while self.list.front().is_some_and(|waiter| waiter.id.index <= to)
             && let Some(waiter) = self.list.pop_front()
         {
+            self.given_up = Some(waiter.id);
             dropped(waiter.to);
         }
     }
@@ -98,6 +101,7 @@ impl Waiters {
         while self.list.front().is_some_and(is_expired)
             && let Some(waiter) = self.list.pop_front()
         {
+            self.given_up = Some(waiter.id);
             expired(waiter.to);
         }
     }
@@ -107,7 +111,12 @@ impl Waiters {
         self.list.back().map(|waiter| waiter.id)
     }
 
-    /// The oldest one.
+    /// The newest entry that has a waiter, or that may commit although its waiter has been given up.
+    pub(crate) fn newest_write(&self) -> Option<EntryId> {
+        self.newest().or(self.given_up.filter(|_| !runtime::mutant!("read.behind_given_up_write")))
+    }
+
+    /// The oldest entry that has a waiter.
     pub(crate) fn oldest(&self) -> Option<EntryId> {
         self.list.front().map(|waiter| waiter.id)
     }

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use raft::Time;
 use runtime::{Buffer, Disk, File, SocketId};
@@ -12,7 +11,7 @@ use snapshot::{FileReference, Guard, Refused, SnapshotName, Use};
 
 use super::moments::{Moments, Pinned};
 use crate::request::Outcome;
-use crate::request::files::{ClientId, FilesAnswer, FilesRequest, MomentStep};
+use crate::request::files::{Asker, FilesAnswer, FilesRequest, IDLE_MAX, MomentStep};
 use crate::shard::background::Spawner;
 use crate::shard::groups::Groups;
 use crate::shard::pacer::Transfer;
@@ -25,9 +24,6 @@ use crate::shard::turn::Turn;
 /// backup takes one group at a time, so this is also the number of concurrent backups.
 const GROUPS_HELD_MAX: usize = 4;
 
-/// The files of a client are released after this idle time, so that a hung client cannot keep the disk full.
-const IDLE_MAX: Duration = Duration::from_secs(30);
-
 /// Reads that run at a time: one on the disk while another is on its way to a client.
 const READS_RUNNING_MAX: usize = 2;
 
@@ -36,9 +32,11 @@ const READS_WAITING_MAX: usize = 16;
 
 /// The files of a group that are kept for a client.
 struct Held<D: Disk> {
-    client: ClientId,
+    client: Asker,
     files: Vec<HeldFile<D>>,
     used: Time,
+    /// The end of its last file has been read.
+    is_read: bool,
 }
 
 struct HeldFile<D: Disk> {
@@ -49,7 +47,7 @@ struct HeldFile<D: Disk> {
 }
 
 impl FilesRequest {
-    fn answer(&self, turn: &mut Turn, answer: FilesAnswer<'_>) {
+    pub(in crate::shard) fn answer(&self, turn: &mut Turn, answer: FilesAnswer<'_>) {
         turn.answers.push(self.reply_to, Outcome::Done, |out| (self.encode)(answer, out));
     }
 }
@@ -95,12 +93,19 @@ impl<D: Disk> Backups<D> {
         ]
     }
 
-    fn file(&mut self, client: ClientId, name: SnapshotName) -> Option<&mut HeldFile<D>> {
+    fn file(&mut self, client: Asker, name: SnapshotName) -> Option<&mut HeldFile<D>> {
         let held = self.held.iter_mut().find(|held| held.client == client)?;
         held.files.iter_mut().find(|file| file.reference.name == name)
     }
 
-    /// Answers a client of any shard of this node.
+    /// Whether a moment or a list of the request's group is kept for its client.
+    pub(super) fn keeps_files_for(&self, request: &FilesRequest) -> bool {
+        let is_read = |held: &Held<D>| matches!(request.ask, FilesAsk::Read { name, .. } if held.files.iter().any(|file| file.reference.name == name));
+        self.moments.0.contains_key(&(request.asker(), request.ask.group()))
+            || self.held.iter().any(|held| held.client == request.asker() && is_read(held))
+    }
+
+    /// Answers a client of any shard, and of any node.
     pub(super) fn answer(
         &mut self,
         turn: &mut Turn,
@@ -113,12 +118,13 @@ impl<D: Disk> Backups<D> {
                 .number_of(group)
                 .ok_or_else(|| FilesAnswer::Later(format!("group {group} has not started here")))
         };
-        turn.directory.backup_asked_us.fetch_max(turn.now.0, Relaxed);
+        turn.directory.backup_asked_us[usize::from(request.asker().0.is_some())]
+            .fetch_max(turn.now.0, Relaxed);
         let answered = match request.ask {
             ask if request.moment.is_some() => replica(ask.group())
                 .and_then(|replica| self.step_moment(turn, groups, checkpoints, replica, request)),
             FilesAsk::Save(group) => replica(group).map(|replica| {
-                if !self.moments.0.contains_key(&(request.client, group)) {
+                if !self.moments.0.contains_key(&(request.asker(), group)) {
                     checkpoints.request(turn, groups, replica);
                 }
                 request.answer(turn, FilesAnswer::Requested);
@@ -146,7 +152,7 @@ impl<D: Disk> Backups<D> {
             }
             Some(MomentStep::Pause) if checkpoints.pause(turn.now, groups, replica) => {}
             Some(MomentStep::Freeze(index)) if checkpoints.flush_at(turn, groups, replica, index) => {
-                self.moments.0.insert((request.client, group), Pinned::Awaited(applied));
+                self.moments.0.insert((request.asker(), group), Pinned::Awaited(applied));
             }
             _ => return Err(FilesAnswer::Requested),
         }
@@ -161,8 +167,10 @@ impl<D: Disk> Backups<D> {
         all: &Files<D>,
         request: FilesRequest,
     ) -> Result<(), FilesAnswer<'static>> {
-        let (group, client) = (request.ask.group(), request.client);
-        self.release(all, |held| held.client == client);
+        let (group, client) = (request.ask.group(), request.asker());
+        // This node does not learn that the client of another node has gone.
+        let is_full = self.held.len() >= GROUPS_HELD_MAX;
+        self.release(all, |held| held.client == client || is_full && held.is_read && held.client.0.is_some());
         if self.held.len() >= GROUPS_HELD_MAX {
             return Err(FilesAnswer::Later(format!(
                 "files of {GROUPS_HELD_MAX} groups are kept for backups already"
@@ -180,15 +188,15 @@ impl<D: Disk> Backups<D> {
             let guard = all.folder().hold(run.name, Use::BackingUp)?;
             Ok(HeldFile { reference: *run, _guard: guard, file: None })
         };
-        let files = manifest.runs.iter().map(hold).collect::<Result<_, Refused>>();
+        let files = manifest.runs.iter().map(hold).collect::<Result<Vec<_>, Refused>>();
         let files = files.map_err(|refused| FilesAnswer::Later(format!("{refused}")))?;
-        self.held.push(Held { client, files, used: turn.now });
+        self.held.push(Held { client, is_read: files.is_empty(), files, used: turn.now });
         request.answer(turn, FilesAnswer::Listed(&manifest));
         Ok(())
     }
 
     fn queue_read(&mut self, read: Read) -> Result<(), FilesAnswer<'static>> {
-        let Some(held) = self.file(read.request.client, read.name) else {
+        let Some(held) = self.file(read.request.asker(), read.name) else {
             return Err(FilesAnswer::NotKept(read.name));
         };
         let file_bytes = held.reference.bytes;
@@ -218,15 +226,17 @@ impl<D: Disk> Backups<D> {
             }
             self.waiting.pop_front().into_iter().for_each(|read| self.start_read(turn, files, read));
         }
-        let is_gone = |(shard, socket)| shard == turn.shard && !is_connected(socket);
-        let is_expired = |held: &Held<D>| {
-            turn.now.saturating_sub(held.used) >= IDLE_MAX || held.client.is_some_and(is_gone)
-        };
+        let is_gone = |asker: &Asker| matches!(*asker, (None, Some((shard, socket))) if shard == turn.shard && !is_connected(socket));
+        let is_expired =
+            |held: &Held<D>| turn.now.saturating_sub(held.used) >= IDLE_MAX || is_gone(&held.client);
         runtime::mark!("backup.let_go", self.held.iter().any(is_expired));
         self.release(files, is_expired);
         // A backup may be busy with the groups of another shard.
-        let is_idle = turn.now >= Time(turn.directory.backup_asked_us.load(Relaxed)) + IDLE_MAX;
-        if self.moments.0.extract_if(|(client, _), _| is_idle || client.is_some_and(is_gone)).count() > 0 {
+        let is_idle = |(node, _): &Asker| {
+            turn.now
+                >= Time(turn.directory.backup_asked_us[usize::from(node.is_some())].load(Relaxed)) + IDLE_MAX
+        };
+        if self.moments.0.extract_if(|(client, _), _| is_idle(client) || is_gone(client)).count() > 0 {
             files.delete_unused();
         }
         self.moments.keep_published(files);
@@ -234,7 +244,7 @@ impl<D: Disk> Backups<D> {
     }
 
     fn start_read(&mut self, turn: &mut Turn, files: &Files<D>, read: Read) {
-        let Some(held) = self.file(read.request.client, read.name) else {
+        let Some(held) = self.file(read.request.asker(), read.name) else {
             return read.request.answer(turn, FilesAnswer::Released(read.name));
         };
         let (mut file, mut name) = (held.file.clone(), read.name);
@@ -260,12 +270,17 @@ impl<D: Disk> Backups<D> {
         let ReadEnd { read, result } = end;
         let now = turn.now;
         self.running -= 1;
-        if let Some(held) = self.held.iter_mut().find(|held| held.client == read.request.client) {
+        if let Some(held) = self.held.iter_mut().find(|held| held.client == read.request.asker()) {
             held.used = now;
+            let is_end = |last: &HeldFile<D>| {
+                last.reference.name == read.name
+                    && read.offset + u64::from(read.bytes) >= last.reference.bytes
+            };
+            held.is_read = held.files.last().is_none_or(is_end);
         }
         match result {
             Ok((file, data)) => {
-                if let Some(held) = self.file(read.request.client, read.name) {
+                if let Some(held) = self.file(read.request.asker(), read.name) {
                     held.file = Some(file);
                 }
                 read.request.answer(turn, FilesAnswer::Read(&data));

@@ -77,9 +77,13 @@ impl<D: Disk> Transfers<D> {
         !self.is_empty() || self.publish_at.is_some()
     }
 
-    /// Whether a snapshot is on its way to or from a peer.
-    pub(super) fn has_snapshots(&self) -> bool {
-        !self.sends.is_empty() || self.is_receiving()
+    /// Whether a snapshot of a replica is on its way to or from a peer.
+    pub(super) fn has_snapshot_of(&self, replica: usize) -> bool {
+        self.sends.has(replica) || self.receives.has(replica)
+    }
+
+    pub(super) fn keeps_files_for(&self, request: &FilesRequest) -> bool {
+        self.backups.keeps_files_for(request)
     }
 
     pub(super) fn is_receiving(&self) -> bool {

@@ -6,7 +6,7 @@ use raft::{GroupId, Index};
 use runtime::Disk;
 use snapshot::{Guard, Manifest, Use};
 
-use crate::request::files::ClientId;
+use crate::request::files::Asker;
 use crate::shard::store::files::Files;
 
 /// The checkpoint of one group.
@@ -18,7 +18,7 @@ pub(super) enum Pinned {
 
 /// The moments of a shard's backups.
 #[derive(Default)]
-pub(super) struct Moments(pub(super) HashMap<(ClientId, GroupId), Pinned>);
+pub(super) struct Moments(pub(super) HashMap<(Asker, GroupId), Pinned>);
 
 impl Moments {
     /// Keeps the checkpoints that have been published. After a failed flush that is a later one, which the backup notices.

@@ -117,6 +117,10 @@ impl<D: Disk> Receives<D> {
         self.receives.is_empty()
     }
 
+    pub(super) fn has(&self, replica: usize) -> bool {
+        self.receives.iter().any(|receive| receive.replica == replica)
+    }
+
     pub(super) fn statuses(&self) -> impl Iterator<Item = TransferStatus> {
         self.receives
             .iter()
@@ -163,7 +167,7 @@ impl<D: Disk> Receives<D> {
     /// Takes a sender's offer of a file.
     fn begin_receive(&mut self, cx: &mut Context<'_, D>, sender: u64, begin: Begin) -> Result<(), String> {
         let (group, transfer) = (begin.name.group, begin.transfer);
-        let replica = cx.groups.number_of(group).ok_or("this shard has no such group")?;
+        let replica = cx.groups.held_number_of(group).ok_or("this shard has no such group")?;
         let manifest = manifest_of(&begin)?;
         if let Some(at) = self.receives.iter().position(|receive| receive.group == group) {
             return self.resume_or_replace(cx, at, sender, begin, manifest);

@@ -102,6 +102,14 @@ impl<D: Disk> Sends<D> {
         self.outgoing.is_empty()
     }
 
+    pub(super) fn has(&self, replica: usize) -> bool {
+        self.outgoing
+            .iter()
+            .map(|outgoing| outgoing.replica)
+            .chain(self.postponed.iter().map(|(of, _)| *of))
+            .any(|of| of == replica)
+    }
+
     #[cfg(feature = "simulation")]
     pub(super) fn postponed(&self) -> usize {
         self.postponed.len()
@@ -287,7 +295,7 @@ impl<D: Disk> Sends<D> {
     fn send_next(&mut self, cx: &mut Context<'_, D>, at: usize) -> Next {
         let (now, durable) = (cx.turn.now, cx.log.durable().0);
         let outgoing = &mut self.outgoing[at];
-        if !cx.groups[outgoing.replica].raft.is_leader() {
+        if !cx.groups[outgoing.replica].leads() {
             return Next::Over(Err("this node leads the group no more".to_owned()));
         }
         if now.saturating_sub(outgoing.received_at) >= GIVE_UP_AFTER {
@@ -351,7 +359,7 @@ impl<D: Disk> Sends<D> {
         let under_way = self.outgoing.len();
         for _ in 0..self.postponed.len() {
             let Some((replica, to)) = self.postponed.pop_front() else { break };
-            if cx.groups[replica].raft.is_leader() {
+            if cx.groups[replica].leads() {
                 self.begin(cx, replica, to);
             }
             if self.outgoing.len() > under_way {

@@ -1,0 +1,216 @@
+//! Gives the [placing](super::placing) its facts, and turns its decisions into commands of group 0.
+//!
+//! The orders are in the table, so a new leader of group 0 goes on with them. It only counts the time that nodes are away anew.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::{GroupId, NodeId, Time};
+
+use super::balancer::{Basis, MISSED_MAX};
+use super::findings::cuts_much;
+use super::placing::{Decision, GroupState, NodeState, Presence, decide, meet_needs};
+use super::report::{Report, interval};
+use crate::members::{Holders, MemberState, Node, PlacingChange};
+
+/// For this long no replica goes back to the node that it has left, and a group stays whole whose work a boundary would cut.
+const REMEMBERED_FOR: Duration = Duration::from_secs(600);
+/// Replicas may fill this many quarters of a disk. The rest is for the log and for compactions.
+const FILLED_QUARTERS: u64 = 3;
+
+/// What the planner goes by, beside the [`Basis`].
+pub(crate) struct Outlook<'o> {
+    /// Gives the leader of a group.
+    pub(crate) leaders: &'o dyn Fn(GroupId) -> Option<NodeId>,
+    pub(crate) replace_after: Duration,
+    /// The groups are of a kind that splits.
+    pub(crate) can_split: bool,
+}
+
+/// What the balancer allows beyond the moves that are needed.
+pub(super) struct Leave<'l> {
+    pub(super) evens: bool,
+    pub(super) splits: bool,
+    /// Gives the mean report of each node.
+    pub(super) loads: &'l dyn Fn() -> Vec<(NodeId, Report)>,
+}
+
+/// The memory of the leader of group 0.
+#[derive(Debug, Default)]
+pub(crate) struct Planner {
+    /// When it began to listen.
+    since: Option<Time>,
+    /// The last report of each node, and the room on its disk.
+    heard: BTreeMap<NodeId, (Time, u64)>,
+    /// The version of the ranges, and since when it is in force.
+    ranges: (u64, Time),
+    /// The node that each group has last left, and until when that counts.
+    left: BTreeMap<GroupId, (NodeId, Time)>,
+    whole_until: BTreeMap<GroupId, Time>,
+}
+
+impl Planner {
+    pub(super) fn hear(&mut self, now: Time, node: NodeId, report: &Report) {
+        self.heard.insert(node, (now, report.free_bytes));
+    }
+
+    /// Whether a node has reported to this leader.
+    pub(crate) fn has_heard(&self, node: NodeId) -> bool {
+        self.heard.contains_key(&node)
+    }
+
+    /// The next changes of the placing.
+    pub(super) fn review(
+        &mut self,
+        now: Time,
+        basis: &Basis<'_>,
+        outlook: &Outlook<'_>,
+        leave: &Leave<'_>,
+    ) -> Vec<PlacingChange> {
+        let &Basis { members, table, patience, .. } = basis;
+        let (since, missed) = (*self.since.get_or_insert(now), interval(patience) * MISSED_MAX);
+        self.heard.retain(|node, _| members.node(*node).is_some_and(Node::is_identified));
+        self.left.retain(|_, (_, until)| now < *until);
+        self.whole_until.retain(|_, until| now < *until);
+        if self.ranges.0 != table.version {
+            self.ranges = (table.version, now);
+        }
+        if now < since + missed && members.active().iter().any(|node| !self.has_heard(*node)) {
+            return Vec::new();
+        }
+        let all = table.groups().filter_map(|group| {
+            Some(self.group(now, (group, table.placing.of(group)?), basis, outlook, leave.splits))
+        });
+        let (of_members, of_keys): (Vec<GroupState>, Vec<GroupState>) =
+            all.partition(|state| state.group == GroupId(0));
+        let nodes = self.nodes(now, basis, outlook, &of_keys);
+        let replicas = |group| table.placing.voters_wanted(GroupId(group), usize::MAX);
+        let roomy = Vec::from_iter(nodes.iter().map(|node| NodeState { capacity: u64::MAX, ..node.clone() }));
+        let mut decisions = meet_needs(&roomy, &of_members, replicas(0));
+        // The sizes of two groups are unknown while slots move between them, and until their leaders have told them.
+        let is_calm = table.order.is_none()
+            && now >= self.ranges.1 + missed
+            && of_keys.iter().all(|state| (outlook.leaders)(state.group).is_some());
+        decisions.extend(if leave.evens && is_calm { decide } else { meet_needs }(
+            &nodes,
+            &of_keys,
+            replicas(1),
+        ));
+        let is_full = |node: NodeId| self.heard.get(&node).is_some_and(|(_, free_bytes)| *free_bytes == 0);
+        decisions.extend(
+            of_keys
+                .iter()
+                .filter(|state| state.order.and_then(|order| order.to).is_some_and(is_full))
+                .map(|state| (state.group, Decision::GiveUp)),
+        );
+        decisions
+            .into_iter()
+            .filter_map(|(group, decision)| {
+                self.change(now, (group, decision), basis, (leave, &nodes, &of_keys))
+            })
+            .collect()
+    }
+
+    fn presence(&self, now: Time, node: NodeId, patience: Duration, replace_after: Duration) -> Presence {
+        let last = self.heard.get(&node).map(|(at, _)| *at);
+        match now.saturating_sub(last.or(self.since).unwrap_or(now)) {
+            silence if last.is_some() && silence <= interval(patience) * MISSED_MAX => Presence::Up,
+            silence if silence >= replace_after => Presence::Lost,
+            _ => Presence::Away,
+        }
+    }
+
+    fn group(
+        &self,
+        now: Time,
+        (group, holders): (GroupId, &Holders),
+        basis: &Basis<'_>,
+        outlook: &Outlook<'_>,
+        splits: bool,
+    ) -> GroupState {
+        let is_up =
+            |node: &NodeId| self.presence(now, *node, basis.patience, outlook.replace_after) == Presence::Up;
+        // The node that is named counts, also while demand keeps the leadership elsewhere.
+        let leader = (outlook.leaders)(group)
+            .filter(|_| !holders.is_withdrawn)
+            .map(|leader| holders.leader.filter(is_up).unwrap_or(leader));
+        let slots = basis.table.ranges.slots(group);
+        GroupState {
+            group,
+            bytes: if group == GroupId(0) { 0 } else { (basis.sizes)(group) },
+            can_split: splits && slots.len() > 1 && !self.whole_until.contains_key(&group),
+            voters: holders.voters.clone(),
+            leader,
+            order: holders.moving(),
+            left: self.left.get(&group).map(|(node, _)| *node),
+        }
+    }
+
+    fn nodes(
+        &self,
+        now: Time,
+        Basis { members, table, patience, .. }: &Basis<'_>,
+        outlook: &Outlook<'_>,
+        groups: &[GroupState],
+    ) -> Vec<NodeState> {
+        let known = || members.nodes.iter().filter(|node| node.is_identified());
+        let state = |node: &Node| {
+            let zone =
+                known().position(|other| table.placing.zone(other.node) == table.placing.zone(node.node));
+            let free_bytes = self.heard.get(&node.node).map_or(u64::MAX, |(_, free_bytes)| *free_bytes);
+            NodeState {
+                node: node.node,
+                zone: zone.and_then(|place| u16::try_from(place).ok()).unwrap_or(0),
+                presence: self.presence(now, node.node, *patience, outlook.replace_after),
+                is_leaving: node.state == MemberState::Leaving,
+                capacity: held_bytes(groups, node.node).saturating_add(free_bytes) / 4 * FILLED_QUARTERS,
+            }
+        };
+        known().map(state).collect()
+    }
+
+    /// The command of a decision. `None`: a split would cut much work, or undo a merge for that reason, and no disk demands it.
+    fn change(
+        &mut self,
+        now: Time,
+        (group, decision): (GroupId, Decision),
+        Basis { members, table, sizes, .. }: &Basis<'_>,
+        (leave, nodes, groups): (&Leave<'_>, &[NodeState], &[GroupState]),
+    ) -> Option<PlacingChange> {
+        Some(match decision {
+            Decision::Move(order) => {
+                runtime::mark!("placing.ordered");
+                self.left.extend(order.from.map(|from| (group, (from, now + REMEMBERED_FOR))));
+                PlacingChange::Order { group, order }
+            }
+            Decision::GiveUp => {
+                runtime::mark!("placing.withdrawn");
+                self.left.remove(&group);
+                PlacingChange::Withdraw { group }
+            }
+            Decision::Lead(node) => PlacingChange::Lead { group, node },
+            Decision::Split { bytes, mut voters } => {
+                let slots = table.ranges.slots(group);
+                let count = u128::from(bytes) * slots.len() as u128 / u128::from(sizes(group).max(1));
+                let at = slots.end
+                    - u16::try_from(count).unwrap_or(u16::MAX).clamp(1, slots.end - slots.start - 1);
+                let is_cramped = |node: &NodeState| {
+                    table.placing.holds(group, node.node) && held_bytes(groups, node.node) > node.capacity
+                };
+                let was_merged = members.undone().iter().any(|undone| undone.start < at && at < undone.end);
+                if !nodes.iter().any(is_cramped) && (was_merged || cuts_much(&(leave.loads)(), slots, at)) {
+                    self.whole_until.insert(group, now + REMEMBERED_FOR);
+                    return None;
+                }
+                runtime::mark!("placing.split");
+                voters.sort_unstable();
+                PlacingChange::Split { at, voters }
+            }
+        })
+    }
+}
+
+/// The bytes of a node's replicas.
+fn held_bytes(groups: &[GroupState], node: NodeId) -> u64 {
+    groups.iter().filter(|state| state.voters.contains(&node)).map(|state| state.bytes).sum()
+}
