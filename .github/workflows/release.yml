@@ -1,0 +1,54 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    strategy:
+      matrix:
+        # An older C library lets the program run on more systems.
+        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: sudo apt-get update && sudo apt-get install -y buildah lintian
+      - run: cargo build --locked --release
+      - run: engine/deploy/package target/release/ringraft dist
+      - name: Try the package
+        run: |
+          target/release/ringraft --version | grep -F " ${GITHUB_REF_NAME#v} "
+          lintian --fail-on error dist/*.deb
+          sudo apt-get install -y ./dist/*.deb
+          cd "$RUNNER_TEMP" && ringraft demo
+      - name: Build the image
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          buildah build --tag "ringraft:$version" dist/image
+          buildah push "ringraft:$version" "docker-archive:dist/ringraft-$version-$(uname -m)-image.tar:ringraft:$version"
+          rm -r dist/image
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: dist
+
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          path: dist
+          merge-multiple: true
+      - run: helm package engine/deploy/chart --destination dist
+      - run: cd dist && sha256sum -- * >SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --notes "CHANGELOG.md lists the changes." dist/*
+        env:
+          GH_TOKEN: ${{ github.token }}

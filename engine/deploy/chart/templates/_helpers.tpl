@@ -1,0 +1,69 @@
+{{/* The name of the StatefulSet and of the Service for clients. */}}
+{{- define "ringraft.name" -}}
+{{- contains "ringraft" .Release.Name | ternary .Release.Name (printf "%s-ringraft" .Release.Name) | trunc 45 | trimSuffix "-" -}}
+{{- end }}
+
+{{/* The domain of the pods. */}}
+{{- define "ringraft.domain" -}}
+{{ include "ringraft.name" . }}-peers.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* The labels of the nodes. The pods of jobs lack them, so that no Service sends clients there. */}}
+{{- define "ringraft.selector" -}}
+app.kubernetes.io/name: ringraft
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The fields that all pods share. The list of volumes is last, so that a pod can add to it. */}}
+{{- define "ringraft.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {{ toJson .Values.seccompProfile }}
+volumes:
+  - name: access
+    secret: { secretName: {{ .Values.secretName | default (include "ringraft.name" .) | quote }}, defaultMode: 288 }
+  {{- with .Values.tls.secretName }}
+  - name: tls
+    secret: { secretName: {{ quote . }}, defaultMode: 288 }
+  {{- end }}
+  - name: scratch
+    emptyDir: {}
+{{- end }}
+
+{{/* The fields that all containers share. The list of mounts is last, so that a container can add to it. */}}
+{{- define "ringraft.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+env:
+  - { name: RINGRAFT_PASSWORD_FILE, value: /etc/ringraft/access/password }
+  - { name: RINGRAFT_LOG_FORMAT, value: {{ quote .Values.logFormat }} }
+  {{- if .Values.tls.secretName }}
+  - { name: RINGRAFT_TLS_CA, value: /etc/ringraft/tls/ca.crt }
+  - { name: RINGRAFT_TLS_NAME, value: {{ include "ringraft.name" . }} }
+  {{- end }}
+  - name: POD_NAME
+    valueFrom: { fieldRef: { fieldPath: metadata.name } }
+  - name: POD_UID
+    valueFrom: { fieldRef: { fieldPath: metadata.uid } }
+  - name: POD_ZONE
+    valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+volumeMounts:
+  - { name: access, mountPath: /etc/ringraft/access, readOnly: true }
+  {{- if .Values.tls.secretName }}
+  - { name: tls, mountPath: /etc/ringraft/tls, readOnly: true }
+  {{- end }}
+  - { name: scratch, mountPath: /var/tmp }
+{{- end }}

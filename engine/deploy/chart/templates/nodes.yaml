@@ -1,0 +1,120 @@
+{{- $name := include "ringraft.name" . }}
+{{- $domain := include "ringraft.domain" . }}
+{{- $founders := int .Values.founders }}
+{{- if or (lt $founders 1) (gt $founders 7) (lt (int .Values.pods) $founders) (gt (int .Values.pods) 64) }}
+{{- fail "founders must be from 1 to 7, and pods from founders to 64" }}
+{{- end }}
+{{- if and .Values.tls.only (not .Values.tls.secretName) }}
+{{- fail "tls.only needs tls.secretName" }}
+{{- end }}
+{{- $list := list }}
+{{- range until $founders }}
+{{- $list = append $list (printf "%d=%s-%d.%s:7101" (add1 .) $name . $domain) }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+spec:
+  replicas: {{ int .Values.pods }}
+  serviceName: {{ $name }}-peers
+  # No founder is ready before all of them run.
+  podManagementPolicy: Parallel
+  minReadySeconds: 2
+  selector:
+    matchLabels: {{- include "ringraft.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "ringraft.selector" . | nindent 8 }}
+    spec:
+      {{- include "ringraft.pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: 45
+      topologySpreadConstraints:
+        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "ringraft.selector" $ | nindent 14 }}
+        {{- end }}
+      containers:
+        - name: ringraft
+          {{- include "ringraft.container" . | nindent 10 }}
+            - { name: data, mountPath: /var/lib/ringraft }
+          resources: {{ toJson .Values.resources }}
+          command:
+            - sh
+            - -ec
+            - |
+              cd /var/lib/ringraft
+              host=$POD_NAME.{{ $domain }} id=$(expr "${POD_NAME##*-}" + 1)
+              # A node that was drained stays out. A later pod of its name begins with an empty directory.
+              if [ -e node/removed ] && [ "$(cat pod)" != "$POD_UID" ]; then rm -rf drained; mv node drained; fi
+              rm -rf drained
+              echo "$POD_UID" >pod
+              if [ "$id" -le {{ $founders }} ]; then
+                set -- --cluster {{ join "," $list }} "$@"
+              else
+                set -- --join {{ $name }}-0.{{ $domain }}:7101 --cluster "$id=$host:7101" "$@"
+              fi
+              exec ringraft serve --node "$POD_NAME" --data node --advertise "$host" ${POD_ZONE:+--zone "$POD_ZONE"} "$@"
+            - ringraft
+          args:
+            - --shards={{ int .Values.shards }}
+            - --client=0.0.0.0:6101
+            - --peer-listen=0.0.0.0:7101
+            - --http=0.0.0.0:9101
+            - --sentinel=0.0.0.0:26379
+            - --secret-file=/etc/ringraft/access/secret
+            {{- if .Values.tls.secretName }}
+            - --tls-cert=/etc/ringraft/tls/tls.crt
+            - --tls-key=/etc/ringraft/tls/tls.key
+            - --tls-only={{ .Values.tls.only }}
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          ports:
+            - { name: client, containerPort: 6101 }
+            - { name: peer, containerPort: 7101 }
+            - { name: http, containerPort: 9101 }
+            - { name: sentinel, containerPort: 26379 }
+          # A pod that joins has no pages until it is added.
+          startupProbe:
+            httpGet: { path: /healthz, port: http }
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: { path: /healthz, port: http }
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 2
+            failureThreshold: 2
+          lifecycle:
+            # The pod waits a while until the others can do without it. It stays a member.
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - ringraft status --may-stop "$(expr "${POD_NAME##*-}" + 1)" --wait 30s >/dev/null || true
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ quote .Values.storage.size }} }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "ringraft.selector" . | nindent 6 }}

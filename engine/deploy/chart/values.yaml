@@ -1,0 +1,50 @@
+image:
+  repository: ringraft
+  # The default is the chart's version.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The number of nodes. Raise it to grow the cluster. Lower it only by `helm upgrade`, which drains the nodes first.
+pods: 3
+# The first pods, which found the cluster. Do not change it later. Five founders keep five copies of each key, and fewer keep three.
+founders: 3
+# The cores that each node uses.
+shards: 1
+# More flags of `ringraft serve`.
+extraArgs: []
+logFormat: json
+# How long the drain of one node may take. Give `helm upgrade` a --timeout that covers all of them.
+drainTimeout: 1h
+
+# A Secret with the keys `secret` and `password`. Without a name the chart makes one with random values.
+secretName: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. Its certificate names the Service, and *.NAME-peers.NAMESPACE.svc for Sentinel clients.
+  secretName: ""
+  # Refuse clients without TLS.
+  only: false
+
+storage:
+  size: 20Gi
+  className: ""
+
+resources:
+  requests: { cpu: "1", memory: 2Gi }
+  limits: { memory: 2Gi }
+
+# The runtime's default profile forbids io_uring. To confine the nodes, copy container/seccomp.json to
+# /var/lib/kubelet/seccomp/ringraft.json on each machine, and write { type: Localhost, localhostProfile: ringraft.json }.
+seccompProfile:
+  type: Unconfined
+
+nodeSelector: {}
+tolerations: []
+
+backup:
+  enabled: true
+  schedule: "0 3 * * *"
+  keep: 7
+  size: 50Gi
+  className: ""
