@@ -120,7 +120,7 @@ fn unsafe_stands_only_where_it_is_allowed() {
 #[test]
 fn what_the_documentation_says_to_check_something_exists() {
     let sources = sources();
-    let text = std::fs::read_to_string(root().join("docs/TESTING.md")).expect("it is there");
+    let text = std::fs::read_to_string(root().join("docs/internals/testing.md")).expect("it is there");
     let named: Vec<(&str, &str)> = text.split('`').filter_map(|code| code.split_once(".rs::")).collect();
     assert!(named.len() > 20, "{} are named", named.len());
     for (file, item) in named {

@@ -194,3 +194,33 @@ fn a_watch_ends_when_another_cluster_answers() {
     let _second = start("second");
     assert_eq!(wait(watch.recv()), Err(MapError::OtherCluster));
 }
+
+#[test]
+fn a_node_without_a_replica_serves_calls_and_watches() {
+    let cluster =
+        LocalCluster::new(4, |node| node.options(|all| all.replicas = Some(3)), account::<1>).unwrap();
+    let mut guest = None;
+    let has_guest = || {
+        let voters = |node: &Engine| {
+            node.status()
+                .groups
+                .iter()
+                .find(|group| group.group == GroupId(1))
+                .map(|group| group.config.voters.clone())
+        };
+        guest = cluster.nodes().iter().find(|node| {
+            voters(node).is_some_and(|voters| voters.len() == 3 && !voters.contains(&node.node()))
+        });
+        guest.is_some()
+    };
+    assert!(testkit::poll::until(std::time::Instant::now() + PATIENCE, has_guest));
+    let handle = guest.unwrap().handle::<Account<1>>().unwrap();
+    let mut events = handle.watch("", wait(handle.revision()).unwrap());
+    for (expected, node) in (1..).zip(cluster.nodes()) {
+        let (balance, revision) = send(node, &Command::Deposit { amount: 1 });
+        assert_eq!(
+            (balance, wait(events.recv()).unwrap().revision, handle.query_blocking(&())),
+            (expected, revision, Ok(expected))
+        );
+    }
+}

@@ -25,7 +25,7 @@ fn all_code_in_the_guide_and_the_readme_is_from_these_examples() {
     let squeezed = |text: &str| text.split_whitespace().collect::<String>();
     let examples = ["bank/main", "bank/first", "bank/second", "config"]
         .map(|name| squeezed(&read(&format!("examples/{name}.rs"))));
-    for page in ["../README.md", "../docs/EMBEDDING.md"].map(read) {
+    for page in ["../README.md", "../docs/guide/embedding.md"].map(read) {
         let blocks: Vec<&str> =
             page.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
         assert!(!blocks.is_empty());

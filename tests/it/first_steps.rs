@@ -1,4 +1,4 @@
-//! The first steps that the README shows, with its own lines: a newcomer kills a node, and sees it lost and healed.
+//! The first steps that the guide shows, with its own lines: a newcomer kills a node, and sees it lost and healed.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,18 +8,18 @@ use testkit::needs;
 use testkit::poll;
 use testkit::process::{Process, Spec, data_dir, find_ringraft};
 
-const README: &str = include_str!("../../README.md");
+const FIRST_STEPS: &str = include_str!("../../docs/guide/first-steps.md");
 
 /// A cluster forms, and a killed node is back, within this.
 const SOON: Duration = Duration::from_secs(60);
 
-/// The commands of the README that begin with `words`, without their comments.
+/// The commands of the guide that begin with `words`, without their comments.
 fn commands(words: &str) -> Vec<&'static str> {
-    let lines = README.lines().filter(|line| line.starts_with(words));
+    let lines = FIRST_STEPS.lines().filter(|line| line.starts_with(words));
     lines.map(|line| line.split(" #").next().unwrap_or_default().trim()).collect()
 }
 
-/// What a command line of the README prints in `folder`, where the cluster listens at `ports` instead of the usual ones.
+/// What a command line of the guide prints in `folder`, where the cluster listens at `ports` instead of the usual ones.
 fn run(folder: &Path, ports: &[String], line: &str) -> String {
     let line = (1..).zip(ports).fold(line.to_owned(), |line, (node, port)| {
         line.replace(&format!("-p 6{node}01"), &format!("-p {port}"))
@@ -37,7 +37,7 @@ fn the_killed_node_of_the_first_steps_comes_back_and_the_others_go_on() {
         return;
     }
     let folder = data_dir().expect("a folder");
-    let start = commands("ringraft dev").into_iter().next().expect("the README starts a cluster");
+    let start = commands("ringraft dev").into_iter().next().expect("the guide starts a cluster");
     let spec = Spec {
         name: start.to_owned(),
         program: find_ringraft().expect("it is built"),
