@@ -3,11 +3,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use testkit::client::Value;
 use testkit::needs;
-use testkit::poll;
 use testkit::process::{Cluster, Options};
 
 use super::served::starts_and_heals;
@@ -123,14 +122,7 @@ fn what_a_disk_cannot_read_any_more_ends_a_node_by_name_and_comes_again_from_the
         assert_eq!(set, Value::Simple("OK".into()));
     }
     cluster.wait_caught_up(PATIENCE).expect("all nodes come so far");
-    assert_eq!(client.call(&[b"RINGRAFT", b"SNAPSHOT"]).expect("an answer"), Value::Simple("OK".into()));
-    let mut own = cluster.client(1).expect("a ready node");
-    assert_eq!(own.call(&[b"RINGRAFT", b"SNAPSHOT"]).expect("an answer"), Value::Simple("OK".into()));
-    let is_saved = || {
-        let status = cluster.status(1).expect("a status");
-        status.groups.iter().all(|group| group.snapshot == group.applied)
-    };
-    assert!(poll::until(Instant::now() + PATIENCE, is_saved), "{}", cluster.log(1));
+    super::served::save(&cluster);
     cluster.kill(1);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let place = cluster.data(1).join("shard-000/snapshots");

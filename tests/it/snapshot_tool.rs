@@ -106,12 +106,16 @@ fn of_several_files_the_newest_entry_of_each_key_is_shown_and_none_that_was_dele
 fn snapshots_are_taken_listed_dumped_and_verified_and_stay_as_they_are() {
     let mut cluster = cluster(3, 2);
     cluster.wait_applied(PATIENCE).expect("all come so far");
+    let groups = |cluster: &Cluster, node| cluster.status(node).expect("a status").groups;
+    let asked = [1, 2, 3].map(|node| (node, groups(&cluster, node)));
     let taken = take(&cluster, &[1, 2, 3]);
     assert_eq!(taken.status.code(), Some(0), "{taken:?}");
     assert_eq!(String::from_utf8_lossy(&taken.stdout).matches(": saved").count(), 3, "{taken:?}");
-    for node in 1..=3 {
-        let status = cluster.status(node).expect("a status");
-        assert!(status.groups.iter().all(|group| group.snapshot == group.last), "node {node}: {status:?}");
+    // A log may have grown meanwhile, since a new leader adds an entry.
+    for (node, asked) in asked {
+        for (then, now) in asked.iter().zip(groups(&cluster, node)) {
+            assert!(now.snapshot >= then.applied, "node {node}: {now:?} after {then:?}");
+        }
     }
     let busy = look(&cluster, &["ls"]);
     assert_eq!(busy.status.code(), Some(2), "a node works there");
