@@ -153,6 +153,18 @@ fn a_node_joins_with_the_secret_alone_and_another_secret_changes_nothing() {
     }
 }
 
+#[test]
+fn a_node_without_an_id_waits_for_a_cluster_that_has_not_formed() {
+    let mut cluster = Cluster::prepare(&eager(2, 1, Some(1), &[])).expect("there are ports");
+    cluster.launch(1).expect("it starts");
+    cluster.launch_as(3, joining(&cluster, 3, cluster.peer_address(1))).expect("it starts");
+    let waits = || cluster.log(3).contains("is not added yet");
+    assert!(poll::until(Instant::now() + PATIENCE, waits), "{}", cluster.log(3));
+    cluster.launch(2).expect("it starts");
+    cluster.wait_ready(3).expect("it gets ready");
+    await_rest(&cluster, 1, |status| voters(status) == [[1, 2, 3]]);
+}
+
 /// The port that a node names as the master's to a client at 127.0.0.`host`.
 fn master_port(node: SocketAddr, host: u8) -> Option<String> {
     use rustix::net::{AddressFamily, SocketType};
