@@ -55,7 +55,12 @@ spec:
               if [ "$id" -le {{ $founders }} ]; then
                 set -- --cluster {{ join "," $list }} "$@"
               else
-                set -- --join {{ $name }}-0.{{ $domain }}:7101 --cluster "$id=$host:7101" "$@"
+                # A new pod joins through the first founder that answers.
+                for ordinal in {{ until $founders | join " " }}; do
+                  member={{ $name }}-$ordinal.{{ $domain }}
+                  if ringraft member ls --target "$member:6101" >/dev/null 2>&1; then break; fi
+                done
+                set -- --join "$member:7101" --cluster "$id=$host:7101" "$@"
               fi
               exec ringraft serve --node "$POD_NAME" --data node --advertise "$host" ${POD_ZONE:+--zone "$POD_ZONE"} "$@"
             - ringraft
