@@ -46,6 +46,14 @@ def set_request(key: bytes, value: bytes) -> bytes:
     return b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, len(value), value)
 
 
+def await_idle(cpu: Callable[[], float], nodes: int = 1) -> None:
+    """Waits until checkpoints and their maintenance take no more CPU."""
+    before = -math.inf
+    while (now := cpu()) > before + 0.1 * nodes:
+        before = now
+        time.sleep(5)
+
+
 class Node:
     """A cluster of one node with two shards, which ends with `stack`."""
 
@@ -69,11 +77,7 @@ class Node:
         return json.loads(self.tool("group", "ls", "--json"))
 
     def await_rest(self) -> None:
-        """Waits until checkpoints and their maintenance take no more CPU."""
-        process, before = Path(f"/proc/{self.process.pid}"), -math.inf
-        while (cpu := cpu_seconds(process)) > before + 0.1:
-            before = cpu
-            time.sleep(5)
+        await_idle(lambda: cpu_seconds(Path(f"/proc/{self.process.pid}")))
 
     def hold_shards(self) -> None:
         """Holds each shard to its share of a core."""

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-from balance import CONTROLLER, cpu_seconds
+from balance import CONTROLLER, await_idle, cpu_seconds
 from groups import ROUNDS, TARGET, output
 
 # The keys of `grow`, of 1,000 bytes each, and the requests a second beside it.
@@ -138,7 +138,11 @@ def grow() -> None:
         cluster, seconds = Cluster(stack, 3, "--replace-after", "5s"), []
         cluster.tool("bench", "--load", "--keys", KEYS, "--value", 1000, "--duration", "1s", "--pipeline", 8)
         cluster.await_rest()
-        before, (calm, _) = cluster.held()[1], cluster.beside_load(lambda: time.sleep(30), (1, 2, 3))
+        # The first load leaves files to write and to merge, which would slow the requests that growth is compared with.
+        cluster.tool("snapshot", "take", "--wait", "5m", at=cluster.nodes)
+        await_idle(lambda: sum(cluster.cpu()), len(cluster.nodes))
+        os.sync()
+        before, (calm, _) = cluster.held()[1], cluster.beside_load(lambda: time.sleep(45), (1, 2, 3))
         cluster.start(range(4, 10))
         during, failed = cluster.beside_load(lambda: seconds.append(cluster.await_rest()), (1, 2, 3))
         shares, groups = [held / before for held in cluster.held().values()], len(cluster.status()["groups"]) - 1
