@@ -37,8 +37,7 @@ pub(super) fn measure(setup: &Setup<'_>) -> anyhow::Result<Vec<Section>> {
     let rates = Section::new("commands", "Commands", &caption, Figure::Rate, &results)
         .ratio("1 node over the fastest single server", ONE, &SINGLE_PEERS)
         .ratio("3 nodes over Valkey with 2 replicas", THREE, &[REPLICATED])
-        .ratio("3 nodes over the fastest single server", THREE, &SINGLE_PEERS)
-        .featuring(|row| [SET.name, GET.name].contains(&rows[row].command.name));
+        .ratio("3 nodes over the fastest single server", THREE, &SINGLE_PEERS);
     let caption =
         "The leader's CPU limits a cluster whose nodes have their own machines. These are the same runs.";
     let cpu = Section::new("leader", "The leader's CPU", caption, Figure::LeaderCpu, &results)

@@ -65,18 +65,16 @@ fn whole(report: &Report) -> String {
     format!("{}\n{MARKS}\n\n{}{sections}", report.setting, table::summary(&report.sections))
 }
 
-/// The featured rows with the plot of their whole section, and the summary of all ratios.
+/// The plot of the first section, and the summary of its ratios.
 fn brief(report: &Report) -> String {
-    let mut text = format!("{}\n{MARKS}\n", report.setting);
-    for section in report.sections.iter().filter(|section| !section.featured.is_empty()) {
-        let table = section.table(section.featured.iter().copied(), &[]);
-        text += &format!("\n{}\n\n{table}{}", section.caption, picture(section, "docs/"));
-    }
-    let (summary, page) = (table::summary(&report.sections), BENCHMARKS.path);
+    let (first, page) = (&report.sections[..1], BENCHMARKS.path);
     format!(
-        "{text}\n{summary}\nThe fastest single server is the best of Redis, Valkey and Kvrocks in each row. \
-        The parts from etcd on have loads of their own.\nShards gain only from cores that the client leaves free.\n\
-        [{page}]({page}) has every cell, the commands, the methods and further comparisons.\n"
+        "{}\n{MARKS}\n{}\n{}\nThe fastest single server is the best of Redis, Valkey and Kvrocks in each row.\n{}\n\
+        [{page}]({page}) has every cell, the methods and further comparisons.\n",
+        first[0].caption,
+        picture(&first[0], "docs/"),
+        table::summary(first),
+        report.setting,
     )
 }
 

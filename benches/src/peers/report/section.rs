@@ -55,8 +55,6 @@ pub(crate) struct Section {
     pub(super) caption: String,
     pub(super) figure: Figure,
     pub(super) rows: Vec<String>,
-    /// The rows that the README shows.
-    pub(super) featured: Vec<usize>,
     pub(super) sides: Vec<Column>,
     pub(super) ratios: Vec<Column>,
 }
@@ -79,18 +77,13 @@ impl Section {
             .map(|(name, table)| Column { name: name.clone(), values: table.iter().map(value).collect() })
             .collect();
         let (caption, rows) = (caption.to_owned(), results.shapes.clone());
-        Section { stem, title, caption, figure, rows, featured: Vec::new(), sides, ratios: Vec::new() }
+        Section { stem, title, caption, figure, rows, sides, ratios: Vec::new() }
     }
 
     /// Drops all other sides.
     pub(crate) fn only(mut self, sides: &[&str]) -> Section {
         self.sides.retain(|side| sides.contains(&side.name.as_str()));
         self
-    }
-
-    /// Chooses the rows for the README by their numbers.
-    pub(crate) fn featuring(self, is_featured: impl Fn(usize) -> bool) -> Section {
-        Section { featured: (0..self.rows.len()).filter(|row| is_featured(*row)).collect(), ..self }
     }
 
     /// Adds the ratio of `side` to the highest of `bases` in each row, unless either was not measured.

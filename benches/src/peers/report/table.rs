@@ -29,23 +29,23 @@ impl Value {
 impl Section {
     /// The title, the caption and the whole table.
     pub(crate) fn text(&self) -> String {
-        format!("### {}\n\n{}\n\n{}", self.title, self.caption, self.table(0..self.rows.len(), &self.ratios))
+        format!("### {}\n\n{}\n\n{}", self.title, self.caption, self.table())
     }
 
-    /// A table of `rows` with all sides and with `ratios`.
-    pub(super) fn table(&self, rows: impl Iterator<Item = usize>, ratios: &[Column]) -> String {
+    /// A table of all sides and ratios.
+    fn table(&self) -> String {
         let unit = match self.figure {
             Figure::Rate => "per second",
             Figure::LeaderCpu => "µs per request",
             Figure::Latency => "median in ms",
         };
-        let names = self.sides.iter().chain(ratios).map(|column| column.name.as_str());
+        let names = self.sides.iter().chain(&self.ratios).map(|column| column.name.as_str());
         let row = |row: usize| {
             let sides = self.sides.iter().map(|side| side.values[row].text(self.figure == Figure::Rate));
-            let ratios = ratios.iter().map(|ratio| ratio.values[row].ratio_text());
+            let ratios = self.ratios.iter().map(|ratio| ratio.values[row].ratio_text());
             once(self.rows[row].clone()).chain(sides).chain(ratios).collect()
         };
-        markdown(once(unit).chain(names), rows.map(row))
+        markdown(once(unit).chain(names), (0..self.rows.len()).map(row))
     }
 }
 

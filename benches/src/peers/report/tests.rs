@@ -23,7 +23,6 @@ fn section() -> Section {
     Section::new("stem", "Title", "Caption.", Figure::Rate, &results)
         .ratio("over the best", "ours", &["one", "two", "missing"])
         .all_over("missing")
-        .featuring(|row| row == 0)
 }
 
 #[test]
