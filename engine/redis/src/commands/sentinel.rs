@@ -25,10 +25,11 @@ pub(super) const ROWS: &[Row] = &[Row::new("sentinel", -2, container)
             Plan::Done
         })
         .since("2.8.4", "Whether this node reaches a quorum"),
-        row("sentinel|get-master-addr-by-name", 3, master_address).since("2.8.4", "The address of this node"),
+        row("sentinel|get-master-addr-by-name", 3, master_address)
+            .since("2.8.4", "The address of the master for this client"),
         super::help("sentinel|help", "6.2.0"),
-        row("sentinel|master", 3, master).since("2.8.4", "This node as the master of a name"),
-        row("sentinel|masters", 2, masters).since("2.8.4", "This node as the master of each of its names"),
+        row("sentinel|master", 3, master).since("2.8.4", "The master of a name for this client"),
+        row("sentinel|masters", 2, masters).since("2.8.4", "The master of each name for this client"),
         row("sentinel|myid", 2, |ask| {
             reply::bulk(ask.out, run_id(ask.view, ask.view.own().node).as_bytes());
             Plan::Done
