@@ -41,10 +41,10 @@ impl Sampler {
             ReplyTo::Client { socket, reply, .. } => Some((socket, if joins_pipelines { 0 } else { reply })),
             _ => None,
         };
-        let units = requests.chunk_by(|one, next| source(&one.0) == source(&next.0));
-        let step = units.clone().count().div_ceil(TURN_SAMPLES);
+        let units = || requests.chunk_by(|one, next| source(&one.0) == source(&next.0));
+        let step = units().count().div_ceil(TURN_SAMPLES);
         self.turns += 1;
-        for unit in units.skip(self.turns % step).step_by(step).take(self.wanted) {
+        for unit in units().skip(self.turns % step).step_by(step).take(self.wanted) {
             self.wanted -= 1;
             self.traffic.samples.extend(sample_of(unit));
         }
