@@ -108,6 +108,7 @@ fn keys_that_cannot_come_are_listed_and_left_out() {
 
     let args = ["import", "--skip-unsupported", "--into-existing", "--from", &from.to_string()];
     let mut import = await_following(tool(&cluster, &args, &dir));
+    await_words(&dir.join("import.log"), "run FLUSHALL on the cluster, and import again");
     lines(source, "RPUSH long 5; ARSET later 0 1; EXPIRE later 900; SET b 1; DEL b array");
     await_words(&dir.join("import.log"), "left out: key \"later\"");
     lines(source, "RPOPLPUSH long l");

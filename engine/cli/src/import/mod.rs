@@ -207,6 +207,12 @@ impl Job<'_> {
         {
             self.check(cluster.clone())?;
         }
+        if let Some(server) = self.server.as_ref().filter(|_| keys > 0) {
+            eprintln!(
+                "ringraft: the cluster keeps those of its keys that {server} lacks. If they are from an interrupted import, keys that were \
+                deleted since then come back: end this import, run FLUSHALL on the cluster, and import again"
+            );
+        }
         let name = self
             .server
             .as_ref()

@@ -194,7 +194,7 @@ pub(super) fn open_target(
     if before > 0 && !into_existing {
         let keys = grouped(before);
         return Err(Failure::usage(format!(
-            "the target has {keys} keys: give one that is empty, or --into-existing to write over what it has"
+            "the target has {keys} keys: give one that is empty, or --into-existing to write over what it has and keep its other keys"
         )));
     }
     let level = settled_level(targets)?;
