@@ -151,6 +151,7 @@ fn a_node_joins_with_the_secret_alone_and_another_secret_changes_nothing() {
         };
         assert!(poll::until(Instant::now() + PATIENCE, serves), "{}", cluster.log(id));
     }
+    assert!(!cluster.log(1).contains("older release"), "{}", cluster.log(1));
 }
 
 #[test]
@@ -360,6 +361,8 @@ fn zones_keep_replicas_apart_and_a_lost_node_is_replaced() {
     let (id, partner) = (u16::try_from(lost).expect("an id"), if lost == 2 { 5 } else { 2 });
     cluster.kill(id);
     await_rest(&cluster, 1, |status| is_apart(status) && !voters(status).concat().contains(&lost));
+    let to_lost = tool(&cluster, 1, &format!("group move 1 {partner} {lost} --wait 10m"));
+    refused(&to_lost, 1, &["the move was given up"]);
     // The whole zone is away now.
     cluster.kill(partner);
     assert!(tool(&cluster, 1, "status --check --wait 1m").status.success());

@@ -114,6 +114,7 @@ fn update(release: Release, groups: Option<u32>) {
                 let flags = ["status", "--wait", "60s", "--may-stop", &next.to_string()];
                 let output = ringraft(&cluster, &[next, id], &flags);
                 assert!(output.status.success(), "{output:?}");
+                super::backups::refused(&ringraft(&cluster, &[next], &flags), 1, &["cannot tell"]);
             }
             if way == "updated again" && done < 2 {
                 assert_raise_is_refused(&cluster, id, release);

@@ -95,8 +95,13 @@ fn start(args: &ServeArgs, options: &Options) -> Result<Engine, Failure> {
     builder = builder.wish(if balances { Wish::BalanceIfNew } else { Wish::Advice }).default_replicas();
     let builder = builder.on_fatal(|fatal| {
         // A removal and a second start are no faults.
-        let is_planned = matches!(fatal, Fatal::NoMember(_) | Fatal::OtherGroups(_));
-        logging::say_last(&format!("{}{fatal}", if is_planned { "" } else { "fatal: " }));
+        logging::say_last(&match fatal {
+            Fatal::NoMember(_) => fatal.to_string(),
+            Fatal::OtherGroups(groups) => {
+                format!("the cluster has {groups} groups, so this node starts again to join it")
+            }
+            _ => format!("fatal: {fatal}"),
+        });
         logging::flush();
         if let Fatal::OtherGroups(_) = fatal {
             start_again();

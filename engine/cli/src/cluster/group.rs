@@ -126,6 +126,7 @@ fn move_replica(group: u32, [from, to]: [u16; 2], waiting: &Waiting) -> Result<(
     let Some(deadline) = waiting.wait.map(|wait| Instant::now() + wait) else {
         return output::print(format!("group {group} moves a replica from node {from} to node {to}"));
     };
+    let mut seen_at = Instant::now();
     loop {
         let is_moving = repeated(|| status::placing(&targets))?
             .is_some_and(|placing| placing.moves.iter().any(|order| order.group == group));
@@ -138,8 +139,16 @@ fn move_replica(group: u32, [from, to]: [u16; 2], waiting: &Waiting) -> Result<(
             _ if Instant::now() >= deadline => {
                 return Err(Failure::timeout(format!("node {to} is no voter of group {group} yet")));
             }
-            _ => std::thread::sleep(ASK_INTERVAL),
+            (true, _) => seen_at = Instant::now(),
+            (false, false) if seen_at.elapsed() > LEARNED_WITHIN => {
+                return Err(Failure::failed(format!(
+                    "the move was given up or undone: node {to} is away, is full or has only just started, or the rules of the placing \
+                    forbid it there"
+                )));
+            }
+            (false, false) => {}
         }
+        std::thread::sleep(ASK_INTERVAL);
     }
 }
 

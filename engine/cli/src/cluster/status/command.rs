@@ -185,6 +185,12 @@ fn wait_for(
     loop {
         let answer = match look(targets, question) {
             Ok((report, Ok(()))) => return Ok((report, Ok(()))),
+            // No wait teaches an older release this answer.
+            Ok(answer)
+                if matches!((question, targets, &answer.0.stops), (Question::MayStop(_), [_], None)) =>
+            {
+                return Ok(answer);
+            }
             Ok((report, Err(failure))) => Ok((report, Err(late(failure)))),
             Err(failure) if failure.exit == Exit::Unavailable => Err(late(failure)),
             Err(failure) => return Err(failure),

@@ -75,8 +75,10 @@ impl Question {
             }
             Question::MayStop(node) => {
                 let Some(stops) = &report.stops else {
-                    let old =
-                        format!("node {} runs a release that cannot tell: ask an updated node", status.node);
+                    let old = format!(
+                        "node {} runs a release that cannot tell: ask an updated node, or see by `ringraft status` that no node lags",
+                        status.node
+                    );
                     return Verdict::Doubt(Failure::failed(old));
                 };
                 match stops.iter().find(|stop| stop.node == node) {

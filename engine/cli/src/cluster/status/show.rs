@@ -39,7 +39,15 @@ pub(crate) fn levels(status: &Status) -> String {
         )
     } else if newest > *level {
         let nodes = if older.len() == 1 { "node" } else { "nodes" };
-        format!("feature level {level}; {nodes} {} must be updated before {newest}\n", older.join(", "))
+        // A node that has just started counts as of the first level until it has told its release.
+        match (older.join(", "), common < *level) {
+            (older, true) => {
+                format!("feature level {level}; the release of {nodes} {older} is not known yet\n")
+            }
+            (older, false) => {
+                format!("feature level {level}; {nodes} {older} must be updated before {newest}\n")
+            }
+        }
     } else {
         String::new()
     }
@@ -259,6 +267,7 @@ mod tests {
             levels(&Status { level, next_level, supports, ..example(&[Some(1)]) })
         };
         assert_eq!(shown(2, 2, [2, 2, 2]), "");
+        assert_eq!(shown(2, 2, [3, 1, 3]), "feature level 2; the release of node 2 is not known yet\n");
         assert_eq!(shown(1, 1, [1, 2, 1]), "feature level 1; nodes 1, 3 must be updated before 2\n");
         assert_eq!(
             shown(1, 1, [2, 2, 2]),

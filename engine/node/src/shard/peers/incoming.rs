@@ -97,8 +97,18 @@ impl Peers {
             }
             _ => {}
         }
-        if let Some(suppressed) = self.log_budget.allow(now) {
-            tracing::warn!(suppressed, "turned a caller on the peer port away: {rejection}");
+        let Some(suppressed) = self.log_budget.allow(now) else { return };
+        match rejection {
+            // A greeting names the caller's level, and does not tell whether its release supports a higher one.
+            Rejection::Refused { refusal: Refusal::Version { oldest, theirs, .. }, .. }
+                if theirs < oldest =>
+            {
+                tracing::info!(
+                    suppressed,
+                    "turned a caller of feature level {theirs} away: it calls again at level {oldest}, unless its release is too old"
+                );
+            }
+            _ => tracing::warn!(suppressed, "turned a caller on the peer port away: {rejection}"),
         }
     }
 
