@@ -7,12 +7,12 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use ringraft::cli::quantity::grouped;
 use ringraft::cli::settings::SETTINGS;
 use testkit::client::Value;
 use testkit::needs;
-use testkit::process::{Options, data_dir};
+use testkit::process::data_dir;
 
-use super::backups::{run, start};
 use super::import::{connect, lines};
 use super::import_sources::one_node;
 
@@ -37,19 +37,27 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
     below.filter(|path| path.extension().is_some_and(|end| end == "md")).collect()
 }
 
+fn reference(name: &str) -> PathBuf {
+    root().join("docs/reference").join(name)
+}
+
+/// Asserts that a page of the reference is `whole`.
+fn assert_current(name: &str, whole: &str) {
+    if std::env::var_os("RINGRAFT_WRITE_DOCS").is_some() {
+        std::fs::write(reference(name), whole).expect("the page can be written");
+    }
+    assert!(read(&reference(name)) == whole, "{name} is outdated: run the command that it names");
+}
+
 /// Asserts that a page of the reference has `text` behind its notice.
 fn assert_generated(name: &str, text: &str) {
-    let path = root().join("docs/reference").join(name);
-    let page = read(&path);
-    let whole = format!("{}{NOTICE}{text}", page.split_once(NOTICE).expect("the page has the notice").0);
-    if std::env::var_os("RINGRAFT_WRITE_DOCS").is_some() {
-        std::fs::write(&path, &whole).expect("the page can be written");
-    }
-    assert!(read(&path) == whole, "{name} is outdated: run the command that it names");
+    let page = read(&reference(name));
+    let own = page.split_once(NOTICE).expect("the page has the notice").0;
+    assert_current(name, &format!("{own}{NOTICE}{text}"));
 }
 
 #[test]
-fn the_reference_has_all_settings_and_exit_codes() {
+fn the_reference_has_all_settings() {
     let mut table = "\n| flag | meaning | default |\n|---|---|---|\n".to_owned();
     for setting in SETTINGS {
         let default =
@@ -64,20 +72,77 @@ fn the_reference_has_all_settings_and_exit_codes() {
         .expect("a string takes any text");
     }
     assert_generated("settings.md", &table);
+}
 
+/// A row for each fixed error reply that a shard makes itself.
+fn error_replies() -> String {
+    let source = read(&root().join("engine/server/src/clients/errors.rs")).replace("\\\n", "");
+    let row = |item: &str| {
+        let (meaning, rest) = item.strip_prefix("/// ")?.split_once('\n')?;
+        let text = rest.split_once("const ")?.1.split_once("b\"")?.1.strip_suffix("\\r\\n\";")?;
+        Some(format!("| `` {text} `` | {meaning} |\n"))
+    };
+    let rows = Vec::from_iter(source.split("\n\n").filter_map(row));
+    assert_eq!(rows.len(), source.matches(": &[u8] =").count());
+    rows.concat()
+}
+
+/// A row for each exit code of a failure.
+fn exit_codes() -> String {
     let source = read(&root().join("engine/tool/src/terminal/exit.rs"));
-    let variants = source
-        .split_once("pub enum Exit {\n")
-        .and_then(|(_, rest)| rest.split_once("\n}"))
-        .expect("the codes")
-        .0;
-    let mut table = "\n| code | meaning |\n|---:|---|\n| 0 | The command has succeeded. |\n".to_owned();
-    for variant in variants.split("/// ").skip(1) {
+    let variants = source.split_once("pub enum Exit {\n").and_then(|(_, rest)| rest.split_once("\n}"));
+    let row = |variant: &str| {
         let (meaning, code) = variant.split_once('\n').expect("a line of comment");
-        writeln!(table, "| {} | {meaning} |", code.matches(char::is_numeric).collect::<String>())
-            .expect("a string takes any text");
+        format!("| {} | {meaning} |\n", code.matches(char::is_numeric).collect::<String>())
+    };
+    variants.expect("the codes").0.split("/// ").skip(1).map(row).collect()
+}
+
+#[test]
+fn the_reference_has_all_exit_codes_and_error_replies() {
+    let codes = "\n| code | meaning |\n|---:|---|\n| 0 | The command has succeeded. |\n";
+    let replies = "\n## The fixed error replies of a node\n\n| reply | meaning |\n|---|---|\n";
+    assert_generated("errors.md", &[codes, &exit_codes(), replies, &error_replies()].concat());
+}
+
+/// The value of a constant, or the default of a field, that is written as sums, products and shifts.
+fn constant(source: &str, name: &str) -> u64 {
+    let written = match source.split_once(&format!("const {name}: ")) {
+        Some((_, rest)) => rest.split(['=', ';']).nth(1),
+        None => source.rsplit_once(&format!(" {name}: ")).and_then(|(_, rest)| rest.split(',').next()),
+    };
+    let number = |text: &str| -> u64 {
+        let digits = text.replace(['(', ')', '_', ' '], "");
+        digits.parse().unwrap_or_else(|_| panic!("{name} has {text:?}, which is no number"))
+    };
+    let shift = |text: &str| text.split("<<").map(number).reduce(|left, right| left << right).unwrap_or(0);
+    let product = |text: &str| text.split('*').map(shift).product::<u64>();
+    written.unwrap_or_else(|| panic!("{name} is not defined")).split('+').map(product).sum()
+}
+
+/// Each link such as `[64 KiB][key]` shows the constant that its definition names, rounded down to its unit.
+#[test]
+fn the_reference_has_the_limits_of_the_code() {
+    let page = read(&reference("limits.md"));
+    let (mut current, mut count) = (page.clone(), 0);
+    for (label, target) in page.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: ")) {
+        let (file, name) = target.split_once(' ').expect("a file and a name");
+        let value = constant(&read(&reference(file)), name.trim_matches('"'));
+        let end = format!("][{label}]");
+        for (at, _) in page.match_indices(&end) {
+            let shown = page[..at].rsplit('[').next().unwrap_or_default();
+            let text = match shown.split_once(' ') {
+                None => grouped(value),
+                Some((_, "s")) => format!("{} s", value / 1_000_000),
+                Some(_) if value < 1 << 20 => format!("{} KiB", value >> 10),
+                Some(_) => format!("{} MiB", value >> 20),
+            };
+            current = current.replace(&format!("[{shown}{end}"), &format!("[{text}{end}"));
+            count += 1;
+        }
     }
-    assert_generated("errors.md", &table);
+    assert_eq!(count, page.matches("][").count(), "each link has a definition");
+    assert_current("limits.md", &current);
 }
 
 /// The help of a command and of those below it. Only the first has the flags that all share.
@@ -191,67 +256,25 @@ fn no_link_is_dead() {
     assert!(count > 200 && dead.is_empty(), "{dead:#?}");
 }
 
-/// The blocks of a page that begin with a fence and `kind`.
-fn blocks(page: &Path, kind: &str) -> Vec<String> {
-    read(page)
-        .split("```")
-        .skip(1)
-        .step_by(2)
-        .filter_map(|block| block.strip_prefix(kind))
-        .map(str::to_owned)
-        .collect()
-}
-
+/// Runs the commands of each page of the guide that has some. `guide/run` says how.
 #[test]
-fn every_command_line_of_the_guide_is_accepted() {
-    let all = pages(&root().join("docs/guide"))
-        .into_iter()
-        .flat_map(|page| [blocks(&page, "\n"), blocks(&page, "sh")].concat());
-    let text = all.collect::<String>().replace("\\\n", " ");
-    let commands = Vec::from_iter(
-        text.lines()
-            .flat_map(|line| line.split(" #").next().unwrap_or_default().split(" | "))
-            .filter_map(|line| line.strip_prefix("ringraft ")),
-    );
-    assert!(commands.len() > 40, "{commands:?}");
-    let program = testkit::process::find_ringraft().expect("it is built");
-    for command in commands {
-        // The parser reads all other words before it prints the help.
-        let output = Command::new("bash")
-            .args(["-c", &format!("\"$0\" {command} --help")])
-            .arg(&program)
-            .output()
-            .expect("there is a shell");
-        assert!(output.status.success(), "{command}: {output:?}");
+fn the_commands_of_the_guide_work() {
+    if !rustix::process::geteuid().is_root() {
+        return needs::skip("namespaces", "they need root");
     }
-    assert!(!run(&["status", "--no-such-flag", "--help"]).status.success());
-}
-
-/// Runs the blocks that are marked `sh local`, with a cluster and an empty one in place of the addresses that they name.
-#[test]
-fn the_local_commands_of_the_guide_work() {
-    if needs::program("redis-cli").is_none() {
+    let programs = ["ip", "openssl", "zstd", "redis-server", "redis-cli", "redis-benchmark"];
+    if programs.iter().any(|name| needs::program(name).is_none()) {
         return;
     }
-    let marked = Vec::from_iter(
-        pages(&root().join("docs/guide"))
-            .into_iter()
-            .map(|page| blocks(&page, "sh local\n"))
-            .filter(|all| !all.is_empty()),
-    );
-    assert!(marked.len() >= 3);
-    let cluster = start(Options { groups: Some(1), ..Options::default() });
-    for script in marked.iter().map(|all| all.concat()) {
-        let (empty, folder) = (one_node(1), data_dir().expect("a folder"));
-        let script = script
-            .replace("10.0.0.1:6101", &cluster.address(1).to_string())
-            .replace("10.0.9.1:6101", &empty.address(1).to_string());
-        let script = script.replace("-h 10.0.0.1 -p 6101", &format!("-e -p {}", cluster.address(1).port()));
-        let mut shell = Command::new("bash");
-        shell
-            .args(["-exo", "pipefail", "-c", &format!("ringraft() {{ \"$0\" \"$@\"; }}\n{script}")])
-            .arg(cluster.binary());
-        let output = shell.current_dir(folder.path()).output().expect("there is a shell");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let program = testkit::process::find_ringraft().expect("it is built");
+    let mut guide = pages(&root().join("docs/guide"));
+    guide.retain(|page| read(page).contains("```sh\n"));
+    assert!(guide.len() > 10, "{guide:?}");
+    for page in guide {
+        let (folder, name) = (data_dir().expect("a folder"), page.file_stem().expect("a name"));
+        let mut script = Command::new(root().join("tests/it/guide/run"));
+        let output = script.arg(&program).arg(folder.path()).arg(name).output().expect("it runs");
+        let said = [output.stdout, output.stderr].concat();
+        assert!(output.status.success(), "{name:?}: {}", String::from_utf8_lossy(&said));
     }
 }

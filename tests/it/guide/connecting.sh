@@ -1,0 +1,1 @@
+leave 'cargo build' 'cargo run' # tests/it/failovers runs the page's clients and its HAProxy
