@@ -2,10 +2,12 @@
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
 use serde_json::Value as Json;
 use testkit::client::Value;
+use testkit::needs;
 use testkit::poll;
 use testkit::process::{Cluster, Options, Process, Spec, data_dir, find_ringraft, free_ports};
 
@@ -75,6 +77,17 @@ fn a_node_without_settings_serves_tells_systemd_and_logs_json() {
 }
 
 #[test]
+fn a_command_says_the_same_on_a_terminal() {
+    let Some(script) = needs::program("script") else { return };
+    let line = format!("{} log ls --data /no/such/place", find_ringraft().expect("it is built").display());
+    let plain = Command::new("sh").args(["-c", &line]).output().expect("there is a shell");
+    let on_terminal = Command::new(script).args(["-qec", &line, "/dev/null"]).output().expect("it runs");
+    let [plain_text, text] = [&plain.stderr, &on_terminal.stdout].map(|text| String::from_utf8_lossy(text));
+    assert!(plain_text.contains("/no/such/place"), "{plain:?}");
+    assert_eq!((on_terminal.status.code(), text.trim()), (plain.status.code(), plain_text.trim()));
+}
+
+#[test]
 fn the_directory_of_a_member_is_not_taken_for_a_node_for_trying() {
     let mut cluster = start(Options::default());
     cluster.kill(1);
@@ -109,11 +122,8 @@ fn the_doctor_finds_nodes_clocks_and_faults_with_their_remedies() {
     );
 
     let script = format!("ulimit -l 64 -n 100; exec \"$0\" doctor --data {data}");
-    let limited = std::process::Command::new("bash")
-        .args(["-c", &script])
-        .arg(cluster.binary())
-        .output()
-        .expect("there is a shell");
+    let limited =
+        Command::new("bash").args(["-c", &script]).arg(cluster.binary()).output().expect("there is a shell");
     let said = String::from_utf8_lossy(&limited.stdout);
     assert_eq!(limited.status.code(), Some(1), "{limited:?}");
     assert!(

@@ -4,7 +4,7 @@
 //! finds no room is dropped, and the number of dropped lines is logged as soon as there is room again.
 
 use node::options::LogLevel;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
@@ -63,12 +63,10 @@ pub(crate) fn start_as(filter: &str, is_json: bool) -> Result<(), Failure> {
         .name("log".into())
         .spawn(move || write_all(&items, io::stderr()))
         .map_err(|error| Failure::failed(format!("cannot start the log thread: {error}")))?;
-    let ansi = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let queue = QUEUE.get_or_init(|| queue);
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = fmt::layer().with_writer(|| queue.line());
-    let lines =
-        if is_json { lines.json().flatten_event(true).boxed() } else { lines.with_ansi(ansi).boxed() };
+    let lines = fmt::layer().with_ansi(false).with_writer(|| queue.line());
+    let lines = if is_json { lines.json().flatten_event(true).boxed() } else { lines.boxed() };
     tracing_subscriber::registry().with(filter).with(lines).init();
     let name = match LevelFilter::current() {
         LevelFilter::OFF => "nothing",
