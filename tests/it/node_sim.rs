@@ -66,7 +66,8 @@ fn seeds_that_failed_once_pass() {
         run::MOVING_FROM + 417,
         run::MOVING_FROM + 648,
         run::MOVING_FROM + 1571,
-        4_000_000_860,
+        run::PLACED_FROM + 860,
+        run::PLACED_FROM + 3383,
     ];
     for seed in seeds {
         if let Err(failure) = run::seed(seed, &Trace::silent()) {

@@ -67,7 +67,20 @@ impl World {
         }
         self.run_until(self.now_us + SAVES_US);
         self.wait_for_rest("the saves"); // a leadership may be on its way to the preferred node
+        // A merge may have ended this instant, with a last question of its mover on a link. What leaks is there later, too.
+        if self.has_leftovers(|_| true) {
+            self.run_until(self.now_us + LOOK_US);
+            self.wait_for_rest("the last requests");
+        }
         self.check_end();
+    }
+
+    /// Whether a queue of a running node, of those whose names `counts` accepts, is not empty.
+    fn has_leftovers(&mut self, counts: impl Fn(&str) -> bool) -> bool {
+        self.machines.iter_mut().filter_map(|machine| machine.running()).any(|node| {
+            let mut left = (0..node.shards()).flat_map(|shard| node.leftovers(shard));
+            left.any(|(what, count)| count > 0 && counts(what))
+        })
     }
 
     fn wait_for_rest(&mut self, after: &str) {
@@ -114,7 +127,8 @@ impl World {
         if !self.clients.are_idle() || !self.spanning.is_idle() {
             return Some("clients wait for answers".into());
         }
-        if self.has_transactions() {
+        // The client of a transaction may have hung up long ago.
+        if self.has_leftovers(|what| what.starts_with("transactions")) {
             return Some("transactions go on".into());
         }
         if let Some(request) = self.typed.awaited() {

@@ -75,14 +75,6 @@ impl World {
         self.spanning.reads_all = self.spanning.recording.done > 0;
     }
 
-    /// Whether a node still works on a transaction. Its client may have hung up long ago.
-    pub fn has_transactions(&mut self) -> bool {
-        self.machines.iter_mut().filter_map(|machine| machine.running()).any(|node| {
-            let mut left = (0..node.shards()).flat_map(|shard| node.leftovers(shard));
-            left.any(|(what, count)| count > 0 && what.starts_with("transactions"))
-        })
-    }
-
     /// A client gives up, connects or asks.
     pub fn spanning_goes_on(&mut self, at: usize) {
         let (now, is_over) = (self.nanoseconds(), self.now_us >= self.profile.life_us);
