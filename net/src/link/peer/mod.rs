@@ -213,9 +213,13 @@ impl<S: Copy + Eq + Debug> Link<S> {
 
     /// A receive ended; `filled` bytes of its buffer are valid now, counted from its start.
     pub fn received(&mut self, now: Time, socket: S, buffer: BufferMut, filled: usize, local: &Local) {
+        let is_forming = matches!(&self.phase, Phase::Up(up) if up.forming);
         let Some(connection) = connection_mut(&mut self.phase, socket) else { return };
         self.counters.bytes_in += connection.reader.filled(buffer, filled) as u64;
-        connection.heard_at = now;
+        // A part of a message of forming counts as silence. A damaged length would else swallow the small messages of minutes.
+        if !is_forming || !matches!(Message::decode(connection.reader.unread()), Ok(None)) {
+            connection.heard_at = now;
+        }
         if matches!(self.phase, Phase::Greeting { .. }) {
             self.read_answer(now, local);
         }

@@ -306,6 +306,27 @@ fn a_link_for_forming_carries_only_that_and_greets_again() {
 }
 
 #[test]
+fn a_link_for_forming_ends_if_a_damaged_length_swallows_its_messages() {
+    let mut world = World::new();
+    for end in &mut world.ends {
+        end.local.identity.cluster_id = ClusterId::UNFORMED;
+    }
+    world.settle();
+    let query = Forming::StateQuery { question: 7 };
+    let mut damaged = Vec::new();
+    crate::handshake::Message::Forming(query.clone()).encode(&mut damaged);
+    damaged[13] ^= 0x40; // the length grows by 16 KiB
+    world.inject(1, &damaged);
+    for _ in 0..4 {
+        let now = world.now;
+        world.ends.iter_mut().for_each(|end| end.link.send_forming(now, query.clone()));
+        world.settle();
+        world.pass(SECOND);
+    }
+    assert!(world.ends.iter().any(|end| end.seen.contains(&"lost: the peer is silent".to_string())));
+}
+
+#[test]
 fn a_stopped_link_stays_down() {
     let mut world = World::new();
     world.settle();
