@@ -130,11 +130,19 @@ impl Members {
             // The search starts at the node's rank, so that simultaneous announcements take different slots.
             None => (rank..rank + self.nodes_max())
                 .map(|number| place(number % self.nodes_max()))
-                .find(|name| self.is_free(name))?,
+                .find(|name| self.is_free(name) || self.is_repeated(name))?,
         };
         let program =
             program.map(|Program { version, data }| format!(" {version} {data}")).unwrap_or_default();
         Some(Command::Set { name, value: own.value() + &program })
+    }
+
+    /// Whether a setting is a node's second announcement, which is never read. A node makes one if its rank changes while the first is
+    /// under way.
+    fn is_repeated(&self, name: &str) -> bool {
+        let said = self.settings.get(name).and_then(|value| Release::read(value));
+        said.and_then(|said| self.said_by(said.node, said.incarnation))
+            .is_some_and(|(first, _)| first != name)
     }
 
     fn is_free(&self, name: &str) -> bool {

@@ -171,6 +171,16 @@ fn places_of_nodes_that_are_gone_are_taken_again() {
 }
 
 #[test]
+fn a_node_that_has_announced_twice_keeps_no_other_from_its_place() {
+    let mut cluster = Cluster::new((1..=7).map(|id| release(id, 3, 3)).collect());
+    for number in [0, 6] {
+        cluster.run(Command::Set { name: place(number), value: cluster.releases[0].value() });
+    }
+    cluster.settle();
+    assert_eq!(cluster.members.level(), Level(3));
+}
+
+#[test]
 fn extra_fields_and_malformed_announcements_are_ignored() {
     let known = release(3, 2, 1);
     assert_eq!(Release::read(&known.value()), Some(known));
