@@ -29,11 +29,12 @@ impl Groups {
         else {
             return;
         };
-        // The log has the entries of an earlier replica until that is destroyed.
-        let is_free = || self.retired.iter().all(|(_, old)| self.replicas[*old].group != replica.group);
         let is_untouched = replica.raft.term() == Term(0);
-        let is_held =
-            if holders.has(me) { replica.is_held || is_free() } else { replica.is_held && !is_untouched };
+        let is_held = if holders.has(me) {
+            replica.is_held || !self.follows_retired(number)
+        } else {
+            replica.is_held && !is_untouched
+        };
         let (replica, part) = (&mut self.replicas[number], (true, is_held, is_held && holders.keeps(me)));
         replica.receiver = holders.order.and_then(|order| order.to);
         if (replica.is_placed, replica.is_held, replica.stays) == part {

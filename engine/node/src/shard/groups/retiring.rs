@@ -33,6 +33,12 @@ impl Groups {
         }
     }
 
+    /// Whether an earlier replica of the same group is not destroyed yet. Its end takes the group's log and files with it.
+    pub(in crate::shard) fn follows_retired(&self, number: usize) -> bool {
+        let group = self.replicas[number].group;
+        self.retired.iter().any(|(_, old)| *old != number && self.replicas[*old].group == group)
+    }
+
     /// The first step. It ends the replica's requests.
     pub(super) fn retire(&mut self, turn: &mut Turn, number: usize) {
         let replica = &mut self.replicas[number];

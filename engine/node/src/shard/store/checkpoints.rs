@@ -326,8 +326,9 @@ impl<D: Disk> Checkpoints<D> {
     /// Whether a flush of the replica can begin and has work: entries to cover, or files to compact.
     fn may_flush(&self, groups: &Groups, replica: usize) -> bool {
         let is_due = self.group_files.get(replica).is_some_and(|files| files.is_due);
-        self.unflushed(groups, replica) > 0
-            || is_due && !self.is_under_way(replica) && !groups[replica].has_stopped()
+        let has_work = self.unflushed(groups, replica) > 0
+            || is_due && !self.is_under_way(replica) && !groups[replica].has_stopped();
+        has_work && !groups.follows_retired(replica)
     }
 
     /// Takes a measurement of the disk, and tells the log what follows from it.
