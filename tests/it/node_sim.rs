@@ -67,7 +67,13 @@ fn seeds_that_failed_once_pass() {
         run::MOVING_FROM + 648,
         run::MOVING_FROM + 1571,
         run::PLACED_FROM + 860,
+        run::PLACED_FROM + 1876,
         run::PLACED_FROM + 3383,
+        run::PLACED_FROM + 3991,
+        run::PLACED_FROM + 5169,
+        run::PLACED_FROM + 7801,
+        run::PLACED_FROM + 7834,
+        run::PLACED_FROM + 7930,
     ];
     for seed in seeds {
         if let Err(failure) = run::seed(seed, &Trace::silent()) {

@@ -287,6 +287,11 @@ impl World {
         let is_whole = self.groups_of(machine).into_iter().all(|group| {
             here.raft(group).is_some_and(|replica| replica.standing() == raft::Standing::Normal)
         });
+        // Every node has a copy of group 0, also without a vote.
+        let is_whole = is_whole
+            && here
+                .raft(raft::GroupId(0))
+                .is_none_or(|replica| replica.standing() != raft::Standing::Recovering);
         let has_seen_all = (0..node.shards()).all(|shard| node.has_seen_files(shard));
         if !is_whole || !has_seen_all || here.is_unsealed() {
             return self.plan(HEALED_AFTER_US, Happening::CheckHealed { machine });

@@ -68,7 +68,7 @@ impl World {
                 config_index: raft.config_index(),
             };
             let last = look.last.index;
-            if let Some(placement) = placement {
+            if let Some(placement) = placement.filter(|_| node.table().placing.of(group).is_some()) {
                 // One more node may have been added since the move was ordered.
                 self.checks
                     .copies
