@@ -1,46 +1,56 @@
-"""The Debian package, installed over a copy of this system, and the release workflow."""
+"""The Debian package under systemd, in a copy of this system; the image under its profile; and the release workflow."""
 
-import configparser
-import re
+import os
+import shutil
+from pathlib import Path
 
 from harness import DEPLOY, Container, Site, run, seccomp_profile
 
-# It runs as root in the copy. The unit's own command starts the node, with the unit's user.
-AS_INSTALLED = """
-cd /var/lib/ringraft
-systemd-analyze verify ringraft.service ringraft-backup.service ringraft-backup.timer 2>&1 | tee /run/complaints
-! grep ringraft /run/complaints || exit 1
-systemd-analyze security --offline=true --threshold=20 ringraft.service | tail -1
-man -w ringraft-member-remove
-bash -c '. /usr/share/bash-completion/completions/ringraft; complete -p ringraft'
-as_user="setpriv --reuid ringraft --regid ringraft --init-groups"
-(cd /var/backups/ringraft && $as_user ringraft demo --seconds 4)
-$as_user {start} &
-ringraft status --wait 1m
-. /etc/ringraft/backup.env
-KEEP=2
-for day in 01 02; do mkdir /var/backups/ringraft/backup-2000-01-${{day}}T00.00.00.000Z; done
-$as_user {backup}
-set -- /var/backups/ringraft/*
-[ $# = 2 ] && [ -e "$2/backup.toml" ] || exit 1
-kill $! && wait $!
-dpkg --purge ringraft
-[ -e /var/lib/ringraft/node.toml ] && ! [ -e /usr/bin/ringraft ]
+# The only service that the copy starts by itself.
+STEPS_UNIT = """
+[Unit]
+SuccessAction=poweroff
+FailureAction=poweroff
+
+[Service]
+Type=oneshot
+ExecStart=/as-installed
+StandardOutput=file:/log
 """
 
 
-def unit(name: str) -> configparser.SectionProxy:
-    parser = configparser.ConfigParser(interpolation=None)
-    parser.read(DEPLOY / "debian" / name)
-    return parser["Service"]
+def copy_of_system(site: Site) -> Path:
+    """A root directory with this system's programs, whose changes stay in the folder of the checks."""
+    root = site.folder / "system"
+    for top in map(Path, ("/etc", "/usr", "/var")):
+        upper, scratch, merged = (site.folder / layer / top.name for layer in ("upper", "scratch", root.name))
+        for layer in (upper, scratch, merged):
+            layer.mkdir(parents=True)
+        run("mount", "-t", "overlay", "overlay", "-o", f"lowerdir={top},upperdir={upper},workdir={scratch}", merged)
+        site.stack.callback(run, "umount", merged)
+    for name in ("bin", "sbin", "lib", "lib64"):
+        (root / name).symlink_to(f"usr/{name}")
+    # The images of containers forbid packages to stop a service, and machines do not.
+    (root / "usr/sbin/policy-rc.d").unlink(missing_ok=True)
+    return root
 
 
-def system_calls(word: str) -> set[str]:
-    """The calls that a word of SystemCallFilter= stands for."""
-    if not word.startswith("@"):
-        return {word}
-    members = re.findall(r"^ +([@\w-]+)$", run("systemd-analyze", "syscall-filter", word), re.MULTILINE)
-    return set().union(*map(system_calls, members))
+def remove_control_group(group: Path) -> None:
+    for inner, _, _ in os.walk(group, topdown=False):
+        os.rmdir(inner)
+
+
+def boot(site: Site, root: Path, unit: str) -> None:
+    """Runs systemd in `root` until it powers off. It sees only a control group of its own, below that of this process."""
+    (groups := Path("/run/groups")).mkdir()
+    run("mount", "-t", "cgroup2", "cgroup2", groups)
+    own = Path("/proc/self/cgroup").read_text().partition("0::/")[2].strip()
+    (group := groups / own / f"ringraft-{site.folder.name}").mkdir()
+    site.stack.callback(remove_control_group, group)
+    enter = ["sh", "-ec", 'echo $$ > "$0/cgroup.procs"; exec "$@"', group, "unshare", "--cgroup", "--pid", "--mount-proc", "--kill-child"]
+    show = ["sh", "-ec", 'umount -R "$0"; mount -t cgroup2 cgroup2 "$0"; exec "$@"', "/sys/fs/cgroup"]
+    spawn = ["systemd-nspawn", "--directory", root, "--private-network", "--register=no", "--keep-unit", "--link-journal=no", "--boot"]
+    run("timeout", "10m", *enter, *show, *spawn, "--", f"systemd.unit={unit}", "systemd.mask=timers.target", "systemd.firstboot=no")
 
 
 def check(site: Site) -> None:
@@ -50,21 +60,15 @@ def check(site: Site) -> None:
     [archive] = site.dist.glob("*.tar.gz")
     assert "/usr/bin/ringraft\n" in run("tar", "-tf", archive)
 
-    copies = ""
-    for top in ("etc", "usr", "var"):
-        for layer in ("upper", "scratch"):
-            (site.folder / layer / top).mkdir(parents=True)
-        copies += f"mount -t overlay overlay -o lowerdir=/{top},upperdir={site.folder}/upper/{top},workdir={site.folder}/scratch/{top} /{top}\n"
-    service = unit("ringraft.service")
-    script = AS_INSTALLED.format(start=service["ExecStart"], backup=unit("ringraft-backup.service")["ExecStart"])
-    install = f"dpkg --path-include='/usr/share/*' -i {package}"
-    print(run("unshare", "--mount", "bash", "-ec", f"{copies}{install}\n{script}", env={"PATH": "/usr/sbin:/usr/bin"}), end="")
+    root = copy_of_system(site)
+    shutil.copy(package, root / "ringraft.deb")
+    shutil.copy(DEPLOY / "check/as-installed", root)
+    (root / "etc/systemd/system/steps.service").write_text(STEPS_UNIT)
+    boot(site, root, "steps.service")
+    log = (root / "log").read_text()
+    assert log.endswith("\nall steps have passed\n"), log
 
-    # No systemd runs here, so a container applies the unit's filter. A call outside it ends the process.
-    allowed = set().union(*map(system_calls, service["SystemCallFilter"].split()))
-    profile = {"defaultAction": "SCMP_ACT_KILL_PROCESS", "syscalls": [{"action": "SCMP_ACT_ALLOW", "names": sorted(allowed)}]}
-    demo, data = ["ringraft", "demo", "--seconds", "4"], {"/var/lib/ringraft": site.volume("demo")}
-    for profile in (profile, seccomp_profile()):
-        assert "every acknowledged write is still there" in Container(site, demo, {}, data, profile).start().finish()
+    demo, data, profile = ["ringraft", "demo", "--seconds", "4"], {"/var/lib/ringraft": site.volume("demo")}, seccomp_profile()
+    assert "every acknowledged write is still there" in Container(site, demo, {}, data, profile).start().finish()
     profile["syscalls"][0]["names"].remove("io_uring_setup")
     assert "FAILED   io_uring" in Container(site, ["ringraft", "doctor"], {}, data, profile).start().finish(1)
