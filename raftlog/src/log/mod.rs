@@ -303,8 +303,13 @@ impl<D: Disk> Log<D> {
 
     /// The job that creates or deletes a segment file, if one is due. Run it at low priority and hand the result to
     /// [`Log::prepared`].
-    pub fn wanted(&mut self) -> Option<SegmentJob> {
-        self.segments.next_job(&self.dir, self.now)
+    pub fn wanted(&mut self) -> Option<SegmentJob<D::File>> {
+        self.segments.next_job(&self.dir, self.now, false)
+    }
+
+    /// The same while clients wait for the disk: a new file is filled in pieces, as the log uses its room up.
+    pub fn wanted_under_load(&mut self) -> Option<SegmentJob<D::File>> {
+        self.segments.next_job(&self.dir, self.now, self.stalled_since.is_none())
     }
 
     /// Takes the result of a [`SegmentJob`]. Batches that waited for a segment are issued.

@@ -6,6 +6,7 @@ mod copies;
 mod crashes;
 mod damage;
 mod every_io;
+mod filling;
 mod found;
 mod harness;
 mod incarnations;

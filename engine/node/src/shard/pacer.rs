@@ -6,6 +6,7 @@
 //! | work | idle | under load | when checkpoints lag |
 //! |---|---|---|---|
 //! | flush and compaction | no limit | `--save-mib-per-second`, or twice the log's rate | no limit, more slices a turn |
+//! | the zeros of a new segment file | no limit | as fast as the log uses its room up | |
 //! | maintenance | 4 slices a turn | optional work: a slice in 8 ms | as many slices as a flush |
 //! | sending snapshots, and entries for a replica that moves | 256 MiB/s | `--transfer-mib-per-second`, or four times the log's rate | |
 //! | receiving snapshots, backups | 256 MiB/s | the same | |

@@ -24,8 +24,6 @@ use crate::{
     sys::{Lent, Operation},
 };
 
-/// How many zeros [`Disk::create`] writes at once.
-const ZEROS_BYTES: usize = 1024 * 1024;
 /// A durable write of at least this size is submitted at once, not at the end of the turn. The extra system call is
 /// small beside the write.
 const EAGER_BYTES: usize = 64 << 10;
@@ -183,8 +181,11 @@ impl Disk for RealDisk {
             "a file of {file_bytes} bytes is not made of whole blocks"
         );
         let file = self.open_with(path, OFlags::CREATE | OFlags::EXCL).await?;
-        let written = file.write_zeros(file_bytes).await;
-        if let Err(error) = written {
+        let write = async {
+            file.write_zeros(0..file_bytes).await?;
+            file.sync().await
+        };
+        if let Err(error) = write.await {
             // The error to report is the first one.
             let _ = self.remove(path).await;
             return Err(error);
@@ -248,17 +249,6 @@ impl RealFile {
     /// Whether it is read and written past the page cache. False where the file system refuses O_DIRECT.
     pub fn is_direct(&self) -> bool {
         self.inner.direct.get()
-    }
-
-    async fn write_zeros(&self, file_bytes: u64) -> io::Result<()> {
-        let zeros = BufferMut::side_by_side(ZEROS_BYTES).freeze();
-        let mut offset = 0;
-        while offset < file_bytes {
-            let bytes = usize::try_from(file_bytes - offset).unwrap_or(usize::MAX).min(ZEROS_BYTES);
-            self.write_at(offset, zeros.slice(0..bytes)).await?;
-            offset += bytes as u64;
-        }
-        self.sync().await
     }
 
     /// Goes on through the page cache if the file refuses the direct I/O that it let itself be opened for, as files of

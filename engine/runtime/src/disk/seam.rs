@@ -5,10 +5,14 @@
 
 use std::{
     io,
+    ops::Range,
     path::{Path, PathBuf},
 };
 
 use crate::{Buffer, BufferMut};
+
+/// The most zeros in one write.
+const ZEROS_BYTES: usize = 1 << 20;
 
 /// The errors of Linux for bytes that a device or a file system cannot read: EIO; ENODATA of a medium error;
 /// EILSEQ, EBADMSG and EUCLEAN of a checksum or a structure that is wrong; EREMOTEIO of a device behind another
@@ -135,6 +139,20 @@ pub trait File: Clone + 'static {
     ///
     /// What the device says: completed writes may be lost. Never retry and believe the second answer.
     async fn sync(&self) -> io::Result<()>;
+
+    /// Writes zeros into a range of whole blocks. Durable after [`File::sync`].
+    ///
+    /// # Errors
+    ///
+    /// As [`File::write_at`].
+    async fn write_zeros(&self, range: Range<u64>) -> io::Result<()> {
+        let bytes_at = |offset| usize::try_from(range.end - offset).unwrap_or(usize::MAX).min(ZEROS_BYTES);
+        let zeros = BufferMut::side_by_side(bytes_at(range.start)).freeze();
+        for offset in range.clone().step_by(ZEROS_BYTES) {
+            self.write_at(offset, zeros.slice(0..bytes_at(offset))).await?;
+        }
+        Ok(())
+    }
 
     /// Makes the file `file_bytes` long: cuts it, or adds zeros. Durable after [`File::sync`].
     ///

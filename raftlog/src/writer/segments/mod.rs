@@ -21,7 +21,7 @@ use std::{
 };
 
 pub(crate) use jobs::create_slot;
-use jobs::{Done, Work};
+use jobs::{Done, NewSlot, Work};
 pub use jobs::{PreparedSegment, SegmentJob};
 use map::{BatchBlocks, QueuedDeadBytes};
 use raft::Time;
@@ -149,8 +149,10 @@ pub(crate) struct Segments<F> {
     next_seq: u64,
     /// The newest segment takes no more batches: it is from an earlier start, or the log is closing.
     closed: bool,
-    /// A [`SegmentJob`] creates a file.
+    /// A file is being created.
     preparing: bool,
+    /// That file, between two of its jobs.
+    unfinished: Option<NewSlot<F>>,
     /// A [`SegmentJob`] deletes a file.
     deleting: bool,
     /// Free files that are to be deleted.
@@ -194,6 +196,7 @@ impl<F: runtime::File> Segments<F> {
             next_seq: 1,
             closed: false,
             preparing: false,
+            unfinished: None,
             deleting: false,
             retired: Vec::new(),
             disk_space: DiskSpace::Plenty,
@@ -371,8 +374,8 @@ impl<F: runtime::File> Segments<F> {
     }
 
     /// The job that keeps `segments_ready` slots prepared, or gives a file back. At most one runs at a time.
-    pub(crate) fn next_job(&mut self, dir: &Path, now: Time) -> Option<SegmentJob> {
-        if self.preparing || self.deleting {
+    pub(crate) fn next_job(&mut self, dir: &Path, now: Time, is_paced: bool) -> Option<SegmentJob<F>> {
+        if self.preparing && self.unfinished.is_none() || self.deleting {
             return None;
         }
         if self.ready.len() > self.ready_max() {
@@ -382,6 +385,19 @@ impl<F: runtime::File> Segments<F> {
             self.deleting = true;
             return Some(SegmentJob(Work::Delete(path)));
         }
+        if !self.preparing && self.wants_file(now) {
+            // Without a ready file the room counts as none, so that the first job completes this one.
+            let room = if self.ready.is_empty() { 0 } else { self.room() };
+            self.unfinished = Some(NewSlot::new(dir, self.next_slot, self.new_bytes, room));
+            (self.preparing, self.next_slot) = (true, self.next_slot + 1);
+        }
+        let slot = self.unfinished.as_ref()?;
+        let has_time = is_paced && self.disk_space == DiskSpace::Plenty && !self.failed && !self.is_full();
+        let until = slot.due(if has_time { self.room() } else { 0 })?;
+        self.unfinished.take().map(|slot| SegmentJob(Work::Fill { slot, until }))
+    }
+
+    fn wants_file(&self, now: Time) -> bool {
         let enough = if self.is_disk_low() {
             !self.ready.is_empty() || !self.needs_next()
         } else {
@@ -389,20 +405,21 @@ impl<F: runtime::File> Segments<F> {
             // until a job succeeds.
             self.ready.len() >= self.ready_wanted && (!self.failed || runtime::mutant!("log.full_for_ever"))
         };
-        if enough || self.slots() >= self.slots_max || (self.failed && now < self.retry_at) {
-            return None;
-        }
-        self.preparing = true;
-        let number = self.next_slot;
-        self.next_slot += 1;
-        Some(SegmentJob(Work::Create { dir: dir.to_owned(), number, file_bytes: self.new_bytes }))
+        !enough && self.slots() < self.slots_max && (!self.failed || now >= self.retry_at)
     }
 
     /// Takes the result of a job. False: a file could not be created.
     pub(crate) fn prepared(&mut self, prepared: PreparedSegment<F>, now: Time) -> bool {
-        (self.preparing, self.deleting) = (false, false);
-        let Done::Created { number, result } = prepared.0 else { return true };
-        self.failed = result.is_err();
+        match prepared.0 {
+            Done::Deleted => self.deleting = false,
+            Done::Unfinished(slot) => self.unfinished = Some(slot),
+            Done::Created { number, result } => return self.created(number, result, now),
+        }
+        true
+    }
+
+    fn created(&mut self, number: u64, result: std::io::Result<Slot<F>>, now: Time) -> bool {
+        (self.preparing, self.failed) = (false, result.is_err());
         match result {
             Ok(slot) => self.ready.push_back(slot),
             Err(error) => {

@@ -3,7 +3,7 @@
 //! A *removal* is an entry that only takes data away. It may use room that other entries are refused, because
 //! it is the way out of a full disk.
 
-use super::Segments;
+use super::{NewSlot, Segments};
 use crate::format::BLOCK_U64;
 
 /// Removals leave at least this much of a segment: for their padding and seal, a snapshot and a checkpoint.
@@ -41,6 +41,15 @@ impl<F: runtime::File> Segments<F> {
         active.map_or((0, 0), |segment| (segment.room(), segment.slot.file_bytes))
     }
 
+    /// The room in the active segment and in the ready files.
+    pub(super) fn room(&self) -> u64 {
+        self.active_room().0 + self.ready_bytes()
+    }
+
+    fn ready_bytes(&self) -> u64 {
+        self.ready.iter().map(|slot| slot.file_bytes).sum()
+    }
+
     /// Whether the active segment is more than half full or too small, so that a ready file must follow it.
     pub(super) fn needs_next(&self) -> bool {
         self.lacks_file || self.active_room().0 <= self.new_bytes / 2
@@ -64,9 +73,12 @@ impl<F: runtime::File> Segments<F> {
     /// The size of the ready files less that of the wanted ones at their full size. A file counts while a job works on it.
     pub(crate) fn surplus_bytes(&self) -> i64 {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let in_jobs = (u64::from(self.preparing) + u64::from(self.deleting)) * self.new_bytes;
-        let ready: u64 = self.ready.iter().map(|slot| slot.file_bytes).sum();
-        signed(ready + in_jobs) - signed(self.ready_wanted as u64 * self.segment_bytes)
+        let new = self
+            .unfinished
+            .as_ref()
+            .map_or(u64::from(self.preparing) * self.new_bytes, NewSlot::filled_bytes);
+        let in_jobs = new + u64::from(self.deleting) * self.new_bytes;
+        signed(self.ready_bytes() + in_jobs) - signed(self.ready_wanted as u64 * self.segment_bytes)
     }
 
     /// Whether `bytes` of removals leave a quarter of the last segment to votes and snapshots.

@@ -96,7 +96,8 @@ impl<D: Disk> ShardLog<D> {
 
     /// Starts the jobs that are due: new segments, the relocation of an old one's live entries, the scrub.
     pub(super) fn spawn_jobs(&mut self, turn: &Turn) {
-        while let Some(job) = self.log.wanted() {
+        let job = if turn.pacer.load().is_some() { self.log.wanted_under_load() } else { self.log.wanted() };
+        if let Some(job) = job {
             let disk = self.disk.clone();
             self.jobs.spawn(async move { LogJob::Segment(job.run(&disk).await) });
         }
