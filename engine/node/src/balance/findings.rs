@@ -1,6 +1,6 @@
 //! What is uneven at one moment, as a function of the table and the nodes' reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
@@ -9,12 +9,14 @@ use raft::{GroupId, NodeId};
 use runtime::CoreLoad;
 
 use super::Sizes;
-use super::report::{Report, Sample};
+use super::report::{Report, Sample, capacity};
 use crate::base::placement::Placement;
 use crate::members::Placing;
 
-/// A shard is too busy from this share of the time on, in thousandths. Two shards are quiet below half of it together.
+/// A shard is too busy from this share of the time on, in thousandths.
 const BUSY_MIN: u16 = 700;
+/// Two shards are quiet up to this share of the time together.
+const QUIET_MAX: u16 = BUSY_MIN / 2;
 /// The room that another core needs, in percent of what the busy shard uses. It is to take half of the work, at a higher cost.
 const ROOM_PERCENT: u32 = 60;
 /// A boundary may cut this share of a group's work, in percent. Neighbours merge above twice as much.
@@ -270,6 +272,32 @@ impl Survey<'_> {
         Some(split().unwrap_or_else(|by| Finding::Hindered { group, strain, by }))
     }
 
+    /// Whether a group should leave its nodes for those of a neighbour that shares its work. Their cores and disks must hold both
+    /// groups, and quiet shards can afford the boundary.
+    fn may_gather(&self, from: GroupId, to: GroupId) -> bool {
+        let Facts { placing, sizes, loads, .. } = self.facts;
+        let holders = |group| loads.iter().filter(move |(node, _)| placing.holds(group, *node));
+        let on_busiest = |part: fn(&CoreLoad) -> u16| {
+            let busiest = BTreeSet::from_iter([from, to].into_iter().filter_map(|group| {
+                let shards = holders(group).map(|(node, load)| {
+                    let shard = shard_of(group, &load.cores);
+                    (part(&load.cores[usize::from(shard)]), *node, shard)
+                });
+                shards.max()
+            }));
+            busiest.iter().map(|(part, ..)| part).sum::<u16>()
+        };
+        let has_room = |(node, load): &(NodeId, Report)| {
+            let held = self.work.keys().filter(|group| placing.holds(**group, *node));
+            let held_bytes: u64 = held.map(|group| sizes(*group)).sum();
+            let new_bytes = if placing.holds(from, *node) { 0 } else { sizes(from) };
+            held_bytes + new_bytes <= capacity(held_bytes, load.free_bytes)
+        };
+        on_busiest(|core| core.busy) > QUIET_MAX
+            && on_busiest(|core| core.used) <= CoreLoad::WHOLE
+            && holders(to).all(has_room)
+    }
+
     fn of_neighbours(&self, lower: GroupId, upper: GroupId) -> Option<Finding> {
         let Facts { ranges, sizes, group_bytes_max, loads, .. } = self.facts;
         let (at, weight) = (ranges.slots(upper).start, |group| (self.work[&group], sizes(group)));
@@ -284,16 +312,17 @@ impl Survey<'_> {
             let shared = 100 * work.cut_at(at) / work.sum().max(1);
             if shared > 2 * CUT_PERCENT_MAX && work.samples.len() >= SAMPLES_MIN {
                 let (from, to) = if sizes(lower) < sizes(upper) { (lower, upper) } else { (upper, lower) };
-                return Some(Finding::Merge { from, to, at, shared: Some(shared) });
+                if !self.facts.placing.are_apart(from, to) || self.may_gather(from, to) {
+                    return Some(Finding::Merge { from, to, at, shared: Some(shared) });
+                }
             }
         }
         let (from, to) = if weight(lower) < weight(upper) { (lower, upper) } else { (upper, lower) };
         let are_small = sizes(lower).max(sizes(upper)) <= group_bytes_max / SMALL_PARTS
             && (sizes(lower) + sizes(upper) <= APART_BYTES_MAX
                 || !self.facts.placing.are_apart(lower, upper));
-        let is_harmless = || {
-            self.work[&from] * IDLE_RATIO <= self.work[&to] || fit_one_core(|core| core.busy, BUSY_MIN / 2)
-        };
+        let is_harmless =
+            || self.work[&from] * IDLE_RATIO <= self.work[&to] || fit_one_core(|core| core.busy, QUIET_MAX);
         (are_small && is_harmless()).then_some(Finding::Merge { from, to, at, shared: None })
     }
 }

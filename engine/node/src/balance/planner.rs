@@ -3,6 +3,8 @@
 //! The orders are in the table, so a new leader of group 0 goes on with them. It only counts the time that nodes are away anew.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use raft::{GroupId, NodeId, Time};
@@ -10,13 +12,11 @@ use raft::{GroupId, NodeId, Time};
 use super::balancer::{Basis, MISSED_MAX};
 use super::findings::cuts_much;
 use super::placing::{Decision, GroupState, NodeState, Presence, decide, meet_needs};
-use super::report::{Report, interval};
+use super::report::{Report, capacity, interval};
 use crate::members::{Holders, MemberState, Node, PlacingChange};
 
 /// For this long no replica goes back to the node that it has left, and a group stays whole whose work a boundary would cut.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
-/// Replicas may fill this many quarters of a disk. The rest is for the log and for compactions.
-const FILLED_QUARTERS: u64 = 3;
 
 /// What the planner goes by, beside the [`Basis`].
 pub(crate) struct Outlook<'o> {
@@ -46,7 +46,34 @@ pub(crate) struct Planner {
     ranges: (u64, Time),
     /// The node that each group has last left, and until when that counts.
     left: BTreeMap<GroupId, (NodeId, Time)>,
-    whole_until: BTreeMap<GroupId, Time>,
+    pub(crate) kept_whole: Vec<KeptWhole>,
+}
+
+/// A group that does not split, though some nodes lack their share.
+#[derive(Debug)]
+pub(crate) struct KeptWhole {
+    group: GroupId,
+    slots: Range<u16>,
+    until: Time,
+    /// The split would undo a merge. Otherwise it would cut much work.
+    was_merged: bool,
+}
+
+impl fmt::Display for KeptWhole {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let KeptWhole { group, was_merged, .. } = *self;
+        let cause = match was_merged {
+            true => "an earlier split was undone",
+            false => {
+                "a boundary would cut over a fifth of its work, as keys without a common hash tag are used together"
+            }
+        };
+        write!(
+            out,
+            "group {group} stays whole while its disks have room, though other nodes hold less: {cause}; \
+             `ringraft group split {group}` spreads it nevertheless"
+        )
+    }
 }
 
 impl Planner {
@@ -71,7 +98,7 @@ impl Planner {
         let (since, missed) = (*self.since.get_or_insert(now), interval(patience) * MISSED_MAX);
         self.heard.retain(|node, _| members.node(*node).is_some_and(Node::is_identified));
         self.left.retain(|_, (_, until)| now < *until);
-        self.whole_until.retain(|_, until| now < *until);
+        self.kept_whole.retain(|kept| now < kept.until && table.ranges.slots(kept.group) == kept.slots);
         if self.ranges.0 != table.version {
             self.ranges = (table.version, now);
         }
@@ -138,7 +165,7 @@ impl Planner {
         GroupState {
             group,
             bytes: if group == GroupId(0) { 0 } else { (basis.sizes)(group) },
-            can_split: splits && slots.len() > 1 && !self.whole_until.contains_key(&group),
+            can_split: splits && slots.len() > 1 && self.kept_whole.iter().all(|kept| kept.group != group),
             voters: holders.voters.clone(),
             leader,
             order: holders.moving(),
@@ -163,7 +190,7 @@ impl Planner {
                 zone: zone.and_then(|place| u16::try_from(place).ok()).unwrap_or(0),
                 presence: self.presence(now, node.node, *patience, outlook.replace_after),
                 is_leaving: node.state == MemberState::Leaving,
-                capacity: held_bytes(groups, node.node).saturating_add(free_bytes) / 4 * FILLED_QUARTERS,
+                capacity: capacity(held_bytes(groups, node.node), free_bytes),
             }
         };
         known().map(state).collect()
@@ -198,8 +225,12 @@ impl Planner {
                     table.placing.holds(group, node.node) && held_bytes(groups, node.node) > node.capacity
                 };
                 let was_merged = members.undone().iter().any(|undone| undone.start < at && at < undone.end);
-                if !nodes.iter().any(is_cramped) && (was_merged || cuts_much(&(leave.loads)(), slots, at)) {
-                    self.whole_until.insert(group, now + REMEMBERED_FOR);
+                if !nodes.iter().any(is_cramped)
+                    && (was_merged || cuts_much(&(leave.loads)(), slots.clone(), at))
+                {
+                    let kept = KeptWhole { group, slots, until: now + REMEMBERED_FOR, was_merged };
+                    tracing::info!("{kept}");
+                    self.kept_whole.push(kept);
                     return None;
                 }
                 runtime::mark!("placing.split");

@@ -15,6 +15,11 @@ pub(crate) fn interval(patience: Duration) -> Duration {
     (patience / 10).clamp(Duration::from_millis(100), Duration::from_secs(1))
 }
 
+/// The bytes that the replicas of a node may take: three quarters of its disk. The rest is for the log and for compactions.
+pub(super) fn capacity(held_bytes: u64, free_bytes: u64) -> u64 {
+    held_bytes.saturating_add(free_bytes) / 4 * 3
+}
+
 /// Requests that belong together: one command, or a pipeline that keeps its order. A boundary among their slots would *cut* them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use net::slot::SLOT_COUNT;
-use raft::{GroupId, NodeId, Time};
+use raft::{EntryId, GroupId, NodeId, Time};
 use runtime::CoreLoad;
 
-use super::findings::{Finding, Hindrance};
+use super::findings::{Facts, Finding, Hindrance, findings};
 use super::*;
 use crate::base::placement::Placement;
-use crate::members::{Command, MemberState, Members, Node, Table, TableChange};
+use crate::members::{Command, MemberState, Members, Node, PlacingChange, Table, TableChange};
 
 /// The requests a second that fill a core.
 const CAPACITY: u64 = 100_000;
@@ -32,12 +32,14 @@ fn spread(rate: u32) -> Vec<Sample> {
     (0..256).map(|place| Sample { first: place * 64, last: place * 64, requests: rate / 256 }).collect()
 }
 
+fn node(id: u16, shards: u16) -> Node {
+    let peer = net::handshake::Address::new("127.0.0.1", id).unwrap();
+    Node { node: NodeId(id), incarnation: 1, shards, peer, client: None, state: MemberState::Active }
+}
+
 impl Model {
     fn new(shards: u16, work: Vec<Sample>) -> Model {
-        let peer = net::handshake::Address::new("127.0.0.1", 1).unwrap();
-        let node =
-            Node { node: NodeId(1), incarnation: 1, shards, peer, client: None, state: MemberState::Active };
-        let members = Members { nodes: vec![node], ..Members::default() };
+        let members = Members { nodes: vec![node(1, shards)], ..Members::default() };
         Model { members, balancer: Balancer::default(), now: Time(0), shards, work, bytes: 0, moves: 0 }
     }
 
@@ -187,6 +189,73 @@ fn a_large_group_splits_for_an_empty_shard_and_neighbours_that_share_their_work_
     model.work = spread(1000);
     model.pass(1000);
     assert_eq!((model.moves, model.hindrance()), (2, Some(Hindrance::Undone)));
+}
+
+/// Six nodes of one shard, with these voters for group 0 and the groups behind it.
+fn six_nodes(voters: &[[u16; 3]]) -> Members {
+    let mut members = Members { nodes: (1..=6).map(|id| node(id, 1)).collect(), ..Members::default() };
+    let reports = (0..).zip(voters).map(|(group, voters)| PlacingChange::Report {
+        group: GroupId(group),
+        voters: voters.map(NodeId).into(),
+        as_of: EntryId::default(),
+        knows_withdrawal: false,
+    });
+    let founded = u16::try_from(voters.len() - 1).unwrap();
+    for change in [PlacingChange::Replicas { count: 3, is_first: true }].into_iter().chain(reports) {
+        members.carry_out(members.version + 1, Command::Placing { founded, change });
+    }
+    members
+}
+
+/// The report of a node whose requests all span the slots.
+fn spanning(busy: u16, free_bytes: u64) -> Report {
+    let cores = vec![CoreLoad { busy, used: busy, room: 1000 - busy }];
+    let samples = vec![Sample { first: 0, last: 16_000, requests: 10 }; 50];
+    Report { wants_balance: true, rate: 500, cores, samples, free_bytes }
+}
+
+#[test]
+fn a_group_whose_work_a_boundary_would_cut_says_why_new_nodes_stay_empty() {
+    let members = six_nodes(&[[1, 2, 3], [1, 2, 3]]);
+    let (table, patience) = (members.table.as_deref().unwrap(), Duration::from_secs(10));
+    let basis =
+        Basis { members: &members, table, founded: 1, sizes: &|_| GIB, patience, group_bytes_max: 4 * GIB };
+    let outlook = Outlook { leaders: &|_| Some(NodeId(1)), replace_after: patience, can_split: true };
+    let place = |report: Report| {
+        let (mut balancer, now) = (Balancer::default(), Time(0) + patience);
+        balancer.review(now, &basis);
+        (1..=6).for_each(|id| balancer.hear(now, NodeId(id), report.clone()));
+        let commands = balancer.place(now, &basis, &outlook);
+        (commands, Vec::from_iter(balancer.planner.kept_whole.iter().map(ToString::to_string)))
+    };
+    let (commands, causes) = place(spanning(100, 9 * GIB));
+    assert!(commands.is_empty() && causes[0].contains("hash tag"), "{commands:?} {causes:?}");
+    let (commands, causes) = place(Report { samples: spread(1000), ..spanning(100, 9 * GIB) });
+    assert!(
+        matches!(commands[..], [Command::Placing { change: PlacingChange::Split { .. }, .. }]),
+        "{commands:?}"
+    );
+    assert!(causes.is_empty());
+}
+
+#[test]
+fn neighbours_on_different_nodes_merge_only_if_their_shared_work_weighs_and_three_nodes_can_hold_both() {
+    let table = six_nodes(&[[1, 2, 3], [1, 2, 3], [4, 5, 6]]).table.unwrap();
+    let merges = |busy, free_bytes| {
+        let found = findings(&Facts {
+            ranges: &table.ranges,
+            placing: &table.placing,
+            sizes: &|_| 3 * GIB,
+            group_bytes_max: 4 * GIB,
+            undone: &[],
+            loads: &Vec::from_iter((1..=6).map(|id| (NodeId(id), spanning(busy, free_bytes)))),
+        });
+        found.iter().any(|finding| matches!(finding, Finding::Merge { .. }))
+    };
+    assert!(merges(400, 5 * GIB));
+    assert!(!merges(100, 5 * GIB), "a light load undoes a growth");
+    assert!(!merges(600, 5 * GIB), "one core cannot do the work of both");
+    assert!(!merges(400, 4 * GIB), "the disks would demand the next split");
 }
 
 #[test]

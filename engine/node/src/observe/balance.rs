@@ -38,11 +38,15 @@ fn write_all(
     out.push_str(",\"waits_for\":");
     write_text(out, pause.map(|pause| pause.to_string()).as_deref())?;
     out.push_str(",\"findings\":[");
-    for (place, lasting) in balancer.findings.iter().filter(|_| pause.is_none()).enumerate() {
-        out.push_str(if place > 0 { ",{\"text\":" } else { "{\"text\":" });
-        write_text(out, Some(&lasting.finding.to_string()))?;
+    let lasting = balancer.findings.iter().filter(|_| pause.is_none()).map(|lasting| {
         let seconds = lasting.due.saturating_sub(now).as_millis().div_ceil(1000);
-        let due = if is_on && lasting.finding.is_move() { seconds.to_string() } else { "null".to_owned() };
+        (lasting.finding.to_string(), (is_on && lasting.finding.is_move()).then_some(seconds))
+    });
+    let kept_whole = balancer.planner.kept_whole.iter().map(|kept| (kept.to_string(), None));
+    for (place, (text, seconds)) in lasting.chain(kept_whole).enumerate() {
+        out.push_str(if place > 0 { ",{\"text\":" } else { "{\"text\":" });
+        write_text(out, Some(&text))?;
+        let due = seconds.map_or("null".to_owned(), |seconds| seconds.to_string());
         write!(out, ",\"due_in_seconds\":{due}}}")?;
     }
     let mut shards = Vec::new();
