@@ -5,7 +5,7 @@ use std::time::Instant;
 use ringraft_tests::released::SECOND;
 use testkit::client::Value;
 use testkit::poll;
-use testkit::process::{Cluster, Options, REDIS_8, Redis, Share, VALKEY_9, data_dir};
+use testkit::process::{Cluster, Options, Process, REDIS_8, Redis, Share, VALKEY_9, data_dir};
 
 use super::backups::{refused, start, succeeded};
 use super::import::{
@@ -115,6 +115,36 @@ fn keys_that_cannot_come_are_listed_and_left_out() {
     assert_exits(&mut import, 1);
     assert!(import.explain("").contains("needs the key \"long\" that is left out"));
     assert_same(&contents(cluster.address(1), &[]), &wanted);
+}
+
+#[test]
+fn a_killed_import_is_not_repeated_over_its_own_keys() {
+    let Some(redis) = Redis::start() else { return };
+    let (cluster, dir) = (one_node(3), data_dir().expect("a directory"));
+    let (from, source) = (redis.address().to_string(), &mut connect(redis.address()));
+    lines(source, "CONFIG SET repl-diskless-sync no; MSET finished 1 waiting 2");
+    follow(&cluster, &from, dir.path()).kill();
+    lines(source, "DEL finished");
+
+    let again = ["import", "--into-existing", "--from", &from];
+    let before = contents(cluster.address(1), &[]);
+    let mut import = Process::start(tool(&cluster, &again, dir.path())).expect("it starts");
+    assert_exits(&mut import, 2);
+    for flags in ["", "--scan --into-existing"] {
+        let line = format!("$R import --from {from} --target {} {flags}", cluster.address(1));
+        refused(&shell(dir.path(), &line), 2, &["was interrupted", "FLUSHALL"]);
+    }
+    assert_same(&contents(cluster.address(1), &[]), &before);
+
+    // The refusal names all that stands in the way.
+    let said = std::fs::read_to_string(dir.path().join("import.log")).expect("it has a log");
+    let (_, markers) = said.split_once("first delete").expect("the markers are named");
+    lines(&mut connect(cluster.address(1)), &format!("DEL finished {markers}"));
+    let dir = data_dir().expect("a directory");
+    let mut import = await_following(tool(&cluster, &again, dir.path()));
+    import.terminate();
+    assert_exits(&mut import, 0);
+    assert_same(&contents(cluster.address(1), &[]), &contents(redis.address(), &[]));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod deadlines;
 mod files;
 mod follow;
 mod load;
+mod repeated;
 mod scan;
 mod sink;
 mod source;
@@ -101,7 +102,7 @@ struct Summary {
 /// Runs `ringraft import`. When it succeeds, all data is on the disks of a majority.
 ///
 /// # Errors
-/// [`Exit::Usage`]: the source cannot be opened or refuses the login, or the target has keys.
+/// [`Exit::Usage`]: the source cannot be opened or refuses the login, or the target has keys, or those of an unfinished import.
 /// [`Exit::Corruption`]: the RDB data is damaged. [`Exit::Failed`]: a key or a
 /// command is not supported. [`Exit::Unavailable`] and [`Exit::Timeout`]: a
 /// side does not answer.
@@ -198,20 +199,15 @@ impl Job<'_> {
         let can_be_checked = self.source.as_ref().is_some_and(Source::can_be_checked);
         let checked = can_be_checked.then(|| self.check(any_target())).transpose()?;
         let targets = status::resolve(&args.target)?;
-        let (cluster, _hold) =
-            restore::open_target(&targets, args.into_existing || args.release_deadlines, self.bytes())?;
+        // An import from a server judges the target's keys below, where it can tell those of an interrupted one.
+        let allows_keys = args.into_existing || args.release_deadlines || self.server.is_some();
+        let (cluster, _hold) = restore::open_target(&targets, allows_keys, self.bytes())?;
         let Target { ref map, keys, level, .. } = cluster;
         // Whether this cluster can take the data is known only once its level, its groups and its keys are.
         if checked
             .is_some_and(|found| level < Level::NEWEST || found.changes > 0 && (map.groups() > 1 || keys > 0))
         {
             self.check(cluster.clone())?;
-        }
-        if let Some(server) = self.server.as_ref().filter(|_| keys > 0) {
-            eprintln!(
-                "ringraft: the cluster keeps those of its keys that {server} lacks. If they are from an interrupted import, keys that were \
-                deleted since then come back: end this import, run FLUSHALL on the cluster, and import again"
-            );
         }
         let name = self
             .server
@@ -220,6 +216,14 @@ impl Job<'_> {
             .or(args.file.as_ref().map(|path| path.display().to_string()));
         let nodes = with_other_nodes(&targets)?;
         let mut target = Replayer::new(Writer::new(&nodes), &cluster, name.unwrap_or_default());
+        if let Some(server) = &self.server {
+            target.remedy = repeated::REMEDY;
+            if keys > 0 {
+                repeated::refuse(server, &mut target)?;
+                restore::check_keys(keys, args.into_existing)?;
+                repeated::warn(server);
+            }
+        }
         let unsupported =
             Unsupported::new(if args.skip_unsupported { Handling::Skip } else { Handling::Refuse });
         let mut sink = Sink::new(

@@ -191,12 +191,7 @@ pub(super) fn open_target(
         return Err(Failure::usage(format!("the target takes no keys of Redis: it runs {}", machine.id)));
     }
     let before = count_keys(targets)?;
-    if before > 0 && !into_existing {
-        let keys = grouped(before);
-        return Err(Failure::usage(format!(
-            "the target has {keys} keys: give one that is empty, or --into-existing to write over what it has and keep its other keys"
-        )));
-    }
+    check_keys(before, into_existing)?;
     let level = settled_level(targets)?;
     let hold = (level >= redis::spanning::SPANNING.needs).then(|| Hold::take(targets));
     if group::await_rest(targets)?.groups.len() == 1
@@ -212,6 +207,17 @@ pub(super) fn open_target(
         targets.iter().flat_map(|target| is_cluster(&mut Client::connect(*target, ANSWER_TIMEOUT)?));
     let spans_groups = level >= redis::spanning::SPANNING.needs && modes.next() == Some(false);
     Ok((Target { map, table_version: layout.table.version, keys: before, level, spans_groups }, hold))
+}
+
+/// Refuses a target that has keys, unless `into_existing` allows them.
+pub(super) fn check_keys(keys: u64, into_existing: bool) -> Result<(), Failure> {
+    if keys == 0 || into_existing {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "the target has {} keys: give one that is empty, or --into-existing to write over what it has and keep its other keys",
+        grouped(keys)
+    )))
 }
 
 /// The target's feature level. A cluster that has just formed gets time to reach the newest.

@@ -13,6 +13,7 @@ use super::writer::Writer;
 use crate::cluster::status;
 use net::ranges::Ranges;
 use server::kv::key_slot;
+use tool::connection::resp::Reply;
 use tool::terminal::exit::Failure;
 
 /// The batches are sent before they exceed this size together. A single command may be larger.
@@ -33,6 +34,8 @@ pub(crate) struct Replayer<'a> {
     table_version: u64,
     /// Names the source. A second run from it takes over the markers that a killed run has left.
     name: String,
+    /// What the user should do after a run that has failed half way.
+    pub(crate) remedy: &'static str,
     markers: BTreeMap<GroupId, Marker>,
     pending: BTreeMap<GroupId, Replay>,
     bytes: usize,
@@ -45,6 +48,7 @@ impl<'a> Replayer<'a> {
             map: target.map.clone(),
             table_version: target.table_version,
             name,
+            remedy: "run the command again with --into-existing",
             markers: BTreeMap::new(),
             pending: BTreeMap::new(),
             bytes: 0,
@@ -55,6 +59,20 @@ impl<'a> Replayer<'a> {
     pub(crate) fn key_in(&self, group: GroupId) -> Vec<u8> {
         let tag = (0..u32::MAX).find(|tag| self.map.group(key_slot(tag.to_string().as_bytes())) == group);
         format!("ringraft-replay:{{{}}}:{}", tag.expect("numbers reach every slot"), self.name).into_bytes()
+    }
+
+    /// The markers of another run from the same source, which goes on or was killed.
+    pub(crate) fn foreign_markers(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
+        let mut found = Vec::new();
+        for group in self.map.all() {
+            let key = self.key_in(group);
+            let exists = self.writer.ask(key_slot(&key), &[b"EXISTS", &key], |reply| match reply {
+                Reply::Integer(count) => Some(count > 0),
+                _ => None,
+            })?;
+            found.extend(exists.then_some(key));
+        }
+        Ok(found)
     }
 
     /// Adds a command for the group of `key`.
@@ -134,9 +152,7 @@ impl<'a> Replayer<'a> {
     pub(crate) fn finish(&mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         let outcome = outcome.and_then(|()| self.flush());
         if outcome.as_ref().is_err_and(|failure| failure.exit == tool::terminal::exit::Exit::Timeout) {
-            eprintln!(
-                "ringraft: a key may hold only a part of its value: run the command again with --into-existing"
-            );
+            eprintln!("ringraft: a key may hold only a part of its value: {}", self.remedy);
             return outcome;
         }
         self.writer.discard();
@@ -146,9 +162,10 @@ impl<'a> Replayer<'a> {
         let outcome = outcome.and(removed.and_then(|()| self.writer.flush()));
         // A group refuses the keys that it has given away, but a new one would miss a FLUSHDB or a function in silence.
         match status::layout(self.writer.targets) {
-            Ok(layout) if layout.table.version > self.table_version => Err(Failure::failed(
-                "groups of the target have split or merged meanwhile: run the command again with --into-existing when that has ended",
-            )),
+            Ok(layout) if layout.table.version > self.table_version => Err(Failure::failed(format!(
+                "groups of the target have split or merged meanwhile: {} when that has ended",
+                self.remedy
+            ))),
             _ => outcome,
         }
     }
