@@ -196,7 +196,7 @@ fn a_watch_ends_when_another_cluster_answers() {
 }
 
 #[test]
-fn a_node_without_a_replica_serves_calls_and_watches() {
+fn a_node_without_a_replica_serves_calls_watches_and_backups() {
     let cluster =
         LocalCluster::new(4, |node| node.options(|all| all.replicas = Some(3)), account::<1>).unwrap();
     let mut guest = None;
@@ -223,4 +223,10 @@ fn a_node_without_a_replica_serves_calls_and_watches() {
             (expected, revision, Ok(expected))
         );
     }
+
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup");
+    wait(guest.unwrap().backup(&backup)).unwrap();
+    let restored = node(1, dir.path(), &addresses::<1>()).restore_from(&backup).start(account::<1>).unwrap();
+    assert_eq!(balance(ready(&restored)), 4);
 }
