@@ -328,6 +328,7 @@ fn a_node_without_a_replica_is_a_whole_redis() {
     );
 
     refused(&tool(&cluster, 1, &format!("group move 1 {guest} {}", holders[0])), 2, &["voter"]);
+    refused(&tool(&cluster, 1, &format!("group move 1 {} 99", holders[0])), 2, &["node 99 is no member"]);
 }
 
 #[test]

@@ -148,21 +148,21 @@ fn the_reference_has_the_limits_of_the_code() {
 /// The help of a command and of those below it. Only the first has the flags that all share.
 fn help_of(words: &[&str], page: &mut String) {
     let program = testkit::process::find_ringraft().expect("it is built");
-    let mut command = Command::new("bash");
+    let (mut command, title) = (Command::new("bash"), [&["ringraft"], words].concat().join(" "));
     // One core gives the same defaults on every machine.
     command.env_clear().args(["-c", "exec taskset -c $(taskset -pc $$ | sed 's/.* //; s/[-,].*//') bash -c 'exec -a ringraft \"$0\" \"$@\" -h' \"$0\" \"$@\""]);
     let help =
         String::from_utf8(command.arg(program).args(words).output().expect("it runs").stdout).expect("text");
+    assert!(help.contains(&format!("Usage: {title} ")), "{title} has this help: {help}");
     let is_own =
         |part: &&str| words.is_empty() || !part.starts_with("Logs:") && !part.starts_with("Login and TLS:");
     let own = Vec::from_iter(help.trim_end().split("\n\n").filter(is_own)).join("\n\n");
     let own = Vec::from_iter(own.lines().map(str::trim_end)).join("\n");
-    writeln!(page, "\n## {}\n\n```text\n{own}\n```", [&["ringraft"], words].concat().join(" "))
-        .expect("a string takes any text");
+    writeln!(page, "\n## {title}\n\n```text\n{own}\n```").expect("a string takes any text");
     let below = help.split("\n\n").filter_map(|part| part.strip_prefix("Commands:\n")).flat_map(str::lines);
     for name in below
         .filter_map(|line| line.split_whitespace().next())
-        .filter(|name| *name != "help" && *name != "serve")
+        .filter(|name| !name.starts_with('-') && !["help", "serve"].contains(name))
     {
         help_of(&[words, &[name]].concat(), page);
     }

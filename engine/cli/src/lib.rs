@@ -76,7 +76,7 @@ pub enum Command {
     Transfer(member::TransferArgs),
     /// Show the feature level of a cluster, or raise it after an update of all nodes
     Upgrade(upgrade::UpgradeArgs),
-    /// Have all replicas of a group step over an entry that no version applies, and at which it has stopped on every node
+    /// Skip the entry at which a group has stopped on every node, because no version of the program can apply it
     Skip(member::SkipArgs),
     /// Copy the state of a running cluster into a directory or a stream
     Backup(backup::BackupArgs),

@@ -110,12 +110,16 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
 fn move_replica(group: u32, [from, to]: [u16; 2], waiting: &Waiting) -> Result<(), Failure> {
     let (targets, words) =
         (waiting.target.resolve()?, [group, from.into(), to.into()].map(|number| number.to_string()));
-    let known = status::fetch(&targets)?.groups.into_iter().find(|known| known.id == group);
+    let status = status::fetch(&targets)?;
+    if status.members.iter().all(|member| member.id != to) {
+        return Err(Failure::usage(format!("node {to} is no member of the cluster")));
+    }
+    let known = status.groups.into_iter().find(|known| known.id == group);
     if let Some(known) =
         known.filter(|known| !known.config.voters.contains(&from) || known.config.voters.contains(&to))
     {
         return Err(Failure::usage(format!(
-            "a replica moves from a voter to a node that is none, and the voters of group {group} are {}",
+            "a replica moves from a voter to a node without a replica, and the voters of group {group} are {}",
             status::members(&known)
         )));
     }

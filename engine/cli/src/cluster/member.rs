@@ -65,7 +65,7 @@ pub enum Action {
 /// Flags of `ringraft transfer`.
 #[derive(Debug, Clone, Args)]
 pub struct TransferArgs {
-    /// The group; 0 is the node directory
+    /// The group; group 0 holds the members and the users
     #[arg(long)]
     pub group: u32,
     /// The node that is to lead it
@@ -79,7 +79,7 @@ pub struct TransferArgs {
 /// The nodes to ask. Any node finds the leader.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
-    /// Client addresses; the first that answers does
+    /// Client addresses of some nodes; the first that answers is used
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6101")]
     #[arg(value_parser = Address::of_target)]
     pub target: Vec<Address>,

@@ -20,7 +20,7 @@ use finding::Verdict;
     after_help = "The limits are those of this process, so run it as the node would be run. Exit code 1: some check has failed."
 )]
 pub(crate) struct DoctorArgs {
-    /// The node's settings file, for the next three
+    /// The node's settings file, which gives --data, --shards and --cluster
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The data directory, or where it will be [default: the current directory]

@@ -179,7 +179,7 @@ options! {
     /// While clients are served, a shard saves no faster than this, or than twice what its log writes: less for steadier
     /// answers, more for shorter logs
     save_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;
-    /// While clients are served, a shard sends snapshots to nodes that were away no faster than this, or than four times
+    /// While clients are served, a shard sends replicas to new nodes, and to nodes that were away, no faster than this, or than four times
     /// what its log writes: less for steadier answers, more for nodes that are back sooner. Slots move between groups
     /// no faster than this, too
     transfer_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;

@@ -50,7 +50,7 @@ pub(super) const ROWS: &[Row] = &[
             .since("2.2.12", "How many are kept"),
         sub("slowlog|reset", 2, SLOWLOG, |ask| reset_log(ask, CommandLog::Slow))
             .tips(super::ON_ALL)
-            .since("2.2.12", "Forgets them"),
+            .since("2.2.12", "Empties the log of slow commands"),
     ]),
     Row::new("commandlog", -2, container)
         .about("server", "8.1.0", "Commands about slow or large commands")
@@ -61,10 +61,10 @@ pub(super) const ROWS: &[Row] = &[
             help("commandlog|help", "8.1.0"),
             sub("commandlog|len", 3, SLOWLOG, |ask| on_log(ask, log_len))
                 .tips(SUM_OF_ALL)
-                .since("8.1.0", "How many it keeps"),
+                .since("8.1.0", "How many entries a log of commands has"),
             sub("commandlog|reset", 3, SLOWLOG, |ask| on_log(ask, reset_log))
                 .tips(super::ON_ALL)
-                .since("8.1.0", "Empties it"),
+                .since("8.1.0", "Empties a log of commands"),
         ]),
 ];
 

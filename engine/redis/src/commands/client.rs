@@ -73,7 +73,8 @@ pub(super) const ROWS: &[Row] = &[Row::new("client", -2, container)
         row("client|no-evict", 3, on_or_off)
             .flags("admin noscript loading stale")
             .since("7.0.0", "Accepted: clients are never evicted"),
-        row("client|no-touch", 3, on_or_off).since("7.2.0", "Accepted: accesses leave no trace on keys"),
+        row("client|no-touch", 3, on_or_off)
+            .since("7.2.0", "Accepted without an effect: every access counts for eviction"),
         row("client|pause", -3, pause)
             .flags(super::ADMIN)
             .since("2.9.50", "Holds the commands, or the writes, of all clients for a time"),

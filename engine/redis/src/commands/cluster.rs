@@ -39,7 +39,7 @@ pub(super) const ROWS: &[Row] =
         row("cluster|myid", 2, my_id).since("3.0.0", "The identity of this port"),
         row("cluster|myshardid", 2, my_id)
             .tips(CHANGES)
-            .since("7.2.0", "The same, as each port is a shard of its own"),
+            .since("7.2.0", "The identity of this port, which counts as a shard of its own"),
         row("cluster|nodes", 2, |ask| {
             reply::verbatim(ask.out, *b"txt", nodes(ask.view).as_bytes(), ask.session.proto);
             Plan::Done
@@ -57,7 +57,7 @@ pub(super) const ROWS: &[Row] =
             Plan::Done
         })
         .hints("", CHANGES)
-        .since("3.0.0", "Each range of slots with who leads it"),
+        .since("3.0.0", "Each range of slots with its leader"),
     ])];
 
 fn my_id<'a>(ask: Ask<'a, '_>) -> Plan<'a> {

@@ -87,7 +87,7 @@ pub(super) const ROWS: &[Row] = &[
     })
     .flags("write fast")
     .hints("@keyspace @dangerous", "")
-    .about("server", "4.0.0", "Has two databases change their names")
+    .about("server", "4.0.0", "Exchanges the keys of two databases")
     .work(54, Swaps, |job| {
         parse_integer(job.args[1]).ok_or("ERR invalid first DB index")?;
         parse_integer(job.args[2]).ok_or("ERR invalid second DB index")?;

@@ -74,7 +74,7 @@ impl PlacingStatus {
         let copies = self.replicas.filter(|replicas| usize::from(*replicas) < self.nodes.len());
         let losses = match self.may_lose {
             None => "some group has no quorum".to_owned(),
-            Some(0) => "no node may be lost".to_owned(),
+            Some(0) => "the loss of one node can stop a group".to_owned(),
             Some(1) => "any one node may be lost".to_owned(),
             Some(nodes) => format!("any {nodes} nodes may be lost"),
         };

@@ -109,15 +109,15 @@ const INTRODUCTION: &str = "\
 A node shows these metrics in `INFO ringraft` and `ringraft status --json`, for all of its shards together. With `--http HOST:PORT` it also serves them
 to Prometheus at `/metrics`, with a label for each shard. [Monitoring](../guide/monitoring.md) has the alert rules and the dashboard.
 
-The values are at most a tenth of a second old. A name that ends in `_total` only grows while the node runs. For a name that ends in `_max`, and for the free
-space, the value of a node is the greatest of its shards; for all others it is their sum. `_us` stands for microseconds.
+The values are at most a tenth of a second old. A name that ends in `_total` only grows while the node runs. For a name that ends in `_max`, and for what
+belongs to the whole node, such as the free space, the value of a node is the greatest of its shards; for all others it is their sum. `_us` stands for microseconds.
 
 Prometheus measures time in seconds, so `/metrics` has each name that ends in `_us_total` also as `_seconds_total`, and each that ends in `_us_max` or `_ms_max` also as
 `_max_seconds`. `/metrics/standard` leaves the names with `_us` and `_ms` out, and passes `promtool check metrics`. Both have `ringraft_build_info`, whose label `version` names the release.
 
 A shard reads its clock once in a turn. A long turn therefore makes the writes that are under way look longer, as it does for their clients.
 
-This page is written by `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-node metrics`.
+<!-- `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-node metrics` writes this page. -->
 ";
 
 #[test]
