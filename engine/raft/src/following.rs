@@ -305,13 +305,15 @@ impl Raft {
     }
 
     /// The log is the leader's up to `index`, and so it is up to the commit index: what is committed
-    /// is in every later leader's log (Leader Completeness, thesis 3.6.3). An ack is owed, and says
-    /// more than `floor`.
+    /// is in every later leader's log (Leader Completeness, thesis 3.6.3). An ack is owed. Unless one
+    /// was owed already, it says more than `floor`: a stream of appends must not put an owed ack off.
     pub(crate) fn accept(&mut self, index: Index, floor: Index) {
         let before = if self.accepted.term == self.term { self.accepted.index } else { self.commit };
         self.accepted = EntryId::new(self.term, before.max(index));
+        if !self.owed.ack_due {
+            self.owed.ack_floor = self.owed.ack_floor.max(floor);
+        }
         self.owed.ack_due = true;
-        self.owed.ack_floor = self.owed.ack_floor.max(floor);
         self.owed.set_reject(None);
         self.check_recovered();
     }

@@ -53,6 +53,20 @@ fn the_end_of_the_newest_write_is_the_end_of_all_before_it() {
 }
 
 #[test]
+fn a_follower_acks_each_durable_write_while_later_appends_keep_coming() {
+    let mut follower = Lone::with_log(&[1], 1);
+    follower.held = true;
+    for prev in 1..4 {
+        assert!(follower.hear(2, 1, append(id(prev, 1), &[1], 0)).is_empty(), "nothing new is durable");
+    }
+    for durable in 2..20 {
+        follower.node.persist(follower.now);
+        let said = follower.hear(2, 1, append(id(durable + 2, 1), &[1], 0));
+        assert_eq!(Vec::from_iter(said.into_iter().map(|said| said.body)), [ack(durable)]);
+    }
+}
+
+#[test]
 fn a_single_voter_commits_what_it_has_synced() {
     let mut lone = Lone::start(1, disk(&[], 0, 0, 0), |_| ());
     lone.held = true;
