@@ -148,7 +148,9 @@ def grow() -> None:
         shares, groups = [held / before for held in cluster.held().values()], len(cluster.status()["groups"]) - 1
         print(f"3 nodes with {before >> 20} MiB become 9 in {seconds[0]:.0f} s, with {groups} groups", end="; ")
         print(f"each holds {min(shares):.2f} to {max(shares):.2f} of that; {failed} requests fail", end="; ")
-        print(f"p99 {calm:.1f} ms before and {during:.1f} ms meanwhile: {during / calm:.2f} times", flush=True)
+        print(f"p99 {calm:.1f} ms before and {during:.1f} ms meanwhile: {during / calm:.2f} times", end="; ")
+        after, _ = cluster.beside_load(lambda: time.sleep(45), (1, 2, 3))
+        print(f"{after:.1f} ms with nine nodes afterwards", flush=True)
 
         lost = cluster.held()[9]
 
