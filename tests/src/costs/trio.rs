@@ -80,15 +80,16 @@ fn socket(end: usize) -> SocketId {
 }
 
 impl Member {
-    /// Every setting that would depend on the machine is given, and no checkpoint is ever due.
+    /// Every setting that would depend on the machine is given, and no checkpoint is ever due. A log with so low a cap begins
+    /// with whole segments, so it makes no file while requests are counted.
     fn start(node: usize, home: &TempDir) -> Member {
         let builder = Engine::builder(id(node), home.path().join(node.to_string()))
             .client(address(node, CLIENT_PORT))
             .shards(1)
             .groups(1)
             .segment_bytes(4 << 20)
-            .log_bytes_max(1 << 30)
-            .snapshot_after_bytes(1 << 29)
+            .log_bytes_max(64 << 20)
+            .snapshot_after_bytes(32 << 20)
             .unsaved_bytes_max(u64::MAX)
             .serving_bytes(u64::MAX, u64::MAX);
         let builder = (0..NODES).fold(builder, |builder, at| builder.peer(id(at), address(at, PEER_PORT)));
