@@ -217,8 +217,9 @@ impl Job<'_> {
         let nodes = with_other_nodes(&targets)?;
         let mut target = Replayer::new(Writer::new(&nodes), &cluster, name.unwrap_or_default());
         if let Some(server) = &self.server {
-            target.remedy = repeated::REMEDY;
-            if keys > 0 {
+            if keys == 0 {
+                target.remedy = repeated::REMEDY;
+            } else {
                 repeated::refuse(server, &mut target)?;
                 restore::check_keys(keys, args.into_existing)?;
                 repeated::warn(server);
