@@ -377,7 +377,7 @@ pub const MET_BY: &[(&str, u64)] = &[
     ("range.unlocked_before_apply", 3_000_000_003),
     ("table.replayed_is_taken", 3_000_000_027),
     ("table.not_stored", 3_000_000_003),
-    ("moving.not_sealed", 3_000_000_262),
+    ("moving.not_sealed", 3_000_000_211),
     ("moving.old_keys_return", 3_000_000_022),
     ("shards.address_waits", 3_000_003_056),
     ("read.behind_given_up_write", 3_000_004_032),
