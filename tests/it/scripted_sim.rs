@@ -1,4 +1,4 @@
-//! The scripted tests of the founding notes in the simulation of whole nodes, on many seeds. Splits do not exist yet.
+//! The scripted tests in the simulation of whole nodes, on many seeds.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -399,6 +399,11 @@ fn a_read_is_not_repeated_behind_its_write() {
 }
 
 #[test]
+fn a_read_is_not_repeated_behind_a_given_up_write() {
+    on_many_seeds(failover_scripts::a_read_is_not_repeated_behind_a_given_up_write);
+}
+
+#[test]
 fn a_write_behind_a_snapshot_is_not_repeated() {
     on_many_seeds(failover_scripts::a_write_behind_a_snapshot_is_not_repeated);
 }
@@ -528,6 +533,11 @@ fn a_connection_follows_its_keys_to_another_shard() {
 #[test]
 fn keys_outlast_changes_of_shards() {
     on_many_seeds(balancing_scripts::keys_outlast_changes_of_shards);
+}
+
+#[test]
+fn a_node_changes_its_shards_and_its_address_at_once() {
+    on_many_seeds(balancing_scripts::a_node_changes_its_shards_and_its_address_at_once);
 }
 
 #[test]

@@ -141,3 +141,31 @@ pub fn keys_outlast_changes_of_shards(mut random: Rng, trace: Trace) {
     }
     script.end();
 }
+
+/// A node comes back with another number of shards at another address, and needs a snapshot of group 0. The snapshot goes to the
+/// address that the members list, so the node has to tell its address before it can see any change.
+pub fn a_node_changes_its_shards_and_its_address_at_once(mut random: Rng, trace: Trace) {
+    let mut script = three_nodes(&mut random, trace, 1, false);
+    let moved = random.usize(..3);
+    let others = [(moved + 1) % 3, (moved + 2) % 3];
+    let members_log = |script: &mut Script, machine: usize| {
+        let raft = script.world.machines[machine].running()?.raft(0, GroupId(0))?;
+        Some((raft.compacted().index, raft.last()))
+    };
+    let (_, had) = members_log(&mut script, moved).expect("all three have group 0");
+    script.kill(moved);
+    script.until_done(others[0], "CONFIG SET maxmemory 1gb");
+    for machine in others {
+        script.wait("group 0 to compact what the node lacks", |script| {
+            script.save(machine);
+            members_log(script, machine).is_some_and(|(compacted, _)| compacted > had)
+        });
+    }
+    script.world.change_shards(moved, 3);
+    script.move_away(moved);
+    script.wait("the node to have the snapshot", |script| {
+        members_log(script, moved).is_some_and(|(_, last)| last > had)
+    });
+    script.put(moved, "k", "v");
+    script.end();
+}

@@ -254,6 +254,35 @@ pub fn a_read_is_not_repeated_behind_its_write(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A leader gives up a write at its deadline, and steps down. The read before that write has outlasted the same deadline, behind
+/// the read of a node with a longer one. It must not see the write at the next leader.
+pub fn a_read_is_not_repeated_behind_a_given_up_write(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 5, |profile| profile.links.lost_per_mille = 0);
+    let (hasty, patient) = (0, 1);
+    let usual_us = std::mem::replace(&mut script.world.profile.deadline_us, 100_000);
+    script.restart(hasty);
+    script.world.profile.deadline_us = usual_us;
+    for round in 0..4 {
+        script.pass(3_000_000);
+        script.lead(hasty);
+        script.put(patient, "k", "old");
+        script.hear_late(hasty, patient, 700_000);
+        script.send_aside(patient, "GET k");
+        script.pass(20_000);
+        script.send(hasty, &lines(&["GET k", "SET k new"]));
+        script.pass(random.u64(150_000..400_000));
+        script.begin_transfer(hasty, patient);
+        let replies = script.replies(2);
+        script.claim(
+            replies.len() == 2 && replies[0] != Value::Bulk("new".into()),
+            &format!("the replies of round {round} are {replies:?}"),
+        );
+        script.heal();
+    }
+    script.restart(hasty);
+    script.end();
+}
+
 /// A node gets a snapshot in the place of its own write's entry. It cannot learn the outcome, and must not send the write again.
 pub fn a_write_behind_a_snapshot_is_not_repeated(random: Rng, trace: Trace) {
     let mut script = Script::begin(random, trace, 3, |profile| profile.deadline_us = 20_000_000);
