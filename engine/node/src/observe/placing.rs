@@ -8,7 +8,7 @@ use raft::{GroupId, NodeId};
 use super::readiness::Quorums;
 use super::status::write_text;
 use crate::directory::Directory;
-use crate::members::ReplicaMove;
+use crate::members::{ReplicaMove, Table};
 
 /// A JSON number, or `null`.
 fn number<T: ToString>(value: Option<T>) -> String {
@@ -16,9 +16,13 @@ fn number<T: ToString>(value: Option<T>) -> String {
 }
 
 /// Writes the field, once the cluster has a number of replicas or a zone.
-pub(super) fn write(out: &mut String, directory: &Directory, quorums: &Quorums) -> fmt::Result {
-    let (table, members) = (directory.table(), directory.members());
-    let placing = &table.placing;
+pub(super) fn write(
+    out: &mut String,
+    directory: &Directory,
+    table: &Table,
+    quorums: &Quorums,
+) -> fmt::Result {
+    let (placing, members) = (&table.placing, directory.members());
     if placing.version == 0 {
         return Ok(());
     }

@@ -99,9 +99,13 @@ pub struct GroupStatus {
 impl EngineStatus {
     #[doc(hidden)]
     pub fn of(directory: &Directory) -> EngineStatus {
+        EngineStatus::by_table(directory, &directory.table())
+    }
+
+    fn by_table(directory: &Directory, table: &Table) -> EngineStatus {
         let cluster = directory.nodes.cluster();
         let missing = Missing::of(directory);
-        let groups = directory.table().groups().filter_map(|id| group_status(directory, id));
+        let groups = table.groups().filter_map(|id| group_status(directory, id));
         let members = directory.members();
         let supports = |node: &crate::members::Node| {
             let release = members.release(node, directory.nodes.boot(node.node));
@@ -162,19 +166,19 @@ fn group_status(directory: &Directory, group: GroupId) -> Option<GroupStatus> {
 
 /// The status of this node as JSON.
 pub fn node_status(directory: &Directory) -> String {
-    let status = EngineStatus::of(directory);
     let mut out = String::new();
-    write_status(&mut out, directory, &status).expect("writing into a string cannot fail");
+    write_status(&mut out, directory, &directory.table()).expect("writing into a string cannot fail");
     out
 }
 
-fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) -> std::fmt::Result {
+/// Writes the groups and their moves from one `table`, because tools compare them and shard 0 can take a new table at any time.
+fn write_status(out: &mut String, directory: &Directory, table: &Table) -> std::fmt::Result {
+    let status = &EngineStatus::by_table(directory, table);
     write!(out, "{{\"node\":{},\"cluster\":", status.node)?;
     write_text(out, status.cluster.map(|id| crate::data_dir::ClusterId(id).to_string()).as_deref())?;
     let placement = directory.placement;
     let version = env!("CARGO_PKG_VERSION");
     write!(out, ",\"version\":\"{version}\",\"shards\":{},\"groups\":[", placement.shards)?;
-    let table = directory.table();
     for (place, group) in status.groups.iter().enumerate() {
         out.push_str(if place > 0 { "," } else { "" });
         let role =
@@ -221,9 +225,9 @@ fn write_status(out: &mut String, directory: &Directory, status: &EngineStatus) 
     out.push_str(",\"behind\":");
     write_text(out, status.behind.as_deref())?;
     write_machine(out, directory, status)?;
-    write_table(out, &table)?;
+    write_table(out, table)?;
     let quorums = Quorums::of(directory, now());
-    super::placing::write(out, directory, &quorums)?;
+    super::placing::write(out, directory, table, &quorums)?;
     out.push_str(",\"stops\":[");
     for (place, node) in directory.nodes.all().iter().enumerate() {
         write!(out, "{}{{\"node\":{},\"refusal\":", if place > 0 { "," } else { "" }, node.node)?;
@@ -377,4 +381,29 @@ fn write_members(out: &mut String, members: &Members) -> std::fmt::Result {
     }
     out.push(']');
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::access::Access;
+    use crate::address_book::{AddressBook, SystemNames};
+    use crate::base::placement::Placement;
+
+    #[test]
+    fn a_status_keeps_to_its_table_when_the_node_takes_a_newer_one() {
+        let (mut old, mut new) = (Table::founded(2), Table::founded(3));
+        (old.version, new.version, new.placing.version) = (1, 2, 1);
+        let addresses = AddressBook::new(NodeId(1), Vec::new(), Arc::new(SystemNames));
+        let placement = Placement { shards: 2, groups: 2 };
+        let directory = Directory::new(NodeId(1), (placement, old.clone()), addresses, Access::default());
+        directory.set_table(&Arc::new(new));
+        let mut begun_before = String::new();
+        write_status(&mut begun_before, &directory, &old).unwrap();
+        for news in [r#"{"id":3,"slots""#, r#""table":{"version":2,"#, r#""placing":"#] {
+            assert!(!begun_before.contains(news) && node_status(&directory).contains(news), "{news}");
+        }
+    }
 }
