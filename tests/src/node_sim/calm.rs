@@ -11,6 +11,8 @@ use crate::core_sim::violation::require;
 
 /// Within this a healed cluster serves again, all requests are answered, and all replicas are alike.
 const CALM_US: u64 = 60_000_000;
+/// One piece of a staged request commits within this, on the slowest links.
+const PIECE_US: u64 = 100_000;
 /// A life beyond the fault atlas goes on for so long without faults.
 const BEYOND_US: u64 = 10_000_000;
 /// All states are saved within this.
@@ -95,13 +97,16 @@ impl World {
     }
 
     fn wait_for_rest(&mut self, after: &str) {
-        let until_us = self.now_us + CALM_US;
+        // A request in thousands of tiny pieces can be on its way long after its client has given up.
+        let pieces = self.typed.longest_bytes / self.profile.entry_bytes_max;
+        let (began_us, calm_us) = (self.now_us, CALM_US + pieces as u64 * PIECE_US);
+        let until_us = began_us + calm_us;
         while let Some(why) = self.unrest() {
-            require!(self.now_us < until_us, "liveness", "{} s after {after}: {why}", CALM_US / 1_000_000);
+            require!(self.now_us < until_us, "liveness", "{} s after {after}: {why}", calm_us / 1_000_000);
             self.update_all();
             self.run_until(self.now_us + LOOK_US);
             self.replace_ended();
-            if self.now_us + CALM_US / 2 > until_us && self.operator.is_idle() {
+            if self.now_us > began_us + CALM_US / 2 && self.operator.is_idle() {
                 self.add_forgotten();
             }
         }

@@ -24,6 +24,8 @@ const CLIENTS: usize = 4;
 pub struct Typed {
     clients: Vec<Client>,
     recording: Recording,
+    /// The size of the longest request so far.
+    pub longest_bytes: usize,
 }
 
 #[derive(Default)]
@@ -50,6 +52,7 @@ impl Typed {
         Typed {
             clients: (0..count).map(|_| Client::default()).collect(),
             recording: Recording::new(seed, &profile.types),
+            longest_bytes: 0,
         }
     }
 
@@ -167,7 +170,9 @@ impl World {
             self.plan_typed(at, self.profile.patience_us);
         }
         self.say(|| format!("typed client {at} asks on {connection}: {:.200}", request.to_string()));
-        self.send(connection, 0, vec![Part::Bytes(request.bytes())]);
+        let bytes = request.bytes();
+        self.typed.longest_bytes = self.typed.longest_bytes.max(bytes.len());
+        self.send(connection, 0, vec![Part::Bytes(bytes)]);
     }
 
     /// Something arrived for a client.
