@@ -1,6 +1,7 @@
 """The Debian package under systemd, in a copy of this system; the image under its profile; and the release workflow."""
 
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -53,12 +54,23 @@ def boot(site: Site, root: Path, unit: str) -> None:
     run("timeout", "10m", *enter, *show, *spawn, "--", f"systemd.unit={unit}", "systemd.mask=timers.target", "systemd.firstboot=no")
 
 
+def dead_links(manual: Path) -> list[str]:
+    """The links of the pages below `manual` that name a file which is not there."""
+    pages = list(manual.rglob("*.md"))
+    assert pages, f"{manual} has no pages"
+    links = ((page, link) for page in pages for link in re.findall(r"\]\(([^):#]+)[)#]", page.read_text()))
+    return [f"{page.relative_to(manual)}: {link}" for page, link in links if not (page.parent / link).exists()]
+
+
 def check(site: Site) -> None:
     [package] = site.dist.glob("*.deb")
     print(run("lintian", "--allow-root", "--fail-on", "error,warning", package), end="")
     run("actionlint", *(DEPLOY.parents[1] / ".github/workflows").iterdir())
     [archive] = site.dist.glob("*.tar.gz")
     assert "/usr/bin/ringraft\n" in run("tar", "-tf", archive)
+    run("dpkg-deb", "--extract", package, site.folder / "unpacked")
+    dead = dead_links(site.folder / "unpacked/usr/share/doc/ringraft")
+    assert not dead, dead
 
     root = copy_of_system(site)
     shutil.copy(package, root / "ringraft.deb")
