@@ -161,12 +161,18 @@ fn a_node_joins_under_load_and_the_leading_one_leaves() {
 #[test]
 fn a_lost_disk_is_replaced_and_cannot_vote_before() {
     let (mut cluster, workload) = start(0);
+    // A client stays with a node that refuses it, so all of them could end up at the one without data.
+    workload.retarget(vec![cluster.address(1), cluster.address(3)]);
     cluster.kill(2);
     cluster.wipe(2).unwrap();
     cluster.start_node(2).unwrap();
     let told = || cluster.log(2).contains("remove it and add it again");
     assert!(poll::until(Instant::now() + SOON, told), "{}", cluster.log(2));
     assert_eq!(status(&cluster, 2)["cluster"], Json::Null, "it belongs to nothing");
+    let mut stray = cluster.client(2).unwrap();
+    for line in ["GET stray", "SET stray x"] {
+        assert_eq!(stray.line(line).unwrap().error_code(), Some("CLUSTERDOWN"), "{line}");
+    }
     // Without node 3 there is no majority, whatever the one with the empty disk says.
     cluster.kill(3);
     let refused = poll::until(Instant::now() + SOON, || {
