@@ -43,6 +43,8 @@ pub fn full_disks_are_emptied(mut random: Rng, trace: Trace) {
     for machine in 0..small {
         script.disk(machine).set_capacity(Some(SMALL_BYTES + random.u64(..200_000)));
     }
+    // The nodes last measured disks without a limit. Writes before their next measurement would use up the reserve.
+    script.pass(1_000_000);
     let keys = fill(&mut script, random.usize(..nodes), KEYS_MAX);
     script.claim((keys < KEYS_MAX) == (small > nodes / 2), &format!("{keys} keys on {small} small disks"));
     script.claim(keys > 50, "the reserve takes most of the disk");
