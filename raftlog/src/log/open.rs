@@ -25,15 +25,12 @@ use crate::{
         disk_full::is_out_of_space,
         pipeline::Pipeline,
         segment_index::{IndexBuilder, QueuedIndexes},
-        segments::{Slot, create_slot},
+        segments::{SMALL_SEGMENT_PARTS, Slot, create_slot},
     },
 };
 
 /// The most losses that are logged one by one. A dead disk would flood the output.
 const LOSSES_LOGGED_MAX: usize = 20;
-
-/// A start on a full disk makes do with this part of a segment, beside its checkpoint.
-const SMALL_SEGMENT_PARTS: u64 = 64;
 
 impl<D: Disk> Log<D> {
     /// Opens the log in `dir`, and creates the directory and the first segment if needed.

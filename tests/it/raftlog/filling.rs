@@ -1,7 +1,8 @@
 //! Under load a new segment file is filled in pieces.
 
-use raft::{GroupId, HardState, Term};
-use raftlog::{DiskSpace, Log, Options};
+use raft::{GroupId, HardState, Term, Time};
+use raftlog::{DiskSpace, Log, Options, SegmentJob};
+use runtime::Disk;
 use testkit::disk::{SimDisk, block_on};
 
 use super::harness::{dir, options};
@@ -34,13 +35,18 @@ impl Loaded {
         loaded
     }
 
-    /// Writes a batch and runs the job that is due. Returns the size of the unfinished file.
-    fn turn(&mut self) -> u64 {
+    /// Writes a batch, and returns the job that is due.
+    fn write(&mut self) -> Option<SegmentJob<<SimDisk as Disk>::File>> {
         self.term += 1;
         self.log.hard_state(GroupId(0), HardState { term: Term(self.term), ..HardState::default() });
         self.log.submit();
         block_on(self.log.drain()).expect("no batch waits for a file");
-        if let Some(job) = self.log.wanted_under_load() {
+        self.log.wanted_under_load()
+    }
+
+    /// Writes a batch and runs the job that is due. Returns the size of the unfinished file.
+    fn turn(&mut self) -> u64 {
+        if let Some(job) = self.write() {
             self.log.prepared(block_on(job.run(&self.disk)));
         }
         self.unfinished_bytes()
@@ -79,6 +85,14 @@ fn a_file_is_completed_at_once_when_the_load_ends_or_the_disk_gets_tight() {
 }
 
 #[test]
+fn half_a_file_counts_as_half_while_its_next_piece_is_written() {
+    let mut loaded = Loaded::half_way();
+    let before = loaded.log.surplus_bytes();
+    let _running = (0..40).find_map(|_| loaded.write()).expect("a piece is due");
+    assert_eq!(loaded.log.surplus_bytes() - before, 128 << 10);
+}
+
+#[test]
 fn half_a_file_outlasts_neither_a_full_disk_nor_a_crash() {
     let mut full = Loaded::half_way();
     full.disk.set_capacity(Some(full.disk.used_bytes()));
@@ -91,4 +105,24 @@ fn half_a_file_outlasts_neither_a_full_disk_nor_a_crash() {
         let again = Loaded::open(disk);
         assert_eq!((again.term, again.unfinished_bytes()), (term, 0));
     }
+}
+
+#[test]
+fn a_full_disk_gets_a_small_file_if_no_whole_one_fits() {
+    let mut full = Loaded::open(SimDisk::new());
+    full.disk.set_capacity(Some(FILE_BYTES + FILE_BYTES / 2));
+    let mut seconds = 0..;
+    let mut file_bytes_after = |space, turns| {
+        full.log.set_disk_space(space);
+        for second in seconds.by_ref().take(turns) {
+            full.log.note_time(Time(second * 1_000_000));
+            full.turn();
+        }
+        full.log.stats().file_bytes - FILE_BYTES
+    };
+    assert_eq!(file_bytes_after(DiskSpace::Exhausted, 150), 0, "the last room is spared");
+    assert_eq!(file_bytes_after(DiskSpace::Low, 10), 64 << 10);
+    assert_eq!(file_bytes_after(DiskSpace::Exhausted, 10), 64 << 10);
+    assert_eq!(full.log.stats().segments_ready, 1, "the active segment is used to its end first");
+    assert!(full.log.has_room_for_removals(6000));
 }

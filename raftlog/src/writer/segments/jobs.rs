@@ -82,11 +82,6 @@ impl<F: File> NewSlot<F> {
         (until > self.filled_bytes).then_some(until)
     }
 
-    /// The bytes that the file has on the disk.
-    pub(super) fn filled_bytes(&self) -> u64 {
-        self.filled_bytes
-    }
-
     fn temporary(&self) -> PathBuf {
         self.dir.join(format!("slot-{:06}.tmp", self.number))
     }

@@ -26,6 +26,7 @@ pub use jobs::{PreparedSegment, SegmentJob};
 use map::{BatchBlocks, QueuedDeadBytes};
 use raft::Time;
 pub use reserve::DiskSpace;
+pub(crate) use reserve::SMALL_SEGMENT_PARTS;
 pub(crate) use space::Fullness;
 
 use crate::{
@@ -153,6 +154,8 @@ pub(crate) struct Segments<F> {
     preparing: bool,
     /// That file, between two of its jobs.
     unfinished: Option<NewSlot<F>>,
+    /// The size of that file at the end of its last job, which may still run.
+    filled_bytes: u64,
     /// A [`SegmentJob`] deletes a file.
     deleting: bool,
     /// Free files that are to be deleted.
@@ -197,6 +200,7 @@ impl<F: runtime::File> Segments<F> {
             closed: false,
             preparing: false,
             unfinished: None,
+            filled_bytes: 0,
             deleting: false,
             retired: Vec::new(),
             disk_space: DiskSpace::Plenty,
@@ -388,12 +392,13 @@ impl<F: runtime::File> Segments<F> {
         if !self.preparing && self.wants_file(now) {
             // Without a ready file the room counts as none, so that the first job completes this one.
             let room = if self.ready.is_empty() { 0 } else { self.room() };
-            self.unfinished = Some(NewSlot::new(dir, self.next_slot, self.new_bytes, room));
+            self.unfinished = Some(NewSlot::new(dir, self.next_slot, self.next_file_bytes(), room));
             (self.preparing, self.next_slot) = (true, self.next_slot + 1);
         }
         let slot = self.unfinished.as_ref()?;
         let has_time = is_paced && self.disk_space == DiskSpace::Plenty && !self.failed && !self.is_full();
         let until = slot.due(if has_time { self.room() } else { 0 })?;
+        self.filled_bytes = until;
         self.unfinished.take().map(|slot| SegmentJob(Work::Fill { slot, until }))
     }
 
@@ -419,7 +424,7 @@ impl<F: runtime::File> Segments<F> {
     }
 
     fn created(&mut self, number: u64, result: std::io::Result<Slot<F>>, now: Time) -> bool {
-        (self.preparing, self.failed) = (false, result.is_err());
+        (self.preparing, self.filled_bytes, self.failed) = (false, 0, result.is_err());
         match result {
             Ok(slot) => self.ready.push_back(slot),
             Err(error) => {

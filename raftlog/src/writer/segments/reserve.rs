@@ -3,11 +3,15 @@
 //! A *removal* is an entry that only takes data away. It may use room that other entries are refused, because
 //! it is the way out of a full disk.
 
-use super::{NewSlot, Segments};
+use super::Segments;
 use crate::format::BLOCK_U64;
 
 /// Removals leave at least this much of a segment: for their padding and seal, a snapshot and a checkpoint.
 const KEPT_BYTES_MIN: u64 = 6 * BLOCK_U64;
+/// A disk without room for a whole file gets this part of one.
+pub(crate) const SMALL_SEGMENT_PARTS: u64 = 64;
+/// A smaller file would hold hardly a removal.
+const SMALL_BYTES_MIN: u64 = 16 * BLOCK_U64;
 
 /// How much space the disk has left, as the owner of the log judges it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +61,19 @@ impl<F: runtime::File> Segments<F> {
 
     /// Whether the log moves on to its last ready file now, so that it can give back the active one instead.
     pub(crate) fn wants_early_roll(&self) -> bool {
-        self.disk_space == DiskSpace::Exhausted && !self.ready.is_empty() && self.needs_next()
+        self.disk_space == DiskSpace::Exhausted
+            && self.ready.front().is_some_and(|slot| slot.file_bytes >= self.new_bytes)
+            && self.needs_next()
+    }
+
+    /// The size of the file to make now. It is small after a whole one has failed on a full disk, so that votes
+    /// and removals go on. An exhausted disk keeps its last room for a start and a flush.
+    pub(super) fn next_file_bytes(&self) -> u64 {
+        if !self.failed || self.disk_space != DiskSpace::Low || self.lacks_file {
+            return self.new_bytes;
+        }
+        let small_bytes = (self.new_bytes / SMALL_SEGMENT_PARTS).next_multiple_of(BLOCK_U64);
+        small_bytes.max(SMALL_BYTES_MIN).min(self.new_bytes)
     }
 
     /// The most ready files that the log keeps.
@@ -73,11 +89,7 @@ impl<F: runtime::File> Segments<F> {
     /// The size of the ready files less that of the wanted ones at their full size. A file counts while a job works on it.
     pub(crate) fn surplus_bytes(&self) -> i64 {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let new = self
-            .unfinished
-            .as_ref()
-            .map_or(u64::from(self.preparing) * self.new_bytes, NewSlot::filled_bytes);
-        let in_jobs = new + u64::from(self.deleting) * self.new_bytes;
+        let in_jobs = self.filled_bytes + u64::from(self.deleting) * self.new_bytes;
         signed(self.ready_bytes() + in_jobs) - signed(self.ready_wanted as u64 * self.segment_bytes)
     }
 
