@@ -51,7 +51,7 @@ pub use file::builder::{BuildSpec, Builder, Finished, ItemError, Room};
 pub use file::layout::Summary;
 pub use file::reader::{CheckPass, SortedFile};
 pub use file::stream::{Blocks, FileStream, Scan};
-pub use flush::{Flush, FlushError, Flushed, Rest};
+pub use flush::{Flush, FlushError, Flushed, Rest, SMALL_FILE_BYTES};
 pub use folder::limits::Limits;
 pub use folder::registry::{FileStatus, Refused, Use};
 pub use folder::{Folder, Guard, OpenReport, Slot};

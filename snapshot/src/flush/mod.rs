@@ -25,6 +25,9 @@ use sink::{Gathered, Sink, SinkCall};
 
 pub use error::FlushError;
 
+/// The file of a group without keys has at most this size.
+pub const SMALL_FILE_BYTES: u64 = 128 << 10;
+
 /// Awaited after a slice of so many bytes: the shard's limit for flushes.
 pub type Rest = Rc<dyn Fn(usize) -> Pin<Box<dyn Future<Output = ()>>>>;
 
@@ -91,7 +94,7 @@ impl<D: Disk> Flush<D> {
     }
 
     /// Makes the flush fail before it takes the disk's last `spared_bytes`, unless its file is smaller than
-    /// the files that it replaces.
+    /// the files that it replaces, or is the group's only one and within [`SMALL_FILE_BYTES`].
     #[must_use]
     pub fn sparing(self, spared_bytes: u64) -> Flush<D> {
         Flush { spared_bytes, ..self }
@@ -112,8 +115,10 @@ impl<D: Disk> Flush<D> {
         let kept = merged.drain(count..).map(|(file, _)| file).collect();
         let below = Below { merged, kept, is_deleted: image.changes() };
         let replaced_bytes = before_bytes - below.kept.iter().map(|file| file.bytes).sum::<u64>();
+        // The keys that a group has dropped may have been in its log alone.
+        let granted_bytes = replaced_bytes.max(if below.kept.is_empty() { SMALL_FILE_BYTES } else { 0 });
         let free_bytes = folder.disk().free_bytes(folder.dir()).await.unwrap_or(u64::MAX);
-        let bytes_max = free_bytes.saturating_sub(spared_bytes).max(replaced_bytes.min(free_bytes));
+        let bytes_max = free_bytes.saturating_sub(spared_bytes).max(granted_bytes.min(free_bytes));
         let output = Output { builder: Builder::create(slot, spec).await?, bytes_max };
         let (output, dropped_bytes) = if below.merged.is_empty() {
             (write(output, &mut *image, &rest).await?, 0)

@@ -241,7 +241,8 @@ impl<D: Disk> Checkpoints<D> {
         if (self.plan.wants_round(facts) || is_early)
             && (!groups.iter().any(Replica::is_replaying) || self.plan.are_memtables_full())
         {
-            let unflushed = self.with_unflushed(groups, groups.numbers());
+            let unplanned = groups.numbers().filter(|number| !self.plan.has(*number));
+            let unflushed = self.with_unflushed(groups, unplanned);
             count_due(turn, groups, unflushed.iter().map(|(replica, _)| *replica));
             self.plan.begin_round(facts, unflushed.into_iter());
         }

@@ -1,6 +1,6 @@
 //! The plan of a shard's checkpoints: which group is flushed next, and when. It does no I/O.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use raft::Time;
@@ -61,6 +61,9 @@ pub(super) struct CheckpointPlan {
     /// The log's size when it was opened. It counts as growth until the first round.
     inherited_bytes: u64,
     queue: VecDeque<usize>,
+    /// The queued replicas whose last flush has failed. They wait for their turn, since their room may come from
+    /// the flush of another.
+    failed: BTreeSet<usize>,
     retry_at: Time,
     /// The bytes that are applied and only in memtables, and their limit.
     unflushed_bytes: u64,
@@ -82,6 +85,7 @@ impl CheckpointPlan {
             round_at: opened.written_bytes,
             inherited_bytes: opened.live_bytes,
             queue: VecDeque::new(),
+            failed: BTreeSet::new(),
             retry_at: Time(0),
         }
     }
@@ -108,10 +112,12 @@ impl CheckpointPlan {
         Lag { bytes, rounds: bytes / self.after_bytes.max(1), is_crowded: self.is_crowded(log) }
     }
 
-    /// Whether a round is due. It never is while the queue has replicas.
+    /// Whether a round is due. It waits for the queued replicas, but in a full log not for those that have failed.
     pub(super) fn wants_round(&self, log: LogFacts) -> bool {
-        self.queue.is_empty()
-            && (self.grown_bytes(log) >= self.after_bytes || log.is_full || self.are_memtables_full())
+        if log.is_full {
+            return self.queue.iter().all(|number| self.failed.contains(number));
+        }
+        self.queue.is_empty() && (self.grown_bytes(log) >= self.after_bytes || self.are_memtables_full())
     }
 
     /// The log's growth since the newest round began.
@@ -139,9 +145,9 @@ impl CheckpointPlan {
         self.queue.extend(unflushed.into_iter().map(|(number, _)| number));
     }
 
-    /// Moves these replicas to the front, in this order.
+    /// Moves these replicas to the front, in this order. Those that have failed keep their places.
     pub(super) fn put_first(&mut self, replicas: &[usize]) {
-        for number in replicas.iter().rev() {
+        for number in replicas.iter().rev().filter(|number| !self.failed.contains(number)) {
             self.queue.retain(|queued| queued != number);
             self.queue.push_front(*number);
         }
@@ -164,13 +170,17 @@ impl CheckpointPlan {
 
     /// Removes the next replica: its flush has begun, or it needs none.
     pub(super) fn take_next(&mut self) {
-        self.queue.pop_front();
+        if let Some(number) = self.queue.pop_front() {
+            self.failed.remove(&number);
+        }
     }
 
     /// Queues a replica again after a failed flush, and pauses all flushes.
     pub(super) fn failed(&mut self, now: Time, replica: usize) {
         self.retry_at = now + RETRY_AFTER;
-        self.add(std::iter::once((replica, 0)));
+        self.queue.retain(|queued| *queued != replica);
+        self.queue.push_back(replica);
+        self.failed.insert(replica);
     }
 
     /// Queues a replica first after its merge has found no room.
@@ -277,5 +287,21 @@ mod tests {
         assert_eq!(plan.next(NOW + RETRY_AFTER), Some(5), "others had no part in it and go first");
         plan.take_next();
         assert_eq!(plan.next(NOW + RETRY_AFTER), Some(4));
+    }
+
+    #[test]
+    fn a_flush_that_keeps_failing_holds_up_no_other() {
+        let mut plan = CheckpointPlan::new(1000, u64::MAX, 10_000, facts(0, 0));
+        let full = LogFacts { is_full: true, ..facts(10, 10) };
+        plan.failed(Time(0), 0);
+        assert!(plan.wants_round(full) && !plan.wants_round(facts(1000, 1000)));
+        plan.begin_round(full, [(1, 7)].into_iter());
+        assert!(!plan.wants_round(full));
+        // Replica 0 pins the oldest segment: it is put first during its flush, and again after the failure.
+        plan.take_next();
+        plan.put_first(&[0]);
+        plan.failed(Time(0), 0);
+        plan.put_first(&[0]);
+        assert_eq!(plan.queue, [1, 0]);
     }
 }
