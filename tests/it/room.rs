@@ -215,21 +215,39 @@ fn the_files_shrink_by_themselves_when_keys_are_deleted_or_expire() {
     shrinks_to(cluster, 3, "FLUSHALL");
 }
 
-/// `RINGRAFT_SCRIPT_SEEDS` gives the number of seeds.
-#[test]
-fn simulated_full_disks_are_emptied() {
+/// Plays a script on several seeds. `RINGRAFT_SCRIPT_SEEDS` gives the number of seeds.
+fn play(script: fn(fastrand::Rng, Trace)) {
     let seeds = std::env::var("RINGRAFT_SCRIPT_SEEDS")
         .map_or(if is_long() { 40 } else { 4 }, |text| text.parse().unwrap());
-    for seed in 0..seeds {
+    let has_failed = |seed: &u64| {
         let trace = Trace::aloud(100_000);
-        if let Err(failure) = run::script(seed, &trace, full_disks::full_disks_are_emptied) {
-            let text = trace.text();
-            let of_disks = text
-                .lines()
-                .filter(|line| ["disk", "save", "snapshot"].iter().any(|word| line.contains(word)));
-            panic!("{}\n{failure:?}", of_disks.collect::<Vec<_>>().join("\n"));
-        }
-    }
+        let Err(failure) = run::script(*seed, &trace, script) else { return false };
+        let is_of_disks = |line: &&str| ["disk", "save", "snapshot"].iter().any(|word| line.contains(word));
+        println!("{}\n{failure:?}", Vec::from_iter(trace.text().lines().filter(is_of_disks)).join("\n"));
+        true
+    };
+    let failed = Vec::from_iter((0..seeds).filter(has_failed));
+    assert!(failed.is_empty(), "the seeds {failed:?} have failed");
+}
+
+#[test]
+fn simulated_full_disks_are_emptied() {
+    play(full_disks::full_disks_are_emptied);
+}
+
+#[test]
+fn a_full_follower_that_the_quorum_needs_keeps_the_room_to_come_back() {
+    play(full_disks::a_full_follower_is_needed);
+}
+
+#[test]
+fn a_full_disk_is_emptied_after_many_crashes() {
+    play(full_disks::a_full_node_keeps_crashing);
+}
+
+#[test]
+fn simulated_disks_that_another_program_has_filled_are_emptied() {
+    play(full_disks::another_program_fills_the_disks);
 }
 
 /// The log of these commands is far too short for a checkpoint by bytes.

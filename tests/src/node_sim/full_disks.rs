@@ -1,4 +1,4 @@
-//! Scripts about disks that their own data has filled.
+//! Scripts about disks that are full.
 
 use fastrand::Rng;
 use testkit::client::Value;
@@ -9,6 +9,26 @@ use crate::core_sim::trace::Trace;
 /// A disk of this size holds the log's three segments, and about a hundred values with their reserve.
 const SMALL_BYTES: u64 = 3 << 20;
 const VALUE_BYTES: usize = 7000;
+/// These values are more than a small disk holds, with all of its reserve.
+const KEYS_MAX: usize = 330;
+const SEGMENT_BYTES: u64 = 256 << 10;
+
+fn begin(random: &mut Rng, trace: Trace, nodes: u16, segment_bytes: u64) -> Script {
+    let mut script = Script::begin(random.fork(), trace, nodes, |profile| {
+        (profile.links.lost_per_mille, profile.segment_bytes) = (0, segment_bytes);
+    });
+    script.until_done(0, "HDEL h f");
+    script
+}
+
+/// Gives small disks to the first `machines`.
+fn shrink(script: &mut Script, random: &mut Rng, machines: usize) {
+    for machine in 0..machines {
+        script.disk(machine).set_capacity(Some(SMALL_BYTES + random.u64(..200_000)));
+    }
+    // The nodes last measured disks without a limit. Writes before their next measurement would use up the reserve.
+    script.pass(1_000_000);
+}
 
 fn set(script: &mut Script, machine: usize, key: usize) -> Option<Value> {
     script.ask_at_once(machine, &format!("SET k{key} {}", "x".repeat(VALUE_BYTES)))
@@ -34,17 +54,11 @@ fn fill(script: &mut Script, machine: usize, keys_max: usize) -> usize {
 /// Any of the disks is small. Keys are deleted, expire or are flushed, around restarts and changes of leader.
 /// Then writes go on, and every replica has them.
 pub fn full_disks_are_emptied(mut random: Rng, trace: Trace) {
-    const KEYS_MAX: usize = 330;
     let nodes = if random.u8(..4) == 0 { 1 } else { 3 };
-    let mut script = Script::begin(random.fork(), trace, nodes, |profile| profile.links.lost_per_mille = 0);
+    let mut script = begin(&mut random, trace, nodes, SEGMENT_BYTES);
     let nodes = usize::from(nodes);
-    script.until_done(0, "HDEL h f");
     let small = random.usize(1..=nodes);
-    for machine in 0..small {
-        script.disk(machine).set_capacity(Some(SMALL_BYTES + random.u64(..200_000)));
-    }
-    // The nodes last measured disks without a limit. Writes before their next measurement would use up the reserve.
-    script.pass(1_000_000);
+    shrink(&mut script, &mut random, small);
     let keys = fill(&mut script, random.usize(..nodes), KEYS_MAX);
     script.claim((keys < KEYS_MAX) == (small > nodes / 2), &format!("{keys} keys on {small} small disks"));
     script.claim(keys > 50, "the reserve takes most of the disk");
@@ -69,6 +83,77 @@ pub fn full_disks_are_emptied(mut random: Rng, trace: Trace) {
             }
         }
     }
+    end_with_writes(script, nodes, through, is_flushed);
+}
+
+/// A follower with a full disk is behind when the other follower fails. If it lacks little, the group goes on
+/// deleting. If it lacks more than its disk holds, it keeps the room to come back.
+pub fn a_full_follower_is_needed(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace, 3, SEGMENT_BYTES);
+    shrink(&mut script, &mut random, 1);
+    let is_far_behind = random.bool();
+    let mut keys = fill(&mut script, 1, if is_far_behind { KEYS_MAX } else { 130 });
+    script.pass(2_000_000);
+    while script.holds(0, &format!("k{}", keys - 1)).is_some() {
+        script.put(1, &format!("k{keys}"), &"x".repeat(VALUE_BYTES));
+        script.pass(2_000_000);
+        keys += 1;
+    }
+    script.lead(1);
+    script.kill(2);
+    script.pass(5_000_000);
+    if !is_far_behind {
+        script.delete(1, "k1");
+    }
+    script.restart(2);
+    (40..keys).for_each(|key| script.delete(1, &format!("k{key}")));
+    end_with_writes(script, 3, 1, false);
+}
+
+/// A node with a full disk is killed again and again, some time after it has started. Deleting still frees its disk.
+pub fn a_full_node_keeps_crashing(mut random: Rng, trace: Trace) {
+    let nodes = if random.bool() { 1 } else { 3 };
+    let mut script = begin(&mut random, trace, nodes, SEGMENT_BYTES);
+    let nodes = usize::from(nodes);
+    shrink(&mut script, &mut random, nodes);
+    let keys = fill(&mut script, 0, KEYS_MAX);
+    let life_us_max = 1000 << random.u8(..11);
+    for key in 10..30 {
+        script.restart(0);
+        script.send_aside(nodes - 1, &format!("DEL k{key}"));
+        script.pass(random.u64(..life_us_max));
+    }
+    (10..keys).for_each(|key| script.delete(0, &format!("k{key}")));
+    end_with_writes(script, nodes, 0, false);
+}
+
+/// Another program takes all room of every disk. FLUSHALL frees them, also after some deletions and restarts in quick succession.
+pub fn another_program_fills_the_disks(mut random: Rng, trace: Trace) {
+    let nodes = if random.bool() { 1 } else { 3 };
+    // Only the two segments that the log gives up are left. They hold these deletions, and not the keys.
+    let mut script = begin(&mut random, trace, nodes, 4 * SEGMENT_BYTES);
+    let nodes = usize::from(nodes);
+    fill(&mut script, 0, KEYS_MAX);
+    for machine in 0..nodes {
+        if random.bool() {
+            script.save(machine);
+        }
+        script.disk(machine).set_capacity(Some(script.disk(machine).used_bytes()));
+    }
+    script.pass(12_000_000);
+    let (restarted, restarted_after) = (random.usize(..nodes), random.usize(..20));
+    for key in 0..20 {
+        script.delete(0, &format!("k{key}"));
+        if key == restarted_after {
+            (0..random.u8(..4)).for_each(|_| script.restart(restarted));
+        }
+    }
+    script.until_done(0, "FLUSHALL");
+    end_with_writes(script, nodes, 0, true);
+}
+
+/// Writes go on, and reach every replica.
+fn end_with_writes(mut script: Script, nodes: usize, through: usize, is_flushed: bool) {
     script.put(through, "after", "yes");
     // A follower that was left behind waits for its leader's next checkpoint.
     script.pass(35_000_000);

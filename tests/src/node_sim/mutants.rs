@@ -151,6 +151,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("room.refuses_removals", "a full disk refuses commands that delete"),
     ("room.no_reserve", "a disk takes writes until no room is left for a flush or a compaction"),
+    (
+        "room.follower_takes_reserve",
+        "a full follower that the quorum needs takes entries until no room is left",
+    ),
     ("order.is_loose", "a pipeline's requests go to their groups at once"),
     ("locks.parked_is_overtaken", "a request passes a parked one of its connection"),
     ("locks.parked_outlives_fence", "a parked request is led after its origin has sent it again"),
@@ -262,6 +266,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("speculative.write_passes", limit_scripts::long_reads_keep_their_places_in_a_pipeline),
     ("room.refuses_removals", full_disks::full_disks_are_emptied),
     ("room.no_reserve", full_disks::full_disks_are_emptied),
+    ("room.follower_takes_reserve", full_disks::a_full_follower_is_needed),
     ("time.stands_still", clock_scripts::time_runs_on_when_all_clocks_step),
     ("time.jumps_with_clocks", clock_scripts::time_runs_on_when_all_clocks_step),
     ("maintenance.fills_memtable", storage_scripts::deleting_takes_bounded_memory),

@@ -291,7 +291,8 @@ impl Groups {
         self.mark_dirty(number);
         let replica = &mut self.replicas[number];
         // A stopped replica never frees its entries, so it leaves half of the log to the others.
-        let has_room = !(replica.has_stopped() && is_log_crowded(log)) && replica.has_room_for(log, entries);
+        let has_room = !(replica.has_stopped() && is_log_crowded(log))
+            && replica.has_room_for(log, &message.body, entries);
         if entries.is_empty() || has_room {
             replica.step(now, log, from, message, entries, &configs);
         } else {

@@ -38,6 +38,8 @@ pub(crate) struct ShardLog<D: Disk> {
     batches: BatchClock,
     gathering: Gathering,
     loads: Loads,
+    /// The store's last measurement found half of the disk's reserve, or more.
+    pub(super) has_half_reserve: bool,
 }
 
 /// The result of a job of the log.
@@ -61,7 +63,7 @@ impl<D: Disk> ShardLog<D> {
         log.note_time(now);
         let durable = log.building();
         let (batches, gathering, loads) = (BatchClock::new(durable), Gathering::default(), Loads::default());
-        ShardLog { log, disk, jobs, durable, batches, gathering, loads }
+        ShardLog { log, disk, jobs, durable, batches, gathering, loads, has_half_reserve: true }
     }
 
     /// The newest batch that is on the disk.

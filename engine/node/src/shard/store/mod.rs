@@ -120,6 +120,7 @@ impl<D: Disk> Store<D> {
             }
             StoreJob::Measured(free_bytes) => {
                 self.checkpoints.judge_space(turn, log, groups, free_bytes);
+                log.has_half_reserve = self.checkpoints.space.has_half_reserve;
                 free_bytes.into_iter().for_each(|bytes| turn.metrics().disk_free_bytes.set(bytes));
                 turn.free_bytes = if log.is_disk_full() { 0 } else { free_bytes.unwrap_or(u64::MAX) };
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raft::Time;
 use raftlog::DiskSpace;
+use snapshot::SMALL_FILE_BYTES;
 
 /// The disk is measured this often while it is written to or short of space.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -16,8 +17,6 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// After a flush found no room the disk counts as full for this long, which covers the next try. A quota
 /// shows only in this way.
 const FULL_AFTER_FAILURE: Duration = Duration::from_secs(7);
-/// The size of a flush of a group without keys, at most.
-const SMALL_FILE_BYTES: u64 = 128 << 10;
 
 /// What the shards of a node will need of the disk, and can give back.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,6 +39,8 @@ pub(super) struct Space {
     /// As last measured; `u64::MAX` if it is unknown.
     pub(super) free_bytes: u64,
     pub(super) verdict: DiskSpace,
+    /// The flushes still fit, and half a copy of the largest group.
+    pub(super) has_half_reserve: bool,
     full_until: Time,
     /// Until then flushes merge no more than they must.
     cramped_until: Time,
@@ -61,6 +62,7 @@ impl Space {
             segment_bytes,
             free_bytes: u64::MAX,
             verdict: DiskSpace::Plenty,
+            has_half_reserve: true,
             full_until: Time(0),
             cramped_until: Time(0),
             is_measuring: false,
@@ -124,6 +126,11 @@ impl Space {
         let reserve_bytes = work_bytes + spared_bytes * if self.verdict >= DiskSpace::Low { 2 } else { 1 };
         let usable_bytes = self.free_bytes.saturating_add_signed(needs.surplus_bytes);
         let room_bytes = usable_bytes.checked_sub(reserve_bytes).filter(|_| now >= self.full_until);
+        // The log of a full disk keeps one ready file less.
+        let lent_bytes = needs.largest_group_bytes / 2 + self.segment_bytes;
+        let left_bytes =
+            self.free_bytes.saturating_add(lent_bytes).saturating_add_signed(needs.surplus_bytes);
+        self.has_half_reserve = now >= self.full_until && left_bytes >= work_bytes + spared_bytes;
         let has_given_back = needs.own_surplus_bytes < 0;
         self.verdict = match room_bytes {
             None if has_given_back && self.free_bytes < spared_bytes + SMALL_FILE_BYTES => {
@@ -176,6 +183,17 @@ mod tests {
         assert_eq!(verdict(space, 204 + 64, -SEGMENT), DiskSpace::Tight);
         assert_eq!(verdict(space, 0, 0), DiskSpace::Low, "one segment at a time");
         assert_eq!(verdict(space, 0, -SEGMENT), DiskSpace::Exhausted);
+    }
+
+    #[test]
+    fn half_of_the_reserve_holds_the_flushes_and_half_of_a_compaction() {
+        let space = &mut Space::new(64 * MIB);
+        for (free_mib, surplus_bytes) in [(152, -SEGMENT), (152 + 64, -2 * SEGMENT)] {
+            verdict(space, free_mib, surplus_bytes);
+            assert!(space.has_half_reserve);
+            verdict(space, free_mib - 1, surplus_bytes);
+            assert!(!space.has_half_reserve);
+        }
     }
 
     #[test]

@@ -2,9 +2,10 @@
 //!
 //! A replica on a full disk takes only *removals*: entries that take data away. While the other replicas are a
 //! quorum the group goes on without it. Once they are not, the leader refuses all other writes, and the full
-//! replicas take what it has appended already, because the removals stand behind that.
+//! replicas take what it has appended already, because the removals stand behind that. A replica that is far
+//! behind stops at half of its reserve, since the checkpoint that brings it back needs room too.
 
-use raft::{Check, EntryKind, NodeId};
+use raft::{Body, Check, EntryKind, NodeId};
 use raftlog::Log;
 use runtime::Disk;
 
@@ -55,7 +56,11 @@ impl Replica {
     }
 
     /// Whether this follower has room for the entries of an append, whose shape is checked.
-    pub(crate) fn has_room_for<D: Disk>(&self, log: &ShardLog<D>, entries: &[u8]) -> bool {
+    pub(crate) fn has_room_for<D: Disk>(&self, log: &ShardLog<D>, append: &Body, entries: &[u8]) -> bool {
+        let may_use_reserve = || {
+            let catches_up = matches!(append, Body::Append { last, commit, .. } if last >= commit);
+            catches_up || log.has_half_reserve || runtime::mutant!("room.follower_takes_reserve")
+        };
         let are_removals = || {
             let mut entries = raft::entries(entries, Check::Shape).flatten();
             entries.all(|entry| entry.kind != EntryKind::Command || self.is_removal(entry.command))
@@ -64,6 +69,6 @@ impl Replica {
             || log.is_disk_full()
                 && log.has_room()
                 && log.has_room_for_removals(entries.len())
-                && (self.room.needs_full_disk || are_removals())
+                && (self.room.needs_full_disk && may_use_reserve() || are_removals())
     }
 }
