@@ -212,7 +212,8 @@ fn changes_survive_the_death_of_whoever_drives_them() {
     let_work(&workload, 200);
 
     let leading = driver(&cluster);
-    let leavers: Vec<u16> = [1, 2, 3].into_iter().filter(|id| *id != leading).collect();
+    let leavers: Vec<u16> = (1..=3).filter(|id| *id != leading).take(2).collect();
+    let stay: Vec<u16> = (1..=5).filter(|id| !leavers.contains(id)).collect();
     for leaver in &leavers {
         command(&cluster, &format!("RINGRAFT MEMBER REMOVE {leaver}"));
     }
@@ -220,11 +221,7 @@ fn changes_survive_the_death_of_whoever_drives_them() {
     let_work(&workload, 50);
     cluster.kill_all();
     (1..=5).for_each(|id| cluster.launch(id).unwrap());
-    wait_members(&cluster, &{
-        let mut stay = [u64::from(leading), 4, 5];
-        stay.sort_unstable();
-        stay
-    });
+    wait_members(&cluster, &Vec::from_iter(stay.iter().copied().map(u64::from)));
     for leaver in leavers {
         // Whether it is told so by the others now, or was before, and wrote it down.
         let ended = cluster.wait_end(leaver, SOON).unwrap();
@@ -232,7 +229,7 @@ fn changes_survive_the_death_of_whoever_drives_them() {
         assert!(cluster.log(leaver).contains("was removed from this cluster"), "{}", cluster.log(leaver));
     }
     let_work(&workload, 200);
-    judge(&cluster, workload, &[leading, 4, 5]);
+    judge(&cluster, workload, &stay);
 }
 
 #[test]
