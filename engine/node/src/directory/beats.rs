@@ -13,6 +13,7 @@ use crate::base::wire::Beat;
 const STEADY_FOR: Duration = Duration::from_secs(1);
 
 const SILENT: &str = "is silent";
+pub(crate) const FULL_DISK: &str = "has a full disk";
 
 /// The last heartbeat of one shard.
 #[derive(Clone, Copy)]
@@ -51,7 +52,7 @@ impl Heard {
         let complaints = [
             (now.saturating_sub(self.at) >= STEADY_FOR, SILENT),
             (!self.beat.is_healthy, "has a disk that does not answer"),
-            (self.beat.is_disk_full, "has a full disk"),
+            (self.beat.is_disk_full, FULL_DISK),
             (self.beat.is_behind || boot.is_some_and(|boot| boot != self.beat.boot), "has not caught up"),
             (self.beat.is_unfit, "is stopping or not fit to lead"),
         ];

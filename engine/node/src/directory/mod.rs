@@ -1,7 +1,7 @@
 //! The state that a node's shards share. Each table has a file; this file has the cluster's level and members.
 
 mod alone;
-mod beats;
+pub(crate) mod beats;
 mod calling;
 mod groups;
 mod lag;

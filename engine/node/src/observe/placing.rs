@@ -26,7 +26,7 @@ pub(super) fn write(
     if placing.version == 0 {
         return Ok(());
     }
-    let (replicas, may_lose) = (number(placing.replicas), number(quorums.margin(|_| false)));
+    let (replicas, may_lose) = (number(placing.replicas), number(quorums.may_lose()));
     write!(out, ",\"placing\":{{\"replicas\":{replicas},\"may_lose\":{may_lose},\"zones\":[")?;
     let zones = BTreeSet::from_iter(
         members.nodes.iter().map(|node| placing.zone(node.node)).filter(|zone| !zone.is_empty()),
@@ -34,7 +34,7 @@ pub(super) fn write(
     for (place, zone) in zones.into_iter().enumerate() {
         out.push_str(if place > 0 { ",{\"name\":" } else { "{\"name\":" });
         write_text(out, Some(zone))?;
-        write!(out, ",\"may_be_lost\":{}}}", quorums.margin(|node| placing.zone(node) == zone).is_some())?;
+        write!(out, ",\"may_be_lost\":{}}}", quorums.survives(|node| placing.zone(node) == zone))?;
     }
     out.push_str("],\"nodes\":[");
     for (place, node) in members.nodes.iter().map(|node| node.node).enumerate() {
@@ -48,7 +48,7 @@ pub(super) fn write(
             if place > 0 { "," } else { "" }
         )?;
         write_text(out, Some(placing.zone(node)).filter(|zone| !zone.is_empty()))?;
-        out.push('}');
+        write!(out, ",\"is_disk_full\":{}}}", quorums.is_disk_full(node))?;
     }
     let moves = table.groups().filter_map(|group| {
         let ReplicaMove { from, to } = placing.of(group)?.order?;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft::{Config, GroupId, NodeId, Standing, Time};
 
 use crate::base::placement::Placement;
+use crate::directory::beats::FULL_DISK;
 use crate::directory::missing::Missing;
 use crate::directory::transfers::{Direction, TransferStatus};
 use crate::directory::{Directory, NodeFacts};
@@ -93,8 +94,24 @@ impl Quorums {
         })
     }
 
+    /// Whether the heartbeats of `node` tell of a full disk.
+    pub(super) fn is_disk_full(&self, node: NodeId) -> bool {
+        self.doubts.get(&node) == Some(&Some(FULL_DISK))
+    }
+
+    /// The number of nodes that may be lost now. A node with a full disk takes no writes, so it stands in for none. `None`: some group
+    /// has no quorum.
+    pub(super) fn may_lose(&self) -> Option<usize> {
+        self.margin(|_| false).map(|_| self.margin(|node| self.is_disk_full(node)).unwrap_or(0))
+    }
+
+    /// Whether every group keeps a quorum with room without the `lost` nodes.
+    pub(super) fn survives(&self, lost: impl Fn(NodeId) -> bool) -> bool {
+        self.margin(|node| lost(node) || self.is_disk_full(node)).is_some()
+    }
+
     /// The number of nodes that every group can lose beside the `lost` ones and those that are not reachable. `None`: some group would stop.
-    pub(super) fn margin(&self, lost: impl Fn(NodeId) -> bool) -> Option<usize> {
+    fn margin(&self, lost: impl Fn(NodeId) -> bool) -> Option<usize> {
         let counts = |voter: &&NodeId| {
             !lost(**voter) && self.doubts.get(voter).is_some_and(|doubt| *doubt != Some(UNREACHABLE))
         };
@@ -150,6 +167,22 @@ mod tests {
         let doubts = well.iter().map(|node| (NodeId(*node), None)).collect();
         let quorums = Quorums { configs: vec![(GroupId(1), config)], doubts };
         (1..=5).filter(|node| quorums.need(NodeId(*node)).is_none()).collect()
+    }
+
+    #[test]
+    fn a_node_with_a_full_disk_stands_in_for_no_other() {
+        let quorums = |doubts: [Option<&'static str>; 3]| {
+            let config = Config { voters: (1..=3).map(NodeId).collect(), ..Config::default() };
+            Quorums { configs: vec![(GroupId(1), config)], doubts: (1..).map(NodeId).zip(doubts).collect() }
+        };
+        let (full, away) = (Some(FULL_DISK), Some(UNREACHABLE));
+        let cases = [[None; 3], [None, None, full], [full; 3], [None, away, full], [None, away, away]];
+        assert_eq!(
+            cases.map(|doubts| quorums(doubts).may_lose()),
+            [Some(1), Some(0), Some(0), Some(0), None]
+        );
+        let survives = |lost| quorums([None, None, full]).survives(|node| node == NodeId(lost));
+        assert_eq!([1, 2, 3].map(survives), [false, false, true]);
     }
 
     #[test]

@@ -30,6 +30,8 @@ pub(crate) struct Holding {
     pub(crate) replicas: u32,
     pub(crate) bytes: u64,
     zone: Option<String>,
+    #[serde(default)]
+    is_disk_full: bool,
 }
 
 /// A change of a group's voters that is under way.
@@ -42,7 +44,7 @@ pub(crate) struct ReplicaMove {
 
 impl fmt::Display for Holding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Holding { node, replicas, bytes, zone } = self;
+        let Holding { node, replicas, bytes, zone, .. } = self;
         let zone = zone.as_ref().map(|zone| format!(" in zone {zone}")).unwrap_or_default();
         write!(
             out,
@@ -94,6 +96,8 @@ impl PlacingStatus {
         }
         let are_unlike = copies.is_some() || !self.zones.is_empty() || !self.moves.is_empty();
         lines.extend(self.nodes.iter().filter(|_| are_unlike).map(Holding::to_string));
+        let full = self.nodes.iter().filter(|holding| holding.is_disk_full);
+        lines.extend(full.map(|holding| format!("node {} has a full disk", holding.node)));
         lines.extend(self.moves.iter().map(ReplicaMove::to_string));
         lines
     }

@@ -33,7 +33,7 @@ fn of_node(directory: &Directory) -> Section {
     let (group, entry) = differing.first().copied().unwrap_or_default();
     let usage = runtime::Usage::of_process();
     let now = crate::base::clock::now();
-    let may_lose = super::readiness::Quorums::of(directory, now).margin(|_| false);
+    let may_lose = super::readiness::Quorums::of(directory, now).may_lose();
     let rows = rows! {
         "ringraft_groups_led": Gauge = groups().skip(1).filter(|group| group.role == Role::Leader).count() as u64,
             "groups that this node leads";
