@@ -108,8 +108,12 @@ fn last_reply(cluster: &Cluster, lines: &[&str]) -> Value {
 fn full_disks_are_emptied(nodes: u16, shards: u16) {
     let Some(Small { cluster, .. }) = &mut on_small_disks(nodes, shards) else { return };
     last_reply(cluster, &["RPUSH list a b c"]);
-    let end = fill(cluster, 0);
-    assert!((end * VALUE_BYTES) as u64 > DISK_BYTES / 4, "the reserve leaves room for {end} keys");
+    // After a flush has found no room, writes are refused for longer than `fill` waits.
+    let mut end = 0;
+    wait(cluster, "keys on a quarter of the disk", || {
+        end = fill(cluster, end);
+        (end * VALUE_BYTES) as u64 > DISK_BYTES / 4
+    });
     let adding = last_reply(cluster, &["MULTI", "DEL key0", "SET key0 x", "EXEC"]);
     assert_eq!(adding.error_code(), Some("NOSPACE"), "{adding:?}");
     assert_eq!(last_reply(cluster, &["STRLEN key0"]), Value::Integer(10_000), "it has changed nothing");
@@ -238,6 +242,11 @@ fn simulated_full_disks_are_emptied() {
 #[test]
 fn a_full_follower_that_the_quorum_needs_keeps_the_room_to_come_back() {
     play(full_disks::a_full_follower_is_needed);
+}
+
+#[test]
+fn a_full_follower_refuses_a_snapshot_that_cannot_fit() {
+    play(full_disks::a_snapshot_is_too_large);
 }
 
 #[test]

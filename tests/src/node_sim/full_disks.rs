@@ -110,6 +110,19 @@ pub fn a_full_follower_is_needed(mut random: Rng, trace: Trace) {
     end_with_writes(script, 3, 1, false);
 }
 
+/// A full follower refuses a snapshot that cannot fit, and takes the smaller one after deletions. `trace` must keep its lines.
+pub fn a_snapshot_is_too_large(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace.clone(), 3, SEGMENT_BYTES);
+    shrink(&mut script, &mut random, 1);
+    let keys = fill(&mut script, 1, KEYS_MAX);
+    script.pass(40_000_000);
+    let text = trace.text();
+    script.claim(text.contains("the receiver's disk has"), "the leader does not learn why it is refused");
+    script.claim(!text.contains("no longer receiving"), "the snapshot is written until the disk is full");
+    (40..keys).for_each(|key| script.delete(1, &format!("k{key}")));
+    end_with_writes(script, 3, 1, false);
+}
+
 /// A node with a full disk is killed again and again, some time after it has started. Deleting still frees its disk.
 pub fn a_full_node_keeps_crashing(mut random: Rng, trace: Trace) {
     let nodes = if random.bool() { 1 } else { 3 };

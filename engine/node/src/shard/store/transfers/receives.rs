@@ -181,7 +181,12 @@ impl<D: Disk> Receives<D> {
             self.senders.wait_for_slot(cx.turn.now, sender, begin);
             return Ok(());
         }
-        let bytes: u64 = manifest.runs.iter().map(|run| run.bytes).sum();
+        // A snapshot that cannot fit would take the disk's reserve anew with each try.
+        let bytes = manifest.runs.iter().fold(0, |sum: u64, run| sum.saturating_add(run.bytes));
+        let free_bytes = cx.checkpoints.space.free_bytes;
+        if bytes > free_bytes {
+            return Err(format!("it has {bytes} bytes, and the receiver's disk has {free_bytes} free"));
+        }
         let receive = Receive {
             group,
             replica,
