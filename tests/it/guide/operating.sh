@@ -8,10 +8,6 @@ stop 2
 node 2 --secret-file secret
 run 'ringraft status --wait'
 
-run 'ringraft status --target'
-run 'ringraft upgrade --target'
-run 'ringraft upgrade --to'
-
 start 'ringraft serve --node 4'
 run 'ringraft member add'
 run 'ringraft member ls'

@@ -82,7 +82,7 @@ metrics! {
         expiring_keys: Gauge, "keys that have a deadline";
         awaited_keys: Gauge, "keys on which blocked clients of any node wait";
         awaited_streams: Gauge, "streams on which an XREADGROUP waits";
-        time_ahead_ms_max: Greatest, "how far a group's time is ahead of the clocks, after those were set back. Below feature level 3 no key expires meanwhile";
+        time_ahead_ms_max: Greatest, "how far a group's time is ahead of the clocks, after those were set back";
         libraries: Greatest, "libraries of functions";
         functions: Greatest, "functions in those libraries";
         groups_over_share: Gauge, "groups that are above their even share of `maxmemory` and have keys to evict";

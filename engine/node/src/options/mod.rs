@@ -164,9 +164,9 @@ options! {
     /// Keys led elsewhere are passed on (proxy) or answered with -MOVED (moved)
     redirect: Redirect, "HOW", Is("proxy");
     /// A node that stops, or reaches no quorum, closes its clients' connections; false: it answers -CLUSTERDOWN
-    close_connections: Option<bool>, "BOOL", Found("true; false with --redirect moved, and in a cluster with a node that release 0.2 or older set up");
+    close_connections: Option<bool>, "BOOL", Found("true; false with --redirect moved, and in some updated clusters (docs/guide/updating.md)");
     /// The commands of a pipeline take effect in their order across groups; false: within each group, which is faster
-    pipeline_order: Option<bool>, "BOOL", Found("true; false in a cluster with a node that release 0.2 or older set up");
+    pipeline_order: Option<bool>, "BOOL", Found("true; false in some updated clusters (docs/guide/updating.md)");
     /// How long a request may wait while its group has no leader or makes no progress
     deadline: Duration, "TIME", Is("2s"), 10..=60000;
     /// A leader that is silent for 1 to 1.5 times this long is replaced; one whose process has ended is replaced at once

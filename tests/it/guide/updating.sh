@@ -1,0 +1,4 @@
+cluster --insecure
+run 'ringraft status --target'
+run 'ringraft upgrade --target'
+run 'ringraft upgrade --to'
