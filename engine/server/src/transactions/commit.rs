@@ -50,7 +50,8 @@ pub(super) async fn prepare(
         }
         bodies.push(body);
     }
-    assert!(changes.by_group.is_empty() || runtime::probe::is_on(), "a changed key is locked");
+    runtime::mutant!("borrowing.undeclared_not_locked" => changes.by_group.clear());
+    assert!(changes.by_group.is_empty(), "a changed key is locked");
     let (named, growth) = (&encode_groups(&groups), changes.growth);
     for (&group, body) in groups.iter().zip(&bodies) {
         let step =
