@@ -1,4 +1,4 @@
-//! Injects known bugs into the core, one after another, and fails if the simulation misses one:
+//! Injects known bugs into the core and into whole nodes, one after another, and fails if the simulation misses one:
 //! `cargo run --release -p ringraft-tests --bin mutants`.
 //!
 //! Built without the feature `mutants`, as everything else is, it builds itself again with it.
@@ -31,6 +31,7 @@ fn main() -> ExitCode {
 #[cfg(feature = "mutants")]
 mod injected {
     use std::process::ExitCode;
+    use std::str::FromStr;
     use std::time::Instant;
 
     use clap::Parser;
@@ -39,6 +40,7 @@ mod injected {
     use ringraft_tests::core_sim::run::{self, Failure, Plan};
     use ringraft_tests::core_sim::trace::Trace;
     use ringraft_tests::core_sim::violation::Violation;
+    use ringraft_tests::node_sim::mutants::{MET_BY, MUTANTS, PLAYED, Play};
     use ringraft_tests::node_sim::run::TYPED_FROM;
     use ringraft_tests::node_sim::{self, run::script as run_script};
 
@@ -59,49 +61,88 @@ mod injected {
         /// Only those of the core.
         #[arg(long, conflicts_with = "nodes")]
         core: bool,
+        /// Only those with a kept seed or script, and no search for other seeds.
+        #[arg(long, conflicts_with = "core")]
+        kept: bool,
+        /// Only the Kth of N equal shares of the chosen mutants. K counts from 1.
+        #[arg(long, value_name = "K/N", default_value = "1/1")]
+        part: Part,
+    }
+
+    /// One share of the mutants.
+    #[derive(Clone, Copy)]
+    struct Part {
+        number: usize,
+        count: usize,
+    }
+
+    impl FromStr for Part {
+        type Err = &'static str;
+
+        fn from_str(text: &str) -> Result<Part, Self::Err> {
+            text.split_once('/')
+                .and_then(|(number, count)| {
+                    Some(Part { number: number.parse().ok()?, count: count.parse().ok()? })
+                })
+                .filter(|part| (1..=part.count).contains(&part.number))
+                .ok_or("expected K/N with K from 1 to N, such as 2/4")
+        }
     }
 
     /// Seeds on which a script is played at most.
     const SCRIPT_SEEDS: u64 = 15;
 
-    /// A script that is made for this bug, and that it spoils.
-    fn played(mutant: &'static str) -> Option<Failure> {
-        let (_, play) = node_sim::mutants::PLAYED.iter().find(|(name, _)| *name == mutant)?;
-        runtime::probe::set_mutant(Some(mutant));
-        let failure = (0..SCRIPT_SEEDS).find_map(|seed| run_script(seed, &Trace::silent(), play).err());
-        runtime::probe::set_mutant(None);
-        failure
+    /// A mutant, and where it must be caught.
+    struct Trial {
+        name: &'static str,
+        what: &'static str,
+        by: By,
     }
 
-    /// A life of a cluster that this bug spoils: a script's, the one that met it before, else the first.
-    fn spoilt(mutant: &'static str, count: u64) -> Option<Failure> {
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        let live = |mutant, from, count| {
-            let prepare = || runtime::probe::set_mutant(mutant);
-            node_sim::run::seeds(from, count, threads, 1, prepare).failures.into_iter().next()
-        };
-        let met_by = node_sim::mutants::MET_BY.iter().find(|(name, _)| *name == mutant);
-        // What spoils a life without any mutant is no catch.
-        let met = || {
-            met_by
-                .and_then(|(_, seed)| live(Some(mutant), *seed, 1).filter(|_| live(None, *seed, 1).is_none()))
-        };
-        let from = met_by.map_or(0, |(_, seed)| seed - seed % TYPED_FROM);
-        played(mutant).or_else(met).or_else(|| live(Some(mutant), from, count))
+    #[derive(Clone, Copy)]
+    enum By {
+        KeptScript(Play),
+        KeptSeed(u64),
+        NodeSeeds,
+        CoreSeeds(Mutant),
     }
 
-    /// The nodes' mutants: how many were caught, and which were not.
-    fn nodes(options: &Options) -> (u32, Vec<&'static str>) {
-        let (mut caught, mut survivors) = (0, Vec::new());
-        for (name, what) in node_sim::mutants::MUTANTS {
-            if options.name.as_ref().is_some_and(|part| !name.contains(part)) {
-                continue;
-            }
-            let failure = spoilt(name, options.node_seeds);
-            println!("{name}: {what}\n     {}", told(failure.as_ref()));
-            if failure.is_some() { caught += 1 } else { survivors.push(*name) }
+    /// How a mutant was caught, or why it was not.
+    type Verdict = Result<String, String>;
+
+    impl Options {
+        fn chooses(&self, trial: &Trial) -> bool {
+            let is_of_kind = match trial.by {
+                By::KeptScript(_) | By::KeptSeed(_) => !self.core,
+                By::NodeSeeds => !self.core && !self.kept,
+                By::CoreSeeds(_) => !self.nodes && !self.kept,
+            };
+            is_of_kind && self.name.as_ref().is_none_or(|part| trial.name.contains(part))
         }
-        (caught, survivors)
+    }
+
+    fn node_trials() -> impl Iterator<Item = Trial> {
+        MUTANTS.iter().map(|&(name, what)| {
+            let script = PLAYED.iter().find(|row| row.0 == name).map(|row| By::KeptScript(row.1));
+            let seed = MET_BY.iter().find(|row| row.0 == name).map(|row| By::KeptSeed(row.1));
+            Trial { name, what, by: script.or(seed).unwrap_or(By::NodeSeeds) }
+        })
+    }
+
+    fn core_trials() -> Vec<Trial> {
+        let mut trials = Vec::new();
+        for bug in BUGS {
+            let Fate::Injected(names) = bug.fate else { continue };
+            trials.extend(names.iter().map(|name| Trial {
+                name,
+                what: bug.what,
+                by: By::CoreSeeds(named(name)),
+            }));
+        }
+        let is_listed = |mutant: &Mutant| trials.iter().any(|trial| trial.name == format!("{mutant:?}"));
+        let forgotten: Vec<_> = mutant::ALL.iter().filter(|mutant| !is_listed(mutant)).collect();
+        assert!(forgotten.is_empty(), "mutants in no row of the table: {forgotten:?}");
+        trials
     }
 
     fn named(name: &str) -> Mutant {
@@ -109,73 +150,103 @@ mod injected {
         *found.unwrap_or_else(|| panic!("the table names the mutant {name}, which is none"))
     }
 
-    /// The first life that this bug spoils, with the specification beside the core or without.
-    fn first_failure(mutant: Option<Mutant>, count: u64, spec: bool) -> Option<Failure> {
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        let plan = Plan { from: 0, count, threads, failures_max: 1, spec };
-        run::seeds(plan, || mutant::set(mutant)).failures.into_iter().next()
+    fn threads() -> usize {
+        std::thread::available_parallelism().map_or(1, usize::from)
     }
 
-    fn told(failure: Option<&Failure>) -> String {
-        failure.map_or("survives".to_string(), |failure| {
-            let Violation { check, text } = &failure.violation;
-            format!("{check} in seed {}: {:.100}", failure.seed, text.lines().next().unwrap_or_default())
-        })
+    fn told(failure: &Failure) -> String {
+        let Violation { check, text } = &failure.violation;
+        format!("{check} in seed {}: {:.100}", failure.seed, text.lines().next().unwrap_or_default())
+    }
+
+    /// Counts a failure as a catch if its seed passes without the mutant.
+    fn judge(failure: &Failure, without: Option<Failure>) -> Verdict {
+        match without {
+            None => Ok(told(failure)),
+            Some(failure) => Err(format!("fails without any mutant: {}", told(&failure))),
+        }
+    }
+
+    fn by_script(name: &'static str, play: Play) -> Verdict {
+        let play = |seed| run_script(seed, &Trace::silent(), play).err();
+        runtime::probe::set_mutant(Some(name));
+        let failure = (0..SCRIPT_SEEDS).find_map(play);
+        runtime::probe::set_mutant(None);
+        let failure = failure.ok_or("its script in PLAYED does not catch it")?;
+        judge(&failure, play(failure.seed))
+    }
+
+    /// Judges the first of some lives of nodes that fails with a mutant. `None`: all pass.
+    fn by_node_seeds(name: &'static str, from: u64, count: u64) -> Option<Verdict> {
+        let live = |mutant, from, count| {
+            let prepare = || runtime::probe::set_mutant(mutant);
+            node_sim::run::seeds(from, count, threads(), 1, prepare).failures.into_iter().next()
+        };
+        live(Some(name), from, count).map(|failure| judge(&failure, live(None, failure.seed, 1)))
+    }
+
+    /// Names a kept seed that has not caught its mutant, and a seed of the same kind to take its place.
+    fn stale(name: &'static str, seed: u64, options: &Options) -> String {
+        let advice = if options.kept {
+            format!("`mutants {name}` looks for another")
+        } else {
+            match by_node_seeds(name, seed - seed % TYPED_FROM, options.node_seeds) {
+                Some(Ok(catch)) => format!("keep this one: {catch}"),
+                Some(Err(problem)) => format!("the search {problem}"),
+                None => format!("nor do {} others", options.node_seeds),
+            }
+        };
+        format!("its seed {seed} in MET_BY does not catch it; {advice}")
+    }
+
+    fn by_core_seeds(mutant: Mutant, count: u64) -> Option<Verdict> {
+        let first_failure = |spec| {
+            let plan = Plan { from: 0, count, threads: threads(), failures_max: 1, spec };
+            run::seeds(plan, || mutant::set(Some(mutant))).failures.into_iter().next()
+        };
+        let failure = first_failure(true)?;
+        let verdict = judge(&failure, run::seed(failure.seed, true, &Trace::silent()).err());
+        let alone = first_failure(false).as_ref().map_or_else(|| "survives".to_owned(), told);
+        Some(verdict.map(|catch| format!("{catch}; by the checks alone: {alone}")))
+    }
+
+    fn run_trial(&Trial { name, by, .. }: &Trial, options: &Options) -> Verdict {
+        let survives = |count| Err(format!("survives {count} seeds"));
+        match by {
+            By::KeptScript(play) => by_script(name, play),
+            By::KeptSeed(seed) => {
+                by_node_seeds(name, seed, 1).unwrap_or_else(|| Err(stale(name, seed, options)))
+            }
+            By::NodeSeeds => {
+                by_node_seeds(name, 0, options.node_seeds).unwrap_or_else(|| survives(options.node_seeds))
+            }
+            By::CoreSeeds(mutant) => {
+                by_core_seeds(mutant, options.seeds).unwrap_or_else(|| survives(options.seeds))
+            }
+        }
     }
 
     pub fn main() -> ExitCode {
-        std::panic::set_hook(Box::new(|_| {}));
         let options = Options::parse();
-        let started = Instant::now();
-        let (mut caught, mut survivors) = if options.core { (0, Vec::new()) } else { nodes(&options) };
-        if !options.nodes {
-            let (of_core, survived) = core(&options);
-            caught += of_core;
-            survivors.extend(survived);
+        let chosen = node_trials().chain(core_trials()).filter(|trial| options.chooses(trial));
+        let trials = Vec::from_iter(chosen.skip(options.part.number - 1).step_by(options.part.count));
+        if trials.is_empty() {
+            eprintln!("these options choose no mutant");
+            return ExitCode::FAILURE;
+        }
+        std::panic::set_hook(Box::new(|_| {}));
+        let (started, mut missed) = (Instant::now(), Vec::new());
+        for trial in &trials {
+            println!("{}: {}", trial.name, trial.what);
+            let began = Instant::now();
+            let verdict = run_trial(trial, &options);
+            let (Ok(text) | Err(text)) = &verdict;
+            println!("     {text} ({:.1} s)", began.elapsed().as_secs_f64());
+            missed.extend(verdict.err().map(|why| (trial.name, why)));
         }
         println!("in {:.1} s", started.elapsed().as_secs_f64());
-        survivors.iter().for_each(|name| println!("survived: {name}"));
-        println!("{caught} caught, {} survived", survivors.len());
-        // A name that no mutant has catches nothing.
-        if survivors.is_empty() && caught > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-    }
-
-    /// The core's mutants.
-    fn core(options: &Options) -> (u32, Vec<&'static str>) {
-        // What spoils a life without any mutant is no catch.
-        if let Some(failure) = first_failure(None, options.seeds, true) {
-            panic!("seed {} fails without any mutant: {:?}", failure.seed, failure.violation);
-        }
-        let (mut caught, mut survivors) = (0, Vec::new());
-        for bug in BUGS {
-            let names = match bug.fate {
-                Fate::Injected(names) => names,
-                Fate::Impossible(why) if options.name.is_none() => {
-                    println!("{:>2} {}\n     cannot exist: {why}", bug.number, bug.what);
-                    continue;
-                }
-                Fate::Impossible(_) => continue,
-            };
-            let wanted = |name: &&&str| options.name.as_ref().is_none_or(|part| name.contains(part));
-            for name in names.iter().filter(wanted) {
-                let mutant = Some(named(name));
-                let with = first_failure(mutant, options.seeds, true);
-                let without = first_failure(mutant, options.seeds, false);
-                println!("{:>2} {}", bug.number, bug.what);
-                println!(
-                    "     {name}: {}; by the checks alone: {}",
-                    told(with.as_ref()),
-                    told(without.as_ref())
-                );
-                if with.is_some() { caught += 1 } else { survivors.push(*name) }
-            }
-        }
-        let listed = |mutant: &Mutant| {
-            let name = format!("{mutant:?}");
-            BUGS.iter().any(|bug| matches!(bug.fate, Fate::Injected(names) if names.contains(&name.as_str())))
-        };
-        let forgotten: Vec<_> = mutant::ALL.iter().filter(|mutant| !listed(mutant)).collect();
-        assert!(forgotten.is_empty(), "mutants in no row of the table: {forgotten:?}");
-        (caught, survivors)
+        missed.iter().for_each(|(name, why)| println!("survived: {name}: {why}"));
+        println!("{} caught, {} survived", trials.len() - missed.len(), missed.len());
+        if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }

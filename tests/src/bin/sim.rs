@@ -47,7 +47,7 @@ struct Lives {
     /// Lives this many seeds.
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// The first of them.
+    /// The first of them. Any number will do, such as the time: for nodes it counts within the kind of life, modulo 1000000000.
     #[arg(long, default_value_t = 0)]
     from: u64,
     /// The threads to use; all cores by default.
@@ -93,7 +93,8 @@ struct Node {
 
 impl Node {
     fn first_seed(&self) -> u64 {
-        self.lives.from
+        // The last seed must be of the same kind as the first.
+        (self.lives.from % TYPED_FROM).min(TYPED_FROM.saturating_sub(self.lives.seeds))
             + u64::from(self.types) * TYPED_FROM
             + u64::from(self.spanning) * SPANNING_FROM
             + u64::from(self.moving) * MOVING_FROM
@@ -196,6 +197,7 @@ fn many(core: &Core) -> bool {
         failures_max: FAILURES_MAX,
         spec: true,
     };
+    println!("{} seeds from {} on", plan.count, plan.from);
     let summary = run::seeds(plan, || {});
     summary.failures.iter().for_each(show);
     println!("{:?} in {:.1} s", summary.worth, started.elapsed().as_secs_f64());
@@ -257,6 +259,7 @@ fn clusters_forever(node: &Node) -> bool {
 fn many_clusters(node: &Node) -> bool {
     let started = Instant::now();
     let threads = node.lives.threads();
+    println!("{} seeds from {} on", node.lives.seeds, node.first_seed());
     let summary = node_sim::run::seeds(node.first_seed(), node.lives.seeds, threads, FAILURES_MAX, || {});
     summary.failures.iter().for_each(show_cluster);
     let seconds = started.elapsed().as_secs_f64();
