@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::founding::ROWS;
 use ringraft_tests::node_sim::marks::MARKS;
-use ringraft_tests::node_sim::mutants::{MET_BY, MUTANTS};
+use ringraft_tests::node_sim::mutants::{MET_BY, MUTANTS, PLAYED};
 use ringraft_tests::node_sim::run;
 
 /// Seeds of each row of the founding notes' table in a test run; `RINGRAFT_FOUNDING_SEEDS` for more.
@@ -28,57 +28,6 @@ fn the_same_seed_makes_the_same_life() {
         let (first, second) = (digest(), digest());
         assert_eq!(first, second, "seed {seed}");
         assert!(first.0 > 50, "seed {seed} has something to tell: {first:?}");
-    }
-}
-
-/// Seeds that once found bugs.
-#[test]
-fn seeds_that_failed_once_pass() {
-    if testkit::needs::is_left_to_long_run() {
-        return;
-    }
-    let seeds = [
-        43,
-        60,
-        72,
-        81,
-        88,
-        97,
-        141,
-        148,
-        219,
-        232,
-        258,
-        344,
-        397,
-        425,
-        436,
-        493,
-        512,
-        627,
-        693,
-        709,
-        781,
-        978,
-        1030,
-        1095,
-        run::SPANNING_FROM + 3159,
-        run::MOVING_FROM + 417,
-        run::MOVING_FROM + 648,
-        run::MOVING_FROM + 1571,
-        run::PLACED_FROM + 860,
-        run::PLACED_FROM + 1876,
-        run::PLACED_FROM + 3383,
-        run::PLACED_FROM + 3991,
-        run::PLACED_FROM + 5169,
-        run::PLACED_FROM + 7801,
-        run::PLACED_FROM + 7834,
-        run::PLACED_FROM + 7930,
-    ];
-    for seed in seeds {
-        if let Err(failure) = run::seed(seed, &Trace::silent()) {
-            panic!("{failure:?}");
-        }
     }
 }
 
@@ -131,4 +80,5 @@ fn every_mark_and_every_mutant_stands_in_its_table() {
     let table: BTreeSet<String> = MUTANTS.iter().map(|(name, _)| (*name).to_owned()).collect();
     assert_eq!(named("mutant"), table);
     assert!(MET_BY.iter().all(|(name, _)| table.contains(*name)), "a seed for a mutant that is none");
+    assert!(PLAYED.iter().all(|(name, _)| table.contains(*name)), "a script for a mutant that is none");
 }

@@ -10,7 +10,7 @@ use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
     balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts,
     moving_scripts, placing_scripts, race_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts,
-    storage_scripts,
+    storage_scripts, transfer_scripts,
 };
 use testkit::needs::size;
 
@@ -623,4 +623,64 @@ fn a_replica_that_returns_elects_no_stale_voter() {
 #[test]
 fn wait_counts_replicas_and_maxmemory_all_groups() {
     on_many_seeds(placing_scripts::wait_counts_replicas_and_maxmemory_all_groups);
+}
+
+#[test]
+fn a_transfer_ends_with_its_move() {
+    on_many_seeds(transfer_scripts::a_transfer_ends_with_its_move);
+}
+
+#[test]
+fn a_transfer_ends_with_its_member() {
+    on_many_seeds(transfer_scripts::a_transfer_ends_with_its_member);
+}
+
+#[test]
+fn a_transfer_ends_with_its_group() {
+    on_many_seeds(transfer_scripts::a_transfer_ends_with_its_group);
+}
+
+#[test]
+fn a_transfer_ends_with_its_leadership() {
+    on_many_seeds(transfer_scripts::a_transfer_ends_with_its_leadership);
+}
+
+#[test]
+fn a_transfer_follows_its_replica_to_another_shard() {
+    on_many_seeds(transfer_scripts::a_transfer_follows_its_replica_to_another_shard);
+}
+
+#[test]
+fn an_answer_reaches_no_later_start() {
+    on_many_seeds(failover_scripts::an_answer_reaches_no_later_start);
+}
+
+#[test]
+fn a_turn_outgrows_a_segment() {
+    on_many_seeds(storage_scripts::a_turn_outgrows_a_segment);
+}
+
+#[test]
+fn an_entry_rots_before_it_is_sent() {
+    on_many_seeds(storage_scripts::an_entry_rots_before_it_is_sent);
+}
+
+#[test]
+fn a_long_read_outlasts_its_lease() {
+    on_many_seeds(ringraft_tests::node_sim::long_work::a_long_read_outlasts_its_lease);
+}
+
+#[test]
+fn scripts_keep_their_order_at_a_stopped_replica() {
+    on_many_seeds(moving_scripts::scripts_keep_their_order_at_a_stopped_replica);
+}
+
+#[test]
+fn a_node_follows_a_member_that_it_still_awaits() {
+    on_many_seeds(scripts::a_node_follows_a_member_that_it_still_awaits);
+}
+
+#[test]
+fn a_replica_returns_before_its_predecessor_is_destroyed() {
+    on_many_seeds(placing_scripts::a_replica_returns_before_its_predecessor_is_destroyed);
 }

@@ -19,8 +19,6 @@ const BEYOND_US: u64 = 10_000_000;
 const SAVES_US: u64 = 5_000_000;
 /// A holder keeps files for the backup of a guest for less than this after its last question.
 const REMOTE_FILES_US: u64 = 40_000_000;
-/// A transfer that makes no progress is given up, and its files are dropped, within this.
-const TRANSFERS_US: u64 = 70_000_000;
 /// Between two looks.
 const LOOK_US: u64 = 500_000;
 
@@ -71,15 +69,6 @@ impl World {
         }
         self.run_until(self.now_us + SAVES_US);
         self.wait_for_rest("the saves"); // a leadership may be on its way to the preferred node
-        // The transfer of a replica that has moved on since then ends only by its time limit.
-        let until_us = self.now_us + TRANSFERS_US;
-        while self.profile.placement.is_some()
-            && self.now_us < until_us
-            && self.has_leftovers(|what| ["snapshots sent", "snapshot files being received"].contains(&what))
-        {
-            self.run_until(self.now_us + LOOK_US);
-            self.wait_for_rest("the last transfers");
-        }
         // A merge may have ended this instant, with a last question of its mover on a link. What leaks is there later, too.
         if self.has_leftovers(|_| true) {
             self.run_until(self.now_us + LOOK_US);

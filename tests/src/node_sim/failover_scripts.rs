@@ -343,3 +343,20 @@ pub fn unwritten_entries_are_proposed_again(mut random: Rng, trace: Trace) {
     claim_replies(&mut script, &pipeline, "a stalled disk");
     script.end();
 }
+
+/// A node starts again while the leader owes it answers. No request of its new start gets one of them.
+pub fn an_answer_reaches_no_later_start(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let leader = calm_leader(&mut script);
+    let (origin, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    script.restart(origin); // both starts have then sent about as many requests
+    script.pass(3_000_000);
+    [leader, third].into_iter().for_each(|machine| script.slow_log(machine, 900_000));
+    script.send(origin, &vec!["DECR old".to_owned(); 30]);
+    script.pass(10_000);
+    script.restart(origin);
+    let pipeline = counting(&mut random, "new", false);
+    script.send(origin, &pipeline.0);
+    claim_replies(&mut script, &pipeline, "a restart");
+    script.end();
+}

@@ -3,7 +3,9 @@
 use fastrand::Rng;
 use testkit::client::Value;
 
-use super::script::Script;
+use super::machine::Process;
+use super::script::{GROUP, Script};
+use super::world::World;
 use crate::core_sim::trace::Trace;
 
 /// The members of the set, and the calls of the script.
@@ -140,6 +142,45 @@ pub fn a_script_that_is_cut_short_changes_nothing(mut random: Rng, trace: Trace)
         script.pass(4_000_000);
         let again = script.ask_at_once(other, "SCRIPT KILL");
         script.claim(again.is_some_and(|again| again.error_code() == Some("NOTBUSY")), "no script runs");
+    }
+    script.end();
+}
+
+fn is_busy(world: &World, machine: usize) -> bool {
+    matches!(&world.machines[machine].process, Process::Up(node) if node.is_busy(0, GROUP))
+}
+
+/// Has the leader count the set `s` under a fresh lease. Returns the leader once that read has paused.
+fn begin_long_read(script: &mut Script) -> usize {
+    script.put(0, "awake", "1");
+    let leader = script.leader().expect("the group has just taken a write");
+    script.ask_at_once(leader, "GET awake");
+    script.send(leader, &["SINTERCARD 2 s s".to_owned()]);
+    script.world.run_while(script.now_us() + LONG_US, |world| !is_busy(world, leader));
+    script.claim(is_busy(&script.world, leader), "the read is meant to be long");
+    leader
+}
+
+/// A leader sleeps amid a long read by lease, and is replaced. One of the reads ends in the turn that deposes it, and is retried.
+pub fn a_long_read_outlasts_its_lease(random: Rng, trace: Trace) {
+    const MEMBERS: i64 = 300;
+    let mut script = Script::begin(random, trace, 3, |profile| {
+        (profile.work_unit_us, profile.links.lost_per_mille) = (200, 0);
+        (profile.lease_reads, profile.deadline_us) = (true, 10_000_000);
+    });
+    let members = Vec::from_iter((0..MEMBERS).map(|member| format!("m{member}")));
+    script.until_done(0, &format!("SADD s {}", members.join(" ")));
+    // Each try first measures the read, and then stops the leader this long before the read's last turn.
+    for before_us in [1_000, 4_000, 8_000] {
+        script.pass(8_000_000);
+        let (leader, began_us) = (begin_long_read(&mut script), script.now_us());
+        script.world.run_while(began_us + LONG_US, |world| is_busy(world, leader));
+        let took_us = script.now_us() - began_us;
+        let leader = begin_long_read(&mut script);
+        script.pass(took_us.saturating_sub(before_us));
+        script.pause(leader, 2_500_000);
+        let replies = script.replies(1);
+        script.claim(replies == [Value::Integer(MEMBERS)], &format!("the members count as {replies:?}"));
     }
     script.end();
 }

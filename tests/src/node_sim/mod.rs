@@ -52,6 +52,7 @@ pub mod stage_scripts;
 pub mod storage_scripts;
 mod told;
 mod transactions;
+pub mod transfer_scripts;
 mod typed;
 mod versions;
 mod watching;

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use raft::GroupId;
-use ringraft::kv::key_slot;
+use ringraft::kv::{Command, Condition, key_slot};
 use testkit::client::Value;
 
 use super::failover_scripts::calm_leader;
 use super::race_scripts::ask;
 use super::script::Script;
+use super::versions::{Commands, Version};
 use crate::core_sim::trace::Trace;
 
 /// The keys that both databases have at all times, and the elements of the list among them.
@@ -372,5 +373,25 @@ pub fn deleted_keys_stay_away_through_saves_and_starts(mut random: Rng, trace: T
             &Value::Array(vec![Value::Null, bulk("1")]),
         );
     }
+    script.end();
+}
+
+/// A node's replica has stopped before the first split, so the node forwards without request ids. Its client's script that
+/// turns out to need both groups is not overtaken by the next one.
+pub fn scripts_keep_their_order_at_a_stopped_replica(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, true);
+    let leader = calm_leader(&mut script);
+    let origin = (leader + 1) % 3;
+    let command = Command::Set { key: b"boom", value: b"1", condition: Condition::Always, get: false };
+    script.change_version(origin, Version::Buggy(Commands::only(&command.to_vec())));
+    script.put(leader, "boom", "1");
+    regroup(&mut script, "SPLIT 8192");
+    script.pass(3_000_000);
+    // The key `b` stays in the first group, and `a` goes to the second.
+    let scripts = ["redis.call('get','a')", ""]
+        .map(|first| format!("EVAL \"{first} return redis.call('incr',KEYS[1])\" 1 b"));
+    let replies = script.pipeline(origin, &scripts);
+    script.claim(replies == [1, 2].map(Value::Integer), &format!("the scripts answer {replies:?}"));
+    script.change_version(origin, Version::Good);
     script.end();
 }

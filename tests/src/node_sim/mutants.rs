@@ -10,7 +10,7 @@ use super::library::{locks, updates};
 use super::{
     balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, full_disks, limit_scripts,
     long_work, message_scripts, moving_scripts, placing_scripts, race_scripts, redis_scripts, scripts,
-    stage_scripts, storage_scripts,
+    stage_scripts, storage_scripts, transfer_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -242,6 +242,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "moving.range_tombstones_not_saved",
         "a checkpoint lacks the range tombstones of the keys that a group has left behind",
     ),
+    ("transfer.outlives_follower", "a snapshot is still sent to a node that has left the group"),
+    ("transfer.outlives_replica", "a partial snapshot stays after its replica has left the node"),
+    ("transfer.outlives_leadership", "a former leader goes on sending its snapshot"),
+    ("transfer.stays_with_shard", "a snapshot is still sent to a shard that the follower has left"),
+    ("transfer.abandoned_keeps_place", "a partial snapshot without a sender keeps an older one out"),
+    ("request.numbers_repeat", "each start of a node gives its requests the same numbers"),
+    ("write.turn_is_one_record", "the writes of a turn are one record, even if no segment holds it"),
+    ("heal.damage_ignored", "a replica goes on with a damaged entry in its log"),
+    ("task.lease_checked_late", "the lease of a long read is checked after its leader has stepped down"),
+    ("spans.untraced_is_forwarded", "a script that its leader cannot send back is forwarded"),
+    ("links.awaited_stays_mute", "the link to an awaited node carries no groups, though it has joined"),
+    ("placing.predecessor_ignored", "a replica writes before the earlier one of its group is destroyed"),
 ];
 
 /// Scripts that meet bugs which random lives hardly ever do. Without the bug they pass: `tests/it/scripted_sim.rs` plays them, too.
@@ -358,13 +370,25 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("feed.reply_dropped_early", placing_scripts::a_guest_writes_exactly_once),
     ("feed.gap_unnoticed", placing_scripts::a_cache_at_a_guest_is_invalidated),
     ("guest.entry_overlooked", placing_scripts::a_guest_writes_exactly_once),
+    ("transfer.outlives_follower", transfer_scripts::a_transfer_ends_with_its_move),
+    ("transfer.outlives_replica", transfer_scripts::a_transfer_ends_with_its_group),
+    ("transfer.outlives_leadership", transfer_scripts::a_transfer_ends_with_its_leadership),
+    ("transfer.stays_with_shard", transfer_scripts::a_transfer_follows_its_replica_to_another_shard),
+    ("transfer.abandoned_keeps_place", transfer_scripts::a_transfer_ends_with_its_leadership),
+    ("request.numbers_repeat", failover_scripts::an_answer_reaches_no_later_start),
+    ("write.turn_is_one_record", storage_scripts::a_turn_outgrows_a_segment),
+    ("heal.damage_ignored", storage_scripts::an_entry_rots_before_it_is_sent),
+    ("task.lease_checked_late", long_work::a_long_read_outlasts_its_lease),
+    ("spans.untraced_is_forwarded", moving_scripts::scripts_keep_their_order_at_a_stopped_replica),
+    ("links.awaited_stays_mute", scripts::a_node_follows_a_member_that_it_still_awaits),
+    ("placing.predecessor_ignored", placing_scripts::a_replica_returns_before_its_predecessor_is_destroyed),
 ];
 
 /// A script.
 pub type Play = fn(fastrand::Rng, Trace);
 
-/// Seeds that caught bugs which most lives survive: they are lived first, which saves thousands of lives. Once a change of the nodes'
-/// timing has made one useless, its bug is looked for from seed 0 on, and the seed that catches it then belongs here.
+/// Seeds that catch bugs which most lives survive. A change of the nodes' timing can make one stale: the binary `mutants` then
+/// fails, and without `--kept` names a seed to take its place.
 /// A bug with the seed of a typed, a spanning or a moving life is looked for among those.
 pub const MET_BY: &[(&str, u64)] = &[
     ("types.old_score_stays", 1_000_000_006),

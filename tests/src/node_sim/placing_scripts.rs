@@ -13,7 +13,7 @@ use crate::core_sim::trace::Trace;
 const REPLACE_AFTER_US: u64 = 40_000_000;
 
 /// Nodes of which three hold the group, on links that take at most 1 ms and lose nothing.
-fn placed(random: &mut Rng, trace: Trace, nodes: u16, zones: usize) -> Script {
+pub(super) fn placed(random: &mut Rng, trace: Trace, nodes: u16, zones: usize) -> Script {
     let mut script = Script::begin(random.fork(), trace, nodes, |profile| {
         let links = &mut profile.links;
         (links.delay_us, links.jitter_us, links.lost_per_mille) =
@@ -29,7 +29,7 @@ fn placed(random: &mut Rng, trace: Trace, nodes: u16, zones: usize) -> Script {
 }
 
 /// Waits until no replica moves, and the nodes have been connected for a while. Returns the leader, another holder and a guest.
-fn settle(script: &mut Script) -> [usize; 3] {
+pub(super) fn settle(script: &mut Script) -> [usize; 3] {
     script.pass(3_000_000);
     script.wait("the replicas to rest", |script| {
         script.world.holders(GROUP).is_some()
@@ -47,7 +47,7 @@ fn settle(script: &mut Script) -> [usize; 3] {
 }
 
 /// Orders the move of a replica through a connection of its own.
-fn begin_move(script: &mut Script, from: usize, to: usize) {
+pub(super) fn begin_move(script: &mut Script, from: usize, to: usize) {
     script.send_aside(to, &format!("RINGRAFT MEMBER MOVE {GROUP} {} {}", from + 1, to + 1));
 }
 
@@ -288,5 +288,27 @@ pub fn a_lost_zone_is_replaced_and_comes_back(mut random: Rng, trace: Trace) {
     settle(&mut script);
     let kept = script.get(zone[0], "kept");
     script.claim(kept == Some(Some("2".into())), &format!("the key is {kept:?}"));
+    script.end();
+}
+
+/// A replica returns to a node whose earlier replica of the group is not destroyed yet, because its flush hangs. The end of the
+/// earlier one takes nothing from the new one.
+pub fn a_replica_returns_before_its_predecessor_is_destroyed(mut random: Rng, trace: Trace) {
+    const HANG_US: u64 = 10_000_000;
+    let mut script = placed(&mut random, trace, 4, 0);
+    let [leader, holder, guest] = settle(&mut script);
+    script.save(holder);
+    script.pass(1_000_000);
+    script.put(leader, "kept", "1");
+    script.wait_holds(holder, "kept", Some("1"));
+    script.disk(holder).freeze_others_until(script.now_us() + HANG_US);
+    script.save(holder);
+    move_replica(&mut script, leader, GROUP, [holder, guest]);
+    script.wait("the old replica to go", |script| script.world.machines[holder].raft(GROUP).is_none());
+    move_replica(&mut script, leader, GROUP, [guest, holder]);
+    script.pass(HANG_US);
+    script.put(leader, "kept", "2");
+    script.restart(holder);
+    script.wait_holds(holder, "kept", Some("2"));
     script.end();
 }

@@ -1,10 +1,12 @@
 //! Scripts that a test plays, and the mutants too: they bring about what random lives seldom do.
 
 use fastrand::Rng;
+use raft::{GroupId, NodeId};
 use ringraft::Level;
 use ringraft::kv::{Command, Condition};
 use testkit::client::Value;
 
+use super::operator::Errand;
 use super::profile::Profile;
 use super::run::live_as;
 use super::script::{GROUP, Script};
@@ -196,4 +198,28 @@ pub fn deposed_leaders_are_read(random: Rng, trace: Trace) {
     (profile.faults.deaf, profile.faults.transfer, profile.faults.unheard) = (1, 1, 100);
     profile.chaos_us = 400_000;
     live_as(World::new(random, profile, trace));
+}
+
+/// A node knows that another is to be added, and is cut off while that joins and comes to lead group 0. It then follows that
+/// leader, which alone can tell it of the new member.
+pub fn a_node_follows_a_member_that_it_still_awaits(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 3, |profile| profile.spares = 1);
+    let (away, new, members) = (2, 3, GroupId(0));
+    let node = script.world.machines[new].node;
+    script.world.order([Errand::Add { node, machine: new }]);
+    script.pass(3_000_000);
+    script.world.give_up_errands();
+    script.cut(&[away]);
+    script.world.start(new);
+    let sees_voter = |script: &Script, machine: usize| {
+        script.world.machines[machine].raft(members).is_some_and(|raft| raft.config().is_voter(NodeId(node)))
+    };
+    script.wait("the new node to vote", |script| sees_voter(script, new));
+    script.lead_group(members, new);
+    script.world.weather.cut(|from, to| [from, to].contains(&away) && ![from, to].contains(&new));
+    script.wait("the node to learn of the new voter", |script| {
+        script.lead_group(members, new);
+        sees_voter(script, away)
+    });
+    script.end();
 }

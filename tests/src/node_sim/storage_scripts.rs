@@ -181,3 +181,35 @@ pub fn a_segment_cannot_be_made(random: Rng, trace: Trace) {
     }
     script.end();
 }
+
+/// Many clients' writes arrive in one turn, and are larger together than a segment.
+pub fn a_turn_outgrows_a_segment(random: Rng, trace: Trace) {
+    let (mut script, leader) = three(random, trace, |_| {});
+    let (follower, value) = ((leader + 1) % 3, value().repeat(10));
+    script.put(follower, "awake", "1");
+    script.pause(leader, 200_000);
+    for key in 0..KEYS {
+        script.send_aside([leader, follower][key % 2], &format!("SET k{key} {value}"));
+    }
+    (0..KEYS).for_each(|key| script.wait_holds(follower, &format!("k{key}"), Some(&value)));
+    script.end();
+}
+
+/// An entry rots in the leader's log while a follower lacks it. The follower gets it by a snapshot.
+pub fn an_entry_rots_before_it_is_sent(random: Rng, trace: Trace) {
+    let (mut script, leader) = three(random, trace, |_| {});
+    let behind = (leader + 1) % 3;
+    script.kill(behind);
+    script.put(leader, "k", &value());
+    script.restart(leader); // the entry leaves its memory
+    script.lead(leader);
+    script.put(leader, "later", "1");
+    let disk = script.damaged_disk(leader);
+    let place = |path: &Path| disk.bytes(path)?.windows(8).position(|bytes| bytes == b"xxxxxxxx");
+    let found = disk.paths().into_iter().find_map(|path| Some((place(&path)?, path)));
+    let (at, path) = found.expect("the log has the value");
+    disk.flip_bit(&path, at as u64, 0);
+    script.restart(behind);
+    script.wait_holds(behind, "k", Some(&value()));
+    script.end();
+}

@@ -52,6 +52,7 @@ impl Groups {
         log: &mut ShardLog<D>,
         Damage { group, index, error }: Damage,
     ) {
+        runtime::mutant!("heal.damage_ignored" => return);
         let Some(number) = self.held_number_of(group) else { return };
         let replica = &mut self.replicas[number];
         log.damaged(replica.group, index);

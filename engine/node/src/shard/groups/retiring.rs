@@ -35,6 +35,7 @@ impl Groups {
 
     /// Whether an earlier replica of the same group is not destroyed yet. Its end takes the group's log and files with it.
     pub(in crate::shard) fn follows_retired(&self, number: usize) -> bool {
+        runtime::mutant!("placing.predecessor_ignored" => return false);
         let group = self.replicas[number].group;
         self.retired.iter().any(|(_, old)| *old != number && self.replicas[*old].group == group)
     }

@@ -50,7 +50,7 @@ impl Peers {
     /// one was down. Its link must carry groups, because it may lead group 0.
     pub(super) fn note_member_greeting(&mut self, link: usize, now: Time, peer: &Identity) {
         let state = &mut self.links[link];
-        if state.role == Role::Awaited {
+        if state.role == Role::Awaited && !runtime::mutant!("links.awaited_stays_mute") {
             state.set_role(now, peer.shard_count, Role::UnknownMember);
         }
     }
@@ -83,7 +83,8 @@ impl Peers {
         }
         // The first sequence number differs between starts, by the seed, and between the outboxes of a start.
         self.outboxes += 1;
-        let start = self.seed >> 2; // far below `ReplyTo::SPECULATIVE_SEQUENCE`
+        let mut start = self.seed >> 2; // far below `ReplyTo::SPECULATIVE_SEQUENCE`
+        runtime::mutant!("request.numbers_repeat" => start = 0);
         let outbox = Outbox::new(start ^ (self.outboxes << OUTBOX_SHIFT), self.reply_bytes_max);
         PeerLink {
             peer,

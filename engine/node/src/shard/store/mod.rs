@@ -365,10 +365,6 @@ impl<D: Disk> Store<D> {
         let files = self.checkpoints.files().folder().status();
         let in_use = files.iter().flat_map(|file| file.uses.iter().filter(|usage| is_left(usage, file.live)));
         self.transfers.leftovers(left);
-        let (received, others): (Vec<&Use>, Vec<&Use>) = in_use.partition(|usage| **usage == Use::Receiving);
-        left.extend([
-            ("snapshot files being received", received.len()),
-            ("snapshot files in use", others.len()),
-        ]);
+        left.push(("snapshot files in use", in_use.count()));
     }
 }

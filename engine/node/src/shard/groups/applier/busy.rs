@@ -32,6 +32,7 @@ impl<D: Disk> Applier<'_, D> {
             self.groups.note_busy(number);
         }
         self.groups.busy.rotate_left(self.groups.busy.len().min(1));
+        runtime::mutant!("task.lease_checked_late" => return applied_bytes);
         // The rest of the turn may depose a leader or apply entries, and an answer could not be taken back then.
         self.check_leases();
         applied_bytes

@@ -161,7 +161,8 @@ impl<D: Disk> Intake<'_, D> {
         for &(head, body) in requests.iter().take_while(|(head, _)| !head.proxied) {
             let term = target.term.filter(|_| body.encoded_bytes() <= origin::REQUEST_BYTES_MAX);
             // A leader can send only a traced script back, so any other becomes a transaction at once.
-            let spans = term.is_none() && head.kind == Kind::Decide && head.reply_to.lane().may_span();
+            let mut spans = term.is_none() && head.kind == Kind::Decide && head.reply_to.lane().may_span();
+            runtime::mutant!("spans.untraced_is_forwarded" => spans &= replica.has_locks);
             if spans || replica.route.barriers.stop(head.reply_to) {
                 replica.route.barriers.answer((head, body), &mut self.turn.answers);
                 count += 1;

@@ -231,7 +231,7 @@ fn next_record_size(
     let (mut count, mut bytes) = (0, 0);
     for (_, body) in requests.iter().filter(|(head, _)| head.kind == Kind::Write) {
         let entry_bytes = entry_bytes(body.encoded_bytes(), annexes.of(written + count as usize));
-        if count > 0 && bytes + entry_bytes > bytes_max {
+        if count > 0 && bytes + entry_bytes > bytes_max && !runtime::mutant!("write.turn_is_one_record") {
             break;
         }
         (count, bytes) = (count + 1, bytes + entry_bytes);

@@ -96,6 +96,24 @@ enum Outcome<D: Disk> {
 }
 
 impl<D: Disk> Receive<D> {
+    /// Checks that this node still holds the snapshot's replica. The error is the reason to cancel it.
+    fn check_held(&self, cx: &Context<'_, D>) -> Result<(), &'static str> {
+        let is_held = cx.groups.held_number_of(self.group) == Some(self.replica);
+        if !is_held && !runtime::mutant!("transfer.outlives_replica") {
+            return Err("its replica has left this node");
+        }
+        Ok(())
+    }
+
+    /// Checks that the replica is held, and still lacks the snapshot's entry.
+    fn check_wanted(&self, cx: &Context<'_, D>) -> Result<(), &'static str> {
+        self.check_held(cx)?;
+        if self.id.index <= cx.groups[self.replica].raft.committed() {
+            return Err("the log has overtaken it");
+        }
+        Ok(())
+    }
+
     fn status(&self, from: Option<NodeId>) -> TransferStatus {
         let of = |runs: &mut dyn Iterator<Item = &FileReference>| runs.map(|run| run.bytes).sum::<u64>();
         let bytes = of(&mut self.manifest.runs.iter());
@@ -274,7 +292,8 @@ impl<D: Disk> Receives<D> {
         let receive = &mut self.receives[at];
         if receive.id != manifest.id || !contents(&receive.manifest).eq(contents(&manifest)) {
             // A snapshot whose sender is gone gives way to any other, even to an older one.
-            let has_other_sender = receive.sender.is_some_and(|before| before != sender);
+            let has_other_sender = receive.sender.is_some_and(|before| before != sender)
+                || runtime::mutant!("transfer.abandoned_keeps_place");
             if !matches!(receive.stage, Stage::Receiving(_) | Stage::Between) {
                 return Err("another one is being installed".to_owned());
             }
@@ -339,15 +358,8 @@ impl<D: Disk> Receives<D> {
                 self.drop_receive(cx, at, "its sender is gone, or sends garbage");
                 continue;
             }
-            // A receive without a sender is obsolete once the log has caught up.
-            let waits = receive.sender.is_none() && is_arriving;
-            let (id, replica) = (receive.id, receive.replica);
-            if is_arriving && cx.groups[replica].is_retired {
-                self.drop_receive(cx, at, "its group is retired");
-                continue;
-            }
-            if waits && id.index <= cx.groups[replica].raft.committed() {
-                self.drop_receive(cx, at, "the log has overtaken it");
+            if is_arriving && let Err(reason) = receive.check_wanted(cx) {
+                self.drop_receive(cx, at, reason);
                 continue;
             }
             self.write_chunk(cx, at);
@@ -459,6 +471,9 @@ impl<D: Disk> Receives<D> {
         manifest: Manifest,
         guards: Vec<Guard>,
     ) {
+        if let Err(reason) = self.receives[at].check_held(cx) {
+            return self.drop_receive(cx, at, reason);
+        }
         let Receive { replica: number, id, .. } = self.receives[at];
         count_milestone(cx.turn, Milestone::Loaded, cx.groups[number].group, id);
         let receive = &mut self.receives[at];

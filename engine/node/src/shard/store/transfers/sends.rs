@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use net::link::PeerShard;
 use raft::{EntryId, NodeId, Time};
 use runtime::{Disk, SocketId};
 use snapshot::transfer::{Message, Offer, Sender, Step, TransferId};
@@ -74,6 +75,15 @@ impl<D: Disk> Outgoing<D> {
         TransferStatus { group, id: self.id, direction, bytes_done, bytes }
     }
 
+    /// Checks that the snapshot is still wanted where it goes. The error is the reason to cancel it.
+    fn check_target(&self, cx: &Context<'_, D>) -> Result<(), &'static str> {
+        let has_moved = target(cx, self.replica, self.to)? != self.connection.link.peer();
+        if has_moved && !runtime::mutant!("transfer.stays_with_shard") {
+            return Err("the follower has moved to another shard");
+        }
+        Ok(())
+    }
+
     /// Takes a message of the receiver. False: it violates the protocol.
     fn handle_message(&mut self, message: Message) -> bool {
         if let Message::Resume { offset, .. } = message {
@@ -140,6 +150,7 @@ impl<D: Disk> Sends<D> {
     /// Offers the newest checkpoint of a replica to `to`, and begins to send it.
     pub(super) fn begin(&mut self, cx: &mut Context<'_, D>, replica: usize, to: NodeId) {
         self.postponed.retain(|postponed| *postponed != (replica, to));
+        let Ok(peer) = target(cx, replica, to) else { return };
         let running = self.outgoing.iter().find(|out| out.replica == replica && out.to == to);
         if let Some(id) = running.map(|outgoing| outgoing.id) {
             cx.groups[replica].raft.offer_snapshot(cx.turn.now, to, id);
@@ -158,8 +169,6 @@ impl<D: Disk> Sends<D> {
         if under_way >= SENDS_UNDER_LOAD_MAX && cx.turn.pacer.load().is_some() {
             return self.postpone(replica, to);
         }
-        let Some(link) = cx.peers.for_group(to, group) else { return };
-        let peer = cx.peers.peer(link);
         let (admission, left) = match hold_files(cx.files().folder(), &manifest) {
             Ok(held) => held,
             Err(Refused::Busy { .. }) => return self.postpone(replica, to),
@@ -236,8 +245,9 @@ impl<D: Disk> Sends<D> {
         }
     }
 
-    /// Advances all sends.
+    /// Advances all sends, and cancels those that have lost their target.
     pub(super) fn advance(&mut self, cx: &mut Context<'_, D>) {
+        self.postponed.retain(|&(replica, to)| target(cx, replica, to).is_ok());
         let mut at = 0;
         while at < self.outgoing.len() {
             self.handle_messages(cx, at);
@@ -295,8 +305,8 @@ impl<D: Disk> Sends<D> {
     fn send_next(&mut self, cx: &mut Context<'_, D>, at: usize) -> Next {
         let (now, durable) = (cx.turn.now, cx.log.durable().0);
         let outgoing = &mut self.outgoing[at];
-        if !cx.groups[outgoing.replica].leads() {
-            return Next::Over(Err("this node leads the group no more".to_owned()));
+        if let Err(reason) = outgoing.check_target(cx) {
+            return Next::Over(Err(reason.to_owned()));
         }
         if now.saturating_sub(outgoing.received_at) >= GIVE_UP_AFTER {
             return Next::Over(Err("the follower is silent".to_owned()));
@@ -359,14 +369,25 @@ impl<D: Disk> Sends<D> {
         let under_way = self.outgoing.len();
         for _ in 0..self.postponed.len() {
             let Some((replica, to)) = self.postponed.pop_front() else { break };
-            if cx.groups[replica].leads() {
-                self.begin(cx, replica, to);
-            }
+            self.begin(cx, replica, to);
             if self.outgoing.len() > under_way {
                 break;
             }
         }
     }
+}
+
+/// The shard of node `to` that takes the snapshots of a replica, or the reason why none does.
+fn target<D: Disk>(cx: &Context<'_, D>, replica: usize, to: NodeId) -> Result<PeerShard, &'static str> {
+    let replica = &cx.groups[replica];
+    if !replica.leads() && !runtime::mutant!("transfer.outlives_leadership") {
+        return Err("this node leads the group no more");
+    }
+    if !replica.raft.is_member(to) && !runtime::mutant!("transfer.outlives_follower") {
+        return Err("the follower has left the group");
+    }
+    let link = cx.peers.for_group(to, replica.group).ok_or("no link leads to the follower")?;
+    Ok(cx.peers.peer(link))
 }
 
 /// Takes a send slot and a guard for each file of a snapshot, the oldest file first.
