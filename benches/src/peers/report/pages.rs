@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use super::plot::{self, THEMES, Theme};
-use super::table::{self, MARKS};
-use super::{Report, Section};
+use super::{Report, Section, table};
 
 const NOTICE: &str = "<!-- `compare peers --write .` replaces this section. -->";
 
@@ -62,16 +61,17 @@ fn whole(report: &Report) -> String {
         .iter()
         .map(|section| format!("\n{}{}", section.text(), picture(section, "")))
         .collect();
-    format!("{}\n{MARKS}\n\n{}{sections}", report.setting, table::summary(&report.sections))
+    format!("{}\n{}\n\n{}{sections}", report.setting, table::marks(), table::summary(&report.sections))
 }
 
 /// The plot of the first section, and the summary of its ratios.
 fn brief(report: &Report) -> String {
     let (first, page) = (&report.sections[..1], BENCHMARKS.path);
     format!(
-        "{}\n{MARKS}\n{}\n{}\nThe fastest single server is the best of Redis, Valkey and Kvrocks in each row.\n{}\n\
+        "{}\n{}\n{}\n{}\nThe fastest single server is the best of Redis, Valkey and Kvrocks in each row.\n{}\n\
         [{page}]({page}) has every cell, the methods and further comparisons.\n",
         first[0].caption,
+        table::marks(),
         picture(&first[0], "docs/"),
         table::summary(first),
         report.setting,

@@ -2,7 +2,7 @@
 
 use ringraft::cli::bench::escape;
 
-use super::section::{Column, Section};
+use super::section::{Column, Section, Standing};
 
 const WIDTH: f64 = 960.0;
 const MARGIN: f64 = 14.0;
@@ -15,7 +15,7 @@ const ROW_HEIGHT: f64 = 19.0;
 /// Further panels go into a band below.
 const PANELS_PER_BAND: usize = 3;
 
-const LEGEND: &str = "Ratios of rates, or of CPU where named, on a logarithmic scale. Right is better for ringraft. †: the client is the limit.";
+const LEGEND: &str = "Ratios on a logarithmic scale. Right is better for ringraft, and grey is about equal. †: the client is the limit.";
 
 /// The colours of a plot.
 pub(super) struct Theme {
@@ -24,6 +24,7 @@ pub(super) struct Theme {
     stripe: &'static str,
     text: &'static str,
     gain: &'static str,
+    equal: &'static str,
     loss: &'static str,
 }
 
@@ -34,6 +35,7 @@ pub(super) const THEMES: [Theme; 2] = [
         stripe: "#f3f5f8",
         text: "#1c2128",
         gain: "#2680c8",
+        equal: "#8c959f",
         loss: "#d9680f",
     },
     Theme {
@@ -42,6 +44,7 @@ pub(super) const THEMES: [Theme; 2] = [
         stripe: "#181e26",
         text: "#e6edf3",
         gain: "#58a6ff",
+        equal: "#6e7681",
         loss: "#f0883e",
     },
 ];
@@ -112,8 +115,12 @@ fn panel(ratio: &Column, scale: &Scale, theme: &Theme) -> String {
     let mut parts = vec![text(scale.panel_width / 2.0, 0.0, "middle", &ratio.name)];
     for (row, value) in ratio.values.iter().enumerate() {
         let end = if value.is_known() { scale.x(value.number) } else { one };
-        let (colour, gap, anchor) =
-            if value.is_loss() { (theme.loss, -4.0, "end") } else { (theme.gain, 4.0, "start") };
+        let colour = match value.standing() {
+            Some(Standing::Behind) => theme.loss,
+            Some(Standing::Ahead) => theme.gain,
+            Some(Standing::AboutEqual) | None => theme.equal,
+        };
+        let (gap, anchor) = if end < one { (-4.0, "end") } else { (4.0, "start") };
         parts.push(rectangle([end.min(one), top(row) + 3.0, (end - one).abs(), ROW_HEIGHT - 6.0], colour));
         parts.push(text(end + gap, top(row), anchor, &value.text(false)));
     }

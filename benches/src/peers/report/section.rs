@@ -22,6 +22,17 @@ impl Figure {
     }
 }
 
+/// The factor by which two runs of equal work can differ when servers and client share a machine.
+pub(super) const NOISE: f64 = 1.25;
+
+/// The meaning of a ratio.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    Behind,
+    AboutEqual,
+    Ahead,
+}
+
 /// The median of a cell's rounds, or the ratio of two such medians.
 #[derive(Clone, Copy)]
 pub(super) struct Value {
@@ -35,9 +46,13 @@ impl Value {
         self.number.is_normal()
     }
 
-    /// Whether a ratio is below 1 at the two decimals that are shown.
-    pub(super) fn is_loss(self) -> bool {
-        self.is_known() && self.number <= 0.995
+    /// Judges a known ratio against the [`NOISE`], at the two decimals that are shown.
+    pub(super) fn standing(self) -> Option<Standing> {
+        self.is_known().then(|| match (self.number * 100.0).round() / 100.0 {
+            shown if shown < 1.0 / NOISE => Standing::Behind,
+            shown if shown > NOISE => Standing::Ahead,
+            _ => Standing::AboutEqual,
+        })
     }
 }
 

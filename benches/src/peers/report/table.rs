@@ -4,11 +4,17 @@ use std::iter::once;
 
 use ringraft::cli::load::report::whole;
 
-use super::section::{Column, Figure, Section, Value};
+use super::section::{Column, Figure, NOISE, Section, Standing, Value};
 
 /// The meaning of the marks in tables and plots.
-pub(super) const MARKS: &str = "A ratio compares requests per second unless it names CPU, and above 1 favours ringraft. \
-    One below 1 is bold in a table and orange in a plot.\nA dagger (†) marks a rate that the client limits.";
+pub(super) fn marks() -> String {
+    format!(
+        "A ratio compares requests per second unless it names CPU, and above 1 favours ringraft.\n\
+        From {:.2} to {NOISE:.2} it is within the noise: the sides are about equal, and its bar is grey. \
+        A lower one is bold, and its bar is orange.\nA dagger (†) marks a rate that the client limits.",
+        1.0 / NOISE
+    )
+}
 
 impl Value {
     /// The value as a rate, or else with two decimals.
@@ -22,7 +28,12 @@ impl Value {
     }
 
     fn ratio_text(self) -> String {
-        if self.is_loss() { format!("**{}**", self.text(false)) } else { self.text(false) }
+        let text = self.text(false);
+        match self.standing() {
+            Some(Standing::Behind) => format!("**{text}**"),
+            Some(Standing::AboutEqual) => format!("about equal: {text}"),
+            Some(Standing::Ahead) | None => text,
+        }
     }
 }
 
@@ -49,7 +60,7 @@ impl Section {
     }
 }
 
-/// A row for each ratio of all sections, with its mean and its extremes.
+/// A row for each ratio of all sections, with its mean, its extremes, and the number of rows of each standing.
 pub(super) fn summary(sections: &[Section]) -> String {
     let row = |section: &Section, ratio: &Column| {
         let mut cells: Vec<_> =
@@ -59,14 +70,20 @@ pub(super) fn summary(sections: &[Section]) -> String {
             [cells.first()?, cells.last()?].map(|(value, row)| format!("{} ({row})", value.ratio_text()));
         let logarithm = cells.iter().map(|(value, _)| value.number.ln()).sum::<f64>() / cells.len() as f64;
         let mean = Value { number: logarithm.exp(), is_client_bound: false }.ratio_text();
-        let losses = cells.iter().filter(|(value, _)| value.is_loss()).count();
+        let [behind, equal, ahead] =
+            [Standing::Behind, Standing::AboutEqual, Standing::Ahead].map(|standing| {
+                cells.iter().filter(|(value, _)| value.standing() == Some(standing)).count().to_string()
+            });
         let name = format!("{}: {}", section.title, ratio.name);
-        Some(vec![name, mean, lowest, highest, format!("{losses} of {}", cells.len())])
+        Some(vec![name, mean, lowest, highest, behind, equal, ahead])
     };
     let rows = sections
         .iter()
         .flat_map(|section| section.ratios.iter().filter_map(move |ratio| row(section, ratio)));
-    markdown(["ratio", "geometric mean", "lowest", "highest", "below 1"].into_iter(), rows)
+    markdown(
+        ["ratio", "geometric mean", "lowest", "highest", "rows behind", "about equal", "ahead"].into_iter(),
+        rows,
+    )
 }
 
 /// A table whose first column is aligned to the left, and the others to the right.

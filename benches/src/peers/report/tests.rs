@@ -25,6 +25,12 @@ fn section() -> Section {
         .all_over("missing")
 }
 
+/// The cells of the table in a text, without its head.
+fn cells(text: &str) -> Vec<Vec<&str>> {
+    let rows = text.lines().filter_map(|line| line.strip_prefix('|')).skip(2);
+    rows.map(|row| row.split_terminator('|').map(str::trim).collect()).collect()
+}
+
 #[test]
 fn tables_show_medians_losses_and_the_limits_of_the_client() {
     let expected = "\
@@ -36,7 +42,25 @@ fn tables_show_medians_losses_and_the_limits_of_the_client() {
 ";
     assert_eq!(section().text(), format!("### Title\n\nCaption.\n\n{expected}"));
     let summary = table::summary(&[section()]);
-    assert!(summary.ends_with(" 2.00 | **0.50†** (GET) | 8.00 (SET) |  1 of 2 |\n"), "{summary}");
+    assert_eq!(cells(&summary)[0][1..], ["2.00", "**0.50†** (GET)", "8.00 (SET)", "1", "0", "1"]);
+}
+
+#[test]
+fn ratios_within_the_noise_are_called_about_equal() {
+    let side = |name: &str, rates: [f64; 5]| {
+        (name.to_owned(), rates.map(|rate| vec![Cell { rate, ..Cell::default() }]).into())
+    };
+    let tables = vec![side("theirs", [1000.0; 5]), side("ours", [794.0, 796.0, 1090.0, 1254.0, 1256.0])];
+    let results = Results { shapes: ["a", "b", "c", "d", "e"].map(str::to_owned).into(), tables };
+    let section = Section::new("stem", "Title", "Caption.", Figure::Rate, &results).over_first();
+
+    let text = section.text();
+    let ratios: Vec<&str> = cells(&text).iter().map(|row| row[3]).collect();
+    assert_eq!(ratios, ["**0.79**", "about equal: 0.80", "about equal: 1.09", "about equal: 1.25", "1.26"]);
+    let svg = plot::svg(&section, &plot::THEMES[0]);
+    assert_eq!(["#d9680f", "#8c959f", "#2680c8"].map(|colour| svg.matches(colour).count()), [1, 3, 1]);
+    let summary = table::summary(&[section]);
+    assert_eq!(cells(&summary)[0][1..], ["about equal: 1.02", "**0.79** (a)", "1.26 (e)", "1", "3", "1"]);
 }
 
 #[test]
@@ -64,6 +88,7 @@ fn a_report_replaces_only_its_sections_of_the_real_pages() {
     }
     for name in names {
         let [old, new] = [&real, copy].map(|root| std::fs::read_to_string(root.join(name)).unwrap());
+        assert!(old.contains(&table::marks()), "{name} judges its ratios by other rules");
         assert_eq!(old.split("\n## ").count(), new.split("\n## ").count());
         let changed: Vec<&str> = new.split("\n## ").filter(|section| !old.contains(section)).collect();
         let [text] = changed[..] else { panic!("{changed:?}") };

@@ -66,8 +66,10 @@ impl Programs {
         wanted: impl Iterator<Item = &'static Peer>,
         installs: bool,
     ) -> anyhow::Result<Programs> {
-        let ours = version(&find_ringraft().map_err(anyhow::Error::msg)?)?;
-        let mut programs = Programs { paths: BTreeMap::new(), versions: vec![format!("ringraft {ours}")] };
+        let server = find_ringraft().map_err(anyhow::Error::msg)?;
+        let commit = commit(&server).unwrap_or_else(|| "unknown".to_owned());
+        let ours = format!("ringraft {} (commit {commit})", version(&server)?);
+        let mut programs = Programs { paths: BTreeMap::new(), versions: vec![ours] };
         for peer in wanted.copied().collect::<BTreeSet<_>>() {
             let path = peer.find(dir, installs)?;
             ensure!(
@@ -105,6 +107,20 @@ fn version(program: &Path) -> anyhow::Result<String> {
     Ok(found.to_owned())
 }
 
+/// The commit of the checkout in which a program lies, with `-dirty` if that has changed files.
+fn commit(program: &Path) -> Option<String> {
+    let mut git = Command::new("git");
+    git.arg("-C").arg(program.parent()?).args([
+        "describe",
+        "--always",
+        "--dirty",
+        "--abbrev=8",
+        "--exclude=*",
+    ]);
+    let output = git.output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
 /// The first three numbers that dots join.
 fn version_in(text: &str) -> Option<&str> {
     text.split(|letter: char| !letter.is_ascii_digit() && letter != '.')
@@ -119,6 +135,27 @@ mod tests {
     fn a_version_is_found_among_other_numbers() {
         assert_eq!(version_in("Valkey server v=9.1.0 sha=0:1 malloc=jemalloc-5.3.0"), Some("9.1.0"));
         assert_eq!(version_in("error 1.5"), None);
+    }
+
+    #[test]
+    fn the_commit_is_that_of_the_checkout_around_the_program() {
+        let Some(git) = testkit::needs::program("git") else { return };
+        let dir = tempfile::tempdir().unwrap();
+        let git = |words: &str| {
+            let output =
+                Command::new(&git).env_clear().current_dir(&dir).args(words.split(' ')).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
+        let program = dir.path().join("ringraft");
+        git("init");
+        assert_eq!(commit(&program), None);
+        git("-c user.name=test -c user.email=test@example.org commit --allow-empty -m first");
+        let head = git("rev-parse HEAD");
+        assert_eq!(commit(&program).unwrap(), head[..8]);
+        std::fs::write(dir.path().join("source"), "").unwrap();
+        git("add source");
+        assert_eq!(commit(&program).unwrap(), format!("{}-dirty", &head[..8]));
     }
 
     #[test]
