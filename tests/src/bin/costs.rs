@@ -1,4 +1,4 @@
-//! Counts the instructions and allocations of a request on a leader and on a follower.
+//! Counts the instructions and allocations of a request on each node.
 //!
 //! The program starts itself again under valgrind's callgrind, which needs no hardware counters and ignores other load.
 //! It needs the feature `valgrind`; `.ci/run costs` builds and runs it.
@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use clap::Parser;
 use ringraft_tests::costs::table::{self, Row};
-use ringraft_tests::costs::{Bench, Load, Role};
+use ringraft_tests::costs::{Bench, Load};
 
 /// Requests that each count is taken over.
 const REQUESTS: u16 = 2048;
@@ -20,7 +20,7 @@ const PREFACE: &str = "\
 # Lower a ceiling with each gain. Raise one only with a reason in the commit.
 ";
 
-/// Counts the instructions and allocations of a request on a leader and on a follower.
+/// Counts the instructions and allocations of a request on each node.
 #[derive(Parser)]
 struct Options {
     /// Fails if a count is more than 3 % above its ceiling in this file.
@@ -85,7 +85,8 @@ fn count(folder: &Path) -> Result<Vec<Row>, String> {
         return Err(format!("the loads under valgrind failed: {}", output.status));
     }
     let mut rows = table::parse(&String::from_utf8_lossy(&output.stdout))?;
-    for ((row, number), (role, _)) in rows.iter_mut().zip(1..).zip(Role::ALL.iter().cycle()) {
+    let roles = Load::ALL.iter().flat_map(|(load, _)| load.roles());
+    for ((row, number), (role, _)) in rows.iter_mut().zip(1..).zip(roles) {
         let path = folder.join(format!("profile.{number}"));
         let profile = std::fs::read_to_string(&path).map_err(failed_at(&path))?;
         let total = profile.lines().find_map(|line| line.strip_prefix("totals: ")?.parse::<f64>().ok());
@@ -99,7 +100,7 @@ fn count(folder: &Path) -> Result<Vec<Row>, String> {
 fn run_loads() {
     for (load, load_name) in Load::ALL {
         let mut bench = Bench::warm(load);
-        for (role, role_name) in Role::ALL {
+        for (role, role_name) in load.roles() {
             let mut allocations = 0;
             bench.run(REQUESTS.into(), role, &mut |turn| {
                 allocations += allocation_counter::measure(|| counted_turn(turn)).count_total;

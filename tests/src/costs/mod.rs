@@ -1,16 +1,18 @@
-//! What a request costs a leader and a follower, counted and not timed.
+//! What a request costs each node, counted and not timed.
 //!
-//! A [`Bench`] runs a load through three simulated nodes, the same way each time, and hands the turns of one node to a
+//! A [`Bench`] runs a load through simulated nodes, the same way each time, and hands the turns of one node to a
 //! counter. The program `costs` counts their instructions and allocations, and [`table`] compares these with the ceilings.
 
+mod cluster;
 pub mod table;
-mod trio;
 
+use raft::GroupId;
+use ringraft::Map;
 use testkit::client::{Value, encode};
 
-use trio::{Connection, Trio};
+use cluster::{Cluster, Connection, GROUP, Shape};
 
-/// Connections of the load. All are the leader's.
+/// Connections of the load. All go to one node.
 const CONNECTIONS: usize = 4;
 /// Requests that each connection sends at once.
 const PIPELINE: usize = 4;
@@ -34,28 +36,66 @@ pub enum Load {
     ZAdd,
     /// Runs a loaded script that writes and reads.
     Script,
+    /// Overwrites two strings, in groups that different nodes lead.
+    MSet,
+    /// Overwrites a string through a node without a replica.
+    GuestSet,
+    /// Overwrites a key of a `Map`, in the leader's program.
+    MapPut,
+}
+
+fn key(number: usize) -> String {
+    format!("key:{:012}", number % KEYS)
+}
+
+fn value(number: usize) -> String {
+    format!("{number:0VALUE_BYTES$}")
 }
 
 impl Load {
     /// All loads, with their names.
-    pub const ALL: [(Load, &str); 5] = [
+    pub const ALL: [(Load, &str); 8] = [
         (Load::Set, "SET"),
         (Load::Get, "GET"),
         (Load::HSet, "HSET"),
         (Load::ZAdd, "ZADD"),
         (Load::Script, "script"),
+        (Load::MSet, "MSET"),
+        (Load::GuestSet, "guest-SET"),
+        (Load::MapPut, "Map-put"),
     ];
+
+    /// The roles that are counted, with their names.
+    pub fn roles(self) -> [(Role, &'static str); 2] {
+        match self {
+            Load::MSet => [(Role::Leader, "coordinator"), (Role::Follower, "other")],
+            Load::GuestSet => [(Role::Guest, "guest"), (Role::Leader, "leader")],
+            _ => [(Role::Leader, "leader"), (Role::Follower, "follower")],
+        }
+    }
+
+    fn shape(self) -> Shape {
+        match self {
+            Load::MSet => Shape::TwoGroups,
+            Load::GuestSet => Shape::WithGuest,
+            Load::MapPut => Shape::Map,
+            _ => Shape::OneGroup,
+        }
+    }
 
     /// The request of this number. Each write changes something.
     fn request(self, number: usize, script: &str) -> Vec<u8> {
-        let (key, value) = (format!("key:{:012}", number % KEYS), format!("{number:0VALUE_BYTES$}"));
+        let (key, value) = (key(number), value(number));
         let (collection, score) = (format!("collection:{}", number % (KEYS / ELEMENTS)), number.to_string());
         let words: &[&str] = match self {
-            Load::Set => &["SET", &key, &value],
+            Load::Set | Load::GuestSet => &["SET", &key, &value],
             Load::Get => &["GET", &key],
             Load::HSet => &["HSET", &collection, &key, &score],
             Load::ZAdd => &["ZADD", &collection, &score, &key],
             Load::Script => &["EVALSHA", script, "1", &key],
+            // The two tags lie in different halves of the slots.
+            Load::MSet => &["MSET", &format!("{{a}}{key}"), &value, &format!("{{b}}{key}"), &value],
+            Load::MapPut => unreachable!("a program calls its map"),
         };
         encode(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())
     }
@@ -64,33 +104,37 @@ impl Load {
 /// The nodes whose turns are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Leads the keys and serves the clients.
+    /// Leads the first group, and serves the clients unless there is a guest.
     Leader,
-    /// The other two. Either may be the one that confirms reads, so a count is the mean of both.
+    /// The other two replicas. Either may be the one that confirms reads, so a count is the mean of both.
     Follower,
+    /// Has no replica, and serves the clients.
+    Guest,
 }
 
 impl Role {
-    /// Both roles, with their names.
-    pub const ALL: [(Role, &str); 2] = [(Role::Leader, "leader"), (Role::Follower, "follower")];
-
     /// How many nodes have it.
     pub fn nodes(self) -> u16 {
-        if self == Role::Leader { 1 } else { 2 }
+        if self == Role::Follower { 2 } else { 1 }
     }
 }
 
 /// Runs a node's turn, and counts what that costs.
 pub type Counter<'a> = &'a mut dyn FnMut(&mut dyn FnMut());
 
+/// Where the requests come from.
+enum Clients {
+    Redis { connections: [Connection; CONNECTIONS], script_digest: String },
+    Program(Map),
+}
+
 /// A cluster under a load.
 pub struct Bench {
-    trio: Trio,
+    cluster: Cluster,
     leader: usize,
-    connections: [Connection; CONNECTIONS],
+    guest: Option<usize>,
+    clients: Clients,
     load: Load,
-    /// The script's digest.
-    script: String,
     sent: usize,
 }
 
@@ -100,13 +144,18 @@ impl Bench {
     /// # Panics
     /// If the cluster does not serve.
     pub fn warm(load: Load) -> Bench {
-        let mut trio = Trio::start();
-        let leader = trio.leader().expect("a calm cluster has a leader");
-        let connections = [(); CONNECTIONS].map(|()| trio.connect(leader));
-        trio.send(connections[0], &encode(&[b"SCRIPT", b"LOAD", SCRIPT.as_bytes()]));
-        let script = trio.receive(connections[0], None).text().expect("a digest");
+        let mut cluster = Cluster::start(load.shape());
+        let (leader, guest) = (cluster.leader(GROUP).expect("a calm cluster has a leader"), cluster.guest());
+        let clients = if load == Load::MapPut {
+            Clients::Program(cluster.map(leader))
+        } else {
+            let connections = [(); CONNECTIONS].map(|()| cluster.connect(guest.unwrap_or(leader)));
+            cluster.send(connections[0], &encode(&[b"SCRIPT", b"LOAD", SCRIPT.as_bytes()]));
+            let script_digest = cluster.receive(connections[0], None).text().expect("a digest");
+            Clients::Redis { connections, script_digest }
+        };
         let first = if load == Load::Get { Load::Set } else { load };
-        let mut bench = Bench { trio, leader, connections, load: first, script, sent: 0 };
+        let mut bench = Bench { cluster, leader, guest, clients, load: first, sent: 0 };
         bench.run(KEYS, Role::Leader, &mut |turn| turn());
         bench.load = load;
         bench.run(KEYS, Role::Leader, &mut |turn| turn());
@@ -116,24 +165,67 @@ impl Bench {
     /// Runs `requests` requests to their replies. `counter` runs the turns of the nodes in `role`.
     ///
     /// # Panics
-    /// If a request fails, or the leader changes.
+    /// If a request fails or takes another way than its load says, or if a node changes its role.
     pub fn run(&mut self, requests: usize, role: Role, counter: Counter<'_>) {
-        let counted = std::array::from_fn(|node| (node == self.leader) == (role == Role::Leader));
+        let counted =
+            Vec::from_iter((0..self.load.shape().nodes()).filter(|node| self.role_of(*node) == role));
+        assert_eq!(counted.len(), usize::from(role.nodes()), "{:?}: the nodes that are {role:?}", self.load);
+        let (before, began_in) = (self.cross_group_requests(), self.rolls());
         for _ in 0..requests / (CONNECTIONS * PIPELINE) {
-            for connection in self.connections {
-                for number in self.sent..self.sent + PIPELINE {
-                    self.trio.send(connection, &self.load.request(number, &self.script));
+            self.round(&counted, counter);
+        }
+        assert_eq!((self.cluster.leader(GROUP), self.cluster.guest()), (Some(self.leader), self.guest));
+        assert_eq!(self.guest.is_some(), self.load == Load::GuestSet);
+        assert_eq!(self.rolls(), began_in, "{:?}: the making of a segment is counted", self.load);
+        if self.load == Load::MSet {
+            assert_ne!(self.cluster.leader(GroupId(2)), Some(self.leader), "one node leads both groups");
+            assert_eq!(self.cross_group_requests() - before, requests as u64);
+        }
+        if let Clients::Program(map) = &self.clients {
+            let found = self.cluster.finish(map.get(key(self.sent - 1)), None).expect("a calm map answers");
+            assert_eq!(found, Some(value(self.sent - 1).into_bytes()));
+        }
+    }
+
+    fn role_of(&self, node: usize) -> Role {
+        if node == self.leader {
+            Role::Leader
+        } else if Some(node) == self.guest {
+            Role::Guest
+        } else {
+            Role::Follower
+        }
+    }
+
+    fn cross_group_requests(&self) -> u64 {
+        self.cluster.node(self.leader).directory().metrics(0).transaction_requests_total.get()
+    }
+
+    fn rolls(&self) -> Option<u64> {
+        self.cluster.node(self.leader).log(0).map(|log| log.stats().rolls)
+    }
+
+    /// Sends as many requests as may be in flight, and waits for their replies.
+    fn round(&mut self, counted: &[usize], counter: Counter<'_>) {
+        let numbers = self.sent..self.sent + CONNECTIONS * PIPELINE;
+        self.sent = numbers.end;
+        match &self.clients {
+            Clients::Redis { connections, script_digest } => {
+                let senders = connections.iter().flat_map(|connection| [*connection; PIPELINE]);
+                for (connection, number) in senders.clone().zip(numbers) {
+                    self.cluster.send(connection, &self.load.request(number, script_digest));
                 }
-                self.sent += PIPELINE;
-            }
-            for connection in self.connections {
-                for _ in 0..PIPELINE {
-                    let reply = self.trio.receive(connection, Some((counted, &mut *counter)));
+                for connection in senders {
+                    let reply = self.cluster.receive(connection, Some((counted, &mut *counter)));
                     assert!(!matches!(reply, Value::Error(_) | Value::Null), "{:?}: {reply:?}", self.load);
                 }
             }
+            Clients::Program(map) => {
+                for put in Vec::from_iter(numbers.map(|number| map.put(key(number), value(number)))) {
+                    self.cluster.finish(put, Some((counted, &mut *counter))).expect("a calm map takes a put");
+                }
+            }
         }
-        assert_eq!(self.trio.leader(), Some(self.leader));
     }
 }
 
@@ -145,13 +237,13 @@ mod tests {
     #[test]
     fn nodes_record_nothing_until_the_probes_are_switched_on() {
         let mut bench = Bench::warm(Load::Get);
-        assert_eq!(bench.trio.take_records(), [0, 0]);
+        assert_eq!(bench.cluster.take_records(), [0, 0]);
         runtime::mark!("probes.tested");
         assert!(runtime::probe::take_marks().is_empty());
 
         runtime::probe::switch_on();
         bench.run(64, Role::Leader, &mut |turn| turn());
-        assert!(!bench.trio.take_records().contains(&0));
+        assert!(!bench.cluster.take_records().contains(&0));
     }
 
     #[test]

@@ -1,13 +1,17 @@
-//! Three simulated nodes in lockstep, without faults and without the simulator's checks, which would be counted.
+//! Simulated nodes in lockstep, without faults and without the simulator's checks, which would be counted.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use raft::{GroupId, Time};
-use ringraft::Engine;
 use ringraft::kv::{Kv, SlotMap};
-use ringraft::simulation::{Action, ClientData, Input, Node, open_data_dir};
+use ringraft::map::MapMachine;
+use ringraft::simulation::{Action, ClientData, Input, Node, Tasks, open_data_dir};
 use ringraft::state_machine::Factory;
+use ringraft::{Engine, Map, Ordered};
 use runtime::{BufferMut, SocketId};
 use tempfile::TempDir;
 use testkit::client::{Value, read_reply};
@@ -15,9 +19,10 @@ use testkit::disk::{SimDisk, Timing};
 
 use super::Counter;
 
-const NODES: usize = 3;
-/// The group of all keys.
-const GROUP: GroupId = GroupId(1);
+/// The replicas of each group.
+const REPLICAS: u8 = 3;
+/// The first group of keys.
+pub(super) const GROUP: GroupId = GroupId(1);
 const PEER_PORT: u16 = 7000;
 const CLIENT_PORT: u16 = 6000;
 /// Whatever a step sends or writes is done in the next one.
@@ -31,6 +36,37 @@ const SETTLING_STEP_US: u64 = 2_000;
 const PATIENCE_US: u64 = 5_000_000;
 /// The wall clock at the start, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_800_000_000_000;
+
+/// What a cluster consists of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    /// Three servers with one group.
+    OneGroup,
+    /// Three servers with two groups.
+    TwoGroups,
+    /// Four servers with one group, so that one has no replica.
+    WithGuest,
+    /// Three programs with a `Map`.
+    Map,
+}
+
+impl Shape {
+    pub(super) fn nodes(self) -> usize {
+        usize::from(REPLICAS) + usize::from(self == Shape::WithGuest)
+    }
+
+    pub(super) fn slots(self) -> SlotMap {
+        SlotMap::new(if self == Shape::TwoGroups { 2 } else { 1 })
+    }
+
+    /// One segment holds all that a load writes.
+    fn segment_bytes(self) -> u64 {
+        if self == Shape::OneGroup { 4 << 20 } else { 16 << 20 }
+    }
+}
+
+/// The nodes whose turns are counted, and their counter.
+pub(super) type Counted<'a> = (&'a [usize], Counter<'a>);
 
 /// A client's end of a connection.
 #[derive(Clone, Copy)]
@@ -59,11 +95,13 @@ struct Member {
     inputs: Vec<Input>,
 }
 
-pub(super) struct Trio {
+pub(super) struct Cluster {
     members: Vec<Member>,
     ends: Vec<End>,
     actions: Vec<Action>,
     now_us: u64,
+    /// The background work of a program's handles.
+    tasks: Tasks,
     _home: TempDir,
 }
 
@@ -82,17 +120,28 @@ fn socket(end: usize) -> SocketId {
 impl Member {
     /// Every setting that would depend on the machine is given, and no checkpoint is ever due. A log with so low a cap begins
     /// with whole segments, so it makes no file while requests are counted.
-    fn start(node: usize, home: &TempDir) -> Member {
+    fn start(shape: Shape, node: usize, home: &TempDir) -> Member {
         let builder = Engine::builder(id(node), home.path().join(node.to_string()))
             .client(address(node, CLIENT_PORT))
             .shards(1)
-            .groups(1)
-            .segment_bytes(4 << 20)
-            .log_bytes_max(64 << 20)
+            .groups(shape.slots().groups().into())
+            .segment_bytes(shape.segment_bytes())
+            .log_bytes_max(16 * shape.segment_bytes())
             .snapshot_after_bytes(32 << 20)
             .unsaved_bytes_max(u64::MAX)
             .serving_bytes(u64::MAX, u64::MAX);
-        let builder = (0..NODES).fold(builder, |builder, at| builder.peer(id(at), address(at, PEER_PORT)));
+        let builder =
+            (0..shape.nodes()).fold(builder, |builder, at| builder.peer(id(at), address(at, PEER_PORT)));
+        let keys: Factory =
+            Arc::new(move |group| Box::new(Kv::with_memory(shape.slots().slots(group), u64::MAX)));
+        let (builder, factory): (_, Factory) = match shape {
+            Shape::OneGroup | Shape::TwoGroups => (builder, keys),
+            Shape::WithGuest => (builder.options(|options| options.replicas = Some(REPLICAS.into())), keys),
+            Shape::Map => (
+                builder.of_machine::<Ordered<MapMachine>>(),
+                Arc::new(|_| Box::new(Ordered::from(MapMachine))),
+            ),
+        };
         let mut random = fastrand::Rng::with_seed(id(node).into());
         let data_dir = open_data_dir(&builder, &mut |bytes| {
             random.fill(bytes);
@@ -100,8 +149,6 @@ impl Member {
         });
         let disk = SimDisk::new();
         disk.set_timing(DISK, 0);
-        let factory: Factory =
-            Arc::new(|group| Box::new(Kv::with_memory(SlotMap::new(1).slots(group), u64::MAX)));
         let randomness = [(); 24].map(|()| random.u8(..));
         let node = data_dir
             .and_then(|dir| Node::start(&builder, dir, randomness, |_| disk.clone(), factory, Time(0)));
@@ -109,21 +156,56 @@ impl Member {
     }
 }
 
-impl Trio {
+impl Cluster {
     /// Starts the nodes, and lets them settle.
-    pub(super) fn start() -> Trio {
+    pub(super) fn start(shape: Shape) -> Cluster {
         let home = tempfile::tempdir().expect("a temporary directory");
-        let members = (0..NODES).map(|node| Member::start(node, &home)).collect();
-        let mut trio = Trio { members, ends: Vec::new(), actions: Vec::new(), now_us: 0, _home: home };
-        while trio.now_us < SETTLE_US {
-            trio.step(SETTLING_STEP_US, None);
+        let members = (0..shape.nodes()).map(|node| Member::start(shape, node, &home)).collect();
+        let mut cluster = Cluster {
+            members,
+            ends: Vec::new(),
+            actions: Vec::new(),
+            now_us: 0,
+            tasks: Tasks::default(),
+            _home: home,
+        };
+        while cluster.now_us < SETTLE_US {
+            cluster.step(SETTLING_STEP_US, None);
         }
-        trio
+        cluster
     }
 
-    /// The node that leads the keys.
-    pub(super) fn leader(&self) -> Option<usize> {
-        self.members.iter().position(|member| member.node.raft(0, GROUP).is_some_and(raft::Raft::is_leader))
+    pub(super) fn node(&self, node: usize) -> &Node<SimDisk> {
+        &self.members[node].node
+    }
+
+    /// The node that leads a group.
+    pub(super) fn leader(&self, group: GroupId) -> Option<usize> {
+        self.members.iter().position(|member| member.node.raft(0, group).is_some_and(raft::Raft::is_leader))
+    }
+
+    /// The node that has no replica of the first group.
+    pub(super) fn guest(&self) -> Option<usize> {
+        self.members.iter().position(|member| member.node.raft(0, GROUP).is_none())
+    }
+
+    /// The `Map` of a node's program.
+    pub(super) fn map(&self, node: usize) -> Map {
+        Map::new(ringraft::simulation::group(self.node(node), GROUP, &self.tasks))
+    }
+
+    /// Lets the nodes work until a program's call is answered.
+    pub(super) fn finish<T>(&mut self, call: impl Future<Output = T>, mut counted: Option<Counted<'_>>) -> T {
+        let (mut call, until_us) = (pin!(call), self.now_us + PATIENCE_US);
+        loop {
+            self.tasks.run(Duration::from_micros(self.now_us));
+            if let Poll::Ready(answer) = call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                return answer;
+            }
+            assert!(self.now_us < until_us, "no answer comes");
+            self.members.iter().for_each(|member| member.node.take_calls(Time(self.now_us)));
+            self.step(STEP_US, counted.as_mut());
+        }
     }
 
     /// Connects a client to a node.
@@ -143,11 +225,7 @@ impl Trio {
     }
 
     /// Lets the nodes work until a reply is there. The turns of the `counted` nodes go through their counter.
-    pub(super) fn receive(
-        &mut self,
-        Connection(end): Connection,
-        mut counted: Option<([bool; NODES], Counter<'_>)>,
-    ) -> Value {
+    pub(super) fn receive(&mut self, Connection(end): Connection, mut counted: Option<Counted<'_>>) -> Value {
         let until_us = self.now_us + PATIENCE_US;
         loop {
             let arrived = &mut self.ends[end].arrived;
@@ -175,11 +253,11 @@ impl Trio {
     }
 
     /// Gives a turn to each node that has something to do.
-    fn step(&mut self, step_us: u64, mut counted: Option<&mut ([bool; NODES], Counter<'_>)>) {
+    fn step(&mut self, step_us: u64, mut counted: Option<&mut Counted<'_>>) {
         self.now_us += step_us;
         self.deliver();
         let (now_us, mut actions) = (self.now_us, std::mem::take(&mut self.actions));
-        for at in 0..NODES {
+        for at in 0..self.members.len() {
             let Member { node, disk, inputs } = &mut self.members[at];
             let is_due =
                 disk.next_due().is_some_and(|due_us| due_us <= now_us) || node.deadline(0) <= Time(now_us);
@@ -190,7 +268,7 @@ impl Trio {
             node.set_wall_clock(EPOCH_MS + now_us / 1000);
             let mut turn = || node.visit(0, Time(now_us), inputs, &mut actions).expect("a calm node goes on");
             match &mut counted {
-                Some((counted, counter)) if counted[at] => counter(&mut turn),
+                Some((counted, counter)) if counted.contains(&at) => counter(&mut turn),
                 _ => turn(),
             }
             actions.drain(..).for_each(|action| self.carry_out(at, action));
