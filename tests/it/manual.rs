@@ -28,13 +28,19 @@ fn read(path: &Path) -> String {
 
 /// All pages below a folder.
 fn pages(folder: &Path) -> Vec<PathBuf> {
+    files(folder, "md")
+}
+
+/// All files with this extension below a folder, without built and hidden ones.
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
     let is_source = |path: &PathBuf| {
         path.file_name().is_some_and(|name| name != "target" && !name.to_string_lossy().starts_with('.'))
     };
-    let below =
-        entries.filter(is_source).flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] });
-    below.filter(|path| path.extension().is_some_and(|end| end == "md")).collect()
+    let below = entries
+        .filter(is_source)
+        .flat_map(|path| if path.is_dir() { files(&path, extension) } else { vec![path] });
+    below.filter(|path| path.extension().is_some_and(|end| end == extension)).collect()
 }
 
 fn reference(name: &str) -> PathBuf {
@@ -254,6 +260,39 @@ fn no_link_is_dead() {
         }
     }
     assert!(count > 200 && dead.is_empty(), "{dead:#?}");
+}
+
+/// A page may name a source file by the end of its path, and may leave out `src/`.
+#[test]
+fn every_source_file_that_a_page_names_exists() {
+    let sources: String = files(&root(), "rs").iter().map(|path| path.display().to_string() + "\n").collect();
+    let sources = sources.replace("/src/", "/") + &sources;
+    let (mut missing, mut count) = (Vec::new(), 0);
+    for page in pages(&root()) {
+        let text = prose(&page);
+        let is_source = |span: &&str| {
+            !span.contains([' ', '*']) && Path::new(span).extension().is_some_and(|end| end == "rs")
+        };
+        for name in text.split('`').filter_map(|span| span.split("::").next()).filter(is_source) {
+            if !sources.contains(&format!("/{}\n", name.trim_start_matches("../"))) {
+                missing.push(format!("{}: {name}", page.display()));
+            }
+            count += 1;
+        }
+    }
+    assert!(count > 100 && missing.is_empty(), "{missing:#?}");
+}
+
+#[test]
+fn only_the_page_on_updating_tells_users_of_old_releases_and_levels() {
+    let manual = ["docs/guide", "docs/reference"].into_iter().flat_map(|folder| pages(&root().join(folder)));
+    let names_one = |page: &PathBuf| {
+        let text = prose(page).to_lowercase();
+        Vec::from_iter(text.split_whitespace())
+            .windows(2)
+            .any(|pair| ["level", "release"].contains(&pair[0]) && pair[1].starts_with(char::is_numeric))
+    };
+    assert_eq!(Vec::from_iter(manual.filter(names_one)), [root().join("docs/guide/updating.md")]);
 }
 
 /// Runs the commands of each page of the guide that has some. `guide/run` says how.
