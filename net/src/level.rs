@@ -12,7 +12,7 @@
 //! act on.
 //!
 //! 1. Add a [`Feature`] where it is used, with the level of the release in work. If the last release supports [`Level::NEWEST`], raise that by one
-//!    (`net::handshake::FORMAT_VERSION_NEWEST`), and add a row to the table of docs/guide/operating.md.
+//!    (`net::handshake::FORMAT_VERSION_NEWEST`), and add a row to the guide's table of levels.
 //! 2. Where the new thing is **written** or proposed, first ask `directory.allows(&level::MY_FEATURE)?`: a shard's `self.directory` answers
 //!    from memory. The error is what the client gets; it names the level, and what to do.
 //!    A command of Redis names its level in its row (`Row::level`), and an option in its function (`Job::needs`).

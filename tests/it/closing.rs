@@ -139,7 +139,7 @@ fn an_updated_cluster_keeps_refusing_commands() {
     wait_serves(&cluster, &[1, 2], PATIENCE, "the start");
     cluster.stop(2).unwrap();
     cluster.start_node(2).unwrap();
-    crate::upgrade::raise_to(&cluster, 3);
+    crate::upgrade::raise_to(&cluster, ringraft::Level::NEWEST.0);
     assert_refuses(cluster);
 }
 

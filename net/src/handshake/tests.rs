@@ -268,7 +268,9 @@ fn a_caller_speaks_what_the_cluster_does_or_more_as_far_as_it_is_understood() {
     };
     assert!(judged(1, 1) && judged(1, 2) && judged(2, 2) && judged(2, 3));
     assert!(!judged(2, 1), "a release that does not know what this cluster writes");
-    assert!(!judged(1, 4) && !judged(3, 4), "a release that this one does not understand");
+    let (newest, next) = (FORMAT_VERSION_NEWEST, FORMAT_VERSION_NEWEST + 1);
+    assert!(judged(newest - 1, newest) && judged(newest, newest));
+    assert!(!judged(1, next) && !judged(newest, next), "a release that this one does not understand");
 }
 
 #[test]
@@ -277,11 +279,12 @@ fn every_refusal_has_its_sentence() {
     let refused = |hello: fn(&mut Hello)| judged(same, hello).expect_err("it is refused");
     let ours = "07".repeat(16);
     let theirs = "08".repeat(16);
-    let too_old =
-        "this node speaks feature levels 1 to 3, the caller 0: update the node with the older release";
+    let too_old = format!(
+        "this node speaks feature levels 1 to {FORMAT_VERSION_NEWEST}, the caller 0: update the node with the older release"
+    );
     type Change = fn(&mut Hello);
     let cases: [(Change, String); 12] = [
-        (|hello| hello.caller.format_version = 0, too_old.into()),
+        (|hello| hello.caller.format_version = 0, too_old),
         (
             |hello| hello.wanted = NodeId(3),
             "this address is node 2, the caller looked for node 3: check --cluster".into(),

@@ -176,8 +176,12 @@ fn newer_and_damaged_files_are_refused() {
         fs::write(&path, before).unwrap();
         refused
     };
-    let newer = text.replace("format = 0", "format = 3").replace("members", "people");
-    let expected = "DIR/node.toml: format is 3, this program knows up to 2: use the program that wrote it";
+    let next = super::FORMAT + 1;
+    let newer = text.replace("format = 0", &format!("format = {next}")).replace("members", "people");
+    let expected = format!(
+        "DIR/node.toml: format is {next}, this program knows up to {}: use the program that wrote it",
+        super::FORMAT
+    );
     assert_eq!(with("node.toml", newer.as_bytes()), expected);
     let edited = text.replace("groups = 16", "groups = 17");
     let expected = "DIR/node.toml: checksum does not match: the file was edited or is damaged";

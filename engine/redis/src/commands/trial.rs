@@ -1,4 +1,4 @@
-//! A command and an option of the newest level that exist in tests alone, and the test of their levels.
+//! A command and an option of feature level 3 that exist in tests alone, and the test of their levels.
 
 use std::time::Duration;
 

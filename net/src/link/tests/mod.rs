@@ -88,7 +88,10 @@ fn a_caller_that_is_refused_for_its_version_speaks_the_next_one() {
     world.ends[0].local.newest_version = 1;
     world.ends[1].local.identity.format_version = 2;
     world.pass(10 * SECOND);
-    let sentence = "refused by peer, 1: this node speaks feature levels 2 to 3, the caller 1: update the node with the older release";
+    let newest = world.ends[1].local.newest_version;
+    let sentence = &format!(
+        "refused by peer, 1: this node speaks feature levels 2 to {newest}, the caller 1: update the node with the older release"
+    );
     assert!(!world.ends[0].seen.is_empty() && world.ends[0].seen.iter().all(|seen| seen == sentence));
     assert_eq!(world.ends[1].link.counters().established, 0);
 }
