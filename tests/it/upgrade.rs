@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::released::{FIRST, Release, SECOND};
+use ringraft_tests::released::{FIRST, Release, SECOND, THIRD};
+use ringraft_tests::spanning::threads::Load;
 use ringraft_tests::types::Threads;
 use ringraft_tests::workload::{Plan, Workload};
 use serde_json::Value as Json;
@@ -16,6 +17,7 @@ use testkit::poll;
 use testkit::process::{Cluster, Options, Spec, find_ringraft};
 
 use crate::data_dir::assert_refused;
+use crate::groups::{listed, regroup};
 use crate::membership::{add, wait_members};
 use crate::service::{ALL_SERVE, START, judge, let_work, seed, up, wait_serves};
 
@@ -45,7 +47,7 @@ fn replace(cluster: &mut Cluster, id: u16, program: &Path, rng: &mut fastrand::R
 }
 
 /// What a node of this build says of the cluster.
-fn status(cluster: &Cluster, id: u16) -> Json {
+pub fn status(cluster: &Cluster, id: u16) -> Json {
     let output = ringraft(cluster, &[id], &["status", "--json"]);
     serde_json::from_slice(&output.stdout).unwrap_or_default()
 }
@@ -55,7 +57,7 @@ fn ringraft(cluster: &Cluster, ids: &[u16], args: &[&str]) -> Output {
     Command::new(cluster.binary()).args(args).args(["--target", &targets.join(",")]).output().unwrap()
 }
 
-fn wait_level(cluster: &Cluster, level: u16) {
+pub fn wait_level(cluster: &Cluster, level: u16) {
     for id in up(cluster) {
         let has_it = || status(cluster, id)["level"].as_u64() == Some(level.into());
         assert!(poll::until(Instant::now() + SOON, has_it), "node {id}: {}", status(cluster, id));
@@ -81,13 +83,16 @@ fn a_cluster_of_the_second_release_is_updated_and_goes_back_under_load_with_all_
     update(SECOND, None);
 }
 
-/// Takes a cluster from `release` to this build, back, there again, and to the newest level, while clients work.
+#[test]
+fn a_cluster_of_the_third_release_is_updated_and_goes_back_with_splits_and_cross_group_transactions() {
+    update(THIRD, Some(1));
+}
+
+/// Updates a cluster of `release` while clients use what that release has, and judges their histories.
 fn update(release: Release, groups: Option<u32>) {
     let Some(old) = release.server() else { return };
-    let new = find_ringraft().unwrap();
     let mut cluster = start_old(&Options { spare: 1, shards: 2, groups, ..Options::default() }, &old);
     let seed = seed();
-    let mut rng = fastrand::Rng::with_seed(seed);
     let clients: Vec<_> = (1..=3).flat_map(|id| cluster.shard_addresses(id)).collect();
     let collections = (release.level >= 2).then(|| {
         // A new cluster has its level a moment after its leaders.
@@ -99,40 +104,70 @@ fn update(release: Release, groups: Option<u32>) {
         let_work(&workload, 100);
         collections.iter().for_each(|collections| collections.let_work(100));
     };
-    work();
-
-    for (way, program) in [("updated", &new), ("taken back", &old), ("updated again", &new)] {
-        let mut ids = [1, 2, 3];
-        rng.shuffle(&mut ids);
-        for (done, id) in ids.into_iter().enumerate() {
-            replace(&mut cluster, id, program, &mut rng);
-            wait_serves(&cluster, &[1, 2, 3], ALL_SERVE, &format!("node {id} was {way}"));
-            work();
-            if way == "updated" && done < 2 {
-                // The next node runs the old release, so the second target answers for it.
-                let next = ids[done + 1];
-                let flags = ["status", "--wait", "60s", "--may-stop", &next.to_string()];
-                let output = ringraft(&cluster, &[next, id], &flags);
-                assert!(output.status.success(), "{output:?}");
-                super::backups::refused(&ringraft(&cluster, &[next], &flags), 1, &["cannot tell"]);
-            }
-            if way == "updated again" && done < 2 {
-                assert_raise_is_refused(&cluster, id, release);
-            }
-        }
+    if release.level >= THIRD.level {
+        regroup(&cluster, "split 1");
+        Load::during(&[1, 2, 3].map(|id| cluster.address(id)), seed, |load| {
+            roll(&mut cluster, release, &old, seed, |cluster| {
+                split_or_merge(cluster);
+                load.await_requests(100);
+                work();
+            });
+        });
+    } else {
+        roll(&mut cluster, release, &old, seed, |_| work());
     }
-    wait_level(&cluster, release.level);
-    let advice = format!("all nodes support {NEWEST}: `ringraft upgrade --to {NEWEST}` raises it");
-    let shown = || String::from_utf8_lossy(&ringraft(&cluster, &[1], &["upgrade"]).stdout).into_owned();
-    assert!(poll::until(Instant::now() + SOON, || shown().contains(&advice)), "{}", shown());
-    raise_to(&cluster, NEWEST);
-    work();
-    only_the_new_release_takes_part(&mut cluster, release, &old, &new);
-    work();
     if let Some(report) = collections.map(Threads::judge) {
         assert!(report.is_linearizable(), "{report}");
     }
     judge(&cluster, workload, 100);
+}
+
+/// Makes three groups of two, or two of three.
+fn split_or_merge(cluster: &Cluster) {
+    match &listed(cluster)[..] {
+        [(first, _), _] => regroup(cluster, &format!("split {first}")),
+        [(first, _), (second, _), _] => regroup(cluster, &format!("merge {first} {second}")),
+        groups => panic!("{groups:?}"),
+    }
+}
+
+/// Takes a cluster from `release` to this build, back, there again, and to the newest level. `work` runs in each mixture.
+fn roll(cluster: &mut Cluster, release: Release, old: &Path, seed: u64, work: impl Fn(&Cluster)) {
+    let (new, mut rng) = (&*find_ringraft().unwrap(), fastrand::Rng::with_seed(seed));
+    work(cluster);
+    for (way, program) in [("updated", new), ("taken back", old), ("updated again", new)] {
+        let mut ids = [1, 2, 3];
+        rng.shuffle(&mut ids);
+        for (done, id) in ids.into_iter().enumerate() {
+            replace(cluster, id, program, &mut rng);
+            wait_serves(cluster, &[1, 2, 3], ALL_SERVE, &format!("node {id} was {way}"));
+            work(cluster);
+            if way == "updated" && done < 2 {
+                // The next node runs the old release. If that cannot answer, the second target does.
+                let next = ids[done + 1];
+                let flags = ["status", "--wait", "60s", "--may-stop", &next.to_string()];
+                let output = ringraft(cluster, &[next, id], &flags);
+                assert!(output.status.success(), "{output:?}");
+                let alone = ringraft(cluster, &[next], &flags);
+                if release.level < THIRD.level {
+                    super::backups::refused(&alone, 1, &["cannot tell"]);
+                } else {
+                    assert!(alone.status.success(), "{alone:?}");
+                }
+            }
+            if way == "updated again" && done < 2 {
+                assert_raise_is_refused(cluster, id, release);
+            }
+        }
+    }
+    wait_level(cluster, release.level);
+    let advice = format!("all nodes support {NEWEST}: `ringraft upgrade --to {NEWEST}` raises it");
+    let shown = || String::from_utf8_lossy(&ringraft(cluster, &[1], &["upgrade"]).stdout).into_owned();
+    assert!(poll::until(Instant::now() + SOON, || shown().contains(&advice)), "{}", shown());
+    raise_to(cluster, NEWEST);
+    work(cluster);
+    only_the_new_release_takes_part(cluster, release, old, new);
+    work(cluster);
 }
 
 /// Some node still runs `release`, and `ringraft upgrade` says so.
@@ -177,7 +212,6 @@ fn only_the_new_release_takes_part(cluster: &mut Cluster, release: Release, old:
     start_node(cluster, 4, new);
     wait_members(cluster, &[1, 2, 3, 4]);
     wait_level(cluster, NEWEST);
-    // An updated cluster keeps a copy on every node until it is given a number of replicas.
     let status = || super::backups::succeeded(&ringraft(cluster, &[1], &["status", "--json"]));
     let has_voters = |count| {
         status()["groups"]
@@ -186,13 +220,16 @@ fn only_the_new_release_takes_part(cluster: &mut Cluster, release: Release, old:
             .iter()
             .all(|group| group["config"]["voters"].as_array().unwrap().len() == count)
     };
-    assert!(poll::until(Instant::now() + SOON, || has_voters(4)) && status()["placing"].is_null());
-    assert!(ringraft(cluster, &[1], &["balance", "replicas", "3"]).status.success());
+    if release.level < THIRD.level {
+        // Such a cluster keeps a copy on every node until it is given a number of replicas.
+        assert!(poll::until(Instant::now() + SOON, || has_voters(4)) && status()["placing"].is_null());
+        assert!(ringraft(cluster, &[1], &["balance", "replicas", "3"]).status.success());
+    }
     assert!(poll::until(Instant::now() + SOON, || has_voters(3)));
 }
 
-/// Makes a node the leader of the only group of keys, and connects to it.
-fn client_of_new_leader(cluster: &Cluster, id: u16) -> Client {
+/// Makes a node the leader of group 1, and connects to it.
+pub fn client_of_new_leader(cluster: &Cluster, id: u16) -> Client {
     let leads = || {
         let _asked_again = cluster.ask(&format!("RINGRAFT TRANSFER 1 {id}"));
         let groups = cluster.status(id).map(|status| status.groups).unwrap_or_default();

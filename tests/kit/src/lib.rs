@@ -8,11 +8,13 @@
 //! - [`disk`]: a disk in memory that loses, tears and fails on demand.
 //! - [`process`]: clusters of real processes that can be killed, frozen and restarted.
 //! - [`needs`]: how a test skips for lack of something, and when it takes its large form.
+//! - [`packed`]: the reader of archives.
 //! - [`poll`]: the only place that waits by sleeping.
 
 pub mod client;
 pub mod disk;
 pub mod needs;
+pub mod packed;
 pub mod poll;
 pub mod process;
 #[cfg(feature = "shelf")]

@@ -14,13 +14,14 @@ use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value as Json;
 use testkit::client::{Client, Value};
-use testkit::needs;
-use testkit::process::build_dir;
+use testkit::process::{build_dir, data_dir};
+use testkit::{needs, packed};
 
 /// The environment variable that names the folder of servers and large archives.
 pub const VARIABLE: &str = "RINGRAFT_RELEASED";
 
-/// Set to build a release's server from the repository's history where that folder is missing: some minutes.
+/// Set to build a release's server from the repository's history where that folder is missing. That takes some minutes, so
+/// `tests/released/build-servers target/released` does it ahead of the tests.
 pub const BUILD_VARIABLE: &str = "RINGRAFT_BUILD_RELEASED";
 
 /// A release.
@@ -36,11 +37,15 @@ pub struct Release {
 pub const FIRST: Release = Release { commit: "8625165", level: 1 };
 /// Release 0.2.0.
 pub const SECOND: Release = Release { commit: "45888e6", level: 2 };
+/// Release 0.3.0.
+pub const THIRD: Release = Release { commit: "4517b1a", level: 3 };
+
+const SMALL_ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
 
 impl Release {
     /// Its archives in the repository.
     pub fn small_archives(self) -> Vec<Archive> {
-        Archive::all_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(self.commit))
+        Archive::all_in(self, &Path::new(SMALL_ARCHIVES).join(self.commit))
     }
 
     /// Its archives outside the repository. `None`: the test [skips](needs::skip).
@@ -53,7 +58,7 @@ impl Release {
             );
             return None;
         }
-        Some(Archive::all_in(&folder))
+        Some(Archive::all_in(self, &folder))
     }
 
     /// Its server, for clusters of two releases. `None`: the test [skips](needs::skip).
@@ -64,17 +69,17 @@ impl Release {
     pub fn server(self) -> Option<PathBuf> {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-        let dir = build_dir().expect("the tests have a place").join("released");
+        // All profiles share the folder.
+        let dir = build_dir().expect("the tests have a place").with_file_name("released");
         let (program, packed) =
             (dir.join(format!("ringraft-{}", self.commit)), self.folder().join("ringraft.xz"));
         if program.is_file() {
             return Some(program);
         }
-        let make = if cfg!(target_arch = "x86_64") && packed.is_file() {
-            r#"xz -dc "$2" >"$work/server""#
+        let made = if cfg!(target_arch = "x86_64") && packed.is_file() {
+            unpack_server(&packed, &program)
         } else if std::env::var_os(BUILD_VARIABLE).is_some() {
-            r#"git -C .. archive "$3" | tar -x -C "$work" && cd "$work" &&
-               cargo build --release --locked -p ringraft --target-dir target && mv target/release/ringraft server"#
+            run(Command::new(Path::new(SMALL_ARCHIVES).join("build-servers")).arg(dir).arg(self.commit))
         } else {
             let why = format!(
                 "no server of {}: {VARIABLE} names its folder, {BUILD_VARIABLE}=1 builds it",
@@ -83,13 +88,7 @@ impl Release {
             needs::skip("released", why);
             return None;
         };
-        // Another process writes the file: a program cannot be started while a fork of this one has it open for writing.
-        let script = format!(
-            r#"work="$1.$$" && mkdir -p "$work" && {make} && chmod +x "$work/server" && mv "$work/server" "$1" && rm -r "$work""#
-        );
-        let mut command = Command::new("sh");
-        command.args(["-c", &script, "sh"]).args([&program, &packed]).arg(self.commit);
-        output_of(command.current_dir(env!("CARGO_MANIFEST_DIR"))).unwrap_or_else(|error| panic!("{error}"));
+        made.unwrap_or_else(|error| panic!("{error}"));
         Some(program)
     }
 
@@ -104,15 +103,17 @@ impl Release {
 pub struct Archive {
     /// The name of its file without the ending, and of the folder in it.
     pub name: String,
+    /// The release that made it.
+    pub release: Release,
     path: PathBuf,
 }
 
 impl Archive {
-    fn all_in(folder: &Path) -> Vec<Archive> {
+    fn all_in(release: Release, folder: &Path) -> Vec<Archive> {
         let archive = |entry: std::fs::DirEntry| {
             let file = entry.file_name().into_string().ok()?;
             let name = file.strip_suffix(".tar.xz").or_else(|| file.strip_suffix(".txz"))?;
-            Some(Archive { name: name.to_owned(), path: entry.path() })
+            Some(Archive { name: name.to_owned(), release, path: entry.path() })
         };
         let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
         let mut archives: Vec<Archive> = entries.filter_map(archive).collect();
@@ -130,9 +131,9 @@ impl Archive {
     ///
     /// # Errors
     ///
-    /// What `tar` says.
+    /// A sentence that names the file.
     pub fn unpack(&self, into: &Path) -> Result<PathBuf, String> {
-        output_of(Command::new("tar").arg("-xJf").arg(&self.path).arg("-C").arg(into))?;
+        packed::unpack(&self.path, into)?;
         Ok(into.join(&self.name))
     }
 
@@ -143,14 +144,15 @@ impl Archive {
     /// A sentence that names the file.
     pub fn contents(&self) -> Result<Contents, String> {
         let path = self.path.with_file_name(format!("{}.json.xz", self.name));
-        let text = output_of(Command::new("xz").arg("-dc").arg(&path))?;
+        let text = packed::read(&path)?;
         let json = serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", path.display()))?;
         Ok(Contents(match json {
             Json::Array(answers) => Form::Answers(answers),
             Json::Object(mut dump) if self.name.starts_with("typed-") => {
-                // A backup has neither users nor settings.
-                dump.retain(|name, _| !self.is_backup() || typed::is_data(name));
-                Form::Typed { dump, is_data_only: self.is_backup() }
+                // The backups of release 0.2.0 have neither users nor settings.
+                let is_data_only = self.is_backup() && self.release.level <= SECOND.level;
+                dump.retain(|name, _| !is_data_only || typed::is_data(name));
+                Form::Typed { dump, is_data_only }
             }
             other => {
                 Form::Strings(strings::read(other).ok_or_else(|| format!("{}: not base64", path.display()))?)
@@ -185,13 +187,23 @@ impl Contents {
     }
 }
 
-/// What a command prints, if it succeeds.
-fn output_of(command: &mut Command) -> Result<Vec<u8>, String> {
+fn unpack_server(packed: &Path, program: &Path) -> Result<(), String> {
+    let work = data_dir()?;
+    let (bytes, copy) = (work.path().join("server"), program.with_extension(std::process::id().to_string()));
+    let failed = |error| format!("{}: {error}", program.display());
+    std::fs::write(&bytes, packed::read(packed)?).map_err(failed)?;
+    // Another process writes the file: a program cannot be started while a fork of this one has it open for writing.
+    run(Command::new("install").arg("-D").args([&bytes, &copy]))?;
+    std::fs::rename(copy, program).map_err(failed)
+}
+
+/// Runs a command that must succeed.
+fn run(command: &mut Command) -> Result<(), String> {
     let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
     if !output.status.success() {
         return Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)));
     }
-    Ok(output.stdout)
+    Ok(())
 }
 
 /// Sends a command, and returns its reply as the archives' files have replies: each byte of a string is one character.

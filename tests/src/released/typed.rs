@@ -1,7 +1,8 @@
 //! The contents of the archives `typed-*`: every key with its type, deadline and value, and libraries, users and settings.
 
 use serde_json::{Map, Value as Json, json};
-use testkit::client::Client;
+use sha2::{Digest, Sha256};
+use testkit::client::{Client, Value};
 
 use super::{ask, items, scan, text};
 
@@ -56,13 +57,11 @@ fn dump(client: &mut Client) -> Result<Dump, String> {
 
 fn value(client: &mut Client, key: &str, kind: &str) -> Result<Json, String> {
     Ok(match kind {
+        "string" if key.starts_with("large:") => digest(client, key)?,
+        "hash" if key.starts_with("timed:") => timed_fields(client, key)?,
         "hash" => fields(&ask(client, &["HGETALL", key])?),
         "list" => ask(client, &["LRANGE", key, "0", "-1"])?,
-        "set" => {
-            let mut members = items(&ask(client, &["SMEMBERS", key])?).to_vec();
-            members.sort_by(|one, other| text(one).cmp(text(other)));
-            members.into()
-        }
+        "set" => sorted(&ask(client, &["SMEMBERS", key])?).into(),
         "zset" => {
             let reply = ask(client, &["ZRANGE", key, "0", "-1", "WITHSCORES"])?;
             let (members, scores): (Vec<Json>, Vec<Json>) =
@@ -73,6 +72,31 @@ fn value(client: &mut Client, key: &str, kind: &str) -> Result<Json, String> {
         _ if key.starts_with("hll:") => ask(client, &["PFCOUNT", key])?,
         _ => ask(client, &["GET", key])?,
     })
+}
+
+fn sorted(reply: &Json) -> Vec<&str> {
+    let mut texts = Vec::from_iter(items(reply).iter().map(text));
+    texts.sort_unstable();
+    texts
+}
+
+/// The SHA-256 of a string, in hexadecimal digits.
+fn digest(client: &mut Client, key: &str) -> Result<Json, String> {
+    match client.call(&[b"GET", key.as_bytes()]) {
+        Ok(Value::Bulk(bytes)) => {
+            Ok(String::from_iter(Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}"))).into())
+        }
+        other => Err(format!("GET {key}: {other:?}")),
+    }
+}
+
+/// The fields of a hash in their order, their values, and their deadlines.
+fn timed_fields(client: &mut Client, key: &str) -> Result<Json, String> {
+    let names = ask(client, &["HKEYS", key])?;
+    let (count, names) = (items(&names).len().to_string(), sorted(&names));
+    let values = ask(client, &[&["HMGET", key], &names[..]].concat())?;
+    let deadlines = ask(client, &[&["HPEXPIRETIME", key, "FIELDS", &count], &names[..]].concat())?;
+    Ok(json!([names, values, deadlines]))
 }
 
 /// A reply of names and values in turn, as an object.

@@ -4,6 +4,7 @@ mod clients;
 mod guide;
 mod long_work;
 mod operations;
+mod third_release;
 mod timers;
 mod versions;
 

@@ -124,23 +124,15 @@ impl<Amount: TryFrom<i64, Error: std::fmt::Debug>> From<(String, i64)> for Booki
     }
 }
 
-/// Unpacks the directories that `released/data/make.rs` wrote.
-fn released() -> Option<tempfile::TempDir> {
+/// Unpacks the directories that a release wrote. Their makers stand beside them.
+pub(super) fn released(version: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/library/released/data/0.2.0.tar.xz");
-    testkit::needs::program("xz")?;
-    assert!(
-        std::process::Command::new("tar")
-            .args(["-xJf", archive, "-C"])
-            .arg(dir.path())
-            .status()
-            .unwrap()
-            .success()
-    );
-    Some(dir)
+    let archive = format!("{}/tests/library/released/data/{version}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    testkit::packed::unpack(archive.as_ref(), dir.path()).unwrap();
+    dir
 }
 
-fn upgrade(nodes: &[Engine]) {
+pub(super) fn upgrade(nodes: &[Engine]) {
     until(|| {
         nodes[0].upgrade_blocking(Level::NEWEST).is_ok()
             && nodes.iter().all(|node| node.level() == Level::NEWEST)
@@ -149,7 +141,7 @@ fn upgrade(nodes: &[Engine]) {
 
 #[test]
 fn a_released_machine_opens_and_its_entries_are_never_read_as_a_later_version() {
-    let (Some(dir), peers) = (released(), addresses::<3>()) else { return };
+    let (dir, peers) = (released("0.2.0"), addresses::<3>());
     let settings = |id| node(id, &dir.path().join("accounts"), &peers);
     let second = |id| settings(id).start(|_| Ordered::from(Archive::<2, u64>(Default::default())));
     let balances = |engine: &Engine| {
@@ -172,7 +164,7 @@ fn a_released_machine_opens_and_its_entries_are_never_read_as_a_later_version() 
 
 #[test]
 fn a_released_map_opens_and_gets_revisions_with_the_new_level() {
-    let (Some(dir), peers) = (released(), addresses::<3>()) else { return };
+    let (dir, peers) = (released("0.2.0"), addresses::<3>());
     let nodes = [1, 2, 3].map(|id| node(id, &dir.path().join("map"), &peers).start(Map::machine).unwrap());
     let all: Vec<_> = (51..=100)
         .map(|number| (format!("{number:03}").into_bytes(), number.to_string().into_bytes()))
