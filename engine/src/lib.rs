@@ -18,7 +18,25 @@
 //! A program that needs no Redis can depend on `ringraft-embed` instead, which has the same paths and builds far less.
 
 #[cfg(feature = "cli")]
+pub mod cli;
+
+// The modules among these are lists too, in `ringraft-embed` and `ringraft-client`.
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use embed::fuzzing;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use embed::simulation;
 #[doc(inline)]
-pub use cli;
-#[doc(inline)]
-pub use embed::*;
+pub use embed::{
+    AddMemberError, Address, Applied, BackupError, Batch, Builder, COMMAND_BYTES_MAX, CheckEntry, Client,
+    Config, ConnectError, Connector, Decided, Direction, Engine, EngineStatus, Entry, EntryId, Event, Events,
+    Fatal, FatalHook, FollowerState, FollowerStatus, FormatError, Frozen, Group, GroupId, GroupStatus,
+    Handle, Index, IsDeleted, Items, Key, KeyCount, KeyPrefix, KeyRange, Kind, Lease, Level, LocalCluster,
+    Lock, Machine, Map, MapError, Member, MemberState, MembersError, Metric, MetricValue, Mib, MissingNode,
+    NodeId, NotYet, Older, Options, Ordered, Peer, Prefix, Progress, ProposeError, QueryError, Read,
+    ReadyError, Redirect, RegroupError, RemoveMemberError, ReplayError, RestoreError, Role, Rows, SETTINGS,
+    SaveSink, Saved, Secret, Setting, Simple, SimpleMachine, SkipError, Standing, StartError, StateMachine,
+    Table, Term, Test, TransferError, TransferStatus, Tx, UpgradeError, View, Waiting, WatchError,
+    WrongMachine, kv, map, node, ordered, resp, state_machine, wait,
+};

@@ -31,7 +31,15 @@ pub use client::{
 };
 pub use engine::{Builder, Engine, LocalCluster, ReadyError, Waiting};
 pub use error::{AddMemberError, MembersError, RegroupError, RemoveMemberError, TransferError, UpgradeError};
-pub use exports::*;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use exports::fuzzing;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use exports::simulation;
+#[cfg(feature = "redis")]
+pub use exports::{kv, resp};
+pub use exports::{node, ordered, state_machine};
 pub use net::slot::Redirect;
 pub use ordered::{Entry, Handle, Items, Machine, Ordered, Prefix, Tx, View};
 pub use raft::{

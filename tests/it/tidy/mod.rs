@@ -1,5 +1,6 @@
 //! The rules of the house that a compiler does not enforce.
 
+mod exports;
 mod imports;
 mod layers;
 mod packages;

@@ -26,7 +26,53 @@
 
 pub use server::kv::{
     Batch, Call, Command, Condition, DecodeError, KEY_BYTES_MAX, Kv, List, Position, SLOT_COUNT, SlotMap,
-    VALUE_BYTES_MAX, codec, command, entry, glob, hash, key_slot, slot,
+    VALUE_BYTES_MAX, key_slot,
 };
-#[expect(deprecated, reason = "they are released")]
-pub use server::kv::{item, table};
+
+/// Commands as bytes: what stands in the log.
+pub mod codec {
+    pub use server::kv::codec::{DecodeError, Reader, encode_batch, may_take_long, stamp};
+    #[doc(hidden)]
+    pub use server::kv::codec::{FirstKey, can_be_rehearsed, first_key, staged_id};
+}
+
+/// The commands of the key-value machine. They borrow their bytes from a request or from an entry.
+pub mod command {
+    pub use server::kv::command::{
+        Batch, Call, Command, Condition, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, List, ListIter, VALUE_BYTES_MAX,
+    };
+}
+
+/// The saved form of keys and their values.
+pub mod entry {
+    pub use server::kv::entry::{Entry, Kind, restore_key, save_key};
+}
+
+/// The patterns of KEYS and SCAN.
+pub mod glob {
+    pub use server::kv::glob::matches;
+}
+
+/// Where a key stands in the order of the key space: by slot, then by a 32-bit hash, then by the key itself.
+pub mod hash {
+    pub use server::kv::hash::{Position, key_hash, sip13};
+}
+
+/// Deprecated: the machine keeps its keys in an ordered map.
+#[deprecated = "ringraft does not use it any more"]
+#[allow(deprecated, reason = "it is released")]
+pub mod item {
+    pub use server::kv::item::Item;
+}
+
+/// Hash slots: which of the 16384 a key belongs to, and which group owns it.
+pub mod slot {
+    pub use server::kv::slot::{Redirect, SLOT_COUNT, SlotMap, key_slot};
+}
+
+/// Deprecated: the machine keeps its keys in an ordered map.
+#[deprecated = "ringraft does not use it any more"]
+#[allow(deprecated, reason = "it is released")]
+pub mod table {
+    pub use server::kv::table::{Positions, Table, bytes_of_saved};
+}

@@ -1,8 +1,7 @@
 //! Programs that were written against the releases go on.
 //!
 //! `library.rs` and `cli.rs` name every public item of release 0.2.0 with its signature, and only have to compile.
-//! `released_api.py` wrote them. Their matches of `Command` and `Broadcast` have a wildcard, because those enums have a
-//! variant for each kind of entry or message, and a new feature level brings new ones.
+//! `third/` adds those of release 0.3.0, also in `ringraft-embed`, `-client` and `-machine`. `released_api.py` wrote them.
 
 #[cfg(feature = "cli")]
 #[rustfmt::skip]
@@ -22,6 +21,14 @@ mod first {
 mod second {
     pub(super) mod archive;
     pub(super) mod ledger;
+}
+
+/// The items that release 0.3.0 has added.
+#[rustfmt::skip]
+mod third {
+    #[cfg(feature = "cli")]
+    mod cli;
+    mod library;
 }
 
 #[test]

@@ -1,18 +1,18 @@
 #!/usr/bin/env python3
-"""Writes Rust source that compiles only while the public API of a release of `ringraft` is still there.
+"""Writes Rust source that compiles only while the public API of a release is still there.
 
-In a checkout of the release, make rustdoc's JSON (format 57, Rust 1.95) of the crate and of those it re-exports from:
+In a checkout of the release, make rustdoc's JSON (format 57, Rust 1.95) of the product's packages:
 
     RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Z unstable-options --output-format json' cargo doc --lib --no-deps \\
-        -p ringraft -p ringraft-raft -p ringraft-redis -p ringraft-net -p ringraft-snapshot \\
-        -p ringraft-runtime -p ringraft-raftlog
+        --workspace --exclude ringraft-tests --exclude ringraft-testkit --exclude ringraft-fuzz --exclude ringraft-benches
 
-Then print the checks of everything outside `ringraft::cli`, and those of that module:
+Then print the checks of everything outside `ringraft::cli`, and those of that module. The files of earlier releases
+follow as arguments, and their checks are not repeated:
 
-    python3 released_api.py target/doc library > library.rs
-    python3 released_api.py target/doc cli > cli.rs
+    python3 released_api.py target/doc library library.rs > third/library.rs
+    python3 released_api.py target/doc cli cli.rs > third/cli.rs
 
-A type that has no path through `ringraft` becomes `_`. A check that cannot do without its name becomes a comment.
+A type that has no public path becomes `_`. A check that cannot do without its name becomes a comment.
 """
 
 import json
@@ -26,11 +26,16 @@ from typing import Any
 Json = Any
 Key = tuple[str, ...]  # the kind of an item, then the path of its definition
 
+# The packages whose public items are promised, by their names in the workspace.
+PACKAGES = {"ringraft": "ringraft"} | {name: f"ringraft_{name}" for name in ("embed", "client", "machine")}
+# These enums have a variant for each kind of entry or message, and a new feature level brings new ones.
+GROWING = {"ringraft::kv::Command", "ringraft::resp::Broadcast"}
 # The crates whose items may be named, and what a user calls them.
 FOREIGN = {"core": "std", "alloc": "std", "clap_builder": "clap", "serde_core": "serde", "rancor": "rkyv::rancor"}
 FOREIGN |= {name: name for name in ("std", "serde", "anyhow", "rkyv", "fastrand", "comfy_table")}
+FOREIGN |= {"futures_core": "futures_util"}
 # Modules below the first level of std, and any of other crates, are taken for private, except these.
-MODULES = {"atomic", "mpsc", "fd", "unix", "net", "de"}
+MODULES = {"atomic", "mpsc", "fd", "unix", "net", "de", "ser"}
 # Traits that are unstable, or say nothing as a bound.
 IGNORED = {"Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone", "Drop"}
 HOLE = re.compile(r"«(.*?)»")  # what cannot be named
@@ -42,7 +47,7 @@ fn any<T>() -> T { loop {} }"""
 
 crates: dict[str, Json] = {}
 items: dict[Key, Json] = {}
-public: dict[Key, list[str]] = defaultdict(list)  # the paths through `ringraft`, the preferred one first
+public: dict[Key, list[str]] = defaultdict(list)  # the public paths, the preferred one first
 
 
 def load(directory: Path) -> None:
@@ -51,13 +56,14 @@ def load(directory: Path) -> None:
         text = file.read_text()
         keys = {int(n): (p["kind"], *p["path"]) for n, p in json.loads(text)["paths"].items()}
 
-        def link(node: Json) -> Json:
+        def link(node: Json, keys: dict[int, Key] = keys, crate: str = file.stem) -> Json:
             if isinstance(node.get("id"), int):
-                node |= {"key": keys.get(node["id"], ("?", "?", node.get("path", "?"))), "crate": file.stem}
+                node |= {"key": keys.get(node["id"], ("?", "?", node.get("path", "?"))), "crate": crate}
             return node
 
         crates[file.stem] = json.loads(text, object_hook=link)
-        items.update({item["key"]: item for item in crates[file.stem]["index"].values() if item["crate_id"] == 0})
+        own = [item for item in crates[file.stem]["index"].values() if item["crate_id"] == 0]
+        items.update({item["key"]: item for item in own if item["key"][0] != "?"})
 
 
 def split(node: Json) -> tuple[str, Json]:
@@ -73,9 +79,12 @@ def children(parent: Json, numbers: Iterable[int | None]) -> list[Json]:
 def walk(module: Json, path: str) -> None:
     for item in children(module, module["inner"]["module"]["items"]):
         name, use = item["name"], item["inner"].get("use")
+        if use and use["is_glob"]:
+            walk(crates[use["crate"]]["index"].get(str(use["id"])) or items[use["key"]], path)
+            continue
         if use:
-            assert not use["is_glob"], f"{path}: glob re-exports are not supported"
-            name, item = use["name"], items[use["key"]]
+            # rustdoc leaves out an item of a hidden module, so only its path is checked.
+            name, item = use["name"], items.setdefault(use["key"], {"key": use["key"], "inner": {"hidden": None}})
         public[item["key"]].append(f"{path}::{name}")
         if "module" in item["inner"]:
             walk(item, f"{path}::{name}")
@@ -106,9 +115,12 @@ def named(path: Json) -> str:
         return f"{name}({', '.join(map(typed, args['inputs']))}){returns(args['output'])}"
     if kind == "angle_bracketed":
         plain = [typed(a["type"]) if "type" in a else a.get("lifetime") or a["const"]["expr"] for a in args["args"]]
-        fixed = [f"{c['name']} = {typed(c['binding']['equality']['type'])}" for c in args["constraints"]]
-        return name + angled(plain + fixed)
+        return name + angled(plain + [constraint(c["name"], *split(c["binding"])) for c in args["constraints"]])
     return name
+
+
+def constraint(name: str, kind: str, it: Json) -> str:
+    return f"{name} = {typed(it['type'])}" if kind == "equality" else f"{name}: {bounds(it)}"
 
 
 def returns(output: Json) -> str:
@@ -123,7 +135,9 @@ def bounds(nodes: list[Json]) -> str:
     def bound(kind: str, it: Json) -> str:
         if kind == "use":
             return f"use<{', '.join(split(arg)[1] for arg in it)}>"
-        return it if kind == "outlives" else "?" * (it["modifier"] == "maybe") + binder(it) + named(it["trait"])
+        if kind == "outlives":
+            return str(it)
+        return ("?" if it["modifier"] == "maybe" else "") + binder(it) + named(it["trait"])
 
     return " + ".join(bound(*split(node)) for node in nodes)
 
@@ -227,6 +241,8 @@ def implementations(item: Json, numbers: list[int]) -> Iterator[str]:
         if it["blanket_impl"] or it["is_negative"] or (it["trait"] and it["trait"]["key"][-1] in IGNORED):
             continue
         owner, scope, members = typed(it["for"]), generics(it["generics"]), children(item, it["items"])
+        if it["is_synthetic"]:  # rustdoc leaves the type's own bounds out of an automatic trait
+            scope[1].extend(bound for bound in generics(split(item["inner"])[1]["generics"])[1] if bound not in scope[1])
         if not it["trait"]:
             yield from (re.sub(r"\bSelf\b", owner, check) for m in members for check in member(owner, m, scope))
             continue
@@ -275,7 +291,9 @@ def implementor(path: str, item: Json, it: Json) -> str:
             output = returns(inner["sig"]["output"])
             parts.append(function(generics(inner["generics"]), inputs, output, "loop {}", f"fn {name}"))
     held = ", ".join(param.split(":")[0] for param in params)
-    return f"struct S<T>(T); impl{angled(params)} {path} for S<({held})> {{ {' '.join(parts)} }}"
+    supertraits = bounds([bound for bound in it["bounds"] if "trait_bound" in bound])
+    where = f" where Self: {supertraits}" * bool(supertraits)
+    return f"struct S<T>(T); impl{angled(params)} {path} for S<({held})>{where} {{ {' '.join(parts)} }}"
 
 
 def checks(item: Json, path: str) -> Iterator[str]:
@@ -296,9 +314,9 @@ def checks(item: Json, path: str) -> Iterator[str]:
         yield from [function((params, predicates), f"_: &dyn {path}", "", "")] * it["is_dyn_compatible"]
         # The others are checked with their types.
         blocks = [b for b in children(item, it["implementations"]) if not b["inner"]["impl"]["blanket_impl"]]
-        foreign = [b["id"] for b in blocks if not typed(b["inner"]["impl"]["for"]).startswith(("ringraft::", "«"))]
+        foreign = [b["id"] for b in blocks if not typed(b["inner"]["impl"]["for"]).startswith((*PACKAGES, "«"))]
         yield from implementations(item, foreign)
-    elif kind != "module":
+    elif kind not in ("module", "hidden"):
         scope = generics(it["generics"])
         owner = path + arguments(scope[0])
         if kind == "type_alias":
@@ -307,31 +325,38 @@ def checks(item: Json, path: str) -> Iterator[str]:
         bodies = [fields(item, path, it["kind"])] if kind == "struct" else []
         variants = children(item, it.get("variants", []))
         bodies += [fields(v, f"{path}::{v['name']}", v["inner"]["variant"]["kind"]) for v in variants]
-        if variants and "non_exhaustive" not in item["attrs"] and not it["has_stripped_variants"]:
+        is_open = path in GROWING or "non_exhaustive" in item["attrs"] or it.get("has_stripped_variants")
+        if variants and not is_open:
             bodies.append(f"match x {{ {' | '.join(path + '::' + v['name'] + ' { .. }' for v in variants)} => {{}} }}")
         yield from (function(scope, f"x: &{owner}", "", re.sub(r"\bSelf\b", owner, b)) for b in bodies if b)
         yield from implementations(item, it["impls"])
 
 
-def main(directory: str, part: str) -> None:
+def main(directory: str, part: str, *earlier: str) -> None:
     load(Path(directory))
-    walk(crates["ringraft"]["index"][str(crates["ringraft"]["root"])], "ringraft")
+    for name, crate in PACKAGES.items():
+        walk(crates[crate]["index"][str(crates[crate]["root"])], name)
+    known = {line for file in earlier for line in Path(file).read_text().splitlines()}
+
+    def rank(path: str) -> tuple[bool, bool, bool, int, str]:
+        return is_cli(path), f"use {path} as _;" not in known, not path.startswith("ringraft"), path.count("::"), path
+
     for paths in public.values():
-        paths.sort(key=lambda path: (is_cli(path), path.count("::"), path))
-    print(HEAD)
+        paths.sort(key=rank)
+    print(HEAD, end="\n\n")
     for path, key in sorted((path, key) for key, paths in public.items() for path in paths):
         if is_cli(path) != (part == "cli"):
             continue
-        print(f"\nuse {path} as _;")
         first, (kind, it) = public[key][0], split(items[key]["inner"])
         found = list(checks(items[key], path)) if path == first else []
         if path != first and kind in ("struct", "enum"):  # two paths of a type still lead to the same one
             scope = generics(it["generics"])
             found = [function(scope, f"x: {path}{arguments(scope[0])}", f" -> {first}{arguments(scope[0])}", "x")]
+        lines = [f"use {path} as _;"]
         for check in found:
-            if part != "cli" and "ringraft::cli::" in check:
-                print('#[cfg(feature = "cli")]', end=" ")
-            print(f"// Not checked: {check}" if "«" in check else f"const _: () = {{ {check} }};")
+            gate = '#[cfg(feature = "cli")] ' * (part != "cli" and ("ringraft::cli::" in check or "clap::" in check))
+            lines.append(f"// Not checked: {check}" if "«" in check else f"{gate}const _: () = {{ {check} }};")
+        sys.stdout.writelines(f"{line}\n" for line in lines if line not in known)
 
 
 if __name__ == "__main__":
