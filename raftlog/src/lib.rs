@@ -42,4 +42,4 @@ pub use stats::Stats;
 pub use stats::measures::{Spread, Took};
 pub use stats::report::{Phases, Report};
 pub use writer::relocate::{Relocation, RelocationJob};
-pub use writer::segments::{DiskSpace, PreparedSegment, SegmentJob};
+pub use writer::segments::{DiskSpace, PreparedSegment, SegmentJob, working_room_bytes};

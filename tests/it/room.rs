@@ -259,6 +259,11 @@ fn simulated_disks_that_another_program_has_filled_are_emptied() {
     play(full_disks::another_program_fills_the_disks);
 }
 
+#[test]
+fn deletions_leave_the_last_room_to_starts_and_flushall() {
+    play(full_disks::deletions_outgrow_the_last_room);
+}
+
 /// The log of these commands is far too short for a checkpoint by bytes.
 #[test]
 fn a_start_repeats_little_of_the_work_of_dear_commands() {

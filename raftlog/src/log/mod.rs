@@ -235,6 +235,16 @@ impl<D: Disk> Log<D> {
         !self.pipeline.disk_full.has_refused_writes() && (!self.segments.is_full() || fits())
     }
 
+    /// Whether removals of `bytes` leave the disk's last room, which is for starts and for an entry that empties a whole group.
+    pub fn leaves_last_room(&self, bytes: usize) -> bool {
+        !self.segments.is_full() || self.segments.leaves_last_room(self.unsynced_bytes() + bytes as u64)
+    }
+
+    /// Tells the log what [`Disk::free_bytes`] has found.
+    pub fn set_free_bytes(&mut self, free_bytes: Option<u64>) {
+        self.segments.set_free_bytes(free_bytes);
+    }
+
     /// Tells the log how much space its disk has left.
     pub fn set_disk_space(&mut self, space: DiskSpace) {
         self.segments.set_disk_space(space);

@@ -9,7 +9,7 @@ use super::Log;
 use crate::{
     BatchSeq, Loss, OpenError, Options, Phases, Recovered, Report, Stats,
     disk::buffers::BufferPool,
-    format::{BLOCK_U64, Identity},
+    format::Identity,
     index::{cache::Cache, extents::RecentExtents, scrub::Scrub},
     recovery::{
         adopt::{adopt_files, rewrite_unconfirmed},
@@ -25,7 +25,7 @@ use crate::{
         disk_full::is_out_of_space,
         pipeline::Pipeline,
         segment_index::{IndexBuilder, QueuedIndexes},
-        segments::{SMALL_SEGMENT_PARTS, Slot, create_slot},
+        segments::{Slot, create_slot},
     },
 };
 
@@ -113,15 +113,15 @@ impl<D: Disk> Log<D> {
     /// Creates a file for the start's checkpoint. On a full disk a small one will do, so that the node can
     /// start and be emptied.
     async fn create_first_slot(&self, disk: &D) -> std::io::Result<Slot<D::File>> {
-        let (number, whole_bytes) = (self.segments.next_slot(), self.segments.new_bytes);
-        match create_slot(disk, &self.dir, number, whole_bytes).await {
-            Err(error) if is_out_of_space(&error) && self.segments.live_len() > 0 => {
-                let small_bytes = whole_bytes / SMALL_SEGMENT_PARTS + self.queued_bytes + BLOCK_U64;
-                create_slot(disk, &self.dir, number, small_bytes.next_multiple_of(BLOCK_U64).min(whole_bytes))
-                    .await
+        let free_bytes = disk.free_bytes(&self.dir).await.unwrap_or(u64::MAX);
+        let mut created = Err(std::io::ErrorKind::StorageFull.into());
+        for file_bytes in self.segments.first_file_sizes(self.queued_bytes, free_bytes) {
+            created = create_slot(disk, &self.dir, self.segments.next_slot(), file_bytes).await;
+            if !created.as_ref().is_err_and(is_out_of_space) {
+                break;
             }
-            created => created,
         }
+        created
     }
 
     /// Writes the fresh segment with its checkpoint.

@@ -110,9 +110,9 @@ fn half_a_file_outlasts_neither_a_full_disk_nor_a_crash() {
 #[test]
 fn a_full_disk_gets_a_small_file_if_no_whole_one_fits() {
     let mut full = Loaded::open(SimDisk::new());
-    full.disk.set_capacity(Some(FILE_BYTES + FILE_BYTES / 2));
     let mut seconds = 0..;
-    let mut file_bytes_after = |space, turns| {
+    let mut file_bytes_after = |space, free_bytes: u64, turns| {
+        full.disk.set_capacity(Some(FILE_BYTES + free_bytes));
         full.log.set_disk_space(space);
         for second in seconds.by_ref().take(turns) {
             full.log.note_time(Time(second * 1_000_000));
@@ -120,9 +120,21 @@ fn a_full_disk_gets_a_small_file_if_no_whole_one_fits() {
         }
         full.log.stats().file_bytes - FILE_BYTES
     };
-    assert_eq!(file_bytes_after(DiskSpace::Exhausted, 150), 0, "the last room is spared");
-    assert_eq!(file_bytes_after(DiskSpace::Low, 10), 64 << 10);
-    assert_eq!(file_bytes_after(DiskSpace::Exhausted, 10), 64 << 10);
+    assert_eq!(file_bytes_after(DiskSpace::Exhausted, 80 << 10, 150), 0, "the last room is spared");
+    assert_eq!(file_bytes_after(DiskSpace::Low, FILE_BYTES / 2, 10), 64 << 10);
+    assert_eq!(file_bytes_after(DiskSpace::Exhausted, FILE_BYTES / 2, 10), 64 << 10);
     assert_eq!(full.log.stats().segments_ready, 1, "the active segment is used to its end first");
     assert!(full.log.has_room_for_removals(6000));
+}
+
+#[test]
+fn a_start_on_a_full_disk_takes_a_third_of_the_free_space() {
+    let Loaded { disk, .. } = Loaded::open(SimDisk::new());
+    let before = disk.used_bytes();
+    disk.set_capacity(Some(before + (1200 << 10)));
+    assert_eq!(
+        Loaded::open(disk).disk.used_bytes() - before,
+        400 << 10,
+        "a whole file would leave too little"
+    );
 }

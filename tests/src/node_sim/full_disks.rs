@@ -62,6 +62,8 @@ pub fn full_disks_are_emptied(mut random: Rng, trace: Trace) {
     let keys = fill(&mut script, random.usize(..nodes), KEYS_MAX);
     script.claim((keys < KEYS_MAX) == (small > nodes / 2), &format!("{keys} keys on {small} small disks"));
     script.claim(keys > 50, "the reserve takes most of the disk");
+    let holds_copy = (2 * keys * VALUE_BYTES) as u64 + 2 * SEGMENT_BYTES <= SMALL_BYTES;
+    script.claim(holds_copy || keys == KEYS_MAX, &format!("{keys} keys leave no room for their compaction"));
     for _ in 0..random.u8(..4) {
         script.restart(random.usize(..nodes));
     }
@@ -140,29 +142,106 @@ pub fn a_full_node_keeps_crashing(mut random: Rng, trace: Trace) {
     end_with_writes(script, nodes, 0, false);
 }
 
-/// Another program takes all room of every disk. FLUSHALL frees them, also after some deletions and restarts in quick succession.
-pub fn another_program_fills_the_disks(mut random: Rng, trace: Trace) {
-    let nodes = if random.bool() { 1 } else { 3 };
-    // Only the two segments that the log gives up are left. They hold these deletions, and not the keys.
-    let mut script = begin(&mut random, trace, nodes, 4 * SEGMENT_BYTES);
-    let nodes = usize::from(nodes);
-    fill(&mut script, 0, KEYS_MAX);
+/// Another program takes all room of every disk. Only the two segments that a log gives up are left, and they do not hold the keys.
+fn take_all_room(script: &mut Script, nodes: usize) {
     for machine in 0..nodes {
-        if random.bool() {
-            script.save(machine);
-        }
         script.disk(machine).set_capacity(Some(script.disk(machine).used_bytes()));
     }
     script.pass(12_000_000);
-    let (restarted, restarted_after) = (random.usize(..nodes), random.usize(..20));
-    for key in 0..20 {
-        script.delete(0, &format!("k{key}"));
-        if key == restarted_after {
-            (0..random.u8(..4)).for_each(|_| script.restart(restarted));
+}
+
+/// Restarts a node up to ten times in quick succession.
+fn restart_often(script: &mut Script, random: &mut Rng, nodes: usize) {
+    let (machine, life_us_max) = (random.usize(..nodes), 1000 << random.u8(..11));
+    for _ in 0..random.u8(1..=10) {
+        script.restart(machine);
+        script.pass(random.u64(..life_us_max));
+    }
+}
+
+/// Another program fills every disk. Any number of the keys is deleted one by one, between restarts, and FLUSHALL frees the disks.
+pub fn another_program_fills_the_disks(mut random: Rng, trace: Trace) {
+    let nodes = if random.bool() { 1 } else { 3 };
+    let mut script = begin(&mut random, trace, nodes, SEGMENT_BYTES);
+    let nodes = usize::from(nodes);
+    let keys = fill(&mut script, 0, KEYS_MAX);
+    (0..nodes).filter(|_| random.bool()).for_each(|machine| script.save(machine));
+    // The disks fill up during the flushes, or after them.
+    script.pass(if random.bool() { 0 } else { 2_000_000 });
+    take_all_room(&mut script, nodes);
+    let deleted = random.usize(20..=keys);
+    for key in 0..deleted {
+        remove(&mut script, nodes, &format!("DEL k{key}"));
+        if random.usize(..deleted) < 3 {
+            restart_often(&mut script, &mut random, nodes);
         }
     }
-    script.until_done(0, "FLUSHALL");
+    claim_keys(&mut script, keys - deleted);
+    remove(&mut script, nodes, "FLUSHALL");
     end_with_writes(script, nodes, 0, true);
+}
+
+/// The deletions alone are more than the room that another program has left. They are refused in the end, and nothing is lost. The
+/// node still starts, and goes on after FLUSHALL or when the room returns.
+pub fn deletions_outgrow_the_last_room(mut random: Rng, trace: Trace) {
+    let groups = random.u32(1..=2);
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.links.lost_per_mille, profile.segment_bytes, profile.groups) = (0, SEGMENT_BYTES, groups);
+    });
+    script.until_done(0, "HDEL h f");
+    let keys = fill(&mut script, 0, KEYS_MAX);
+    take_all_room(&mut script, 1);
+    let absent = "y".repeat(random.usize(4000..8000));
+    let (mut deleted, mut refusals) = (0, 0);
+    while refusals < 5 {
+        let answer = script.ask_at_once(0, &format!("DEL k{deleted} {absent}"));
+        if answer == Some(Value::Integer(1)) {
+            (deleted, refusals) = (deleted + 1, 0);
+        } else {
+            let is_refused = answer.as_ref().and_then(Value::error_code) == Some("NOSPACE");
+            script.claim(is_refused, &format!("a deletion is neither taken nor refused: {answer:?}"));
+            refusals += 1;
+            script.pass(1_000_000);
+        }
+    }
+    script.claim(deleted >= 10, &format!("only {deleted} deletions are taken"));
+    restart_often(&mut script, &mut random, 1);
+    claim_keys(&mut script, keys - deleted);
+    let kept = if random.u8(..4) == 0 {
+        script.disk(0).set_capacity(None);
+        keys - deleted
+    } else {
+        remove(&mut script, 1, "FLUSHALL");
+        0
+    };
+    script.put(0, "after", "yes");
+    claim_keys(&mut script, kept + 1);
+    script.end();
+}
+
+/// Repeats a removal until it is taken. A failure lists the files that hold the room.
+fn remove(script: &mut Script, nodes: usize, line: &str) {
+    for _ in 0..30 {
+        if script.ask_at_once(0, line).is_some_and(|answer| answer.error_code().is_none()) {
+            return;
+        }
+        script.pass(500_000);
+    }
+    let files =
+        |machine| {
+            let disk = script.disk(machine);
+            Vec::from_iter(disk.paths().iter().filter_map(|path| {
+                Some(format!("{} {}", path.file_name()?.display(), disk.bytes(path)?.len()))
+            }))
+        };
+    let files = Vec::from_iter((0..nodes).map(files));
+    script.claim(false, &format!("{line} is not taken beside {files:?}"));
+}
+
+fn claim_keys(script: &mut Script, keys: usize) {
+    script.until_done(0, "DBSIZE");
+    let found = script.ask(0, "DBSIZE");
+    script.claim(found == keys.try_into().ok().map(Value::Integer), &format!("{found:?} keys for {keys}"));
 }
 
 /// Writes go on, and reach every replica.

@@ -140,12 +140,24 @@ impl dyn App {
 pub struct Intake {
     /// The bytes come from outside this shard, and may be no command that this version knows.
     pub is_foreign: bool,
-    /// The disk has room only for writes that take data away.
-    pub is_out_of_room: bool,
+    /// The writes that the disk has room for.
+    pub room: RoomFor,
     /// A write that would change nothing now may be answered as a query.
     pub allows_no_op: bool,
     /// How the write's cost is bounded.
     pub cost: Cost,
+}
+
+/// The writes that a disk has room for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RoomFor {
+    /// Any write.
+    #[default]
+    All,
+    /// Writes that take data away.
+    Removals,
+    /// Writes that empty a whole group. An application without such a write takes all removals.
+    Clearing,
 }
 
 /// How the cost of a write is bounded before it is appended.
@@ -197,7 +209,7 @@ impl Verdict {
     ) -> Verdict {
         if intake.is_foreign && !is_known() {
             Verdict::Unknown
-        } else if intake.is_out_of_room && !only_removes() {
+        } else if intake.room != RoomFor::All && !only_removes() {
             Verdict::NoRoom
         } else {
             Verdict::APPEND

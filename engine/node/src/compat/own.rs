@@ -5,7 +5,7 @@ use raft::EntryId;
 use snapshot::Maintenance;
 
 use super::{Applied, CheckEntry, Frozen, Progress, RestoreError, Saved, StateMachine};
-use crate::app::{Ahead, App, Counts, Decided, Intake, KeyCount, Matter, Pass, Ran, Verdict};
+use crate::app::{Ahead, App, Counts, Decided, Intake, KeyCount, Matter, Pass, Ran, RoomFor, Verdict};
 use crate::base::level::Level;
 
 fn counts(app: &dyn App) -> Counts {
@@ -30,7 +30,7 @@ impl<A: App> StateMachine for A {
     }
 
     fn only_removes(&self, command: &[u8]) -> bool {
-        self.prepare(command, Intake { is_out_of_room: true, ..Intake::default() }) != Verdict::NoRoom
+        self.prepare(command, Intake { room: RoomFor::Removals, ..Intake::default() }) != Verdict::NoRoom
     }
 
     fn stamp(&self, command: &mut [u8], unix_ms: u64) -> bool {

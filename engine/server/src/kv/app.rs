@@ -15,13 +15,13 @@ use super::databases::{range_tombstones, restore_head, save_head, save_range_tom
 use super::entry::{self, map_key, restore_key};
 use super::machine::{Kv, TOUCHED_MAX, refuse};
 use super::parts::{Sweep, is_of_parts};
-use super::removals::only_removes;
+use super::removals::{command_fits, step_fits};
 use crate::audience::Audience;
 use crate::relayed;
 use crate::setup::RedisSetup;
 use node::app::{
     Addressee, Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY,
-    Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, Status, Stored, Verdict,
+    Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, RoomFor, Status, Stored, Verdict,
 };
 use node::base::level::{ESTIMATES, Level};
 
@@ -46,7 +46,7 @@ impl App for Kv {
             Cost::ByState(pending) => Some(pending),
         };
         let may_be_no_op = intake.allows_no_op && redis::may_be_no_op(bytes);
-        if !(intake.is_foreign || intake.is_out_of_room || may_be_no_op || pending.is_some()) {
+        if !(intake.is_foreign || intake.room != RoomFor::All || may_be_no_op || pending.is_some()) {
             return Verdict::APPEND;
         }
         let Ok(command) = Command::decode(bytes) else {
@@ -54,14 +54,14 @@ impl App for Kv {
             return Verdict::plain(
                 intake,
                 || step.is_some(),
-                || step.as_ref().is_some_and(Step::only_removes),
+                || step.as_ref().is_some_and(|step| step_fits(intake.room, step)),
             );
         };
         let is_no_op =
             |call| self.store.resident_only(|| redis::no_op_reply(self, call).is_some()) == Ok(true);
         match (&command, pending) {
             _ if intake.is_foreign && !redis::knows(&command) => Verdict::Unknown,
-            _ if intake.is_out_of_room && !only_removes(&command) => Verdict::NoRoom,
+            _ if !command_fits(intake.room, &command) => Verdict::NoRoom,
             (Command::Call(call), _) if may_be_no_op && is_no_op(call) => Verdict::NoOp,
             (_, Some(pending)) => self.screen(&command, pending),
             (_, None) => Verdict::APPEND,

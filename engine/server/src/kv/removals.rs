@@ -1,10 +1,42 @@
 //! The commands that a full disk still takes: those that Redis takes at `maxmemory`.
 
+use node::app::RoomFor;
+use redis::pack::Pack;
+use redis::spanning::{Claim, Step, StepAction};
 use redis::stages::StageAction;
 use redis::table::{Flag, by_number};
 use redis::waiting::WaiterAction;
 use redis::{Call, Command};
 use smallvec::SmallVec;
+
+/// Whether a disk with `room` takes a command.
+#[inline]
+pub(super) fn command_fits(room: RoomFor, command: &Command<'_>) -> bool {
+    match room {
+        RoomFor::All => true,
+        RoomFor::Removals => only_removes(command),
+        RoomFor::Clearing => only_removes(command) && clears(command),
+    }
+}
+
+/// Whether a full disk with `room` takes a step. The steps that end a transaction always fit, since FLUSHALL waits for its locks.
+pub(super) fn step_fits(room: RoomFor, step: &Step<'_>) -> bool {
+    step.only_removes()
+        && match (room, &step.action) {
+            (RoomFor::Clearing, StepAction::Prepare { body, .. }) => {
+                Claim::take(&mut Pack(body)).is_some_and(|claim| claim.is_whole)
+            }
+            (RoomFor::Clearing, StepAction::Bounded { .. }) => false,
+            _ => true,
+        }
+}
+
+/// Whether a command is or contains FLUSHALL or FLUSHDB.
+fn clears(command: &Command<'_>) -> bool {
+    let mut clears = matches!(command.with_limits().0, Command::Flush);
+    command.for_each_call(|call| clears |= call.is_named("flushall") || call.is_named("flushdb"));
+    clears
+}
 
 /// Whether a command adds no significant data.
 pub(crate) fn only_removes(command: &Command<'_>) -> bool {

@@ -10,7 +10,7 @@ use std::{
 
 use runtime::{Disk, File};
 
-use super::{Slot, slot_name};
+use super::{Slot, reserve::FileSize, slot_name};
 use crate::format::BLOCK_U64;
 
 /// The fewest zeros that a job writes, unless they end the file.
@@ -28,7 +28,11 @@ pub(super) enum Work<F> {
 
 /// The result of a [`SegmentJob`].
 #[must_use = "hand it to Log::prepared"]
-pub struct PreparedSegment<F>(pub(super) Done<F>);
+pub struct PreparedSegment<F> {
+    pub(super) done: Done<F>,
+    /// The disk's free space after a file was made or deleted.
+    pub(super) free_bytes: Option<u64>,
+}
 
 pub(super) enum Done<F> {
     Unfinished(NewSlot<F>),
@@ -39,7 +43,11 @@ pub(super) enum Done<F> {
 impl<F: File> SegmentJob<F> {
     /// Does the work. A failure, such as a full disk, is part of the result, and the log retries later.
     pub async fn run<D: Disk<File = F>>(self, disk: &D) -> PreparedSegment<F> {
-        PreparedSegment(match self.0 {
+        let dir = match &self.0 {
+            Work::Fill { slot, .. } => slot.dir.clone(),
+            Work::Delete(path) => path.with_file_name(""),
+        };
+        let done = match self.0 {
             Work::Fill { mut slot, until } => match slot.fill(disk, until).await {
                 Ok(()) if until < slot.file_bytes => Done::Unfinished(slot),
                 Ok(()) => Done::Created { number: slot.number, result: slot.finish(disk).await },
@@ -52,7 +60,9 @@ impl<F: File> SegmentJob<F> {
                 }
                 Done::Deleted
             }
-        })
+        };
+        let free_bytes = if matches!(done, Done::Unfinished(_)) { None } else { disk.free_bytes(&dir).await };
+        PreparedSegment { done, free_bytes }
     }
 }
 
@@ -65,12 +75,27 @@ pub(super) struct NewSlot<F> {
     file_bytes: u64,
     /// The room that the log had when it began this file.
     first_room: u64,
+    /// Settles `file_bytes` before the first write.
+    size: Option<FileSize>,
 }
 
 impl<F: File> NewSlot<F> {
     pub(super) fn new(dir: &Path, number: u64, file_bytes: u64, room: u64) -> NewSlot<F> {
         debug_assert!(file_bytes.is_multiple_of(BLOCK_U64), "checked by Options");
-        NewSlot { dir: dir.to_owned(), number, file: None, filled_bytes: 0, file_bytes, first_room: room }
+        NewSlot {
+            dir: dir.to_owned(),
+            number,
+            file: None,
+            filled_bytes: 0,
+            file_bytes,
+            first_room: room,
+            size: None,
+        }
+    }
+
+    /// Lets the disk's free space decide the size.
+    pub(super) fn sized_by(self, size: FileSize) -> NewSlot<F> {
+        NewSlot { size: Some(size), ..self }
     }
 
     /// How far the file must be filled while the log has `room`, to be complete at half of the first room. `None`: it is so far.
@@ -88,6 +113,11 @@ impl<F: File> NewSlot<F> {
 
     /// Writes zeros up to `until`, and syncs a complete file. A failure removes the file.
     async fn fill<D: Disk<File = F>>(&mut self, disk: &D, until: u64) -> io::Result<()> {
+        if let Some(size) = self.size.take() {
+            let free_bytes = disk.free_bytes(&self.dir).await.unwrap_or(u64::MAX);
+            self.file_bytes = size.within(free_bytes).ok_or(io::ErrorKind::StorageFull)?;
+        }
+        let until = until.min(self.file_bytes);
         let from = std::mem::replace(&mut self.filled_bytes, until);
         let Some(file) = &self.file else {
             self.file = Some(disk.create(&self.temporary(), until).await?);

@@ -25,8 +25,7 @@ use jobs::{Done, NewSlot, Work};
 pub use jobs::{PreparedSegment, SegmentJob};
 use map::{BatchBlocks, QueuedDeadBytes};
 use raft::Time;
-pub use reserve::DiskSpace;
-pub(crate) use reserve::SMALL_SEGMENT_PARTS;
+pub use reserve::{DiskSpace, working_room_bytes};
 pub(crate) use space::Fullness;
 
 use crate::{
@@ -141,8 +140,8 @@ pub(crate) struct Segments<F> {
     pub(crate) segment_bytes: u64,
     /// The size of the next new file. It grows up to `segment_bytes`.
     pub(crate) new_bytes: u64,
-    /// A batch waits, as no ready file holds it.
-    lacks_file: bool,
+    /// A batch waits for a file of this size, as no ready one holds it.
+    waiting_bytes: Option<u64>,
     slots_max: usize,
     ready_wanted: usize,
     next_slot: u64,
@@ -161,6 +160,8 @@ pub(crate) struct Segments<F> {
     /// Free files that are to be deleted.
     retired: Vec<PathBuf>,
     disk_space: DiskSpace,
+    /// The disk's free space as last measured; `u64::MAX` if it is unknown.
+    free_bytes: u64,
     /// The earliest time for the next job, after one failed.
     retry_at: Time,
     failed: bool,
@@ -192,7 +193,7 @@ impl<F: runtime::File> Segments<F> {
             ready: VecDeque::new(),
             segment_bytes: options.segment_bytes,
             new_bytes: options.first_segment_bytes.min(options.segment_bytes).next_multiple_of(BLOCK_U64),
-            lacks_file: false,
+            waiting_bytes: None,
             slots_max: options.slots_max(),
             ready_wanted: options.segments_ready,
             next_slot: 1,
@@ -204,6 +205,7 @@ impl<F: runtime::File> Segments<F> {
             deleting: false,
             retired: Vec::new(),
             disk_space: DiskSpace::Plenty,
+            free_bytes: u64::MAX,
             retry_at: Time(0),
             failed: false,
             checkpointed: BatchSeq(0),
@@ -281,16 +283,17 @@ impl<F: runtime::File> Segments<F> {
         let needed = bytes + BLOCK_U64;
         self.grow_to(needed.next_power_of_two());
         while let Some(slot) = self.ready.pop_front() {
-            self.lacks_file = slot.file_bytes < needed;
-            if self.lacks_file {
+            if slot.file_bytes < needed {
                 self.retired.push(slot.path);
                 continue;
             }
             if !self.closed && !self.is_disk_low() {
                 self.grow_to(4 * self.new_bytes);
             }
+            self.waiting_bytes = None;
             return Some(slot);
         }
+        self.waiting_bytes = Some(needed);
         None
     }
 
@@ -392,7 +395,8 @@ impl<F: runtime::File> Segments<F> {
         if !self.preparing && self.wants_file(now) {
             // Without a ready file the room counts as none, so that the first job completes this one.
             let room = if self.ready.is_empty() { 0 } else { self.room() };
-            self.unfinished = Some(NewSlot::new(dir, self.next_slot, self.next_file_bytes(), room));
+            let size = self.next_file_size();
+            self.unfinished = Some(NewSlot::new(dir, self.next_slot, size.wanted_bytes, room).sized_by(size));
             (self.preparing, self.next_slot) = (true, self.next_slot + 1);
         }
         let slot = self.unfinished.as_ref()?;
@@ -415,7 +419,8 @@ impl<F: runtime::File> Segments<F> {
 
     /// Takes the result of a job. False: a file could not be created.
     pub(crate) fn prepared(&mut self, prepared: PreparedSegment<F>, now: Time) -> bool {
-        match prepared.0 {
+        self.free_bytes = prepared.free_bytes.unwrap_or(self.free_bytes);
+        match prepared.done {
             Done::Deleted => self.deleting = false,
             Done::Unfinished(slot) => self.unfinished = Some(slot),
             Done::Created { number, result } => return self.created(number, result, now),

@@ -93,7 +93,7 @@ impl<F: runtime::File> Segments<F> {
     ///
     /// While segments are short, unsettled ones qualify too, since their entries may not die until there is
     /// room. There are no candidates then if a checkpoint is about to free a segment. Nor are there any if
-    /// the copies would take the room kept for votes.
+    /// the copies would take the room kept for votes. On a full disk they may take it, if that frees a whole file.
     pub(crate) fn compaction_candidates(
         &self,
         bytes: u64,
@@ -106,7 +106,8 @@ impl<F: runtime::File> Segments<F> {
             newest.room() >= 2 * bytes + reserve && !self.closed || self.ready.len() >= SEGMENTS_RESERVED;
         let short = fullness == Fullness::Short;
         let frees = short && self.live.values().any(|segment| segment.left_out_by.is_some());
-        if fullness == Fullness::Roomy || !room || frees {
+        let movable_bytes = if room { u64::MAX } else { self.packable_bytes() };
+        if fullness == Fullness::Roomy || movable_bytes == 0 || frees {
             return Vec::new();
         }
         let is_worth_it = |segment: &&Segment<F>| {
@@ -121,7 +122,7 @@ impl<F: runtime::File> Segments<F> {
         let fits = |(live_bytes, _): &(u64, u64)| {
             let is_first = total == 0;
             total += live_bytes;
-            is_first || total <= bytes
+            (is_first || total <= bytes) && total <= movable_bytes
         };
         let mut candidates: Vec<u64> = sparse.into_iter().take_while(fits).map(|(_, seq)| seq).collect();
         candidates.sort_unstable();

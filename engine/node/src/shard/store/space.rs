@@ -71,8 +71,13 @@ impl Space {
         }
     }
 
-    /// The free bytes that flushes leave, for a start and for the flush after FLUSHALL.
+    /// The free bytes that flushes leave, for the log's small files and for the flush after FLUSHALL.
     pub(super) fn spared_bytes(&self) -> u64 {
+        raftlog::working_room_bytes(self.segment_bytes).max(self.margin_bytes())
+    }
+
+    /// The part of the reserve that does not depend on the data.
+    fn margin_bytes(&self) -> u64 {
         (self.segment_bytes / 16).max(SMALL_FILE_BYTES)
     }
 
@@ -119,21 +124,21 @@ impl Space {
     /// Takes a measurement, and sets the verdict.
     pub(super) fn judge(&mut self, now: Time, free_bytes: Option<u64>, needs: Needs) {
         (self.is_measuring, self.free_bytes) = (false, free_bytes.unwrap_or(u64::MAX));
-        let (spared_bytes, entries_bytes) = (self.spared_bytes(), file_bytes_of(needs.entries_bytes));
+        let (margin_bytes, entries_bytes) = (self.margin_bytes(), file_bytes_of(needs.entries_bytes));
         let work_bytes = (entries_bytes + needs.largest_group_bytes).saturating_sub(needs.flushed_bytes);
         let work_bytes = if runtime::mutant!("room.no_reserve") { 0 } else { work_bytes };
         // A full disk needs a little more to count as free again, so that the verdict does not flap.
-        let reserve_bytes = work_bytes + spared_bytes * if self.verdict >= DiskSpace::Low { 2 } else { 1 };
+        let reserve_bytes = work_bytes + margin_bytes * if self.verdict >= DiskSpace::Low { 2 } else { 1 };
         let usable_bytes = self.free_bytes.saturating_add_signed(needs.surplus_bytes);
         let room_bytes = usable_bytes.checked_sub(reserve_bytes).filter(|_| now >= self.full_until);
         // The log of a full disk keeps one ready file less.
         let lent_bytes = needs.largest_group_bytes / 2 + self.segment_bytes;
         let left_bytes =
             self.free_bytes.saturating_add(lent_bytes).saturating_add_signed(needs.surplus_bytes);
-        self.has_half_reserve = now >= self.full_until && left_bytes >= work_bytes + spared_bytes;
+        self.has_half_reserve = now >= self.full_until && left_bytes >= work_bytes + margin_bytes;
         let has_given_back = needs.own_surplus_bytes < 0;
         self.verdict = match room_bytes {
-            None if has_given_back && self.free_bytes < spared_bytes + SMALL_FILE_BYTES => {
+            None if has_given_back && self.free_bytes < margin_bytes + SMALL_FILE_BYTES => {
                 DiskSpace::Exhausted
             }
             None => DiskSpace::Low,

@@ -10,7 +10,7 @@ use raftlog::Log;
 use runtime::Disk;
 
 use super::{Replica, Room};
-use crate::app::{Intake, Verdict};
+use crate::app::{Intake, RoomFor, Verdict};
 use crate::request::{Encode, encoded};
 use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
@@ -37,8 +37,8 @@ impl Replica {
         log.is_disk_full() || self.room.needs_full_disk
     }
 
-    fn is_removal(&self, command: &[u8]) -> bool {
-        self.machine.prepare(command, Intake { is_out_of_room: true, ..Intake::default() }) == Verdict::APPEND
+    fn fits(&self, room: RoomFor, command: &[u8]) -> bool {
+        self.machine.prepare(command, Intake { room, ..Intake::default() }) == Verdict::APPEND
     }
 
     /// Whether a leader that is out of room takes a write. `bytes` sums up those that it has taken with it.
@@ -50,7 +50,12 @@ impl Replica {
     ) -> bool {
         runtime::mutant!("room.refuses_removals" => return false);
         let with_it = *bytes + raft::entry_bytes(command.encoded_bytes());
-        let is_taken = log.has_room_for_removals(with_it) && self.is_removal(&encoded(command));
+        // Removals free nothing while no flush fits, so they must not use up the room of the command that does.
+        let room = match log.leaves_last_room(with_it) || runtime::mutant!("room.removals_take_last_room") {
+            true => RoomFor::Removals,
+            false => RoomFor::Clearing,
+        };
+        let is_taken = log.has_room_for_removals(with_it) && self.fits(room, &encoded(command));
         *bytes = if is_taken { with_it } else { *bytes };
         is_taken
     }
@@ -63,7 +68,8 @@ impl Replica {
         };
         let are_removals = || {
             let mut entries = raft::entries(entries, Check::Shape).flatten();
-            entries.all(|entry| entry.kind != EntryKind::Command || self.is_removal(entry.command))
+            entries
+                .all(|entry| entry.kind != EntryKind::Command || self.fits(RoomFor::Removals, entry.command))
         };
         log.takes_entries()
             || log.is_disk_full()
