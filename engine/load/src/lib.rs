@@ -7,6 +7,7 @@
 //! **Honest latency.** With a rate, requests are due at times fixed in advance, and latency counts from that
 //! time: a stall of the server is paid by every request due during it, not by the one that met it
 //! (coordinated omission). Without a rate the loop is closed and latency counts from the send.
+//! A request that fails or is never sent has a latency too: it waits until the server succeeds again, or the run ends.
 //!
 //! **Verification** is described in [`ledger`].
 

@@ -1,5 +1,6 @@
 //! The handling of replies: success, refusal, redirection and unknown outcome.
 
+use super::failures::Cause;
 use super::link::{InFlight, Received};
 use super::routes;
 use super::worker::{Shared, Worker, kind_of};
@@ -8,6 +9,7 @@ use crate::plan::ledger::Outcome;
 use crate::plan::requests::{Advance, Stage};
 use crate::plan::source::{Class, Operation};
 use crate::plan::workload::Phase;
+use crate::results::stats::Wait;
 use tool::connection::resp::{self, Reply};
 
 /// The pause of a connection after a transient error.
@@ -110,13 +112,13 @@ impl Worker {
                     self.count(&operation, found, began_ns, now_ns);
                     self.note(shared, &operation, None, now_ns);
                 }
-                Advance::Odd => self.failed(operation, ODD, Outcome::Unknown),
+                Advance::Odd => self.failed(operation, ODD, Outcome::Unknown, Cause::BadAnswer),
             };
         }
         let value = match (operation.class, reply) {
             (Class::Read, Reply::Bulk(value)) => Some(value),
             (Class::Read, Reply::Null) | (Class::Write, Reply::Simple(_)) => None,
-            _ => return self.failed(operation, ODD, Outcome::Unknown),
+            _ => return self.failed(operation, ODD, Outcome::Unknown, Cause::BadAnswer),
         };
         self.count(&operation, value.is_some(), request.sent_ns, now_ns);
         self.note(shared, &operation, value, now_ns);
@@ -134,6 +136,28 @@ impl Worker {
             Class::Write => &mut self.stats.writes,
         };
         class.record(operation.due_ns, sent_ns, now_ns);
+        if !self.failures[operation.class as usize].is_empty() {
+            self.count_failures(operation.class, now_ns);
+        }
+    }
+
+    /// Enters the latencies of the failed requests of a class, which have waited until `now_ns`.
+    #[cold]
+    pub(crate) fn count_failures(&mut self, class: Class, now_ns: u64) {
+        for (kind, wait) in std::mem::take(&mut self.failures[class as usize]).end(now_ns, self.timeout_ns) {
+            self.count_unserved(class, kind, wait);
+        }
+    }
+
+    /// Enters the latency of requests that failed or were never sent.
+    pub(crate) fn count_unserved(&mut self, class: Class, kind: usize, wait: Wait) {
+        match class {
+            Class::Read => self.stats.reads.record_unserved(wait),
+            Class::Write => self.stats.writes.record_unserved(wait),
+        }
+        if self.driver.is_some() {
+            self.kinds[kind].record_unserved(wait);
+        }
     }
 
     /// Enters a success into the ledger and the gaps.
@@ -167,7 +191,12 @@ impl Worker {
             shared.give_up(shared.rejected.get_or_init(sentence).clone());
         }
         let certain = NOT_APPLIED.contains(&&*word);
-        self.failed(operation, &word, if certain { Outcome::Refused } else { Outcome::Unknown });
+        self.failed(
+            operation,
+            &word,
+            if certain { Outcome::Refused } else { Outcome::Unknown },
+            Cause::BadAnswer,
+        );
     }
 
     /// Follows `-MOVED`. False: the run is not in cluster mode, or the error is malformed.
@@ -184,7 +213,8 @@ impl Worker {
     }
 
     /// Records a request that failed or has an unknown outcome.
-    fn failed(&mut self, operation: Operation, kind: &str, outcome: Outcome) {
+    fn failed(&mut self, operation: Operation, kind: &str, outcome: Outcome, cause: Cause) {
+        self.failures[operation.class as usize].add(&operation, cause);
         let in_doubt = outcome == Outcome::Unknown && operation.class == Class::Write;
         let kinds = if in_doubt { &mut self.stats.unknown } else { &mut self.stats.errors };
         kinds.add(kind, 1);
@@ -213,7 +243,7 @@ impl Worker {
         let lost = std::mem::take(&mut self.links[link].in_flight);
         for operation in lost.iter().filter_map(|request| request.operation) {
             self.outstanding -= 1;
-            self.failed(operation, kind, Outcome::Unknown);
+            self.failed(operation, kind, Outcome::Unknown, Cause::NoAnswer);
         }
         if self.cluster {
             self.owners_changed(now_ns);

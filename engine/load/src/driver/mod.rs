@@ -1,6 +1,7 @@
 //! The threads and sockets that run a load.
 
 mod complete;
+mod failures;
 #[cfg(test)]
 mod fake;
 mod link;

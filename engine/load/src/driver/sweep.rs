@@ -37,7 +37,7 @@ pub fn sweep(
         let mut step = Step::new(measure()?, time);
         if step.saturated {
             // The second measurement counts, so that a single stall does not end the sweep.
-            step = Step::new(measure()?, time);
+            step = Step { first_try: Some(Box::new(step.findings)), ..Step::new(measure()?, time) };
         }
         let report = &step.findings.report;
         if report.interrupted {

@@ -321,3 +321,68 @@ fn an_interrupted_step_is_left_out_of_its_sweep() {
     let curve = sweep(&workload, &Requests::Strings, 2.0, &mut |_| ControlFlow::Break(())).unwrap();
     assert!(curve.interrupted && curve.steps.is_empty(), "{curve:?}");
 }
+
+fn measure_quietly(workload: &Workload, requests: &Requests) -> Findings {
+    measure(workload, requests, &mut |_| ControlFlow::Continue(())).unwrap()
+}
+
+const PACED: Pace = Pace::Open { per_second: 1000.0, arrival: Arrival::Fixed };
+
+#[test]
+fn a_stall_beyond_the_timeout_shows_in_its_whole_length() {
+    for pace in [PACED, Pace::Closed] {
+        let began = std::sync::OnceLock::new();
+        let fake = Fake::new(ALL, move |_| {
+            let passed_ms = began.get_or_init(Instant::now).elapsed().as_millis();
+            Act::Stall(800_u64.saturating_sub(passed_ms.try_into().unwrap()))
+        });
+        let (timeout, bound) = (Duration::from_millis(200), Bound::Requests(1000));
+        let pipeline = if matches!(pace, Pace::Open { .. }) { 1000 } else { 20 };
+        let workload =
+            Workload { pace, timeout, bound, pipeline, connections: 1, threads: 1, ..workload(&fake) };
+        let Findings { report, latency, .. } = measure_quietly(&workload, &Requests::Strings);
+        assert!(latency.unwrap().p99_us >= 780_000.0, "{latency:?}");
+        assert_eq!(report.requests + report.failed(), 1000, "a failure is no success");
+        assert!(report.open_loop.is_none_or(|open| open.saturated && open.unsent == 0), "{report:?}");
+    }
+}
+
+#[test]
+fn requests_that_are_open_or_unsent_at_the_end_have_waited_until_then() {
+    let fake = Fake::new(ALL, |_| Act::Stall(60_000));
+    let (timeout, bound) = (Duration::from_millis(1500), Bound::Time(Duration::from_secs(1)));
+    let workload = Workload { pace: PACED, timeout, bound, threads: 1, ..workload(&fake) };
+    let commands = Requests::Commands(vec![("GET __key__".parse().unwrap(), 1)]);
+    let Findings { report, operations, timeline, .. } = measure_quietly(&workload, &commands);
+    assert_eq!((report.requests, report.failed(), report.open_loop.unwrap().unsent), (0, 24, 976));
+    assert!(report.elapsed_us >= 1_500_000 && timeline.last().unwrap().until_us == report.elapsed_us);
+    // The median request was due after half a second.
+    let (median_us, waited_us) = (operations[0].class.latency.unwrap().p50_us, report.elapsed_us - 500_000);
+    assert!((median_us / waited_us as f64 - 1.0).abs() < 0.01, "{median_us} for {waited_us}");
+}
+
+#[test]
+fn quick_refusals_count_as_the_timeout_and_lost_requests_do_not() {
+    for (act, is_refusal) in [(Act::Refuse("CLUSTERDOWN no quorum"), true), (Act::ServeAndHangUp, false)] {
+        let fake = Fake::new(ALL, move |asked| if asked.is_write { act } else { Act::Serve });
+        let (timeout, bound) = (Duration::from_secs(100), Bound::Requests(100));
+        let Report { writes, .. } = run_quietly(&Workload { timeout, bound, ..workload(&fake) });
+        assert_eq!(writes.requests, 0);
+        for shown in [writes.latency, writes.service] {
+            assert_eq!((100e6..101e6).contains(&shown.unwrap().p50_us), is_refusal, "{shown:?}");
+        }
+    }
+}
+
+#[test]
+fn a_sweep_tells_of_the_measurement_that_it_repeats() {
+    let fake = Fake::new(ALL, |_| Act::Refuse("ERR no"));
+    let workload = Workload { timeout: Duration::from_secs(30), ..swept(&fake, Duration::from_millis(500)) };
+    let mut curve = sweep(&workload, &Requests::Strings, 2.0, &mut |_| ControlFlow::Continue(())).unwrap();
+    assert!(curve.steps[0].first_try.as_ref().unwrap().latency.unwrap().p99_us >= 30e6);
+    let tells =
+        |curve: &curve::Curve| curve.text().contains("500 per second were kept only at the second try");
+    assert!(!tells(&curve));
+    curve.steps[0].saturated = false;
+    assert!(tells(&curve));
+}

@@ -3,6 +3,7 @@
 //! Each pass sends the due requests, with one write per connection, sleeps until an answer arrives or a request is due,
 //! and reads all answers. The clock is read per pass and per readable socket, not per request.
 
+use super::failures::Failures;
 use super::link::{InFlight, Link};
 use super::routes::{Owners, Routes};
 use crate::plan::encode::Encoder;
@@ -12,7 +13,7 @@ use crate::plan::requests::Driver;
 use crate::plan::source::{Class, Next, Operation, Source};
 use crate::plan::workload::{Phase, Workload};
 use crate::results::gaps::Gaps;
-use crate::results::stats::{self, Stats};
+use crate::results::stats::{self, Stats, Wait};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
@@ -73,6 +74,8 @@ pub(crate) struct Worker {
     pub(crate) driver: Option<Box<dyn Driver>>,
     /// The latencies of the driver's kinds of operations in this phase.
     pub(crate) kinds: Vec<stats::Class>,
+    /// By [`Class`].
+    pub(crate) failures: [Failures; 2],
     pub(crate) source: Source,
     pub(crate) cluster: bool,
     /// Requests that are not answered.
@@ -83,7 +86,7 @@ pub(crate) struct Worker {
     links_per_endpoint: usize,
     window: usize,
     pipeline: usize,
-    timeout_ns: u64,
+    pub(crate) timeout_ns: u64,
     wants_slot: bool,
     key_prefix: String,
     key: Vec<u8>,
@@ -123,6 +126,7 @@ impl Worker {
             stats: Stats::default(),
             driver,
             kinds: Vec::new(),
+            failures: Default::default(),
             source: Source::nothing(),
             cluster: workload.cluster,
             outstanding: 0,
@@ -207,10 +211,20 @@ impl Worker {
             reported = self.report(shared, reported);
         }
         self.report(shared, reported);
-        let sent_all_ns = sent_all_ns.expect("the loop ended");
-        (self.stats.unsent, self.stats.lag_max_ns) = self.source.close(sent_all_ns);
-        self.stats.ended_ns = self.answered_ns.max(sent_all_ns);
+        self.close(sent_all_ns.expect("the loop ended"), shared.now_ns());
         Ok(std::mem::take(&mut self.stats))
+    }
+
+    /// Ends the phase at `now_ns`. The requests that have failed since the last success, or were never sent, have waited until then.
+    fn close(&mut self, sent_all_ns: u64, now_ns: u64) {
+        self.count_failures(Class::Read, now_ns);
+        self.count_failures(Class::Write, now_ns);
+        while let Some((class, due_ns)) = self.source.take_unsent(sent_all_ns, &mut self.rng) {
+            let (class, kind) = self.driver.as_ref().map_or((class, 0), |driver| driver.draw(&mut self.rng));
+            self.count_unserved(class, kind, Wait { requests: 1, due_ns, sent_ns: None, until_ns: now_ns });
+            self.stats.unsent += 1;
+        }
+        (self.stats.lag_max_ns, self.stats.ended_ns) = (self.source.lag_max_ns(), now_ns);
     }
 
     fn send_due(&mut self, shared: &Shared, now_ns: u64) -> Pass {
@@ -238,8 +252,8 @@ impl Worker {
 
     /// Sends the first request of an operation.
     fn begin(&mut self, mut operation: Operation, place: usize, now_ns: u64) {
+        operation.stage.began_ns = now_ns;
         if let Some(driver) = &mut self.driver {
-            operation.stage.began_ns = now_ns;
             driver.begin(&mut operation, self.source.is(Phase::Preload), &mut self.rng);
         }
         self.send(operation, place, now_ns);
@@ -322,7 +336,11 @@ impl Worker {
                     self.break_link(link, &kind_of(&error), now_ns);
                 }
             }
-            if (event.is_readable() || event.is_read_closed()) && self.links[link].is_up() {
+            if event.is_readable() && self.links[link].is_up() {
+                self.receive_from(shared, link);
+            }
+            // An end that arrives together with the last replies makes no event of its own.
+            if event.is_read_closed() && self.links[link].is_up() {
                 self.receive_from(shared, link);
             }
         }

@@ -214,10 +214,15 @@ pub(crate) fn driver(
 }
 
 impl Driver for Commands {
+    fn draw(&self, rng: &mut fastrand::Rng) -> (Class, usize) {
+        let kind = weighted(&self.weights, rng);
+        (self.templates[kind].class, kind)
+    }
+
     fn begin(&mut self, operation: &mut Operation, is_preload: bool, rng: &mut fastrand::Rng) {
-        operation.stage.kind = if is_preload { 0 } else { weighted(&self.weights, rng) };
+        (operation.class, operation.stage.kind) =
+            if is_preload { (self.templates[0].class, 0) } else { self.draw(rng) };
         operation.stage.choice = rng.u64(..);
-        operation.class = self.templates[operation.stage.kind].class;
     }
 
     fn key(&self, operation: &Operation, out: &mut Vec<u8>) {

@@ -1,7 +1,7 @@
 //! Which requests a load is made of, and the driver that sends those other than GET and SET.
 
 use super::commands::{self, Command};
-use super::source::Operation;
+use super::source::{Class, Operation};
 use super::workload::Workload;
 use super::ycsb::Ycsb;
 use tool::connection::client::{Client, ClientError};
@@ -86,6 +86,9 @@ pub(crate) enum Advance {
 
 /// One thread's operations, each of one request or of several in sequence.
 pub(crate) trait Driver: Send {
+    /// Draws the class and the kind of an operation.
+    fn draw(&self, rng: &mut fastrand::Rng) -> (Class, usize);
+
     /// Chooses the kind and class of a new operation, and another key if the kind needs one.
     fn begin(&mut self, operation: &mut Operation, is_preload: bool, rng: &mut fastrand::Rng);
 

@@ -100,14 +100,21 @@ impl Source {
         }
     }
 
-    /// Ends the source at `now_ns`. Returns the number of requests that were due and never sent, and the schedule's
-    /// greatest lag in nanoseconds.
-    pub(crate) fn close(&mut self, now_ns: u64) -> (u64, u64) {
+    /// Takes a request that was due when the sending ended at `now_ns`. Returns its class and its due time.
+    pub(crate) fn take_unsent(&mut self, now_ns: u64, rng: &mut fastrand::Rng) -> Option<(Class, u64)> {
+        let Source::Mix(mix) = self else { return None };
+        let end_ns = now_ns.min(mix.end_ns);
+        let due_ns =
+            mix.schedule.as_mut().filter(|schedule| mix.left > 0 && schedule.due() < end_ns)?.take(end_ns);
+        mix.left -= 1;
+        Some((mix.class(rng), due_ns))
+    }
+
+    /// The schedule's greatest lag behind its due times.
+    pub(crate) fn lag_max_ns(&self) -> u64 {
         match self {
-            Source::Mix(Mix { schedule: Some(schedule), end_ns, .. }) => {
-                (schedule.close(now_ns.min(*end_ns)), schedule.lag_max_ns())
-            }
-            _ => (0, 0),
+            Source::Mix(Mix { schedule: Some(schedule), .. }) => schedule.lag_max_ns(),
+            _ => 0,
         }
     }
 
@@ -127,6 +134,10 @@ impl Source {
 }
 
 impl Mix {
+    fn class(&self, rng: &mut fastrand::Rng) -> Class {
+        if rng.u8(0..100) < self.reads_percent { Class::Read } else { Class::Write }
+    }
+
     fn next(&mut self, now_ns: u64, rng: &mut fastrand::Rng, ledger: Option<&mut Ledger>) -> Next {
         if self.left == 0 || now_ns >= self.end_ns {
             return Next::Done;
@@ -138,7 +149,7 @@ impl Mix {
             Some(schedule) => schedule.take(now_ns),
         };
         self.left -= 1;
-        let class = if rng.u8(0..100) < self.reads_percent { Class::Read } else { Class::Write };
+        let class = self.class(rng);
         let key = self.picker.pick(rng);
         let operation = Operation::new(class, key, due_ns);
         Next::Send(match ledger {
@@ -209,6 +220,17 @@ mod tests {
         assert_eq!(sent.len(), 2000);
         assert!(now < 2_000_000_000);
         assert!(sent.iter().zip(0u64..).all(|(operation, n)| operation.due_ns == n * 1_000_000));
+    }
+
+    #[test]
+    fn unsent_requests_end_with_the_time_or_with_their_number() {
+        let unsent = |left, end_ns| {
+            let mut source = mix(left, end_ns, Some(Schedule::new(Arrival::Fixed, 1e6, 0, 0.0, 1)));
+            let mut rng = fastrand::Rng::with_seed(4);
+            Vec::from_iter(std::iter::from_fn(|| Some(source.take_unsent(9000, &mut rng)?.1)))
+        };
+        assert_eq!(unsent(u64::MAX, 3000), [0, 1000, 2000]);
+        assert_eq!(unsent(2, u64::MAX), [0, 1000]);
     }
 
     #[test]

@@ -190,16 +190,19 @@ impl Records {
 }
 
 impl Driver for Records {
+    fn draw(&self, rng: &mut fastrand::Rng) -> (Class, usize) {
+        let kind = weighted(&self.weights, rng);
+        (if matches!(KINDS[kind].0, Kind::Read | Kind::Scan) { Class::Read } else { Class::Write }, kind)
+    }
+
     fn begin(&mut self, operation: &mut Operation, is_preload: bool, rng: &mut fastrand::Rng) {
         if is_preload {
             operation.stage.kind = Kind::Insert as usize;
             return;
         }
-        operation.stage.kind = weighted(&self.weights, rng);
+        (operation.class, operation.stage.kind) = self.draw(rng);
         operation.stage.choice = rng.u64(..);
-        let kind = kind(operation);
-        operation.class = if matches!(kind, Kind::Read | Kind::Scan) { Class::Read } else { Class::Write };
-        if kind == Kind::Insert {
+        if kind(operation) == Kind::Insert {
             operation.key = self.inserts.next.fetch_add(1, Ordering::Relaxed);
         } else if let Some(picker) = &self.latest {
             operation.key = self.inserts.readable.load(Ordering::Relaxed) - 1 - picker.rank(rng);

@@ -24,6 +24,8 @@ pub struct Step {
     /// The measurement at this rate.
     #[serde(flatten)]
     pub findings: Findings,
+    /// The saturated measurement that came before it at the same rate, if there was one.
+    pub first_try: Option<Box<Findings>>,
 }
 
 impl Step {
@@ -33,7 +35,17 @@ impl Step {
         let open = report.open_loop.expect("a step has a rate");
         let due = per_second(report.requests + report.failed() + open.unsent, time);
         let saturated = open.saturated || report.requests_per_second < due * ANSWERED_MIN;
-        Step { offered_per_second: open.per_second, saturated, findings }
+        Step { offered_per_second: open.per_second, saturated, findings, first_try: None }
+    }
+
+    /// The stall that the second measurement of a kept rate does not show.
+    fn stall(&self) -> Option<String> {
+        let latency = self.first_try.as_ref().filter(|_| !self.saturated)?.latency?;
+        let (rate, [p99, max]) =
+            (whole(self.offered_per_second), [latency.p99_us, latency.max_us].map(micros));
+        Some(format!(
+            "{rate} per second were kept only at the second try: the first had p99 {p99}, max {max}"
+        ))
     }
 
     fn row(&self, is_knee: bool) -> Vec<String> {
@@ -116,6 +128,7 @@ impl Curve {
         lines.extend(
             self.kept_per_second.map(|rate| format!("highest rate kept: {} per second", whole(rate))),
         );
+        lines.extend(self.steps.iter().filter_map(Step::stall));
         let error = self.steps.iter().find_map(|step| step.findings.first_error.as_ref());
         lines.extend(error.map(|text| format!("first error: {text}")));
         lines.extend(

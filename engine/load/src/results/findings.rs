@@ -18,9 +18,9 @@ pub struct Findings {
     /// The totals.
     #[serde(flatten)]
     pub report: Report,
-    /// The latency of all operations together; none without an answer.
+    /// The latency of all operations together; none without a request.
     pub latency: Option<Percentiles>,
-    /// The kinds of operations that got at least one answer.
+    /// The kinds of operations of which at least one was due.
     pub operations: Vec<OperationReport>,
     /// Throughput over the measured part.
     pub timeline: Vec<Interval>,
@@ -51,8 +51,8 @@ impl OperationReport {
             [] => vec![("reads", &measured.stats.reads), ("writes", &measured.stats.writes)],
             _ => kinds.iter().map(String::as_str).zip(&measured.kinds).collect(),
         };
-        let answered = classes.into_iter().filter(|(_, class)| class.latency.count() > 0);
-        answered.map(|(name, class)| OperationReport::new(name, class, measured.elapsed)).collect()
+        let due = classes.into_iter().filter(|(_, class)| class.latency.count() > 0);
+        due.map(|(name, class)| OperationReport::new(name, class, measured.elapsed)).collect()
     }
 
     #[expect(clippy::cast_precision_loss, reason = "latencies lie far below 2^53 ns")]

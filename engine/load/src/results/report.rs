@@ -12,10 +12,10 @@ use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::output;
 use tool::terminal::quantity::{grouped, latency};
 
-/// A schedule that was this far behind, or left this part of its requests unsent, shows a server (or client)
+/// A schedule that was this far behind, or of whose requests this part failed or was never sent, shows a server (or client)
 /// that cannot keep the rate.
 const SATURATED_LAG: Duration = Duration::from_secs(1);
-const SATURATED_UNSENT: f64 = 0.01;
+const SATURATED_UNSERVED: f64 = 0.01;
 
 /// The heads of the table of latencies.
 pub const COLUMNS: [&str; 8] = ["", "requests", "per second", "p50", "p90", "p99", "p99.9", "max"];
@@ -42,7 +42,7 @@ pub(crate) struct End {
 /// What a run found. As JSON its fields are only ever added to; times are in microseconds.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// The time from the first due request to the last answer.
+    /// The time from the first due request to the end of the last one.
     pub elapsed_us: u64,
     /// Requests that succeeded.
     pub requests: u64,
@@ -81,7 +81,8 @@ pub struct ClassReport {
     pub requests: u64,
     /// Successful requests per second.
     pub requests_per_second: f64,
-    /// From the due time (with a rate) or the send (without) to the answer; none without requests.
+    /// From the due time (with a rate) or the send (without) to the answer; none without requests. A request that failed or was
+    /// never sent counts until the next success or the end of the run, and an error at least as the timeout.
     pub latency: Option<Percentiles>,
     /// From the send to the answer: what a client that waits for its server would have measured.
     pub service: Option<Percentiles>,
@@ -239,6 +240,9 @@ impl Report {
         if !self.outcome_unknown.is_empty() {
             lines.push(format!("outcome unknown: {}", counts(&self.outcome_unknown)));
         }
+        if self.failed() > 0 {
+            lines.push("failed requests count in the latencies until the next success, refused ones at least as the timeout".to_owned());
+        }
         if self.connections_broken > 0 {
             lines.push(format!("connections broken: {}", grouped(self.connections_broken)));
         }
@@ -246,7 +250,8 @@ impl Report {
             let lag = latency(Duration::from_micros(open.lag_max_us));
             let (unsent, rate) = (grouped(open.unsent), whole(open.per_second));
             lines.push(format!(
-                "SATURATED: {rate} per second were not kept: {lag} behind, {unsent} never sent"
+                "SATURATED: {rate} per second were not kept: {lag} behind, {unsent} never sent, {} failed",
+                grouped(self.failed())
             ));
         }
         if let Some(silence) = &self.longest_silence {
@@ -265,7 +270,7 @@ impl Report {
 
 impl ClassReport {
     pub(crate) fn new(class: &Class, elapsed: Duration) -> ClassReport {
-        let requests = class.latency.count();
+        let requests = class.completed();
         ClassReport {
             requests,
             requests_per_second: per_second(requests, elapsed),
@@ -364,13 +369,13 @@ pub(crate) fn text(rows: Vec<Vec<String>>, sentences: &[String]) -> String {
 fn open_loop(workload: &Workload, stats: &Stats) -> Option<OpenLoop> {
     let Pace::Open { per_second, .. } = workload.pace else { return None };
     let due = stats.completed() + stats.failed() + stats.unsent;
-    let unsent_part = if due == 0 { 0.0 } else { ratio(stats.unsent, due) };
+    let unserved_part = if due == 0 { 0.0 } else { ratio(due - stats.completed(), due) };
     let lag = Duration::from_nanos(stats.lag_max_ns);
     Some(OpenLoop {
         per_second,
         unsent: stats.unsent,
         lag_max_us: whole_us(lag),
-        saturated: unsent_part > SATURATED_UNSENT || lag > SATURATED_LAG,
+        saturated: unserved_part > SATURATED_UNSERVED || lag > SATURATED_LAG,
     })
 }
 

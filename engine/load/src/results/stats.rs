@@ -7,44 +7,65 @@ const LATENCY_NS_MAX: u64 = 600_000_000_000;
 
 /// Latencies of one class of requests, in nanoseconds, to three digits and no finer than 8 ns.
 #[derive(Debug, Clone)]
-pub struct Latencies(Histogram<u64>);
+pub struct Latencies {
+    all: Histogram<u64>,
+    /// How many of them belong to requests that failed or were never sent.
+    unserved: u64,
+}
 
 impl Latencies {
     fn new() -> Latencies {
-        Latencies(Histogram::new_with_bounds(10, LATENCY_NS_MAX, 3).expect("bounds in order, three digits"))
+        let all = Histogram::new_with_bounds(10, LATENCY_NS_MAX, 3).expect("bounds in order, three digits");
+        Latencies { all, unserved: 0 }
     }
 
     /// Records one latency.
     pub fn record(&mut self, ns: u64) {
-        self.0.saturating_record(ns);
+        self.all.saturating_record(ns);
+    }
+
+    fn record_unserved(&mut self, ns: u64, count: u64) {
+        self.all.saturating_record_n(ns, count);
+        self.unserved += count;
     }
 
     /// The number of latencies.
     pub fn count(&self) -> u64 {
-        self.0.len()
+        self.all.len()
     }
 
     /// The latency that the given part (0..=1) of the requests did not exceed, in nanoseconds.
     pub fn quantile_ns(&self, part: f64) -> u64 {
-        self.0.value_at_quantile(part)
+        self.all.value_at_quantile(part)
     }
 
     /// The longest, in nanoseconds.
     pub fn max_ns(&self) -> u64 {
-        self.0.max()
+        self.all.max()
     }
 
     /// The mean, in nanoseconds.
     pub fn mean_ns(&self) -> f64 {
-        self.0.mean()
+        self.all.mean()
     }
 
     fn merge(&mut self, other: &Latencies) {
-        self.0.add(&other.0).expect("all histograms have the same bounds");
+        self.unserved += other.unserved;
+        self.all.add(&other.all).expect("all histograms have the same bounds");
     }
 }
 
-/// Requests of one class.
+/// The time for which some requests have waited in vain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Wait {
+    pub(crate) requests: u64,
+    pub(crate) due_ns: u64,
+    /// None: they were never sent.
+    pub(crate) sent_ns: Option<u64>,
+    pub(crate) until_ns: u64,
+}
+
+/// Requests of one class, including those that failed or were never sent.
 #[derive(Debug, Clone)]
 pub struct Class {
     /// From the due time (open loop) or the send (closed loop) to the answer.
@@ -62,6 +83,19 @@ impl Class {
     pub(crate) fn record(&mut self, due_ns: u64, sent_ns: u64, now_ns: u64) {
         self.latency.record(now_ns.saturating_sub(due_ns));
         self.service.record(now_ns.saturating_sub(sent_ns));
+    }
+
+    /// Adds requests that failed or were never sent.
+    pub(crate) fn record_unserved(&mut self, wait: Wait) {
+        self.latency.record_unserved(wait.until_ns.saturating_sub(wait.due_ns), wait.requests);
+        if let Some(sent_ns) = wait.sent_ns {
+            self.service.record_unserved(wait.until_ns.saturating_sub(sent_ns), wait.requests);
+        }
+    }
+
+    /// Requests that succeeded.
+    pub(crate) fn completed(&self) -> u64 {
+        self.latency.count() - self.latency.unserved
     }
 
     pub(crate) fn merge(&mut self, other: &Class) {
@@ -103,9 +137,9 @@ impl Kinds {
 /// All counts of one phase.
 #[derive(Debug, Clone)]
 pub struct Stats {
-    /// Answered reads.
+    /// Reads.
     pub reads: Class,
-    /// Answered writes.
+    /// Writes.
     pub writes: Class,
     /// Reads that found a value.
     pub hits: u64,
@@ -123,7 +157,7 @@ pub struct Stats {
     pub unsent: u64,
     /// How far the schedule was behind at worst, in nanoseconds (open loop).
     pub lag_max_ns: u64,
-    /// When the thread's last request was answered, on the run's clock.
+    /// When the thread's last request ended, on the run's clock.
     pub ended_ns: u64,
 }
 
@@ -170,7 +204,7 @@ impl Stats {
 
     /// Requests that succeeded.
     pub fn completed(&self) -> u64 {
-        self.reads.latency.count() + self.writes.latency.count()
+        self.reads.completed() + self.writes.completed()
     }
 
     /// Requests that failed or have an unknown outcome.
