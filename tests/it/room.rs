@@ -240,6 +240,11 @@ fn simulated_full_disks_are_emptied() {
 }
 
 #[test]
+fn a_full_disk_keeps_the_room_for_a_compaction() {
+    play(full_disks::a_full_disk_keeps_its_reserve);
+}
+
+#[test]
 fn a_full_follower_that_the_quorum_needs_keeps_the_room_to_come_back() {
     play(full_disks::a_full_follower_is_needed);
 }

@@ -62,8 +62,6 @@ pub fn full_disks_are_emptied(mut random: Rng, trace: Trace) {
     let keys = fill(&mut script, random.usize(..nodes), KEYS_MAX);
     script.claim((keys < KEYS_MAX) == (small > nodes / 2), &format!("{keys} keys on {small} small disks"));
     script.claim(keys > 50, "the reserve takes most of the disk");
-    let holds_copy = (2 * keys * VALUE_BYTES) as u64 + 2 * SEGMENT_BYTES <= SMALL_BYTES;
-    script.claim(holds_copy || keys == KEYS_MAX, &format!("{keys} keys leave no room for their compaction"));
     for _ in 0..random.u8(..4) {
         script.restart(random.usize(..nodes));
     }
@@ -86,6 +84,21 @@ pub fn full_disks_are_emptied(mut random: Rng, trace: Trace) {
         }
     }
     end_with_writes(script, nodes, through, is_flushed);
+}
+
+/// A client goes on writing through all refusals. The disk keeps the room for a copy of its keys.
+pub fn a_full_disk_keeps_its_reserve(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace, 1, SEGMENT_BYTES);
+    shrink(&mut script, &mut random, 1);
+    let mut keys = 0;
+    for _ in 0..KEYS_MAX {
+        keys += usize::from(set(&mut script, 0, keys) == Some(Value::Simple("OK".into())));
+        script.pass(300_000);
+    }
+    let holds_copy = (2 * keys * VALUE_BYTES) as u64 + 2 * SEGMENT_BYTES <= SMALL_BYTES;
+    script.claim(keys > 50 && holds_copy, &format!("the disk has taken {keys} keys"));
+    script.until_done(0, "FLUSHALL");
+    end_with_writes(script, 1, 0, true);
 }
 
 /// A follower with a full disk is behind when the other follower fails. If it lacks little, the group goes on
