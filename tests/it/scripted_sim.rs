@@ -684,3 +684,28 @@ fn a_node_follows_a_member_that_it_still_awaits() {
 fn a_replica_returns_before_its_predecessor_is_destroyed() {
     on_many_seeds(placing_scripts::a_replica_returns_before_its_predecessor_is_destroyed);
 }
+
+#[test]
+fn a_write_behind_an_unapplied_one_is_no_no_op() {
+    on_many_seeds(failover_scripts::a_write_behind_an_unapplied_one_is_no_no_op);
+}
+
+#[test]
+fn a_second_watch_keeps_the_first() {
+    on_many_seeds(failover_scripts::a_second_watch_keeps_the_first);
+}
+
+#[test]
+fn a_replica_stops_at_an_unknown_command() {
+    on_many_seeds(scripts::a_replica_stops_at_an_unknown_command);
+}
+
+#[test]
+fn a_tombstone_outlasts_merges_above_its_key() {
+    on_many_seeds(storage_scripts::a_tombstone_outlasts_merges_above_its_key);
+}
+
+#[test]
+fn a_file_cannot_be_read_at_a_start() {
+    on_many_seeds(storage_scripts::a_file_cannot_be_read_at_a_start);
+}

@@ -360,3 +360,32 @@ pub fn an_answer_reaches_no_later_start(mut random: Rng, trace: Trace) {
     claim_replies(&mut script, &pipeline, "a restart");
     script.end();
 }
+
+/// A write would change nothing in the applied state, but follows one that still waits for its quorum.
+pub fn a_write_behind_an_unapplied_one_is_no_no_op(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let leader = calm_leader(&mut script);
+    script.hear_late(leader, leader, 200_000);
+    script.send(leader, &lines(&["SREM set member"]));
+    script.pass(50_000);
+    script.world.caller_adds("SADD set member");
+    let replies = script.replies(2);
+    script.claim(replies == [1, 1].map(Value::Integer), &format!("SREM and SADD answer {replies:?}"));
+    script.wait_has_all(leader);
+    let size = script.ask(leader, "SCARD set");
+    script.claim(size == Some(Value::Integer(1)), &format!("the set has {size:?} members"));
+    script.end();
+}
+
+/// A key changes between its WATCH and a second one. The transaction fails.
+pub fn a_second_watch_keeps_the_first(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let leader = calm_leader(&mut script);
+    script.send(random.usize(..3), &lines(&["WATCH a"]));
+    script.wait("the first watch", |script| script.has_reply());
+    script.put(leader, "a", "changed");
+    script.send_more(1, &lines(&["WATCH a b", "MULTI", "SET b 1", "EXEC"]));
+    let (replies, written) = (script.replies(4), script.get(leader, "b"));
+    script.claim(replies.len() == 4 && written == Some(None), &format!("the transaction gets {replies:?}"));
+    script.end();
+}

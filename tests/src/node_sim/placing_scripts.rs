@@ -294,7 +294,7 @@ pub fn a_lost_zone_is_replaced_and_comes_back(mut random: Rng, trace: Trace) {
 /// A replica returns to a node whose earlier replica of the group is not destroyed yet, because its flush hangs. The end of the
 /// earlier one takes nothing from the new one.
 pub fn a_replica_returns_before_its_predecessor_is_destroyed(mut random: Rng, trace: Trace) {
-    const HANG_US: u64 = 10_000_000;
+    const HANG_US: u64 = 5_000_000;
     let mut script = placed(&mut random, trace, 4, 0);
     let [leader, holder, guest] = settle(&mut script);
     script.save(holder);

@@ -223,3 +223,18 @@ pub fn a_node_follows_a_member_that_it_still_awaits(random: Rng, trace: Trace) {
     });
     script.end();
 }
+
+/// A follower's version does not know a command. Its replica stops there, and goes on after an update.
+pub fn a_replica_stops_at_an_unknown_command(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 3, |_| {});
+    let command = Command::Set { key: b"new", value: b"value", condition: Condition::Always, get: false };
+    script.change_version(2, Version::Old(Commands::only(&command.to_vec())));
+    script.lead(0);
+    ["new", "after"].into_iter().for_each(|key| script.put(0, key, "value"));
+    script.pass(2_000_000);
+    let has_gone_on = script.holds(2, "after").is_some();
+    script.claim(!has_gone_on, "the replica has skipped the command");
+    script.change_version(2, Version::Good);
+    script.wait_holds(2, "new", Some("value"));
+    script.end();
+}

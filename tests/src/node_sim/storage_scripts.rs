@@ -1,7 +1,7 @@
 //! Scripts about checkpoints, sorted files and segments that random lives meet once in hundreds.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 use testkit::client::Value;
@@ -104,9 +104,7 @@ fn a_block_goes_bad(random: Rng, trace: Trace, spoil: fn(&SimDisk, &Path, u64)) 
     put_and_save(&mut script, leader, 0..KEYS);
     script.cut_power(leader);
     let disk = script.damaged_disk(leader);
-    let files = disk.paths().into_iter().filter(|path| path.extension().is_some_and(|end| end == "run"));
-    let files = files.filter_map(|path| Some((disk.bytes(&path)?, path)));
-    let (bytes, path) = files.max_by_key(|(bytes, _)| bytes.len()).expect("the keys were saved");
+    let (bytes, path) = largest_sorted_file(&disk);
     let middle = bytes.len() / 2;
     let at = middle + bytes[middle..].windows(4).position(|four| four == b"xxxx").expect("a value");
     spoil(&disk, &path, at as u64);
@@ -212,4 +210,41 @@ pub fn an_entry_rots_before_it_is_sent(random: Rng, trace: Trace) {
     script.restart(behind);
     script.wait_holds(behind, "k", Some(&value()));
     script.end();
+}
+
+/// Small files are merged above a large one. A key of that one stays deleted.
+pub fn a_tombstone_outlasts_merges_above_its_key(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 1, |_| {});
+    script.put(0, "gone", "soon");
+    put_and_save(&mut script, 0, 0..10 * KEYS);
+    script.pass(2_000_000);
+    script.delete(0, "gone");
+    [1, KEYS].into_iter().for_each(|keys| put_and_save(&mut script, 0, 0..keys));
+    script.pass(1_000_000);
+    script.restart(0);
+    script.put(0, "awake", "1");
+    let found = script.get(0, "gone");
+    script.claim(found == Some(None), &format!("the deleted key is {found:?}"));
+    script.end();
+}
+
+/// A follower cannot read its sorted file at a start, and gets the keys from its leader again.
+pub fn a_file_cannot_be_read_at_a_start(random: Rng, trace: Trace) {
+    let (mut script, leader) = three(random, trace, |_| {});
+    let follower = (leader + 1) % 3;
+    put_and_save(&mut script, follower, 0..KEYS);
+    script.pass(1_000_000);
+    script.cut_power(follower);
+    let disk = script.damaged_disk(follower);
+    let (bytes, path) = largest_sorted_file(&disk);
+    [0, bytes.len() - 1].into_iter().for_each(|at| disk.refuse_block(&path, at as u64));
+    script.restart(follower);
+    script.wait_holds(follower, "k0", Some(&value()));
+    script.end();
+}
+
+fn largest_sorted_file(disk: &SimDisk) -> (Vec<u8>, PathBuf) {
+    let files = disk.paths().into_iter().filter(|path| path.extension().is_some_and(|end| end == "run"));
+    let files = files.filter_map(|path| Some((disk.bytes(&path)?, path)));
+    files.max_by_key(|(bytes, _)| bytes.len()).expect("the keys were saved")
 }

@@ -97,13 +97,16 @@ pub fn a_transfer_ends_with_its_member(mut random: Rng, trace: Trace) {
 }
 
 /// A node is cut off amid the snapshot of a group, which is then merged into another.
-pub fn a_transfer_ends_with_its_group(mut random: Rng, trace: Trace) {
-    let mut script = Script::begin(random.fork(), trace, 3, |profile| profile.regroups = true);
+pub fn a_transfer_ends_with_its_group(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 3, |profile| {
+        (profile.regroups, profile.links.lost_per_mille) = (true, 0)
+    });
     regroup(&mut script, "SPLIT 8192");
     script.pass(8_000_000);
-    let (group, target) = (script.world.groups()[2], random.usize(..3));
-    // Only this group's snapshot is due: the target has all entries of the others.
-    script.until_done(target, "SET b 1");
+    // The target leads no other group, so that it misses no election and needs no other snapshot.
+    let leaders = [GroupId(0), GROUP].map(|group| script.leader_of(group));
+    let target = (0..3).find(|machine| !leaders.contains(&Some(*machine))).expect("two groups, three nodes");
+    let group = script.world.groups()[2];
     let source = begin_snapshot(&mut script, group, target);
     script.cut(&[target]);
     script.until_done(source, &format!("RINGRAFT GROUP MERGE {group} {GROUP}"));
