@@ -12,7 +12,7 @@ use testkit::client::{Client, Value, encode};
 use testkit::poll;
 use testkit::process::{Cluster, Options, Place};
 
-use crate::service::{ALL_SERVE, START, is_connected, judge, let_work, pass, seed, set, up, wait_serves};
+use crate::service::{ALL_SERVE, START, is_connected, judge, let_work, seed, set, up, wait_serves};
 
 /// As many connections as one test can hold on most machines.
 const CROWD: usize = 4_000;
@@ -156,8 +156,7 @@ fn slow_readers_half_requests_and_garbage_are_bounded() {
         let reply = client.call(&all).expect("an answer");
         assert_eq!(reply.items().map(<[Value]>::len), Some(140), "{}", reply.text().unwrap_or_default());
     }
-    pass(Duration::from_secs(1));
-    let_work(&workload, 200);
+    let_work(&workload, 400);
     // Allocators give back what was freed a second or two later.
     let mut after = Vec::new();
     let bounded = poll::until(Instant::now() + 4 * BRIEF, || {

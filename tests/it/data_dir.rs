@@ -180,8 +180,7 @@ fn a_start_cut_short_at_any_moment_can_be_repeated() {
             cluster.launch(id).unwrap();
         }
         // Early rounds cut the making of the directories short, later ones the forming of the cluster.
-        let moment = Instant::now() + Duration::from_millis(rng.u64(0..60) * (round + 1));
-        poll::until(moment, || false);
+        poll::fault_phase(Duration::from_millis(rng.u64(0..60) * (round + 1)));
         cluster.kill_all();
     }
     cluster.start_all().unwrap();
@@ -193,7 +192,7 @@ fn a_start_cut_short_at_any_moment_can_be_repeated() {
         for id in cluster.ids() {
             cluster.launch(id).unwrap();
         }
-        poll::until(Instant::now() + Duration::from_millis(rng.u64(0..60) * round), || false);
+        poll::fault_phase(Duration::from_millis(rng.u64(0..60) * round));
     }
     cluster.kill_all();
     cluster.start_all().unwrap();

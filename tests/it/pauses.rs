@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use ringraft_tests::workload::{Plan, Workload};
 use testkit::client::{Client, Value};
+use testkit::poll;
 use testkit::process::{Cluster, Options};
 
 use crate::service::{
-    ALL_SERVE, MAJORITY_SERVES, PATIENCE, START, judge, leader_of, let_work, pass, seed, set, up, wait_serves,
+    ALL_SERVE, MAJORITY_SERVES, PATIENCE, START, judge, leader_of, let_work, seed, set, up, wait_serves,
 };
 
 #[test]
@@ -36,9 +37,9 @@ fn starving_nodes_do_not_storm_into_elections() {
         let end = Instant::now() + Duration::from_secs(5);
         while Instant::now() < end {
             starving.iter().for_each(|id| cluster.pause(*id));
-            pass(Duration::from_millis(90));
+            poll::fault_phase(Duration::from_millis(90));
             starving.iter().for_each(|id| cluster.resume(*id));
-            pass(Duration::from_millis(10));
+            poll::fault_phase(Duration::from_millis(10));
         }
         let (after, done) = (terms(&cluster), workload.acknowledged() - done);
         println!("starving {starving:?}: {done} requests answered, terms rose from {before} to {after}");
@@ -80,7 +81,7 @@ fn freeze_leaders(args: &[&str]) {
         for client in &mut clients {
             client.send(b"GET truth\r\n").expect("the system takes it");
         }
-        pass(Duration::from_millis(rng.u64(0..1500)));
+        poll::fault_phase(Duration::from_millis(rng.u64(0..1500)));
         cluster.resume(leader);
         for client in &mut clients {
             let reply = client.receive();

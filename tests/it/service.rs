@@ -29,11 +29,6 @@ pub fn seed() -> u64 {
     seed
 }
 
-/// Lets time pass, on purpose: something must last this long to be what it is.
-pub fn pass(time: Duration) {
-    poll::until(Instant::now() + time, || false);
-}
-
 /// Whether a key of every group is written through a node.
 pub fn serves(cluster: &Cluster, id: u16) -> bool {
     let Ok(mut client) = Client::connect(cluster.address(id), PATIENCE) else { return false };

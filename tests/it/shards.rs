@@ -111,9 +111,7 @@ fn a_power_cut_during_the_change_loses_no_key() {
             assert!(Instant::now() < deadline, "{}", cluster.log(1));
             std::thread::yield_now();
         }
-        let cut_at =
-            Instant::now() + Duration::from_micros(random.u64(..if is_late { 10_000 } else { 60_000 }));
-        poll::until(cut_at, || false);
+        poll::fault_phase(Duration::from_micros(random.u64(..if is_late { 10_000 } else { 60_000 })));
         disk.cut_torn(random.u64(..));
         cluster.kill(1);
         disk.unmount();

@@ -79,7 +79,7 @@ pub fn round(cluster: &mut Cluster, event: Event, load: Load) -> Result<Seen, St
             scope.spawn(move || count(client, number, load.pipeline, round, &steps[number]))
         };
         let threads: Vec<_> = clients.into_iter().enumerate().map(spawn).collect();
-        poll::until(Instant::now() + load.warm_up, || false);
+        poll::fault_phase(load.warm_up);
         all_go_on();
         round.has_begun.store(true, Ordering::Relaxed);
         let result = bring(cluster, event, leader, others[0]);

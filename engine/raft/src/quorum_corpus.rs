@@ -1,17 +1,9 @@
 //! The 127 rows of etcd's quorum tests, as data: majorities and joint configurations, commit indexes
 //! and votes. Only inputs and last lines are read; the pictures between them are not.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::quorum::{Slots, Tally, quorum_value, tally};
-
-/// Where the corpora are: named by the environment, else beside the workspace.
-fn corpus() -> Option<PathBuf> {
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/corpora");
-    let dir =
-        std::env::var_os("RINGRAFT_CORPORA").map_or_else(beside, PathBuf::from).join("etcd-raft/quorum");
-    dir.is_dir().then_some(dir)
-}
 
 /// The words in `name=(a,b,c)` of a command, or `None` if it is not there; `zero` is an empty list.
 fn list<'a>(command: &'a str, name: &str) -> Option<Vec<&'a str>> {
@@ -86,10 +78,7 @@ fn run(path: &Path) -> usize {
 
 #[test]
 fn the_quorum_corpus_of_etcd_agrees() {
-    let Some(dir) = corpus() else {
-        println!("skipped: no corpora; set RINGRAFT_CORPORA to run this");
-        return;
-    };
+    let Some(dir) = testkit::needs::corpus("etcd-raft/quorum") else { return };
     let files = ["majority_commit", "joint_commit", "majority_vote", "joint_vote"];
     let rows: usize = files.map(|name| run(&dir.join(name).with_extension("txt"))).iter().sum();
     assert_eq!(rows, 127);

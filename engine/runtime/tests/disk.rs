@@ -95,7 +95,10 @@ fn a_file_that_grows_shows_zeros_that_have_their_place_on_the_disk() {
         let other = std::fs::File::create(dir.join("other")).unwrap();
         match rustix::fs::fallocate(&other, rustix::fs::FallocateFlags::empty(), 0, 4096) {
             Ok(()) => assert!(std::fs::metadata(&path).unwrap().blocks() * 512 >= 64 * 4096),
-            Err(error) => eprintln!("skipped in part: this file system gives files no room ahead: {error}"),
+            Err(error) => testkit::needs::skip(
+                "fallocate",
+                format_args!("the file system allocates no space ahead: {error}"),
+            ),
         }
     });
 }
@@ -225,8 +228,7 @@ fn directories_are_made_listed_renamed_and_emptied() {
 #[test]
 fn files_in_memory_work_and_are_reported_as_not_durable() {
     let Ok(directory) = tempfile::tempdir_in("/dev/shm") else {
-        println!("no file system in memory here: skipped");
-        return;
+        return testkit::needs::skip("tmpfs", "there is no file system in memory");
     };
     let report = runtime::check_host(directory.path(), 1).unwrap();
     assert!(!report.durable);

@@ -30,16 +30,14 @@ fn a_timer_fires_not_before_its_time_and_can_be_moved() {
         ring.set_timer(began + Duration::from_secs(3600));
         ring.set_timer(began + ms(1));
         ring.set_timer(began + ms(30));
-        while now() < began + ms(30) {
-            ring.wait().await;
-        }
+        ring.wait().await;
+        assert!(now() >= began + ms(30), "the timer fired early");
         let armed = now();
         ring.set_timer(armed + Duration::from_secs(3600));
         ring.submit();
         ring.set_timer(armed + ms(5));
-        while now() < armed + ms(5) {
-            ring.wait().await;
-        }
+        ring.wait().await;
+        assert!(now() >= armed + ms(5), "the moved timer fired early");
         // In the past: at once. And many sets leave nothing behind that delays the next.
         for step in 0..10_000 {
             ring.set_timer(now() + ms(1000) - Duration::from_micros(step));

@@ -107,7 +107,10 @@ fn what_is_kept_stays_in_memory_until_some_of_it_is_evicted() {
     map.populate(0..map.len()).unwrap();
     assert_eq!(kept_kib(&path), 0);
     if !map.keep() {
-        return println!("skipped: this process may not lock memory, or the machine has little left");
+        return testkit::needs::skip(
+            "mlock",
+            "this process may not lock memory, or the machine has little left",
+        );
     }
     assert_eq!(kept_kib(&path), map.len() / 1024);
     map.give_back(0..PAGE_BYTES - 1);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ringraft_tests::switch::CLIENTS;
 use testkit::needs;
+use testkit::poll;
 
 use super::programs::Way;
 use super::site::Site;
@@ -72,7 +73,7 @@ fn vanish(site: &mut Site) {
     let id = site.lead_at_busiest();
     site.switch.cut(&[id], &[site.others(id), vec![CLIENTS]].concat());
     site.note_crash();
-    service::pass(Duration::from_secs(20));
+    poll::fault_phase(Duration::from_secs(20));
     site.switch.heal();
     site.status(id, "");
 }
@@ -83,6 +84,6 @@ fn no_quorum(site: &mut Site) {
     let others = site.others(id);
     others.iter().for_each(|other| site.cluster.kill(*other));
     site.note_crash();
-    service::pass(Duration::from_secs(30));
+    poll::fault_phase(Duration::from_secs(30));
     others.into_iter().for_each(|other| site.start_node(other));
 }

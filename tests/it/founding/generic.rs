@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use ringraft_tests::switch::{Rule, Switch};
 use ringraft_tests::workload::{Plan, Workload};
+use testkit::poll;
 use testkit::process::{Cluster, Options};
 
 use super::clients::Owner;
 use crate::membership::{add, command, lay_to_rest, wait_members};
-use crate::service::{ALL_SERVE, START, judge, let_work, pass, seed, up, wait_serves};
+use crate::service::{ALL_SERVE, START, judge, let_work, seed, up, wait_serves};
 
 const NODES: u16 = 5;
 /// As many as the tests of membership count on.
@@ -117,7 +118,7 @@ fn one_round(row: Row, round: u64, rng: &mut Rng, cluster: &mut Cluster, switch:
             scope.spawn(move || owner.run(stop))
         };
         let running: Vec<_> = (0..row.clients).map(start).collect();
-        pass(HEAD_START);
+        poll::fault_phase(HEAD_START);
         let chaos = scope.spawn(|| make_chaos(row, switch, chaos_rng, &calm));
         // If something fails in here, the others must not go on for ever.
         let ended = Ended(&stop, &calm);
@@ -128,7 +129,7 @@ fn one_round(row: Row, round: u64, rng: &mut Rng, cluster: &mut Cluster, switch:
             let leaver = begin_to_replace(cluster, rng);
             replace(cluster, leaver);
         }
-        pass(end.saturating_duration_since(Instant::now()));
+        poll::fault_phase(end.saturating_duration_since(Instant::now()));
         calm.store(true, Ordering::Relaxed);
         chaos.join().expect("chaos does not fail");
         leaver.into_iter().for_each(|leaver| replace(cluster, leaver));
@@ -168,7 +169,7 @@ fn make_chaos(row: Row, switch: &Switch, mut rng: Rng, calm: &AtomicBool) {
             let (left, right): (Vec<u16>, Vec<u16>) = switch.nodes().partition(|_| rng.bool());
             switch.cut(&left, &right);
         }
-        pass(Duration::from_millis(rng.u64(500..700)));
+        poll::fault_phase(Duration::from_millis(rng.u64(500..700)));
     }
     switch.heal();
 }

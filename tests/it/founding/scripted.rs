@@ -8,9 +8,7 @@ use testkit::poll;
 use testkit::process::{Cluster, Options};
 
 use crate::membership::{add, command, lay_to_rest, wait_members};
-use crate::service::{
-    ALL_SERVE, MAJORITY_SERVES, START, get, leader_of, pass, seed, serves, set, wait_serves,
-};
+use crate::service::{ALL_SERVE, MAJORITY_SERVES, START, get, leader_of, seed, serves, set, wait_serves};
 
 fn start(nodes: u16) -> Option<(Cluster, ringraft_tests::switch::Inside, Switch)> {
     let switch = Switch::start(nodes, seed())?;
@@ -128,9 +126,6 @@ fn lead(cluster: &Cluster, id: u16) {
             if let Ok(mut client) = Client::connect(cluster.address(id), Duration::from_secs(3)) {
                 let _asked = client.line(&format!("RINGRAFT TRANSFER {group} {id}"));
             }
-        }
-        if !others.is_empty() {
-            pass(Duration::from_millis(200));
         }
         others.is_empty()
     });

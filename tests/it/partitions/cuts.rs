@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use ringraft_tests::switch::Rule;
+use testkit::poll;
 use testkit::process::Options;
 
 use super::site::Site;
-use crate::service::{MAJORITY_SERVES, get, pass, seed, serves, set};
+use crate::service::{MAJORITY_SERVES, get, seed, serves, set};
 
 /// A node on the wrong side of a cut must not answer with what was true before.
 fn assert_not_stale(site: &Site, id: u16, key: &str, old: &str) {
@@ -83,7 +84,7 @@ fn two_that_do_not_see_each_other_do_not_disturb_the_third() {
         site.switch.cut(&two[..1], &two[1..]);
         site.wait_serves(&[third], MAJORITY_SERVES, &format!("cut {two:?}"));
         let before = site.terms(third);
-        pass(Duration::from_secs(3));
+        poll::fault_phase(Duration::from_secs(3));
         assert!(serves(&site.cluster, third), "it has stopped serving");
         let (after, groups) = (site.terms(third), site.cluster.status(third).expect("it is up").groups.len());
         println!("terms of {groups} groups rose by {} in 3 s", after - before);
@@ -110,9 +111,9 @@ fn a_flapping_node_does_not_stop_the_others() {
         } else {
             site.switch.set(flapping, others[rng.usize(..2)], Rule::CUT);
         }
-        pass(Duration::from_millis(rng.u64(50..longest)));
+        poll::fault_phase(Duration::from_millis(rng.u64(50..longest)));
         site.switch.heal();
-        pass(Duration::from_millis(rng.u64(50..400)));
+        poll::fault_phase(Duration::from_millis(rng.u64(50..400)));
         cuts += 1;
     }
     println!("node {flapping} was cut off {cuts} times");

@@ -1,12 +1,13 @@
 //! Networks that work badly: late, lossy, doubled, out of order, narrow, corrupting.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringraft_tests::switch::{CLIENTS, Rule};
+use testkit::poll;
 use testkit::process::Options;
 
 use super::site::Site;
-use crate::service::{ALL_SERVE, pass, seed};
+use crate::service::{ALL_SERVE, seed};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -54,15 +55,20 @@ fn damaged_frames_are_refused_and_counted() {
     let refused = |id| site.cluster.status(id).map(|status| status.links_damaged).unwrap_or_default();
     assert_eq!([1, 2, 3].map(refused), [0, 0, 0], "a healthy network damages nothing");
     let ids = [1, 2, 3];
+    let closed = || ids.map(refused).iter().sum::<u64>();
     for share in [0.002, 0.01] {
+        let before = closed();
         site.switch.among_nodes(Rule { corruption: share, ..Rule::default() });
         site.let_work(300);
-        pass(Duration::from_secs(2));
+        assert!(
+            poll::until(Instant::now() + 5 * ALL_SERVE, || closed() > before + 1),
+            "no damage is noticed"
+        );
     }
     site.heal("damage");
     let damaged: u64 = ids.iter().flat_map(|a| ids.map(|b| site.switch.passed(*a, b).corrupted)).sum();
     println!("{damaged} damaged frames, connections closed for them by each node: {:?}", ids.map(refused));
-    let closed: u64 = ids.map(refused).iter().sum();
+    let closed = closed();
     assert!((1..=damaged).contains(&closed), "{closed} connections closed for {damaged} damaged frames");
     site.judge(100);
 }

@@ -92,7 +92,7 @@ fn only_the_runtime_names_glommio_and_the_ring() {
 fn every_test_runs_and_none_waits_by_sleeping() {
     let sources = sources();
     assert_absent(sources.iter(), &[concat!("#[ign", "ore")], true);
-    let sleep = [concat!("thread::", "sleep"), concat!("sleep", "(Duration")];
+    let sleep = [concat!("thread::", "sleep"), concat!("sleep", "(Duration"), concat!(", || fal", "se);")];
     let tests = sources.iter().filter(|source| source.is_test() && source.path != SLEEPS);
     assert_absent(tests, &sleep, true);
     // In the other files everything after the first `#[cfg(test)]` is a test.

@@ -30,7 +30,7 @@ pub fn size<T>(short: T, long: T) -> T {
 }
 
 /// Prints that the running test skips for lack of `need`: a program's name, `python-packages`, `node-packages`, `released`,
-/// or a feature of the kernel.
+/// `corpora`, or a feature of the kernel.
 ///
 /// # Panics
 ///
@@ -42,6 +42,16 @@ pub fn skip(need: &str, why: impl Display) {
     // Not `println!`: the test runner hides what a passing test prints.
     let test = std::thread::current();
     let _unseen = writeln!(std::io::stderr(), "skipped in {}: {why}", test.name().unwrap_or("a test"));
+}
+
+/// Finds a folder of public test vectors, in `$RINGRAFT_CORPORA` or beside the checkout. `None`: the test [skips](skip).
+pub fn corpus(name: &str) -> Option<PathBuf> {
+    let beside = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/corpora"));
+    let dir = std::env::var_os("RINGRAFT_CORPORA").map_or_else(beside, PathBuf::from).join(name);
+    if !dir.is_dir() {
+        skip("corpora", format_args!("RINGRAFT_CORPORA names no folder with {name}"));
+    }
+    dir.is_dir().then_some(dir)
 }
 
 /// Finds an installed program. `None`: the test [skips](skip).

@@ -1,4 +1,4 @@
-//! Waiting for something to become true. The only place in the tests that sleeps.
+//! Waiting for a condition, and timing a fault. The only place in the tests that sleeps.
 
 use std::time::{Duration, Instant};
 
@@ -26,6 +26,13 @@ pub fn until_some<T>(deadline: Instant, mut look: impl FnMut() -> Option<T>) -> 
 /// Looks again and again until `look` returns true (then true) or `deadline` has passed (then false).
 pub fn until(deadline: Instant, mut look: impl FnMut() -> bool) -> bool {
     until_some(deadline, || look().then_some(())).is_some()
+}
+
+/// Lets one phase of a fault schedule last for `time`: the fault itself, or the load before it.
+///
+/// The time is an input of the test. A test that waits for a result calls [`until`], since no fixed time is long enough.
+pub fn fault_phase(time: Duration) {
+    std::thread::sleep(time);
 }
 
 #[cfg(test)]

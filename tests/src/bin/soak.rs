@@ -127,13 +127,10 @@ fn break_until(
         print!("  {:>4.0} s: {}", started.elapsed().as_secs_f64(), faults.next(probes)?);
         // Until the faults so far are a small enough share of all that has passed, and at least for a second.
         let rest = faults.active().div_f64(ACTIVE_SHARE_MAX * 0.95).saturating_sub(started.elapsed());
-        let until = Instant::now() + rest.max(Duration::from_secs(1));
-        while Instant::now() < until {
-            poll::until(until.min(Instant::now() + Duration::from_secs(1)), || false);
-            if told.elapsed() > PROGRESS {
-                told = Instant::now();
-                progress();
-            }
+        poll::fault_phase(rest.max(Duration::from_secs(1)));
+        if told.elapsed() > PROGRESS {
+            told = Instant::now();
+            progress();
         }
     }
     Ok(())

@@ -187,8 +187,7 @@ impl Run<'_> {
         for id in machines.cluster.ids() {
             machines.cluster.launch(id)?;
         }
-        let moment = Instant::now() + Duration::from_millis(self.rng.u64(0..LOAD_MS_MAX));
-        poll::until(moment, || false);
+        poll::fault_phase(Duration::from_millis(self.rng.u64(0..LOAD_MS_MAX)));
         machines.cut(&mut self.rng);
         self.report.during_start += 1;
         Ok(())
@@ -196,8 +195,7 @@ impl Run<'_> {
 
     fn load_and_cut(&mut self, machines: &mut Machines, round: u32) {
         let load = Load::start(round, self.plan.clients, &machines.cluster.addresses());
-        let moment = Instant::now() + Duration::from_millis(self.rng.u64(1..LOAD_MS_MAX));
-        poll::until(moment, || false);
+        poll::fault_phase(Duration::from_millis(self.rng.u64(1..LOAD_MS_MAX)));
         // At least something is at stake in every round.
         poll::until(Instant::now() + BACK_IN_SERVICE, || load.acknowledged() > 0);
         machines.cut(&mut self.rng);

@@ -150,12 +150,11 @@ impl Faults {
 
     fn apply(&mut self, kind: Kind, victim: u16) -> Result<(), String> {
         let away = Duration::from_millis(self.rng.u64(200..AWAY_MAX_MS));
-        let pass = |time: Duration| poll::until(Instant::now() + time, || false);
         let cluster = &mut self.cluster;
         match kind {
             Kind::Killed => {
                 cluster.kill(victim);
-                pass(away);
+                poll::fault_phase(away);
                 cluster.start_node(victim)
             }
             Kind::KilledBriefly => {
@@ -168,7 +167,7 @@ impl Faults {
             }
             Kind::Frozen => {
                 cluster.pause(victim);
-                pass(away);
+                poll::fault_phase(away);
                 cluster.resume(victim);
                 Ok(())
             }

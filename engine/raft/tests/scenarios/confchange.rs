@@ -3,22 +3,13 @@
 //! or of node 0 have no meaning here; they are counted, printed, and listed in SCENARIOS.md.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use raft::{Change, ChangeError, Config, ConfigError, Index, NodeId};
 
 use crate::stage::lone::{Lone, disk};
 
-/// Where the corpora are: named by the environment, else beside the workspace.
-fn corpus() -> Option<PathBuf> {
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/corpora");
-    let dir = std::env::var_os("RINGRAFT_CORPORA").map_or_else(beside, PathBuf::from);
-    let dir = dir.join("etcd-raft/confchange");
-    if !dir.is_dir() {
-        println!("skipped: no corpora; set RINGRAFT_CORPORA to run this");
-    }
-    dir.is_dir().then_some(dir)
-}
+const CORPUS: &str = "etcd-raft/confchange";
 
 /// A follower in the corpus: in which step its entry in the book was made, and whether it has no vote.
 type Book = BTreeMap<NodeId, (u64, bool)>;
@@ -182,7 +173,7 @@ fn check(state: &mut State, step: &Step) -> Option<&'static str> {
 
 #[test]
 fn the_confchange_corpus_of_etcd_agrees() {
-    let Some(dir) = corpus() else { return };
+    let Some(dir) = testkit::needs::corpus(CORPUS) else { return };
     let mut without_meaning = 0;
     for file in all_steps(&dir) {
         let mut state = State::default();
@@ -231,7 +222,7 @@ fn commit(leader: &mut Lone) {
 
 #[test]
 fn followers_keep_their_place_in_the_book_as_in_the_corpus() {
-    let Some(dir) = corpus() else { return };
+    let Some(dir) = testkit::needs::corpus(CORPUS) else { return };
     let mut compared = 0;
     for file in all_steps(&dir) {
         let mut leader = keeper();
