@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
-use ringraft_benches::replication::ours::Ours;
-use ringraft_benches::replication::{Meter, Operation, Pass, Side};
+use trio::ours::Ours;
+use trio::{Meter, Operation, Pass, Side};
 
 /// The time of `iterations` operations, from as many whole passes as they need.
 fn time(side: &mut Ours, operation: Operation, groups: usize, iterations: u64) -> Duration {

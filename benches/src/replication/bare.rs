@@ -5,7 +5,7 @@ use raft_rs::eraftpb::{Entry, Message, MessageType};
 use raft_rs::{Config, NO_LIMIT, Raft, StateRole};
 
 use super::storage::{Log, command};
-use super::{Meter, NODES, Operation, Pass, Side, WINDOW};
+use trio::{Meter, NODES, Operation, Pass, Side, WINDOW};
 
 /// Replicas of raft-rs, by node and group.
 pub struct Bare {

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 
 use super::bare::Bare;
-use super::ours::Ours;
 use super::raw_node::Nodes;
-use super::{Meter, NODES, Operation, Pass, Side, cpu_time};
 use crate::summary::{limit_line, median, ratio_line};
+use trio::ours::Ours;
+use trio::{Meter, NODES, Operation, Pass, Side, cpu_time};
 
 /// Groups of each node, and entries of each proposal.
 const SHAPES: [(usize, u64); 4] = [(1, 1), (1, 16), (10_000, 1), (10_000, 16)];

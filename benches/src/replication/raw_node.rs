@@ -5,7 +5,7 @@ use raft_rs::{RawNode, StateRole};
 
 use super::bare::{config, no_logger, proposal, receiver};
 use super::storage::Log;
-use super::{Meter, NODES, Operation, Pass, Side};
+use trio::{Meter, NODES, Operation, Pass, Side};
 
 /// Replicas of raft-rs, by node and group.
 pub struct Nodes {

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use raft_rs::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft_rs::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
-use super::COMMAND_BYTES;
+use trio::COMMAND_BYTES;
 
 static COMMAND: [u8; COMMAND_BYTES] = [b'x'; COMMAND_BYTES];
 

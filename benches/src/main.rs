@@ -1,15 +1,43 @@
 //! `compare`: our figures beside those of other programs, measured alike.
+//!
+//! What is compared runs side by side on one machine, so the ratio of two rates means something and the
+//! rates alone do not: all replicas, the server compared with and the client share its cores and its disk.
+//! A comparison therefore interleaves the two sides, prints what each operation cost (CPU, flushes, bytes)
+//! beside the rates, and gives no verdict when something else used the machine.
+
+mod callers;
+mod calls;
+mod cell;
+mod disk;
+mod etcd;
+mod half_load;
+mod host;
+mod idle;
+mod keyspace;
+mod load;
+mod log;
+mod peers;
+mod redis;
+mod replication;
+mod rounds;
+mod snapshot;
+mod summary;
+mod tls;
+mod types;
+mod verdict;
+mod watches;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use ringraft_benches::cell::Times;
-use ringraft_benches::replication::ours::Ours;
-use ringraft_benches::replication::{Meter, Pass, Side, compare};
-use ringraft_benches::verdict::{Settings, Verdict};
-use ringraft_benches::{disk, etcd, idle, log, peers, redis, snapshot, tls, types, watches};
+use trio::ours::Ours;
+use trio::{Meter, Pass, Side};
+
+use crate::cell::Times;
+use crate::replication::compare;
+use crate::verdict::{Settings, Verdict};
 
 /// Other load used the machine: nothing was concluded.
 const DISTURBED: u8 = 3;
