@@ -20,8 +20,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # tests build the servers of earlier releases from their commits
-      # As root it installs what the tests need, and they can break disks and networks.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - uses: ./.github/gate
 
   oldest-compiler:
     runs-on: ubuntu-24.04
@@ -30,13 +29,4 @@ jobs:
       - run: |
           version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
           rustup toolchain install --profile minimal "$version"
-          cargo "+$version" check --locked --workspace --exclude ringraft-benches --all-targets
-
-  dependencies:
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v4
-      - uses: EmbarkStudios/cargo-deny-action@v2
-        with:
-          arguments: --workspace
-          command: check licenses bans sources
+          cargo "+$version" check --locked --workspace --all-targets --features heavy

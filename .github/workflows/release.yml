@@ -17,11 +17,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: sudo apt-get update && sudo apt-get install -y buildah lintian
-      - run: cargo build --locked --release
-      - run: engine/deploy/package target/release/ringraft dist
+      - run: cargo build --locked --profile dist
+      - run: engine/deploy/package target/dist/ringraft dist
       - name: Try the package
         run: |
-          target/release/ringraft --version | grep -F " ${GITHUB_REF_NAME#v} "
+          target/dist/ringraft --version | grep -F " ${GITHUB_REF_NAME#v} "
           lintian --fail-on error dist/*.deb
           sudo apt-get install -y ./dist/*.deb
           cd "$RUNNER_TEMP" && ringraft demo
