@@ -15,7 +15,7 @@ pub(super) fn command_fits(room: RoomFor, command: &Command<'_>) -> bool {
     match room {
         RoomFor::All => true,
         RoomFor::Removals => only_removes(command),
-        RoomFor::Clearing => only_removes(command) && clears(command),
+        RoomFor::Clearing => only_removes(command) && (clears(command) || is_upkeep(command)),
     }
 }
 
@@ -36,6 +36,15 @@ fn clears(command: &Command<'_>) -> bool {
     let mut clears = matches!(command.with_limits().0, Command::Flush);
     command.for_each_call(|call| clears |= call.is_named("flushall") || call.is_named("flushdb"));
     clears
+}
+
+/// Whether a command advances the group's time, or ends a staged request or a wait. Without the time, reads would see expired keys.
+fn is_upkeep(command: &Command<'_>) -> bool {
+    match command.with_limits().0 {
+        Command::Time { .. } | Command::Shift { .. } | Command::Stage(_) => true,
+        Command::Wait(wait) => !matches!(wait.step, WaiterAction::Attempt(..)),
+        _ => false,
+    }
 }
 
 /// Whether a command adds no significant data.
@@ -62,4 +71,15 @@ pub(crate) fn only_removes(command: &Command<'_>) -> bool {
 fn adds_nothing(call: &Call<'_>) -> bool {
     let args: SmallVec<[&[u8]; 2]> = std::iter::once(&b""[..]).chain(call.args.iter().take(1)).collect();
     by_number(call.number).is_some_and(|row| !row.called(&args).has(Flag::DenyOom))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_room_takes_flushall_and_the_time_but_no_deletion() {
+        let commands = [Command::Flush, Command::Time { ms: 1 }, Command::GetDel { key: b"k" }];
+        assert_eq!(commands.map(|command| command_fits(RoomFor::Clearing, &command)), [true, true, false]);
+    }
 }

@@ -115,7 +115,7 @@ impl<F: File> NewSlot<F> {
     async fn fill<D: Disk<File = F>>(&mut self, disk: &D, until: u64) -> io::Result<()> {
         if let Some(size) = self.size.take() {
             let free_bytes = disk.free_bytes(&self.dir).await.unwrap_or(u64::MAX);
-            self.file_bytes = size.within(free_bytes).ok_or(io::ErrorKind::StorageFull)?;
+            self.file_bytes = size.to_try(free_bytes).ok_or(io::ErrorKind::StorageFull)?;
         }
         let until = until.min(self.file_bytes);
         let from = std::mem::replace(&mut self.filled_bytes, until);

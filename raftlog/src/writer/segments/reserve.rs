@@ -62,6 +62,11 @@ impl FileSize {
         let bytes = share_bytes.clamp(self.least_bytes, self.wanted_bytes);
         (bytes + self.left_bytes <= free_bytes).then_some(bytes)
     }
+
+    /// The size to try. A batch that waits gets a try even without free space, since root may use blocks that do not count as free.
+    pub(super) fn to_try(self, free_bytes: u64) -> Option<u64> {
+        self.within(free_bytes).or((self.left_bytes == 0).then_some(self.least_bytes))
+    }
 }
 
 /// How much space the disk has left, as the owner of the log judges it.
@@ -215,5 +220,17 @@ impl<F: runtime::File> Segments<F> {
         let unused_bytes =
             self.free_bytes.saturating_add(if stays_in_active { self.ready_bytes() } else { 0 });
         unused_bytes >= last_room_bytes || self.reserve_holds(bytes + last_room_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_waiting_batch_tries_a_file_without_free_space() {
+        let waiting = FileSize { wanted_bytes: 1 << 20, least_bytes: SMALL_BYTES_MIN, left_bytes: 0 };
+        assert_eq!(waiting.to_try(0), Some(SMALL_BYTES_MIN));
+        assert_eq!(FileSize { left_bytes: BLOCK_U64, ..waiting }.to_try(0), None);
     }
 }
