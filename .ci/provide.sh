@@ -88,13 +88,17 @@ provide_references() {
 
 # The servers of earlier releases, from their folder or else from the history.
 provide_releases() {
-    if [[ -d ${RINGRAFT_RELEASED:-../shared/released} && $(uname -m) == x86_64 ]]; then provide released; fi
+    if [[ -d ${RINGRAFT_RELEASED:-../shared/released} && $(uname -m) == x86_64 ]]; then
+        provide released
+    else
+        tests/released/build-servers "$target/released"
+    fi
 }
 
 # All that the heavy tests use.
 provide_for_heavy_tests() {
     provide_fault_tools
-    provide_programs redis-cli:redis-tools redis-benchmark:redis-tools etcd:etcd-server xz:xz-utils node:nodejs npm:npm \
+    provide_programs redis-cli:redis-tools redis-benchmark:redis-tools etcd:etcd-server node:nodejs npm:npm \
         haproxy:haproxy ruby:ruby sidekiq:ruby-sidekiq setpriv:util-linux openssl:openssl zstd:zstd script:bsdutils
     provide_python_packages
     provide_node_packages

@@ -19,8 +19,8 @@ runs:
         path: target/etcd-raft
     - uses: actions/cache@v4
       with:
-        path: target/released/*/server
-        key: released-${{ runner.arch }}-${{ hashFiles('tests/src/released/*.rs') }}
+        path: target/released
+        key: released-${{ runner.arch }}-${{ hashFiles('tests/released/**') }}
     - shell: bash
       env:
         ARGUMENTS: ${{ inputs.arguments }}

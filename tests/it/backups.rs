@@ -3,17 +3,16 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use serde_json::Value as Json;
+use ringraft_tests::steps::{backup, call, check, connect, lines, refused, restore, run, start, succeeded};
 use testkit::client::{Client, Value};
 use testkit::poll;
-use testkit::process::{Cluster, Options, Redirect, Share, data_dir, find_ringraft};
+use testkit::process::{Cluster, Options, Redirect, Share, data_dir};
 
-use super::import::{assert_same, call, connect, contents, fill_types, lines};
+use super::import::{assert_same, contents, fill_types};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Keys that are written again and again.
@@ -24,45 +23,6 @@ const DELETED: u64 = 50;
 const LONG_KEY_BYTES: usize = 64 << 10;
 /// A value of some chunks.
 const LARGE_BYTES: usize = 3 << 20;
-
-pub fn start(options: Options) -> Cluster {
-    let cluster = Cluster::start(&options).expect("a cluster starts");
-    cluster.wait_leaders(PATIENCE).expect("it finds its leaders");
-    cluster
-}
-
-pub fn run(args: &[&str]) -> Output {
-    let binary = find_ringraft().expect("the binary is there");
-    Command::new(binary).args(args).output().expect("it runs")
-}
-
-pub fn backup(target: SocketAddr, out: &Path) -> Output {
-    run(&["backup", "--json", "--target", &target.to_string(), "--out", out.to_str().expect("text")])
-}
-
-pub fn restore(target: SocketAddr, from: &Path, more: &[&str]) -> Output {
-    let target = target.to_string();
-    let args = ["restore", "--json", "--target", &target, "--from", from.to_str().expect("text")];
-    run(&[&args, more].concat())
-}
-
-pub fn check(from: &Path) -> Output {
-    run(&["restore", "--check", "--json", "--from", from.to_str().expect("text")])
-}
-
-#[track_caller]
-pub fn succeeded(output: &Output) -> Json {
-    assert_eq!(output.status.code(), Some(0), "{output:?}");
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
-}
-
-/// It ended with `code`, and said all of `words`.
-#[track_caller]
-pub fn refused(output: &Output, code: i32, words: &[&str]) {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{output:?}");
-    assert!(words.iter().all(|word| said.contains(word)), "{words:?} are not said: {said}");
-}
 
 fn set(client: &mut Client, key: &str, value: &[u8]) {
     let stored = client.call(&[b"SET", key.as_bytes(), value]).expect("a leader serves");

@@ -4,14 +4,13 @@ use std::process::Output;
 use std::time::Instant;
 
 use ringraft::cli::certificates::Certificates;
+use ringraft_tests::steps::{
+    PATIENCE, backup, connect, lines, listed, regroup, repeated, restore, run, shell, start, succeeded,
+};
 use serde_json::Value as Json;
 use testkit::client::{Client, Value};
 use testkit::poll;
 use testkit::process::{Cluster, Options, data_dir};
-
-use super::backups::{backup, restore, run, start, succeeded};
-use super::groups::{listed, regroup};
-use super::import::{PATIENCE, connect, lines, repeated, shell};
 
 /// Nodes with two shards, whose groups are large from 1 MiB on.
 fn eager(nodes: u16, groups: Option<u32>) -> Cluster {

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
+use ringraft_tests::steps;
 use testkit::client::{Client, Value};
 use testkit::process::{Cluster, Options};
 
@@ -51,7 +52,7 @@ fn settings_of_the_cluster_limit_the_connections_of_each_node() {
 
     let targets = format!("--target={address},{}", cluster.address(3));
     assert!(
-        crate::backups::run(&["status", "--check", "--wait=60s", &targets]).status.success(),
+        steps::run(&["status", "--check", "--wait=60s", &targets]).status.success(),
         "it passes a full node by"
     );
 

@@ -5,14 +5,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
+use ringraft_tests::steps::{PATIENCE, connect, lines, refused, run, start, succeeded};
 use serde_json::Value as Json;
 use testkit::client::Value;
 use testkit::needs;
 use testkit::poll;
 use testkit::process::{Cluster, Options, Process, Spec, data_dir, find_ringraft, free_ports};
-
-use super::backups::{refused, run, start, succeeded};
-use super::import::{PATIENCE, connect, lines};
 
 /// Starts `ringraft serve` in a folder, with some variables and flags.
 fn serve(folder: &Path, variables: &[String], flags: &str) -> Process {

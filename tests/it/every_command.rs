@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use ringraft_tests::steps::start;
 use testkit::client::{Client, Value, encode};
 use testkit::process::{Cluster, NodeStatus, Options, REDIS_8, Redis, Share};
 use testkit::{needs, poll};
 
-use crate::backups::start;
 use crate::containers::Limited;
 
 static CASES: LazyLock<String> = LazyLock::new(|| {

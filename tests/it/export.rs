@@ -8,16 +8,17 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Instant;
 
+use ringraft_tests::steps::{
+    PATIENCE, assert_error, connect, lines, one_node, refused, repeated, shell, start, succeeded,
+};
 use testkit::client::Value;
 use testkit::process::{Options, REDIS_8, Redis, VALKEY_9, data_dir};
 use testkit::{needs, poll};
 
-use super::backups::{refused, start, succeeded};
 use super::import::{
-    NEWER, PATIENCE, assert_exits, assert_same, await_following, await_words, connect, contents,
-    fill_field_deadlines, fill_types, lines, repeated, saved, shell, tool,
+    NEWER, assert_exits, assert_same, await_following, await_words, contents, fill_field_deadlines,
+    fill_types, saved, tool,
 };
-use super::import_sources::one_node;
 
 /// What a server holds that has loaded the dump.rdb of `dir`.
 fn loaded(program: &str, dir: &Path) -> Option<BTreeMap<String, String>> {
@@ -82,7 +83,7 @@ fn a_follower_serves_sync_with_all_acknowledged_writes() {
         || cluster.status(2).is_ok_and(|status| status.groups.iter().all(|group| group.snapshot > 0));
     assert!(poll::until(Instant::now() + PATIENCE, is_saved));
     assert!(matches!(lines(client, "SET after 1; LASTSAVE"), Value::Integer(1_700_000_000..)));
-    super::users::refused(client, "SYNC", "ERR SYNC must follow REPLCONF");
+    assert_error(client, "SYNC", "ERR SYNC must follow REPLCONF");
 
     // The file comes behind the earlier replies, and a client that leaves makes room for the next.
     let (mut leaver, mut front) = (TcpStream::connect(node).expect("it takes clients"), [0; 13]);

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
+use ringraft_tests::steps::{call, connect, lines, run, start};
 use testkit::client::Value;
 use testkit::process::{Options, Redis};
-
-use super::backups::{run, start};
-use super::import::{call, connect, lines};
 
 /// The parentheses prevent a tail call, whose line Lua forgets: its error would name line 1, unlike in Redis.
 fn library(name: &str) -> Vec<u8> {

@@ -6,15 +6,15 @@ use std::process::Output;
 use std::time::Instant;
 
 use ringraft_tests::spanning::threads::Load;
+use ringraft_tests::steps::{
+    PATIENCE, backup, connect, lines, listed, one_node, refused, repeated, restore, run, start, succeeded,
+};
 use serde_json::{Value as Json, json};
 use testkit::client::{Client, Value};
 use testkit::poll;
 use testkit::process::{Cluster, Options, Spec, data_dir};
 
-use super::backups::{backup, refused, restore, run, start, succeeded};
-use super::groups::listed;
-use super::import::{PATIENCE, assert_same, connect, contents, fill_types, lines, repeated};
-use super::import_sources::one_node;
+use super::import::{assert_same, contents, fill_types};
 
 /// Nodes whose balancer acts at once.
 fn eager(nodes: u16, spare: u16, groups: Option<u32>, more: &[&str]) -> Options {

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ringraft::cli::certificates::Certificates;
+use ringraft_tests::steps::{
+    PATIENCE, assert_error, call, connect, lines, refused, repeated, run, start, succeeded,
+};
 use testkit::client::{Client, Value};
 use testkit::process::{Cluster, Options, Process, REDIS_8, Redis, Spec, data_dir, free_ports};
 use testkit::{needs, poll};
-
-use super::backups::{refused, run, start, succeeded};
-
-pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The field of XINFO that Redis 7.0 lacks.
 pub const NEWER: &[&str] = &["active-time"];
@@ -20,38 +19,6 @@ pub const NEWER: &[&str] = &["active-time"];
 pub const NOT_REPLICATED: &[&str] = &["seen-time", "active-time", "entries-read", "lag"];
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
-
-pub fn connect(address: SocketAddr) -> Client {
-    Client::connect(address, PATIENCE).expect("the server takes clients")
-}
-
-/// The reply to a command that must succeed.
-#[track_caller]
-pub fn call(client: &mut Client, args: &[&[u8]]) -> Value {
-    let reply = client.call(args).expect("the server answers");
-    assert_eq!(reply.error_code(), None, "{}: {reply:?}", args[0].escape_ascii());
-    reply
-}
-
-/// Sends commands that are parted by semicolons and must succeed. Answers the last reply.
-#[track_caller]
-pub fn lines(client: &mut Client, lines: &str) -> Value {
-    let commands: Vec<Vec<&[u8]>> = lines
-        .split_terminator(';')
-        .map(|line| line.split_whitespace().map(str::as_bytes).collect())
-        .collect();
-    let mut replies = client.pipeline(&commands).expect("the server answers");
-    assert_eq!(
-        replies.iter().enumerate().find(|(_, reply)| reply.error_code().is_some()),
-        None,
-        "{lines:.300}"
-    );
-    replies.pop().expect("there is a command")
-}
-
-pub fn repeated(count: u32, each: impl FnMut(u32) -> String) -> String {
-    (1..=count).map(each).collect::<Vec<_>>().join(" ")
-}
 
 /// Writes a library, and a small and a large value of each type: 14 keys in two databases.
 pub fn fill_types(address: SocketAddr) {
@@ -306,18 +273,6 @@ pub fn assert_exits(tool: &mut Process, code: i32) {
     assert_eq!(status.and_then(|status| status.code()), Some(code), "{}", tool.explain("ends otherwise"));
 }
 
-/// Runs a shell's command line in `dir`, which is also its temporary directory. `$R` is ringraft.
-pub fn shell(dir: &Path, line: &str) -> std::process::Output {
-    let binary = testkit::process::find_ringraft().expect("the binary is there");
-    std::process::Command::new("sh")
-        .args(["-c", line])
-        .current_dir(dir)
-        .env("TMPDIR", dir)
-        .env("R", binary)
-        .output()
-        .expect("it runs")
-}
-
 /// Has Redis save, and returns its directory.
 pub fn saved(redis: &Redis) -> std::path::PathBuf {
     let reply = lines(&mut connect(redis.address()), "SAVE; CONFIG GET dir");
@@ -515,7 +470,7 @@ fn a_key_that_migrates_onto_itself_stays() {
     let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
     let (client, port) = (&mut connect(cluster.address(1)), cluster.address(1).port());
     lines(client, "SET k v");
-    super::users::refused(
+    assert_error(
         client,
         &format!("MIGRATE 127.0.0.1 {port} k 0 9000 REPLACE"),
         "ERR a key or its leader changed",

@@ -3,19 +3,17 @@
 use std::time::Instant;
 
 use ringraft_tests::released::SECOND;
+use ringraft_tests::steps::{
+    PATIENCE, call, connect, lines, one_node, refused, repeated, shell, succeeded, unpacked,
+};
 use testkit::client::Value;
 use testkit::poll;
 use testkit::process::{Cluster, Options, Process, REDIS_8, Redis, Share, VALKEY_9, data_dir};
 
-use super::backups::{refused, start, succeeded};
 use super::import::{
-    NOT_REPLICATED, PATIENCE, assert_exits, assert_same, await_following, await_words, call, connect,
-    contents, fill_field_deadlines, fill_types, follow, lines, repeated, saved, shell, tool,
+    NOT_REPLICATED, assert_exits, assert_same, await_following, await_words, contents, fill_field_deadlines,
+    fill_types, follow, saved, tool,
 };
-
-pub fn one_node(groups: u32) -> Cluster {
-    start(Options { nodes: 1, groups: Some(groups), ..Options::default() })
-}
 
 #[test]
 fn the_newer_commands_of_redis_and_valkey_are_followed() {
@@ -152,9 +150,8 @@ fn a_cluster_below_level_3_gets_nothing_of_data_with_field_deadlines() {
     let (dir, new) = (data_dir().expect("a directory"), one_node(1));
     let archive =
         SECOND.small_archives().into_iter().find(|archive| !archive.is_backup()).expect("a data directory");
-    let old =
-        Cluster::start(&Options { share: Share::Beside, ..super::released::unpacked(&archive, dir.path()) })
-            .expect("it starts");
+    let old = Cluster::start(&Options { share: Share::Beside, ..unpacked(&archive, dir.path()) })
+        .expect("it starts");
     lines(&mut connect(new.address(1)), "SET door:plain 1; HSETEX door:cart EX 900 FIELDS 1 a 1");
     let line = format!(
         "$R backup --target {} --out b >&2 && $R export --json --from b --for redis --out b.rdb",

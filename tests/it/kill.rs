@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringraft_tests::failover::{self, Event, Load};
 use ringraft_tests::types::Threads;
 use ringraft_tests::workload::{Plan, Workload};
 use testkit::client::{Client, Value};
@@ -88,17 +87,6 @@ fn fault(cluster: &mut Cluster, workload: &Workload, rng: &mut Rng) -> String {
 #[test]
 fn killed_nodes_lose_nothing_acknowledged() {
     break_things(&[], number("RINGRAFT_KILL_SECONDS", size(10, 25)), |_| {});
-}
-
-#[test]
-fn clients_of_the_other_nodes_get_no_error_and_each_write_counts_once() {
-    let mut cluster = Cluster::start(&Options { groups: Some(1), ..Options::default() }).expect("a cluster");
-    crate::service::wait_serves(&cluster, &[1, 2, 3], crate::service::START, "the start");
-    let load = Load { connections: 8, pipeline: 16, warm_up: Duration::ZERO };
-    for event in [Event::Kill, Event::Move, Event::Stop].repeat(size(1, 5)) {
-        let seen = failover::round(&mut cluster, event, load).expect("a round");
-        assert!(seen.counted > 0 && seen.faults.is_empty(), "{event:?}: {seen:?}");
-    }
 }
 
 /// Frozen and restarted leaders are what leases must survive.

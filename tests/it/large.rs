@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 
+use ringraft_tests::steps::{
+    self, assert_error, backup, call, connect, lines, one_node, restore, shell, start, succeeded,
+};
 use testkit::client::Value;
 use testkit::process::{Options, REDIS_8, Redis, data_dir};
 
-use super::backups::{backup, restore, start, succeeded};
 use super::containers::Limited;
-use super::import::{assert_exits, await_following, call, connect, lines, saved, shell, tool};
-use super::import_sources::one_node;
+use super::import::{assert_exits, await_following, saved, tool};
 
 fn noise() -> Vec<u8> {
     let mut bytes = vec![0; 34 << 20];
@@ -28,7 +29,7 @@ fn a_large_transaction_goes_through_a_follower_and_outlasts_a_crash() {
     assert_eq!(lines(client, "COMMANDLOG LEN large-request"), Value::Integer(1));
     cluster.kill_all();
     cluster.start_all().expect("the nodes start");
-    cluster.command("SET after 1", super::import::PATIENCE).expect("the log is applied");
+    cluster.command("SET after 1", steps::PATIENCE).expect("the log is applied");
     let client = &mut connect(cluster.address(3));
     assert!(lines(client, "GET s") == Value::Bulk([&value[..], b"!"].concat()));
     assert_eq!(lines(client, "COMMANDLOG LEN large-reply"), Value::Integer(1));
@@ -89,8 +90,8 @@ fn a_small_node_takes_its_longest_requests_and_refuses_longer_ones() {
     let reply = client.call(&[b"SET", b"a", &value]).expect("a reply");
     assert!(matches!(&reply, Value::Error(words) if words.contains("at most 34952533 bytes")), "{reply:?}");
     lines(client, "SETBIT sparse 4294967295 1");
-    super::users::refused(client, "GETDEL sparse", "ERR the result is longer than 50 MiB");
-    super::users::refused(client, "BITOP NOT dense sparse", "OOM");
+    assert_error(client, "GETDEL sparse", "ERR the result is longer than 50 MiB");
+    assert_error(client, "BITOP NOT dense sparse", "OOM");
 }
 
 #[test]

@@ -7,12 +7,10 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::{long_work, run};
+use ringraft_tests::steps::{connect, start};
 use testkit::client::{Value, encode};
 use testkit::poll;
 use testkit::process::Options;
-
-use super::backups::start;
-use super::import::connect;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -1,4 +1,6 @@
-//! Every integration test of the project, in one binary.
+//! The heavy tests: real clusters under faults, real clients, and the scenarios of the simulator.
+//!
+//! They need an optimised build. `.ci/run heavy` runs all of them, and `.ci/run only NAME` a chosen one.
 
 mod access;
 mod addresses;
@@ -6,12 +8,10 @@ mod backups;
 mod bad_disk;
 mod bad_input;
 mod balance;
-mod blocking;
 mod clients;
 mod closing;
 mod connections;
 mod containers;
-mod core_sim;
 mod crowds;
 mod data_dir;
 mod deploying;
@@ -23,6 +23,7 @@ mod founding;
 mod functions;
 mod groups;
 mod growing;
+mod guide;
 mod harness;
 mod import;
 mod import_sources;
@@ -32,17 +33,14 @@ mod limits;
 mod log_tool;
 mod long_work;
 mod loop_device;
-mod manual;
 mod membership;
 mod memory;
 mod metrics;
-mod node_sim;
 mod notices;
 mod partitions;
 mod pauses;
 mod power;
 mod programs;
-mod raftlog;
 mod readiness;
 mod released;
 mod replies;
@@ -61,10 +59,8 @@ mod shards;
 mod snapshot_life;
 mod snapshot_tool;
 mod spanning;
-mod tidy;
 mod truth;
 mod typed_input;
 mod upgrade;
-mod users;
 mod watches;
 mod watching;

@@ -2,13 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use ringraft_tests::steps::{assert_error, connect, lines, start};
 use testkit::client::{Client, Value};
 use testkit::poll;
 use testkit::process::Options;
-
-use super::backups::start;
-use super::import::{connect, lines};
-use super::users::refused;
 
 #[track_caller]
 fn await_info(client: &mut Client, name: &str, wanted: impl std::ops::RangeBounds<u64>) {
@@ -29,8 +26,8 @@ fn a_full_cluster_refuses_to_grow_until_a_policy_evicts() {
     await_info(client, "used_memory_dataset", 1_000_000..);
     for policy in ["noeviction", "volatile-lru"] {
         lines(client, &format!("CONFIG SET maxmemory 500k maxmemory-policy {policy}; GET 1; DEL 1"));
-        refused(client, "SET k v", "OOM");
-        refused(client, "EVAL redis.call('set','k',1) 1 k", "OOM");
+        assert_error(client, "SET k v", "OOM");
+        assert_error(client, "EVAL redis.call('set','k',1) 1 k", "OOM");
     }
     lines(client, "CONFIG SET maxmemory-policy allkeys-lru; SET k v");
     for node in 1..=3 {
@@ -55,7 +52,7 @@ fn a_refusal_within_a_script_is_counted_once() {
     let cluster = start(Options { nodes: 1, groups: Some(1), ..Options::default() });
     let client = &mut connect(cluster.address(1));
     lines(client, "CONFIG SET maxmemory 1; EVAL redis.pcall('set','k',1) 0");
-    refused(client, "EVAL redis.call('set','k',1) 0", "OOM");
+    assert_error(client, "EVAL redis.call('set','k',1) 0", "OOM");
     let info = lines(client, "CONFIG SET maxmemory 0; INFO all").text().unwrap_or_default();
     assert!(info.contains("errorstat_OOM:count=2") && info.contains("rejected_calls=2"), "{info}");
 }

@@ -1,10 +1,8 @@
 //! Keyspace notifications and client-side caching on a cluster.
 
+use ringraft_tests::steps::{self, assert_error, connect, lines, start};
 use testkit::client::{Client, Value};
 use testkit::process::Options;
-
-use super::backups::start;
-use super::import::{connect, lines};
 
 fn last(value: &Value) -> String {
     value.items().and_then(<[Value]>::last).map_or_else(|| value.text().unwrap_or_default(), last)
@@ -28,13 +26,12 @@ fn a_write_at_one_node_reaches_the_listeners_and_caches_of_another() {
     assert_eq!([(); 6].map(|()| next(&mut listener)), ["hset", "hdel", "del", "sadd", "expire", "expired"]);
     assert_eq!([next(&mut cache), next(&mut cache)], ["h", "{h}last"], "a reader is told once");
     lines(&mut reader, &format!("GET k; CLIENT KILL ID {id}"));
-    super::users::refused(&mut reader, &format!("CLIENT TRACKING ON REDIRECT {id}"), "ERR The client ID");
+    assert_error(&mut reader, &format!("CLIENT TRACKING ON REDIRECT {id}"), "ERR The client ID");
 }
 
 #[test]
 fn the_tracking_table_keeps_to_its_setting() {
-    use super::import::{connect, lines};
-    let cluster = super::import_sources::one_node(1);
+    let cluster = steps::one_node(1);
     let (client, other) = (&mut connect(cluster.address(1)), &mut connect(cluster.address(1)));
     lines(other, "CLIENT TRACKING on; GET c");
     for (line, keys, items) in [

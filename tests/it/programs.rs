@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use ringraft_tests::steps;
 use testkit::client::{Client, Value};
 use testkit::needs;
 use testkit::process::{Cluster, Options, free_ports};
@@ -62,7 +63,7 @@ fn run(kind: &str) {
 /// Runs the programs of both languages, each language through another node.
 fn run_through(commands: &[[PathBuf; 3]], nodes: &[SocketAddr], setting: &str) {
     // The programs expect no keys of an earlier round.
-    super::import::lines(&mut super::import::connect(nodes[0]), "FLUSHALL");
+    steps::lines(&mut steps::connect(nodes[0]), "FLUSHALL");
     for (words, node) in commands.iter().zip(nodes) {
         let mut command = Command::new("timeout");
         command.arg(FILE_SECONDS).args(words).arg(node.port().to_string());

@@ -3,13 +3,13 @@
 use std::process::Output;
 use std::time::{Duration, Instant};
 
+use ringraft_tests::steps::{refused, run, start, succeeded};
 use ringraft_tests::switch::{Rule, Switch};
 use ringraft_tests::workload::{Plan, Workload};
 use testkit::client::Value;
 use testkit::poll;
 use testkit::process::{Cluster, Options};
 
-use crate::backups::{refused, run, start, succeeded};
 use crate::service::{self, START};
 
 /// Runs `ringraft status` at a node.

@@ -2,18 +2,17 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use redis::spanning::{Step, StepAction};
 use ringraft::Level;
 use ringraft_tests::released::{Archive, Contents, FIRST, SECOND, THIRD};
+use ringraft_tests::steps;
 use serde_json::{Value as Json, json};
 use testkit::client::Client;
 use testkit::process::{Cluster, Options, data_dir};
 use testkit::{needs, poll};
 
-use crate::backups;
 use crate::upgrade::{raise_to, status, wait_level};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -36,28 +35,6 @@ fn has_all(cluster: &Cluster, contents: &Contents, when: &str) {
     }
 }
 
-/// Unpacks an archive's nodes into `dir`, and returns the options that start them.
-pub fn unpacked(archive: &Archive, dir: &std::path::Path) -> Options {
-    let unpacked = archive.unpack(dir).unwrap();
-    let nodes = u16::try_from(fs::read_dir(&unpacked).unwrap().count()).unwrap();
-    for id in 1..=nodes {
-        fs::rename(unpacked.join(format!("n{id}")), dir.join(format!("node-{id}"))).unwrap();
-    }
-    let is_shard = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with("shard-");
-    let of_one = fs::read_dir(dir.join("node-1")).unwrap().flatten();
-    let shards = u16::try_from(of_one.filter(is_shard).count()).unwrap();
-    // A long deadline: the first read waits for the replay of the log.
-    let args = vec!["--deadline".to_owned(), "30s".to_owned()];
-    Options {
-        nodes,
-        shards,
-        args,
-        dir: Some(dir.to_path_buf()),
-        has_small_segments: is_interrupted(archive),
-        ..Options::default()
-    }
-}
-
 /// Starts an archive's nodes. Its log must replay to the same state at the release's level and at the newest,
 /// and its keys must come through slot moves. The short form starts a cluster of several nodes only once.
 ///
@@ -65,7 +42,8 @@ pub fn unpacked(archive: &Archive, dir: &std::path::Path) -> Options {
 fn open(archive: &Archive, before: impl FnOnce(&Cluster), after: impl FnOnce(&Cluster)) {
     let (name, contents) = (&archive.name, archive.contents().unwrap());
     let dir = data_dir().unwrap();
-    let options = unpacked(archive, dir.path());
+    let options =
+        Options { has_small_segments: is_interrupted(archive), ..steps::unpacked(archive, dir.path()) };
     let mut cluster = Cluster::prepare(&options).unwrap();
     before(&cluster);
     cluster.start_all().unwrap();
@@ -82,7 +60,7 @@ fn open(archive: &Archive, before: impl FnOnce(&Cluster), after: impl FnOnce(&Cl
     cluster.start_all().unwrap();
     has_all(&cluster, &contents, &format!("{name} after a kill at the newest level"));
 
-    crate::groups::split_and_merge(&cluster);
+    steps::split_and_merge(&cluster);
     cluster.ids().for_each(|id| assert!(cluster.stop(id).unwrap().success()));
     cluster.start_all().unwrap();
     has_all(&cluster, &contents, &format!("{name} after a split, a merge and a planned stop"));
@@ -91,8 +69,8 @@ fn open(archive: &Archive, before: impl FnOnce(&Cluster), after: impl FnOnce(&Cl
 fn restore(archive: &Archive) {
     let dir = data_dir().unwrap();
     let backup = archive.unpack(dir.path()).unwrap();
-    let cluster = backups::start(Options { nodes: 1, ..Options::default() });
-    backups::succeeded(&backups::restore(cluster.address(1), &backup, &[]));
+    let cluster = steps::start(Options { nodes: 1, ..Options::default() });
+    steps::succeeded(&steps::restore(cluster.address(1), &backup, &[]));
     has_all(&cluster, &archive.contents().unwrap(), &format!("{} after the restore", archive.name));
 }
 
@@ -120,7 +98,7 @@ fn of_third_release(name: &str) -> Archive {
 /// The steps of transactions and slot moves that a stopped node's log has of a group, oldest first.
 fn logged_steps(cluster: &Cluster, id: u16, group: u32) -> Vec<Step<'static>> {
     let (data, group) = (format!("--data={}", cluster.data(id).display()), format!("--group={group}"));
-    let output = backups::run(&["log", "dump", "--json", "--entries", &data, &group]);
+    let output = steps::run(&["log", "dump", "--json", "--entries", &data, &group]);
     assert!(output.status.success(), "{output:?}");
     let records = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Json>();
     let entries =
@@ -160,7 +138,7 @@ fn a_slot_move_that_the_third_release_was_killed_in_ends() {
         );
     };
     open(&of_third_release(MOVING), is_half_done, |cluster| {
-        until(|| crate::groups::listed(cluster) == [(1, json!([0, 999])), (2, json!([1000, 16383]))]);
+        until(|| steps::listed(cluster) == [(1, json!([0, 999])), (2, json!([1000, 16383]))]);
         until(|| cluster.ids().all(|id| status(cluster, id)["table"].get("move") == Some(&Json::Null)));
         until(|| total(cluster, "ringraft_locked_keys") == 0);
     });

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use ringraft_tests::steps::{call, connect, start};
 use testkit::client::{Client, Value, encode};
 use testkit::needs;
 use testkit::process::{Cluster, Options, Share};
-
-use crate::backups::start;
-use crate::import::{call, connect};
 
 /// Keys of the first and of the second group.
 const KEYS: [&[u8]; 2] = [b"b", b"a"];

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use ringraft_tests::steps;
 use ringraft_tests::workload::{Plan, Workload};
 use testkit::client::Value;
 use testkit::poll;
@@ -152,7 +153,7 @@ fn a_node_that_is_alone_ends_with_what_is_damaged() {
 fn a_backup_turns_from_a_leader_with_a_rotten_file_to_another() {
     let dir = data_dir().expect("a temporary directory");
     let out = dir.path().join("backup");
-    let cluster = backups::start(Options { nodes: 3, groups: Some(1), ..Options::default() });
+    let cluster = steps::start(Options { nodes: 3, groups: Some(1), ..Options::default() });
     backups::fill(&cluster);
     let leader_at = |node| {
         let status = cluster.status(node).expect("a status");
@@ -162,8 +163,8 @@ fn a_backup_turns_from_a_leader_with_a_rotten_file_to_another() {
     let files = walk(&cluster.data(leader).join("shard-000/snapshots")).into_iter();
     let largest = files.max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("files");
     turn_bit(&largest, (1 << 20) + 77);
-    backups::succeeded(&backups::backup(cluster.address(1), &out));
-    assert_eq!(backups::succeeded(&backups::check(&out))["keys"], 4);
+    steps::succeeded(&steps::backup(cluster.address(1), &out));
+    assert_eq!(steps::succeeded(&steps::check(&out))["keys"], 4);
     let is_led_by_another = || leader_at(leader).is_some_and(|now| now != u64::from(leader));
     assert!(
         poll::until(Instant::now() + PATIENCE, is_led_by_another),
@@ -174,12 +175,12 @@ fn a_backup_turns_from_a_leader_with_a_rotten_file_to_another() {
 #[test]
 fn a_backup_names_the_file_that_a_node_cannot_read() {
     let dir = data_dir().expect("a temporary directory");
-    let cluster = backups::start(Options { nodes: 1, groups: Some(1), ..Options::default() });
+    let cluster = steps::start(Options { nodes: 1, groups: Some(1), ..Options::default() });
     backups::fill(&cluster);
     let files = walk(&cluster.data(1).join("shard-000/snapshots")).into_iter();
     let largest = files.max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("files");
     std::fs::remove_file(&largest).expect("a file");
-    let output = backups::backup(cluster.address(1), &dir.path().join("backup"));
+    let output = steps::backup(cluster.address(1), &dir.path().join("backup"));
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(
         !output.status.success() && said.contains(&format!("{} cannot be read", name(&largest))),

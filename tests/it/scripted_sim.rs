@@ -4,6 +4,7 @@
 
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
+use ringraft_tests::node_sim::founding::ROWS;
 use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
@@ -708,4 +709,22 @@ fn a_tombstone_outlasts_merges_above_its_key() {
 #[test]
 fn a_file_cannot_be_read_at_a_start() {
     on_many_seeds(storage_scripts::a_file_cannot_be_read_at_a_start);
+}
+
+/// Seeds of each row of the founding notes' table in a test run; `RINGRAFT_FOUNDING_SEEDS` for more.
+const SEEDS_PER_ROW: u64 = 2;
+
+#[test]
+fn the_cluster_test_of_the_founding_notes_passes() {
+    let seeds = std::env::var("RINGRAFT_FOUNDING_SEEDS").map_or(SEEDS_PER_ROW, |text| text.parse().unwrap());
+    for row in ROWS {
+        let live = |seed| {
+            let counts = run::seed_as(seed, &row.profile(), &Trace::silent());
+            counts.unwrap_or_else(|failure| panic!("{}: {failure:?}", row.name)).answered
+        };
+        // A single client may spend most of one life waiting for machines that have lost their power.
+        let answered: Vec<u64> = (0..seeds).map(live).collect();
+        println!("{}: {answered:?} requests were answered", row.name);
+        assert!(answered.iter().sum::<u64>() > 50 * seeds, "{}: too little was done", row.name);
+    }
 }

@@ -5,12 +5,10 @@
 use std::time::{Duration, Instant};
 
 use ringraft_tests::released;
+use ringraft_tests::steps::{self, call, connect, lines, run, start};
 use testkit::client::{Client, Value};
 use testkit::process::{Cluster, Options, Spec};
 use testkit::{needs, poll};
-
-use super::backups::{run, start};
-use super::import::{call, connect, lines};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -183,9 +181,9 @@ fn a_script_drains_a_long_queue() {
 
 #[test]
 fn the_first_script_after_a_new_time_limit_has_it() {
-    let cluster = super::import_sources::one_node(1);
-    let client = &mut super::import::connect(cluster.address(1));
-    super::import::lines(client, "SET a 1; CONFIG SET busy-reply-threshold 501");
+    let cluster = steps::one_node(1);
+    let client = &mut connect(cluster.address(1));
+    lines(client, "SET a 1; CONFIG SET busy-reply-threshold 501");
     let reply = client.call(&[b"EVAL", b"while true do end", b"0"]).expect("a reply");
     assert!(matches!(&reply, Value::Error(words) if words.contains("501 ms")), "{reply:?}");
 }

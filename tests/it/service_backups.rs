@@ -1,13 +1,12 @@
 //! Users, settings and scripts in backups, and a backup as one stream.
 
+use ringraft_tests::steps::{
+    PATIENCE, assert_error, connect, lines, one_node, refused, shell, start, succeeded,
+};
 use testkit::client::{Client, Value};
 use testkit::process::{Cluster, Options, Share, data_dir};
 
-use super::backups::{refused, start, succeeded};
-use super::import::{
-    PATIENCE, assert_same, connect, contents, fill_field_deadlines, fill_types, lines, shell,
-};
-use super::import_sources::one_node;
+use super::import::{assert_same, contents, fill_field_deadlines, fill_types};
 
 const SETUP: &str =
     "ACL SETUSER shop on >pw ~shop:* +@read (+set ~log:*); ACL SETUSER keeper on >pw ~* +ringraft;
@@ -68,7 +67,7 @@ fn a_stopped_node_gives_its_users_and_the_target_keeps_its_own() {
     let (from, to, run) = (old.address(1), new.address(1), |line: &str| shell(dir.path(), line));
     let client = &mut connect(from);
     lines(client, &format!("SET a 1; {SETUP}; AUTH keeper pw"));
-    super::users::refused(client, "RINGRAFT ADDSETUP x", "NOPERM");
+    assert_error(client, "RINGRAFT ADDSETUP x", "NOPERM");
     refused(
         &run(&format!("$R backup --target {from} --user keeper --password pw --out b")),
         0,

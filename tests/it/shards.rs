@@ -4,13 +4,11 @@ use std::time::{Duration, Instant};
 
 use ringraft_tests::fuse_disk::{self, Disk};
 use ringraft_tests::spanning::threads::Load;
+use ringraft_tests::steps::{self, PATIENCE, backup, connect, lines, repeated, start, succeeded};
 use testkit::client::Value;
 use testkit::needs::size;
 use testkit::poll;
 use testkit::process::{Cluster, Options, data_dir};
-
-use super::backups::{backup, start, succeeded};
-use super::import::{PATIENCE, connect, lines, repeated};
 
 /// Launches a node with at most as many shards as the cluster has ports for.
 fn launch(cluster: &mut Cluster, id: u16, shards: u16) {
@@ -36,7 +34,7 @@ fn nodes_change_their_shards_one_after_the_other_under_load() {
             cluster.kill(id);
             restart(&mut cluster, id, shards);
             let may_stop = || {
-                super::backups::run(&[
+                steps::run(&[
                     "status",
                     "--may-stop",
                     &(id % 3 + 1).to_string(),

@@ -4,13 +4,12 @@ use std::time::{Duration, Instant};
 
 use ringraft_tests::spanning::threads::Load;
 use ringraft_tests::spanning::{ACCOUNTS, is_balanced};
+use ringraft_tests::steps::{
+    PATIENCE, backup, call, connect, lines, one_node, restore, shell, start, succeeded,
+};
 use testkit::client::{Value, encode};
 use testkit::needs::size;
 use testkit::process::{Cluster, Options, data_dir};
-
-use super::backups::{backup, restore, start, succeeded};
-use super::import::{PATIENCE, call, connect, lines, shell};
-use super::import_sources::one_node;
 
 fn many_groups() -> Cluster {
     start(Options { groups: Some(16), shards: 2, ..Options::default() })

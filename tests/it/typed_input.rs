@@ -5,12 +5,10 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use ringraft_tests::released;
+use ringraft_tests::steps::{call, connect, lines, refused, run, start, succeeded};
 use testkit::client::Value;
 use testkit::process::{Cluster, Options, Spec, data_dir, free_ports};
 use testkit::{needs, poll};
-
-use super::backups::{refused, run, start, succeeded};
-use super::import::{call, connect, lines};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

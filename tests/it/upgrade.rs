@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ringraft_tests::released::{FIRST, Release, SECOND, THIRD};
 use ringraft_tests::spanning::threads::Load;
+use ringraft_tests::steps::{self, listed, regroup};
 use ringraft_tests::types::Threads;
 use ringraft_tests::workload::{Plan, Workload};
 use serde_json::Value as Json;
@@ -17,7 +18,6 @@ use testkit::poll;
 use testkit::process::{Cluster, Options, Spec, find_ringraft};
 
 use crate::data_dir::assert_refused;
-use crate::groups::{listed, regroup};
 use crate::membership::{add, wait_members};
 use crate::service::{ALL_SERVE, START, judge, let_work, seed, up, wait_serves};
 
@@ -150,7 +150,7 @@ fn roll(cluster: &mut Cluster, release: Release, old: &Path, seed: u64, work: im
                 assert!(output.status.success(), "{output:?}");
                 let alone = ringraft(cluster, &[next], &flags);
                 if release.level < THIRD.level {
-                    super::backups::refused(&alone, 1, &["cannot tell"]);
+                    steps::refused(&alone, 1, &["cannot tell"]);
                 } else {
                     assert!(alone.status.success(), "{alone:?}");
                 }
@@ -212,7 +212,7 @@ fn only_the_new_release_takes_part(cluster: &mut Cluster, release: Release, old:
     start_node(cluster, 4, new);
     wait_members(cluster, &[1, 2, 3, 4]);
     wait_level(cluster, NEWEST);
-    let status = || super::backups::succeeded(&ringraft(cluster, &[1], &["status", "--json"]));
+    let status = || steps::succeeded(&ringraft(cluster, &[1], &["status", "--json"]));
     let has_voters = |count| {
         status()["groups"]
             .as_array()
@@ -304,7 +304,7 @@ fn a_second_watch_overwrites_nothing_in_a_cluster_of_two_releases() {
             }
             let is_refused = client.line("WATCH b").unwrap().error_code().is_some();
             assert_eq!(is_refused, leader == 2, "node {node}, leader {leader}");
-            let is_applied = crate::import::lines(&mut client, "MULTI; SET a 90; EXEC").items().is_some();
+            let is_applied = steps::lines(&mut client, "MULTI; SET a 90; EXEC").items().is_some();
             assert_eq!(is_applied, !is_changed && !is_refused, "node {node}, leader {leader}");
         }
     }

@@ -2,12 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use ringraft_tests::steps::{connect, lines, start};
 use testkit::client::{Client, Value};
 use testkit::poll;
 use testkit::process::{Cluster, Options};
-
-use super::backups::start;
-use super::import::{connect, lines};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

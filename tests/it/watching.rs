@@ -2,13 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use ringraft_tests::steps::{assert_error, connect, lines, start};
 use testkit::client::{Client, Value};
 use testkit::poll;
 use testkit::process::Options;
-
-use super::backups::start;
-use super::import::{connect, lines};
-use super::users::refused;
 
 /// All strings of a reply.
 fn flat(value: &Value) -> String {
@@ -42,8 +39,8 @@ fn tools_see_the_commands_of_a_node_and_pause_those_of_all() {
         );
     }
     shows(tool, "SLOWLOG GET", "AUTH (redacted) (redacted)");
-    refused(client, "LPUSH k x", "WRONGTYPE");
-    refused(client, "LPUSH k", "ERR wrong number");
+    assert_error(client, "LPUSH k x", "WRONGTYPE");
+    assert_error(client, "LPUSH k", "ERR wrong number");
     shows(tool, "INFO commandstats", "rejected_calls=1,failed_calls=1");
     shows(tool, "INFO errorstats", "errorstat_WRONGTYPE:count=1");
     shows(tool, "LATENCY HISTOGRAM lpush", "lpush calls");
@@ -107,7 +104,7 @@ fn a_blocked_client_that_has_lost_its_right_takes_nothing() {
     lines(admin, "ACL SETUSER u resetkeys; RPUSH jobs secret");
     assert_eq!(worker.receive().expect("it ends").error_code(), Some("NOPERM"));
     assert_eq!(lines(admin, "LLEN jobs"), Value::Integer(1));
-    refused(worker, "LPOP jobs", "NOPERM");
+    assert_error(worker, "LPOP jobs", "NOPERM");
     shows(admin, "INFO stats", "acl_access_denied_key:1");
 }
 

@@ -11,6 +11,7 @@
 //! - [`power`]: power cuts under load, and what must be there after each.
 //! - [`switch`]: a network of namespaces that can be broken in every way.
 //! - [`released`]: what earlier releases left behind: servers, data directories, backups.
+//! - [`steps`]: what tests of real nodes do again and again.
 //! - [`soak`]: long runs of real clusters under random faults.
 //! - [`workload`]: clients that write, read and record while a test breaks things.
 //! - [`types`]: the same for hashes, sets, lists, sorted sets and streams, with their models.
@@ -27,6 +28,7 @@ pub mod probes;
 pub mod released;
 pub mod soak;
 pub mod spanning;
+pub mod steps;
 pub mod switch;
 pub mod types;
 pub mod workload;

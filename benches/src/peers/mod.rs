@@ -120,7 +120,7 @@ fn describe(settings: &Settings, programs: &Programs, device: &Device) -> String
         .collect();
     format!(
         "These figures come from one run of `compare peers{parts} --rounds {rounds} --seconds {} \
-        --load-max {load_max} --drift-max {drift_max}`.\n`cargo build --release --workspace` builds that program. \
+        --load-max {load_max} --drift-max {drift_max}`.\n`cargo build --release --features compare` builds that program. \
         All servers and the client share one machine\n({}; disk: {}).\n{}",
         seconds.as_secs_f64(),
         machine.join("; "),

@@ -8,7 +8,6 @@ use testkit::poll;
 
 use super::programs::Way;
 use super::site::Site;
-use crate::service;
 
 /// A row of [`EVENTS`].
 pub struct Event {

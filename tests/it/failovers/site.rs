@@ -5,13 +5,13 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ringraft_tests::steps::{run, start};
 use ringraft_tests::switch::{Inside, Switch};
 use testkit::process::{Cluster, Options, Process, Share, Spec, TempDir, data_dir, free_ports};
 use testkit::{needs, poll};
 
 use super::journal::now_ms;
 use super::programs::{Program, Run, Way};
-use crate::backups::{run, start};
 use crate::service::{START, up};
 
 /// The time in which a program must work again. Some double their pause after each failed attempt to connect.

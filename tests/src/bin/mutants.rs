@@ -19,7 +19,7 @@ fn main() -> ExitCode {
     use std::process::Command;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
-        .args(["run", "--release", "--quiet", "-p", "ringraft-tests", "--features", "mutants"])
+        .args(["run", "--profile=ci", "--quiet", "-p", "ringraft-tests", "--features", "heavy"])
         .args(["--bin", "mutants", "--"])
         .args(std::env::args_os().skip(1))
         .current_dir(env!("CARGO_MANIFEST_DIR"))

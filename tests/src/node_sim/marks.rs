@@ -20,9 +20,9 @@ pub enum Reached {
 use Reached::{BySeeds, Elsewhere};
 
 /// Needs several segments in flight at one crash.
-const CRASHES: &str = "tests/it/raftlog/marks.rs: crashes of logs alone reach it";
+const CRASHES: &str = "tests/quick/raftlog/marks.rs: crashes of logs alone reach it";
 /// Needs rot that nothing newer replaced: a few seeds in thousands have that.
-const HEADERS: &str = "tests/it/raftlog/marks.rs: blocks that are gone reach it";
+const HEADERS: &str = "tests/quick/raftlog/marks.rs: blocks that are gone reach it";
 
 /// Needs rot in entries that are read after it: a few seeds in thousands have that.
 const ENTRIES: &str = "tests/it/rotten.rs: clusters of real processes do that";
@@ -35,7 +35,10 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("log.case1.end", BySeeds),
     ("log.case1.closed", BySeeds),
     ("log.close.listed", BySeeds),
-    ("log.close.short", Elsewhere("tests/it/raftlog/marks.rs: logs are closed that are short of segments")),
+    (
+        "log.close.short",
+        Elsewhere("tests/quick/raftlog/marks.rs: logs are closed that are short of segments"),
+    ),
     ("log.case2.torn", Elsewhere(CRASHES)),
     ("log.case3.torn", Elsewhere(CRASHES)),
     ("log.case3.hole", Elsewhere(HEADERS)),
@@ -186,6 +189,6 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("heal.by_peers", Elsewhere(ENTRIES)),
     ("heal.by_snapshot", Elsewhere(ENTRIES)),
     ("heal.scrub_finds", Elsewhere(ENTRIES)),
-    ("heal.relocation_finds", Elsewhere("tests/it/raftlog/found.rs: a log moves entries that went bad")),
+    ("heal.relocation_finds", Elsewhere("tests/quick/raftlog/found.rs: a log moves entries that went bad")),
     ("start.faulted", Elsewhere("no replica of a sound node is faulted: tests of the core")),
 ];

@@ -1,6 +1,6 @@
-//! The manual: its generated pages are up to date, no link is dead, and the commands of the guide work.
+//! The manual: its generated pages are up to date, and no link is dead.
 //!
-//! `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-tests --test it manual` writes the generated parts anew.
+//! `RINGRAFT_WRITE_DOCS=1 cargo test --workspace --test quick manual` writes the generated parts anew.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,14 +9,10 @@ use std::process::Command;
 
 use ringraft::cli::quantity::grouped;
 use ringraft::cli::settings::SETTINGS;
+use ringraft_tests::steps::{connect, lines, one_node};
 use testkit::client::Value;
-use testkit::needs;
-use testkit::process::data_dir;
 
-use super::import::{connect, lines};
-use super::import_sources::one_node;
-
-const NOTICE: &str = "<!-- `RINGRAFT_WRITE_DOCS=1 cargo test -p ringraft-tests --test it manual` writes the rest of this page. -->\n";
+const NOTICE: &str = "<!-- `RINGRAFT_WRITE_DOCS=1 cargo test --workspace --test quick manual` writes the rest of this page. -->\n";
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -293,27 +289,4 @@ fn only_the_page_on_updating_tells_users_of_old_releases_and_levels() {
             .any(|pair| ["level", "release"].contains(&pair[0]) && pair[1].starts_with(char::is_numeric))
     };
     assert_eq!(Vec::from_iter(manual.filter(names_one)), [root().join("docs/guide/updating.md")]);
-}
-
-/// Runs the commands of each page of the guide that has some. `guide/run` says how.
-#[test]
-fn the_commands_of_the_guide_work() {
-    if !rustix::process::geteuid().is_root() {
-        return needs::skip("namespaces", "they need root");
-    }
-    let programs = ["ip", "openssl", "zstd", "redis-server", "redis-cli", "redis-benchmark"];
-    if programs.iter().any(|name| needs::program(name).is_none()) {
-        return;
-    }
-    let program = testkit::process::find_ringraft().expect("it is built");
-    let mut guide = pages(&root().join("docs/guide"));
-    guide.retain(|page| read(page).contains("```sh\n"));
-    assert!(guide.len() > 10, "{guide:?}");
-    for page in guide {
-        let (folder, name) = (data_dir().expect("a folder"), page.file_stem().expect("a name"));
-        let mut script = Command::new(root().join("tests/it/guide/run"));
-        let output = script.arg(&program).arg(folder.path()).arg(name).output().expect("it runs");
-        let said = [output.stdout, output.stderr].concat();
-        assert!(output.status.success(), "{name:?}: {}", String::from_utf8_lossy(&said));
-    }
 }

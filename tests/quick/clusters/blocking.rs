@@ -2,12 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use ringraft_tests::steps::{assert_error, connect, lines, start};
 use testkit::client::{Client, Value};
 use testkit::poll;
 use testkit::process::{Cluster, Options};
-
-use super::backups::start;
-use super::import::{connect, lines};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -62,7 +60,7 @@ fn later_commands_wait_and_a_client_that_leaves_or_is_unblocked_takes_nothing() 
     assert_eq!((popped(&mut client), client.receive().expect("a reply")), ("x".into(), Value::Integer(1)));
     assert_eq!(lines(&mut client, "BLPOP q 0.05").items(), None, "its time is up");
     let before = lines(other, "CONFIG RESETSTAT; SET s 1; INFO errorstats");
-    super::users::refused(other, "BLPOP s 0", "WRONGTYPE");
+    assert_error(other, "BLPOP s 0", "WRONGTYPE");
     let after = lines(other, "GET s; INFO errorstats").text().unwrap_or_default();
     assert!(after.contains("WRONGTYPE:count=1"), "{before:?}, then {after}");
 }

@@ -2,27 +2,19 @@
 
 use std::process::Command;
 
-use testkit::client::Client;
+use ringraft_tests::steps::{assert_error, connect, lines, start};
 use testkit::process::Options;
-
-use super::backups::start;
-use super::import::{connect, lines};
-
-#[track_caller]
-pub fn refused(client: &mut Client, line: &str, words: &str) {
-    let reply = client.line(line).expect("it answers");
-    assert!(
-        reply.error_code().is_some() && reply.text().is_some_and(|text| text.starts_with(words)),
-        "{line}: {reply:?}"
-    );
-}
 
 #[test]
 fn rights_hold_at_once_on_all_nodes_in_scripts_and_after_a_restart() {
     let mut cluster = start(Options { groups: Some(1), shards: 2, ..Options::default() });
     let [admin, app, listener] = &mut [1, 2, 3].map(|node| connect(cluster.address(node)));
-    refused(admin, "ACL SETUSER default off", "ERR nobody could");
-    refused(admin, "ACL SETUSER app +gett", "ERR Error in ACL SETUSER modifier '+gett': Unknown command");
+    assert_error(admin, "ACL SETUSER default off", "ERR nobody could");
+    assert_error(
+        admin,
+        "ACL SETUSER app +gett",
+        "ERR Error in ACL SETUSER modifier '+gett': Unknown command",
+    );
     lines(
         admin,
         "ACL SETUSER root on >root-secret ~* &* +@all; AUTH root root-secret; ACL SETUSER default reset",
@@ -30,11 +22,11 @@ fn rights_hold_at_once_on_all_nodes_in_scripts_and_after_a_restart() {
     lines(admin, "ACL SETUSER app on >app-secret ~a* &news +@all -@admin -debug (%R~b +get)");
     lines(app, "AUTH app app-secret; SET a 1; GET b; EVAL redis.call('incr','a') 0");
     lines(listener, "AUTH app app-secret; SUBSCRIBE news");
-    refused(app, "SET b 1", "NOPERM");
-    refused(app, "RINGRAFT IN 0 SET b 1", "NOPERM");
-    refused(app, "SORT a GET *", "ERR GET option of SORT denied");
+    assert_error(app, "SET b 1", "NOPERM");
+    assert_error(app, "RINGRAFT IN 0 SET b 1", "NOPERM");
+    assert_error(app, "SORT a GET *", "ERR GET option of SORT denied");
     for start in ["", "RINGRAFT IN 0 "] {
-        refused(
+        assert_error(
             app,
             &format!("{start}EVAL redis.call('set','b',1) 0"),
             "ERR ACL failure in script: No permissions to access a key",
@@ -54,8 +46,8 @@ fn rights_hold_at_once_on_all_nodes_in_scripts_and_after_a_restart() {
     cluster.start_all().expect("they start");
     for node in 1..=3 {
         let client = &mut connect(cluster.address(node));
-        refused(client, "GET a", "NOAUTH");
-        refused(client, "AUTH app app-secret", "WRONGPASS");
+        assert_error(client, "GET a", "NOAUTH");
+        assert_error(client, "AUTH app app-secret", "WRONGPASS");
         assert_eq!(lines(client, "AUTH root root-secret; ACL LIST"), users);
         assert!(!cluster.log(node).contains("root-secret"));
     }
