@@ -12,6 +12,7 @@ mod clients;
 mod closing;
 mod connections;
 mod containers;
+mod core_partitions;
 mod crowds;
 mod data_dir;
 mod deploying;

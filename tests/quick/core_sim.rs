@@ -5,7 +5,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raft::{Body, EntryId, Index, Message, NodeId, Term, TermRun, TermRuns, Time};
 use ringraft_tests::core_sim::disk::Entry;
-use ringraft_tests::core_sim::graphs::{one_way, two_way};
 use ringraft_tests::core_sim::input::{Envelope, Input};
 use ringraft_tests::core_sim::node::GROUP;
 use ringraft_tests::core_sim::profile::{DRIFT_PER_MILLE, LEASE, Profile};
@@ -14,7 +13,6 @@ use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::core_sim::violation::violated;
 use ringraft_tests::core_sim::world::World;
 
-const SEEDS: u64 = 1000;
 const SECOND_US: u64 = 1_000_000;
 
 fn threads() -> usize {
@@ -23,17 +21,18 @@ fn threads() -> usize {
 
 #[test]
 fn random_lives_keep_all_promises_and_heal() {
-    let plan = Plan { from: 0, count: SEEDS, threads: threads(), failures_max: 1, spec: true };
+    let seeds = testkit::needs::size(100, 1000);
+    let plan = Plan { from: 0, count: seeds, threads: threads(), failures_max: 1, spec: true };
     let summary = run::seeds(plan, || {});
     if let Some(failure) = summary.failures.first() {
         panic!("{failure:?}; replay it: cargo sim core {}", failure.seed);
     }
-    assert_eq!(summary.passed, SEEDS);
+    assert_eq!(summary.passed, seeds);
     let worth = summary.worth;
-    assert!(worth.committed > 50 * SEEDS, "lives that do too little mean nothing: {worth:?}");
-    assert!(worth.reads > 5 * SEEDS && worth.terms > 3 * SEEDS, "{worth:?}");
-    assert!(worth.configs > SEEDS / 2 && worth.snapshots > SEEDS / 4, "{worth:?}");
-    assert!(worth.recoveries > SEEDS / 100 && worth.rests > SEEDS / 4, "{worth:?}");
+    assert!(worth.committed > 50 * seeds, "lives that do too little mean nothing: {worth:?}");
+    assert!(worth.reads > 5 * seeds && worth.terms > 3 * seeds, "{worth:?}");
+    assert!(worth.configs > seeds / 2 && worth.snapshots > seeds / 4, "{worth:?}");
+    assert!(worth.recoveries > seeds / 100 && worth.rests > seeds / 4, "{worth:?}");
 }
 
 #[test]
@@ -45,20 +44,6 @@ fn a_seed_lives_the_same_life_twice() {
         assert_eq!(traces[0].digest(), traces[1].digest(), "seed {seed}");
         assert!(traces[0].digest().0 > 1000, "a life has many steps");
     }
-}
-
-#[test]
-fn whatever_two_way_links_are_cut_a_connected_majority_commits() {
-    let graphs = two_way(5);
-    assert!(graphs.len() > 600);
-    assert_eq!(run::graphs(&graphs, threads()), Vec::<String>::new());
-}
-
-#[test]
-fn whatever_one_way_links_are_cut_a_whole_majority_commits() {
-    // All 16,384 are lived by `cargo sim core --graphs`.
-    let graphs: Vec<_> = one_way().step_by(61).collect();
-    assert_eq!(run::graphs(&graphs, threads()), Vec::<String>::new());
 }
 
 fn committed(world: &World) -> usize {

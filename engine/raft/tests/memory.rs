@@ -6,7 +6,6 @@ mod trio;
 use raft::{Index, Raft};
 use trio::Trio;
 
-const GROUPS: u32 = 10_000;
 const FOLLOWER_BYTES_MAX: i64 = 512;
 const LEADER_BYTES_MAX: i64 = 1024;
 
@@ -21,7 +20,8 @@ fn bytes_each(replicas: Vec<Raft>) -> i64 {
 
 #[test]
 fn replicas_at_rest_are_small() {
-    let mut trio = Trio::new(GROUPS);
+    let groups = testkit::needs::size(500, 10_000);
+    let mut trio = Trio::new(groups);
     trio.elect(0);
     trio.replicate(0, 1000, 50);
     trio.rest();
@@ -31,7 +31,7 @@ fn replicas_at_rest_are_small() {
     }
     let [leader, follower, other] = trio.nodes.map(bytes_each);
     println!("size_of::<Raft>() is {}", size_of::<Raft>());
-    println!("{GROUPS} groups at rest: a leader takes {leader} bytes, a follower {follower} or {other}");
+    println!("{groups} groups at rest: a leader takes {leader} bytes, a follower {follower} or {other}");
     assert!(follower.max(other) <= FOLLOWER_BYTES_MAX, "a follower takes {follower} or {other} bytes");
     assert!(leader <= LEADER_BYTES_MAX, "a leader takes {leader} bytes");
 }
