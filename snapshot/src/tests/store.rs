@@ -84,7 +84,7 @@ fn command(rng: &mut Rng, group: &mut Group, model: &mut Model) {
 
 #[test]
 fn a_store_agrees_with_a_sorted_map() {
-    for seed in 0..24 {
+    for seed in 0..testkit::needs::size(4, 24) {
         println!("seed {seed}");
         let rng = &mut Rng::with_seed(seed);
         let mut group = Group::new(
