@@ -131,7 +131,7 @@ impl Meter {
 
 /// Three nodes' replicas of a number of groups, all led by the first node.
 pub trait Side {
-    /// Who this is.
+    /// The name of this side in tables.
     fn name(&self) -> &'static str;
 
     /// Entries on their whole way, one proposal at a time in each group.
