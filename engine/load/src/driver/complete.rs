@@ -1,6 +1,6 @@
 //! The handling of replies: success, refusal, redirection and unknown outcome.
 
-use super::failures::Cause;
+use super::failures::{Cause, Failures};
 use super::link::{InFlight, Received};
 use super::routes;
 use super::worker::{Shared, Worker, kind_of};
@@ -137,14 +137,16 @@ impl Worker {
         };
         class.record(operation.due_ns, sent_ns, now_ns);
         if !self.failures[operation.class as usize].is_empty() {
-            self.count_failures(operation.class, now_ns);
+            let slot = self.slot_of(operation);
+            let served = self.failures[operation.class as usize].take_served(slot);
+            self.count_failures(operation.class, served, now_ns);
         }
     }
 
     /// Enters the latencies of the failed requests of a class, which have waited until `now_ns`.
     #[cold]
-    pub(crate) fn count_failures(&mut self, class: Class, now_ns: u64) {
-        for (kind, wait) in std::mem::take(&mut self.failures[class as usize]).end(now_ns, self.timeout_ns) {
+    pub(crate) fn count_failures(&mut self, class: Class, failures: Failures, now_ns: u64) {
+        for (kind, wait) in failures.end(now_ns, self.timeout_ns) {
             self.count_unserved(class, kind, wait);
         }
     }
@@ -214,7 +216,8 @@ impl Worker {
 
     /// Records a request that failed or has an unknown outcome.
     fn failed(&mut self, operation: Operation, kind: &str, outcome: Outcome, cause: Cause) {
-        self.failures[operation.class as usize].add(&operation, cause);
+        let slot = self.slot_of(&operation);
+        self.failures[operation.class as usize].add(&operation, slot, cause);
         let in_doubt = outcome == Outcome::Unknown && operation.class == Class::Write;
         let kinds = if in_doubt { &mut self.stats.unknown } else { &mut self.stats.errors };
         kinds.add(kind, 1);
@@ -233,6 +236,8 @@ impl Worker {
 
     /// Closes a broken connection. Its unanswered requests may or may not have reached the server.
     pub(crate) fn break_link(&mut self, link: usize, kind: &str, now_ns: u64) {
+        let is_overdue = self.links[link].is_overdue(now_ns, self.timeout_ns);
+        let cause = if is_overdue { Cause::TimedOut } else { Cause::Broken };
         let was_up = self.links[link].is_up();
         if !was_up {
             let address = self.routes.endpoints[self.links[link].endpoint].address;
@@ -243,7 +248,7 @@ impl Worker {
         let lost = std::mem::take(&mut self.links[link].in_flight);
         for operation in lost.iter().filter_map(|request| request.operation) {
             self.outstanding -= 1;
-            self.failed(operation, kind, Outcome::Unknown, Cause::NoAnswer);
+            self.failed(operation, kind, Outcome::Unknown, cause);
         }
         if self.cluster {
             self.owners_changed(now_ns);

@@ -348,6 +348,22 @@ fn a_stall_beyond_the_timeout_shows_in_its_whole_length() {
 }
 
 #[test]
+fn a_stall_of_some_slots_shows_in_its_whole_length() {
+    let began = std::sync::OnceLock::new();
+    let fake = Fake::new(ALL, move |asked| {
+        if asked.slot >= 4096 {
+            return Act::Serve;
+        }
+        let passed_ms = began.get_or_init(Instant::now).elapsed().as_millis();
+        Act::Stall(800_u64.saturating_sub(passed_ms.try_into().unwrap()))
+    });
+    let (timeout, bound) = (Duration::from_millis(100), Bound::Requests(1000));
+    let workload = Workload { timeout, bound, pipeline: 1, threads: 1, ..workload(&fake) };
+    let Findings { latency, .. } = measure_quietly(&workload, &Requests::Strings);
+    assert!(latency.unwrap().max_us >= 780_000.0, "{latency:?}");
+}
+
+#[test]
 fn requests_that_are_open_or_unsent_at_the_end_have_waited_until_then() {
     let fake = Fake::new(ALL, |_| Act::Stall(60_000));
     let (timeout, bound) = (Duration::from_millis(1500), Bound::Time(Duration::from_secs(1)));

@@ -217,8 +217,10 @@ impl Worker {
 
     /// Ends the phase at `now_ns`. The requests that have failed since the last success, or were never sent, have waited until then.
     fn close(&mut self, sent_all_ns: u64, now_ns: u64) {
-        self.count_failures(Class::Read, now_ns);
-        self.count_failures(Class::Write, now_ns);
+        for class in [Class::Read, Class::Write] {
+            let failures = std::mem::take(&mut self.failures[class as usize]);
+            self.count_failures(class, failures, now_ns);
+        }
         while let Some((class, due_ns)) = self.source.take_unsent(sent_all_ns, &mut self.rng) {
             let (class, kind) = self.driver.as_ref().map_or((class, 0), |driver| driver.draw(&mut self.rng));
             self.count_unserved(class, kind, Wait { requests: 1, due_ns, sent_ns: None, until_ns: now_ns });
@@ -259,12 +261,24 @@ impl Worker {
         self.send(operation, place, now_ns);
     }
 
-    /// Puts a request into a connection: `place`, or in cluster mode one to the owner of its slot.
-    pub(crate) fn send(&mut self, operation: Operation, place: usize, now_ns: u64) {
+    /// Writes the key of an operation's present request to `self.key`.
+    fn name_key(&mut self, operation: &Operation) {
         match &self.driver {
-            Some(driver) => driver.key(&operation, &mut self.key),
+            Some(driver) => driver.key(operation, &mut self.key),
             None => keys::name(&mut self.key, &self.key_prefix, operation.key),
         }
+    }
+
+    /// Computes the slot of an operation's present request.
+    #[cold]
+    pub(crate) fn slot_of(&mut self, operation: &Operation) -> u16 {
+        self.name_key(operation);
+        keys::slot(&self.key)
+    }
+
+    /// Puts a request into a connection: `place`, or in cluster mode one to the owner of its slot.
+    pub(crate) fn send(&mut self, operation: Operation, place: usize, now_ns: u64) {
+        self.name_key(&operation);
         let slot = if self.wants_slot { keys::slot(&self.key) } else { 0 };
         let operation = Operation { slot, ..operation };
         let place = match self.cluster {
