@@ -26,7 +26,9 @@ pub(super) fn step_fits(room: RoomFor, step: &Step<'_>) -> bool {
             (RoomFor::Clearing, StepAction::Prepare { body, .. }) => {
                 Claim::take(&mut Pack(body)).is_some_and(|claim| claim.is_whole)
             }
-            (RoomFor::Clearing, StepAction::Bounded { .. }) => false,
+            (RoomFor::Clearing, StepAction::Bounded { command, .. }) => {
+                Command::decode(command).is_ok_and(|command| is_upkeep(&command))
+            }
             _ => true,
         }
 }
@@ -80,6 +82,14 @@ mod tests {
     #[test]
     fn the_last_room_takes_flushall_and_the_time_but_no_deletion() {
         let commands = [Command::Flush, Command::Time { ms: 1 }, Command::GetDel { key: b"k" }];
+        let bounded_fits = |command: &Command<'_>| {
+            let action = StepAction::Bounded { bound_ms: 1, command: &command.to_vec() };
+            step_fits(RoomFor::Clearing, &Step::new(Default::default(), action))
+        };
+        assert!(
+            bounded_fits(&commands[1]) && !bounded_fits(&commands[2]),
+            "also beside a transaction's locks"
+        );
         assert_eq!(commands.map(|command| command_fits(RoomFor::Clearing, &command)), [true, true, false]);
     }
 }

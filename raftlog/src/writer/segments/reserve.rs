@@ -172,9 +172,9 @@ impl<F: runtime::File> Segments<F> {
             left_bytes: 0,
         };
         let last_bytes = with_batches(2 * BLOCK_U64);
-        let first_bytes =
-            size.within(free_bytes).unwrap_or(last_bytes.max(free_bytes / BLOCK_U64 * BLOCK_U64));
-        let smaller = [with_batches(small_bytes(self.new_bytes)), last_bytes];
+        let first_bytes = size.to_try(free_bytes).expect("a start leaves no space free");
+        let rest_bytes = last_bytes.max(free_bytes / BLOCK_U64 * BLOCK_U64);
+        let smaller = [with_batches(small_bytes(self.new_bytes)), rest_bytes, last_bytes];
         [first_bytes].into_iter().chain(smaller.into_iter().filter(|bytes| *bytes < first_bytes)).collect()
     }
 

@@ -138,7 +138,7 @@ impl Space {
         self.has_half_reserve = now >= self.full_until && left_bytes >= work_bytes + margin_bytes;
         let has_given_back = needs.own_surplus_bytes < 0;
         self.verdict = match room_bytes {
-            None if has_given_back && self.free_bytes < margin_bytes + SMALL_FILE_BYTES => {
+            None if has_given_back && self.free_bytes < self.spared_bytes() + SMALL_FILE_BYTES => {
                 DiskSpace::Exhausted
             }
             None => DiskSpace::Low,
@@ -188,6 +188,8 @@ mod tests {
         assert_eq!(verdict(space, 204 + 64, -SEGMENT), DiskSpace::Tight);
         assert_eq!(verdict(space, 0, 0), DiskSpace::Low, "one segment at a time");
         assert_eq!(verdict(space, 0, -SEGMENT), DiskSpace::Exhausted);
+        assert_eq!(verdict(space, 5, -SEGMENT), DiskSpace::Exhausted);
+        assert!(!space.holds(NOW, SMALL_FILE_BYTES), "since no flush fits");
     }
 
     #[test]
