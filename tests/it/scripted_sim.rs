@@ -325,6 +325,26 @@ fn the_last_entry_of_a_group_is_lost() {
 }
 
 #[test]
+fn batches_overtake_a_slow_one() {
+    on_many_seeds(storage_scripts::batches_overtake_a_slow_one);
+}
+
+#[test]
+fn the_header_of_a_segment_is_lost() {
+    on_many_seeds(storage_scripts::the_header_of_a_segment_is_lost);
+}
+
+#[test]
+fn entries_are_relocated_before_a_start() {
+    on_many_seeds(storage_scripts::entries_are_relocated_before_a_start);
+}
+
+#[test]
+fn a_leader_has_a_wrong_clock() {
+    on_many_seeds(clock_scripts::a_leader_has_a_wrong_clock);
+}
+
+#[test]
 fn long_batches_are_torn() {
     on_many_seeds(storage_scripts::long_batches_are_torn);
 }

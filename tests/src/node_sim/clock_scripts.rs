@@ -1,8 +1,9 @@
-//! A script about wall clocks that all step, as they do behind one wrong time server.
+//! Scripts about wrong wall clocks: one alone, or all of them, as behind one wrong time server.
 
 use fastrand::Rng;
 use testkit::client::Value;
 
+use super::expiring::WallClock;
 use super::script::Script;
 use crate::core_sim::trace::Trace;
 
@@ -63,5 +64,18 @@ pub fn time_runs_on_when_all_clocks_step(mut random: Rng, trace: Trace) {
         script.pass(5 * SECOND_US);
         claim_time_runs(&mut script, random.usize(..3), born_ms);
     }
+    script.end();
+}
+
+/// The leader's clock alone is a day ahead. The group keeps the time of the majority.
+pub fn a_leader_has_a_wrong_clock(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 3, |profile| profile.links.lost_per_mille = 0);
+    script.put(0, "old", "1 PX 1000000");
+    let born_ms = script.world_ms();
+    script.world.machines[0].wall = WallClock::Off(86_400_000);
+    script.restart(0);
+    script.pass(5 * SECOND_US);
+    script.lead(0);
+    claim_time_runs(&mut script, 0, born_ms);
     script.end();
 }

@@ -147,6 +147,48 @@ pub fn long_batches_are_torn(random: Rng, trace: Trace) {
     script.end();
 }
 
+/// Later batches reach the disk before an earlier one. No write is acknowledged until that one is there too.
+pub fn batches_overtake_a_slow_one(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 1, |_| {});
+    script.put(0, "k", "v");
+    script.slow_log(0, 900_000);
+    script.send(0, &["SET k slow".to_owned()]);
+    script.pass(50_000);
+    script.slow_log(0, 0);
+    for key in 0..10 {
+        script.send_aside(0, &format!("SET k{key} {}", value().repeat(10)));
+        script.pass(30_000);
+    }
+    script.claim(!script.has_reply(), "a write is acknowledged before its batch is on the disk");
+    script.replies(1);
+    script.end();
+}
+
+/// A follower's disk loses the header of a new segment. No start finds less than the follower has acknowledged.
+pub fn the_header_of_a_segment_is_lost(random: Rng, trace: Trace) {
+    let (mut script, leader) = three(random, trace, |_| {});
+    let follower = (leader + 1) % 3;
+    script.damaged_disk(follower).arm_front(Some(Silent::Lost));
+    (0..KEYS + 10).for_each(|key| script.put(leader, &format!("k{key}"), "v"));
+    script.restart(follower);
+    script.wait_holds(follower, &format!("k{KEYS}"), Some("v"));
+    script.end();
+}
+
+/// Lone writes fill a small log while no flush ends, so old entries are relocated behind new ones. A start finds both.
+pub fn entries_are_relocated_before_a_start(random: Rng, trace: Trace) {
+    let mut script =
+        Script::begin(random, trace, 1, |profile| profile.log_bytes_max = 12 * profile.segment_bytes);
+    for round in 0..12 {
+        script.disk(0).freeze_others_until(script.now_us() + 60_000_000);
+        (0..KEYS).for_each(|_| drop(script.pipeline(0, &["INCR count".to_owned()])));
+        script.disk(0).freeze_others_until(0);
+        script.restart(0);
+        script.wait_holds(0, "count", Some(&((round + 1) * KEYS).to_string()));
+    }
+    script.end();
+}
+
 /// A follower's disk loses the batch with a group's last entry, and takes later ones of another group. Its next start knows that it
 /// lacks something.
 pub fn the_last_entry_of_a_group_is_lost(random: Rng, trace: Trace) {
