@@ -44,6 +44,7 @@ mod power;
 mod programs;
 mod readiness;
 mod released;
+mod repeatable;
 mod replies;
 mod requests;
 mod rest;

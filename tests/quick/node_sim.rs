@@ -1,4 +1,4 @@
-//! The simulation of whole nodes, looked at itself: some seeds pass and are repeatable, and its tables are true.
+//! The simulation of whole nodes, looked at itself: some seeds pass, and its tables are true.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,18 +11,10 @@ use ringraft_tests::node_sim::marks::MARKS;
 use ringraft_tests::node_sim::mutants::{MET_BY, MUTANTS, PLAYED};
 use ringraft_tests::node_sim::run;
 
-/// Two runs of a seed do the same, to the last line of their traces.
 #[test]
-fn the_same_seed_makes_the_same_life() {
-    for seed in [1, 5, 33, 126, 258, run::TYPED_FROM] {
-        let digest = || {
-            let trace = Trace::aloud(1);
-            run::seed(seed, &trace).unwrap();
-            trace.digest()
-        };
-        let (first, second) = (digest(), digest());
-        assert_eq!(first, second, "seed {seed}");
-        assert!(first.0 > 50, "seed {seed} has something to tell: {first:?}");
+fn some_short_lives_keep_all_promises() {
+    for seed in [2, 33] {
+        run::seed(seed, &Trace::silent()).unwrap();
     }
 }
 

@@ -115,7 +115,7 @@ impl Configurations {
 
     /// The log has a new configuration at `index`, which is in force at once.
     pub(crate) fn push(&mut self, index: Index, membership: Membership) {
-        debug_assert!(index > self.index);
+        assert!(index > self.index);
         let before = core::mem::replace(&mut self.membership, membership);
         self.previous = Some(Box::new((self.index, before)));
         self.index = index;

@@ -21,7 +21,7 @@ impl Raft {
             runs.retain(|run| run.first <= known);
         }
         let accepted = self.step(now, from, message, &[]);
-        debug_assert!(accepted.is_none(), "what is new was cut off");
+        assert!(accepted.is_none(), "what is new was cut off");
         if cut && self.leader == Some(from) {
             self.owed.busy = true;
         }

@@ -62,7 +62,7 @@ impl Terms {
 
     /// Adds entries of `term` up to `last`.
     pub(crate) fn append(&mut self, term: Term, last: Index) {
-        debug_assert!(last > self.last && term >= self.last().term);
+        assert!(last > self.last && term >= self.last().term);
         if self.runs.last().is_none_or(|run| run.term != term) {
             self.runs.push(TermRun { first: self.last.next(), term });
         }
@@ -87,7 +87,7 @@ impl Terms {
 
     /// Drops the entries from `first` on. `first` must not be compacted.
     pub(crate) fn truncate_from(&mut self, first: Index) {
-        debug_assert!(first > self.compacted.index && first <= self.last);
+        assert!(first > self.compacted.index && first <= self.last);
         let keep = self.runs.partition_point(|run| run.first < first);
         self.runs.truncate(keep);
         self.last = first.previous();
@@ -98,7 +98,7 @@ impl Terms {
         if to.index <= self.compacted.index {
             return;
         }
-        debug_assert_eq!(self.term_at(to.index), Some(to.term));
+        assert_eq!(self.term_at(to.index), Some(to.term));
         let first = to.index.next();
         let gone = self.runs.partition_point(|run| run.first <= first).saturating_sub(1);
         self.runs.drain(..gone);
@@ -117,7 +117,7 @@ impl Terms {
 
     /// The terms of `first ..= last`, none if that is empty.
     pub(crate) fn runs(&self, first: Index, last: Index) -> TermRuns {
-        debug_assert!(first > self.compacted.index && last <= self.last);
+        assert!(first > self.compacted.index && last <= self.last);
         if first > last {
             return TermRuns::new();
         }

@@ -20,7 +20,7 @@ fn bytes_each(replicas: Vec<Raft>) -> i64 {
 
 #[test]
 fn replicas_at_rest_are_small() {
-    let groups = testkit::needs::size(500, 10_000);
+    let groups = testkit::needs::size(50, 10_000);
     let mut trio = Trio::new(groups);
     trio.elect(0);
     trio.replicate(0, 1000, 50);

@@ -36,6 +36,19 @@ macro_rules! mutant {
     };
 }
 
+/// An assertion that only the tests' builds make, optimised or not. It is for invariants that would cost each request time.
+#[macro_export]
+macro_rules! assert_in_tests {
+    ($($assertion:tt)+) => {
+        if cfg!(any(test, debug_assertions)) || $crate::probe::HAS_MARKS {
+            assert!($($assertion)+);
+        }
+    };
+}
+
+/// Whether this build has the feature `marks`, as all builds of the simulators have.
+pub const HAS_MARKS: bool = cfg!(feature = "marks");
+
 #[cfg(feature = "marks")]
 thread_local! {
     static IS_ON: Cell<bool> = const { Cell::new(false) };

@@ -240,7 +240,7 @@ fn a_shard_under_a_storm_of_wakes_stays_alive() {
     })
     .unwrap();
     let doorbell = receiver.recv().unwrap();
-    let end = now() + Duration::from_secs(5);
+    let end = now() + Duration::from_secs(testkit::needs::size(1, 5));
     std::thread::scope(|scope| {
         for pause in [0, 20, 150] {
             let (doorbell, stop) = (doorbell.clone(), Arc::clone(&stop));

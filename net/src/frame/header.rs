@@ -117,7 +117,7 @@ impl FrameHeader {
         if header.frame_bytes() != wanted {
             return Err(FrameFault::Lengths { frame_bytes, body_bytes, tail_bytes });
         }
-        debug_assert!(header.frame_bytes() <= FRAME_BYTES_MAX);
+        runtime::assert_in_tests!(header.frame_bytes() <= FRAME_BYTES_MAX);
         Ok(header)
     }
 

@@ -26,7 +26,7 @@ pub fn ok(out: &mut Vec<u8>) {
 
 /// A short status without line ends, such as `+PONG`.
 pub fn simple(out: &mut Vec<u8>, text: &str) {
-    debug_assert!(!text.contains(['\r', '\n']), "a simple string is one line");
+    runtime::assert_in_tests!(!text.contains(['\r', '\n']), "a simple string is one line");
     out.push(b'+');
     out.extend_from_slice(text.as_bytes());
     end(out);

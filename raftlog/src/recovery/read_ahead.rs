@@ -69,7 +69,7 @@ impl<F: File> ReadAhead<F> {
 
     /// The `len` bytes at `offset`, or fewer at the end of the file. Refused blocks are zeros.
     pub(crate) async fn get(&mut self, offset: u64, len: usize) -> io::Result<Buffer> {
-        debug_assert!(offset >= self.start, "what was passed is gone");
+        runtime::assert_in_tests!(offset >= self.start, "what was passed is gone");
         let end = (offset + len as u64).min(self.file.file_bytes());
         while self.buffered_end() < end
             || self.pieces.front().is_some_and(|piece| self.is_passed(piece, offset))

@@ -105,7 +105,10 @@ impl Store {
     /// Sets the value of a key, and never waits for the disk. `look` is told what memory says of the value before.
     #[inline]
     pub fn put<R>(&mut self, key: &[u8], value: Parts<'_>, look: impl Fn(Seen<'_>) -> R) -> R {
-        debug_assert!(value.0.first().is_some_and(|first| *first != 0), "a value begins with its type");
+        runtime::assert_in_tests!(
+            value.0.first().is_some_and(|first| *first != 0),
+            "a value begins with its type"
+        );
         let sought = Sought::new(&self.hashes, key);
         self.memtable.set(&sought, Some(value), |before| look(Ok(before))).unwrap_or_else(|| {
             let (item, seen) = self.new_item(&sought, Some(value), &look);

@@ -42,7 +42,7 @@ fn the_newest_durable_record_names_a_sound_file_after_any_crash() {
     assert!(operations > 16, "{operations} steps");
 
     for crash in 1..operations {
-        for seed in 0..8 {
+        for seed in 0..testkit::needs::size(3, 8) {
             let disk = FakeDisk::default();
             let (folder, _) = open(&disk, &[]);
             disk.crash_after(crash - 1);

@@ -204,7 +204,7 @@ fn what_would_lead_lookups_astray_is_found() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: testkit::needs::size(16, 400), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// Files made to look right by someone who knows the checksums are refused or harmless, but never a panic.
     #[test]

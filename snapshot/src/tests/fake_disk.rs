@@ -246,7 +246,11 @@ impl File for FakeFile {
     async fn set_len(&self, file_bytes: u64) -> io::Result<()> {
         let bytes = usize::try_from(file_bytes).unwrap();
         self.disk.change(|state| {
-            state.inodes[self.inode].now.resize(bytes, 0);
+            // Without optimisation `resize` would write one byte at a time.
+            let (now, mut resized) = (&mut state.inodes[self.inode].now, vec![0; bytes]);
+            now.truncate(bytes);
+            resized[..now.len()].copy_from_slice(now);
+            *now = resized;
             Ok(())
         })
     }

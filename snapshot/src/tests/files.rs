@@ -209,7 +209,7 @@ fn any_items() -> impl Strategy<Value = Items> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: testkit::needs::size(8, 64), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// Whatever is pushed in order comes back in order, and lookups agree with a search through the items.
     #[test]

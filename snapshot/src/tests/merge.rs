@@ -43,7 +43,7 @@ fn check(runs: &[BTreeMap<Vec<u8>, Vec<u8>>]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(testkit::needs::size(4, 64)))]
     #[test]
     fn a_merge_is_what_a_map_makes_of_its_runs(
         runs in prop::collection::vec(

@@ -312,7 +312,7 @@ fn a_crash_of_the_receiver_leaves_nothing_or_a_whole_file() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: testkit::needs::size(4, 24), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// Any pattern of broken connections and damaged chunks ends with the sender's bytes.
     #[test]

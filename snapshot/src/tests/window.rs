@@ -222,7 +222,7 @@ fn a_damaged_chunk_costs_itself_and_those_behind_it() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: testkit::needs::size(4, 48), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// In whatever order the ends act, whatever is damaged, and whenever connections break.
     #[test]

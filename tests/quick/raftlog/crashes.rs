@@ -29,7 +29,7 @@ pub(super) fn live(mut life: Life, rng: &mut fastrand::Rng) -> Life {
 /// Invariants 1, 2, 3, 4, 6, 7, 8, 10, 11, 14: five lives per seed.
 #[test]
 fn acknowledged_batches_survive_crashes_and_dropped_ones_stay_dropped() {
-    for seed in 0..150 {
+    for seed in 0..testkit::needs::size(20, 150) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut life = Life::with(any_options(seed));
         for round in 0..5 {

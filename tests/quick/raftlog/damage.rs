@@ -136,7 +136,7 @@ fn damage_to_any_block_is_harmless_refused_or_found_by_a_read() {
 fn what_rot_leaves_of_any_log_is_right() {
     let mut seen = std::collections::BTreeMap::new();
     // The first ones once showed a configuration, or entries, that had been replaced.
-    for seed in [2028, 2173, 2495, 3049, 6431].into_iter().chain(0..400) {
+    for seed in [2028, 2173, 2495, 3049, 6431].into_iter().chain(0..testkit::needs::size(40, 400)) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut life = Life::with(if seed % 2 == 0 { options(seed) } else { tight_options(seed) });
         for _ in 0..rng.usize(20..80) {

@@ -50,7 +50,7 @@ fn no_segment(life: &Life) -> impl Fn(LogError) -> Result<raftlog::BatchSeq, Log
 #[test]
 fn a_power_cut_at_every_operation_loses_nothing_acknowledged() {
     let (mut cuts, mut closing) = (0, 0);
-    for seed in 0..16 {
+    for seed in 0..testkit::needs::size(2, 16) {
         let fresh = || (Life::with(any_options(seed)), fastrand::Rng::with_seed(seed));
         let (mut life, mut rng) = fresh();
         let before = life.disk.operations();
@@ -76,7 +76,10 @@ fn a_power_cut_at_every_operation_loses_nothing_acknowledged() {
             cuts += 1;
         }
     }
-    assert!(cuts > 500 && closing > 30, "{cuts} cuts, {closing} of them in clean ends");
+    assert!(
+        cuts > testkit::needs::size(60, 500) && closing > testkit::needs::size(3, 30),
+        "{cuts} cuts, {closing} of them in clean ends"
+    );
 }
 
 /// Invariant 17: whichever write fails, nothing is acknowledged from then on, nothing is written, and nothing that was

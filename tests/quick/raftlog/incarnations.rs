@@ -35,7 +35,7 @@ fn live(mut life: Life, rng: &mut fastrand::Rng, is_calm: bool) -> (Life, usize)
 #[test]
 fn a_group_that_begins_anew_sees_nothing_of_the_one_before() {
     let mut begun = 0;
-    for seed in 0..200 {
+    for seed in 0..testkit::needs::size(20, 200) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut life = Life::with(any_options(seed));
         for round in 0..4 {
@@ -46,7 +46,7 @@ fn a_group_that_begins_anew_sees_nothing_of_the_one_before() {
             life = lived.reopen(seed * 100 + round);
         }
     }
-    assert!(begun > 3_000, "{begun} groups began anew");
+    assert!(begun > testkit::needs::size(300, 3_000), "{begun} groups began anew");
 }
 
 /// The same by the lists of what lives, and without them.

@@ -53,7 +53,7 @@ impl Reading {
 #[test]
 fn reads_see_what_was_there_when_they_began() {
     let (mut reads, mut freed, mut moved) = (0, 0, 0);
-    for seed in 0..60 {
+    for seed in 0..testkit::needs::size(20, 60) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut life = Life::with(any_options(seed));
         let mut under_way: Vec<Reading> = Vec::new();

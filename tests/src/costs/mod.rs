@@ -245,19 +245,4 @@ mod tests {
         bench.run(64, Role::Leader, &mut |turn| turn());
         assert!(!bench.cluster.take_records().contains(&0));
     }
-
-    #[test]
-    fn every_load_takes_the_same_turns_each_time() {
-        for (load, name) in Load::ALL {
-            let [one, other] = [(); 2].map(|()| {
-                let mut turns = 0;
-                Bench::warm(load).run(256, Role::Follower, &mut |turn| {
-                    turns += 1;
-                    turn();
-                });
-                turns
-            });
-            assert!(one > 0 && one == other, "{name}: {one} and {other} turns");
-        }
-    }
 }

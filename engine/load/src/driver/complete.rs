@@ -205,7 +205,7 @@ impl Worker {
     fn redirect(&mut self, link: usize, operation: Operation, text: &[u8], now_ns: u64) -> bool {
         let asked = self.routes.endpoints[self.links[link].endpoint].address;
         let Some((slot, address)) = routes::moved(text, asked).filter(|_| self.cluster) else { return false };
-        debug_assert!(slot < SLOTS);
+        assert!(slot < SLOTS);
         self.routes.moved(slot, address);
         self.open_links();
         self.owners_changed(now_ns);

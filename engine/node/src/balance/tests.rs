@@ -115,14 +115,14 @@ fn load_spreads_until_no_core_is_too_busy_and_comes_to_rest() {
     let largest = testkit::needs::is_long().then_some((64, 3_000_000));
     for (shards, rate) in [(2, 110_000), (3, 150_000), (8, 400_000)].into_iter().chain(largest) {
         let mut model = Model::new(shards, spread(rate));
-        model.pass(3600);
+        model.pass(testkit::needs::size(600, 3600));
         let (moves, groups) = (model.moves, usize::from(model.table().ranges.groups()));
         assert!(
             model.cores().iter().all(|core| core.busy < 800) && moves == groups - 1,
             "{:?} after {moves} moves",
             model.cores()
         );
-        model.pass(3600);
+        model.pass(testkit::needs::size(600, 3600));
         assert_eq!(model.moves, moves);
     }
 }

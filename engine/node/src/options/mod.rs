@@ -105,7 +105,7 @@ macro_rules! options {
                 let mut settings = SETTINGS.iter();
                 Options { $( $name: {
                     let setting = settings.next().expect("each field is a setting");
-                    debug_assert_eq!(setting.name, stringify!($name));
+                    assert_eq!(setting.name, stringify!($name));
                     <$type as Value>::fallback(setting)
                 }, )* }
             }

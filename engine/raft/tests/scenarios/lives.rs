@@ -339,8 +339,8 @@ impl Drop for Named {
 #[test]
 fn groups_heal_and_come_to_rest_whatever_happened() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let seeds =
-        number("RINGRAFT_LIFE").map_or(0..number("RINGRAFT_LIVES").unwrap_or(150), |one| one..one + 1);
+    let seeds = number("RINGRAFT_LIFE")
+        .map_or(0..number("RINGRAFT_LIVES").unwrap_or(testkit::needs::size(30, 150)), |one| one..one + 1);
     let (mut served, mut committed, mut recovered) = (0, 0, 0);
     for seed in seeds.clone() {
         let named = Named(seed);

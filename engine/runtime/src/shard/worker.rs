@@ -265,7 +265,7 @@ mod tests {
         let shard = give(&worker, spec, main);
         let end = now() + Duration::from_secs(120);
         // Until it has been seen to work, or so many turns went well that the executor must have been cured.
-        while shard.rescues() < 3 && turns.load(Ordering::Relaxed) < 50_000 {
+        while shard.rescues() < 3 && turns.load(Ordering::Relaxed) < testkit::needs::size(10_000, 50_000) {
             assert!(now() < end, "{} turns, {} rescues", turns.load(Ordering::Relaxed), shard.rescues());
             worker.doorbell.ring();
             std::thread::park_timeout(Duration::from_micros(50));

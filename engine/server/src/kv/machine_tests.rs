@@ -162,7 +162,7 @@ fn random_write(rng: &mut fastrand::Rng, kv: &mut Kv, model: &mut Model) {
 
 #[test]
 fn machine_agrees_with_a_sorted_map_through_saves_merges_and_flushes() {
-    for seed in 0..8 {
+    for seed in 0..testkit::needs::size(2, 8) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut kv = Kv::new(0..SLOT_COUNT);
         let mut model = Model::new();

@@ -305,7 +305,7 @@ impl Group {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(testkit::needs::size(12, 400)))]
     #[test]
     fn a_restored_replica_answers_like_one_that_applied_every_entry(steps in prop::collection::vec(step(), 0..150), bytes_max in prop_oneof![0..3000_u64, Just(u64::MAX)]) {
         let mut group = Group { first: Replica::empty(bytes_max, bytes_max), files: Vec::new(), behind: Vec::new(), replicas: Vec::new() };

@@ -113,8 +113,9 @@ fn large_values_and_many_watches_travel_through_tls() {
     let reads: Vec<_> = (0..12).map(|_| map.get("large")).collect();
     assert!(reads.into_iter().all(|read| read.wait().unwrap().unwrap() == large));
     let after = map.revision().wait().unwrap();
-    let watches: Vec<_> = (0..10_000).map(|number| map.watch(format!("{number}/"), after)).collect();
-    let all = (0..10_000).fold(ringraft::Batch::new(), |batch, number| batch.put(format!("{number}/"), ""));
+    let count = testkit::needs::size(1000, 10_000);
+    let watches: Vec<_> = (0..count).map(|number| map.watch(format!("{number}/"), after)).collect();
+    let all = (0..count).fold(ringraft::Batch::new(), |batch, number| batch.put(format!("{number}/"), ""));
     map.commit(all).wait().unwrap();
     assert!(watches.into_iter().all(|mut watch| wait(watch.recv()).unwrap().changes.len() == 1));
 }
@@ -168,17 +169,17 @@ fn a_lock_passes_on_when_the_node_of_its_holder_has_gone() {
 fn thousands_of_leases_live_together_and_a_long_queue_gets_its_lock_in_order() {
     let cluster = LocalCluster::new(3, |node| node.deadline(PATIENCE), Map::machine).unwrap();
     let map = wait(cluster.client().timeout(PATIENCE).connect()).unwrap().map().unwrap();
-    let leases = wait(join_all((0..3000).map(async |number| {
+    let leases = wait(join_all((0..testkit::needs::size(2000, 3000)).map(async |number| {
         let lease = map.lease(PATIENCE).await.unwrap();
         map.put_leased(format!("leased/{number}"), "", &lease).await.map(|_| lease).unwrap()
     })));
     let tokens = std::sync::Mutex::new(Vec::new());
-    wait(join_all((0..300).map(async |_| {
+    wait(join_all((0..testkit::needs::size(100, 300)).map(async |_| {
         let lock = map.lock("one", PATIENCE).await.unwrap();
         tokens.lock().unwrap().push(lock.token());
     })));
     let count = || map.page(ringraft::Prefix::new("leased/"), 5000).wait().unwrap().len();
-    assert!(tokens.lock().unwrap().is_sorted() && count() == 3000);
+    assert!(tokens.lock().unwrap().is_sorted() && count() == leases.len());
     drop(leases);
     until(|| count() == 0);
 }

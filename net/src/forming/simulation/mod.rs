@@ -311,8 +311,6 @@ fn through_the_file(cluster: &Cluster) -> Cluster {
     Cluster::decode(&cluster.encode()).unwrap()
 }
 
-const SEEDS: u64 = 1000;
-
 /// One run: the world as it was when all was done.
 fn run(seed: u64, founders: usize, joiners: usize) -> World {
     let mut world = World::new(seed, founders, joiners);
@@ -333,7 +331,7 @@ fn run(seed: u64, founders: usize, joiners: usize) -> World {
 }
 
 fn run_all(founders: usize, joiners: usize, mut look: impl FnMut(World)) {
-    for seed in 0..SEEDS {
+    for seed in 0..testkit::needs::size(60, 1000) {
         match std::panic::catch_unwind(|| run(seed, founders, joiners)) {
             Ok(world) => look(world),
             Err(panic) => {

@@ -93,7 +93,7 @@ impl GroupLog {
             let middle = from.midpoint(to);
             if self.records[middle].last() < index { from = middle + 1 } else { to = middle }
         }
-        debug_assert_eq!(from, self.records.partition_point(|record| record.last() < index));
+        runtime::assert_in_tests!(from == self.records.partition_point(|record| record.last() < index));
         from
     }
 

@@ -81,7 +81,7 @@ pub(super) struct NewSlot<F> {
 
 impl<F: File> NewSlot<F> {
     pub(super) fn new(dir: &Path, number: u64, file_bytes: u64, room: u64) -> NewSlot<F> {
-        debug_assert!(file_bytes.is_multiple_of(BLOCK_U64), "checked by Options");
+        runtime::assert_in_tests!(file_bytes.is_multiple_of(BLOCK_U64), "checked by Options");
         NewSlot {
             dir: dir.to_owned(),
             number,

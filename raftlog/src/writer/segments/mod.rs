@@ -273,7 +273,10 @@ impl<F: runtime::File> Segments<F> {
         self.next_seq = self.next_seq.max(segment.seq + 1);
         self.closed = false;
         self.segment_map.push((segment.first_batch(), segment.seq));
-        debug_assert!(self.segment_map.is_sorted(), "batches and segments are numbered in one order");
+        runtime::assert_in_tests!(
+            self.segment_map.is_sorted(),
+            "batches and segments are numbered in one order"
+        );
         self.live.insert(segment.seq, segment);
     }
 

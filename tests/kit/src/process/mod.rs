@@ -63,7 +63,7 @@ pub fn built_binary(name: &str) -> Result<PathBuf, String> {
     if built.is_file() {
         return Ok(built);
     }
-    let build = if cfg!(debug_assertions) { "cargo build" } else { "cargo build --release" };
+    let build = if build_dir()?.ends_with("debug") { "cargo build" } else { "cargo build --release" };
     Err(format!("{} does not exist: run `{build}` first", built.display()))
 }
 

@@ -194,6 +194,9 @@ impl Model {
 
 #[test]
 fn a_thousand_nodes_come_to_rest_and_move_little_more_than_they_must() {
+    if testkit::needs::is_left_to_long_run() {
+        return;
+    }
     for zones in [1, 3] {
         let mut model = Model::new(1, 801, zones, 16_384, 3);
         model.spread();
@@ -211,6 +214,9 @@ fn a_thousand_nodes_come_to_rest_and_move_little_more_than_they_must() {
 
 #[test]
 fn a_thousand_nodes_that_get_zones_move_only_the_replicas_that_share_one() {
+    if testkit::needs::is_left_to_long_run() {
+        return;
+    }
     let mut model = Model::new(1, 1002, 1, 16_384, 3);
     model.spread();
     model.nodes.iter_mut().for_each(|node| node.zone = node.node.0 / 334);
@@ -323,7 +329,7 @@ fn fewer_pairs_of_nodes_share_a_group_than_by_chance() {
 
 #[test]
 fn any_cluster_comes_to_rest_with_all_its_replicas_after_its_nodes_stop_changing() {
-    for seed in 0..300 {
+    for seed in 0..testkit::needs::size(50, 300) {
         let mut random = Rng::with_seed(seed);
         let (zones, replicas) = (random.u16(1..6), [1, 3, 3, 5][random.usize(..4)]);
         let mut model = Model::new(seed, random.u16(5..12), zones, random.u32(1..40), replicas);

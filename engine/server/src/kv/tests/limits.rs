@@ -72,8 +72,10 @@ fn a_reply_beyond_the_limit_refuses_its_request_whole() {
 #[test]
 fn a_long_reply_is_given_with_its_effect() {
     // With the lower limit the bounds do not fit, and the leader decides.
-    for (reply_bytes, (lines, key)) in
-        [40 * MIB, 512 * MIB].into_iter().flat_map(|most| DRAINS.map(|one| (most, one)))
+    for (reply_bytes, (lines, key)) in [40 * MIB, 512 * MIB]
+        .into_iter()
+        .flat_map(|most| DRAINS.map(|one| (most, one)))
+        .step_by(testkit::needs::size(2, 1))
     {
         let mut cluster = cluster(3, reply_bytes);
         fill_36_mib(&mut cluster);
@@ -283,7 +285,7 @@ fn fingerprint(cluster: &FakeCluster) -> (u64, u64, u64, usize) {
 
 #[test]
 fn a_request_that_needs_too_much_memory_is_refused_whole_and_else_answered() {
-    for level in [2, 3] {
+    for level in testkit::needs::size(3, 2)..=3 {
         let (mut tight, mut ample) = (with_collections(level), with_collections(level));
         for lines in HEAVY {
             let before = fingerprint(&tight);

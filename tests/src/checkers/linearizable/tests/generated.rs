@@ -118,7 +118,7 @@ fn plant_stale_read(operations: &mut [Operation], rng: &mut Rng) -> bool {
 #[test]
 fn histories_of_a_correct_register_pass() {
     for (number, mix) in MIXES.iter().enumerate() {
-        for seed in 0..8 {
+        for seed in 0..testkit::needs::size(1, 8) {
             let operations = correct(*mix, &mut Rng::with_seed(seed));
             let report = report(operations);
             assert!(report.is_linearizable(), "mix {number} seed {seed}: {report}");
@@ -130,7 +130,7 @@ fn histories_of_a_correct_register_pass() {
 fn the_same_histories_pass_when_they_are_cut_into_small_windows() {
     for (number, mix) in MIXES.iter().enumerate() {
         let mix = Mix { clients: 2, ..*mix };
-        for seed in 100..104 {
+        for seed in 100..testkit::needs::size(101, 104) {
             let history = correct(mix, &mut Rng::with_seed(seed)).into_iter().collect();
             let report = check(&history, &Limits { window_len: 20, ..Limits::default() });
             assert!(report.is_linearizable(), "mix {number} seed {seed}: {report}");
@@ -141,10 +141,13 @@ fn the_same_histories_pass_when_they_are_cut_into_small_windows() {
 #[test]
 fn one_stale_read_in_such_a_history_is_found() {
     for (number, mix) in MIXES.iter().take(3).enumerate() {
-        for seed in 0..3 {
+        for seed in 0..testkit::needs::size(1, 3) {
             for (clients, window_len) in [(mix.clients, 10_000), (2, 50)] {
                 let mut rng = Rng::with_seed(seed);
-                let mut operations = correct(Mix { clients, ..*mix }, &mut rng);
+                let mut operations = correct(
+                    Mix { clients, operations: mix.operations / testkit::needs::size(5, 1), ..*mix },
+                    &mut rng,
+                );
                 assert!(plant_stale_read(&mut operations, &mut rng), "mix {number} seed {seed}");
                 let limits = Limits { window_len, ..Limits::default() };
                 let report = check(&operations.into_iter().collect(), &limits);
@@ -212,7 +215,7 @@ fn arbitrary(rng: &mut Rng) -> Vec<Operation> {
 #[test]
 fn small_arbitrary_histories_are_judged_as_by_trying_every_order() {
     let mut verdicts = HashSet::new();
-    for seed in 0..20_000 {
+    for seed in 0..testkit::needs::size(2000, 20_000) {
         let operations = arbitrary(&mut Rng::with_seed(seed));
         let expected = has_an_order(&operations.iter().collect::<Vec<_>>(), &None);
         let history: History = operations.into_iter().collect();

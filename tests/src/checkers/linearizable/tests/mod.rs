@@ -164,7 +164,7 @@ fn many_lost_writes_do_not_exhaust_the_search() {
         let mut operations: Vec<Operation> =
             (0..lost).map(|at| lost_set(at, 1, &format!("lost{at}"))).collect();
         operations.extend((0..lost).map(|at| op(at, 2, Request::Del, None)));
-        for at in 0..400 {
+        for at in 0..testkit::needs::size(60, 400) {
             operations.push(set(1000, at * 10 + 10, at * 10 + 12, &format!("v{at}")));
             operations.push(get(1001, at * 10 + 11, at * 10 + 14, &format!("v{at}")));
             operations.push(number(1002, at * 10 + 15, at * 10 + 16, Request::Del, 1));

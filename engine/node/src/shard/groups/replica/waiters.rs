@@ -41,7 +41,7 @@ pub(crate) struct Waiters {
 impl Waiters {
     /// Adds the waiter for the newest entry.
     pub(crate) fn add(&mut self, waiter: Waiter) {
-        debug_assert!(self.list.back().is_none_or(|last| last.id.index < waiter.id.index));
+        runtime::assert_in_tests!(self.list.back().is_none_or(|last| last.id.index < waiter.id.index));
         if self.list.back().is_none_or(|last| last.socket() != waiter.socket()) {
             let oldest = self.oldest().map_or(Index(u64::MAX), |oldest| oldest.index);
             while self.arrivals.front().is_some_and(|index| *index < oldest) {

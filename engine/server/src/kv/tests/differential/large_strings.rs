@@ -33,7 +33,7 @@ fn large_strings_answer_as_redis_8_does() {
     let Some(mut redis) = Redis::start(3) else { return };
     let (mut ours, random) = (FakeCluster::new(1, Redirect::Proxy).at_level(3), &mut Rng::with_seed(1));
     let lines: Vec<&str> = LINES.split(';').collect();
-    for step in 0..1500 {
+    for step in 0..testkit::needs::size(300, 1500) {
         let mut commands: Vec<Vec<Vec<u8>>> = (0..3)
             .map(|_| {
                 lines[random.usize(..lines.len())].split(' ').map(|pattern| word(pattern, random)).collect()

@@ -67,7 +67,7 @@ fn compare_random_commands(level: u16, groups: u16, one_slot: bool, seeds: std::
             redis.run(args);
             ours.run(args);
         }
-        for step in 0..3000 {
+        for step in 0..testkit::needs::size(1000, 3000) {
             let args = generator.command();
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
             let (theirs, answer) = (redis.run(&args), ours.run(&args));
@@ -149,7 +149,7 @@ fn scattered_commands_answer_as_redis_does() {
         let mut generator = Generator { rng: fastrand::Rng::with_seed(seed), one_slot: false };
         redis.run(&[b"FLUSHALL"]);
         redis.run(&[b"SELECT", b"0"]);
-        for step in 0..3000 {
+        for step in 0..testkit::needs::size(1000, 3000) {
             let args = generator.command();
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
             const IN_ONE_SLOT: [&str; 12] = [

@@ -99,7 +99,7 @@ fn compare_collections(level: u16, groups: u16, shapes: &[&str]) {
         let mut both = |args: &[&[u8]]| [redis.run(args), ours.run(args)];
         both(&[b"FLUSHALL"]);
         both(&[b"HELLO", if seed % 2 == 0 { b"2" } else { b"3" }]);
-        for step in 0..20_000 {
+        for step in 0..testkit::needs::size(1500, 20_000) {
             let mut words = Vec::new();
             rng.choice(shapes)
                 .unwrap()
