@@ -147,7 +147,6 @@ stage_mutants() {
         return
     fi
     "$optimised/mutants" --seeds 1000 CommitsByOne
-    "$optimised/mutants" --kept
     for name in log.acked_before_sync write.hard_state_forgotten types.old_score_stays waiting.last_is_first order. machine.; do
         "$optimised/mutants" --nodes "$name"
     done

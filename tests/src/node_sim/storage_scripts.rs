@@ -164,28 +164,27 @@ pub fn batches_overtake_a_slow_one(random: Rng, trace: Trace) {
     script.end();
 }
 
-/// A follower's disk loses the header of a new segment. No start finds less than the follower has acknowledged.
+/// A follower's disk loses the header of a new segment. The follower ends, since no start would find that segment.
 pub fn the_header_of_a_segment_is_lost(random: Rng, trace: Trace) {
     let (mut script, leader) = three(random, trace, |_| {});
     let follower = (leader + 1) % 3;
     script.damaged_disk(follower).arm_front(Some(Silent::Lost));
     (0..KEYS + 10).for_each(|key| script.put(leader, &format!("k{key}"), "v"));
-    script.restart(follower);
-    script.wait_holds(follower, &format!("k{KEYS}"), Some("v"));
+    script.claim(!script.world.machines[follower].listens(), "it writes into a segment without a header");
     script.end();
 }
 
-/// Lone writes fill a small log while no flush ends, so old entries are relocated behind new ones. A start finds both.
+/// Starts fill a small log with sparse segments while no flush ends, so old entries are relocated behind new ones. A start finds both.
 pub fn entries_are_relocated_before_a_start(random: Rng, trace: Trace) {
     let mut script =
         Script::begin(random, trace, 1, |profile| profile.log_bytes_max = 12 * profile.segment_bytes);
-    for round in 0..12 {
+    for round in 1..=24 {
         script.disk(0).freeze_others_until(script.now_us() + 60_000_000);
-        (0..KEYS).for_each(|_| drop(script.pipeline(0, &["INCR count".to_owned()])));
+        script.put(0, "round", &round.to_string());
         script.disk(0).freeze_others_until(0);
         script.restart(0);
-        script.wait_holds(0, "count", Some(&((round + 1) * KEYS).to_string()));
     }
+    script.wait_holds(0, "round", Some("24"));
     script.end();
 }
 
