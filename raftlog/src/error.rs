@@ -68,6 +68,12 @@ pub enum OpenError {
         /// What was found.
         what: String,
     },
+    /// The directory [has had a log](crate::Past), and holds no segment. The votes are lost, so no peer can heal it.
+    #[error("the log in {} is gone: its files slot-*.log were deleted, packed or emptied. They hold data, not messages", dir.display())]
+    Gone {
+        /// The log's directory.
+        dir: PathBuf,
+    },
     /// All files are sound, but entries of a group are not in them: a segment file is missing.
     #[error("log in {}: entries {first}..={last} of group {group} are missing", dir.display())]
     Missing {

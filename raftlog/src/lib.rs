@@ -35,7 +35,7 @@ pub use error::{LogError, Loss, OpenError, ReadError};
 pub use index::read::Cached;
 pub use index::scrub::{ScrubJob, Scrubbed};
 pub use log::Log;
-pub use options::{Options, Progress};
+pub use options::{Options, Past, Progress};
 pub use recovery::damage::Lost;
 pub use recovery::recovered::{Recovered, RecoveredGroup};
 pub use stats::Stats;

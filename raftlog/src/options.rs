@@ -44,6 +44,8 @@ pub struct Options {
     pub scrub_every: Duration,
     /// Whether a start may go on without what it cannot read, since others have it. If not it is refused, and changes nothing.
     pub heals: bool,
+    /// Whether the directory is known to have had a log.
+    pub past: Past,
     /// Whether a start reads the indexes of complete segments instead of the segments. Without them it finds the same.
     pub uses_indexes: bool,
     /// Records and groups looked at in one turn while it is listed what lives in complete segments.
@@ -79,6 +81,15 @@ const SEGMENT_BYTES_MIN: u64 = 32 * 1024;
 /// Offsets and sizes within a segment are 32 bits.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
+/// What the owner of a log knows of its directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Past {
+    /// A directory without a segment is a new log.
+    Unknown,
+    /// A log has been opened there, so a directory without a segment has lost it.
+    HadLog,
+}
+
 impl Options {
     /// The defaults, for the log of `shard` of the store `store_uuid`.
     ///
@@ -102,6 +113,7 @@ impl Options {
             cap_bytes: 4 << 30,
             scrub_every: Duration::from_secs(24 * 3600),
             heals: true,
+            past: Past::Unknown,
             uses_indexes: true,
             looks_per_turn: 4096, // some hundred microseconds
             progress: Progress::default(),

@@ -172,7 +172,7 @@ impl Inspection {
     pub fn of(dir: &Path, options: &Options) -> Result<Inspection, OpenError> {
         let mut survey = ReadDisk::answer(Survey::of(&ReadDisk, dir, options))?;
         survey.use_indexes = false; // all of it is looked at
-        let valid_log = ReadDisk::answer(find_valid_log(&mut survey, dir))?;
+        let valid_log = ReadDisk::answer(find_valid_log(&mut survey, dir, options.past))?;
         let mut replayed = replay(&survey, &valid_log);
         let recovered = describe(dir, &mut replayed, &survey, &valid_log)?;
         Ok(Inspection { survey, valid_log, recovered, groups: replayed.groups })

@@ -48,7 +48,7 @@ impl<D: Disk> Log<D> {
         let (mut watch, mut phases) = (Stopwatch::new(options.clock), Phases::default());
         let mut survey = Survey::of(&disk, dir, &options).await?;
         phases.survey_us = watch.lap_us();
-        let valid_log = find_valid_log(&mut survey, dir).await?;
+        let valid_log = find_valid_log(&mut survey, dir, options.past).await?;
         phases.read_us = watch.lap_us();
         let mut replayed = replay(&survey, &valid_log);
         let mut recovered = describe(dir, &mut replayed, &survey, &valid_log)?;

@@ -10,7 +10,7 @@
 //! |    2 | a segment stops before its successor's `previous_*`  | torn: successors are dropped   | a gap  |
 //! |    3 | a segment stops before the table's `last_batch_seq`  | torn: successors are dropped   | a gap  |
 //! |    4 | a predecessor is not there (`s` = its last batch)    | torn: successors are dropped   | rot    |
-//! |    5 | no segment has a sound header (`s` = 1)              | a new log                      | rot    |
+//! |    5 | no segment has a sound header (`s` = 1)              | a new log, unless it had one   | rot    |
 //! |    6 | a segment in the table is not there (as case 4)      | torn: successors are dropped   | a gap  |
 //! |    7 | history and chain do not match                       | rot                            | rot    |
 //! |    8 | the body of a record is not what was written         | as if its batch were missing   | a loss |
@@ -30,7 +30,7 @@ use raft::{GroupId, Index, Term};
 use runtime::File;
 
 use crate::{
-    Loss, OpenError,
+    Loss, OpenError, Past,
     format::{BLOCK_U64, RecordHeader, RecordKind, SegmentRow, batch_flags},
     recovery::{
         damage::{Lost, LostRows},
@@ -81,6 +81,7 @@ enum Attempt {
 pub(crate) async fn find_valid_log<F: File>(
     survey: &mut Survey<F>,
     dir: &Path,
+    past: Past,
 ) -> Result<ValidLog, OpenError> {
     let mut top = survey.segments.keys().next_back().copied();
     let mut torn_bytes = 0;
@@ -108,6 +109,9 @@ pub(crate) async fn find_valid_log<F: File>(
         let path = survey.headless.first().map_or(dir, |headless| &headless.slot.path);
         let what = format!("no segment can be read, though batch {} was durable", survey.durable_max);
         return Err(OpenError::Damaged { path: path.to_owned(), offset: 0, what });
+    }
+    if past == Past::HadLog {
+        return Err(OpenError::Gone { dir: dir.to_owned() });
     }
     runtime::mark!("log.case5.new");
     Ok(ValidLog { torn_bytes, ..ValidLog::default() })

@@ -53,7 +53,7 @@ const DAMAGED_SUFFIX: &str = ".damaged";
 
 impl<D: Disk> Folder<D> {
     /// Opens the directory, which is created if need be. `live` are the manifests of the newest durable records
-    /// of all groups; every snapshot file they do not name is deleted, durably.
+    /// of all groups; every snapshot file they do not name is deleted, durably, unless a named one is missing.
     ///
     /// Files are not read here: who opens a live one finds out whether it is sound.
     ///
@@ -88,7 +88,8 @@ impl<D: Disk> Folder<D> {
             runtime::mark!("snapshot.open.live");
         }
         let folder = Folder { disk, dir: Rc::from(dir), registry: Rc::new(RefCell::new(registry)) };
-        let unnamed = folder.remove_garbage().await?;
+        // If named files are missing, the log may be older than the folder, and the unnamed ones all that is left.
+        let unnamed = if report.missing.is_empty() { folder.remove_garbage().await? } else { Vec::new() };
         runtime::mark!("snapshot.open.unnamed", !unnamed.is_empty());
         report.removed.extend(unnamed);
         if !report.removed.is_empty() {

@@ -14,7 +14,7 @@ use snapshot::{FileReference, Manifest};
 
 use super::catalog::{Catalog, CatalogError};
 use super::{BackupError, verify_file};
-use crate::data_dir::{Identity, MachineId, held, log_dir, read_table, snapshots_dir};
+use crate::data_dir::{Identity, MachineId, held, log_dir, past_of, read_table, snapshots_dir};
 use crate::members::Table;
 
 /// What is restored.
@@ -92,15 +92,19 @@ pub fn lock_stopped(dir: &Path) -> Result<(Identity, Option<DirLock>), BackupErr
 
 /// The log of a stopped node's shard, as a start would find it.
 pub fn inspect_log(dir: &Path, identity: &Identity, shard: u32) -> Result<Inspection, BackupError> {
-    Inspection::of(&log_dir(dir, shard), &raftlog::Options::new(identity.store, shard, identity.shards))
-        .map_err(|error| {
-            let kind = if matches!(error, raftlog::OpenError::Io { .. }) {
-                BackupError::Disk
-            } else {
-                BackupError::Damaged
-            };
-            kind(format!("shard {shard}: {error}"))
-        })
+    let defaults = raftlog::Options::new(identity.store, shard, identity.shards);
+    Inspection::of(
+        &log_dir(dir, shard),
+        &raftlog::Options { past: past_of(dir, identity, shard), ..defaults },
+    )
+    .map_err(|error| {
+        let kind = if matches!(error, raftlog::OpenError::Io { .. }) {
+            BackupError::Disk
+        } else {
+            BackupError::Damaged
+        };
+        kind(format!("shard {shard}: {error}"))
+    })
 }
 
 impl Source {

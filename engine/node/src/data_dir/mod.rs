@@ -54,3 +54,14 @@ pub fn log_dir(dir: &std::path::Path, shard: u32) -> std::path::PathBuf {
 pub fn snapshots_dir(dir: &std::path::Path, shard: u32) -> std::path::PathBuf {
     dir.join(opening::shard_name(shard)).join("snapshots")
 }
+
+/// Whether shard `shard` of the directory `dir` has had a log.
+///
+/// Shard 0 opens its log before it forms a cluster. The file `machine` is written once all shards have opened theirs.
+pub(crate) fn past_of(dir: &std::path::Path, identity: &Identity, shard: u32) -> raftlog::Past {
+    let has_files = || opening::names(&snapshots_dir(dir, shard)).is_ok_and(|names| !names.is_empty());
+    match identity.cluster.is_some() && (shard == 0 || dir.join(machine::FILE_NAME).exists() || has_files()) {
+        true => raftlog::Past::HadLog,
+        false => raftlog::Past::Unknown,
+    }
+}

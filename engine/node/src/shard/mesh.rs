@@ -23,6 +23,11 @@ impl Mesh {
         self.shards = shards;
     }
 
+    /// Whether all shards have opened their data.
+    pub(super) fn is_connected(&self) -> bool {
+        !self.shards.is_empty()
+    }
+
     /// Gives a client's connection to the next of some shards.
     /// It comes back if that shard's mailbox is full or not known yet.
     pub(super) fn share(&mut self, connection: OwnedFd, among: &[u16]) -> Option<OwnedFd> {

@@ -68,10 +68,15 @@ pub(crate) async fn open<D: Disk>(
             error,
             OpenError::Damaged { .. }
                 | OpenError::Foreign { .. }
-                | OpenError::Missing { .. }
+                | OpenError::Gone { .. } | OpenError::Missing { .. }
                 | OpenError::Truncated { .. }
         );
-        StartError::Recovery { shard, reason: error.to_string(), corrupt }
+        let remedy = match (&error, places.log_options.heals) {
+(OpenError::Gone { .. }, true) => ". Put them back, or run `ringraft member remove` for this node and add it again with an empty directory",
+(OpenError::Gone { .. }, false) => ". Put them back, or restore a backup into a new directory",
+_ => "",
+};
+StartError::Recovery { shard, reason: format!("{error}{remedy}"), corrupt }
     })?;
     log_lost_ranges(shard, &recovered.lost);
     let machine = |group| machines.make(group);

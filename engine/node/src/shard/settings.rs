@@ -148,6 +148,11 @@ impl SharedDataDir {
         self.with(|dir| dir.mark_removed(reason))
     }
 
+    /// Whether the directory says to which machine its data belongs.
+    pub(crate) fn names_machine(&self) -> bool {
+        self.with(|dir| !matches!(MachineId::read(dir.dir()), Ok(None)))
+    }
+
     /// Records that the data belongs to `machine`, once that has read all of it.
     pub(crate) fn belongs_to(&self, machine: impl FnOnce() -> MachineId) -> Result<(), DataDirError> {
         self.with(|dir| dir.belongs_to(&machine()))

@@ -17,7 +17,7 @@ use crate::app::Apps;
 use crate::base::address::Address as Endpoint;
 use crate::base::error::StartError;
 use crate::base::placement::Placement;
-use crate::data_dir::{DataDir, Identity, MachineId, Random, Wanted};
+use crate::data_dir::{DataDir, Identity, MachineId, Random, Wanted, past_of};
 use crate::directory::{Directory, MachineFacts, NodeFacts};
 use crate::shard::front::Fronts;
 use crate::shard::groups::Machines;
@@ -238,6 +238,7 @@ pub(crate) fn places(config: &Config, identity: &Identity, settings: &ShardSetti
     let small_part = usize::try_from(config.segment_bytes / 64).unwrap_or(usize::MAX);
     let log_options = raftlog::Options {
         heals: settings.data_dir.has_peers(),
+        past: past_of(&config.options.data, identity, u32::from(shard)),
         segment_bytes: config.segment_bytes,
         early_bytes: defaults.early_bytes.min(small_part),
         cap_bytes: config.log_bytes_max,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use raft::Index;
-use raftlog::{Log, RecoveredGroup};
+use raftlog::{Log, Past, RecoveredGroup};
 use runtime::{Disk, ShardSpec, spawn_shard};
 use snapshot::Manifest;
 
@@ -80,7 +80,7 @@ pub(crate) async fn copy_groups<D: Disk>(
     options: &raftlog::Options,
     link: LinkFile<'_, D>,
 ) -> io::Result<()> {
-    let open = async |shards: &Shards<D>, shard: u32| {
+    let open = async |shards: &Shards<D>, shard: u32, past: Past| {
         let shard_count = u32::try_from(shards.disks.len()).map_err(failed)?;
         let (cap_bytes, cache_bytes_max, seed) =
             (u64::MAX, COPIED_BYTES as u64, options.seed ^ u64::from(shard_count << 16 | shard));
@@ -88,6 +88,7 @@ pub(crate) async fn copy_groups<D: Disk>(
             shard,
             shard_count,
             heals: false,
+            past,
             cap_bytes,
             cache_bytes_max,
             seed,
@@ -99,11 +100,11 @@ pub(crate) async fn copy_groups<D: Disk>(
     };
     let mut sources = Vec::new();
     for (shard, disk) in (0..).zip(&old.disks) {
-        sources.push((disk, snapshots_dir(&old.dir, shard), open(old, shard).await?));
+        sources.push((disk, snapshots_dir(&old.dir, shard), open(old, shard, Past::HadLog).await?));
     }
     let placement = Placement { shards: u16::try_from(new.disks.len()).map_err(failed)?, groups: 0 };
     for (shard, disk) in (0..).zip(&new.disks) {
-        let ((mut log, _), folder) = (open(new, shard).await?, snapshots_dir(&new.dir, shard));
+        let ((mut log, _), folder) = (open(new, shard, Past::Unknown).await?, snapshots_dir(&new.dir, shard));
         for (old_disk, old_folder, (source, recovered)) in &sources {
             for known in
                 recovered.groups.iter().filter(|known| u32::from(placement.shard_of(known.group)) == shard)

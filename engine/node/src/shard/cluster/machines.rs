@@ -32,7 +32,9 @@ impl Comparison {
             fixed.filter(|fixed| facts.has_versions && fixed.name == facts.name())
         {
             facts.versions.adopt(Versions { first, current, are_logged: true });
-            if !runtime::mutant!("machine.directory_keeps_old_version")
+            // The first such file also says that all shards have a log.
+            if (turn.mesh.is_connected() || turn.settings.data_dir.names_machine())
+                && !runtime::mutant!("machine.directory_keeps_old_version")
                 && let Err(error) = turn.settings.data_dir.belongs_to(|| facts.of_data())
             {
                 tracing::warn!(%error, "the next start may not know the machine's version in force");

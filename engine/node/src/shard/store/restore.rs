@@ -86,7 +86,8 @@ pub(super) fn check_files(manifest: &Manifest) -> Result<(), &'static str> {
 }
 
 /// Opens a shard's folder, and loads the state of each group that has a checkpoint. The others start empty.
-/// Files that the log does not name are deleted. With `heals`, a lost state comes from the group's leader.
+/// Files that the log does not name are deleted. With `heals`, a lost state comes from the group's leader; without, a missing
+/// file fails the start before any is deleted.
 pub(crate) async fn open_snapshots<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -103,6 +104,9 @@ pub(crate) async fn open_snapshots<D: Disk>(
     // The plan bounds the flushes. The folder would also count files that wait to be published.
     let limits = Limits { builds_max: usize::MAX, ..Limits::default() };
     let (folder, report) = Folder::open(disk.clone(), dir, &manifests, limits).await?;
+    if heals && !report.missing.is_empty() {
+        folder.collect().await?;
+    }
     // All or nothing: checking a part would be slow and protect little. The scrub verifies the rest later.
     let bytes: u64 = manifests.iter().flat_map(|manifest| &manifest.runs).map(|run| run.bytes).sum();
     let mode = OpenMode { is_whole: bytes <= serving.checked_at_start_bytes, rests: heals };
