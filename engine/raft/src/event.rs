@@ -72,6 +72,13 @@ pub enum Event {
         /// The last entry in the snapshot.
         id: EntryId,
     },
+    /// A follower lacks entries that it has acknowledged to this leader, which sends them again.
+    FollowerLost {
+        /// The follower.
+        follower: NodeId,
+        /// The last entry that it had acknowledged.
+        acknowledged: Index,
+    },
     /// A peer sent what no correct peer sends. Its message was dropped.
     Protocol {
         /// The peer.

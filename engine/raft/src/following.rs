@@ -281,7 +281,7 @@ impl Raft {
     /// Makes the log hold the append's entries from `first` on, the first that it does not. False if
     /// that would rewrite what cannot change.
     fn replace_from(&mut self, first: Index, append: &Append, configs: &[(Index, Config)]) -> bool {
-        if first <= self.commit {
+        if first <= self.commit.max(self.configs.superseded()) {
             self.fault(Fault::CommittedConflict { index: first });
             return false;
         }

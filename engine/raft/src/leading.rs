@@ -363,6 +363,9 @@ impl Raft {
         }
         let Some((peer, slot)) = self.answering(from, round) else { return };
         peer.rejected(probe, agree);
+        if probe <= peer.matched {
+            self.suspect_loss(from, slot, probe, round);
+        }
         self.confirm_reads();
         self.check_reach(slot);
     }

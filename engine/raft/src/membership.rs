@@ -140,6 +140,11 @@ impl Configurations {
         }
     }
 
+    /// The index of the configuration before an uncommitted one. It is committed, since a leader waits for that.
+    pub(crate) fn superseded(&self) -> Index {
+        self.previous.as_ref().map_or(Index::ZERO, |previous| previous.0)
+    }
+
     /// Everything up to `commit` stays. True: that the configuration in force stays is news.
     pub(crate) fn commit(&mut self, commit: Index) -> bool {
         self.index <= commit && self.previous.take().is_some()

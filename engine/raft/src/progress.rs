@@ -95,6 +95,13 @@ pub(crate) struct Window {
     pub(crate) bytes_max: u64,
 }
 
+/// A follower had acknowledged `matched` before `round` began, so it cannot reject that entry in that round or a later one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Suspicion {
+    pub(crate) matched: Index,
+    pub(crate) round: u64,
+}
+
 /// One follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
@@ -124,6 +131,8 @@ pub(crate) struct Progress {
     pub(crate) late_beats: u8,
     /// The send time of the newest round that it acknowledged with a promise to the lease.
     pub(crate) lease_from: Time,
+    /// It has rejected an entry that it had acknowledged.
+    pub(crate) suspicion: Option<Box<Suspicion>>,
 }
 
 impl Progress {
@@ -147,6 +156,7 @@ impl Progress {
             floor_due: None,
             late_beats: 0,
             lease_from: Time(0),
+            suspicion: None,
         }
     }
 

@@ -8,7 +8,7 @@
 use crate::event::Event;
 use crate::following::Owed;
 use crate::id::{EntryId, Index, NodeId, Time};
-use crate::progress::Progress;
+use crate::progress::{Progress, Suspicion};
 use crate::replica::{Raft, State};
 use crate::settings::Standing;
 
@@ -83,8 +83,7 @@ impl Raft {
         }
     }
 
-    /// The leader is there: ask it, again at each of its messages while it has not answered. (A leader that believes what
-    /// this replica acknowledged before its loss sends it appends only, and takes no rejection of them.)
+    /// The leader is there: ask it, again at each of its messages while it has not answered.
     pub(crate) fn ask_for_floor(&mut self) {
         if let Some(recovery) = &mut self.recovery {
             recovery.ask_due = true;
@@ -108,6 +107,29 @@ impl Raft {
         *peer = Progress::new(next, now);
         peer.floor_due = Some(nonce);
         self.check_reach(slot);
+    }
+
+    /// A follower has rejected `probe`, which it had acknowledged. The rejection may be an old one, so a new round begins.
+    /// Another one in that round proves that its disk has gone back, and its acknowledgements are void.
+    pub(crate) fn suspect_loss(&mut self, from: NodeId, slot: usize, probe: Index, round: u64) {
+        let (now, next) = (self.now, self.log.last().index);
+        let State::Leader(leading) = &mut self.state else { return };
+        let Some(peer) = leading.peers.get_mut(slot) else { return };
+        let matched = peer.matched;
+        match peer.suspicion.as_deref().filter(|suspicion| probe <= suspicion.matched) {
+            Some(suspicion) if round < suspicion.round => {}
+            Some(_) => {
+                *peer = Progress::new(next, now);
+                self.report(Event::FollowerLost { follower: from, acknowledged: matched });
+            }
+            None if self.quiesced => {} // a rejection of the present round would have woken it
+            None => {
+                leading.reads.next_round();
+                let round = leading.reads.round();
+                leading.lease.opened(round, now, self.settings.lease);
+                peer.suspicion = Some(Box::new(Suspicion { matched, round }));
+            }
+        }
     }
 
     /// A follower says whether it has caught up.

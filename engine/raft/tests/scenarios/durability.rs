@@ -27,6 +27,19 @@ fn a_write_that_ends_after_the_term_promises_nothing_in_the_new_one() {
 }
 
 #[test]
+fn a_follower_that_rejects_its_own_ack_in_a_later_round_gets_the_entries_again() {
+    let mut leader = Lone::in_role(Role::Leader);
+    leader.hear(2, 2, ack(2));
+    let lost = raft::Event::FollowerLost { follower: raft::NodeId(2), acknowledged: Index(2) };
+    let after_rejection = [0, 0, 1].map(|round| {
+        leader.hear(2, 2, Body::AppendReject { probe: Index(2), hint: id(1, 1), round });
+        (leader.node.raft.status().followers[0].matched, leader.node.events.contains(&lost))
+    });
+    assert_eq!(after_rejection, [(Index(2), false), (Index(2), false), (Index(0), true)]);
+    assert_eq!(leader.committed(), 2);
+}
+
+#[test]
 fn a_leader_that_lost_its_term_counts_no_ack_of_it() {
     let mut leader = Lone::in_role(Role::Leader);
     leader.hear(3, 3, Body::Beat { commit: Index(0), round: 0 });

@@ -1,7 +1,7 @@
 //! What a leader believes of its followers is true: what it counts as held is on their disks, it
 //! never sends again what it counts, and its counters of what is in flight can be recomputed.
 
-use raft::FollowerState;
+use raft::{Event, FollowerState};
 
 use super::super::input::Input;
 use super::super::violation::require;
@@ -28,6 +28,13 @@ pub fn check(scene: &Scene) {
         if moved_on || roster.incarnation(node) != Some(machine.incarnation) {
             continue;
         }
+        let blames =
+            |event: &Event| matches!(event, Event::FollowerLost { follower, .. } if *follower == node);
+        require!(
+            machine.loss.is_some() || !scene.outcome.events.iter().any(blames),
+            CHECK,
+            "{node} has lost nothing"
+        );
         if let Some(entry) = life.node.log.get(matched) {
             require!(machine.holds(matched, entry), CHECK, "{follower:?} does not hold {matched}");
         }

@@ -192,6 +192,11 @@ impl Replica {
 
     /// What the core may do of its own accord after any input.
     fn follow_choices(&mut self, now: Time, seen: &Witness) {
+        for event in &seen.outcome.events {
+            if let raft::Event::FollowerLost { follower, .. } = event {
+                self.forget_acks(now, *follower);
+            }
+        }
         self.end_pre_vote(seen);
         self.commit_by_quorum(seen);
         self.append_configs(now, seen);

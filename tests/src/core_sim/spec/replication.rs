@@ -112,7 +112,7 @@ impl Replica {
     }
 
     /// A follower has lost what it acknowledged.
-    fn forget_acks(&mut self, now: Time, from: NodeId) {
+    pub(super) fn forget_acks(&mut self, now: Time, from: NodeId) {
         if self.role == Role::Leader && self.config().contains(from) {
             self.member_heard.insert(from, now);
             self.matched.remove(&from);
