@@ -164,3 +164,44 @@ fn a_cluster_below_level_3_gets_nothing_of_data_with_field_deadlines() {
     }
     assert_eq!(lines(&mut connect(old.address(1)), "EXISTS door:plain"), Value::Integer(0));
 }
+
+#[test]
+fn an_import_of_only_a_part_says_so_and_tells_no_client_to_switch() {
+    let (Some(redis), Some(program)) = (Redis::start(), testkit::needs::program("redis-server")) else {
+        return;
+    };
+    let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
+    let (source, target) = (&mut connect(redis.address()), &mut connect(cluster.address(1)));
+    let import = format!("$R import --target {}", cluster.address(1));
+    let scan =
+        |server: &Redis| shell(dir.path(), &format!("{import} --scan --from redis://{}", server.address()));
+    let end_following = |server: &Redis, meanwhile: &mut dyn FnMut(), code, words| {
+        lines(&mut connect(cluster.address(1)), "FLUSHALL");
+        lines(&mut connect(server.address()), "CONFIG SET repl-diskless-sync no");
+        let logs = data_dir().expect("a directory");
+        let mut import = follow(&cluster, &format!("redis://{}", server.address()), logs.path());
+        meanwhile();
+        import.terminate();
+        poll::until(Instant::now() + PATIENCE, || {
+            meanwhile();
+            import.exited().is_some()
+        });
+        assert_exits(&mut import, code);
+        let said = import.explain("");
+        assert!(said.contains(words) && !said.contains("can switch"), "{said}");
+        lines(&mut connect(cluster.address(1)), "FLUSHALL");
+    };
+    end_following(&redis, &mut || drop(lines(source, "INCR forgotten")), 1, "is still written to");
+
+    let node = Redis::start_in(&program, dir.path(), &["--cluster-enabled", "yes"]).expect("it starts");
+    lines(&mut connect(node.address()), "CLUSTER ADDSLOTSRANGE 0 5460");
+    end_following(&node, &mut || {}, 0, "only the slots 0-5460");
+
+    lines(source, &repeated(5000, |n| format!("SET k{n} {n:0>1000};")));
+    lines(target, "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru");
+    refused(&shell(&saved(&redis), &format!("{import} dump.rdb")), 1, &["has evicted keys"]);
+    lines(target, "CONFIG SET maxmemory 0; FLUSHALL");
+
+    lines(source, &format!("REPLICAOF 127.0.0.1 {}", testkit::process::free_ports(1)));
+    refused(&scan(&redis), 1, &["without a link to its primary"]);
+}

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use net::resp::{Parse, Parser};
 
 use super::changes::{Changes, refusal};
+use super::completeness::{Evictions, Share, check_source, check_writers};
 use super::load::load;
 use super::sink::Sink;
 use crate::link::{Link, Server};
@@ -23,16 +24,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Imports from a server. After a signal it applies all that the server had at that time, and ends.
-pub(super) fn run(server: &Server, into_existing: bool, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
+pub(super) fn run(
+    server: &Server,
+    into_existing: bool,
+    evictions: &Evictions,
+    target: &mut Sink<'_, '_>,
+) -> Result<(), Failure> {
     let is_ending = signals::interrupted().exit(Exit::Failed)?;
     let mut follower = Follower::start(server).map_err(|error| server.failure(&error))?;
     target.holds_deadlines = true;
     let outcome = follower.copy(target).and_then(|()| follower.follow(target, &is_ending));
     target.summary.changes = follower.changes.count;
+    let info = std::mem::take(&mut follower.info_at_end);
     drop(follower);
-    let outcome = target.finish(outcome);
+    let outcome = target
+        .finish(outcome)
+        .and_then(|()| Ok(check_writers(server, &info)?.max(evictions.check()?).max(check_source(server)?)));
     match &outcome {
-        Ok(()) => eprintln!(
+        Ok(Share::SomeSlots) => {
+            eprintln!("ringraft: the cluster has all changes of those slots; releasing deadlines")
+        }
+        Ok(Share::Unsure) => {
+            eprintln!("ringraft: all changes up to the signal are applied; releasing deadlines")
+        }
+        Ok(Share::All) => eprintln!(
             "ringraft: the cluster has all changes, and clients can switch to it; releasing deadlines"
         ),
         // Other imports into the cluster may still need their deadlines held.
@@ -40,7 +55,7 @@ pub(super) fn run(server: &Server, into_existing: bool, target: &mut Sink<'_, '_
             eprintln!(
                 "ringraft: deadlines are still held: run `ringraft import --release-deadlines` once no import runs"
             );
-            return outcome;
+            return outcome.map(drop);
         }
         Err(_) => {}
     }
@@ -74,6 +89,8 @@ struct Follower<'s> {
     parser: Parser,
     changes: Changes,
     heard_at: Instant,
+    /// The server's INFO when the signal came.
+    info_at_end: String,
 }
 
 impl<'s> Follower<'s> {
@@ -100,6 +117,7 @@ impl<'s> Follower<'s> {
             parser: Parser::new(),
             changes: Changes::default(),
             heard_at: Instant::now(),
+            info_at_end: String::new(),
         })
     }
 
@@ -137,6 +155,8 @@ impl<'s> Follower<'s> {
             }
             self.apply(target)?;
             if end.is_none() && is_ending.load(Ordering::Relaxed) {
+                let info = self.server.connect().and_then(|mut link| link.info("default"));
+                self.info_at_end = info.map_err(|error| self.lost(&error))?;
                 end = Some(self.server.offset(Some(&self.id)).map_err(|error| self.lost(&error))?);
             }
             if Instant::now() >= report_at {

@@ -1,6 +1,7 @@
 //! `ringraft import`: the data of Redis into a running cluster, from its files or from a server. See docs/guide/coming-from-redis.md.
 
 mod changes;
+mod completeness;
 mod deadlines;
 mod files;
 mod follow;
@@ -24,6 +25,7 @@ use crate::link::{DEFAULT_AUTHORITIES, Flags, Server};
 use crate::restore::replayer::Replayer;
 use crate::restore::writer::Writer;
 use crate::restore::{self, Target};
+use completeness::Evictions;
 use files::Pass;
 use net::level::Level;
 use server::kv::SlotMap;
@@ -104,7 +106,7 @@ struct Summary {
 /// # Errors
 /// [`Exit::Usage`]: the source cannot be opened or refuses the login, or the target has keys, or those of an unfinished import.
 /// [`Exit::Corruption`]: the RDB data is damaged. [`Exit::Failed`]: a key or a
-/// command is not supported. [`Exit::Unavailable`] and [`Exit::Timeout`]: a
+/// command is not supported, or the cluster has only a part of the data. [`Exit::Unavailable`] and [`Exit::Timeout`]: a
 /// side does not answer.
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let begun = Instant::now();
@@ -215,6 +217,7 @@ impl Job<'_> {
             .map(Server::to_string)
             .or(args.file.as_ref().map(|path| path.display().to_string()));
         let nodes = with_other_nodes(&targets)?;
+        let evictions = Evictions::of(&nodes, keys);
         let mut target = Replayer::new(Writer::new(&nodes), &cluster, name.unwrap_or_default());
         if let Some(server) = &self.server {
             if keys == 0 {
@@ -233,7 +236,7 @@ impl Job<'_> {
             Summary { imported: true, unsupported, ..Summary::default() },
         );
         if let Some(server) = self.server.as_ref().filter(|_| !args.scan) {
-            return follow::run(server, args.into_existing, &mut sink).map(|()| sink.summary);
+            return follow::run(server, args.into_existing, &evictions, &mut sink).map(|()| sink.summary);
         }
         (sink.holds_deadlines, sink.has_field_deadlines) = (args.release_deadlines, args.release_deadlines);
         match self.read(&mut sink, keys > 0) {
@@ -243,6 +246,10 @@ impl Job<'_> {
                 return Err(failure);
             }
             outcome => outcome.and(sink.release_deadlines())?,
+        }
+        self.server.as_ref().map(completeness::check_source).transpose()?;
+        if !args.release_deadlines {
+            evictions.check()?;
         }
         Ok(sink.summary)
     }
