@@ -8,7 +8,7 @@ use super::STORE;
 use crate::base::args::is;
 use crate::data::keyspace::Keyspace;
 use crate::data::rdb::Payload;
-use crate::exec::deciding::Decision;
+use crate::exec::deciding::{Decision, OUT_OF_REACH, Reach};
 use crate::exec::scripts::libraries::{Declared, Libraries, split_header};
 
 impl Decision<'_, '_> {
@@ -20,6 +20,10 @@ impl Decision<'_, '_> {
         let mut functions = std::mem::take(&mut self.leader.functions);
         let answer =
             self.run_lua(db, args, name, Some(*flags), |run, host| functions.run(library, name, run, host));
+        // Its local variables may hold a reply that no key has had.
+        if self.refused.as_deref() == Some(OUT_OF_REACH) || self.reach.is_some_and(Reach::has_guessed) {
+            functions.reset(&library.name);
+        }
         self.leader.functions = functions;
         answer.map(|answer| out.extend(answer))
     }

@@ -124,6 +124,10 @@ impl Reach for Borrowed {
         }
     }
 
+    fn has_guessed(&self) -> bool {
+        self.is_guess.get()
+    }
+
     fn review_reply(&self, name: &'static str, out: &mut Vec<u8>, start: usize) {
         if self.passes < IMITATES_FROM || self.passes % 2 == 1 {
             return;

@@ -86,6 +86,11 @@ pub trait Reach {
 
     /// Sees the reply to a script's call, which stands in `out` from `start` on, and may replace that of a guess.
     fn review_reply(&self, _name: &'static str, _out: &mut Vec<u8>, _start: usize) {}
+
+    /// Whether a reply so far was a guess, so that the decision will be made again.
+    fn has_guessed(&self) -> bool {
+        false
+    }
 }
 
 /// The refusal of a decision that is void.
