@@ -39,11 +39,19 @@ struct Asked {
     goal: BTreeMap<u32, u64>,
 }
 
+/// The groups of which the answering node has a replica.
+fn held_groups(status: &status::Status) -> impl Iterator<Item = &status::GroupStatus> {
+    status.groups.iter().filter(|group| {
+        let config = &group.config;
+        [&config.voters, &config.outgoing, &config.learners].iter().any(|nodes| nodes.contains(&status.node))
+    })
+}
+
 impl Asked {
     /// Has a node save what it has applied.
     fn of(address: SocketAddr) -> Result<Asked, Failure> {
         let before = status::fetch(&[address])?;
-        let goal = before.groups.iter().map(|group| (group.id, group.applied)).collect();
+        let goal = held_groups(&before).map(|group| (group.id, group.applied)).collect();
         let answer = Client::connect(address, ANSWER_TIMEOUT).and_then(|mut client| {
             client.ask(&[b"RINGRAFT", b"SNAPSHOT"], |reply| match reply {
                 Reply::Simple(b"OK") => Ok(()),
@@ -63,7 +71,7 @@ impl Asked {
         let behind = |group: &&status::GroupStatus| {
             self.goal.get(&group.id).is_some_and(|goal| group.snapshot < *goal)
         };
-        Ok(status.groups.iter().filter(behind).count())
+        Ok(held_groups(&status).filter(behind).count())
     }
 
     fn wait(&self, deadline: Instant) -> Result<(), Failure> {
