@@ -34,7 +34,7 @@ fn stopped_cluster(nodes: u16) -> Cluster {
 }
 
 /// Runs a node that must end by itself; how it ended and what it wrote.
-fn run_to_end(mut spec: Spec) -> (ExitStatus, String) {
+pub fn run_to_end(mut spec: Spec) -> (ExitStatus, String) {
     spec.log.set_extension("refused.log");
     let _ = std::fs::remove_file(&spec.log);
     let mut process = Process::start(spec.clone()).expect("the binary is there");
@@ -45,13 +45,13 @@ fn run_to_end(mut spec: Spec) -> (ExitStatus, String) {
     (ended, std::fs::read_to_string(&spec.log).expect("the log was made at the start"))
 }
 
-fn replace(spec: &mut Spec, flag: &str, value: impl Into<OsString>) {
+pub fn replace(spec: &mut Spec, flag: &str, value: impl Into<OsString>) {
     let at = spec.args.iter().position(|arg| arg == flag).expect("the harness sets this flag");
     spec.args[at + 1] = value.into();
 }
 
 /// Every file below a directory: its size and the time of its last change.
-fn snapshot(dir: &Path) -> BTreeMap<PathBuf, (u64, i64, i64)> {
+pub fn snapshot(dir: &Path) -> BTreeMap<PathBuf, (u64, i64, i64)> {
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(dir).expect("a data directory").map(|entry| entry.expect("an entry")) {
         let path = entry.path();

@@ -1,5 +1,6 @@
 //! The bytes in which notices reach the nodes without a replica. Each is a [pack](redis::pack) that begins with its kind.
 
+use net::level::{Feature, Level};
 use node::app::{Addressee, Fed, Writer};
 use raft::NodeId;
 use redis::StoredScripts;
@@ -13,12 +14,16 @@ const CHANGED: u8 = 2;
 const ALL_CHANGED: u8 = 3;
 const WAITER: u8 = 4;
 const SCRIPTS: u8 = 5;
+const EMPTIED: u8 = 6;
+
+/// Below this level a guest cannot know that it has had all notices of a merged group.
+const LAST_NOTICE: Feature = Feature { what: "the last notice of a group", needs: Level(4) };
 
 /// The longest reply that a waiter's news carries. The leader's answer brings it in any case, unless that is lost.
 const SERVED_BYTES_MAX: usize = 64 << 10;
 
 /// Appends a notice, and returns the nodes that it is for. `None`: it concerns only its own node.
-pub(crate) fn encode(notice: &Notice, out: &mut Vec<u8>) -> Option<Addressee> {
+pub(crate) fn encode(notice: &Notice, level: Level, out: &mut Vec<u8>) -> Option<Addressee> {
     match notice {
         Notice::Event(Event { name, db, key, place }) => {
             out.push(EVENT);
@@ -49,6 +54,10 @@ pub(crate) fn encode(notice: &Notice, out: &mut Vec<u8>) -> Option<Addressee> {
                 News::Served(_) | News::TooLong => out.push(3),
             }
             u16::try_from(home.node).ok().map(|node| Addressee::Node(NodeId(node)))
+        }
+        Notice::Emptied => {
+            out.push(EMPTIED);
+            (level >= LAST_NOTICE.needs).then_some(Addressee::All)
         }
         Notice::Scripts(_) => Some(Addressee::State),
         Notice::Restored | Notice::Calls(_) | Notice::Stale { .. } => None,
@@ -88,6 +97,7 @@ fn decode(bytes: &[u8], writer: Option<Writer>) -> Option<Notice> {
             Notice::Event(Event { name: name.into(), db, key, place })
         }
         CHANGED => Notice::Changed(rest.0.to_vec(), writer),
+        EMPTIED => Notice::Emptied,
         ALL_CHANGED => Notice::AllChanged,
         WAITER => {
             let waiter = Waiter {
@@ -123,7 +133,7 @@ mod tests {
             .chain(of_waiter)
         {
             let mut bytes = Vec::new();
-            encode(&notice, &mut bytes).unwrap();
+            encode(&notice, Level::NEWEST, &mut bytes).unwrap();
             assert_eq!(decode(&bytes, None), Some(notice));
             (0..bytes.len()).for_each(|end| drop(decode(&bytes[..end], None)));
         }

@@ -105,6 +105,12 @@ pub enum Refusal {
          add it again"
     )]
     Removed(NodeId),
+    /// Two processes run with one identity.
+    #[error(
+        "node {0} is running already, so one of the two processes has a copy of its data directory: to open a copy, restore it into a new \
+         cluster with `ringraft restore --from`"
+    )]
+    Doubled(NodeId),
     /// The caller has another number of shards than group 0 has told this node so far.
     #[error("node {node} has {known} shards in this cluster, the caller has {theirs}")]
     ShardCount {
@@ -148,6 +154,7 @@ impl Refusal {
             Refusal::NotFormed(_) => 12,
             Refusal::NotUnderstood(_) => 13,
             Refusal::Removed(_) => 14,
+            Refusal::Doubled(_) => 15,
         }
     }
 

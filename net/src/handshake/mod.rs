@@ -110,6 +110,11 @@ impl Refused {
         }
     }
 
+    /// Whether a node of its own cluster tells `ours` that another process has its identity.
+    pub fn finds_doubled(&self, ours: &Identity) -> bool {
+        self.code == Refusal::Doubled(ours.node).code() && self.cluster_id == ours.cluster_id
+    }
+
     /// Whether `ours`, who is refused, must take it that it belongs to its cluster no more: said by a node of the same
     /// cluster that knows at least as much of the members. Anybody else may err, or be of another cluster.
     pub fn ends_membership(&self, ours: &Identity) -> bool {

@@ -153,7 +153,8 @@ impl<S: Copy + Eq + Debug> Incoming<S> {
         if self.outputs.is_empty() { None } else { Some(self.outputs.remove(0)) }
     }
 
-    fn refuse(&mut self, refusal: Refusal, hello: Hello, local: &Local) {
+    /// Turns the caller away, also after [`IncomingOutput::Greeted`].
+    pub fn refuse(&mut self, refusal: Refusal, hello: Hello, local: &Local) {
         let mut bytes = Vec::new();
         Message::Refused(Refused::new(&refusal, &local.identity)).encode(&mut bytes);
         self.outputs.push(IncomingOutput::Rejected(Rejection::Refused { refusal, hello: Box::new(hello) }));

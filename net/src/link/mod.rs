@@ -28,7 +28,7 @@ pub use backoff::Backoff;
 pub use counters::Counters;
 pub use incoming::{Greeted, Incoming, IncomingOutput, Rejection};
 pub use log_budget::LogBudget;
-pub use peer::Link;
+pub use peer::{Contest, Link};
 
 use crate::forming::Forming;
 use crate::frame::{Frame, FrameError};

@@ -32,6 +32,9 @@ pub enum Fatal {
     /// again with an empty directory.
     #[error("{0}")]
     NoMember(String),
+    /// Another process runs with this node's identity, and is connected to the cluster.
+    #[error("a peer refuses this process: {0}")]
+    Doubled(String),
     /// This new node guessed the cluster's number of groups wrongly. The next start uses the right number.
     #[error("the cluster has {0} groups: start again to join it")]
     OtherGroups(u32),
@@ -55,6 +58,7 @@ impl Fatal {
             Fatal::Log { .. } | Fatal::DataDir { .. } => 6,
             Fatal::Corruption { .. } => 5,
             Fatal::NoMember(_) | Fatal::OtherGroups(_) | Fatal::Hung { .. } => 1,
+            Fatal::Doubled(_) => 2, // a service manager must not start it again
             Fatal::Panic(_) => 101,
         }
     }

@@ -100,6 +100,9 @@ pub trait Front {
     /// Handles the events of a group of which this node is a guest.
     fn handle_fed(&mut self, _host: &mut Host<'_>, _group: GroupId, _fed: Fed) {}
 
+    /// Handles the end of a merged group. If this node was behind, its last events never come.
+    fn handle_retired(&mut self, _host: &mut Host<'_>, _group: GroupId) {}
+
     /// Handles a message that a decided command has published.
     fn handle_published(&mut self, _host: &mut Host<'_>, _message: &[u8]) {}
 

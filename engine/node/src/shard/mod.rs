@@ -446,6 +446,10 @@ impl<D: Disk> Shard<D> {
                 self.turn.has_more = true;
             }
             LinkEvent::NoMember { reason } => cluster::end_membership(turn, reason),
+            LinkEvent::Doubled { reason } => {
+                turn.has_more = true;
+                turn.fatal.get_or_insert(Fatal::Doubled(reason));
+            }
             LinkEvent::Forming { node, incarnation } => cluster.connected(turn.now, node, incarnation),
         }
     }
@@ -759,6 +763,7 @@ impl<D: Disk> Shard<D> {
                 self.with_front(|front, host| front.handle_events(host, group, events))
             }
             Output::Fed(group, fed) => self.with_front(|front, host| front.handle_fed(host, group, fed)),
+            Output::Retired(group) => self.with_front(|front, host| front.handle_retired(host, group)),
             Output::Published(message) => {
                 self.with_front(|front, host| front.handle_published(host, &message))
             }

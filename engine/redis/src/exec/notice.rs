@@ -18,6 +18,8 @@ pub enum Notice {
     AllChanged,
     /// A snapshot has taken the place of entries, whose notices are lost.
     Restored,
+    /// The group has given away its last slots, so no notice about a key follows.
+    Emptied,
     /// The commands that scripts have called on this leader. It comes last.
     Calls(Box<crate::exec::calls::CallStatistics>),
     /// The stored scripts, after a change.

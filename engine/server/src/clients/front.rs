@@ -234,6 +234,12 @@ impl Front for Clients {
         self.spread_notices(host, group, crate::relayed::decode_all(fed));
     }
 
+    fn handle_retired(&mut self, host: &mut Host<'_>, group: GroupId) {
+        if !self.emptied.remove(&group) {
+            self.spread_notices(host, group, vec![Notice::Restored]);
+        }
+    }
+
     fn handle_published(&mut self, host: &mut Host<'_>, message: &[u8]) {
         if let Some(what) = Broadcast::decode(message) {
             self.broadcast(host, &Arc::new(what), Reach::EVERYWHERE, ReplyTo::Nobody);

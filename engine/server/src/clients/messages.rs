@@ -32,6 +32,7 @@ impl Clients {
                     let only = changed.entry(&key[..]).or_insert(own);
                     *only = only.filter(|_| *only == own);
                 }
+                Notice::Emptied => _ = self.emptied.insert(group),
                 Notice::AllChanged => self.caches.invalidate_all(&mut self.connections, &self.view),
                 Notice::Scripts(scripts) if self.shard == 0 => {
                     self.shared.script_texts().note_stored(group, scripts.clone());
@@ -119,6 +120,6 @@ pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bo
         }
         Notice::Changed(..) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
         Notice::Event(_) | Notice::Scripts(_) | Notice::Restored => true,
-        Notice::Calls(_) | Notice::Stale { .. } => false,
+        Notice::Calls(_) | Notice::Stale { .. } | Notice::Emptied => false,
     }
 }

@@ -125,6 +125,8 @@ struct Clients {
     /// The subscriptions.
     channels: Channels<SocketId>,
     event_order: EventOrder,
+    /// The groups whose last notice has come, until they are retired.
+    emptied: std::collections::BTreeSet<raft::GroupId>,
     migrations: Migrations,
     syncing: Option<syncing::Syncing>,
     monitors: Monitors,
@@ -179,6 +181,7 @@ impl Clients {
             caches: Caches::default(),
             channels: Channels::default(),
             event_order: EventOrder::default(),
+            emptied: Default::default(),
             migrations: Migrations::default(),
             syncing: None,
             monitors: Monitors::default(),

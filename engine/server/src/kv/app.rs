@@ -233,7 +233,9 @@ impl App for Kv {
         let mut bytes = Vec::new();
         for notice in self.notices.iter().skip(std::mem::replace(&mut self.relayed, self.notices.len())) {
             bytes.clear();
-            relayed::encode(notice, &mut bytes).into_iter().for_each(|addressee| put(addressee, &bytes));
+            relayed::encode(notice, self.tuning.level, &mut bytes)
+                .into_iter()
+                .for_each(|addressee| put(addressee, &bytes));
         }
     }
 

@@ -1,6 +1,7 @@
 //! The link itself.
 
 mod calls;
+mod rival;
 mod traffic;
 
 use std::collections::VecDeque;
@@ -14,6 +15,8 @@ use super::connection::Connection;
 use super::{Backoff, Counters, Greeted, Local, LogBudget, Lost, Output, PeerShard, Settings};
 use crate::frame::FrameReader;
 use crate::handshake::{Hello, Identity, Kind, Message, Refusal, Refused, Welcome, judge_answer};
+pub use rival::Contest;
+use rival::Rival;
 
 /// A connection on which something came within this time is no dead one: peers say something more often.
 const HEARD_LATELY: Duration = Duration::from_secs(1);
@@ -76,6 +79,7 @@ struct Up<S> {
     forming: bool,
     frames_in: u64,
     frames_out: u64,
+    rival: Option<Rival>,
 }
 
 impl<S: Copy + Eq + Debug> Link<S> {
@@ -315,7 +319,17 @@ impl<S: Copy + Eq + Debug> Link<S> {
         }
         self.outputs.push_back(Output::Established { peer: peer.clone(), forming, dialed });
         let our_shard = ours.shard;
-        let up = Up { connection, peer, our_shard, since: now, dialed, forming, frames_in: 0, frames_out: 0 };
+        let up = Up {
+            connection,
+            peer,
+            our_shard,
+            since: now,
+            dialed,
+            forming,
+            frames_in: 0,
+            frames_out: 0,
+            rival: None,
+        };
         self.phase = Phase::Up(Box::new(up));
     }
 

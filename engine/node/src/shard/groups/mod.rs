@@ -70,6 +70,8 @@ pub(super) enum Output {
     Events(GroupId, Events),
     /// The same from another node.
     Fed(GroupId, Fed),
+    /// The group has left the table.
+    Retired(GroupId),
 }
 
 /// A Raft message, with the entries of its append and the configurations among them.
@@ -341,6 +343,9 @@ impl Groups {
             }
             Event::SnapshotOffered { from, id } => {
                 tracing::debug!(group = %replica.group, %from, %id, "too far behind for the log: a snapshot is on its way");
+            }
+            Event::FollowerLost { follower, acknowledged } => {
+                tracing::warn!(group = %replica.group, %follower, %acknowledged, "a follower lacks entries that it has acknowledged, and gets them again: its disk has lost writes, or is an older copy");
             }
             Event::Protocol { from, problem } => {
                 tracing::warn!(group = %replica.group, %from, ?problem, "dropped a message that makes no sense");

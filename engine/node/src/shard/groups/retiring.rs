@@ -11,7 +11,7 @@ use raftlog::RecoveredGroup;
 use runtime::Disk;
 
 use super::replica::Replica;
-use super::{Groups, starting};
+use super::{Groups, Output, starting};
 use crate::request::Outcome;
 use crate::shard::log::ShardLog;
 use crate::shard::turn::Turn;
@@ -29,6 +29,7 @@ impl Groups {
                 tracing::info!(%group, "is retired");
                 self.retire(turn, number);
                 turn.directory.groups.retire(group);
+                self.outputs.push_back(Output::Retired(group));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Connections accepted on the peer port, until their greeting is checked.
 
 use net::handshake::{Identity, Kind, Refusal};
-use net::link::{Incoming, IncomingOutput, PeerShard, Rejection};
+use net::link::{Contest, Incoming, IncomingOutput, PeerShard, Rejection};
 use raft::Time;
 use runtime::{BufferMut, SocketId};
 
@@ -65,15 +65,23 @@ impl Peers {
                         events.push(LinkEvent::Snapshot(Box::new(greeted)));
                     }
                     IncomingOutput::Greeted(greeted) => {
-                        done = true;
-                        match self.link_for(now, &greeted.hello.caller) {
-                            Some(link) => {
-                                let state = &mut self.links[link];
-                                state.link.as_mut().expect("not taken out").adopt(now, greeted, &self.local);
-                                events.push(LinkEvent::Read { link });
+                        let link = self.link_for(now, &greeted.hello.caller);
+                        // Without a link, as in an undecided contest, the peer dials again.
+                        let contested = link.map(|number| {
+                            let link = self.links[number].link.as_mut().expect("not taken out");
+                            (link.contest(now, &greeted.hello.caller), number, link)
+                        });
+                        match contested {
+                            Some((Contest::Unopposed, number, link)) => {
+                                done = true;
+                                link.adopt(now, greeted, &self.local);
+                                events.push(LinkEvent::Read { link: number });
                             }
-                            // There is no link for it yet. The peer dials again.
-                            None => actions.push(Action::Close { socket }),
+                            Some((Contest::Lost, ..)) => {
+                                let refusal = Refusal::Doubled(greeted.hello.caller.node);
+                                self.incoming[at].refuse(refusal, greeted.hello, &self.local);
+                            }
+                            Some((Contest::Undecided, ..)) | None => self.incoming[at].sent_or_closed(),
                         }
                     }
                 }

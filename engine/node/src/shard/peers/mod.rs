@@ -65,6 +65,8 @@ pub(super) enum LinkEvent {
     Join { socket: SocketId, request: JoinRequest },
     /// A peer with a newer list of members says that this node was removed.
     NoMember { reason: String },
+    /// A peer is connected to another process with this node's identity.
+    Doubled { reason: String },
 }
 
 /// All links of one shard.
@@ -455,6 +457,8 @@ impl Peers {
                 }
                 if !by_us && refused.ends_membership(&self.local.identity) {
                     events.push(LinkEvent::NoMember { reason: refused.reason });
+                } else if !by_us && refused.finds_doubled(&self.local.identity) {
+                    events.push(LinkEvent::Doubled { reason: refused.reason });
                 }
             }
             Output::Unreached(lost) => {

@@ -224,5 +224,8 @@ impl Kv {
         self.leave_handed(handing, keys_before.saturating_sub(self.counts.len()));
         self.databases.queues.dismiss_for(has_gone);
         self.watches.get_mut().forget(&handing.slots);
+        if self.slots().is_empty() {
+            self.notices.push(redis::notice::Notice::Emptied);
+        }
     }
 }
