@@ -429,5 +429,5 @@ pub const MET_BY: &[(&str, u64)] = &[
     ("store.fill_ends_at_a_gap", 12),
     ("decide.before_all_is_applied", 32),
     ("write.vote_forgotten", 77),
-    ("backup.reads_newest_file", 17),
+    ("backup.reads_newest_file", 3),
 ];
