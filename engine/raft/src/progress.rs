@@ -125,8 +125,8 @@ pub(crate) struct Progress {
     pub(crate) stands: bool,
     /// It is to be told that the group rests.
     pub(crate) quiesce_due: bool,
-    /// It asked how far it has to come after a loss, under this number.
-    pub(crate) floor_due: Option<u64>,
+    /// It asked how far it has to come after a loss, under this number. The box keeps a resting leader small.
+    pub(crate) floor_due: Option<Box<u64>>,
     /// It took too long to answer a round: for so many beats it is not relied on.
     pub(crate) late_beats: u8,
     /// The send time of the newest round that it acknowledged with a promise to the lease.

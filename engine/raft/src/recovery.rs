@@ -105,7 +105,7 @@ impl Raft {
         let State::Leader(leading) = &mut self.state else { return };
         let Some(peer) = leading.peers.get_mut(slot) else { return };
         *peer = Progress::new(next, now);
-        peer.floor_due = Some(nonce);
+        peer.floor_due = Some(Box::new(nonce));
         self.check_reach(slot);
     }
 

@@ -156,7 +156,7 @@ impl Raft {
                 return Some(message);
             }
             Owes::Floor => {
-                let nonce = peer.floor_due.take()?;
+                let nonce = *peer.floor_due.take()?;
                 return Some(self.message(Body::RecoverFloor { nonce, last: last.index }));
             }
             Owes::Quiesce => {
