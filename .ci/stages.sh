@@ -5,7 +5,8 @@ short_run=(format python lints library docs tests heavy simulations mutants cost
 
 # A part is a stage, with its argument after a colon. Split a part that takes more than 25 minutes on two cores.
 long_run=(
-    format python lints library docs tests benches costs
+    format python lints library docs benches costs
+    tests:{differential,others}
     heavy:{1..8}/8
     simulations:{core,strings,types,spanning,moving,placed}
     mutants:{1..4}/4
@@ -77,10 +78,15 @@ stage_library() {
 
 stage_docs() { RUSTDOCFLAGS=-Dwarnings cargo doc --locked --quiet --workspace --no-deps; }
 
-# The README's test command.
+# The README's test command. In their large forms, the comparisons with Redis are a part of their own.
 stage_tests() {
+    local chosen=()
+    case ${1:-} in
+    differential) chosen=(--lib differential::) ;;
+    others) chosen=(-- --skip differential::) ;;
+    esac
     provide_references
-    cargo test --locked --workspace --no-fail-fast 2>&1 | tee -a "$test_log"
+    cargo test --locked --workspace --no-fail-fast "${chosen[@]}" 2>&1 | tee -a "$test_log"
 }
 
 heavy_tests() { cargo test "${optimised_build[@]}" --test it -- "$@"; }

@@ -241,7 +241,7 @@ impl Report {
             lines.push(format!("outcome unknown: {}", counts(&self.outcome_unknown)));
         }
         if self.failed() > 0 {
-            lines.push("failed requests count in the latencies until the next success, refused ones at least as the timeout".to_owned());
+            lines.push("a failed request's latency lasts until the next success or the run's end, and after an error reply at least for --timeout".to_owned());
         }
         if self.connections_broken > 0 {
             lines.push(format!("connections broken: {}", grouped(self.connections_broken)));
