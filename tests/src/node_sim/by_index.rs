@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 
 use redis::Dialect;
+use redis::spanning::Claim;
 use ringraft::kv::{Call, Command, Condition, List, SlotMap, codec, key_slot};
 use testkit::client::read_reply;
 
@@ -23,18 +24,32 @@ const CHECK: &str = "by_index";
 
 impl World {
     /// Judges all that clients asked in this life. A script that its node could not trace has become a transaction, whose entries hold
-    /// values and no request: such a life is left to the search.
+    /// values and no request: the search alone judges the keys that it has borrowed.
     pub(super) fn check_by_index(&self, operations: &[Operation]) {
-        if ledger(|ledger| ledger.has_steps) {
-            return;
-        }
         let witness = ledger(|ledger| testify(ledger, operations));
+        let (operations, witness) = &without_borrowed(operations, witness);
         let slots = SlotMap::new(u16::try_from(self.profile.groups).expect("few groups"));
-        if let Err(violation) = witness::check(operations, &witness, |key| slots.group(key_slot(key)).0) {
+        if let Err(violation) = witness::check(operations, witness, |key| slots.group(key_slot(key)).0) {
             violated(CHECK, violation.to_string());
         }
         self.check_backups(operations, &witness.entries);
     }
+}
+
+/// Whether a transaction has borrowed a key in this life.
+pub(super) fn is_borrowed(key: &[u8]) -> bool {
+    let claim = Claim::of(&Command::Get { key }).expect("a read takes its lock");
+    ledger(|ledger| claim.numbers.iter().any(|number| ledger.borrowed.contains(number)))
+}
+
+/// Leaves out the requests, entries and reads of borrowed keys.
+fn without_borrowed(all: &[Operation], mut witness: Witness) -> (Vec<Operation>, Witness) {
+    let kept = Vec::from_iter((0..all.len()).filter(|at| !is_borrowed(&all[*at].key)));
+    witness.answers.retain(|answer| !is_borrowed(&answer.key));
+    witness.entries.retain_mut(|entry| {
+        entry.operation.as_mut().is_none_or(|at| kept.binary_search(at).map(|place| *at = place).is_ok())
+    });
+    (kept.iter().map(|at| all[*at].clone()).collect(), witness)
 }
 
 /// What the ledger says about these requests.
@@ -64,7 +79,12 @@ fn testify(ledger: &Ledger, operations: &[Operation]) -> Witness {
         Some(Answer { group: answer.group.0, first, last, at: answer.at_us * 1000, key, value })
     };
     Witness {
-        entries: ledger.applied.iter().filter(|(_, entry)| !entry.hangs_on_time).map(entry).collect(),
+        entries: ledger
+            .applied
+            .iter()
+            .filter(|(_, entry)| !entry.hangs_on_time && !entry.is_step)
+            .map(entry)
+            .collect(),
         answers: ledger.answers.iter().filter_map(answer).collect(),
     }
 }

@@ -8,6 +8,7 @@ use ringraft::cli::restore::simulated::{GroupState, Restore};
 use testkit::client::{Value, encode};
 
 use super::backups::{CHECK, Done};
+use super::by_index::is_borrowed;
 use super::machine::client_address;
 use super::profile::Profile;
 use super::violated_if;
@@ -151,7 +152,8 @@ fn check_keys<'a>(backup: &GroupState, operations: &[Operation], entries: impl I
     let found: State = backup.keys.iter().cloned().collect();
     let id = (backup.group, backup.index, backup.term);
     violated_if(found.len() != backup.keys.len(), CHECK, || format!("{id:?} has a key twice"));
-    let different = state.keys().chain(found.keys()).find(|key| state.get(*key) != found.get(*key));
+    let different =
+        state.keys().chain(found.keys()).find(|key| state.get(*key) != found.get(*key) && !is_borrowed(key));
     if let Some(key) = different {
         let shown = |state: &State| state.get(key).map(|value| printable(value));
         let (is, should) = (shown(&found), shown(&state));

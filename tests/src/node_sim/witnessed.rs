@@ -3,10 +3,11 @@
 //! what stands in the ledger.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
+use redis::spanning::{Step, StepAction};
 use ringraft::{
     CheckEntry, EntryId, Frozen, GroupId, Index, IsDeleted, Progress, RestoreError, SaveSink, Saved, Term,
 };
@@ -30,8 +31,8 @@ pub struct Ledger {
     pub applied: BTreeMap<(GroupId, Index), Entry>,
     /// The reads that were answered, by whichever replica.
     pub answers: Vec<Answer>,
-    /// Some entry was a step of a transaction over groups.
-    pub has_steps: bool,
+    /// The lock numbers of the keys that transactions over groups have borrowed.
+    pub borrowed: BTreeSet<u64>,
     owners: Owners,
     /// The states that were saved, by the last command in them.
     saved: BTreeMap<(GroupId, Index), u64>,
@@ -50,6 +51,8 @@ pub struct Entry {
     pub asked: u64,
     /// It tells the time, or writes a key that expires: what those answer is judged [elsewhere](super::expiring).
     pub hangs_on_time: bool,
+    /// It is a step of a transaction.
+    pub is_step: bool,
     /// What was answered.
     pub reply: Vec<u8>,
 }
@@ -232,7 +235,7 @@ impl<S: App> App for Witnessed<S> {
             Ok(Command::Call(call)) => !is_append(&call),
             other => matches!(other, Ok(Command::Time { .. } | Command::Shift { .. })),
         };
-        let is_step = redis::spanning::Step::decode(command).is_some();
+        let is_step = Step::decode(command).is_some();
         LEDGER.with_borrow_mut(|ledger| match is_step {
             _ if ledger.applied.contains_key(&(self.group, entry.index)) => {}
             true => ledger.owners.after_step(self.group, ownership(&self.machine)),
@@ -240,12 +243,12 @@ impl<S: App> App for Witnessed<S> {
         });
         let (asked, command, reply) = (hash_of(asked(command)), hash_of(command), &reply[start..]);
         LEDGER.with_borrow_mut(|ledger| {
-            ledger.has_steps |= is_step;
             let first = ledger.applied.entry((self.group, entry.index)).or_insert_with(|| Entry {
                 term: entry.term,
                 command,
                 asked,
                 hangs_on_time,
+                is_step,
                 reply: reply.to_vec(),
             });
             require!(
@@ -260,6 +263,9 @@ impl<S: App> App for Witnessed<S> {
 
     fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran {
         let start = reply.len();
+        if let Some(Step { action: StepAction::Lock { claim, .. }, .. }) = Step::decode(query) {
+            LEDGER.with_borrow_mut(|ledger| ledger.borrowed.extend(claim.numbers));
+        }
         let ran = self.machine.query(query, in_task, reply);
         if ran != Ran::Done || self.has_missed.as_ref().is_some_and(|has_missed| has_missed()) {
             return ran; // the engine repeats the query
