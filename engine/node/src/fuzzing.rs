@@ -10,7 +10,7 @@ use runtime::Disk;
 
 pub use crate::app::Apps;
 use crate::app::SharedSetup;
-use crate::base::wire::{Beat, Body, Call, Reply, read};
+use crate::base::wire::{Beat, Body, Call, Reply, older, read};
 use crate::compat::{Applied, StateMachine};
 use crate::members::Members;
 use crate::shard;
@@ -50,21 +50,19 @@ pub fn body_again(body: &[u8]) -> Option<Vec<u8>> {
     Body::access(body).map(|body| read::<Body>(body).encode(Vec::new()))
 }
 
+/// The body and the tail that a frame of levels 1 to 3 is translated to. `body` is 16-aligned.
+pub fn from_older(body: &[u8], tail: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    older::Translated::of(body, tail).map(|frame| (frame.body.to_vec(), frame.tail().to_vec()))
+}
+
 /// A frame's body: messages, calls and answers of given lengths, and a heartbeat.
 pub fn body_of(messages: Vec<Message>, calls: &[u32], replies: &[u32]) -> Vec<u8> {
-    let call = |&bytes: &u32| Call {
-        version: 0,
-        group: GroupId(1),
-        term_tag: 0,
-        sequence: 7,
-        kind: 0,
-        awaited: 0,
-        lane: 0,
-        time_left_us: 9,
-        bytes,
-    };
-    let reply = |&bytes: &u32| Reply { sequence: 7, outcome: 0, bytes };
+    let call =
+        |&bytes: &u32| Call { group: GroupId(1), sequence: 7, time_left_us: 9, bytes, ..Call::default() };
+    let reply = |&bytes: &u32| Reply { sequence: 7, outcome: Some(0), bytes };
     let body = Body {
+        notes: Vec::new(),
+        unix_ms: None,
         messages,
         calls: calls.iter().map(call).collect(),
         replies: replies.iter().map(reply).collect(),

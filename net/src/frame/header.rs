@@ -9,8 +9,17 @@ use super::{
 
 /// The first bytes behind a frame's checksum.
 pub const FRAME_MAGIC: [u8; 4] = *b"rrfr";
-/// The version of the layout.
-pub const FRAME_VERSION: u16 = 0;
+
+/// The version of a frame, which says how its body is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[repr(u16)]
+pub enum FrameVersion {
+    /// That of feature levels 1 to 3, and of all snapshot transfers.
+    #[default]
+    First = 0,
+    /// That of links from level 4 on.
+    Typed = 1,
+}
 
 /// The header as it stands on the wire, little-endian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Pod, Zeroable)]
@@ -20,7 +29,7 @@ pub struct FrameHeader {
     pub header_checksum: u32,
     /// [`FRAME_MAGIC`]
     pub magic: [u8; 4],
-    /// [`FRAME_VERSION`]
+    /// A [`FrameVersion`].
     pub version: u16,
     /// Zero.
     pub flags: u16,
@@ -76,7 +85,7 @@ pub(super) fn encode<'a>(
     let mut header = FrameHeader {
         header_checksum: 0,
         magic: FRAME_MAGIC,
-        version: FRAME_VERSION,
+        version: spec.version as u16,
         flags: 0,
         frame_bytes: short(frame_bytes),
         body_bytes: short(body.len()),
@@ -93,6 +102,12 @@ pub(super) fn encode<'a>(
 }
 
 impl FrameHeader {
+    /// The version of a header that was checked.
+    #[inline]
+    pub fn version(&self) -> FrameVersion {
+        if self.version == FrameVersion::First as u16 { FrameVersion::First } else { FrameVersion::Typed }
+    }
+
     /// Reads a header. What it says about lengths is true once this returns: the checksum comes first.
     pub(super) fn decode(bytes: &[u8; FRAME_HEADER_BYTES]) -> Result<FrameHeader, FrameFault> {
         let header: FrameHeader = bytemuck::cast(*bytes);
@@ -104,7 +119,7 @@ impl FrameHeader {
         if header.magic != FRAME_MAGIC {
             return Err(FrameFault::Magic(header.magic));
         }
-        if header.version != FRAME_VERSION {
+        if header.version > FrameVersion::Typed as u16 {
             return Err(FrameFault::Version(header.version));
         }
         if header.flags != 0 || header.reserved != [0; 2] {

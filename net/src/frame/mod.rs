@@ -14,7 +14,7 @@ mod tests;
 use raft::{COMMAND_BYTES_MAX, entry_bytes};
 use runtime::Part;
 
-pub use header::{FRAME_MAGIC, FRAME_VERSION, FrameHeader};
+pub use header::{FRAME_MAGIC, FrameHeader, FrameVersion};
 pub use reader::{Frame, FrameReader, READER_BYTES};
 
 /// Bytes of a frame's header.
@@ -43,6 +43,8 @@ pub(crate) const fn padded(bytes: usize) -> usize {
 /// What a frame's sender says in the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FrameSpec {
+    /// How the body is read.
+    pub version: FrameVersion,
     /// The sender's shard.
     pub from_shard: u16,
     /// The receiver's shard.
@@ -117,7 +119,7 @@ pub enum FrameFault {
     #[error("no frame starts with {0:02x?}")]
     Magic([u8; 4]),
     /// The peer speaks another version.
-    #[error("frame version {0}, this node speaks {FRAME_VERSION}")]
+    #[error("frame version {0} is newer than this node")]
     Version(u16),
     /// Something that must be zero in this version is not.
     #[error("flags or reserved bytes are set")]

@@ -45,7 +45,13 @@ fn read_all(
                         assert!(place.is_empty() || place.as_ptr().addr() % FRAME_ALIGN == 0);
                     }
                     let FrameHeader { from_shard, to_shard, sequence, durable_batch, .. } = header;
-                    let spec = FrameSpec { from_shard, to_shard, sequence, durable_batch };
+                    let spec = FrameSpec {
+                        from_shard,
+                        to_shard,
+                        sequence,
+                        durable_batch,
+                        version: header.version(),
+                    };
                     found.push((spec, body.to_vec(), tail.to_vec()));
                 }
             }
@@ -55,7 +61,8 @@ fn read_all(
 }
 
 fn sample(sequence: u64, body_bytes: usize, tail_bytes: usize) -> Content {
-    let spec = FrameSpec { from_shard: 1, to_shard: 2, sequence, durable_batch: 77 };
+    let spec =
+        FrameSpec { from_shard: 1, to_shard: 2, sequence, durable_batch: 77, version: FrameVersion::Typed };
     let fill = |bytes: usize, salt: u8| (0..=250).cycle().take(bytes).map(|byte: u8| byte ^ salt).collect();
     (spec, fill(body_bytes, 3), fill(tail_bytes, 9))
 }
@@ -67,7 +74,13 @@ fn encode(contents: &[Content]) -> Vec<u8> {
 #[test]
 fn the_layout_is_as_written_down() {
     let (spec, body, tail) = (
-        FrameSpec { from_shard: 0x0102, to_shard: 0x0304, sequence: 5, durable_batch: 6 },
+        FrameSpec {
+            from_shard: 0x0102,
+            to_shard: 0x0304,
+            sequence: 5,
+            durable_batch: 6,
+            version: FrameVersion::First,
+        },
         b"body".to_vec(),
         b"tail-tail-tail-tail".to_vec(),
     );

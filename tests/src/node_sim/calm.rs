@@ -17,8 +17,6 @@ const PIECE_US: u64 = 100_000;
 const BEYOND_US: u64 = 10_000_000;
 /// All states are saved within this.
 const SAVES_US: u64 = 5_000_000;
-/// A holder keeps files for the backup of a guest for less than this after its last question.
-const REMOTE_FILES_US: u64 = 40_000_000;
 /// Between two looks.
 const LOOK_US: u64 = 500_000;
 
@@ -60,9 +58,6 @@ impl World {
         self.end_typed();
         self.end_spanning();
         self.wait_for_rest("the last reads began");
-        if self.profile.placement.is_some() && self.profile.faults.backup > 0 {
-            self.run_until(self.now_us + REMOTE_FILES_US);
-        }
         // States are compared as they are saved.
         for machine in running {
             self.save_all(machine);

@@ -55,3 +55,6 @@ pub(crate) const FIRST_PASSWORDS: Feature =
 
 /// Zones, a number of replicas, and all that nodes tell each other of groups that they do not hold.
 pub const PLACING: Feature = Feature { what: "placing replicas", needs: Level(3) };
+
+/// Frames whose body is [typed](super::wire) on the wire too.
+pub(crate) const TYPED_FRAMES: Feature = Feature { what: "a typed frame", needs: Level(4) };

@@ -17,7 +17,7 @@ use raft::{GroupId, NodeId, Time};
 use runtime::SocketId;
 use smallvec::SmallVec;
 
-use crate::base::wire::Call;
+use crate::base::wire::{Call, CallKind, Topic};
 pub use lane::{GivenBack, Lane};
 pub use machine::call::{CallAnswer, Outcome};
 pub use origin::Trace;
@@ -31,7 +31,7 @@ pub enum ReplyTo {
     /// A reply, by its number, of a client's connection on another shard of this node.
     Mesh { shard: u16, socket: SocketId, reply: u64, part: u32 },
     /// Request `sequence` of another node's shard, which passed it on to this one.
-    Peer { node: NodeId, shard: u16, sequence: u64, trace: Trace },
+    Peer { node: NodeId, shard: u16, sequence: u64, trace: Trace, is_speculative: bool },
     /// A call through the library, by its number on this shard.
     Handle { call: u64 },
     /// This shard's comparison of clocks.
@@ -53,8 +53,6 @@ impl ReplyTo {
     pub const LOOKUP: u32 = u32::MAX - 1;
     /// Taken from [`ReplyTo::WHOLE`] or [`ReplyTo::LOOKUP`], it gives the `part` of a speculative read.
     pub const SPECULATIVE: u32 = 2;
-    /// Set in the `sequence` of a speculative read. No release counts that far, and older leaders only echo it.
-    pub(crate) const SPECULATIVE_SEQUENCE: u64 = 1 << 63;
 
     /// Whether `part` is that of a speculative read.
     pub fn is_speculative_part(part: u32) -> bool {
@@ -116,9 +114,13 @@ impl ReplyTo {
             ReplyTo::Mesh { shard, socket, part, .. } if ReplyTo::is_speculative_part(part) => {
                 Some(ReplyTo::Mesh { shard, socket, reply: 0, part: 0 })
             }
-            ReplyTo::Peer { node, shard, sequence, .. } if sequence >= ReplyTo::SPECULATIVE_SEQUENCE => {
-                Some(ReplyTo::Peer { node, shard, sequence: 0, trace: Trace::default() })
-            }
+            ReplyTo::Peer { node, shard, is_speculative: true, .. } => Some(ReplyTo::Peer {
+                node,
+                shard,
+                sequence: 0,
+                trace: Trace::default(),
+                is_speculative: true,
+            }),
             _ => None,
         }
     }
@@ -214,10 +216,17 @@ impl RequestHead {
 
     /// The head of a request that a shard of another node has passed on.
     pub(crate) fn proxied(call: Call, from: PeerShard, now: Time) -> RequestHead {
-        let kind = Kind::from_wire(call.kind).expect("checked when the frame was opened");
+        let kind = match call.kind {
+            CallKind::Write => Kind::Write,
+            CallKind::Read | CallKind::SpeculativeRead => Kind::Read,
+            CallKind::Control => Kind::Control,
+            CallKind::Decide => Kind::Decide,
+            CallKind::Question(_) => Kind::Node,
+        };
+        let is_speculative = matches!(call.kind, CallKind::SpeculativeRead);
         let (sequence, trace) =
             (call.sequence, Trace { term_tag: call.term_tag, awaited: call.awaited, lane: Lane(call.lane) });
-        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, trace };
+        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, trace, is_speculative };
         let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
         RequestHead {
             group: call.group,
@@ -226,6 +235,19 @@ impl RequestHead {
             deadline,
             proxied: true,
             version: RangeVersion(call.version),
+        }
+    }
+
+    /// The kind of the call that forwards it to its group.
+    #[inline]
+    pub(crate) fn call_kind(&self) -> CallKind {
+        match self.kind {
+            Kind::Write => CallKind::Write,
+            Kind::Read if self.reply_to.speculative_source().is_some() => CallKind::SpeculativeRead,
+            Kind::Read => CallKind::Read,
+            Kind::Control => CallKind::Control,
+            Kind::Decide => CallKind::Decide,
+            Kind::Node => CallKind::Question(Topic::Front),
         }
     }
 

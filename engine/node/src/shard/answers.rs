@@ -255,22 +255,23 @@ mod tests {
     #[test]
     fn speculative_reads_behind_a_long_one_do_not_run() {
         let mut answers = Answers::default();
-        let mut ask = |node, sequence, bytes: Option<usize>| {
+        let mut ask = |node, is_speculative, bytes: Option<usize>| {
             let to = ReplyTo::Peer {
                 node: raft::NodeId(node),
                 shard: 0,
-                sequence,
+                sequence: 0,
+                is_speculative,
                 trace: crate::request::Trace::default(),
             };
             if !answers.refuses_unasked(to) {
                 answers.push_read(to, &mut vec![0; bytes.expect("it does not run")]);
             }
         };
-        let (speculative, long) = (ReplyTo::SPECULATIVE_SEQUENCE, Some(SPECULATIVE_BYTES_MAX + 1));
+        let (speculative, long) = (true, Some(SPECULATIVE_BYTES_MAX + 1));
         ask(1, speculative, Some(SPECULATIVE_BYTES_MAX));
-        ask(1, speculative + 1, long);
-        ask(1, speculative + 2, None);
-        ask(1, 3, long);
+        ask(1, speculative, long);
+        ask(1, speculative, None);
+        ask(1, false, long);
         ask(2, speculative, Some(1));
         let mut seen = Vec::new();
         answers.drain(|_, outcome, _| seen.push(outcome));

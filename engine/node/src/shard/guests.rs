@@ -1,44 +1,74 @@
-//! Routes the questions between holders and guests, and takes a backup's requests to a node that has the files.
+//! Takes a backup's requests to a node that has the files.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raft::{NodeId, Time};
-use runtime::Disk;
+use raft::Time;
+use runtime::{Disk, SocketId};
 use snapshot::transfer::FilesAsk;
 
 use super::Shard;
-use super::peers::GuestNews;
-use crate::request::files::{FilesAnswer, FilesRequest, IDLE_MAX, MomentStep};
+use crate::base::wire::Note;
+use crate::request::files::{ClientId, FilesAnswer, FilesRequest, IDLE_MAX, MomentStep};
 use crate::request::{Outcome, ReplyTo};
 
 /// How often the holders hear that a backup goes on.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
 impl<D: Disk> Shard<D> {
-    pub(super) fn handle_guest_news(&mut self, from: NodeId, news: GuestNews, reply_to: ReplyTo) {
-        let Shard { turn, peers, groups, store, .. } = self;
-        match news {
-            GuestNews::Bulletins(all) => {
-                all.into_iter().for_each(|bulletin| groups.hear_bulletin(turn, peers, from, bulletin))
-            }
-            GuestNews::Poll(poll) => groups.hear_poll(turn.now, from, poll),
-            GuestNews::Portion(portion) => groups.hear_portion(turn, peers, portion),
-            GuestNews::BackupGoesOn => _ = turn.directory.backup_asked_us[1].fetch_max(turn.now.0, Relaxed),
-            GuestNews::Files(request)
-                if groups.held_number_of(request.ask.group()).is_some()
-                    || store.keeps_files_for(&request) =>
-            {
-                return store.answer_backup(turn, groups, request);
+    /// Answers a request that another node has forwarded.
+    pub(super) fn answer_guest(&mut self, request: FilesRequest) {
+        let Shard { turn, groups, store, .. } = self;
+        match request.ask {
+            ask if groups.held_number_of(ask.group()).is_some() || store.keeps_files_for(&request) => {
+                store.answer_backup(turn, groups, request)
             }
             // The file has gone with this node's replica, and no other node has the same.
-            GuestNews::Files(request @ FilesRequest { ask: FilesAsk::Read { name, .. }, .. }) => {
-                return request.answer(turn, FilesAnswer::NotKept(name));
-            }
-            GuestNews::Files(_) => return turn.answers.fail(reply_to, Outcome::NotLeader),
+            FilesAsk::Read { name, .. } => request.answer(turn, FilesAnswer::NotKept(name)),
+            _ => turn.answers.fail(request.reply_to, Outcome::NotLeader),
         }
-        turn.answers.fail(reply_to, Outcome::Done);
+    }
+
+    /// Releases the files that are kept for the peer of `link`, but for these clients.
+    pub(super) fn release_backups(&mut self, link: usize, clients: &[Option<(u16, u64)>]) {
+        let node = self.peers.peer(link).node;
+        let clients = Vec::from_iter(
+            clients.iter().map(|client| client.map(|(shard, bits)| (shard, SocketId::from_bits(bits)))),
+        );
+        self.store.release_backups(&|(from, client), group| {
+            from == Some(node) && self.peers.carries(link, group) && !clients.contains(&client)
+        });
+    }
+
+    /// Sends the peer of `link` the clients for which holders keep files.
+    pub(super) fn list_backup_clients(&mut self, link: usize) {
+        let clients = self
+            .remote_files
+            .clients
+            .iter()
+            .map(|client| client.map(|(shard, socket)| (shard, socket.to_bits())));
+        self.peers.note(link, Note::BackupClients(clients.collect()));
+    }
+
+    /// Forgets the clients that have hung up or fallen silent, and has the holders release their files.
+    fn end_backups(&mut self) {
+        let Shard { turn, front, remote_files: remote, .. } = self;
+        let is_idle = turn.now >= Time(turn.directory.backup_asked_us[0].load(Relaxed)) + IDLE_MAX;
+        let has_ended = |client: &mut ClientId| {
+            let has_hung_up =
+                client.is_some_and(|(shard, socket)| shard == turn.shard && !front.has_socket(socket));
+            (is_idle || has_hung_up) && remote.asked.values().all(|request| request.client != *client)
+        };
+        if remote.clients.extract_if(.., has_ended).count() == 0 {
+            return;
+        }
+        remote.holders.retain(|(client, ..)| remote.clients.contains(client));
+        for link in 0..self.peers.len() {
+            if self.peers.is_up(link) {
+                self.list_backup_clients(link);
+            }
+        }
     }
 
     /// Answers a request about the files of a group of this shard, or passes it on if this node is a guest there.
@@ -71,6 +101,9 @@ impl<D: Disk> Shard<D> {
             Some(holder) => {
                 remote.holders.extend(known.is_none().then_some((request.client, group, holder)));
                 remote.asked.insert(remote.count, request);
+                if !remote.clients.contains(&request.client) {
+                    remote.clients.push(request.client);
+                }
             }
             None => {
                 let is_read = matches!(request.ask, FilesAsk::Read { .. });
@@ -117,14 +150,12 @@ impl<D: Disk> Shard<D> {
 
     /// Has the holders keep their files while a backup of this node goes on, which may be busy with other groups.
     pub(super) fn remind_holders(&mut self) {
+        self.end_backups();
         let Shard { turn, peers, remote_files: remote, .. } = self;
         if remote.holders.is_empty() || turn.now < remote.reminds_at {
             return;
         }
         remote.reminds_at = turn.now + REMINDER_INTERVAL;
-        if turn.now >= Time(turn.directory.backup_asked_us[0].load(Relaxed)) + IDLE_MAX {
-            remote.holders = Vec::new();
-        }
         let holders = BTreeMap::from_iter(remote.holders.iter().map(|(_, group, node)| (*node, *group)));
         holders.into_iter().for_each(|(node, group)| peers.tell_of_backup(turn.now, node, group));
     }

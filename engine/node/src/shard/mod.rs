@@ -10,6 +10,7 @@
 //! | `cluster` | bootstrap, changes of membership, the feature level | log, peers, groups |
 //!
 //! A part is handed the parts that it may call. What goes the other way is an output, which this file routes.
+//! `receiving.rs` does that for the frames of peers.
 //! A turn never awaits: time, network and the results of the disk come in as values.
 
 mod admission;
@@ -31,6 +32,7 @@ pub(crate) mod message;
 pub(crate) mod opening;
 mod pacer;
 pub(crate) mod peers;
+mod receiving;
 mod remote_files;
 mod resettling;
 pub mod settings;
@@ -44,11 +46,9 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use net::link::{PeerShard, Received};
 use net::slot::Redirect;
-use raft::{NodeId, Time};
+use raft::Time;
 use runtime::{Disk, SocketId};
-use smallvec::SmallVec;
 use snapshot::Pause;
 
 use crate::base::fatal::Fatal;
@@ -59,7 +59,7 @@ use crate::base::wire::Beat;
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
-use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered, offers};
+use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered};
 use admission::Deferred;
 use background::{Background, Job};
 use calls::Calls;
@@ -68,12 +68,12 @@ use front::{Front, Fronts, Host, StoreRequest};
 use groups::applier::Applier;
 use groups::intake::Intake;
 use groups::placer::Placer;
-use groups::{Groups, Incoming, Machines, Output, Replica};
+use groups::{Groups, Machines, Output, Replica};
 use log::{LogJob, ShardLog};
 use message::ShardMessage;
 use opening::Opened;
 use pacer::Pacer;
-use peers::{GuestNews, LinkEvent, Peers, WallClock};
+use peers::{LinkEvent, Peers, WallClock};
 use remote_files::RemoteFiles;
 use settings::ShardSettings;
 use stopping::{PlannedStop, StopAction};
@@ -300,102 +300,6 @@ impl<D: Disk> Shard<D> {
         }
     }
 
-    /// Takes all whole frames of a link. A link that sends nonsense is closed.
-    fn read_link(&mut self, number: usize) {
-        let now = self.turn.now;
-        let (peer, mut link) = self.peers.take_out(number);
-        let mut is_sound = link
-            .identity()
-            .is_none_or(|peer| self.cluster.prepare_for(&self.turn, Level(peer.format_version)));
-        while is_sound && let Some(received) = link.next(now) {
-            self.peers.confirm_link(number);
-            match received {
-                Received::Frame(frame) => is_sound = self.handle_frame(number, peer, frame.body, frame.tail),
-                Received::Forming(message) => {
-                    self.cluster.handle_forming(now, &self.peers, peer.node, message)
-                }
-            }
-        }
-        if !is_sound {
-            tracing::warn!(node = %peer.node, "closing the link");
-            if let Some(socket) = link.socket() {
-                self.turn.actions.push(Action::Close { socket });
-                link.closed(now, socket);
-            }
-        }
-        self.peers.put_back(number, link);
-    }
-
-    /// Takes a frame's heartbeat, Raft messages, answers and requests, in this order. False: it is malformed.
-    fn handle_frame(&mut self, link: usize, peer: PeerShard, body: &[u8], tail: &[u8]) -> bool {
-        let Some(frame) = peers::open_frame(body, tail) else {
-            tracing::warn!(node = %peer.node, "a frame contradicts itself");
-            return false;
-        };
-        let (now, was_lost) = (self.turn.now, self.peers.is_lost(link));
-        if let Some(unix_ms) = frame.unix_ms() {
-            self.peers.hear_time(now, unix_ms);
-        }
-        if let Some(beat) = frame.beat() {
-            self.turn.directory.shard(self.turn.shard).beats.record(now, (peer.node, peer.shard), beat);
-        }
-        if frame.beat().is_some_and(|beat| self.peers.handle_heartbeat(link, now, beat)) {
-            self.peer_is_lost(link);
-        }
-        let is_sender_lost = self.peers.is_lost(link);
-        if was_lost && !is_sender_lost {
-            self.link_is_up(link);
-        }
-        for (message, range, configs) in frame.messages() {
-            self.turn.directory.groups.hear(&message);
-            let incoming =
-                Incoming { from: peer.node, message, entries: &tail[range], configs, is_sender_lost };
-            self.groups.step(now, &mut self.log, incoming, |log| self.store.lag(log).is_crowded);
-            self.route_outputs();
-        }
-        self.peers.note_answers(now, link, frame.replies().map(|(_, _, range)| range.len()).sum());
-        for (sequence, outcome, range) in frame.replies() {
-            if let Some(answered) = self.peers.handle_reply(link, sequence, outcome, &tail[range])
-                && !self.end_question(&answered.head, answered.outcome, &answered.bytes)
-            {
-                self.intake().handle_reply(peer.node, answered);
-            }
-        }
-        let mut requests = SmallVec::<[_; 32]>::with_capacity(frame.calls().len());
-        for (call, range) in frame.calls() {
-            let (head, bytes) = (RequestHead::proxied(call, peer, now), &tail[range]);
-            if admission::must_wait(&self.turn, &head) {
-                self.deferred.requests.push(Request { head, bytes: bytes.to_vec() });
-            } else if head.kind != Kind::Node {
-                requests.push((head, bytes));
-            } else {
-                self.handle_question(peer.node, head.reply_to, bytes);
-            }
-        }
-        if !requests.is_empty() {
-            self.intake().dispatch(&offers(&requests));
-        }
-        self.route_outputs();
-        true
-    }
-
-    /// Routes a question of another node to this one.
-    fn handle_question(&mut self, from: NodeId, reply_to: ReplyTo, bytes: &[u8]) {
-        if let Some(group) = self.peers.handle_busy(&mut self.turn, reply_to, bytes) {
-            self.applier().handle_busy_leader(group);
-        } else if let Some(handover) = Peers::handle_handover(&mut self.turn, reply_to, bytes) {
-            self.groups.inherit(handover);
-        } else if let Some(report) = Peers::handle_report(&mut self.turn, reply_to, bytes) {
-            self.groups.balancer.hear(self.turn.now, from, report);
-        } else if let Ok(news) = GuestNews::read(bytes, reply_to) {
-            self.handle_guest_news(from, news, reply_to);
-        } else if let Some(question) = self.peers.answer_question(&mut self.turn, reply_to, bytes)
-            && !self.with_front(|front, host| front.handle_question(host, question, reply_to))
-        {
-            self.turn.answers.fail(reply_to, Outcome::NotKnown);
-        }
-    }
-
     /// Turns the links' outputs into socket actions, and routes their events.
     fn follow_links(&mut self) {
         loop {
@@ -457,6 +361,9 @@ impl<D: Disk> Shard<D> {
     /// Has the groups of a link send what they held back.
     fn link_is_up(&mut self, link: usize) {
         self.peers.ask_clock_soon(link);
+        if self.groups.table().placing.is_placed() {
+            self.list_backup_clients(link);
+        }
         self.groups.greet_guests(&self.peers, link);
         self.groups.for_link(&self.peers, link, |_| {});
     }
@@ -540,9 +447,7 @@ impl<D: Disk> Shard<D> {
             }
             ShardMessage::Call(Call { kind: Kind::Node, bytes, completer, .. }) => {
                 let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
-                if !self.with_front(|front, host| front.handle_question(host, &bytes, reply_to)) {
-                    self.turn.answers.fail(reply_to, Outcome::NotKnown);
-                }
+                self.ask_front(&bytes, reply_to);
             }
             ShardMessage::Call(call) => return self.calls.take(call),
             ShardMessage::Reply { socket, reply, part, outcome, bytes } => {
@@ -566,6 +471,12 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Connection(_) | ShardMessage::Resettled(_) => {} // the driver takes these
         }
         None
+    }
+
+    fn ask_front(&mut self, question: &[u8], reply_to: ReplyTo) {
+        if !self.with_front(|front, host| front.handle_question(host, question, reply_to)) {
+            self.turn.answers.fail(reply_to, Outcome::NotKnown);
+        }
     }
 
     /// Routes a client's request to the store of the shard that it concerns.

@@ -11,6 +11,8 @@ use crate::request::files::{ClientId, FilesRequest};
 pub(super) struct RemoteFiles {
     /// The holder that each client has asked about a group. Its later requests go there too, whichever node leads.
     pub(super) holders: Vec<(ClientId, GroupId, NodeId)>,
+    /// The clients for which some holder may keep files.
+    pub(super) clients: Vec<ClientId>,
     pub(super) asked: BTreeMap<u64, FilesRequest>,
     pub(super) count: u64,
     pub(super) reminds_at: Time,

@@ -7,7 +7,7 @@ use runtime::Part;
 
 use super::{Link, Phase};
 use crate::forming::Forming;
-use crate::frame::{FrameHeader, FrameSpec, seal, unsealed};
+use crate::frame::{FrameHeader, FrameSpec, FrameVersion, seal, unsealed};
 use crate::handshake::Message;
 use crate::link::{Lost, Received};
 
@@ -51,7 +51,7 @@ impl<S: Copy + Eq + Debug> Link<S> {
     /// # Panics
     /// If [`Link::can_send`] says no, or the frame is longer than `frame::frame_parts` takes.
     pub fn send_frame(&mut self, now: Time, durable_batch: u64, body: Vec<u8>, tail: Vec<Part>) {
-        self.send_in_place(now, durable_batch, unsealed(body, tail));
+        self.send_in_place(now, FrameVersion::First, durable_batch, unsealed(body, tail));
     }
 
     /// Sends a frame without a copy or an allocation. The first part has [room for the header](crate::frame::FRAME_HEADER_BYTES)
@@ -59,10 +59,17 @@ impl<S: Copy + Eq + Debug> Link<S> {
     ///
     /// # Panics
     /// As [`Link::send_frame`].
-    pub fn send_in_place(&mut self, now: Time, durable_batch: u64, mut parts: Vec<Part>) {
+    pub fn send_in_place(
+        &mut self,
+        now: Time,
+        version: FrameVersion,
+        durable_batch: u64,
+        mut parts: Vec<Part>,
+    ) {
         assert!(self.can_send(), "a frame is made when the link can take it");
         let Phase::Up(up) = &mut self.phase else { return };
         let spec = FrameSpec {
+            version,
             from_shard: up.our_shard,
             to_shard: self.peer.shard,
             sequence: up.frames_out,

@@ -262,7 +262,7 @@ fn garbage_ends_the_link_and_is_counted() {
 
 #[test]
 fn frames_out_of_order_or_for_another_shard_end_the_link() {
-    let spec = crate::frame::FrameSpec { from_shard: 0, to_shard: 0, sequence: 0, durable_batch: 0 };
+    let spec = crate::frame::FrameSpec::default();
     let cases = [
         (crate::frame::FrameSpec { sequence: 1, ..spec }, "lost: frame 0 was due, frame 1 came"),
         (

@@ -4,7 +4,7 @@ use raft::{
     Body, Check, Config, EntryId, EntryKind, EntrySpec, Index, Message, NodeId, Term, TermRun, encode_entry,
     entries as entries_of, entry_bytes,
 };
-use ringraft::fuzzing::{body_again, body_of, open_frame};
+use ringraft::fuzzing::{body_again, body_of, from_older, open_frame};
 use runtime::Buffer;
 
 use super::core::{GROUP, Stage};
@@ -19,6 +19,9 @@ pub fn frame(data: &[u8]) {
     }
     while !feed.is_empty() {
         let (body, tail) = (Buffer::copy_from(feed.part()), feed.part());
+        let translated = from_older(&body, tail);
+        let (body, tail) =
+            translated.as_ref().map_or((body, tail), |(body, tail)| (Buffer::copy_from(body), tail));
         if let Some(again) = body_again(&body) {
             let again = Buffer::copy_from(&again);
             assert_eq!(body_again(&again).as_deref(), Some(&again[..]), "a body written again");

@@ -1,13 +1,13 @@
 //! Frames to one shard of a peer. A frame is built from the replicas' messages and the outbox when the link can take
 //! one, in the memory of an earlier frame.
 
-use net::frame::FRAME_HEADER_BYTES;
+use net::frame::{FRAME_HEADER_BYTES, FrameVersion};
 use raft::{Check, GroupId, Index, NodeId, Raft, Time};
 use raftlog::{Cached, Log};
 use runtime::{Buffer, Disk, Part};
 
 use super::outbox::Outbox;
-use crate::base::wire::Body;
+use crate::base::wire::{Body, older};
 
 /// The most buffers of sent frames that a shard keeps, and the size of the largest.
 const SPARES_MAX: usize = 32;
@@ -164,15 +164,28 @@ impl FrameBuilder {
     }
 
     /// Returns the frame's parts for [`net::link::Link::send_in_place`], and empties the builder.
-    pub(crate) fn finish(&mut self) -> Vec<Part> {
+    pub(crate) fn finish(&mut self, version: FrameVersion) -> Vec<Part> {
         let mut front = self.spare_bytes.pop().unwrap_or_default();
         front.resize(FRAME_HEADER_BYTES, 0);
         let mut parts = self.spare_parts.pop().unwrap_or_default();
-        parts.push(Part::Bytes(self.body.encode(front)));
+        parts.push(Part::Bytes(match version {
+            FrameVersion::Typed => self.body.encode(front),
+            FrameVersion::First => self.write_older(front),
+        }));
         parts.append(&mut self.tail);
         self.body.clear();
         self.tail_bytes = 0;
         parts
+    }
+
+    fn write_older(&mut self, front: Vec<u8>) -> Vec<u8> {
+        if let Some(Part::Bytes(requests)) = self.tail.last_mut() {
+            return older::write(&self.body, front, requests);
+        }
+        let mut requests = Vec::new();
+        let front = older::write(&self.body, front, &mut requests);
+        self.tail.extend((!requests.is_empty()).then_some(Part::Bytes(requests)));
+        front
     }
 
     /// Keeps the memory of a frame that is sent.

@@ -1,13 +1,13 @@
-//! Sends the [questions](super::guest_news) between holders and guests.
+//! Sends the [questions](super::Question) between holders and guests.
 
 use raft::{GroupId, NodeId, Time};
 
 use super::Peers;
-use super::guest_news::{BACKUP_GOES_ON, BULLETINS, FILES, POLL, PORTION};
+use crate::base::wire::Topic;
+use crate::request::ReplyTo;
 use crate::request::bulletin::Bulletin;
 use crate::request::feed::{Poll, Portion};
 use crate::request::files::FilesRequest;
-use crate::request::{Kind, ReplyTo, RequestHead, Trace};
 
 impl Peers {
     /// Sends each link the bulletins of the groups that it carries.
@@ -18,29 +18,29 @@ impl Peers {
             (*group, bytes)
         }));
         for link in 0..self.len() {
-            let mut news = BULLETINS.to_vec();
+            let mut news = Vec::new();
             encoded
                 .iter()
                 .filter(|(group, _)| self.carries(link, *group))
                 .for_each(|(_, bytes)| news.extend(bytes));
-            if news.len() > BULLETINS.len() {
-                self.tell_link(now, link, &news);
+            if !news.is_empty() {
+                self.tell_link(now, link, Topic::Bulletins, &news);
             }
         }
     }
 
     /// Sends a poll. False: the link has no room.
     pub(in crate::shard) fn poll(&mut self, now: Time, holder: NodeId, poll: &Poll) -> bool {
-        let mut news = POLL.to_vec();
+        let mut news = Vec::new();
         poll.encode(&mut news);
-        self.tell(now, (holder, poll.group), &news)
+        self.tell(now, (holder, poll.group), Topic::Poll, &news)
     }
 
     /// Answers a poll. False: the link has no room.
     pub(in crate::shard) fn feed(&mut self, now: Time, guest: NodeId, portion: &Portion) -> bool {
-        let mut news = PORTION.to_vec();
+        let mut news = Vec::new();
         portion.encode(&mut news);
-        self.tell(now, (guest, portion.poll.group), &news)
+        self.tell(now, (guest, portion.poll.group), Topic::Portion, &news)
     }
 
     /// Passes a request about files on, whose answer goes to `reply_to`. False: the link has no room.
@@ -51,17 +51,14 @@ impl Peers {
         reply_to: ReplyTo,
         deadline: Time,
     ) -> bool {
-        let mut question = FILES.to_vec();
+        let mut question = Vec::new();
         request.put(&mut question);
-        let (link, head) = (
-            self.for_group(holder, request.ask.group()),
-            RequestHead::new(GroupId(0), Kind::Node, reply_to, deadline),
-        );
-        link.is_some_and(|link| self.pass_on(link, head, Trace::default(), &question).is_some())
+        let link = self.for_group(holder, request.ask.group());
+        link.is_some_and(|link| self.ask(link, (Topic::Files, &question), reply_to, deadline))
     }
 
     /// Has a holder keep the files of this node's backups.
     pub(in crate::shard) fn tell_of_backup(&mut self, now: Time, holder: NodeId, group: GroupId) {
-        self.tell(now, (holder, group), &BACKUP_GOES_ON);
+        self.tell(now, (holder, group), Topic::BackupGoesOn, &[]);
     }
 }

@@ -9,6 +9,7 @@ use raft::Time;
 use runtime::{Buffer, SocketId};
 
 use super::outbox::Outbox;
+use crate::base::wire::Note;
 
 /// A retired link's number is reused after this time. By then no message or job refers to it.
 const REUSE_AFTER: Duration = Duration::from_secs(10);
@@ -58,6 +59,7 @@ pub(super) struct PeerLink {
     /// `None` while its frames are read.
     pub(super) link: Option<Box<Link<SocketId>>>,
     pub(super) outbox: Outbox,
+    pub(super) notes: Vec<Note>,
     /// Replicas with messages or entries for the peer, each once.
     pub(super) pending: Vec<usize>,
     /// For each replica, whether it is in `pending`.

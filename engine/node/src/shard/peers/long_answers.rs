@@ -1,16 +1,13 @@
 //! Long answers on a link. They travel one after another in pieces, a piece a frame, so that heartbeats, appends
 //! and short answers pass between them.
 //!
-//! Each piece but the last has [`PIECE`] in place of its outcome, and begins with the answer's length in 4 bytes.
+//! Each piece but the last has no outcome, and begins with the answer's length in 4 bytes.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use crate::base::wire::Reply;
 use crate::request::Outcome;
-
-/// The outcome byte of a piece that others follow.
-pub(super) const PIECE: u8 = 0x80;
 
 /// The bytes of an answer in one piece.
 pub(super) const PIECE_BYTES: usize = 512 << 10;
@@ -39,14 +36,14 @@ impl Leaving {
     pub(super) fn next_piece(&mut self, tail: &mut Vec<u8>) -> Option<Reply> {
         let (sequence, outcome, answer) = self.answers.front()?;
         let (rest, start) = (&answer[self.framed_bytes..], tail.len());
-        let mut head = Reply { sequence: *sequence, outcome: PIECE, bytes: 0 };
+        let mut head = Reply { sequence: *sequence, outcome: None, bytes: 0 };
         if rest.len() > PIECE_BYTES {
             tail.extend(u32::try_from(answer.len()).unwrap_or(u32::MAX).to_le_bytes());
             tail.extend_from_slice(&rest[..PIECE_BYTES]);
             self.framed_bytes += PIECE_BYTES;
         } else {
             tail.extend_from_slice(rest);
-            head.outcome = outcome.to_wire();
+            head.outcome = Some(outcome.to_wire());
             (self.framed_bytes, self.bytes) = (0, self.bytes - answer.len());
             self.answers.pop_front();
         }
@@ -106,7 +103,7 @@ mod tests {
             let head = leaving.next_piece(&mut tail)?;
             assert!(head.sequence == 7 && head.bytes as usize == tail.len() && tail.len() <= PIECE_BYTES + 4);
             assert_eq!(arriving.finish(8, b"short").as_deref(), Some(&b"short"[..]), "others pass");
-            if head.outcome != PIECE {
+            if head.outcome.is_some() {
                 assert_eq!(leaving.bytes(), 0);
                 return arriving.finish(7, &tail).map(Cow::into_owned);
             } else if lost != Some(number) {

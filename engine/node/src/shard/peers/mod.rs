@@ -3,9 +3,9 @@
 //! Inputs: socket events, requests to pass on, answers to send back, the replicas' outgoing messages.
 //! Outputs: socket actions, [`LinkEvent`]s, received frames, the time that a quorum agrees on.
 
+mod asking;
 mod clocks;
 mod frames;
-mod guest_news;
 mod guests;
 mod heartbeats;
 mod incoming;
@@ -13,7 +13,7 @@ mod link;
 mod long_answers;
 mod outbox;
 mod outgoing;
-mod questions;
+mod question;
 mod received;
 mod roles;
 #[cfg(test)]
@@ -40,10 +40,10 @@ use clocks::Clocks;
 pub(super) use clocks::{WallClock, WallTime};
 pub(super) use frames::Sender;
 use frames::{FrameBuilder, shards_own};
-pub(super) use guest_news::GuestNews;
 use heartbeats::Heartbeats;
 use link::{PeerLink, Queued};
 pub(super) use outbox::Answered;
+pub(super) use question::Question;
 pub(super) use received::Configs;
 pub(crate) use received::open_frame;
 
@@ -479,7 +479,7 @@ impl Peers {
                 tracing::info!(node = %peer.node, shard = peer.shard, "peer is gone: {lost}");
                 (state.up, state.heartbeat) = (false, Queued::No);
                 self.directory.nodes.set_connected(peer.node, (peer.shard, self.shard), false);
-                state.loaded.clear();
+                (state.loaded, state.notes) = Default::default();
                 if peer.shard == 0 {
                     self.incarnations.retain(|(known, _)| *known != peer.node);
                 }

@@ -8,8 +8,8 @@ use net::frame::TAIL_BYTES_MAX;
 use raft::{GroupId, Time};
 
 use super::long_answers::{Arriving, Leaving, PIECE_BYTES};
-use crate::base::wire::{Body, Call, Reply};
-use crate::request::{Encode, Kind, Outcome, ReplyTo, RequestHead, Silence, Trace, Unanswered};
+use crate::base::wire::{Body, Call, CallKind, Reply, older};
+use crate::request::{Encode, Kind, Outcome, RequestHead, Silence, Trace, Unanswered};
 use crate::shard::answers::LONG_ANSWER_BYTES;
 
 /// The most unanswered requests on a link: enough for 64 connections with 128 pipelined requests each.
@@ -114,8 +114,20 @@ impl Outbox {
     }
 
     /// Queues a request. Returns its number and its bytes. `None`: the outbox is full.
+    #[inline]
     pub(crate) fn pass_on(
         &mut self,
+        head: RequestHead,
+        trace: Trace,
+        body: &dyn Encode,
+    ) -> Option<(u64, &[u8])> {
+        self.call(head.call_kind(), head, trace, body)
+    }
+
+    /// The same for a call of any kind.
+    pub(crate) fn call(
+        &mut self,
+        kind: CallKind,
         head: RequestHead,
         Trace { term_tag, awaited, lane }: Trace,
         body: &dyn Encode,
@@ -131,13 +143,11 @@ impl Outbox {
         }
         let call_bytes = u32::try_from(bytes).ok()?;
         self.question_bytes += if head.kind == Kind::Node { bytes } else { 0 };
-        let flag =
-            if head.reply_to.speculative_source().is_some() { ReplyTo::SPECULATIVE_SEQUENCE } else { 0 };
-        let (number, kind) = (self.next_sequence(), head.kind as u8);
+        let number = self.next_sequence();
         let call = Call {
             group: head.group,
             term_tag,
-            sequence: number | flag,
+            sequence: number,
             kind,
             awaited,
             time_left_us: 0,
@@ -172,7 +182,7 @@ impl Outbox {
         let fits = bytes.len() <= SMALL_REPLY_BYTES || has_room && bytes.len() <= TAIL_BYTES_MAX;
         let (outcome, bytes) = if fits { (outcome, &*bytes) } else { (Outcome::Unknown, &[][..]) };
         let len = u32::try_from(bytes.len()).expect("checked above");
-        self.replies.push_back(Reply { sequence, outcome: outcome.to_wire(), bytes: len });
+        self.replies.push_back(Reply { sequence, outcome: Some(outcome.to_wire()), bytes: len });
         self.reply_bytes.extend_from_slice(bytes);
     }
 
@@ -184,13 +194,13 @@ impl Outbox {
     pub(crate) fn wants_frame_without(&self, other_bytes: usize) -> bool {
         let call = self.calls.front().map_or(0, |(call, _)| call.bytes);
         let reply = self.replies.front().map_or(0, |reply| reply.bytes);
-        other_bytes + call.max(reply) as usize + ALIGN > TAIL_BYTES_MAX
+        other_bytes + call.max(reply) as usize + ALIGN + older::QUESTION_GROWTH > TAIL_BYTES_MAX
     }
 
     /// Moves requests and answers into a frame that holds `other_bytes` already, as many as fit.
     /// Their heads go into `body`, their bytes into `tail`.
     pub(crate) fn fill(&mut self, body: &mut Body, tail: &mut Vec<u8>, other_bytes: usize, now: Time) {
-        self.fill_calls(body, tail, other_bytes, now);
+        let other_bytes = self.fill_calls(body, tail, other_bytes, now);
         let start = tail.len();
         self.fill_replies(body, tail, other_bytes);
         if other_bytes + tail.len() + PIECE_BYTES + ALIGN <= TAIL_BYTES_MAX {
@@ -201,12 +211,20 @@ impl Outbox {
         }
     }
 
-    fn fill_calls(&mut self, body: &mut Body, tail: &mut Vec<u8>, other_bytes: usize, now: Time) {
+    /// Returns `other_bytes` with the room that the questions need in an older frame.
+    fn fill_calls(
+        &mut self,
+        body: &mut Body,
+        tail: &mut Vec<u8>,
+        mut other_bytes: usize,
+        now: Time,
+    ) -> usize {
         let mut bytes = 0;
         while let Some((call, deadline)) = self.calls.front() {
             let call_bytes = call.bytes as usize;
             let full = bytes > 0 && bytes + call_bytes > FRAME_CALL_BYTES_MAX;
-            if full || other_bytes + tail.len() + call_bytes + ALIGN > TAIL_BYTES_MAX {
+            if full || other_bytes + tail.len() + call_bytes + ALIGN + older::QUESTION_GROWTH > TAIL_BYTES_MAX
+            {
                 break;
             }
             bytes += call_bytes;
@@ -215,7 +233,10 @@ impl Outbox {
             body.calls.push(call);
             tail.extend_from_slice(&self.call_bytes[self.framed_bytes..self.framed_bytes + call_bytes]);
             self.framed_bytes += call_bytes;
-            self.question_bytes -= if call.kind == Kind::Node as u8 { call_bytes } else { 0 };
+            if let CallKind::Question(_) = call.kind {
+                self.question_bytes -= call_bytes;
+                other_bytes += older::QUESTION_GROWTH;
+            }
             tail.resize(tail.len().next_multiple_of(ALIGN), 0);
             self.calls.pop_front();
         }
@@ -227,6 +248,7 @@ impl Outbox {
             self.call_bytes.drain(..self.framed_bytes);
             self.framed_bytes = 0;
         }
+        other_bytes
     }
 
     fn waiting_request_bytes(&self) -> usize {
@@ -321,7 +343,6 @@ impl Outbox {
         };
         let whole = self.arriving.finish(sequence, bytes);
         let (outcome, bytes) = whole.map_or((Outcome::Unknown, Cow::default()), |bytes| (outcome, bytes));
-        let sequence = sequence & !ReplyTo::SPECULATIVE_SEQUENCE;
         Some(Answered { sequence, head: self.answered(sequence)?, outcome, bytes })
     }
 
@@ -387,7 +408,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::Kind;
+    use crate::request::ReplyTo;
 
     fn head(call: u64, kind: Kind) -> RequestHead {
         let reply_to = ReplyTo::Handle { call };
@@ -522,7 +543,7 @@ mod tests {
         (0..100).for_each(|sequence| outbox.reply(sequence, Outcome::Done, Cow::Borrowed(&large), false));
         outbox.reply(100, Outcome::Done, Cow::Borrowed(b"+OK"), false);
         outbox.reply(101, Outcome::Done, vec![0; TAIL_BYTES_MAX + 1].into(), false);
-        let outcomes: Vec<u8> = outbox.replies.iter().map(|reply| reply.outcome).collect();
+        let outcomes: Vec<u8> = outbox.replies.iter().filter_map(|reply| reply.outcome).collect();
         let expected = |place| if place < 64 || place == 100 { Outcome::Done } else { Outcome::Unknown };
         assert_eq!(outcomes, (0..102).map(|place| expected(place) as u8).collect::<Vec<_>>());
         assert_eq!(outbox.reply_bytes.len(), (64 << 20) + 3);

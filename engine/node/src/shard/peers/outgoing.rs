@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use net::frame::FrameVersion;
 use raft::{Check, GroupId, NodeId, Raft, Time};
 use runtime::{Buffer, Disk};
 
 use super::Peers;
 use super::frames::{FRAME_ENTRY_BYTES_MAX, Filled, Sender};
 use super::link::Queued;
-use crate::base::wire::{Beat, Reply};
+use crate::base::level::TYPED_FRAMES;
+use crate::base::wire::{Beat, Note};
 use crate::shard::log::{Load, Purpose, ShardLog};
 
 impl Peers {
@@ -32,6 +34,11 @@ impl Peers {
             let is_due = partners.is_none_or(|partners| partners.contains(&state.peer.node));
             state.heartbeat = state.heartbeat.max(if is_due { Queued::Due } else { Queued::Rides });
         }
+    }
+
+    /// Queues a note. It leaves before all else that waits on the link.
+    pub(in crate::shard) fn note(&mut self, link: usize, note: Note) {
+        self.links[link].notes.push(note);
     }
 
     fn queue_replica(&mut self, link: usize, replica: usize) {
@@ -92,8 +99,15 @@ impl Peers {
             let has_output = state.heartbeat == Queued::Due
                 || !state.pending.is_empty()
                 || state.outbox.is_pending()
-                || !state.loaded.is_empty();
+                || !state.loaded.is_empty()
+                || !state.notes.is_empty();
             if !has_output || !state.link.as_ref().is_some_and(|link| link.can_send()) {
+                continue;
+            }
+            // Notes get a frame of their own, since the tail of an older frame may have no room for them.
+            if !state.notes.is_empty() {
+                self.builder.body.notes.append(&mut state.notes);
+                self.send_frame(link, now, log.durable().0);
                 continue;
             }
             let to = state.peer.node;
@@ -153,13 +167,16 @@ impl Peers {
     }
 
     fn send_frame(&mut self, link: usize, now: Time, durable: u64) {
-        if let Some(unix_ms) = self.time_to_tell(now) {
-            self.builder.body.replies.push(Reply { sequence: unix_ms, outcome: Reply::TIME, bytes: 0 });
-        }
+        self.builder.body.unix_ms = self.time_to_tell(now);
         let metrics = self.directory.metrics(self.shard);
         metrics.raft_messages_total.add(self.builder.body.messages.len() as u64);
         metrics.beats_total.add(u64::from(self.builder.body.beat.is_some()));
-        let parts = self.builder.finish();
-        self.links[link].link.as_mut().expect("it can send").send_in_place(now, durable, parts);
+        let version = if self.directory.level() >= TYPED_FRAMES.needs {
+            FrameVersion::Typed
+        } else {
+            FrameVersion::First
+        };
+        let parts = self.builder.finish(version);
+        self.links[link].link.as_mut().expect("it can send").send_in_place(now, version, durable, parts);
     }
 }

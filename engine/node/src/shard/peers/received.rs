@@ -4,9 +4,8 @@ use std::ops::Range;
 
 use raft::{Check, Config, ENTRY_ALIGN, EntryKind, Index, Message};
 
-use super::long_answers::PIECE;
-use crate::base::wire::{ArchivedBody, Beat, Body, Call, Reply, read};
-use crate::request::{Kind, Outcome};
+use crate::base::wire::{ArchivedBody, Beat, Body, Call, Note, Reply, entries_bytes, read};
+use crate::request::Outcome;
 
 /// Configurations with the indexes of their entries.
 pub(crate) type Configs = Vec<(Index, Config)>;
@@ -34,10 +33,7 @@ impl Offset {
     }
 
     fn take_entries(&mut self, message: &Message) -> Range<usize> {
-        self.take(
-            if let raft::Body::Append { entries_bytes, .. } = message.body { entries_bytes } else { 0 },
-            1,
-        )
+        self.take(entries_bytes(message), 1)
     }
 }
 
@@ -50,7 +46,6 @@ pub(crate) fn open_frame<'f>(body: &'f [u8], tail: &[u8]) -> Option<CheckedFrame
     }
     let calls_at = at;
     for call in body.calls.iter() {
-        Kind::from_wire(call.kind)?;
         tail.get(at.take(call.bytes.into(), ENTRY_ALIGN))?;
     }
     let frame = CheckedFrame { body, configs, calls_at, replies_at: at };
@@ -65,7 +60,11 @@ impl CheckedFrame<'_> {
 
     /// The wall time of its sender, if it tells that.
     pub(crate) fn unix_ms(&self) -> Option<u64> {
-        self.body.replies.last().filter(|last| last.outcome == Reply::TIME).map(|last| last.sequence.into())
+        read(&self.body.unix_ms)
+    }
+
+    pub(crate) fn notes(&self) -> impl Iterator<Item = Note> {
+        self.body.notes.iter().map(read)
     }
 
     /// Each Raft message with the range of its entries, and the configurations among them.
@@ -85,10 +84,9 @@ impl CheckedFrame<'_> {
 
     /// Each answer with the number of its request. One without an outcome is a piece of a long answer.
     pub(crate) fn replies(&self) -> impl Iterator<Item = (u64, Option<Outcome>, Range<usize>)> {
-        let (mut at, count) =
-            (self.replies_at, self.body.replies.len() - usize::from(self.unix_ms().is_some()));
-        self.body.replies[..count].iter().map(read).map(move |Reply { sequence, outcome, bytes }| {
-            (sequence, (outcome != PIECE).then(|| Outcome::from_wire(outcome)), at.take(bytes, 1))
+        let mut at = self.replies_at;
+        self.body.replies.iter().map(read).map(move |Reply { sequence, outcome, bytes }| {
+            (sequence, outcome.map(Outcome::from_wire), at.take(bytes, 1))
         })
     }
 }

@@ -83,7 +83,7 @@ impl Peers {
         }
         // The first sequence number differs between starts, by the seed, and between the outboxes of a start.
         self.outboxes += 1;
-        let mut start = self.seed >> 2; // far below `ReplyTo::SPECULATIVE_SEQUENCE`
+        let mut start = self.seed >> 2; // older frames use the highest bit
         runtime::mutant!("request.numbers_repeat" => start = 0);
         let outbox = Outbox::new(start ^ (self.outboxes << OUTBOX_SHIFT), self.reply_bytes_max);
         PeerLink {
@@ -97,6 +97,7 @@ impl Peers {
             heartbeat: Queued::No,
             link: Some(Box::new(link)),
             outbox,
+            notes: Vec::new(),
             pending: Vec::new(),
             is_pending: Vec::new(),
             loaded: VecDeque::new(),

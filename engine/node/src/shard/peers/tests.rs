@@ -9,6 +9,7 @@ use runtime::{BufferMut, SocketId};
 
 use super::open_frame;
 use crate::base::io::Action;
+use crate::base::wire::older::Translated;
 use crate::base::wire::{Beat, Call};
 use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Trace};
 use crate::shard::fixtures::{Parts, START, cluster};
@@ -86,7 +87,8 @@ fn exchange(ends: &mut [End; 2]) {
         }
         let (_, mut link) = peers.take_out(LINK);
         while let Some(Received::Frame(frame)) = link.next(START) {
-            let frame = open_frame(frame.body, frame.tail).expect("a sound frame");
+            let older = Translated::of(frame.body, frame.tail).expect("a new cluster has level 1");
+            let frame = open_frame(&older.body, older.tail()).expect("a sound frame");
             calls.extend(frame.calls());
             replies.extend(frame.replies());
         }

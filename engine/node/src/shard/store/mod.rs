@@ -43,7 +43,7 @@ use super::peers::Peers;
 use super::turn::Turn;
 use crate::base::fatal::Fatal;
 use crate::base::io::Input;
-use crate::request::files::FilesRequest;
+use crate::request::files::{Asker, FilesRequest};
 use blocks::{Blocks, BlocksLoaded};
 use checkpoints::{Checkpoints, FlushDone};
 use files::Files;
@@ -304,6 +304,11 @@ impl<D: Disk> Store<D> {
     /// Answers a request of a backup's client.
     pub(super) fn answer_backup(&mut self, turn: &mut Turn, groups: &mut Groups, request: FilesRequest) {
         self.transfers.answer_backup(turn, groups, &mut self.checkpoints, request);
+    }
+
+    /// Releases the files of the backups that have ended.
+    pub(super) fn release_backups(&mut self, has_ended: &dyn Fn(Asker, raft::GroupId) -> bool) {
+        self.transfers.release_backups(self.checkpoints.files(), has_ended);
     }
 
     pub(super) fn deadline(&self, turn: &Turn) -> Time {

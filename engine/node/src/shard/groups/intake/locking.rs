@@ -13,7 +13,6 @@ use super::Intake;
 use crate::app::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 use crate::request::{Kind, Lane, Offer, Outcome, Request, RequestHead, encoded};
 use crate::shard::groups::Replica;
-use crate::shard::groups::replica::parked::numbered;
 
 /// A script that meets locked keys for this long becomes a transaction, which gets its turn by its age.
 const SCRIPT_WAIT: Duration = Duration::from_millis(100);
@@ -253,7 +252,7 @@ impl<D: Disk> Intake<'_, D> {
 /// Whether a request has a higher number than the `last` one of its origin. The annexes of one round rely on that, and requests
 /// that were parked come in the order of their ages.
 fn ascends(last: &mut SmallVec<[(NodeId, u64); 4]>, head: &RequestHead) -> bool {
-    let Some((node, sequence)) = numbered(head.reply_to) else { return true };
+    let Some((node, sequence)) = head.reply_to.origin() else { return true };
     let Some((_, before)) = last.iter_mut().find(|(other, _)| *other == node) else {
         last.push((node, sequence));
         return true;

@@ -14,16 +14,11 @@ fn source_of(to: ReplyTo) -> Source {
     (if let ReplyTo::Peer { node, .. } = to { Some(node) } else { None }, to.lane().name())
 }
 
-/// The node and the number of a traced request, without the flag of a speculative read.
-pub(crate) fn numbered(to: ReplyTo) -> Option<(NodeId, u64)> {
-    to.origin().map(|(node, sequence)| (node, sequence & !ReplyTo::SPECULATIVE_SEQUENCE))
-}
-
 /// Whether the origin of a request may have sent it while it still awaited its request `earlier`.
 fn may_follow(to: ReplyTo, earlier: u64) -> bool {
     let trace = to.trace();
     let is_awaited = |(_, sequence)| trace.awaited == u16::MAX || trace.oldest_awaited(sequence) <= earlier;
-    trace.awaited > 0 && numbered(to).is_some_and(is_awaited)
+    trace.awaited > 0 && to.origin().is_some_and(is_awaited)
 }
 
 /// What a leader keeps for the locks of its application.
@@ -92,7 +87,7 @@ impl Parked {
 
     /// Notes that a request goes back to its origin. With `stalls` the origin is to send it again, and so gets its parked ones too.
     pub(crate) fn note_return(&mut self, to: ReplyTo, stalls: bool) {
-        let Some((node, sequence)) = numbered(to) else { return };
+        let Some((node, sequence)) = to.origin() else { return };
         self.returned.insert(source_of(to), sequence);
         if stalls {
             let was_stalled = self.is_stalled(to);
@@ -108,7 +103,7 @@ impl Parked {
         let source = source_of(to);
         let Some(&earlier) = self.returned.get(&source) else { return false };
         let follows = may_follow(to, earlier) && source.1 != Lane::STEP;
-        if !follows && numbered(to).is_some_and(|(_, sequence)| sequence > earlier) {
+        if !follows && to.origin().is_some_and(|(_, sequence)| sequence > earlier) {
             self.returned.remove(&source);
         }
         follows && !runtime::mutant!("spans.overtaken_at_leader")
@@ -116,7 +111,7 @@ impl Parked {
 
     /// Whether the origin of a request waits for its answer before it sends anything more.
     pub(crate) fn is_stalled(&self, to: ReplyTo) -> bool {
-        numbered(to).is_some_and(|(node, sequence)| {
+        to.origin().is_some_and(|(node, sequence)| {
             self.stalled.get(&node).is_some_and(|last| sequence < *last || may_follow(to, *last))
         })
     }

@@ -225,6 +225,7 @@ mod tests {
         let to = |node, awaited| ReplyTo::Peer {
             node: NodeId(node),
             shard: 0,
+            is_speculative: false,
             sequence: 0,
             trace: Trace { term_tag: 1, awaited, ..Trace::default() },
         };

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 
-use raft::Time;
+use raft::{GroupId, Time};
 use runtime::{Buffer, Disk, File, SocketId};
 use snapshot::transfer::FilesAsk;
 use snapshot::{FileReference, Guard, Refused, SnapshotName, Use};
@@ -33,6 +33,7 @@ const READS_WAITING_MAX: usize = 16;
 /// The files of a group that are kept for a client.
 struct Held<D: Disk> {
     client: Asker,
+    group: GroupId,
     files: Vec<HeldFile<D>>,
     used: Time,
     /// The end of its last file has been read.
@@ -168,7 +169,7 @@ impl<D: Disk> Backups<D> {
         request: FilesRequest,
     ) -> Result<(), FilesAnswer<'static>> {
         let (group, client) = (request.ask.group(), request.asker());
-        // This node does not learn that the client of another node has gone.
+        // A node of an older release does not say that its client has gone.
         let is_full = self.held.len() >= GROUPS_HELD_MAX;
         self.release(all, |held| held.client == client || is_full && held.is_read && held.client.0.is_some());
         if self.held.len() >= GROUPS_HELD_MAX {
@@ -190,7 +191,7 @@ impl<D: Disk> Backups<D> {
         };
         let files = manifest.runs.iter().map(hold).collect::<Result<Vec<_>, Refused>>();
         let files = files.map_err(|refused| FilesAnswer::Later(format!("{refused}")))?;
-        self.held.push(Held { client, is_read: files.is_empty(), files, used: turn.now });
+        self.held.push(Held { client, group, is_read: files.is_empty(), files, used: turn.now });
         request.answer(turn, FilesAnswer::Listed(&manifest));
         Ok(())
     }
@@ -291,6 +292,14 @@ impl<D: Disk> Backups<D> {
                 tracing::warn!(file, %error, "cannot read a snapshot for a backup");
                 read.request.answer(turn, FilesAnswer::Failed(format!("{file} cannot be read: {error}")));
             }
+        }
+    }
+
+    /// Releases the files and moments of the backups that have ended.
+    pub(super) fn end(&mut self, files: &Files<D>, has_ended: &dyn Fn(Asker, GroupId) -> bool) {
+        self.release(files, |held| has_ended(held.client, held.group));
+        if self.moments.0.extract_if(|(client, group), _| has_ended(*client, *group)).count() > 0 {
+            files.delete_unused();
         }
     }
 

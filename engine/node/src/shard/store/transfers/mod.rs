@@ -22,8 +22,9 @@ use raft::{EntryId, NodeId, Time};
 use runtime::{Disk, SocketId};
 
 use super::checkpoints::Checkpoints;
+use super::files::Files;
 use crate::base::io::{Action, Input};
-use crate::request::files::FilesRequest;
+use crate::request::files::{Asker, FilesRequest};
 use crate::shard::background::Spawner;
 use crate::shard::groups::Groups;
 #[cfg(feature = "simulation")]
@@ -141,6 +142,14 @@ impl<D: Disk> Transfers<D> {
         request: FilesRequest,
     ) {
         self.backups.answer(turn, groups, checkpoints, request);
+    }
+
+    pub(super) fn release_backups(
+        &mut self,
+        files: &Files<D>,
+        has_ended: &dyn Fn(Asker, raft::GroupId) -> bool,
+    ) {
+        self.backups.end(files, has_ended);
     }
 
     /// Takes an input at a snapshot's socket; any other comes back.

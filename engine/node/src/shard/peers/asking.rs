@@ -1,13 +1,4 @@
-//! Requests to other nodes, and their answers. Requests to a node itself end here: its clock, its front, and the news of long work.
-//!
-//! | question to a node | bytes | answer |
-//! |---|---|---|
-//! | its wall clock | `[version 1][1]` | milliseconds since 1970, 8 bytes |
-//! | one for its front | `[version 1][2]`, the question | that of the front |
-//! | patience, as a leader does long work | `[version 1][3]`, the group in 4 bytes | nothing |
-//! | a leader hands over to it | `[version 1][4]`, the [`Handover`] | nothing |
-//! | the load of a node, to the leader of group 0 | `[version 1][5]`, the [`Report`] | nothing |
-//! | those between holders and guests | `[version 1][6]` to `[version 1][10]`: see `guests.rs` | |
+//! Sends [questions](super::Question) to other nodes, and takes the answers to all calls.
 
 use std::time::Duration;
 
@@ -16,16 +7,12 @@ use raft::{GroupId, NodeId, Time};
 use super::{Answered, Peers, clocks};
 use crate::balance::Report;
 use crate::base::level::{Level, QUESTIONS, TOLD_TIME};
+use crate::base::wire::{CallKind, Topic};
 use crate::members::Members;
 use crate::request::handover::Handover;
 use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Trace, Unanswered};
 use crate::shard::turn::Turn;
 
-const READ_CLOCK: [u8; 2] = [1, 1];
-const FOR_FRONT: [u8; 2] = [1, 2];
-const BUSY: [u8; 2] = [1, 3];
-const HANDS_OVER: [u8; 2] = [1, 4];
-const REPORTS: [u8; 2] = [1, 5];
 /// The time in which news must reach a node.
 const NEWS_TIME: Duration = Duration::from_secs(1);
 
@@ -61,65 +48,59 @@ impl Peers {
     /// Tells `nodes` that the leader of `group` does long work, so that their requests wait.
     pub(in crate::shard) fn tell_busy(&mut self, now: Time, group: GroupId, nodes: &[NodeId]) {
         if self.directory.allows(&QUESTIONS).is_ok() {
-            let news = [&BUSY[..], &group.0.to_le_bytes()].concat();
-            nodes.iter().for_each(|node| _ = self.tell(now, (*node, group), &news));
+            let news = group.0.to_le_bytes();
+            nodes.iter().for_each(|node| _ = self.tell(now, (*node, group), Topic::LongWork, &news));
         }
     }
 
     /// Gives the next leader of a group what this one passes on.
     pub(in crate::shard) fn hand_over(&mut self, now: Time, to: NodeId, handover: &Handover) {
-        let mut news = HANDS_OVER.to_vec();
+        let mut news = Vec::new();
         handover.encode(&mut news);
-        self.tell(now, (to, handover.group), &news);
-    }
-
-    /// Takes a handover. `None`: the question is another one.
-    pub(in crate::shard) fn handle_handover(
-        turn: &mut Turn,
-        to: ReplyTo,
-        question: &[u8],
-    ) -> Option<Handover> {
-        let handover = Handover::decode(question.strip_prefix(&HANDS_OVER)?)?;
-        turn.answers.fail(to, Outcome::Done);
-        Some(handover)
+        self.tell(now, (to, handover.group), Topic::Handover, &news);
     }
 
     /// Sends this node's load to the leader of group 0.
     pub(in crate::shard) fn report(&mut self, now: Time, leader: NodeId, report: &Report) {
-        let mut news = REPORTS.to_vec();
+        let mut news = Vec::new();
         report.encode(&mut news);
-        self.tell(now, (leader, GroupId(0)), &news);
-    }
-
-    /// Takes the load of a node. `None`: the question is another one.
-    pub(in crate::shard) fn handle_report(turn: &mut Turn, to: ReplyTo, question: &[u8]) -> Option<Report> {
-        let report = Report::decode(question.strip_prefix(&REPORTS)?)?;
-        turn.answers.fail(to, Outcome::Done);
-        Some(report)
+        self.tell(now, (leader, GroupId(0)), Topic::Report, &news);
     }
 
     /// Sends news to the shard that has a group on another node. False: its link has no room.
-    pub(super) fn tell(&mut self, now: Time, (node, group): (NodeId, GroupId), news: &[u8]) -> bool {
-        self.for_group(node, group).is_some_and(|link| self.tell_link(now, link, news))
-    }
-
-    pub(super) fn tell_link(&mut self, now: Time, link: usize, news: &[u8]) -> bool {
-        let head = RequestHead { kind: Kind::Node, ..RequestHead::own(GroupId(0), now + NEWS_TIME) };
-        self.pass_on(link, head, Trace::default(), &news).is_some()
-    }
-
-    /// Takes the news of long work, and returns its group. `None`: the question is another one.
-    pub(in crate::shard) fn handle_busy(
+    pub(super) fn tell(
         &mut self,
-        turn: &mut Turn,
-        to: ReplyTo,
-        question: &[u8],
-    ) -> Option<GroupId> {
-        let group = GroupId(u32::from_le_bytes(question.strip_prefix(&BUSY)?.try_into().ok()?));
-        let deadline = Time(turn.now.0.saturating_add(turn.settings.deadline_us));
-        self.patient_until = deadline + NEWS_TIME;
-        turn.answers.fail(to, Outcome::Done);
-        Some(group)
+        now: Time,
+        (node, group): (NodeId, GroupId),
+        topic: Topic,
+        news: &[u8],
+    ) -> bool {
+        self.for_group(node, group).is_some_and(|link| self.tell_link(now, link, topic, news))
+    }
+
+    pub(super) fn tell_link(&mut self, now: Time, link: usize, topic: Topic, news: &[u8]) -> bool {
+        self.ask(link, (topic, news), ReplyTo::Nobody, now + NEWS_TIME)
+    }
+
+    /// Queues a question. False: the link is down or full.
+    pub(super) fn ask(
+        &mut self,
+        link: usize,
+        (topic, bytes): (Topic, &[u8]),
+        reply_to: ReplyTo,
+        deadline: Time,
+    ) -> bool {
+        let head = RequestHead::new(GroupId(0), Kind::Node, reply_to, deadline);
+        self.is_up(link)
+            && self.links[link]
+                .outbox
+                .call(CallKind::Question(topic), head, Trace::default(), &bytes)
+                .is_some()
+    }
+
+    /// Gives the open requests more time, because a leader on another node does long work.
+    pub(in crate::shard) fn wait_for_long_work(&mut self, turn: &Turn) {
+        self.patient_until = Time(turn.now.0.saturating_add(turn.settings.deadline_us)) + NEWS_TIME;
     }
 
     /// Takes out the open requests of a link whose peer is silent.
@@ -136,43 +117,25 @@ impl Peers {
         state.outbox.lost()
     }
 
-    /// Answers another node's question. One for the front is returned instead.
-    pub(in crate::shard) fn answer_question<'q>(
-        &self,
-        turn: &mut Turn,
-        to: ReplyTo,
-        question: &'q [u8],
-    ) -> Option<&'q [u8]> {
-        let for_front = question.strip_prefix(&FOR_FRONT);
-        if question == READ_CLOCK {
-            let now = self.clocks.own_ms().to_le_bytes();
-            turn.answers.push(to, Outcome::Done, |out| out.extend_from_slice(&now));
-        } else if for_front.is_none() {
-            turn.answers.fail(to, Outcome::NotKnown);
-        }
-        for_front
-    }
-
     /// Asks the front of every connected node, if the cluster's level allows it. Returns how many were asked.
     pub(in crate::shard) fn ask_fronts(&mut self, number: u64, question: &[u8], deadline: Time) -> usize {
         if self.directory.allows(&QUESTIONS).is_err() {
             return 0;
         }
-        self.ask_nodes([&FOR_FRONT[..], question].concat(), deadline, |_| ReplyTo::Front { number })
+        self.ask_nodes((Topic::Front, question), deadline, |_| ReplyTo::Front { number })
     }
 
     /// Asks every connected node once. Returns how many were asked.
     fn ask_nodes(
         &mut self,
-        question: Vec<u8>,
+        question: (Topic, &[u8]),
         deadline: Time,
         reply_to: impl Fn(NodeId) -> ReplyTo,
     ) -> usize {
         let mut asked = Vec::new();
         for link in 0..self.len() {
             let node = self.peer(link).node;
-            let head = RequestHead::new(GroupId(0), Kind::Node, reply_to(node), deadline);
-            if !asked.contains(&node) && self.pass_on(link, head, Trace::default(), &question).is_some() {
+            if !asked.contains(&node) && self.ask(link, question, reply_to(node), deadline) {
                 asked.push(node);
             }
         }
@@ -226,7 +189,7 @@ impl Peers {
         self.handle_clock(now, members, (turn.node(), self.clocks.own_ms(), now));
         if self.directory.allows(&QUESTIONS).is_ok() {
             self.clocks.asked(now);
-            self.ask_nodes(READ_CLOCK.to_vec(), now + clocks::ANSWER_TIME, |node| ReplyTo::Clock {
+            self.ask_nodes((Topic::Clock, &[]), now + clocks::ANSWER_TIME, |node| ReplyTo::Clock {
                 node,
                 asked: now,
             });

@@ -1,0 +1,152 @@
+//! The rkyv body of a frame between two shards of different nodes. The bytes of entries, commands and replies follow in
+//! the frame's tail and are never archived.
+//!
+//! All code but [`older`] knows only this body. A later level adds a message as the last variant of [`Note`] or [`Topic`], which
+//! changes no layout.
+
+pub(crate) mod older;
+
+use raft::{GroupId, Message};
+use rkyv::api::low::LowDeserializer;
+use rkyv::rancor::{self, ResultExt};
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// The body of a frame: everything one turn had for one peer shard.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Body {
+    /// They take effect before all else in the frame.
+    pub(crate) notes: Vec<Note>,
+    /// Raft messages; each append's entries are in the tail, in this order.
+    pub(crate) messages: Vec<Message>,
+    /// Their bytes stand in the tail after the entries, each padded to 16.
+    pub(crate) calls: Vec<Call>,
+    /// Their bytes stand in the tail after those of `calls`, without padding.
+    pub(crate) replies: Vec<Reply>,
+    /// The heartbeat of the sender's shard: one every 100 ms, for all its groups.
+    pub(crate) beat: Option<Beat>,
+    /// The sender's wall time, in a cluster with several groups of keys.
+    pub(crate) unix_ms: Option<u64>,
+}
+
+/// A message from shard to shard that has no answer. It is lost with its connection, and older releases pass over it.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Note {
+    /// All clients of the sender that still read files of the receiver, for backups.
+    BackupClients(Vec<Option<(u16, u64)>>),
+}
+
+/// The heartbeat of a shard.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Beat {
+    /// The number of the node's start.
+    pub(crate) boot: u64,
+    /// No batch of the shard's log has been under way for half an election timeout: its disk answers.
+    pub(crate) is_healthy: bool,
+    /// The shard should not be made to lead: it has much to apply since its start, its disk is full, or it is stopping.
+    pub(crate) is_unfit: bool,
+    pub(crate) is_disk_full: bool,
+    /// Some replica of its node does not keep up with its group.
+    pub(crate) is_behind: bool,
+    /// The version of the users and settings that are in force on the shard.
+    pub(crate) setup_version: u32,
+}
+
+/// A request that is forwarded to the leader of its group, or a question to a node.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Call {
+    /// The sender's number for the request, which it never uses again.
+    pub(crate) sequence: u64,
+    pub(crate) group: GroupId,
+    /// What is left of its deadline, in microseconds.
+    pub(crate) time_left_us: u32,
+    pub(crate) bytes: u32,
+    /// With `awaited` and `lane`, its [`crate::request::Trace`].
+    pub(crate) term_tag: u32,
+    pub(crate) awaited: u16,
+    pub(crate) lane: u16,
+    /// Its [`net::ranges::RangeVersion`].
+    pub(crate) version: u16,
+    pub(crate) kind: CallKind,
+}
+
+/// What a [`Call`] asks for. See [`crate::request::Kind`].
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum CallKind {
+    #[default]
+    Write,
+    Read,
+    /// A read that wants a short answer or none.
+    SpeculativeRead,
+    Control,
+    Decide,
+    Question(Topic),
+}
+
+/// What a question to a node is about, and so what its bytes are.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Topic {
+    Clock,
+    Front,
+    LongWork,
+    Handover,
+    Report,
+    Bulletins,
+    Poll,
+    Portion,
+    Files,
+    BackupGoesOn,
+}
+
+/// The answer to a [`Call`], or a piece of it.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reply {
+    pub(crate) sequence: u64,
+    pub(crate) bytes: u32,
+    /// [`crate::request::Outcome`] as a byte. `None`: more pieces follow.
+    pub(crate) outcome: Option<u8>,
+}
+
+impl Body {
+    /// Whether the body has nothing to send.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+            && self.calls.is_empty()
+            && self.replies.is_empty()
+            && self.beat.is_none()
+            && self.notes.is_empty()
+    }
+
+    /// Empties the lists and keeps their memory.
+    pub(crate) fn clear(&mut self) {
+        self.notes.clear();
+        self.messages.clear();
+        self.calls.clear();
+        self.replies.clear();
+        (self.beat, self.unix_ms) = (None, None);
+    }
+
+    /// Appends the archive to `out`, whose length is a multiple of 16.
+    pub(crate) fn encode(&self, out: Vec<u8>) -> Vec<u8> {
+        rkyv::api::high::to_bytes_in::<_, rancor::Error>(self, out).expect(IN_MEMORY)
+    }
+
+    /// Checks an archive whose checksum has been verified, and shows it in place. `None`: not a body of this version; the
+    /// caller closes the link. `bytes` must be 16-aligned, as bodies in frames are.
+    pub(crate) fn access(bytes: &[u8]) -> Option<&ArchivedBody> {
+        rkyv::api::low::access::<ArchivedBody, rancor::Failure>(bytes).ok()
+    }
+}
+
+const IN_MEMORY: &str = "serializing into memory cannot fail";
+
+/// The bytes that a message has in the tail.
+#[inline]
+pub(crate) fn entries_bytes(message: &Message) -> u32 {
+    if let raft::Body::Append { entries_bytes, .. } = message.body { entries_bytes } else { 0 }
+}
+
+/// Reads one item of a checked archive onto the stack.
+#[inline]
+pub(crate) fn read<T>(archived: &impl Deserialize<T, LowDeserializer<rancor::Panic>>) -> T {
+    rkyv::api::low::deserialize(archived).always_ok()
+}
