@@ -7,7 +7,7 @@ short_run=(format python lints library docs tests heavy simulations mutants cost
 long_run=(
     format python lints library docs benches costs
     tests:{differential,others}
-    heavy:{1..8}/8
+    heavy:{{1..8}/8,no_command_ends}
     simulations:{core,strings,types,spanning,moving,placed}
     mutants:{1..4}/4
     power soak demo deploy fuzzing
@@ -103,10 +103,11 @@ run_heavy_tests() {
     heavy_tests "$@" 2>&1 | tee -a "$test_log"
 }
 
-# All heavy tests. With K/N: every Nth, from the Kth on.
+# All heavy tests. With K/N: every Nth, from the Kth on. The longest is a part of its own, by its name.
 stage_heavy() {
     local share=${1:-1/1} names
-    names=$(list_heavy_tests | sed -n "${share/\//\~}p")
+    [[ $share == */* ]] || { run_heavy_tests "$share"; return; }
+    names=$(list_heavy_tests --skip no_command_ends | sed -n "${share/\//\~}p")
     # shellcheck disable=SC2086 # one word for each name
     run_heavy_tests --exact $names
 }

@@ -74,6 +74,12 @@ pub enum OpenError {
         /// The log's directory.
         dir: PathBuf,
     },
+    /// The log is sound by itself, and its owner knows that it is not what it was.
+    #[error("{reason}")]
+    Refused {
+        /// What the owner said.
+        reason: String,
+    },
     /// All files are sound, but entries of a group are not in them: a segment file is missing.
     #[error("log in {}: entries {first}..={last} of group {group} are missing", dir.display())]
     Missing {

@@ -129,7 +129,7 @@ impl<D: Disk> Loader<D> {
         } else if is_newest {
             file = self.load_first_block(file, check).await?;
         }
-        Ok(OpenFile { file, reference, check, _guard: guard })
+        Ok(OpenFile { file, reference, check, _guard: Some(guard) })
     }
 
     async fn open_ends(&self, path: PathBuf, reads_front_ahead: bool) -> Result<File, SnapshotError> {

@@ -205,3 +205,54 @@ fn each_kind_of_change_is_followed_and_a_refusal_ends_the_export() {
     assert_exits(&mut export, 1);
     assert!(export.explain("").contains(": OOM"));
 }
+
+#[test]
+fn strings_at_the_edges_of_all_encodings_load_into_each_server() {
+    let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
+    let (target, client) = (cluster.address(1), &mut connect(cluster.address(1)));
+    for size in [1, 64, 126, 254, 4096, 16_378, 16_384, 65_536, 2_097_146]
+        .into_iter()
+        .flat_map(|edge| edge - 1..=edge + 1)
+    {
+        let text = "x".repeat(size);
+        for line in [
+            "XADD x# 1-1 f $",
+            "XADD y# 1-1 $ v",
+            "SET s# $",
+            "RPUSH l# $",
+            "HSET h# f $",
+            "SADD m# $",
+            "ZADD z# 1 $",
+        ] {
+            let words = Vec::from_iter(
+                line.split(' ').map(|word| word.replace('#', &size.to_string()).replace('$', &text)),
+            );
+            ringraft_tests::steps::call(client, &Vec::from_iter(words.iter().map(String::as_bytes)));
+        }
+    }
+    let export = |reader: &str| {
+        shell(dir.path(), &format!("$R export --target {target} --for {reader} --out dump.rdb"))
+    };
+    ["redis", "valkey"]
+        .into_iter()
+        .for_each(|reader| refused(&export(reader), 2, &["the stream", "redis-8.8"]));
+    let wanted = contents(target, NEWER);
+    for (program, reader) in [("redis-server", "redis-7.0"), (REDIS_8, "redis-8.8"), (VALKEY_9, "valkey-9.1")]
+    {
+        let (Some(path), Some(empty)) = (needs::program(program), Redis::start_named(program)) else {
+            continue;
+        };
+        refused(&export(reader), 0, &["only into the server of --for"]);
+        let full = Redis::start_in(&path, dir.path(), &["--sanitize-dump-payload", "yes", "--save", ""])
+            .expect("it loads the file");
+        let logs = data_dir().expect("a directory");
+        let mut following = await_following(tool(
+            &cluster,
+            &["export", "--follow", &empty.address().to_string()],
+            logs.path(),
+        ));
+        following.terminate();
+        assert_exits(&mut following, 0);
+        [full, empty].iter().for_each(|server| assert_same(&contents(server.address(), NEWER), &wanted));
+    }
+}

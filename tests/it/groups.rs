@@ -83,19 +83,30 @@ fn backups_are_of_one_moment_beside_moves() {
 }
 
 #[test]
-fn a_stopped_node_with_half_a_move_is_refused_as_a_source() {
+fn a_stopped_node_with_half_a_move_gives_each_key_once() {
     let mut cluster = start(Options { nodes: 1, groups: Some(2), shards: 2, ..Options::default() });
     let data = cluster.data(1);
     let in_data = |line| assert!(shell(&data, line).status.success());
+    lines(&mut connect(cluster.address(1)), &repeated(100, |n| format!("SET key{n} 1;")));
     cluster.stop(1).expect("it stops");
     in_data("cp -r shard-001 ../before");
     cluster.start_all().expect("it starts");
     cluster.wait_leaders(PATIENCE).expect("it finds its leaders");
     regroup(&cluster, "split 2");
     assert_eq!(listed(&cluster)[2].0, 3, "the new group is on shard 0");
+    let moved = (1..)
+        .map(|n| format!("key{n}"))
+        .find(|key| ringraft::kv::key_slot(key.as_bytes()) >= 12288)
+        .expect("a key");
+    lines(&mut connect(cluster.address(1)), &format!("DEL {moved}"));
     cluster.stop(1).expect("it stops");
     in_data("rm -r shard-001 && mv ../before shard-001");
-    refused(&check(&data), 1, &["one half of a slot move"]);
+    refused(&check(&data), 5, &["the log has been longer"]);
+    assert_eq!(
+        succeeded(&shell(&data, "$R restore --from . --check --salvage --json"))["keys"],
+        99,
+        "the group that has taken a slot has it"
+    );
 }
 
 #[test]

@@ -17,13 +17,13 @@ use testkit::process::{Cluster, Options, Spec, data_dir};
 use super::import::{assert_same, contents, fill_types};
 
 /// Nodes whose balancer acts at once.
-fn eager(nodes: u16, spare: u16, groups: Option<u32>, more: &[&str]) -> Options {
+pub fn eager(nodes: u16, spare: u16, groups: Option<u32>, more: &[&str]) -> Options {
     let args = ["--balance-after", "1s"].iter().chain(more).map(|arg| (*arg).to_owned()).collect();
     Options { nodes, spare, groups, args, ..Options::default() }
 }
 
 /// Runs a tool at a node.
-fn tool(cluster: &Cluster, id: u16, words: &str) -> Output {
+pub fn tool(cluster: &Cluster, id: u16, words: &str) -> Output {
     run(&Vec::from_iter(format!("{words} --target {}", cluster.address(id)).split(' ')))
 }
 
@@ -36,7 +36,7 @@ fn numbers(list: &Json) -> Vec<u64> {
 }
 
 /// The voters of each data group.
-fn voters(status: &Json) -> Vec<Vec<u64>> {
+pub fn voters(status: &Json) -> Vec<Vec<u64>> {
     status["groups"]
         .as_array()
         .into_iter()
@@ -48,7 +48,7 @@ fn voters(status: &Json) -> Vec<Vec<u64>> {
 
 /// Waits until no replica moves and `is_so` accepts the status of a node, which is returned.
 #[track_caller]
-fn await_rest(cluster: &Cluster, id: u16, is_so: impl Fn(&Json) -> bool) -> Json {
+pub fn await_rest(cluster: &Cluster, id: u16, is_so: impl Fn(&Json) -> bool) -> Json {
     let mut last = Json::Null;
     let rests = || {
         last = status(cluster, id);
@@ -69,7 +69,7 @@ fn held(status: &Json, field: &str) -> Vec<u64> {
 }
 
 /// The command of a spare node, with the address of a member in place of its id and its list.
-fn joining(cluster: &Cluster, id: u16, member: SocketAddr) -> Spec {
+pub fn joining(cluster: &Cluster, id: u16, member: SocketAddr) -> Spec {
     let mut spec = cluster.spec(id);
     for (old, new, value) in
         [("--node", "--join", member), ("--cluster", "--peer-listen", cluster.peer_address(id))]

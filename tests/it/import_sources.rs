@@ -205,3 +205,29 @@ fn an_import_of_only_a_part_says_so_and_tells_no_client_to_switch() {
     lines(source, &format!("REPLICAOF 127.0.0.1 {}", testkit::process::free_ports(1)));
     refused(&scan(&redis), 1, &["without a link to its primary"]);
 }
+
+#[test]
+fn the_users_of_an_acl_file_are_imported_as_redis_reads_them() {
+    let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
+    let import = |text: &str| {
+        std::fs::write(dir.path().join("users"), text).expect("a file");
+        shell(dir.path(), &format!("$R import users --target {}", cluster.address(1)))
+    };
+    refused(&import("user early on\nuser narrow on db=1\n"), 2, &["line 2", "some databases"]);
+    refused(&import("user early on\nuser odd +nosuch\n"), 2, &["line 2", "Unknown command"]);
+    assert_eq!(lines(&mut connect(cluster.address(1)), "ACL GETUSER early"), Value::Null);
+    refused(
+        &import(
+            "user default on >last ~* &* alldbs +@all\r\n\n  user a on >\"pw\" +ping\nuser b on >it's +ping (alldbs +get ~k)",
+        ),
+        0,
+        &[],
+    );
+    for (user, password) in [("default", "last"), ("a", "\"pw\""), ("b", "it's")] {
+        let reply = ringraft_tests::steps::call(
+            &mut connect(cluster.address(1)),
+            &[b"AUTH", user.as_bytes(), password.as_bytes()],
+        );
+        assert_eq!(reply, Value::Simple("OK".into()));
+    }
+}

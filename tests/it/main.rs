@@ -67,4 +67,5 @@ mod typed_input;
 mod upgrade;
 mod watches;
 mod watching;
+mod ways_back;
 mod wrong_disk;

@@ -4,6 +4,8 @@ use ringraft_tests::steps::{call, connect, lines, one_node, regroup, repeated, r
 use testkit::client::Value;
 use testkit::process::{Cluster, Options};
 
+use super::import;
+
 #[track_caller]
 fn tool(cluster: &Cluster, id: u16, words: &str) -> Vec<u8> {
     let output = run(&Vec::from_iter(format!("{words} --target {}", cluster.address(id)).split(' ')));
@@ -12,7 +14,7 @@ fn tool(cluster: &Cluster, id: u16, words: &str) -> Vec<u8> {
 }
 
 /// Five nodes with two groups, and a node other than the first that has no replica of group 2. That group has the tag `{d}`.
-fn with_guest() -> (Cluster, u16) {
+pub fn with_guest() -> (Cluster, u16) {
     let args = ["--replicas", "3"].map(String::from).into();
     let cluster = start(Options { nodes: 5, groups: Some(1), args, ..Options::default() });
     let mut guest = None;
@@ -62,10 +64,26 @@ fn a_guest_that_keeps_up_keeps_its_subscribers_through_a_merge() {
 }
 
 #[test]
-fn a_guest_saves_the_groups_that_it_has() {
+fn every_tool_works_at_a_guest() {
     let (cluster, guest) = with_guest();
     lines(&mut connect(cluster.address(1)), "MSET b 1 d 1");
-    tool(&cluster, guest, "snapshot take --wait 30s");
+    let dir = testkit::process::data_dir().expect("a directory");
+    for words in [
+        "snapshot take --wait 30s",
+        "status --check",
+        "member ls",
+        "group ls",
+        "balance status",
+        "upgrade",
+        "backup --out DIR/backup",
+        "restore --into-existing --from DIR/backup",
+        "export --for redis --out DIR/dump.rdb",
+        "import --into-existing DIR/dump.rdb",
+        "group merge 2 1 --wait 1m",
+        "bench --requests 10 --warmup 0s",
+    ] {
+        tool(&cluster, guest, &words.replace("DIR", &dir.path().to_string_lossy()));
+    }
 }
 
 #[test]
@@ -85,4 +103,20 @@ fn a_function_keeps_no_reply_of_a_discarded_pass() {
             assert_eq!(lines(client, "GET {b}price"), Value::Bulk(b"119".into()));
         }
     }
+}
+
+#[test]
+fn an_export_at_a_guest_that_misses_a_merge_has_all_writes() {
+    let Some(redis) = testkit::process::Redis::start() else { return };
+    let ((mut cluster, guest), dir) = (with_guest(), testkit::process::data_dir().expect("a directory"));
+    let mut spec = import::tool(&cluster, &["export", "--follow", &redis.address().to_string()], dir.path());
+    super::data_dir::replace(&mut spec, "--target", cluster.address(guest).to_string());
+    let (mut export, writer) = (import::await_following(spec), &mut connect(cluster.address(1)));
+    cluster.pause(guest);
+    (1..=20).for_each(|n| drop(lines(writer, &format!("SET {{d}}{n} new"))));
+    regroup(&cluster, "merge 2 1");
+    cluster.resume(guest);
+    export.terminate();
+    import::assert_exits(&mut export, 0);
+    assert_eq!(lines(&mut connect(redis.address()), "DBSIZE"), Value::Integer(20));
 }

@@ -109,13 +109,12 @@ fn full_disks_are_emptied(nodes: u16, shards: u16) {
     let Some(Small { cluster, .. }) = &mut on_small_disks(nodes, shards) else { return };
     last_reply(cluster, &["RPUSH list a b c"]);
     // After a flush has found no room, writes are refused for longer than `fill` waits.
-    let mut end = 0;
-    wait(cluster, "keys on a quarter of the disk", || {
+    let (mut end, again) = (0, format!("SET key0 {}", "x".repeat(VALUE_BYTES)));
+    wait(cluster, "keys on a quarter of the disk, and a refused transaction", || {
         end = fill(cluster, end);
         (end * VALUE_BYTES) as u64 > DISK_BYTES / 4
+            && last_reply(cluster, &["MULTI", "DEL key0", &again, "EXEC"]).error_code() == Some("NOSPACE")
     });
-    let adding = last_reply(cluster, &["MULTI", "DEL key0", "SET key0 x", "EXEC"]);
-    assert_eq!(adding.error_code(), Some("NOSPACE"), "{adding:?}");
     assert_eq!(last_reply(cluster, &["STRLEN key0"]), Value::Integer(10_000), "it has changed nothing");
     (0..2).for_each(|_| restart(cluster));
 

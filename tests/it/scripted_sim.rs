@@ -9,9 +9,9 @@ use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, limit_scripts, message_scripts,
-    moving_scripts, placing_scripts, race_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts,
-    storage_scripts, transfer_scripts,
+    balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, group_state_scripts, limit_scripts,
+    message_scripts, moving_scripts, placing_scripts, race_scripts, redis_scripts, scripts, spanning_scripts,
+    stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
 use testkit::needs::size;
 
@@ -747,4 +747,74 @@ fn the_cluster_test_of_the_founding_notes_passes() {
         println!("{}: {answered:?} requests were answered", row.name);
         assert!(answered.iter().sum::<u64>() > 50 * seeds, "{}: too little was done", row.name);
     }
+}
+
+#[test]
+fn an_older_log_does_not_vote() {
+    on_many_seeds(wrong_disk_scripts::an_older_log_does_not_vote);
+}
+
+#[test]
+fn an_older_directory_does_not_vote() {
+    on_many_seeds(wrong_disk_scripts::an_older_directory_does_not_vote);
+}
+
+#[test]
+fn an_older_log_confirms_no_deposed_leader() {
+    on_many_seeds(wrong_disk_scripts::an_older_log_confirms_no_deposed_leader);
+}
+
+#[test]
+fn an_emptied_folder_loses_nothing() {
+    on_many_seeds(wrong_disk_scripts::an_emptied_folder_loses_nothing);
+}
+
+#[test]
+fn deleted_segments_are_put_back() {
+    on_many_seeds(wrong_disk_scripts::deleted_segments_are_put_back);
+}
+
+#[test]
+fn the_scrub_finds_rot_in_sorted_files() {
+    on_many_seeds(wrong_disk_scripts::the_scrub_finds_rot_in_sorted_files);
+}
+
+#[test]
+fn a_copy_displaces_no_running_node() {
+    on_many_seeds(wrong_disk_scripts::a_copy_displaces_no_running_node);
+}
+
+#[test]
+fn moves_evict_nothing() {
+    on_many_seeds(group_state_scripts::moves_evict_nothing);
+}
+
+#[test]
+fn the_coldest_keys_of_all_groups_go_first() {
+    on_many_seeds(group_state_scripts::the_coldest_keys_of_all_groups_go_first);
+}
+
+#[test]
+fn all_state_comes_through_each_change() {
+    on_many_seeds(group_state_scripts::all_state_comes_through_each_change);
+}
+
+#[test]
+fn scripts_keep_their_names_and_their_order() {
+    on_many_seeds(group_state_scripts::scripts_keep_their_names_and_their_order);
+}
+
+#[test]
+fn a_watch_is_parted_with_its_keys() {
+    on_many_seeds(group_state_scripts::a_watch_is_parted_with_its_keys);
+}
+
+#[test]
+fn a_move_outlives_the_flushes_of_one_database() {
+    on_many_seeds(group_state_scripts::a_move_outlives_the_flushes_of_one_database);
+}
+
+#[test]
+fn changes_are_cancelled() {
+    on_many_seeds(group_state_scripts::changes_are_cancelled);
 }

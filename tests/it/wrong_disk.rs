@@ -2,7 +2,9 @@
 
 use std::time::Instant;
 
-use ringraft_tests::steps::{PATIENCE, check, connect, lines, refused, repeated, shell, start};
+use ringraft_tests::steps::{
+    PATIENCE, check, connect, lines, one_node, refused, repeated, shell, start, succeeded,
+};
 use testkit::client::Value;
 use testkit::poll;
 use testkit::process::{Cluster, Options, free_ports};
@@ -74,7 +76,7 @@ fn a_single_node_whose_log_names_missing_files_deletes_no_newer_one() {
     in_directory(&cluster, 1, "rm -r shard-000/log; mv ../older/log shard-000");
     let files = || snapshot(&cluster.data(1).join("shard-000/snapshots"));
     let (before, (ended, log)) = (files(), run_to_end(cluster.spec(1)));
-    assert!(ended.code() == Some(5) && log.contains("is missing"), "{ended}\n{log}");
+    assert!(ended.code() == Some(5) && log.contains("the log has been longer"), "{ended}\n{log}");
     assert!(!before.is_empty() && files() == before);
 }
 
@@ -90,7 +92,7 @@ fn a_follower_with_an_older_copy_of_its_directory_catches_up_under_the_same_lead
     cluster.stop(2).expect("it ends");
     in_directory(&cluster, 2, "rm -r ./*; cp -a ../older/. .");
     cluster.start_node(2).expect("it starts");
-    let is_told = || cluster.log(1).contains("lacks entries that it has acknowledged");
+    let is_told = || cluster.log(2).contains("is an older copy");
     assert!(poll::until(Instant::now() + PATIENCE, is_told), "{}", cluster.log(1));
     cluster.wait_caught_up(PATIENCE).expect("it gets them again");
     cluster.kill(3);
@@ -120,4 +122,166 @@ fn a_copy_of_a_running_node_ends_and_displaces_nothing() {
         }
         assert!(cluster.ids().any(|peer| cluster.log(peer).contains(&words)), "a peer says why");
     }
+}
+
+/// The kinds of files in a directory. `$s` is the number of a shard, or stands for all.
+const KINDS: [&str; 11] = [
+    "node.toml",
+    "cluster",
+    "boot",
+    "machine",
+    "groups",
+    "log-end-00$s",
+    "shard-00$s/log/*",
+    "shard-00$s/snapshots/*",
+    "shard-00$s/log",
+    "shard-00$s/snapshots",
+    "shard-00$s",
+];
+/// What befalls the file or folder `$f`.
+const MISHAPS: [&str; 5] = [
+    "rm -r $f",
+    "find $f -type f -exec truncate -s 0 {} +",
+    "gzip -1 -r $f",
+    "rm -r $f; cp -a ../older/$f $f || true",
+    "rm -r $f; cp -a ../other/$f $f || true",
+];
+
+#[test]
+fn whatever_befalls_a_kind_of_file_a_node_has_all_keys_or_refuses_and_keeps_its_data() {
+    let options = Options { nodes: 1, shards: 2, groups: Some(2), ..Options::default() };
+    let [mut cluster, mut other] = [(); 2].map(|()| start(options.clone()));
+    for node in [&mut cluster, &mut other] {
+        write_and_save(node, "old");
+        node.stop(1).expect("it ends");
+    }
+    in_directory(&cluster, 1, &format!("cp -a . ../older; cp -a {} ../other", other.data(1).display()));
+    cluster.start_all().expect("it starts");
+    write_and_save(&cluster, "saved");
+    ringraft_tests::steps::regroup(&cluster, "split 2");
+    write_keys(&cluster, "logged");
+    cluster.stop(1).expect("it ends");
+    in_directory(&cluster, 1, "cp -a . ../whole");
+    let (data, mut random, mut wrong) = (cluster.data(1), fastrand::Rng::with_seed(75), Vec::new());
+    for (kind, mishap) in (0..testkit::needs::size(1, 4))
+        .flat_map(|_| KINDS)
+        .flat_map(|kind| MISHAPS.map(|mishap| (kind, mishap)))
+    {
+        let (shard, some) =
+            (["0", "1", "?"][random.usize(..3)], ["cat", "head -1", "tail -1"][random.usize(..3)]);
+        let line = format!(
+            "s={shard}; ls -d {kind} || exit 1; for f in $(ls -d {kind} | {some}); do {mishap}; done"
+        );
+        in_directory(&cluster, 1, &format!("rm -r ./*; cp -a ../whole/. .; {line}"));
+        let sorted = || {
+            Vec::from_iter(
+                snapshot(&data).into_iter().filter(|(path, _)| path.to_string_lossy().contains(".run")),
+            )
+        };
+        let (before, checked, verified) =
+            (sorted(), check(&data), shell(&data, "$R log verify --data . && $R snapshot verify --data ."));
+        let starts = cluster.start_node(1).is_ok() && cluster.wait_leaders(PATIENCE).is_ok();
+        let is_right = if starts {
+            cluster.command("SET old1 v", PATIENCE).is_ok()
+                && cluster.ask("DBSIZE") == Some(Value::Integer(300))
+                && checked.status.success()
+                && succeeded(&checked)["keys"] == 300
+        } else {
+            sorted() == before && !checked.status.success()
+        };
+        if !is_right || starts != verified.status.success() {
+            wrong.push(format!(
+                "{line}: starts: {starts}\n{checked:?}\n{verified:?}\n{:?}",
+                cluster.log(1).lines().last()
+            ));
+        }
+        cluster.kill(1);
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_node_whose_log_is_deleted_under_it_puts_it_back_and_ends() {
+    let mut cluster = one_node(1);
+    write_keys(&cluster, "k");
+    for (line, is_whole) in
+        [("find . -name '*.log' -delete", true), ("rm -r shard-000/log", true), ("rm -r ./*", false)]
+    {
+        in_directory(&cluster, 1, line);
+        drop(cluster.ask("SET k1 new"));
+        let ended = cluster.wait_end(1, PATIENCE).expect("it ends");
+        assert!(!ended.success() && cluster.log(1).contains("deleted"), "{}", cluster.log(1));
+        if is_whole {
+            cluster.start_node(1).expect("it starts");
+            assert_keys(&cluster, 1, 100);
+        }
+    }
+}
+
+#[test]
+fn the_sorted_files_of_a_node_without_its_log_are_salvaged() {
+    let mut cluster = one_node(2);
+    ["first", "second"].iter().for_each(|prefix| write_and_save(&cluster, prefix));
+    cluster.kill_all();
+    in_directory(&cluster, 1, "find . -name '*.log' -delete");
+    refused(&check(&cluster.data(1)), 5, &["--salvage"]);
+    let new = one_node(1);
+    refused(
+        &shell(&cluster.data(1), &format!("$R restore --from . --salvage --target {}", new.address(1))),
+        0,
+        &["writes may be missing"],
+    );
+    assert_keys(&new, 1, 200);
+}
+
+#[test]
+fn a_cluster_that_was_founded_by_accident_is_not_ready_and_joins_no_other() {
+    let mut cluster = start(Options { nodes: 1, spare: 2, groups: Some(1), ..Options::default() });
+    for id in [2, 3] {
+        cluster
+            .launch_as(id, super::growing::joining(&cluster, id, cluster.peer_address(1)))
+            .and_then(|()| cluster.wait_ready(id))
+            .expect("it joins");
+        in_directory(&cluster, id, &format!("$R status --wait 1m --target {}", cluster.address(id)));
+    }
+    cluster.kill(1);
+    cluster.wipe(1).and_then(|()| cluster.start_node(1)).expect("it founds anew");
+    let checked = || shell(&cluster.data(1), &format!("$R status --check --target {}", cluster.address(1)));
+    assert!(
+        poll::until(Instant::now() + PATIENCE, || String::from_utf8_lossy(&checked().stderr)
+            .contains("by accident")),
+        "{:?}",
+        checked()
+    );
+    cluster.kill(1);
+    for member in [cluster.peer_address(2), cluster.address(2)] {
+        let (ended, log) = run_to_end(super::growing::joining(&cluster, 1, member));
+        assert!(ended.code() == Some(2) && log.contains("join with an empty directory"), "{ended}\n{log}");
+    }
+}
+
+#[test]
+fn a_joined_node_finds_its_cluster_at_new_addresses() {
+    let mut cluster = start(Options { spare: 1, groups: Some(1), ..Options::default() });
+    cluster
+        .launch_as(4, super::growing::joining(&cluster, 4, cluster.peer_address(1)))
+        .and_then(|()| cluster.wait_ready(4))
+        .expect("it joins");
+    let serves = |cluster: &Cluster| {
+        in_directory(cluster, 4, &format!("$R status --check --wait 1m --target {}", cluster.address(4)))
+    };
+    serves(&cluster);
+    cluster.kill_all();
+    let [one, two, three, four] =
+        [(); 4].map(|()| std::net::SocketAddr::from(([127, 0, 0, 1], free_ports(1))));
+    // It starts first, when nothing answers.
+    let mut joined = super::growing::joining(&cluster, 4, one);
+    replace(&mut joined, "--peer-listen", four.to_string());
+    cluster.launch_as(4, joined).and_then(|()| cluster.wait_ready(4)).expect("it starts");
+    for id in 1..=3 {
+        let mut spec = cluster.spec(id);
+        replace(&mut spec, "--cluster", format!("1={one},2={two},3={three}"));
+        cluster.launch_as(id, spec).expect("it starts");
+    }
+    serves(&cluster);
 }

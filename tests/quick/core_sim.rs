@@ -21,7 +21,7 @@ fn threads() -> usize {
 
 #[test]
 fn random_lives_keep_all_promises_and_heal() {
-    let seeds = testkit::needs::size(60, 1000);
+    let seeds = testkit::needs::size(150, 1000);
     let plan = Plan { from: 0, count: seeds, threads: threads(), failures_max: 1, spec: true };
     let summary = run::seeds(plan, || {});
     if let Some(failure) = summary.failures.first() {

@@ -31,6 +31,7 @@ use arguments::{help, hidden, spellings};
 use clap::error::{ContextKind, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use restore::origin::Origin;
 use std::process::ExitCode;
 
 pub use exit::{Exit, ExitContext, Failure};
@@ -110,6 +111,11 @@ fn command_line() -> clap::Command {
         .mut_subcommand("demo", demo::add_flags)
         .mut_subcommand("status", status::Question::add_flags)
         .mut_subcommand("restore", <restore::directory::DirectoryArgs as clap::Args>::augment_args)
+        .mut_subcommand("restore", Origin::add_flags)
+        .mut_subcommand("export", Origin::add_flags)
+        .mut_subcommand("dev", dev::add_flags)
+        .mut_subcommand("backup", <backup::Extent as clap::Args>::augment_args)
+        .mut_subcommand("member", member::RemovalArgs::add_flags)
         .mut_subcommand("upgrade", <upgrade::MachineArgs as clap::Args>::augment_args);
     help::arrange(root)
 }
@@ -207,21 +213,21 @@ fn run(
             Some("doctor") => doctor::run(&added(matches)?),
             Some("completions") => help::print_completions(command_line(), &added(matches)?),
             Some("man") => help::write_man_pages(command_line(), &added(matches)?),
-            _ => export::run(&added(matches)?),
+            _ => export::run(&added(matches)?, &Origin::of(matches)),
         };
     };
     match command {
         Command::Serve(_) => unreachable!("it has returned"),
         Command::Bench(args) => bench::run_with(&args, added::<bench::SweepArgs>(matches)?.factor()),
         Command::Demo(args) => demo::run_with(&args, matches),
-        Command::Dev(args) => dev::run(&args),
+        Command::Dev(args) => dev::run_with(&args, &Origin::of(matches)),
         Command::Status(args) => status::answer(&args, status::Question::of(matches)),
-        Command::Member(args) => member::run(&args),
+        Command::Member(args) => member::run_with(&args, &member::RemovalArgs::of(matches)),
         Command::Transfer(args) => member::run_transfer(&args),
         Command::Upgrade(args) => upgrade::run_with(&args, &added(matches)?),
         Command::Skip(args) => member::run_skip(&args),
-        Command::Backup(args) => backup::run(&args),
-        Command::Restore(args) => restore::directory::run(&args, added(matches)?),
+        Command::Backup(args) => backup::run_with(&args, added(matches)?),
+        Command::Restore(args) => restore::directory::run(&args, &Origin::of(matches), added(matches)?),
         Command::Import(args) => import::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),

@@ -30,6 +30,14 @@ tests:
         exp_samples: [{ labels: '{job="ringraft"}', value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'ringraft_copies_missing{job="calm"}', values: '0x50 1x9' }
+      - { series: 'ringraft_copies_missing{job="ringraft"}', values: '1x60' }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RingraftTooFewCopies", alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{ labels: '{job="ringraft"}', value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'ringraft_leader_changes_total{job="calm"}', values: '0x50 40x9' }
       - { series: 'ringraft_leader_changes_total{job="ringraft"}', values: '0+3x60' }
     promql_expr_test:

@@ -23,6 +23,13 @@ groups:
         annotations:
           summary: The loss of one more node would stop some keys.
           remedy: "Stop no other node. Bring the missing node back, or add a node and remove the missing one."
+      - alert: RingraftTooFewCopies
+        expr: ringraft_copies_missing > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: Nodes were removed, and some keys have fewer copies than they should.
+          remedy: "Add a node with an empty directory for each missing copy."
       - alert: RingraftLeadersChangeOften
         expr: increase(ringraft_leader_changes_total[5m]) > 5
         for: 20m

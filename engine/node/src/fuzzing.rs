@@ -128,6 +128,7 @@ pub async fn open_shard<D: Disk>(
     let serving =
         shard::store::ServingLimits { mapped_bytes_max: u64::MAX, checked_at_start_bytes: u64::MAX };
     let places = Places {
+        log_end: crate::data_dir::log_end::LogEndFile::of(dir, &log_options),
         shard: 0,
         log_dir: dir.join("log"),
         log_options,

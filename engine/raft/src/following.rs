@@ -334,6 +334,9 @@ impl Raft {
         if self.floor_question().is_some() {
             return Some(Reply::Recover);
         }
+        if self.doubts_term() {
+            return None;
+        }
         if owed.snapshot().is_some() {
             return Some(Reply::Snapshot);
         }

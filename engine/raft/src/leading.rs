@@ -44,6 +44,13 @@ pub(crate) struct Transfer {
 }
 
 impl Leading {
+    /// The newest round that a quorum has acknowledged.
+    #[inline]
+    pub(crate) fn confirmed_round(&self, membership: &crate::membership::Membership) -> u64 {
+        membership
+            .quorum_value(|slot| self.peers.get(slot).map_or(self.reads.round(), |peer| peer.round_acked))
+    }
+
     /// Leads a group of `len` slots since `now`.
     pub(crate) fn new(
         (len, own): (usize, Option<usize>),
@@ -235,12 +242,9 @@ impl Raft {
 
     pub(crate) fn confirm_reads(&mut self) {
         let State::Leader(leading) = &mut self.state else { return };
-        if leading.reads.awaited() == 0 {
-            return;
+        if leading.reads.awaited() > 0 {
+            leading.reads.confirm(leading.confirmed_round(&self.configs.membership));
         }
-        let newest = leading.reads.round();
-        let acked = |slot| leading.peers.get(slot).map_or(newest, |peer| peer.round_acked);
-        leading.reads.confirm(self.configs.membership.quorum_value(acked));
     }
 
     /// Commits what a quorum holds durably, this replica among it only with what it persisted. Only

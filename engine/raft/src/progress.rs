@@ -102,6 +102,13 @@ pub(crate) struct Suspicion {
     pub(crate) round: u64,
 }
 
+/// A follower's question how far it has to come. It is answered once a quorum has acknowledged `round`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FloorQuestion {
+    pub(crate) nonce: u64,
+    pub(crate) round: u64,
+}
+
 /// One follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
@@ -125,8 +132,8 @@ pub(crate) struct Progress {
     pub(crate) stands: bool,
     /// It is to be told that the group rests.
     pub(crate) quiesce_due: bool,
-    /// It asked how far it has to come after a loss, under this number. The box keeps a resting leader small.
-    pub(crate) floor_due: Option<Box<u64>>,
+    /// It asked how far it has to come after a loss. The box keeps a resting leader small.
+    pub(crate) floor_due: Option<Box<FloorQuestion>>,
     /// It took too long to answer a round: for so many beats it is not relied on.
     pub(crate) late_beats: u8,
     /// The send time of the newest round that it acknowledged with a promise to the lease.

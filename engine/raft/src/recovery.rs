@@ -4,11 +4,14 @@
 //! entries as any follower. Until it has come that far it neither votes nor campaigns: so nobody is elected by the
 //! word of a replica that has forgotten what it promised to keep. Everything it ever acknowledged that may be
 //! committed is in the log of any leader of its term or later, at most at that leader's end when it answers.
+//!
+//! The leader answers only after a quorum has confirmed it. A replica whose disk was *rolled back* has forgotten later terms too,
+//! and could confirm a deposed leader. So it acknowledges nothing before that answer.
 
 use crate::event::Event;
 use crate::following::Owed;
 use crate::id::{EntryId, Index, NodeId, Time};
-use crate::progress::{Progress, Suspicion};
+use crate::progress::{FloorQuestion, Progress, Suspicion};
 use crate::replica::{Raft, State};
 use crate::settings::Standing;
 
@@ -20,13 +23,14 @@ pub(crate) struct Recovery {
     ask_due: bool,
     /// Where the leader's log ended when it answered.
     floor: Option<Index>,
+    /// Its term and vote may be older than those that it has promised.
+    doubts_term: bool,
 }
 
 impl Raft {
     /// This replica may have lost entries that it acknowledged, but neither its term nor its vote: from now on, and
     /// after a restart, it is [`Standing::Recovering`] until it has caught up with a leader. It says nothing before
-    /// that standing is durable. (A replica whose term and vote may be lost can never be trusted again: its node must
-    /// be removed and added as a new one.)
+    /// that standing is durable.
     pub fn recover(&mut self, now: Time) {
         self.hear(now);
         if self.standing.votes() {
@@ -34,6 +38,22 @@ impl Raft {
             self.standing = Standing::Recovering;
             self.start_recovery();
         }
+    }
+
+    /// This replica's disk has gone back, with its term and vote. It [recovers](Raft::recover) from a leader that was confirmed
+    /// without it. Call this at each start until it has.
+    pub fn recover_from_rollback(&mut self, now: Time) {
+        if self.is_faulted() {
+            return;
+        }
+        self.recover(now);
+        self.start_recovery();
+        self.recovery.iter_mut().for_each(|recovery| recovery.doubts_term = true);
+    }
+
+    /// Whether this replica must acknowledge nothing, as it may have followed a later leader.
+    pub(crate) fn doubts_term(&self) -> bool {
+        self.recovery.as_ref().is_some_and(|recovery| recovery.doubts_term)
     }
 
     /// The entries from `from` on cannot be read any more, whoever acknowledged them: the log ends before them, and this replica
@@ -68,7 +88,8 @@ impl Raft {
 
     pub(crate) fn start_recovery(&mut self) {
         let nonce = self.random.draw() ^ self.now.0;
-        self.recovery = Some(Box::new(Recovery { nonce, ask_due: true, floor: None }));
+        self.recovery =
+            Some(Box::new(Recovery { nonce, ask_due: true, floor: None, doubts_term: self.doubts_term() }));
     }
 
     /// The question to the leader, if one is due.
@@ -104,8 +125,20 @@ impl Raft {
         let Some(slot) = self.configs.membership.slot(from) else { return };
         let State::Leader(leading) = &mut self.state else { return };
         let Some(peer) = leading.peers.get_mut(slot) else { return };
+        if peer.floor_due.as_ref().is_some_and(|question| question.nonce == nonce) {
+            // The round goes on. A new probe for each repetition would be answered by the next one.
+            if peer.matched > Index::ZERO {
+                let before = core::mem::replace(peer, Progress::new(next, now));
+                (peer.floor_due, peer.round_acked) = (before.floor_due, before.round_acked);
+            }
+            return self.check_reach(slot);
+        }
+        leading.reads.next_round();
+        let round = leading.reads.round();
+        leading.lease.opened(round, now, self.settings.lease);
         *peer = Progress::new(next, now);
-        peer.floor_due = Some(Box::new(nonce));
+        peer.floor_due = Some(Box::new(FloorQuestion { nonce, round }));
+        leading.peers.iter_mut().for_each(|(_, peer)| peer.beat_due = true);
         self.check_reach(slot);
     }
 
@@ -148,6 +181,9 @@ impl Raft {
         }
         if let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.nonce == nonce) {
             recovery.floor = recovery.floor.max(Some(last));
+            if core::mem::take(&mut recovery.doubts_term) {
+                self.vote = self.vote.or(Some(from)); // it may have voted in this term
+            }
             self.check_recovered();
         }
     }

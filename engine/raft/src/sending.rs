@@ -66,7 +66,11 @@ impl Raft {
         let peer = leading.peers.get(slot)?;
         let last = self.log.last().index;
         let handing_over = |transfer: crate::leading::Transfer| transfer.to == to && !transfer.sent;
-        if peer.floor_due.is_some() {
+        if peer
+            .floor_due
+            .as_ref()
+            .is_some_and(|question| leading.confirmed_round(&self.configs.membership) >= question.round)
+        {
             return Some(Owes::Floor);
         }
         if leading.transfer.as_deref().copied().is_some_and(handing_over) && peer.matched == last {
@@ -156,7 +160,7 @@ impl Raft {
                 return Some(message);
             }
             Owes::Floor => {
-                let nonce = *peer.floor_due.take()?;
+                let nonce = peer.floor_due.take()?.nonce;
                 return Some(self.message(Body::RecoverFloor { nonce, last: last.index }));
             }
             Owes::Quiesce => {

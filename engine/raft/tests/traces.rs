@@ -162,6 +162,7 @@ fn command(stage: &mut Stage, line: &str) {
         "refused" => stage.node(node()).raft.peer_refuses(now, node_id(words[1])),
         "lost" => stage.node(node()).raft.peer_lost(now, node_id(words[1])),
         "recover" => stage.node(node()).raft.recover(now),
+        "rolled-back" => stage.node(node()).raft.recover_from_rollback(now),
         "lease" => stage.lease(node()),
         "timers" => stage.timers(),
         "deliver" => stage.deliver(&links(), true),

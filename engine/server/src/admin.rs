@@ -16,7 +16,7 @@ const CHANGES: &str = "nondeterministic_output";
 pub(crate) const MOMENT: &str = "ringraft|moment";
 
 /// The commands beyond Redis's.
-pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
+pub static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
     .about("server", "7.0.0", "Commands beyond Redis")
     .secrets(&[("addsetup", 1)])
     .with(&[
@@ -30,7 +30,7 @@ pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::containe
             .about("", "7.0.0", "The snapshot files of a group of this shard, kept for RINGRAFT READ: GROUP"),
         row("getsetup", "ringraft|getsetup", 2, redis::transfer::get)
             .about("", "7.0.0", "The users and settings, for a backup"),
-        row("group", "ringraft|group", -3, regroup).about("", "7.0.0", "Splits and merges groups in the background: SPLIT SLOT, MERGE GROUP INTO"),
+        row("group", "ringraft|group", -3, regroup).about("", "7.0.0", "Splits and merges groups in the background: SPLIT SLOT, MERGE GROUP INTO, CANCEL GROUP"),
         row("help", "ringraft|help", 2, redis::help)
             .flags("loading stale")
             .about("", "7.0.0", "Lists the subcommands"),
@@ -39,7 +39,7 @@ pub(crate) static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::containe
             .about("", "7.0.0", "Carries out one command in a database, whatever SELECT says: DB COMMAND [ARGUMENT ...]"),
         row("member", "ringraft|member", -3, operate)
             .hints("", CHANGES)
-            .about("", "7.0.0", "Changes the nodes and what they hold: ADD NODE=IP:PORT, REMOVE NODE, LIST, REPLICAS COUNT, MOVE GROUP FROM TO"),
+            .about("", "7.0.0", "Changes the nodes and what they hold: ADD NODE=IP:PORT, REMOVE NODE, KEEP NODE, LIST, REPLICAS COUNT, MOVE GROUP FROM TO, CANCEL GROUP"),
         row("moment", MOMENT, 2, moment)
             .hints("", CHANGES)
             .about("", "7.0.0", "Saves all groups of this node at one moment, for RINGRAFT FILES on this connection"),

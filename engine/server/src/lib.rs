@@ -12,4 +12,6 @@ pub mod saves;
 mod setup;
 mod transactions;
 
+pub use admin::COMMANDS;
+
 pub use clients::protocol;

@@ -60,7 +60,7 @@ pub(crate) fn encode(notice: &Notice, level: Level, out: &mut Vec<u8>) -> Option
             (level >= LAST_NOTICE.needs).then_some(Addressee::All)
         }
         Notice::Scripts(_) => Some(Addressee::State),
-        Notice::Restored | Notice::Calls(_) | Notice::Stale { .. } => None,
+        Notice::Flushed { .. } | Notice::Restored | Notice::Calls(_) | Notice::Stale { .. } => None,
     }
 }
 

@@ -203,6 +203,12 @@ impl Former {
         if self.peers.is_empty() { Time::NEVER } else { self.round_at }
     }
 
+    /// Whether there is something to do.
+    #[inline]
+    pub fn has_output(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
     /// What to do next; `None`: nothing.
     pub fn take_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()

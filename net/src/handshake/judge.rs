@@ -107,8 +107,8 @@ pub enum Refusal {
     Removed(NodeId),
     /// Two processes run with one identity.
     #[error(
-        "node {0} is running already, so one of the two processes has a copy of its data directory: to open a copy, restore it into a new \
-         cluster with `ringraft restore --from`"
+        "node {0} is running already, so one of the two processes has a copy of its data directory: `ringraft dev --from DIR` opens a \
+         copy as a cluster of its own"
     )]
     Doubled(NodeId),
     /// The caller has another number of shards than group 0 has told this node so far.

@@ -241,6 +241,34 @@ impl Inspection {
         log.records_from(Index(after.0 + 1)).map(place).collect()
     }
 
+    /// Whether an entry was relocated, so that its batch is later than the one that it was first written in.
+    #[must_use]
+    pub fn is_relocated(&self, group: GroupId, index: Index) -> bool {
+        self.groups
+            .get(&group)
+            .and_then(|log| log.records_from(index).next())
+            .is_some_and(|record| record.moved)
+    }
+
+    /// The first batch that was written at or after `unix_ms`, or one beyond all. `None`: the batches around that time carry none.
+    #[must_use]
+    pub fn first_batch_since(&self, unix_ms: u64) -> Option<u64> {
+        const WALL_TIME_US_MIN: u64 = 1_000_000_000_000_000;
+        let mut is_certain = true;
+        for (_, _, ScannedBatch { header, records, .. }) in self.batches() {
+            if header.time_us < WALL_TIME_US_MIN {
+                is_certain &= !records
+                    .iter()
+                    .any(|record| RecordKind::from_byte(record.kind) == Some(RecordKind::Entries));
+            } else if header.time_us / 1000 < unix_ms {
+                is_certain = true;
+            } else {
+                return is_certain.then_some(header.batch_seq);
+            }
+        }
+        is_certain.then_some(u64::MAX)
+    }
+
     /// Every batch that counts, with its file.
     fn batches(&self) -> impl Iterator<Item = (&Path, &ReadFile, &ScannedBatch)> {
         self.valid_log.segments.iter().flat_map(|valid| {

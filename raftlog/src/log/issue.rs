@@ -144,7 +144,7 @@ impl<D: Disk> Log<D> {
             boot_epoch: self.boot_epoch,
             block,
             previous_chain: segment.chain,
-            time_us: self.now.0,
+            time_us: self.now.0.wrapping_add(self.wall_offset_us),
             ..BatchHeader::zeroed()
         };
         let chain = seal_batch(&mut closed.buffer[..bytes], header, closed.records.len(), closed.extent);

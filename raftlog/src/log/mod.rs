@@ -14,6 +14,7 @@
 mod append;
 mod building;
 mod checkpoint;
+mod deleted;
 mod issue;
 mod open;
 mod read;
@@ -112,6 +113,8 @@ pub struct Log<D: Disk> {
     scrub: Scrub,
     damaged_records: DamagedRecords,
     now: Time,
+    /// What makes `now` the time since 1970, in microseconds.
+    wall_offset_us: u64,
     stats: Stats,
     entries_bytes: u64,
     reads: Rc<Reads>,
@@ -301,6 +304,11 @@ impl<D: Disk> Log<D> {
                 self.issue_seal(&mut Context::from_waker(Waker::noop()));
             }
         }
+    }
+
+    /// Says what the wall clock shows at `now`, in milliseconds since 1970. Batches carry that time for tools.
+    pub fn set_wall_time(&mut self, now: Time, unix_ms: u64) {
+        self.wall_offset_us = unix_ms.saturating_mul(1000).saturating_sub(now.0);
     }
 
     /// When the log needs its next turn, or [`Time::NEVER`].

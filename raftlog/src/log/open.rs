@@ -43,6 +43,19 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`OpenError`]; file and offset are in it. A torn tail is not an error, see [`Report`].
     pub async fn open(disk: D, dir: &Path, options: Options) -> Result<(Log<D>, Recovered), OpenError> {
+        Log::open_if(disk, dir, options, &|_| Ok(())).await
+    }
+
+    /// The same if `accepts` agrees with what the log holds. It is asked before the first write.
+    ///
+    /// # Errors
+    /// As [`Log::open`], and [`OpenError::Refused`] with what `accepts` said.
+    pub async fn open_if(
+        disk: D,
+        dir: &Path,
+        options: Options,
+        accepts: &dyn Fn(&Recovered) -> Result<(), String>,
+    ) -> Result<(Log<D>, Recovered), OpenError> {
         options.check()?;
         disk.create_dir(dir).await.map_err(io_error("making", dir))?;
         let (mut watch, mut phases) = (Stopwatch::new(options.clock), Phases::default());
@@ -59,6 +72,7 @@ impl<D: Disk> Log<D> {
         {
             return Err(first.clone().into());
         }
+        accepts(&recovered).map_err(|reason| OpenError::Refused { reason })?;
         let groups = replayed.groups;
         rewrite_unconfirmed(&survey, &valid_log).await?;
         let last_batch = survey.batch_max;
@@ -93,6 +107,7 @@ impl<D: Disk> Log<D> {
             scrub: Scrub::default(),
             damaged_records: DamagedRecords::default(),
             now: (options.clock)(),
+            wall_offset_us: 0,
             stats: Stats::default(),
             entries_bytes: 0,
             reads: Rc::new(Reads::default()),

@@ -18,7 +18,8 @@ pub(crate) struct OpenFile {
     pub reference: FileReference,
     /// The machine's check of each entry that is loaded.
     pub check: CheckEntry,
-    pub _guard: Guard,
+    /// `None`: a tool reads it, and nothing deletes files.
+    pub _guard: Option<Guard>,
 }
 
 impl OpenFile {

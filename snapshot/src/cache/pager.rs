@@ -29,7 +29,7 @@ pub(crate) enum Bytes {
 }
 
 impl Bytes {
-    fn open(path: &Path, copied_bytes_max: u64) -> io::Result<Bytes> {
+    pub(crate) fn open(path: &Path, copied_bytes_max: u64) -> io::Result<Bytes> {
         if fs::metadata(path)?.len() > copied_bytes_max {
             match Map::open(path) {
                 Ok(map) => return Ok(Bytes::Mapped(Arc::new(map))),

@@ -1,6 +1,7 @@
 //! The files of a group's snapshot, as its machine sees them.
 
 use std::ops::Bound;
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use raft::Index;
@@ -9,7 +10,11 @@ use super::tombstones::RangeTombstones;
 use super::walk::{Items, Source};
 use crate::cache::lookups::{Lookups, NotYet};
 use crate::cache::open_file::{Miss, OpenFile};
-use crate::file::reader::Access;
+use crate::cache::pager::Bytes;
+use crate::error::SnapshotError;
+use crate::file::reader::{Access, SortedFile};
+use crate::format::manifest::FileReference;
+use crate::machine::frozen::CheckEntry;
 
 /// Background work has so many blocks loaded at a time: some milliseconds of reading.
 const BACKGROUND_BLOCKS: usize = 256;
@@ -34,6 +39,27 @@ pub struct Saved {
 impl Saved {
     pub(crate) fn new(files: Vec<Rc<OpenFile>>, lookups: Lookups) -> Saved {
         Saved { files, lookups }
+    }
+
+    /// Maps files, newest first, for a tool that has verified them. Every lookup waits for its block.
+    #[doc(hidden)]
+    pub fn mapped(files: &[(PathBuf, FileReference)], check: CheckEntry) -> Result<Saved, SnapshotError> {
+        let open = |(path, reference): &(PathBuf, FileReference)| {
+            let bytes = Bytes::open(path, 0).map_err(|error| SnapshotError::io(path, "read", error))?;
+            Ok(Rc::new(OpenFile {
+                file: SortedFile::open(bytes, path)?,
+                reference: *reference,
+                check,
+                _guard: None,
+            }))
+        };
+        Ok(Saved::new(files.iter().map(open).collect::<Result<_, SnapshotError>>()?, Lookups::default()))
+    }
+
+    /// The damage that a lookup in [mapped](Saved::mapped) files has met.
+    #[doc(hidden)]
+    pub fn take_damage(&self) -> Option<SnapshotError> {
+        self.lookups.take_damage()
     }
 
     /// The newest value under a key, which may say that it [was deleted](crate::Frozen::changes). `None`: it is not there, or, in a

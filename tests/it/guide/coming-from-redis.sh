@@ -18,7 +18,7 @@ done
 
 redis-cli acl setuser shop on '>word' '~shop:*' +@all
 redis-cli acl list >users.acl
-run '(grep'
+run 'ringraft import users.acl'
 redis-cli -p 6101 --user shop --pass word set shop:1 yes
 
 rm dump.rdb

@@ -121,6 +121,8 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("moving.wiped", Reached::ByMovingSeeds),
     ("moving.range_deleted", Reached::ByMovingSeeds),
     ("moving.reported_late", Reached::ByMovingSeeds),
+    ("moving.cancelled", Reached::ByMovingSeeds),
+    ("rollback.found", Elsewhere("needs an older copy of a disk: an_older_directory_does_not_vote")),
     ("moving.rests", Reached::ByMovingSeeds),
     ("moving.watches", Reached::ByMovingSeeds),
     (

@@ -22,7 +22,9 @@ mod expiring;
 pub mod failover_scripts;
 pub mod founding;
 pub mod full_disks;
+pub mod group_state_scripts;
 mod home;
+mod images;
 pub mod library;
 pub mod limit_scripts;
 pub mod long_work;
@@ -59,6 +61,7 @@ mod watching;
 mod weather;
 mod witnessed;
 mod world;
+pub mod wrong_disk_scripts;
 
 use crate::core_sim::violation::violated;
 

@@ -20,7 +20,7 @@ const ELEMENTS: usize = 60;
 const LIST: &str = "{d}list";
 
 /// Three nodes with one group, whose moves take many rounds. With `is_ordered` pipelines keep their order across groups.
-fn one_group(random: &mut Rng, trace: Trace, is_ordered: bool) -> Script {
+pub(super) fn one_group(random: &mut Rng, trace: Trace, is_ordered: bool) -> Script {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.spanning_clients, profile.regroups, profile.entry_bytes_max) =
             (is_ordered.into(), true, 600);
@@ -31,7 +31,7 @@ fn one_group(random: &mut Rng, trace: Trace, is_ordered: bool) -> Script {
 }
 
 /// Has the operator order a move, and waits until a node knows of it.
-fn begin(script: &mut Script, change: &str) {
+pub(super) fn begin(script: &mut Script, change: &str) {
     let version = |script: &Script| script.world.table().map(|table| table.version);
     let before = version(script);
     script.until_done(0, &format!("RINGRAFT GROUP {change}"));

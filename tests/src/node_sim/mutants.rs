@@ -8,9 +8,9 @@
 
 use super::library::{locks, updates};
 use super::{
-    balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, full_disks, limit_scripts,
-    long_work, message_scripts, moving_scripts, placing_scripts, race_scripts, redis_scripts, scripts,
-    stage_scripts, storage_scripts, transfer_scripts,
+    balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, full_disks, group_state_scripts,
+    limit_scripts, long_work, message_scripts, moving_scripts, placing_scripts, race_scripts, redis_scripts,
+    scripts, stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -196,6 +196,16 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("range.later_command_overtakes", "a command passes those that come back to be planned anew"),
     ("table.replayed_is_taken", "a start goes back to the tables that it replays"),
     ("table.not_stored", "a start knows only the groups that the cluster began with"),
+    ("rollback.end_not_compared", "a start does not notice that its log has been longer"),
+    ("rollback.forgotten_at_restart", "a restart ends the doubt about terms"),
+    ("rollback.confirms_old_leader", "a replica that has forgotten terms acknowledges"),
+    ("rollback.peers_not_believed", "a node ignores what its peers remember of it"),
+    ("log.deletion_unnoticed", "a node goes on in deleted segments"),
+    ("scrub.files_only_once", "sorted files are checked once after a start"),
+    ("moving.weighed_twice", "keys on their way count twice against the limit"),
+    ("evict.by_shares_alone", "a group above its share evicts hot keys"),
+    ("scripts.name_replanned", "an EVALSHA goes to a new group without its text"),
+    ("moving.flush_not_told", "the giving group does not tell of a flush"),
     ("moving.keys_show", "a walk finds the keys outside of the range"),
     ("moving.outlives_flush", "a move goes on after whole databases have changed"),
     ("moving.hidden_keys_expire", "a key that is outside of its group's range expires there"),
@@ -345,6 +355,16 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("machine.difference_unnamed", updates::a_replica_differs),
     ("machine.gap_untold", locks::holders_never_overlap),
     ("range.later_command_overtakes", moving_scripts::the_commands_on_a_key_keep_their_order_through_a_move),
+    ("rollback.end_not_compared", wrong_disk_scripts::an_older_log_does_not_vote),
+    ("rollback.forgotten_at_restart", wrong_disk_scripts::an_older_log_confirms_no_deposed_leader),
+    ("rollback.confirms_old_leader", wrong_disk_scripts::an_older_log_confirms_no_deposed_leader),
+    ("rollback.peers_not_believed", wrong_disk_scripts::an_older_directory_does_not_vote),
+    ("log.deletion_unnoticed", wrong_disk_scripts::deleted_segments_are_put_back),
+    ("scrub.files_only_once", wrong_disk_scripts::the_scrub_finds_rot_in_sorted_files),
+    ("moving.weighed_twice", group_state_scripts::moves_evict_nothing),
+    ("evict.by_shares_alone", group_state_scripts::the_coldest_keys_of_all_groups_go_first),
+    ("scripts.name_replanned", group_state_scripts::scripts_keep_their_names_and_their_order),
+    ("moving.flush_not_told", group_state_scripts::a_move_outlives_the_flushes_of_one_database),
     ("moving.keys_show", moving_scripts::keys_come_through_moves),
     ("moving.outlives_flush", moving_scripts::keys_come_through_moves),
     ("moving.key_not_sent_again", moving_scripts::keys_come_through_moves),

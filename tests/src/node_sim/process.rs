@@ -67,7 +67,9 @@ impl World {
     pub(super) fn known(&self, machine: usize) -> Vec<(u16, usize)> {
         let founders = 0..usize::from(self.profile.founders);
         let others = (machine >= founders.end).then_some(machine);
-        founders.chain(others).map(|at| (self.machines[at].node, at)).collect()
+        let is_no_twin =
+            |at: &usize| *at == machine || self.machines[*at].node != self.machines[machine].node;
+        founders.filter(is_no_twin).chain(others).map(|at| (self.machines[at].node, at)).collect()
     }
 
     /// Starts the node of a machine, if none runs.
@@ -223,6 +225,9 @@ impl World {
                     "machine {machine} finds damage where there is none: {reason}"
                 );
                 self.ended_for_damage(machine, end);
+            }
+            End::Fatal(Fatal::Doubled(_))
+                if self.machines[..machine].iter().any(|first| first.node == self.machines[machine].node) => {
             }
             End::Fatal(Fatal::NoMember(_)) => {
                 if self.needs_replacement(machine) {

@@ -134,6 +134,13 @@ impl World {
                 return;
             }
         }
+        if let Some(order) = self
+            .table()
+            .and_then(|table| table.order.clone())
+            .filter(|_| self.operator.is_idle() && self.random.u8(..12) == 0)
+        {
+            return self.order([Errand::Tell(format!("RINGRAFT GROUP CANCEL {}", order.from))]);
+        }
         let Some(table) = self.table().filter(|table| self.operator.is_idle() && table.order.is_none())
         else {
             return;

@@ -210,7 +210,7 @@ impl<S: App> App for Witnessed<S> {
     passes_on_app!();
 
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
-        if matches!(ahead, Ahead::Blocks(..)) {
+        if matches!(ahead, Ahead::Blocks(..) | Ahead::Victims) {
             self.machine.look_ahead(ahead);
         }
     }

@@ -21,7 +21,7 @@ use crate::process::progress::Amount;
 use crate::process::scratch::Scratch;
 use crate::process::streams;
 use fetch::FetchError;
-use node::backup::catalog::{Catalog, Group};
+use node::backup::catalog::{Catalog, Group, gaps, slots_text};
 use node::backup::{SLOTS_HAVE_MOVED, prepare};
 use node::base::address::without_login;
 use tool::terminal::exit::{Exit, Failure};
@@ -31,6 +31,8 @@ use tool::terminal::quantity::{self, grouped};
 const ATTEMPTS_MAX: usize = 5;
 /// How long a group may be without a leader: a few elections.
 const LEADER_WAIT: Duration = Duration::from_secs(30);
+/// How long a partial backup waits for the same.
+const ELECTION_WAIT: Duration = Duration::from_secs(3);
 /// The interval between two searches for a leader.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -52,6 +54,13 @@ pub struct BackupArgs {
     pub json: bool,
 }
 
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct Extent {
+    /// Go without the groups that have no leader, and name their slots. The others are then not of one moment
+    #[arg(long)]
+    partial: bool,
+}
+
 #[derive(Serialize)]
 struct Summary<'a> {
     cluster: &'a str,
@@ -59,6 +68,8 @@ struct Summary<'a> {
     files: usize,
     bytes: u64,
     seconds: f64,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    missing_slots: &'a [(u16, u16)],
     out: &'a Path,
 }
 
@@ -71,39 +82,91 @@ struct Summary<'a> {
 /// sent is damaged. [`Exit::Failed`]: the directory cannot be written. After all but the first it holds no
 /// `backup.toml`, and is of no use.
 pub fn run(args: &BackupArgs) -> Result<(), Failure> {
+    run_with(args, Extent::default())
+}
+
+pub(crate) fn run_with(args: &BackupArgs, extent: Extent) -> Result<(), Failure> {
     check_place(&args.out)?;
     let targets = status::resolve(&args.target)?;
     let begun = Instant::now();
     let catalog = if streams::is_standard(&args.out) {
         let (out, scratch) = (streams::standard_output()?, Scratch::new()?);
-        let catalog = take(&targets, scratch.path(), args.wait)?;
+        let catalog = take(&targets, scratch.path(), args.wait, extent)?;
         archive::pack(scratch.path(), out).map_err(|error| failed(error, Path::new("standard output")))?;
         catalog
     } else {
-        take(&targets, &args.out, args.wait)?
+        take(&targets, &args.out, args.wait, extent)?
     };
-    if catalog.machine.is_none() {
+    if !catalog.missing.is_empty() {
+        eprintln!(
+            "ringraft: warning: the backup lacks the keys of the slots {}",
+            slots_text(&catalog.missing)
+        );
+    } else if catalog.machine.is_none() {
         setup::note_backup(&targets, catalog.began_unix_s);
     }
     report(&catalog, args, begun.elapsed())
 }
 
 /// Writes a backup into the directory `out`. Each group may take `wait` to be saved.
-pub(crate) fn take(targets: &[SocketAddr], out: &Path, wait: Duration) -> Result<Catalog, Failure> {
+pub(crate) fn take(
+    targets: &[SocketAddr],
+    out: &Path,
+    wait: Duration,
+    extent: Extent,
+) -> Result<Catalog, Failure> {
+    take_groups(targets, out, wait, extent).map_err(|failure| {
+        let Ok(look) = Look::of(targets) else { return failure };
+        let down = Vec::from_iter(look.groups().into_iter().filter_map(|group| look.leader(group).err()));
+        if down.is_empty() || failure.exit == Exit::Usage {
+            return failure;
+        }
+        let advice = if extent.partial { "" } else { "`--partial` takes the groups that serve, and " }
+            .to_owned()
+            + "`restore --from` reads stopped nodes";
+        Failure::new(failure.exit, anyhow::anyhow!("{:#} ({}): {advice}", failure.error, down.join("; ")))
+    })
+}
+
+/// Looks at the cluster. Before groups are left out, they get the time for an election.
+fn look_for(targets: &[SocketAddr], extent: Extent) -> Result<(Look, Vec<u32>), Failure> {
+    let deadline = Instant::now() + ELECTION_WAIT;
+    loop {
+        let look = Look::of(targets)?;
+        let wanted = Vec::from_iter(
+            look.groups().into_iter().filter(|group| !extent.partial || look.leader(*group).is_ok()),
+        );
+        if wanted == look.groups() || Instant::now() >= deadline {
+            return Ok((look, wanted));
+        }
+        std::thread::sleep(ASK_INTERVAL);
+    }
+}
+
+fn take_groups(
+    targets: &[SocketAddr],
+    out: &Path,
+    wait: Duration,
+    extent: Extent,
+) -> Result<Catalog, Failure> {
     let began = SystemTime::now();
     let _hold = crate::cluster::balance::Hold::take(targets);
     let table = status::layout(targets)?.table;
-    let look = Look::of(targets)?;
+    let (look, wanted) = look_for(targets, extent)?;
+    let is_whole = wanted == look.groups();
+    if wanted.is_empty() && !is_whole {
+        return Err(Failure::unavailable("no group serves"));
+    }
     let cluster = look.cluster().ok_or_else(|| Failure::unavailable("the cluster has not formed yet"))?;
     prepare(out)?;
     let amount = Amount::new("copied");
     let from_leader = |group| back_up(group, look.leader(group).ok(), targets, &cluster, out, wait, &amount);
     let is_redis = status::machine(&look.addresses())?.is_none();
-    let groups = match if is_redis { moment::back_up(&look, out, wait, &amount)? } else { None } {
+    let groups = match if is_redis && is_whole { moment::back_up(&look, out, wait, &amount)? } else { None } {
         Some(groups) => groups,
-        None if table.slot_move.is_some() => return Err(Failure::unavailable(SLOTS_HAVE_MOVED)),
+        None if table.slot_move.is_some() && is_whole => return Err(Failure::unavailable(SLOTS_HAVE_MOVED)),
         None => {
-            let groups = look.groups().into_iter().map(from_leader).collect::<Result<_, _>>();
+            let groups = wanted.into_iter().map(from_leader).collect::<Result<_, _>>();
             if table_version(&look)? != table.version {
                 return Err(Failure::unavailable(SLOTS_HAVE_MOVED));
             }
@@ -121,6 +184,7 @@ pub(crate) fn take(targets: &[SocketAddr], out: &Path, wait: Duration) -> Result
     }
     let catalog = Catalog {
         has_moved_slots: table_version(&look)? > 0,
+        missing: if is_whole { Vec::new() } else { gaps(groups.iter().flat_map(|group| &group.slots)) },
         ..Catalog::new(cluster, machine.map(|machine| machine.id), began, groups)
     };
     catalog.write(out).map_err(|error| failed(error, out))?;
@@ -245,9 +309,10 @@ fn report(catalog: &Catalog, args: &BackupArgs, took: Duration) -> Result<(), Fa
         files: files().count(),
         bytes: files().map(|file| file.bytes).sum(),
         seconds: took.as_secs_f64(),
+        missing_slots: &catalog.missing,
         out: &args.out,
     };
-    let Summary { cluster, groups, files, bytes, seconds, out } = summary;
+    let Summary { cluster, groups, files, bytes, seconds, out, .. } = summary;
     let (bytes, out) = (grouped(bytes), out.display());
     let words =
         format!("cluster {cluster}: {groups} groups, {files} files, {bytes} bytes in {seconds:.1} s: {out}");

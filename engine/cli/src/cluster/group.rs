@@ -8,6 +8,7 @@ use net::slot::SLOT_COUNT;
 use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::{output, quantity};
 
+use super::hindrances::waits_for;
 use super::leaders::with_other_nodes;
 use super::member::{Target, command, repeated};
 use super::status::{self, GroupStatus, Layout};
@@ -17,7 +18,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node may take to learn of a change that group 0 has taken.
 const LEARNED_WITHIN: Duration = Duration::from_secs(10);
 
-const GIVEN_UP: &str = "the move was given up, or undone at once: deadlines of hash fields do not move between groups whose times differ, \
+const GIVEN_UP: &str = "the move was cancelled or undone. If nobody has asked for that, it was given up: deadlines of hash fields do not move between groups whose times differ, \
     as they can after the clocks were set back";
 
 /// List, split, merge and move the groups of a running cluster
@@ -68,6 +69,13 @@ enum Action {
         #[command(flatten)]
         waiting: Waiting,
     },
+    /// Cancel the split, merge or move of a group. Slots that have moved stay where they are, and the balancer may begin again
+    Cancel {
+        /// The group
+        group: u32,
+        #[command(flatten)]
+        waiting: Waiting,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -84,7 +92,12 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
     match &args.action {
         Action::Ls { json, target } => {
             let layout = status::layout(&target.resolve()?)?;
-            if *json { output::print_json(&layout) } else { output::print(listed(&layout)) }
+            let reasons = if layout.table.slot_move.is_some() && !json {
+                waits_for(&target.resolve()?)
+            } else {
+                String::new()
+            };
+            if *json { output::print_json(&layout) } else { output::print(listed(&layout) + &reasons) }
         }
         Action::Split { group, at, waiting } => {
             let (targets, layout) = open(&waiting.target)?;
@@ -93,6 +106,7 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
             command(&targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
             follow(&targets, waiting.wait, (*group, layout.table.version), |layout| layout.has_boundary(at))
         }
+        Action::Cancel { group, waiting } => cancel(*group, waiting),
         Action::Move { group, from, to, waiting } => move_replica(*group, [*from, *to], waiting),
         Action::Merge { group, into, waiting } => {
             let (targets, layout) = open(&waiting.target)?;
@@ -141,7 +155,10 @@ fn move_replica(group: u32, [from, to]: [u16; 2], waiting: &Waiting) -> Result<(
         match (is_moving, has_moved) {
             (false, true) => return output::print(format!("group {group} has its replica on node {to}")),
             _ if Instant::now() >= deadline => {
-                return Err(Failure::timeout(format!("node {to} is no voter of group {group} yet")));
+                return Err(Failure::timeout(format!(
+                    "node {to} is no voter of group {group} yet{}",
+                    waits_for(&targets)
+                )));
             }
             (true, _) => seen_at = Instant::now(),
             (false, false) if seen_at.elapsed() > LEARNED_WITHIN => {
@@ -154,6 +171,44 @@ fn move_replica(group: u32, [from, to]: [u16; 2], waiting: &Waiting) -> Result<(
         }
         std::thread::sleep(ASK_INTERVAL);
     }
+}
+
+/// The commands that cancel what a group has under way: each is a subcommand of RINGRAFT and a group.
+fn under_way(targets: &[SocketAddr], group: u32) -> Result<Vec<(&'static str, u32)>, Failure> {
+    let slots = repeated(|| status::layout(targets))?
+        .table
+        .slot_move
+        .filter(|order| [order.from, order.to].contains(&group));
+    let replica = repeated(|| status::placing(targets))?
+        .filter(|placing| placing.moves.iter().any(|order| order.group == group));
+    Ok(slots
+        .map(|order| ("GROUP", order.from))
+        .into_iter()
+        .chain(replica.map(|_| ("MEMBER", group)))
+        .collect())
+}
+
+fn cancel(group: u32, waiting: &Waiting) -> Result<(), Failure> {
+    let (targets, began) = (waiting.target.resolve()?, Instant::now());
+    let moves = under_way(&targets, group)?;
+    if moves.is_empty() {
+        return Err(Failure::failed(format!("group {group} has no split, merge or move under way")));
+    }
+    for (name, group) in moves {
+        command(&targets, &[b"RINGRAFT", name.as_bytes(), b"CANCEL", group.to_string().as_bytes()])?;
+    }
+    while let Some(wait) = waiting.wait
+        && !under_way(&targets, group)?.is_empty()
+    {
+        if began.elapsed() >= wait {
+            return Err(Failure::timeout(format!(
+                "the move is cancelled, and has not ended yet{}",
+                waits_for(&targets)
+            )));
+        }
+        std::thread::sleep(ASK_INTERVAL);
+    }
+    output::print(format!("group {group}: cancelled"))
 }
 
 /// The nodes to ask, and their groups.
@@ -213,7 +268,7 @@ fn follow(
             Err(failure) => return Err(failure),
         };
         if Instant::now() >= deadline {
-            return Err(Failure::timeout(format!("the move goes on: {state}")));
+            return Err(Failure::timeout(format!("the move goes on: {state}{}", waits_for(targets))));
         }
         std::thread::sleep(ASK_INTERVAL);
     }

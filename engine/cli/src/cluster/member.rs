@@ -1,6 +1,7 @@
 //! `ringraft member` and `ringraft transfer`: the members of a cluster, and the leaders of its groups.
 
 use crate::arguments::settings::{Address, Member};
+use crate::cluster::hindrances::{check_removal, waits_for};
 use crate::cluster::status::{self, MemberStatus};
 use clap::{Args, Subcommand};
 use std::net::SocketAddr;
@@ -62,6 +63,27 @@ pub enum Action {
     },
 }
 
+#[derive(Debug, Default, Args)]
+pub(crate) struct RemovalArgs {
+    /// Remove a node that answers, although another node with the same data does not
+    #[arg(long)]
+    force: bool,
+    /// Cancel its removal, if that has not ended: the node gets its replicas back
+    #[arg(long, conflicts_with = "force")]
+    cancel: bool,
+}
+
+impl RemovalArgs {
+    pub(crate) fn add_flags(member: clap::Command) -> clap::Command {
+        member.mut_subcommand("remove", RemovalArgs::augment_args)
+    }
+
+    pub(crate) fn of(matches: &clap::ArgMatches) -> RemovalArgs {
+        let flags = matches.subcommand().and_then(|(_, member)| member.subcommand_matches("remove"));
+        flags.and_then(|flags| clap::FromArgMatches::from_arg_matches(flags).ok()).unwrap_or_default()
+    }
+}
+
 /// Flags of `ringraft transfer`.
 #[derive(Debug, Clone, Args)]
 pub struct TransferArgs {
@@ -97,6 +119,10 @@ impl Target {
 /// [`Exit::Unavailable`]: no node answered, or there is no leader. [`Exit::Timeout`]: `--wait` ran out; the change goes
 /// on. [`Exit::Failed`]: the cluster refused, and says why.
 pub fn run(args: &MemberArgs) -> Result<(), Failure> {
+    run_with(args, &RemovalArgs { force: true, cancel: false })
+}
+
+pub(crate) fn run_with(args: &MemberArgs, removal: &RemovalArgs) -> Result<(), Failure> {
     match &args.action {
         Action::Add { member, wait, target } => {
             let targets = target.resolve()?;
@@ -107,14 +133,27 @@ pub fn run(args: &MemberArgs) -> Result<(), Failure> {
             let state = wait_for(&targets, *wait, member.node, |state| state == Some("active"))?;
             output::print(format!("node {}: {}", member.node, state.as_deref().unwrap_or("added")))
         }
+        Action::Remove { node, wait, target } if removal.cancel => {
+            let targets = target.resolve()?;
+            command(&targets, &[b"RINGRAFT", b"MEMBER", b"KEEP", node.to_string().as_bytes()])?;
+            wait_for(&targets, *wait, *node, |state| state == Some("active"))?;
+            output::print(format!("node {node}: stays"))
+        }
         Action::Remove { node, wait, target } => {
             let targets = target.resolve()?;
+            // A login may have the right to remove a node, and not to see the status.
+            if let Ok(status) = status::fetch(&targets) {
+                check_removal(&targets, &status, *node, removal.force)?;
+            }
             command(&targets, &[b"RINGRAFT", b"MEMBER", b"REMOVE", node.to_string().as_bytes()])?;
             let state = wait_for(&targets, *wait, *node, |state| state.is_none())?;
             output::print(format!("node {node}: {}", state.as_deref().unwrap_or("removed")))
         }
         Action::Ls { json, target } => {
             let members = list(&target.resolve()?)?;
+            if !json && members.iter().any(|member| member.state != "active") {
+                eprintln!("ringraft: a change is under way{}", waits_for(&target.resolve()?));
+            }
             if *json { output::print_json(&members) } else { output::print(table(&members)) }
         }
     }
@@ -258,7 +297,7 @@ fn wait_for(
             (Ok(state), None) => return Ok(state),
             (Ok(state), Some(wait)) if Instant::now() >= deadline => {
                 let state = state.unwrap_or_else(|| "not a member".to_owned());
-                let progress = progress(targets);
+                let progress = progress(targets) + &waits_for(targets);
                 return Err(Failure::timeout(format!("node {node} is {state} after {wait:?}{progress}")));
             }
             (Err(failure), _) if failure.exit != Exit::Unavailable || Instant::now() >= deadline => {

@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod group;
+mod hindrances;
 pub(crate) mod join;
 pub(crate) mod leaders;
 pub mod member;

@@ -9,16 +9,21 @@ use redis::rdb::{FileWriter, Format};
 use tool::terminal::exit::{Exit, ExitContext, Failure};
 
 use super::state::State;
-use super::{ExportArgs, Summary};
+use super::{ExportArgs, Reader, Summary};
 use crate::arguments::places;
-use crate::backup::archive;
 use crate::cluster::status;
 use crate::process::scratch::Scratch;
 use crate::process::streams;
+use crate::restore::origin::Origin;
 
-pub(super) fn run(args: &ExportArgs, out: &Path, format: Format) -> Result<Summary, Failure> {
+pub(super) fn run(
+    args: &ExportArgs,
+    origin: &Origin,
+    out: &Path,
+    reader: Reader,
+) -> Result<Summary, Failure> {
     if streams::is_standard(out) {
-        return write(args, &streams::standard_output()?, &Scratch::new()?, format);
+        return write(args, origin, &streams::standard_output()?, &Scratch::new()?, reader);
     }
     let is_other = out.exists() && !out.is_file() || out.as_os_str().as_encoded_bytes().ends_with(b"/");
     if let Some(why) =
@@ -30,18 +35,36 @@ pub(super) fn run(args: &ExportArgs, out: &Path, format: Format) -> Result<Summa
     let scratch = Scratch::within(folder).map_err(|failure| Failure::usage(failure.error))?;
     let unfinished = scratch.path().join("unfinished.rdb");
     let file = create_file(&unfinished).map_err(disk_failed(out))?;
-    let summary = write(args, &file, &scratch, format)?;
+    let summary = write(args, origin, &file, &scratch, reader)?;
     file.sync_all().and_then(|()| std::fs::rename(&unfinished, out)).map_err(disk_failed(out))?;
     sync(folder)?;
     Ok(summary)
 }
 
-fn write(args: &ExportArgs, out: &File, scratch: &Scratch, format: Format) -> Result<Summary, Failure> {
-    let saved = args.from.as_deref().map(archive::directory_of).transpose()?;
-    let state = match &saved {
-        Some((dir, _unpacked)) => State::open(dir)?,
-        None => State::take(&status::resolve(&args.target)?, scratch, args.wait)?,
+fn write(
+    args: &ExportArgs,
+    origin: &Origin,
+    out: &File,
+    scratch: &Scratch,
+    reader: Reader,
+) -> Result<Summary, Failure> {
+    let state = match args.from {
+        Some(_) => State::open(origin)?,
+        None => State::take(&status::resolve(&args.target)?, scratch, args.wait, args.extent)?,
     };
+    if let Some(key) = &state.content.disputed_stream {
+        let what = format!(
+            "the stream {} has a string of a size at which a server crashes on the file of another version",
+            key.escape_ascii()
+        );
+        if reader.lengths().is_none() {
+            return Err(Failure::usage(format!(
+                "{what}: give --for redis-7.4, redis-8.8, valkey-9.0 or valkey-9.1, or use --follow"
+            )));
+        }
+        eprintln!("ringraft: warning: {what}: load this file only into the server of --for");
+    }
+    let format = Format { flavour: reader.flavour(), lengths: reader.lengths().unwrap_or_default() };
     let (mut summary, libraries) = (Summary::default(), &state.content.code.libraries);
     state.list_lacks(format, &mut summary);
     let mut out = BufWriter::with_capacity(1 << 20, out);

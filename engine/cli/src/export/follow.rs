@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use redis::rdb::{Encoded, Format, Payload, Sink};
+use redis::rdb::{Encoded, Flavour, Payload, Sink};
 use redis::{DATABASES, key_slot};
 use tool::connection::resp::Reply;
 use tool::terminal::exit::Failure;
@@ -28,7 +28,7 @@ const ROUND: Duration = Duration::from_millis(250);
 /// The interval between two reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn run(args: &ExportArgs, server: &Server, format: Option<Format>) -> Result<Summary, Failure> {
+pub(super) fn run(args: &ExportArgs, server: &Server, format: Option<Flavour>) -> Result<Summary, Failure> {
     let nodes = with_other_nodes(&status::resolve(&args.target)?)?;
     let mut cluster = Writer::new(&nodes);
     let own = cluster.ask(0, &[b"INFO", b"replication"], bulk)?;
@@ -75,7 +75,7 @@ fn in_database(db: u8, words: &[&[u8]]) -> (u16, Vec<u8>) {
 
 impl Export<'_> {
     fn state(&self) -> Result<State, Failure> {
-        State::take(self.nodes, self.scratch, self.wait)
+        State::take(self.nodes, self.scratch, self.wait, crate::backup::Extent::default())
     }
 
     fn copy(&mut self, state: State) -> Result<(), Failure> {
@@ -232,7 +232,7 @@ fn send_value(
     expires_ms: Option<u64>,
     payload: Payload<'_>,
 ) -> Result<(), Failure> {
-    if mirror.format == Format::Redis70 && payload.has_field_deadlines() {
+    if mirror.format.flavour == Flavour::Redis70 && payload.has_field_deadlines() {
         summary.add_lack(super::state::FIELD_DEADLINES.to_owned());
     }
     let elements = |sink: &mut Sink<'_, Failure>| payload.value(sink);

@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use net::resp::reply;
-use redis::rdb::{Encoded, Format};
+use redis::rdb::{Encoded, Flavour, Format, ItemLengths};
 use tool::connection::resp::Reply;
 use tool::terminal::exit::Failure;
 
@@ -29,15 +29,40 @@ pub(super) struct Mirror<'s> {
     info: String,
 }
 
+/// Finds out how an empty server writes its listpacks, from a stream that it dumps. If it refuses that, its version decides.
+fn item_lengths(link: &mut Link, info: &str) -> io::Result<ItemLengths> {
+    const KEY: &[u8] = b"ringraft:export:probe";
+    // Bytes without a pattern are not compressed.
+    let noise = (0_u32..).flat_map(|number| redis::hash::sip13(&number.to_le_bytes()).to_le_bytes());
+    let value = Vec::from_iter(noise.take(ItemLengths::disputed_strings()[0]));
+    let mut ask = |words: &[&[u8]]| link.send(words).and_then(|()| link.reply(crate::link::bulk));
+    let [_, dump, _] =
+        [ask(&[b"XADD", KEY, b"1-1", b"f", &value])?, ask(&[b"DUMP", KEY])?, ask(&[b"UNLINK", KEY])?];
+    let behind = dump.and_then(|dump| {
+        dump.windows(value.len() + 1).find_map(|bytes| bytes.strip_prefix(&*value)).map(|rest| rest[0])
+    });
+    let is_new = || has_version(info, "valkey_version", [9, 1]) || has_version(info, "redis_version", [8, 8]);
+    Ok(if behind.map_or_else(is_new, |byte| byte != 0) { ItemLengths::Shortest } else { ItemLengths::Padded })
+}
+
+fn has_version(info: &str, name: &str, least: [u32; 2]) -> bool {
+    info_field(info, name)
+        .is_some_and(|version| version.split('.').map_while(|part| part.parse::<u32>().ok()).ge(least))
+}
+
 impl<'s> Mirror<'s> {
     /// Connects to a server that can take the data of the cluster whose INFO is `own`.
-    pub(super) fn open(server: &'s Server, format: Option<Format>, own: &str) -> Result<Mirror<'s>, Failure> {
+    pub(super) fn open(
+        server: &'s Server,
+        flavour: Option<Flavour>,
+        own: &str,
+    ) -> Result<Mirror<'s>, Failure> {
         let lost = |error| server.failure(&error);
         let mut link = server.connect().map_err(lost)?;
         let info = link.info("default").map_err(lost)?;
         link.be_patient(ANSWER_TIMEOUT).map_err(lost)?;
         let field = |name| info_field(&info, name);
-        let why = match format.or_else(|| format_of(&info)) {
+        let why = match flavour.or_else(|| flavour_of(&info)) {
             _ if field("master_replid") == info_field(own, "master_replid") => "is this cluster",
             _ if field("cluster_enabled") == Some("1") => {
                 "is a node of a Redis Cluster: give a single server"
@@ -50,7 +75,8 @@ impl<'s> Mirror<'s> {
                 "has functions: give an empty server"
             }
             None => "is older than Redis 7.0",
-            Some(format) => {
+            Some(flavour) => {
+                let format = Format { flavour, lengths: item_lengths(&mut link, &info).map_err(lost)? };
                 let out = BufWriter::with_capacity(64 << 10, link);
                 return Ok(Mirror { server, format, out, db: 0, unanswered: Vec::new(), info });
             }
@@ -142,15 +168,12 @@ impl<'s> Mirror<'s> {
     }
 }
 
-/// The newest format that the server of this INFO reads.
-fn format_of(info: &str) -> Option<Format> {
-    let version = |name| -> Vec<u32> {
-        info_field(info, name).unwrap_or_default().split('.').map_while(|part| part.parse().ok()).collect()
-    };
-    let formats = [
-        ("valkey_version", [9, 0], Format::Valkey),
-        ("redis_version", [7, 4], Format::Redis),
-        ("redis_version", [7, 0], Format::Redis70),
+/// What a server reads, by its INFO.
+fn flavour_of(info: &str) -> Option<Flavour> {
+    let all = [
+        ("valkey_version", [9, 0], Flavour::Valkey),
+        ("redis_version", [7, 4], Flavour::Redis),
+        ("redis_version", [7, 0], Flavour::Redis70),
     ];
-    formats.into_iter().find(|(name, least, _)| version(name)[..] >= least[..]).map(|(.., format)| format)
+    all.into_iter().find_map(|(name, least, flavour)| has_version(info, name, least).then_some(flavour))
 }

@@ -18,12 +18,13 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Parser, ValueEnum};
-use redis::rdb::Format;
+use redis::rdb::{Flavour, ItemLengths};
 use serde::Serialize;
 
 use crate::arguments::settings::Address;
 use crate::link::{Flags, Server};
 use crate::process::streams;
+use crate::restore::origin::Origin;
 use tool::terminal::exit::Failure;
 use tool::terminal::quantity::{self, grouped};
 
@@ -37,11 +38,11 @@ pub(crate) struct ExportArgs {
     /// The server that will load the data [default with --follow: what that server says it is]
     #[arg(long = "for", value_name = "SERVER")]
     reader: Option<Reader>,
-    /// Export a backup, or the data directory of a stopped node, in place of a running cluster
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["follow", "target"])]
+    /// Export a backup, or the data directory of a stopped node, in place of a running cluster. Repeat it for several nodes
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["follow", "target", "partial"])]
     from: Option<PathBuf>,
     /// An empty server to fill and to keep up to date until Ctrl-C: `redis://[[USER]:PASSWORD@]HOST[:PORT]`, or `rediss://` for TLS
-    #[arg(long, value_name = "URL", group = "destination")]
+    #[arg(long, value_name = "URL", group = "destination", conflicts_with = "partial")]
     follow: Option<String>,
     /// A file whose first line is that server's password; unlike the URL it does not show in the list of processes
     #[arg(long, value_name = "FILE", conflicts_with = "out")]
@@ -65,6 +66,8 @@ pub(crate) struct ExportArgs {
     /// How long one group may take to be saved; exit code 4 if it takes longer
     #[arg(long, value_name = "TIME", value_parser = quantity::parse_duration, default_value = "10m")]
     wait: Duration,
+    #[command(flatten)]
+    extent: crate::backup::Extent,
     /// Print the summary as JSON
     #[arg(long)]
     json: bool,
@@ -79,6 +82,37 @@ enum Reader {
     /// Redis 7.0 and 7.2, Valkey 7 and 8: fields of hashes lose their deadlines
     #[value(name = "redis-7.0", alias = "valkey-8")]
     Redis70,
+    /// Redis from 7.4 on and before 8.8
+    #[value(name = "redis-7.4")]
+    Redis74,
+    /// Redis 8.8 and later
+    #[value(name = "redis-8.8")]
+    Redis88,
+    /// Valkey 9.0
+    #[value(name = "valkey-9.0")]
+    Valkey90,
+    /// Valkey 9.1 and later
+    #[value(name = "valkey-9.1")]
+    Valkey91,
+}
+
+impl Reader {
+    fn flavour(self) -> Flavour {
+        match self {
+            Reader::Redis | Reader::Redis74 | Reader::Redis88 => Flavour::Redis,
+            Reader::Valkey | Reader::Valkey90 | Reader::Valkey91 => Flavour::Valkey,
+            Reader::Redis70 => Flavour::Redis70,
+        }
+    }
+
+    /// `None`: the servers of this name differ.
+    fn lengths(self) -> Option<ItemLengths> {
+        match self {
+            Reader::Redis | Reader::Valkey => None,
+            Reader::Redis70 | Reader::Redis74 | Reader::Valkey90 => Some(ItemLengths::Padded),
+            Reader::Redis88 | Reader::Valkey91 => Some(ItemLengths::Shortest),
+        }
+    }
 }
 
 #[derive(Default, Serialize)]
@@ -103,13 +137,8 @@ impl Summary {
 }
 
 /// Runs `ringraft export`. It changes nothing in the cluster.
-pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &ExportArgs, origin: &Origin) -> Result<(), Failure> {
     let begun = Instant::now();
-    let format = args.reader.map(|reader| match reader {
-        Reader::Redis => Format::Redis,
-        Reader::Valkey => Format::Valkey,
-        Reader::Redis70 => Format::Redis70,
-    });
     let flags = Flags {
         flag: "--follow",
         password_file: args.follow_password_file.as_deref(),
@@ -119,8 +148,12 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
         key: args.follow_tls_key.as_deref(),
     };
     let mut summary = match &args.out {
-        Some(out) => file::run(args, out, format.unwrap_or_default())?,
-        None => follow::run(args, &Server::new(args.follow.as_deref().unwrap_or_default(), flags)?, format)?,
+        Some(out) => file::run(args, origin, out, args.reader.unwrap_or(Reader::Redis))?,
+        None => follow::run(
+            args,
+            &Server::new(args.follow.as_deref().unwrap_or_default(), flags)?,
+            args.reader.map(Reader::flavour),
+        )?,
     };
     summary.seconds = begun.elapsed().as_secs_f64();
     let Summary { keys, libraries, changes, seconds, .. } = summary;

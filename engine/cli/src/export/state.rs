@@ -1,20 +1,20 @@
 //! The state that is exported: a backup.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use node::backup::source::Source;
-use redis::rdb::{Encoded, Format};
+use redis::rdb::{Encoded, Flavour, Format};
 use server::kv::SavedKey;
 use server::saves::scratch::directory_in;
 use tempfile::TempDir;
 use tool::terminal::exit::Failure;
 
 use super::Summary;
-use crate::backup::{self, setup};
+use crate::backup::{self, Extent};
 use crate::process::progress::Amount;
 use crate::process::scratch::Scratch;
+use crate::restore::origin::{Origin, Unpacked};
 use crate::restore::replayer::unix_ms;
 use crate::restore::source::{self, Content};
 
@@ -25,29 +25,34 @@ pub(super) struct State {
     source: Source,
     pub(super) content: Content,
     setup: Option<Vec<u8>>,
+    _unpacked: Unpacked,
     _dir: Option<TempDir>,
 }
 
 impl State {
     /// Backs a running cluster up. The files last as long as the state.
-    pub(super) fn take(targets: &[SocketAddr], scratch: &Scratch, wait: Duration) -> Result<State, Failure> {
+    pub(super) fn take(
+        targets: &[SocketAddr],
+        scratch: &Scratch,
+        wait: Duration,
+        extent: Extent,
+    ) -> Result<State, Failure> {
         let dir = directory_in(scratch.path())?;
-        backup::take(targets, dir.path(), wait)?;
-        State::open(dir.path()).map(|state| State { _dir: Some(dir), ..state })
+        let mut origin = Origin::whole(dir.path());
+        origin.reading.salvages = !backup::take(targets, dir.path(), wait, extent)?.missing.is_empty();
+        State::open(&origin).map(|state| State { _dir: Some(dir), ..state })
     }
 
     /// Opens a backup or a stopped node, and checks all of it.
-    pub(super) fn open(dir: &Path) -> Result<State, Failure> {
-        let mut source = Source::open(dir)?;
+    pub(super) fn open(origin: &Origin) -> Result<State, Failure> {
+        let (source, unpacked) = origin.open()?;
         if let Some(machine) = &source.machine {
             return Err(Failure::usage(format!("there are no keys of Redis: the cluster runs {machine}")));
         }
-        server::saves::finish_transactions(&mut source)?;
-        source.notes.iter().for_each(|note| eprintln!("ringraft: {note}"));
         let checked = Amount::new("checked");
         let content = source::verify(&source, &checked)?;
         checked.clear();
-        Ok(State { source, content, setup: setup::read(dir)?, _dir: None })
+        Ok(State { source, content, setup: unpacked.setup()?, _unpacked: unpacked, _dir: None })
     }
 
     /// Lists what the target will lack.
@@ -59,7 +64,7 @@ impl State {
         if !self.content.code.scripts.is_empty() {
             summary.add_lack("the scripts of SCRIPT LOAD".to_owned());
         }
-        if format == Format::Redis70 && self.content.expiring_hashes > 0 {
+        if format.flavour == Flavour::Redis70 && self.content.expiring_hashes > 0 {
             summary.add_lack(FIELD_DEADLINES.to_owned());
         }
     }

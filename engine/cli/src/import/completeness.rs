@@ -33,7 +33,16 @@ impl Evictions {
 
     /// Fails if a node has evicted keys since. It only warns if they may have been the cluster's own.
     pub(super) fn check(&self) -> Result<Share, Failure> {
-        let has_evicted = self.before.iter().any(|(node, before)| evicted_at(*node) > Some(*before));
+        let counts = Vec::from_iter(
+            self.before.iter().filter_map(|(node, before)| evicted_at(*node)?.checked_sub(*before)),
+        );
+        if counts.is_empty() {
+            eprintln!(
+                "ringraft: warning: no node says whether the cluster has evicted keys during the import"
+            );
+            return Ok(Share::Unsure);
+        }
+        let has_evicted = counts.iter().any(|count| *count > 0);
         if has_evicted && self.own_keys > 0 {
             eprintln!(
                 "ringraft: warning: the cluster has evicted keys during the import, and imported ones may be among them"
@@ -99,11 +108,8 @@ fn own_slots(nodes: &str) -> Option<String> {
 }
 
 /// Fails if clients have written to a primary since its INFO `before`, or do so in the next moment.
-/// A replica is not judged, since it also counts the keys that expire at its primary.
+/// A replica only gets a warning, since it also counts the keys that expire at its primary.
 pub(super) fn check_writers(server: &Server, before: &str) -> Result<Share, Failure> {
-    if info_field(before, "role") != Some("master") {
-        return Ok(Share::All);
-    }
     std::thread::sleep(WATCHED_FOR);
     let Some(now) = last_info(server) else { return Ok(Share::Unsure) };
     let count =
@@ -113,6 +119,12 @@ pub(super) fn check_writers(server: &Server, before: &str) -> Result<Share, Fail
         Ordering::Less => {
             eprintln!(
                 "ringraft: warning: {server} has just saved, which hides whether it is still written to"
+            );
+            Ok(Share::Unsure)
+        }
+        Ordering::Greater if info_field(before, "role") != Some("master") => {
+            eprintln!(
+                "ringraft: warning: {server} still changes: keys expire, or its primary is still written to"
             );
             Ok(Share::Unsure)
         }

@@ -11,6 +11,7 @@ mod scan;
 mod sink;
 mod source;
 pub(crate) mod unsupported;
+mod users;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -41,7 +42,7 @@ use unsupported::{Handling, Unsupported};
 #[command(group(ArgGroup::new("source").required(true)))]
 #[non_exhaustive]
 pub struct ImportArgs {
-    /// An RDB file of Redis or Valkey, an append-only file or directory, or - for standard input; a file may be gzip
+    /// An RDB file of Redis or Valkey, an append-only file or directory, an ACL file, or - for standard input; a file may be gzip
     #[arg(value_name = "FILE", group = "source")]
     pub file: Option<PathBuf>,
     /// A server to copy and then to follow until Ctrl-C: `redis://[[USER]:PASSWORD@]HOST[:PORT]`, or `rediss://` for TLS
@@ -109,6 +110,9 @@ struct Summary {
 /// command is not supported, or the cluster has only a part of the data. [`Exit::Unavailable`] and [`Exit::Timeout`]: a
 /// side does not answer.
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
+    if let Some(path) = args.file.as_deref().filter(|path| users::are_in(path)) {
+        return users::run(args, path);
+    }
     let begun = Instant::now();
     let server = args.from.as_ref().map(|url| Server::new(url, args.flags())).transpose()?;
     let source = args.file.as_deref().map(Source::find).transpose()?;

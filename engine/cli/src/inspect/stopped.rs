@@ -6,7 +6,7 @@ use clap::Args;
 use raftlog::inspect::Inspection;
 use runtime::DirLock;
 
-use node::backup::source::{inspect_log, lock_stopped};
+use node::backup::stopped::{check_beside_log, inspect_log, lock_stopped};
 use node::data_dir::Identity;
 use tool::terminal::exit::Failure;
 
@@ -56,6 +56,11 @@ impl Stopped<'_> {
     /// The log of a shard, as a start would find it.
     pub(crate) fn inspect(&self, shard: u32) -> Result<Inspection, Failure> {
         Ok(inspect_log(self.dir, &self.identity, shard)?)
+    }
+
+    /// Compares that log with the other files, as a start does.
+    pub(crate) fn check_beside(&self, shard: u32, log: &Inspection) -> Result<(), Failure> {
+        Ok(check_beside_log(self.dir, &self.identity, shard, log)?)
     }
 }
 

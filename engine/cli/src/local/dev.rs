@@ -3,6 +3,7 @@
 use crate::local::certificates::Certificates;
 use crate::local::launch::{ChildError, Cluster, ClusterSpec, Directory, is_memory, wait_readable};
 use crate::process::signals;
+use crate::restore::origin::Origin;
 use clap::Args;
 use std::fmt::Write as _;
 use std::os::fd::AsFd as _;
@@ -51,6 +52,18 @@ pub struct DevArgs {
 /// # Errors
 /// A node does not start: [`Exit::Failed`] with the end of its standard error.
 pub fn run(args: &DevArgs) -> Result<(), Failure> {
+    run_with(args, &Origin::default())
+}
+
+pub(crate) fn add_flags(command: clap::Command) -> clap::Command {
+    const HELP: &str = "Begin with the keys of a backup, or of a copy of a node's directory. It stays as it is, and its cluster is not called";
+    let from =
+        clap::Arg::new("from").long("from").value_name("DIR").value_parser(clap::value_parser!(PathBuf));
+    Origin::add_flags(command.arg(from.help(HELP)))
+}
+
+/// The same with the keys of `origin`, if it names a directory.
+pub(crate) fn run_with(args: &DevArgs, origin: &Origin) -> Result<(), Failure> {
     let told = signals::told().exit(Exit::Failed)?;
     let interrupted = signals::interrupted().exit(Exit::Failed)?;
     let stop = || interrupted.load(Ordering::Relaxed);
@@ -73,6 +86,9 @@ pub fn run(args: &DevArgs) -> Result<(), Failure> {
         Err(_) if stop() => return Ok(()),
         other => other?,
     };
+    if !origin.dirs.is_empty() {
+        crate::restore::fill(origin, cluster.clients()[0])?;
+    }
     output::print(guide(&cluster, directory.path(), tls.as_ref())?)?;
     let outcome = keep_running(&mut cluster, &told, &stop);
     cluster.end();

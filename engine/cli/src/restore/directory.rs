@@ -9,8 +9,8 @@ use serde_json::json;
 use tool::terminal::exit::Failure;
 use tool::terminal::output;
 
+use super::origin::Origin;
 use super::{Part, RestoreArgs};
-use crate::backup::{archive, setup};
 
 #[derive(Debug, Args)]
 pub(crate) struct DirectoryArgs {
@@ -32,15 +32,20 @@ pub(crate) struct DirectoryArgs {
 /// Runs `ringraft restore`.
 pub(crate) fn run(
     args: &RestoreArgs,
+    origin: &Origin,
     DirectoryArgs { data, node, shards, only }: DirectoryArgs,
 ) -> Result<(), Failure> {
-    let Some(data) = data else { return super::run_part(args, only) };
+    let Some(data) = data else { return super::run_part(args, origin, only) };
     if let Some(why) = crate::arguments::places::doubt(&data) {
         return Err(Failure::usage(format!("a data directory is on this machine, and --data {why}")));
     }
-    let (dir, _unpacked) = archive::directory_of(&args.from)?;
-    let source = Source::open(&dir)?;
-    if source.machine.is_none() && setup::read(&dir)?.is_some_and(|saved| !saved.is_empty()) {
+    let (source, unpacked) = origin.open()?;
+    if source.machine.is_none() && source.group_count > 1 && source.groups.iter().any(|group| group.is_cut) {
+        return Err(Failure::usage(
+            "a node would finish a flush that was cut half way: restore into a running cluster, with --target",
+        ));
+    }
+    if source.machine.is_none() && unpacked.setup()?.is_some_and(|saved| !saved.is_empty()) {
         eprintln!(
             "ringraft: once the node runs, `ringraft restore --only setup` brings back the users and settings"
         );
@@ -59,7 +64,6 @@ pub(super) fn restore(
         (source.group_count, source.groups.iter().map(|group| group.files.len()).sum::<usize>());
     let what = format!("{} {}: {machine}, {groups} groups, {files} files", source.name, source.cluster);
     let summary = json!({ "cluster": source.cluster, "machine": source.machine, "groups": groups, "files": files, "restored": !args.check });
-    source.notes.iter().for_each(|note| eprintln!("ringraft: {note}"));
     let done = match into {
         Some((data, node, shards)) => {
             node::backup::seed(source, &data, NodeId(node), Some(shards))?;

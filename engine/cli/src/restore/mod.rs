@@ -2,7 +2,7 @@
 
 pub(super) mod batch;
 pub(super) mod directory;
-mod newer;
+pub(super) mod origin;
 pub(super) mod replayer;
 #[cfg(feature = "simulation")]
 pub mod simulated;
@@ -22,7 +22,7 @@ use redis::rdb::Rebuild;
 use serde::Serialize;
 
 use crate::arguments::settings::Address;
-use crate::backup::{archive, setup};
+use crate::backup::setup;
 use crate::cluster::balance::Hold;
 use crate::cluster::leaders::with_other_nodes;
 use crate::cluster::{group, status};
@@ -32,6 +32,7 @@ use load::routes::owners;
 use net::level::{Feature, Level};
 use net::ranges::Ranges;
 use node::backup::source::Source;
+use origin::Origin;
 use replayer::Replayer;
 use server::kv::SavedKey;
 use server::saves::ValueParts;
@@ -68,7 +69,7 @@ pub(super) const FIELD_DEADLINES: Feature =
 /// Flags of `ringraft restore`.
 #[derive(Debug, Clone, Args)]
 pub struct RestoreArgs {
-    /// The directory that `ringraft backup` wrote, its archive, or - for standard input; or the data directory of a stopped node, for when a majority is lost
+    /// The directory that `ringraft backup` wrote, its archive, or - for standard input; or the data directory of a stopped node, for when a majority is lost. Repeat it for several nodes
     #[arg(long, value_name = "DIR")]
     pub from: PathBuf,
     /// Client addresses of some nodes; the others are found through them
@@ -121,19 +122,24 @@ struct Summary<'a> {
 /// [`Exit::Failed`](tool::terminal::exit::Exit::Failed): the target refuses a key, or has another number of keys at the
 /// end. After the last three some keys may be written: run it again with `--into-existing` to continue.
 pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
-    run_part(args, None)
+    run_part(args, &Origin::whole(&args.from), None)
 }
 
-fn run_part(args: &RestoreArgs, only: Option<Part>) -> Result<(), Failure> {
+/// Restores keys and functions into a new local cluster. Users and settings could lock its owner out.
+pub(crate) fn fill(origin: &Origin, target: SocketAddr) -> Result<(), Failure> {
+    let target = vec![Address::of_target(&target.to_string()).map_err(Failure::failed)?];
+    let args = RestoreArgs { from: PathBuf::new(), target, check: false, into_existing: false, json: false };
+    run_part(&args, origin, Some(Part::Data))
+}
+
+fn run_part(args: &RestoreArgs, origin: &Origin, only: Option<Part>) -> Result<(), Failure> {
     let begun = Instant::now();
-    let (dir, _unpacked) = archive::directory_of(&args.from)?;
-    let mut source = Source::open(&dir)?;
+    let (source, unpacked) = origin.open()?;
     if source.machine.is_some() {
         return directory::restore(source, args, None);
     }
-    server::saves::finish_transactions(&mut source)?;
     let (has_data, has_setup) = (only != Some(Part::Setup), only != Some(Part::Data));
-    let saved = if has_setup { setup::read(&dir)? } else { None };
+    let saved = if has_setup { unpacked.setup()? } else { None };
     if has_setup && saved.is_none() {
         let lack = format!("{} holds no users and no settings", args.from.display());
         if !has_data {
@@ -390,7 +396,6 @@ fn report(source: &Source, content: &Content, args: &RestoreArgs, took: Duration
         restored: !args.check,
         seconds: took.as_secs_f64(),
     };
-    source.notes.iter().for_each(|note| eprintln!("ringraft: {note}"));
     if args.json {
         return output::print_json(&summary);
     }

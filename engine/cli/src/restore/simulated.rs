@@ -173,6 +173,7 @@ impl Backup {
     pub fn finish(self, began_unix_s: u64, ended_unix_s: u64) -> Result<(), String> {
         let catalog = Catalog {
             has_moved_slots: false,
+            missing: Vec::new(),
             format: catalog::FORMAT,
             machine: None,
             ringraft: env!("CARGO_PKG_VERSION").to_owned(),

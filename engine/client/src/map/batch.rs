@@ -42,12 +42,14 @@ impl Batch {
     }
 
     /// Only if this lock is still held.
-    pub fn require_lock(self, lock: &Lock) -> Batch {
-        self.require_revision(lock.key.clone(), lock.token())
+    pub fn require_lock(mut self, lock: &Lock) -> Batch {
+        self.commit.required.push(lock.lease().floor.condition());
+        self.require_revision(lock.key.clone(), lock.lease().id())
     }
 
     /// Only if this lease lives. All keys that the batch puts are deleted when it ends.
     pub fn lease(mut self, lease: &Lease) -> Batch {
+        self.commit.required.push(lease.floor.condition());
         self.commit.clauses.push(Clause::Leased(lease.id()));
         self.groups.push(lease.handle.group().id());
         self

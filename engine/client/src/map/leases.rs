@@ -5,10 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use machine::Key;
 use machine::call::completion::{Completer, Completion, completion};
+use machine::call::token_floor;
+use serde_bytes::ByteBuf;
 
 use super::command::{Clause, Commit, Pair};
-use super::{Answer, Batch, Map, MapError, MapMachine};
+use super::machine::{Found, Question};
+use super::{Answer, Batch, Map, MapError, MapMachine, bytes, wrong_answer};
 use crate::group::Handle;
 use crate::link::lock;
 
@@ -22,11 +26,40 @@ const TIME_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 pub struct Lease {
     pub(super) handle: Handle<MapMachine>,
     id: u64,
+    pub(super) floor: Floor,
     holding: Arc<Mutex<Holding>>,
     /// Dropping it ends the renewals.
     renewals: Option<Completer<()>>,
 }
 
+/// The [floor of the tokens](token_floor) as a group has it. It tells a cluster from those that are restored from it.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Floor(Option<ByteBuf>);
+
+impl Floor {
+    pub(super) async fn read(handle: &Handle<MapMachine>) -> Result<Floor, MapError> {
+        match handle.query(&Question::Get(bytes(token_floor::KEY))).await? {
+            Found::Value(value) => Ok(Floor(value)),
+            _ => Err(wrong_answer()),
+        }
+    }
+
+    /// The token of a lease.
+    pub(super) fn token(&self, lease: u64) -> u64 {
+        token_floor::of(self.0.as_ref().map(|value| &value[..])).saturating_add(lease)
+    }
+
+    /// What a command requires to take effect only under this floor.
+    pub(super) fn condition(&self) -> Pair {
+        (bytes(token_floor::KEY), self.0.clone())
+    }
+
+    fn command(&self, clause: Clause) -> Commit {
+        Commit { required: vec![self.condition()], ..Commit::of(clause) }
+    }
+}
+
+#[derive(Default)]
 struct Holding {
     /// The lease surely lives until then, by this program's clock. Zero: it is lost.
     until: Duration,
@@ -65,47 +98,64 @@ pub(super) fn grant(handle: Handle<MapMachine>, time: Duration, changes: Vec<Pai
     tasks.clone().spawn(async move {
         let mut until = tasks.now() + time;
         let granted = async {
-            let (id, _) =
-                handle.write(None, &Commit { changes, ..Commit::of(Clause::Grant(millis)) }).await?;
+            let mut floor = Floor::default();
+            let id = loop {
+                match handle
+                    .write(None, &Commit { changes: changes.clone(), ..floor.command(Clause::Grant(millis)) })
+                    .await?
+                {
+                    (id, true) => break id,
+                    (_, false) => floor = Floor::read(&handle).await?,
+                }
+            };
+            // The lease of a lock is lost with its key.
+            let mut renewal = floor.command(Clause::Renew(id));
+            renewal.clauses.extend(
+                changes
+                    .iter()
+                    .map(|(prefix, _)| Clause::Revision(bytes([prefix, &id.to_key()[..]].concat()), id)),
+            );
             // A grant that has waited for a leader has little of its time left, as far as this program knows.
             if tasks.now() + time / 2 > until {
                 until = tasks.now() + time;
-                handle
-                    .urgent()
-                    .propose(&Commit::of(Clause::Renew(id)))
-                    .await?
-                    .then_some(())
-                    .ok_or(MapError::LeaseLost)?;
+                handle.urgent().propose(&renewal).await?.then_some(()).ok_or(MapError::LeaseLost)?;
             }
-            Ok(id)
+            Ok((id, floor, renewal))
         };
-        let id = match granted.await {
-            Ok(id) => id,
+        let (id, floor, renewal) = match granted.await {
+            Ok(granted) => granted,
             Err(error) => return caller.complete(Err(error)),
         };
         let holding = Arc::new(Mutex::new(Holding { until, waiting: Vec::new() }));
         caller.complete(Ok(Lease {
             handle: handle.clone(),
             id,
+            floor,
             holding: Arc::clone(&holding),
             renewals: Some(renewals),
         }));
-        select::<Completion<()>, _>(dropped, pin!(renew(&handle, id, time, &holding))).await;
-        *lock(&holding) = Holding { until: Duration::ZERO, waiting: Vec::new() };
+        select::<Completion<()>, _>(dropped, pin!(renew(&handle, &renewal, time, &holding))).await;
+        *lock(&holding) = Holding::default();
     });
     Answer::new(async move { lease.await.unwrap_or(Err(MapError::LeaseLost)) })
 }
 
 /// Renews a lease until it is lost. Its time counts from the sending of a renewal, so this program gives up before the group does.
-async fn renew(handle: &Handle<MapMachine>, id: u64, time: Duration, holding: &Mutex<Holding>) {
+async fn renew(handle: &Handle<MapMachine>, command: &Commit, time: Duration, holding: &Mutex<Holding>) {
     let tasks = handle.group().tasks();
     loop {
         let until = lock(holding).until;
-        tasks.until(until - time * 2 / 3).await;
+        tasks.until(until.saturating_sub(time * 2 / 3)).await;
         let sent = tasks.now();
-        let renewal = async { handle.urgent().propose(&Commit::of(Clause::Renew(id))).await };
+        let renewal = async { handle.urgent().propose(command).await };
         match select(pin!(tasks.until(until)), pin!(renewal)).await {
-            Either::Right((Ok(true), _)) if tasks.now() < until => lock(holding).until = sent + time,
+            Either::Right((Ok(true), _)) => {
+                let mut holding = lock(holding);
+                if tasks.now() >= holding.until {
+                    return;
+                }
+                holding.until = sent + time;
+            }
             Either::Right((Err(_), _)) => tasks.back_off().await,
             _ => return,
         }
@@ -133,6 +183,18 @@ impl Lease {
         async move { lost.await.unwrap_or_default() }
     }
 
+    /// The same, and it is lost as soon as `sign` has come.
+    pub(super) fn lost_with<F: Future<Output = ()> + Send>(
+        &self,
+        sign: F,
+    ) -> impl Future<Output = ()> + Send + use<F> {
+        let (lost, holding) = (self.lost(), Arc::clone(&self.holding));
+        async move {
+            select(pin!(lost), pin!(sign)).await;
+            *lock(&holding) = Holding::default();
+        }
+    }
+
     /// Ends it as dropping it does, and says when that is done.
     pub fn revoke(mut self) -> Answer<()> {
         self.end()
@@ -145,7 +207,7 @@ impl Lease {
 
     fn end(&mut self) -> Answer<()> {
         self.renewals = None;
-        let revoked = self.handle.propose(&Commit::of(Clause::Revoke(self.id)));
+        let revoked = self.handle.propose(&self.floor.command(Clause::Revoke(self.id)));
         Answer::new(async move { Ok(revoked.await.map(drop)?) })
     }
 }

@@ -1,4 +1,4 @@
-//! Locks and elections. Each candidate has a leased key that ends with its token, and the first key of a name holds the lock.
+//! Locks and elections. Each candidate has a leased key that ends with the id of its lease, and the first key of a name holds the lock.
 //! A candidate watches only the key before its own, so a release wakes one of them.
 
 use std::ops::Bound::{Excluded, Included};
@@ -9,7 +9,7 @@ use futures_util::future::{Either, select};
 use machine::Key;
 
 use super::command::{Clause, Commit};
-use super::leases::{Lease, grant};
+use super::leases::{Floor, Lease, grant};
 use super::machine::{Found, Question};
 use super::writing::own;
 use super::{Answer, Batch, Item, Map, MapError, MapMachine, bytes, wrong_answer};
@@ -17,7 +17,7 @@ use crate::error::WatchError;
 use crate::group::Handle;
 
 /// The keys of locks and elections stand in the map behind this prefix.
-pub const LOCKS: &[u8] = b"\0locks/";
+pub const LOCKS: &[u8] = machine::call::token_floor::KEY;
 
 /// A lock that this program holds, or an election that it has won. Dropping it releases it.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Lock {
     /// The fencing token, which is higher than that of every earlier holder. A holder can be paused for longer than its lease,
     /// so a resource should refuse tokens below the highest that it has seen. [`Batch::require_lock`] does the same for the map.
     pub fn token(&self) -> u64 {
-        self.lease.id()
+        self.lease.floor.token(self.lease.id())
     }
 
     /// Its lease. Keys that are put with it go with the lock.
@@ -48,9 +48,12 @@ impl Lock {
         &self.lease
     }
 
-    /// Waits until another program may have the lock.
+    /// Waits until another program may have the lock: its lease is lost, its key is deleted, or the cluster is restored.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.lease.lost()
+        let (queue, key) =
+            (Queue { handle: self.lease.handle.clone(), prefix: Vec::new() }, self.key.clone());
+        let floor = self.lease.floor.clone();
+        self.lease.lost_with(async move { queue.await_removal(&key, floor).await })
     }
 
     /// Releases it, and says when that is done.
@@ -84,7 +87,17 @@ impl Map {
                 Either::Right((turn, _)) if !lease.is_lost() => turn?,
                 _ => return Err(MapError::LeaseLost),
             }
-            Ok(Lock { key, lease })
+            // A restored cluster may have that key for another program.
+            let floor = loop {
+                match Floor::read(&queue.handle).await {
+                    Ok(floor) => break floor,
+                    Err(error) if !lease.is_lost() => queue.back_off(error).await?,
+                    Err(_) => return Err(MapError::LeaseLost),
+                }
+            };
+            (floor == lease.floor && !lease.is_lost())
+                .then_some(Lock { key, lease })
+                .ok_or(MapError::LeaseLost)
         })
     }
 
@@ -121,8 +134,8 @@ struct Queue {
 }
 
 impl Queue {
-    fn key(&self, token: u64) -> Vec<u8> {
-        [&self.prefix[..], &token.to_key()].concat()
+    fn key(&self, lease: u64) -> Vec<u8> {
+        [&self.prefix[..], &lease.to_key()].concat()
     }
 
     /// The first or the last candidate before the key `end`, and the revision of that answer.
@@ -139,8 +152,9 @@ impl Queue {
 
     async fn first(&self) -> Result<(u64, Option<Holder>), MapError> {
         let (revision, first) = self.before(&self.key(u64::MAX), false).await?;
+        let floor = if first.is_some() { Floor::read(&self.handle).await? } else { Floor::default() };
         let holder = |(key, value): Item| {
-            Some(Holder { token: u64::from_key(key.strip_prefix(&*self.prefix)?)?, value })
+            Some(Holder { token: floor.token(u64::from_key(key.strip_prefix(&*self.prefix)?)?), value })
         };
         Ok((revision, first.and_then(holder)))
     }
@@ -157,6 +171,27 @@ impl Queue {
                 },
                 Err(error) => self.back_off(error).await?,
             }
+        }
+    }
+
+    /// Waits until a key is gone, or another cluster answers. Any other error leaves the decision to the lease.
+    async fn await_removal(&self, key: &[u8], floor: Floor) {
+        loop {
+            if Floor::read(&self.handle).await.is_ok_and(|now| now != floor) {
+                return;
+            }
+            match self.handle.read(&Question::Get(bytes(key))).await {
+                Ok((revision, Found::Value(Some(_)))) => {
+                    match self.handle.watch(own(key), revision).recv().await {
+                        Ok(_) => continue,
+                        Err(WatchError::OtherCluster) => return,
+                        Err(_) => {}
+                    }
+                }
+                Ok(_) => return,
+                Err(_) => {}
+            }
+            self.handle.group().tasks().back_off().await;
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 
+use machine::call::token_floor;
 use machine::{Entry, Key as _, Machine, NotYet, Tx, View};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -113,7 +114,7 @@ fn own_range(from: Bound<Key>, to: Bound<Key>) -> (Bound<Vec<u8>>, Bound<Vec<u8>
 }
 
 impl Machine for MapMachine {
-    const NAME: &'static str = "map";
+    const NAME: &'static str = token_floor::MACHINE;
     const WATCHED: Option<&'static [u8]> = Some(&[DATA]);
     type Command = Commit;
     type Reply = bool;
@@ -140,7 +141,10 @@ impl Machine for MapMachine {
                 let range = own_range(from, to);
                 let items = if descending { view.range_back(range) } else { view.range(range) };
                 let mut page = Page(ByteBuf::with_capacity(limit.min(256) * USUAL_ITEM_BYTES));
-                for item in items.take(limit) {
+                for item in items
+                    .filter(|item| !matches!(item, Ok((key, _)) if key[1..] == *token_floor::KEY))
+                    .take(limit)
+                {
                     let (key, value) = item?;
                     page.push(&key[1..], value);
                     if page.is_full() {

@@ -168,8 +168,13 @@ impl Map {
             _ => None,
         });
         let (mut found, key_bytes_max) = (None, commit.key_bytes_max());
-        for (key, value) in
-            commit.required.iter().chain(&commit.changes).map(|(key, value)| (key, value)).chain(dated)
+        for (key, value) in commit
+            .required
+            .iter()
+            .filter(|(key, _)| key != LOCKS)
+            .chain(&commit.changes)
+            .map(|(key, value)| (key, value))
+            .chain(dated)
         {
             let range = self.range_of(key);
             match value {

@@ -80,6 +80,14 @@ impl Builder {
         self
     }
 
+    /// Has a new node added to the cluster of this member, given as `HOST:PORT` of its peers. The node needs only its own address beside that.
+    /// Later starts refuse a member of another cluster, and learn changed addresses from one of their own.
+    #[must_use]
+    pub fn join(mut self, member: &str) -> Builder {
+        self.config.options.join = self.checked(&format!("the member {member:?}"), member.parse());
+        self
+    }
+
     /// The secret that the nodes prove to each other, of 16 characters or more. Their traffic is encrypted then.
     #[must_use]
     pub fn secret(mut self, secret: impl Into<String>) -> Builder {

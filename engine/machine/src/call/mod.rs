@@ -6,6 +6,8 @@ mod fallback;
 mod outcome;
 pub mod reply;
 pub mod request;
+#[doc(hidden)]
+pub mod token_floor;
 
 pub use fallback::Fallback;
 pub use outcome::Outcome;

@@ -21,14 +21,16 @@ pub const ID_BYTES_MAX: usize = 255;
 
 /// The number by which requests name their machine.
 pub(crate) fn tag_of<M: Machine>() -> [u8; 4] {
-    const {
-        // FNV-1a.
-        let (name, mut hash, mut at) = (M::NAME.as_bytes(), 0x811c_9dc5_u32, 0);
-        while at < name.len() {
-            (hash, at) = ((hash ^ name[at] as u32).wrapping_mul(0x0100_0193), at + 1);
-        }
-        hash.to_le_bytes()
+    const { tag_of_name(M::NAME) }
+}
+
+/// FNV-1a.
+const fn tag_of_name(name: &str) -> [u8; 4] {
+    let (name, mut hash, mut at) = (name.as_bytes(), 0x811c_9dc5_u32, 0);
+    while at < name.len() {
+        (hash, at) = ((hash ^ name[at] as u32).wrapping_mul(0x0100_0193), at + 1);
     }
+    hash.to_le_bytes()
 }
 
 /// Encodes a command.
@@ -38,7 +40,7 @@ pub(crate) fn tag_of<M: Machine>() -> [u8; 4] {
 pub fn command<M: Machine>(format: Format, command: &M::Command) -> Result<Vec<u8>, FormatError> {
     let mut bytes = match format {
         Format::Postcard => [&[POSTCARD_COMMAND][..], &[0; 8]].concat(),
-        Format::Named => header::<M>(COMMAND),
+        Format::Named => header(COMMAND, tag_of::<M>()),
     };
     format.encode(command, &mut bytes).map(|()| bytes)
 }
@@ -63,13 +65,19 @@ pub fn history<M: Machine>(prefix: &[u8], after: u64) -> Vec<u8> {
 
 /// Begins the entry that a leader writes of its own accord.
 pub(crate) fn tick<M: Machine>() -> Vec<u8> {
-    header::<M>(TICK)
+    header(TICK, tag_of::<M>())
 }
 
-fn header<M: Machine>(kind: u8) -> Vec<u8> {
+/// Begins a named command for the machine of this name.
+pub(super) fn command_header(machine: &str) -> Vec<u8> {
+    header(COMMAND, tag_of_name(machine))
+}
+
+#[inline]
+fn header(kind: u8, tag: [u8; 4]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES);
     bytes.push(kind);
-    bytes.extend([0; 12].into_iter().chain(tag_of::<M>()).chain([0]));
+    bytes.extend([0; 12].into_iter().chain(tag).chain([0]));
     bytes
 }
 

@@ -11,6 +11,7 @@ use crate::tls::{Tls, password_of};
 const CHECKS_LINES: Level = Level(3);
 
 /// The passwords and TLS settings with which a node checks its clients and peers.
+#[derive(Clone)]
 pub struct Credentials {
     passwords: Vec<Secret>,
     pub(crate) tls: Tls,

@@ -49,6 +49,8 @@ struct Known {
     listed: Option<Address>,
     /// The addresses that the node announced, and the address that it formed the cluster or was added with.
     told: Vec<Address>,
+    /// The address that the member of `--join` has for it.
+    hinted: Option<Address>,
     /// The address at which the node last answered.
     proven: Option<SocketAddr>,
     /// The failures to reach the node's shards, by remote and local shard.
@@ -145,6 +147,15 @@ impl AddressBook {
         }
     }
 
+    /// Records the addresses that another member has for some nodes.
+    pub(crate) fn hint(&self, nodes: Vec<(NodeId, Address)>) {
+        let mut book = self.book();
+        nodes
+            .into_iter()
+            .for_each(|(node, address)| book.nodes.entry(node).or_default().hinted = Some(address));
+        book.meet_hosts();
+    }
+
     /// Forgets the addresses learned from nodes that have left the cluster.
     pub(crate) fn keep_only(&self, is_member: impl Fn(NodeId) -> bool) {
         let mut book = self.book();
@@ -238,7 +249,7 @@ impl AddressBook {
 
 impl Known {
     fn addresses(&self) -> impl Iterator<Item = &Address> {
-        self.listed.iter().chain(&self.told)
+        self.listed.iter().chain(&self.told).chain(&self.hinted)
     }
 }
 

@@ -229,6 +229,8 @@ pub enum Matter<'m, 'c> {
         are_passed_on: bool,
         /// Their clients can take back a script that needs other groups.
         may_span: bool,
+        /// The leader's group.
+        group: raft::GroupId,
         /// The leader's term.
         term: Term,
         /// The count of this replica's decisions that were proposed. The others were dropped.
@@ -302,6 +304,8 @@ pub struct Conditions<'c> {
     pub dataset_bytes: u64,
     /// Some replica says [`Dataset::can_spare`].
     pub some_can_spare: bool,
+    /// The highest [`Dataset::eviction_bar`] of all leaders.
+    pub eviction_bar: u64,
     /// Some client wants to know which keys change.
     pub tells_changes: bool,
     /// What the node's fronts tell it, if anything.
@@ -317,6 +321,8 @@ pub enum Ahead<'a, 'r> {
     Caches(&'a mut dyn Iterator<Item = &'r [u8]>),
     /// Read what this entry will read, so that missing blocks are requested.
     Blocks(EntryId, Level, &'r [u8]),
+    /// Find out how cold the keys are that this leader would evict next.
+    Victims,
 }
 
 /// One attempt to apply an entry.
@@ -415,6 +421,8 @@ impl Status {
             hits: 0,
             misses: 0,
             can_spare: false,
+            slots: 0,
+            eviction_bar: 0,
             is_weighed: false,
         },
         maintenance: Maintenance::Done,
@@ -450,6 +458,10 @@ pub struct Dataset {
     pub misses: u64,
     /// It is above its share of [the limit](Setup::dataset_bytes_max), and has keys that may go.
     pub can_spare: bool,
+    /// The number of its slots.
+    pub slots: u16,
+    /// At a leader: another group should evict only if its next victims are at least this cold. See [`Ahead::Victims`].
+    pub eviction_bar: u64,
     /// `bytes` has the size of every key.
     pub is_weighed: bool,
 }

@@ -44,6 +44,9 @@ pub struct Catalog {
     /// The groups have split or merged, so their files fit no new data directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_moved_slots: bool,
+    /// The slots that a partial backup lacks, as inclusive ranges.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<(u16, u16)>,
     /// The groups, by id.
     #[serde(rename = "group")]
     pub groups: Vec<Group>,
@@ -119,6 +122,7 @@ impl Catalog {
             ended_unix_s,
             machine,
             has_moved_slots: false,
+            missing: Vec::new(),
             groups,
         }
     }
@@ -185,7 +189,7 @@ impl Catalog {
     /// Whether every slot is in just one group, and every group has files that can be its state.
     fn check(&self) -> Result<(), String> {
         let mut ids = BTreeSet::new();
-        let mut ranges: Vec<(u16, u16)> = Vec::new();
+        let mut ranges = self.missing.clone();
         for group in &self.groups {
             if !ids.insert(group.id) {
                 return Err(format!("group {} is there twice", group.id));
@@ -203,6 +207,21 @@ impl Catalog {
         }
         if next == SLOT_COUNT { Ok(()) } else { Err(format!("slot {next} is in no group")) }
     }
+}
+
+/// The slots outside of some inclusive ranges.
+pub fn gaps<'r>(ranges: impl Iterator<Item = &'r (u16, u16)>) -> Vec<(u16, u16)> {
+    let (mut next, mut gaps) = (0, Vec::new());
+    for (first, last) in BTreeSet::from_iter(ranges.copied().chain([(SLOT_COUNT, SLOT_COUNT)])) {
+        gaps.extend((next < first).then(|| (next, first - 1)));
+        next = next.max(last + 1);
+    }
+    gaps
+}
+
+/// Inclusive ranges of slots, for people.
+pub fn slots_text(ranges: &[(u16, u16)]) -> String {
+    Vec::from_iter(ranges.iter().map(|(first, last)| format!("{first}-{last}"))).join(", ")
 }
 
 impl Group {
@@ -262,6 +281,7 @@ mod tests {
             began_unix_s: 1_700_000_000,
             ended_unix_s: 1_700_000_009,
             has_moved_slots: false,
+            missing: Vec::new(),
             machine: None,
             groups: vec![
                 group(1, (0, 8191), newest_first),

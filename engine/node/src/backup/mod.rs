@@ -4,13 +4,18 @@
 //! |---|---|
 //! | `catalog.rs` | the list of a backup's files |
 //! | `setup.rs` | a backup's users and settings |
-//! | `source.rs` | a backup or a stopped node, as files and entries for each group |
+//! | `source.rs` | backups and stopped nodes, as the best replica of each group |
+//! | `reading.rs`, `group.rs` | what one of them offers, and one replica |
+//! | `stopped.rs` | the directory of a stopped node |
 //! | `seeding.rs` | a new data directory with those |
 
 pub mod catalog;
+mod group;
+mod reading;
 pub(crate) mod seeding;
 pub mod setup;
 pub mod source;
+pub mod stopped;
 
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;

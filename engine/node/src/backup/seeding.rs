@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
+use machine::call::token_floor;
 use raft::{Config, EntryKind, EntrySpec, GroupId, HardState, NodeId};
 use raftlog::Log;
 use runtime::{RealDisk, ShardSpec, spawn_shard};
@@ -19,16 +20,50 @@ fn failed(error: impl ToString) -> BackupError {
     BackupError::Disk(error.to_string())
 }
 
-/// Restores into `data`, which is empty, missing, or left by a restore that did not end. A start refuses the directory until
-/// this has succeeded.
-pub fn seed(source: Source, data: &Path, node: NodeId, shards: Option<u32>) -> Result<(), BackupError> {
-    let refused = |error: crate::data_dir::DataDirError| BackupError::Directory(error.to_string());
+/// Refuses groups that a new cluster cannot begin with.
+fn check_groups(source: &Source) -> Result<(), BackupError> {
     if source.has_moved_slots {
         return Err(BackupError::Directory(
             "these groups have split or merged: restore them into a running cluster, with --target"
                 .to_owned(),
         ));
     }
+    let founded = net::slot::SlotMap::new(u16::try_from(source.group_count.max(1)).map_err(failed)?);
+    if source.groups.iter().any(|group| {
+        group.slots.first().is_some_and(|(_, last)| founded.slots(GroupId(group.id)).end != last + 1)
+    }) {
+        return Err(BackupError::Directory(
+            "the last groups are missing: add a stopped node, which knows their number".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// The groups that have anything. Each of a map gets the floor of its tokens.
+fn take_groups(source: &mut Source) -> Vec<SourceGroup> {
+    let mut groups = std::mem::take(&mut source.groups);
+    let missing = Vec::from_iter(
+        (1..=source.group_count).filter(|id| groups.binary_search_by_key(id, |group| group.id).is_err()),
+    );
+    groups.extend(
+        missing
+            .into_iter()
+            .map(|id| SourceGroup::of_files(id, raft::EntryId::ZERO, PathBuf::new(), Vec::new())),
+    );
+    // A node finishes its transactions itself.
+    let is_map = source.machine.as_ref().is_some_and(|machine| machine.name == token_floor::MACHINE);
+    groups.iter_mut().for_each(|group| {
+        group.due = Vec::from_iter(is_map.then(|| token_floor::entry(crate::base::clock::wall_ms())))
+    });
+    groups.retain(|group| group.last().index.0 > 0 || is_map);
+    groups
+}
+
+/// Restores into `data`, which is empty, missing, or left by a restore that did not end. A start refuses the directory until
+/// this has succeeded.
+pub fn seed(mut source: Source, data: &Path, node: NodeId, shards: Option<u32>) -> Result<(), BackupError> {
+    let refused = |error: crate::data_dir::DataDirError| BackupError::Directory(error.to_string());
+    check_groups(&source)?;
     let wanted = Wanted {
         node,
         shards,
@@ -41,7 +76,7 @@ pub fn seed(source: Source, data: &Path, node: NodeId, shards: Option<u32>) -> R
     let identity = dir.identity().clone();
     let placement =
         Placement { shards: u16::try_from(identity.shards).map_err(failed)?, groups: identity.groups };
-    let mut left = source.groups;
+    let mut left = take_groups(&mut source);
     for shard in 0..identity.shards {
         let groups: Vec<_> =
             left.extract_if(.., |group| u32::from(placement.shard_of(GroupId(group.id))) == shard).collect();
@@ -82,7 +117,7 @@ async fn write_log(
     node: NodeId,
 ) -> Result<(), BackupError> {
     let (mut log, _) = Log::open(disk.clone(), &dir, options).await.map_err(failed)?;
-    for SourceGroup { id, entry: mut last, files, log: records, .. } in groups {
+    for SourceGroup { id, entry: mut last, files, log: records, due, .. } in groups {
         let group = GroupId(id);
         if !files.is_empty() {
             let (membership, runs) =
@@ -108,9 +143,7 @@ async fn write_log(
                 } else {
                     (EntryKind::Noop, &[][..])
                 };
-                let space = log.entries_space(group, 0, entry.id, 1, raft::entry_bytes(command.len()));
-                let spec = EntrySpec { group, incarnation: 0, id: entry.id, kind };
-                raft::encode_unsummed(space, spec, command.len(), |out| out.copy_from_slice(command));
+                append(&mut log, EntrySpec { group, incarnation: 0, id: entry.id, kind }, command);
                 last = entry.id;
             }
             log.applied(group, last.index, last.index);
@@ -118,10 +151,23 @@ async fn write_log(
                 drain(&mut log, &disk).await?;
             }
         }
+        for command in due {
+            last = raft::EntryId::new(last.term.max(raft::Term(1)), last.index.next());
+            append(
+                &mut log,
+                EntrySpec { group, incarnation: 0, id: last, kind: EntryKind::Command },
+                &command,
+            );
+        }
         log.hard_state(group, HardState { term: last.term, commit: last.index, ..HardState::default() });
     }
     drain(&mut log, &disk).await?;
     log.close().await.map(drop).map_err(failed)
+}
+
+fn append(log: &mut Log<RealDisk>, spec: EntrySpec, command: &[u8]) {
+    let space = log.entries_space(spec.group, 0, spec.id, 1, raft::entry_bytes(command.len()));
+    raft::encode_unsummed(space, spec, command.len(), |out| out.copy_from_slice(command));
 }
 
 /// Makes all records durable, and the segments that they need.

@@ -1,21 +1,21 @@
-//! A backup, or the data directory of a stopped node, as the files and later entries of each group.
+//! Backups and stopped nodes as one source: the most advanced replica of each group.
 //!
-//! A stopped node is for a cluster that has lost a majority of its disks for good. What only the lost nodes had is missing; what
-//! this node had, committed or not, is in it.
+//! Stopped nodes are for a cluster that has lost the majority of a group for good. What only the lost nodes had is missing; what
+//! these nodes had, committed or not, is in it.
 
-use std::ops::Range;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use net::slot::{SLOT_COUNT, SlotMap};
-use raft::{EntryId, GroupId};
-use raftlog::inspect::{EntryView, Inspection, RecordView};
-use runtime::{DirLock, LockError};
-use snapshot::{FileReference, Manifest};
+use net::slot::SLOT_COUNT;
+use runtime::DirLock;
 
-use super::catalog::{Catalog, CatalogError};
-use super::{BackupError, verify_file};
-use crate::data_dir::{Identity, MachineId, held, log_dir, past_of, read_table, snapshots_dir};
-use crate::members::Table;
+use super::BackupError;
+use super::catalog::{Catalog, CatalogError, gaps, slots_text};
+pub use super::group::{SourceGroup, entries};
+pub use super::reading::{Cut, Reading};
+use super::reading::{Offer, damaged};
+use crate::data_dir::MachineId;
 
 /// What is restored.
 pub struct Source {
@@ -29,90 +29,22 @@ pub struct Source {
     pub group_count: u32,
     /// Its groups have split or merged.
     pub has_moved_slots: bool,
-    /// The groups that have anything, by id.
+    /// The groups, by id.
     pub groups: Vec<SourceGroup>,
     /// Notes about data that is known to be missing or in doubt.
     pub notes: Vec<String>,
-    /// It keeps a node from starting on its directory.
-    _lock: Option<DirLock>,
-}
-
-/// The state of one group.
-pub struct SourceGroup {
-    /// The group.
-    pub id: u32,
-    /// The hash slots of its keys, as inclusive ranges.
-    pub slots: Vec<(u16, u16)>,
-    /// In a node whose groups have split or merged, the slots that it began with. Only its files and its log tell the present ones, and
-    /// `slots` has all.
-    pub first_slots: Option<Range<u16>>,
-    /// The last entry that is in its files.
-    pub entry: EntryId,
-    /// The directory of the group's files.
-    pub dir: PathBuf,
-    /// The newest first.
-    pub files: Vec<(PathBuf, FileReference)>,
-    /// The records of a node's log that are newer than the files.
-    pub log: Vec<RecordView>,
-    /// The commands that a running cluster would add to that log, as a reader of the source has worked them out.
-    pub due: Vec<Vec<u8>>,
-}
-
-fn damaged(problem: impl ToString) -> BackupError {
-    BackupError::Damaged(problem.to_string())
+    /// How it is read.
+    pub reading: Reading,
+    /// They keep nodes from starting on their directories.
+    _locks: Vec<DirLock>,
 }
 
 pub(super) fn is_of_node(dir: &Path) -> bool {
     dir.join("node.toml").exists()
 }
 
-fn in_dir(dir: &Path, files: Vec<FileReference>) -> Vec<(PathBuf, FileReference)> {
-    files.into_iter().map(|file| (dir.join(file.name.file_name()), file)).collect()
-}
-
-/// Locks a directory against the start of a node, and reads its identity.
-pub fn lock_stopped(dir: &Path) -> Result<(Identity, Option<DirLock>), BackupError> {
-    let shown = dir.display();
-    let lock = runtime::share_dir(dir).map_err(|error| match error {
-        LockError::InUse(_) => BackupError::Directory(format!(
-            "a node is running on {shown}: stop it first, what is written to cannot be read"
-        )),
-        other => BackupError::Disk(other.to_string()),
-    })?;
-    let missing =
-        || BackupError::Directory(format!("{shown} is no data directory of a node: it has no node.toml"));
-    let identity = Identity::read(dir).map_err(damaged)?.ok_or_else(missing)?;
-    if crate::data_dir::is_half_changed(dir, &identity) {
-        return Err(BackupError::Directory(format!(
-            "the node of {shown} has stopped while it changed its shards: start it once"
-        )));
-    }
-    Ok((identity, lock))
-}
-
-/// The log of a stopped node's shard, as a start would find it.
-pub fn inspect_log(dir: &Path, identity: &Identity, shard: u32) -> Result<Inspection, BackupError> {
-    let defaults = raftlog::Options::new(identity.store, shard, identity.shards);
-    Inspection::of(
-        &log_dir(dir, shard),
-        &raftlog::Options { past: past_of(dir, identity, shard), ..defaults },
-    )
-    .map_err(|error| {
-        let kind = if matches!(error, raftlog::OpenError::Io { .. }) {
-            BackupError::Disk
-        } else {
-            BackupError::Damaged
-        };
-        kind(format!("shard {shard}: {error}"))
-    })
-}
-
-impl Source {
-    /// Opens a backup, or the data directory of a stopped node. Nothing in it is changed.
-    pub fn open(dir: &Path) -> Result<Source, BackupError> {
-        if is_of_node(dir) {
-            return Source::of_node(dir);
-        }
+impl Offer {
+    fn of_backup(dir: &Path, reading: &Reading) -> Result<Offer, BackupError> {
         let catalog = Catalog::read(dir).map_err(|error| match error {
             CatalogError::Missing(_) | CatalogError::Newer { .. } => {
                 BackupError::Directory(error.to_string())
@@ -120,129 +52,169 @@ impl Source {
             CatalogError::Damaged { .. } => damaged(error),
             CatalogError::Io { .. } => BackupError::Disk(error.to_string()),
         })?;
+        if reading.before.is_some() {
+            return Err(BackupError::Directory(format!(
+                "{} is a backup, and only the log of a node can be cut",
+                dir.display()
+            )));
+        }
         let mut groups = Vec::new();
         for group in catalog.groups {
-            let (dir, entry) = (group.dir(dir), group.entry());
-            let files = in_dir(&dir, group.references().map_err(damaged)?);
-            groups.push(SourceGroup {
-                id: group.id,
-                slots: group.slots,
-                first_slots: None,
-                entry,
-                dir,
-                files,
-                log: Vec::new(),
-                due: Vec::new(),
-            });
-        }
-        let (name, group_count) =
-            ("backup of cluster".to_owned(), groups.iter().map(|group| group.id).max().unwrap_or(0));
-        Ok(Source {
-            name,
-            cluster: catalog.cluster,
-            machine: catalog.machine,
-            group_count,
-            has_moved_slots: catalog.has_moved_slots,
-            groups,
-            notes: Vec::new(),
-            _lock: None,
-        })
-    }
-
-    fn of_node(dir: &Path) -> Result<Source, BackupError> {
-        let (identity, lock) = lock_stopped(dir)?;
-        let unformed =
-            || BackupError::Directory(format!("the node of {} has never been in a cluster", dir.display()));
-        let cluster = identity.cluster.ok_or_else(unformed)?.to_string();
-        let table = read_table(dir).map_err(damaged)?;
-        table.iter().try_for_each(|table| check_whole(dir, table, identity.node))?;
-        let table = table.filter(|table| table.version > 0);
-        let has_keys =
-            |group: GroupId| group.0 > 0 && table.as_ref().is_none_or(|table| !table.is_retired(group));
-        let slots = SlotMap::new(u16::try_from(identity.groups).map_err(damaged)?);
-        let (mut groups, mut notes) = (Vec::new(), Vec::new());
-        for shard in 0..identity.shards {
-            let log = inspect_log(dir, &identity, shard)?;
-            notes.extend(
-                log.recovered()
-                    .lost
-                    .iter()
-                    .map(|lost| format!("damaged on this node, and not restored: {lost}")),
+            let saved = SourceGroup::of_files(
+                group.id,
+                group.entry(),
+                group.dir(dir),
+                group.references().map_err(damaged)?,
             );
-            for known in log.recovered().groups.iter().filter(|known| has_keys(known.group)) {
-                let manifest = known.snapshot.as_deref().map(Manifest::decode).transpose();
-                let manifest = manifest
-                    .map_err(|error| damaged(format!("the snapshot of group {}: {error}", known.group)))?;
-                let (dir, owned) = (snapshots_dir(dir, shard), slots.slots(known.group));
-                groups.push(SourceGroup {
-                    id: known.group.0,
-                    slots: vec![if table.is_some() {
-                        (0, SLOT_COUNT - 1)
-                    } else {
-                        (owned.start, owned.end.saturating_sub(1))
-                    }],
-                    first_slots: table.is_some().then_some(owned),
-                    entry: known.snapshot_id,
-                    files: in_dir(&dir, manifest.map(|manifest| manifest.runs).unwrap_or_default()),
-                    dir,
-                    log: log.entries_behind(known.group, known.snapshot_id.index),
-                    due: Vec::new(),
-                });
-            }
+            groups.push(SourceGroup { slots: group.slots, ..saved });
         }
-        groups.sort_unstable_by_key(|group| group.id);
-        for at in held::read(dir).unwrap_or_default() {
-            if groups.iter().any(|group| group.id == at.group.0 && group.entry.index < at.entry.index) {
-                notes.push(format!(
-                    "group {} has stopped at or skipped entry {}, and the restore applies it",
-                    at.group, at.entry
-                ));
-            }
-        }
-        let (name, machine) =
-            (format!("node {} of cluster", identity.node), MachineId::read(dir).map_err(damaged)?);
-        let machine = machine.and_then(MachineId::of_program);
-        Ok(Source {
-            name,
+        let Catalog { cluster, machine, has_moved_slots, .. } = catalog;
+        let group_count = groups.iter().map(|group| group.id).max().unwrap_or(0);
+        Ok(Offer {
+            name: "backup".to_owned(),
             cluster,
             machine,
-            group_count: groups.iter().map(|group| group.id).fold(identity.groups, u32::max),
-            has_moved_slots: table.is_some(),
+            group_count,
+            has_moved_slots,
             groups,
-            notes,
-            _lock: lock,
+            ..Offer::default()
         })
+    }
+}
+
+/// The replicas of one group, each with the name of its source, and why others are of no use.
+#[derive(Default)]
+struct Candidates {
+    replicas: Vec<(SourceGroup, String)>,
+    errors: Vec<BackupError>,
+}
+
+impl Source {
+    /// Opens a backup, or the data directory of a stopped node. Nothing in it is changed.
+    pub fn open(dir: &Path) -> Result<Source, BackupError> {
+        Source::open_all(&[dir.to_owned()], Reading::default())
+    }
+
+    /// Opens one or more of them, which are of one cluster.
+    pub fn open_all(dirs: &[PathBuf], reading: Reading) -> Result<Source, BackupError> {
+        let open = |dir: &PathBuf| {
+            if is_of_node(dir) { Offer::of_node(dir, &reading) } else { Offer::of_backup(dir, &reading) }
+        };
+        let offers: Vec<Offer> = dirs.iter().map(open).collect::<Result<_, _>>()?;
+        if let Some(other) = offers.iter().position(|offer| offer.cluster != offers[0].cluster) {
+            return Err(BackupError::Directory(format!(
+                "{} and {} are of different clusters",
+                dirs[0].display(),
+                dirs[other].display()
+            )));
+        }
+        let mut source = Source {
+            name: Vec::from_iter(offers.iter().map(|offer| &*offer.name)).join(" and ") + " of cluster",
+            cluster: offers[0].cluster.clone(),
+            machine: offers
+                .iter()
+                .filter_map(|offer| offer.machine.clone())
+                .max_by_key(|machine| machine.version),
+            group_count: offers.iter().map(|offer| offer.group_count).max().unwrap_or(0),
+            has_moved_slots: offers.iter().any(|offer| offer.has_moved_slots),
+            groups: Vec::new(),
+            notes: Vec::new(),
+            reading,
+            _locks: Vec::new(),
+        };
+        let mut all = BTreeMap::<u32, Candidates>::new();
+        for Offer { name, groups, unusable, notes, lock, .. } in offers {
+            groups
+                .into_iter()
+                .for_each(|group| all.entry(group.id).or_default().replicas.push((group, name.clone())));
+            unusable.into_iter().for_each(|(id, error)| all.entry(id).or_default().errors.push(error));
+            source.notes.extend(notes);
+            source._locks.extend(lock);
+        }
+        if let Some(Cut::Entries(cuts)) = &source.reading.before
+            && let Some(id) = cuts.keys().find(|id| !all.contains_key(id))
+        {
+            return Err(BackupError::Directory(format!("there is no group {id} to cut")));
+        }
+        all.into_values().try_for_each(|candidates| source.choose(candidates, dirs.len() > 1))?;
+        source
+            .notes
+            .extend((dirs.len() > 1).then(|| "a write is missing if only other nodes had it".to_owned()));
+        let is_uneven = dirs.len() > 1 || source.groups.iter().any(|group| group.is_cut || group.is_doubtful);
+        source.notes.extend(
+            (is_uneven && source.groups.len() > 1)
+                .then(|| "a transaction over several groups may be torn".to_owned()),
+        );
+        // A whole backup is of one moment, so its catalog has the slots right.
+        if source.has_moved_slots && (dirs.len() > 1 || is_of_node(&dirs[0]) || source.reading.salvages) {
+            for group in &mut source.groups {
+                group.first_slots = Some(group.slots.first().map_or(0..0, |(first, last)| *first..last + 1));
+                group.slots = vec![(0, SLOT_COUNT - 1)];
+            }
+        }
+        source.check_slots().map(|()| source)
+    }
+
+    /// Takes the most advanced replica that is of use. Where there is a choice, its bytes are checked here.
+    fn choose(
+        &mut self,
+        Candidates { mut replicas, mut errors }: Candidates,
+        names_it: bool,
+    ) -> Result<(), BackupError> {
+        let is_preferred = |group: &SourceGroup| self.reading.prefers.is_some_and(|prefers| prefers(group));
+        replicas.sort_by_cached_key(|(group, _)| {
+            Reverse((
+                is_preferred(group),
+                !group.is_doubtful && group.last().index.0 > 0,
+                group.last().term,
+                group.last().index,
+            ))
+        });
+        let has_choice = replicas.len() > 1 || self.reading.salvages;
+        for (mut group, name) in replicas {
+            let cut =
+                if let Some(Cut::Entries(cuts)) = &self.reading.before { cuts.get(&group.id) } else { None };
+            let checked = cut
+                .map_or(Ok(()), |index| group.cut_before(*index))
+                .and_then(|()| if has_choice { group.verify() } else { Ok(()) });
+            if let Err(error) = checked {
+                errors.push(error);
+                continue;
+            }
+            self.notes.extend(errors.iter().map(|error| format!("passed over: {error}")));
+            if names_it
+                || group.is_doubtful
+                || matches!(self.reading.before, Some(Cut::Entries(_) | Cut::Time(_)))
+            {
+                self.notes.push(format!(
+                    "group {} is that of {name}, up to entry {}",
+                    group.id,
+                    group.last()
+                ));
+            }
+            self.groups.push(group);
+            return Ok(());
+        }
+        self.notes.extend(errors.iter().map(|error| format!("left out: {error}")));
+        errors.into_iter().next().filter(|_| !self.reading.salvages).map_or(Ok(()), Err)
+    }
+
+    /// Refuses a source that lacks some slots, or names them if the reader salvages.
+    pub fn check_slots(&mut self) -> Result<(), BackupError> {
+        let missing = gaps(self.groups.iter().flat_map(|group| &group.slots));
+        let what = format!("the keys of the slots {} are missing", slots_text(&missing));
+        if !missing.is_empty() && !self.reading.salvages {
+            let advice = "give `--from` once for each node that is left, or `--salvage` to go without those";
+            return Err(BackupError::Directory(format!(
+                "this is only a part of the keys, as {what}: {advice}"
+            )));
+        }
+        self.notes.extend((!missing.is_empty()).then_some(what));
+        Ok(())
     }
 
     /// Checks every byte of every file and entry.
     pub fn verify(&self) -> Result<(), BackupError> {
-        self.groups.iter().try_for_each(|group| {
-            group.files.iter().try_for_each(|(path, file)| verify_file(path, file))?;
-            group.log.iter().try_for_each(|record| entries(record).map(drop))
-        })
+        self.groups.iter().try_for_each(SourceGroup::verify)
     }
-}
-
-/// Reads and checks the entries of a record.
-pub fn entries(record: &RecordView) -> Result<Vec<EntryView>, BackupError> {
-    record.entries().map_err(|error| {
-        let kind = if error.kind() == std::io::ErrorKind::InvalidData {
-            BackupError::Damaged
-        } else {
-            BackupError::Disk
-        };
-        kind(format!("{} at byte {}: {error}", record.path.display(), record.body_offset))
-    })
-}
-
-/// Refuses the directory of a node that lacks some groups.
-fn check_whole(dir: &Path, table: &Table, node: raft::NodeId) -> Result<(), BackupError> {
-    let is_missing =
-        |group: &GroupId| table.placing.of(*group).is_some_and(|holders| !holders.voters.contains(&node));
-    table.groups().skip(1).find(is_missing).map_or(Ok(()), |group| {
-        Err(BackupError::Directory(format!(
-            "the node of {} has no replica of group {group}, and so only a part of the keys: start its cluster, and take a backup",
-            dir.display()
-        )))
-    })
 }

@@ -42,6 +42,8 @@ pub(crate) struct Basis<'b> {
     /// How long the finding of a split must hold.
     pub(crate) patience: Duration,
     pub(crate) group_bytes_max: u64,
+    /// The least wait of a merge, which deletes the files that could undo a flush.
+    pub(crate) reclaim_after: Duration,
 }
 
 /// Why the balancer judges nothing.
@@ -164,7 +166,7 @@ impl Balancer {
                 let undone = &members.undone();
                 self.follow(
                     now,
-                    patience,
+                    basis,
                     findings(&Facts {
                         ranges: &table.ranges,
                         placing: &table.placing,
@@ -213,7 +215,7 @@ impl Balancer {
     }
 
     /// Takes new findings in place of the last ones. One that has held keeps its time.
-    fn follow(&mut self, now: Time, patience: Duration, found: Vec<Finding>) {
+    fn follow(&mut self, now: Time, &Basis { patience, reclaim_after, .. }: &Basis<'_>, found: Vec<Finding>) {
         let before: BTreeMap<Subject, Lasting> =
             self.findings.drain(..).map(|lasting| (lasting.finding.subject(), lasting)).collect();
         let mut subjects = std::collections::BTreeSet::new();
@@ -222,7 +224,7 @@ impl Balancer {
                 matches!(finding, Finding::Merge { .. }) && !runtime::mutant!("balance.merges_at_once");
             let new = Lasting {
                 finding,
-                due: now + patience * if is_merge { MERGE_PATIENCES } else { 1 },
+                due: now + if is_merge { reclaim_after.max(patience * MERGE_PATIENCES) } else { patience },
                 is_logged: false,
             };
             self.findings

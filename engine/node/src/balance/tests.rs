@@ -85,6 +85,7 @@ impl Model {
                 founded: 1,
                 sizes: &sizes,
                 patience,
+                reclaim_after: patience,
                 group_bytes_max: 4 * GIB,
             };
             let mut commands = self.balancer.review(self.now, &basis);
@@ -219,8 +220,15 @@ fn spanning(busy: u16, free_bytes: u64) -> Report {
 fn a_group_whose_work_a_boundary_would_cut_says_why_new_nodes_stay_empty() {
     let members = six_nodes(&[[1, 2, 3], [1, 2, 3]]);
     let (table, patience) = (members.table.as_deref().unwrap(), Duration::from_secs(10));
-    let basis =
-        Basis { members: &members, table, founded: 1, sizes: &|_| GIB, patience, group_bytes_max: 4 * GIB };
+    let basis = Basis {
+        members: &members,
+        table,
+        founded: 1,
+        sizes: &|_| GIB,
+        patience,
+        reclaim_after: patience,
+        group_bytes_max: 4 * GIB,
+    };
     let outlook = Outlook { leaders: &|_| Some(NodeId(1)), replace_after: patience, can_split: true };
     let place = |report: Report| {
         let (mut balancer, now) = (Balancer::default(), Time(0) + patience);

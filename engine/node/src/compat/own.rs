@@ -62,6 +62,7 @@ impl<A: App> StateMachine for A {
                 commands,
                 are_passed_on: false,
                 may_span: false,
+                group: raft::GroupId(0),
                 term: raft::Term(0),
                 proposed: 0,
             },

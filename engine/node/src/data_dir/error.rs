@@ -86,7 +86,7 @@ pub enum DataDirError {
         problem: String,
     },
     /// A part of a formed node's data is missing, so the node cannot keep its promises to the cluster.
-    #[error("{} is missing: a node that lost data must be removed and added again", path.display())]
+    #[error("{} is missing: a node that lost data must be removed and added again. If no other node has the data, `ringraft restore --from DIR --salvage` saves what is left", path.display())]
     Missing {
         /// The file or folder.
         path: PathBuf,

@@ -13,6 +13,8 @@
 //! DIR/peers                        whether other nodes have the data, once that has changed
 //! DIR/groups                       the table of groups, from the first split or merge on
 //! DIR/shards-N                     only while the node changes to N shards: the new ones
+//! DIR/resharded                    the boot number before the last such change
+//! DIR/log-end-000                  how far the shard's log has been durable
 //! DIR/shard-000/log                the shard's log
 //! DIR/shard-000/snapshots          the shard's snapshot files
 //! ```
@@ -24,6 +26,7 @@ pub(crate) mod fuzzing;
 pub(crate) mod held;
 mod identity;
 mod lease;
+pub(crate) mod log_end;
 mod machine;
 mod opening;
 mod peers;
@@ -39,9 +42,10 @@ pub use identity::{ClusterId, FORMAT, Identity, Incarnation};
 pub use machine::MachineId;
 pub(crate) use opening::read_passwords;
 pub use opening::{DataDir, GROUPS_MAX, GROUPS_MIN, NODES_MAX, Random, SHARDS_MAX, Wanted};
-pub use opening::{is_new, shards_of, system_random};
+pub use opening::{check_files, is_new, shards_of, system_random};
+pub(crate) use peers::has_peers;
 pub use record::RECORD_BYTES_MAX;
-pub(crate) use resharding::{change_shards, is_half_changed};
+pub(crate) use resharding::{change_shards, is_half_changed, resharded_after};
 pub(crate) use restoring::Restoring;
 pub(crate) use table::read_table;
 
@@ -63,5 +67,17 @@ pub(crate) fn past_of(dir: &std::path::Path, identity: &Identity, shard: u32) ->
     match identity.cluster.is_some() && (shard == 0 || dir.join(machine::FILE_NAME).exists() || has_files()) {
         true => raftlog::Past::HadLog,
         false => raftlog::Past::Unknown,
+    }
+}
+
+/// What an operator can do about a directory that has lost data, and does not start.
+pub(crate) fn remedy(has_peers: bool) -> &'static str {
+    match has_peers {
+        true => {
+            "Put missing files back, or run `ringraft member remove` for this node and add it again with an empty directory. If no other node has the data, `ringraft restore --from DIR --salvage` saves what is left"
+        }
+        false => {
+            "Put missing files back, or restore a backup into a new directory. `ringraft restore --from DIR --salvage` saves what is left here"
+        }
     }
 }

@@ -396,6 +396,21 @@ pub(super) fn check(dir: &Path, wanted: &Wanted) -> Result<(), DataDirError> {
     survey(dir)?.check(dir, wanted)
 }
 
+/// Checks the small files and the folders of a node's directory as a start does, and changes nothing.
+///
+/// # Errors
+/// What is missing or damaged.
+pub fn check_files(dir: &Path) -> Result<(), DataDirError> {
+    match survey(dir) {
+        Ok(_) | Err(DataDirError::Removed { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    held::read(dir)?;
+    table::read_table(dir)?;
+    MachineId::read(dir)?;
+    read_passwords(dir).map(drop)
+}
+
 fn invalid(field: &'static str, problem: String) -> DataDirError {
     DataDirError::Invalid { field, problem }
 }
@@ -462,6 +477,7 @@ fn check_unborn(dir: &Path) -> Result<(), DataDirError> {
             | table::FILE_NAME => {
                 return Err(lost(dir.join(&name)));
             }
+            _ if name.starts_with(super::log_end::PREFIX) => continue,
             _ if !name.starts_with(SHARD_PREFIX) => {
                 return Err(DataDirError::Foreign { path: dir.to_path_buf(), found: name });
             }

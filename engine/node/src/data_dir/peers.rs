@@ -26,10 +26,19 @@ pub(super) fn read(dir: &Path) -> Result<Option<(u64, bool)>, DataDirError> {
     Ok(durable::read(dir, FILE_NAME, BYTES_MAX)?.and_then(parse))
 }
 
+fn as_formed(record: &[u8]) -> Option<(u64, bool)> {
+    Cluster::decode(record).ok().map(|Cluster { roster, .. }| (roster.version, roster.members.len() > 1))
+}
+
+/// [`DataDir::has_peers`] of a directory that is not open.
+pub(crate) fn has_peers(dir: &Path) -> bool {
+    let formed = || as_formed(&super::record::read_record(dir).ok()??.1);
+    read(dir).ok().flatten().or_else(formed).is_none_or(|(_, has_peers)| has_peers)
+}
+
 impl DataDir {
     fn last_peers(&self) -> Option<(u64, bool)> {
-        let formed = || Cluster::decode(self.record()?).ok().map(|cluster| cluster.roster);
-        self.peers.or_else(|| formed().map(|roster| (roster.version, roster.members.len() > 1)))
+        self.peers.or_else(|| as_formed(self.record()?))
     }
 
     /// Whether damaged data can come from other nodes. A node without a cluster has no data to lose.

@@ -88,6 +88,16 @@ fn end_change(dir: &Path, shards: u32) -> Result<(), DataDirError> {
                 .map_err(|error| DataDirError::io("write", &place, error))?;
             [dir, &stage].into_iter().try_for_each(durable::sync_dir)?;
         }
+        for path in opening::names(dir)?
+            .iter()
+            .filter(|name| name.starts_with(super::log_end::PREFIX))
+            .map(|name| dir.join(name))
+        {
+            fs::remove_file(&path).map_err(|error| DataDirError::io("remove", &path, error))?;
+        }
+        if let Ok(boot) = super::record::read_boot(dir) {
+            durable::replace(dir, RESHARDED, boot.to_string().as_bytes())?;
+        }
         let is_spare = |name: &String| {
             name.strip_prefix(SHARD_PREFIX)
                 .is_some_and(|number| number.parse().is_ok_and(|shard: u32| shard >= shards))
@@ -96,6 +106,17 @@ fn end_change(dir: &Path, shards: u32) -> Result<(), DataDirError> {
         durable::sync_dir(dir)?;
     }
     remove(&stage).and_then(|()| durable::sync_dir(dir))
+}
+
+const RESHARDED: &str = "resharded";
+
+/// The boot number before the last change of shards, or 0.
+pub(crate) fn resharded_after(dir: &Path) -> u64 {
+    durable::read(dir, RESHARDED, 32)
+        .ok()
+        .flatten()
+        .and_then(|bytes| str::from_utf8(&bytes).ok()?.parse().ok())
+        .unwrap_or(0)
 }
 
 fn remove(folder: &Path) -> Result<(), DataDirError> {

@@ -202,7 +202,7 @@ fn newer_and_damaged_files_are_refused() {
 
 #[test]
 fn a_formed_node_with_missing_files_is_refused() {
-    let gone = "is missing: a node that lost data must be removed and added again";
+    let gone = "is missing: a node that lost data must be removed and added again. If no other node has the data, `ringraft restore --from DIR --salvage` saves what is left";
     for name in ["shard-001/log", "shard-000/snapshots"] {
         let (dir, _) = formed();
         fs::remove_dir(dir.path().join(name)).unwrap();

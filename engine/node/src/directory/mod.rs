@@ -3,6 +3,8 @@
 mod alone;
 pub(crate) mod beats;
 mod calling;
+pub mod claim;
+pub(crate) mod dataset;
 mod groups;
 mod lag;
 mod latest_time;
@@ -36,6 +38,7 @@ use stops::Stops;
 
 /// The state that a node's shards share.
 pub struct Directory {
+    claim: claim::Claim,
     /// This node.
     pub node: NodeId,
     /// The numbers of its shards and groups.
@@ -104,6 +107,7 @@ impl Directory {
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
             oldest_born: AtomicU16::new(u16::MAX),
+            claim: claim::Claim::default(),
             clients_max: AtomicU64::new(u64::MAX),
             dead: AtomicBool::new(false),
             backing_up: Default::default(),

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use runtime::{CoreLoad, MeteredThread};
 
 use super::beats::Beats;
+use super::dataset::{self, DatasetFacts};
 use super::transfers::TransferFacts;
 use crate::app::KeyCount;
 use crate::balance::Traffic;
@@ -18,10 +19,13 @@ use crate::request::calls::CallQueue;
 pub struct ShardFacts {
     /// The shard stops, and no request waits for it.
     pub(crate) owes_nothing: AtomicBool,
+    /// The shard is done with its files.
+    pub(crate) has_ended: AtomicBool,
     pub(crate) health: Arc<crate::base::health::Health>,
     pub metrics: ShardMetrics,
     pub(crate) transfers: TransferFacts,
     pub(crate) beats: Beats,
+    pub(crate) dataset: DatasetFacts,
     /// The bytes that the shard has flushed since it last deleted files. That much disk space will be freed.
     pub(crate) flushed_bytes: AtomicU64,
     key_counts: Mutex<Vec<KeyCount>>,
@@ -64,9 +68,14 @@ impl ShardTable {
         self.iter().all(|shard| shard.owes_nothing.load(Ordering::SeqCst))
     }
 
-    /// The size of the keys of all groups on this node.
+    /// The size of the keys of all groups, for a limit on it.
     pub fn dataset_bytes(&self) -> u64 {
-        self.iter().map(|shard| shard.metrics.dataset_bytes.get()).sum()
+        self.dataset().0
+    }
+
+    /// The same, and whether a slot move is known here only by half.
+    pub(crate) fn dataset(&self) -> (u64, bool) {
+        dataset::total(self.iter().map(|shard| &shard.dataset))
     }
 
     /// How many keys each database has, in all groups.

@@ -20,8 +20,9 @@
 //! | 14 | shards | node 2, incarnation 8, shards 2 |
 //! | 15 | first passwords | how many 1, each 32 |
 //! | 16 | placing | the groups that the cluster began with 2, a [`PlacingChange`] |
+//! | 17 | keep | node 2 |
 //!
-//! Kinds from 7 on need [level](crate::base::level) 2, and those from 12 on need level 3.
+//! Kinds from 7 on need [level](crate::base::level) 2, those from 12 on level 3, and 17 level 4.
 //!
 //! An address is its host as text and its port, 2 bytes; a text is its length, 2 bytes, and its UTF-8. A version, kind
 //! or field that this program does not know stops the group: to skip it would fork the replicas. The answer is one byte,
@@ -32,7 +33,7 @@ use net::password::Password;
 use raft::{EntryId, GroupId, Index, NodeId, Term};
 
 #[cfg(feature = "simulation")]
-use crate::base::level::{FIRST_PASSWORDS, Level, PASSWORDS, PLACING, SKIP, SLOT_MOVES, UNSET};
+use crate::base::level::{CANCELLING, FIRST_PASSWORDS, Level, PASSWORDS, PLACING, SKIP, SLOT_MOVES, UNSET};
 
 use super::encoding::{Fields, Malformed, put_address, put_long_bytes, put_text, put_u16, put_u32, put_u64};
 use super::placing::PlacingChange;
@@ -49,6 +50,8 @@ pub enum Command {
     Add { node: NodeId, peer: Address },
     /// Begins the removal of a node.
     Remove { node: NodeId },
+    /// Cancels that: the node joins again. Needs `CANCELLING`.
+    Keep { node: NodeId },
     /// Records the disk (incarnation) of a joining node.
     Identify { node: NodeId, incarnation: u64, shards: u16, client: Address },
     /// Records that the disk is a voter of every group.
@@ -118,8 +121,8 @@ impl Command {
                 put_u16(&mut out, node.0);
                 put_address(&mut out, Some(peer));
             }
-            Command::Remove { node } => {
-                out.push(2);
+            Command::Remove { node } | Command::Keep { node } => {
+                out.push(if matches!(self, Command::Remove { .. }) { 2 } else { 17 });
                 put_u16(&mut out, node.0);
             }
             Command::Identify { node, incarnation, shards, client } => {
@@ -213,6 +216,7 @@ impl Command {
             14 => Command::Shards { node: fields.node()?, incarnation: fields.u64()?, shards: fields.u16()? },
             15 => Command::FirstPasswords(read_passwords(&mut fields)?),
             16 => Command::Placing { founded: fields.u16()?, change: PlacingChange::read(&mut fields)? },
+            17 => Command::Keep { node: fields.node()? },
             _ => return Err(Malformed),
         };
         fields.end()?;
@@ -238,6 +242,7 @@ fn read_passwords(fields: &mut Fields<'_>) -> Result<Vec<Password>, Malformed> {
 #[cfg(feature = "simulation")]
 pub(crate) fn level_needed(command: &[u8]) -> Level {
     match Command::decode(command) {
+        Ok(Command::Keep { .. } | Command::Table(TableChange::Cancel { .. })) => CANCELLING.needs,
         Ok(Command::Unset { .. }) => UNSET.needs,
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
         Ok(Command::Passwords(_) | Command::Setup(_)) => PASSWORDS.needs,

@@ -168,6 +168,7 @@ impl Members {
         let verdict = match command {
             Command::Add { node, peer } => self.add(node, peer),
             Command::Remove { node } => self.remove(node),
+            Command::Keep { node } => self.keep(node),
             Command::Identify { node, incarnation, shards, client } => {
                 self.identify(node, incarnation, shards, client)
             }
@@ -288,6 +289,14 @@ impl Members {
                 Verdict::Done
             }
         }
+    }
+
+    fn keep(&mut self, node: NodeId) -> Verdict {
+        let Some(known) = self.node_mut(node) else { return Verdict::NotMember };
+        if known.state == MemberState::Leaving {
+            known.state = MemberState::Joining;
+        }
+        Verdict::Done
     }
 
     fn identify(&mut self, node: NodeId, incarnation: u64, shards: u16, client: Address) -> Verdict {

@@ -45,6 +45,8 @@ pub enum TableChange {
     Moved { from: GroupId, before: RangeVersion, slots: Range<u16> },
     /// Takes out the group that a merge has emptied, once it remembers no transaction.
     Retire { group: GroupId },
+    /// Has the order of this group given up. The slots that have moved stay, and a new group without any goes. Needs `CANCELLING`.
+    Cancel { from: GroupId },
 }
 
 /// The table.
@@ -56,6 +58,8 @@ pub struct Table {
     pub ranges: Ranges,
     /// The slot move under way.
     pub order: Option<MoveOrder>,
+    /// That move is to be given up.
+    pub is_cancelled: bool,
     /// The nodes that hold each group.
     pub placing: Placing,
     /// The founders of the groups that splits have made.
@@ -71,6 +75,7 @@ impl Table {
             version: 0,
             ranges: map.into(),
             order: None,
+            is_cancelled: false,
             placing: Placing::default(),
             founders: BTreeMap::new(),
             retired: BTreeSet::new(),
@@ -166,7 +171,17 @@ impl Table {
                     }
                     range.version = range.version.next();
                 }
-                next.order.take_if(|_| slots.is_empty());
+                if slots.is_empty() {
+                    let is_unused = self.is_cancelled && self.ranges.slots(*to).is_empty();
+                    next.order = is_unused.then_some(MoveOrder { from: *to, to: from, slots: 0..0 });
+                }
+            }
+            TableChange::Cancel { from } => {
+                self.order
+                    .as_ref()
+                    .filter(|order| order.from == from && !self.is_cancelled)
+                    .ok_or(Verdict::Done)?;
+                next.is_cancelled = true;
             }
             TableChange::Retire { group } => {
                 let is_due =
@@ -178,10 +193,16 @@ impl Table {
                 next.retired.insert(group);
             }
         }
-        next.ranges = Ranges::listed(all).ok_or(Verdict::Outdated)?;
-        let has_moved_all = next.left_to_move().is_empty();
-        next.order.take_if(|order| has_moved_all && !next.ranges.slots(order.from).is_empty());
-        Ok(next)
+        next.with_ranges(all)
+    }
+
+    /// The table with new ranges, and without an order that they fulfil.
+    fn with_ranges(mut self, all: Vec<GroupRange>) -> Result<Table, Verdict> {
+        self.ranges = Ranges::listed(all).ok_or(Verdict::Outdated)?;
+        let has_moved_all = self.left_to_move().is_empty();
+        self.order.take_if(|order| has_moved_all && !self.ranges.slots(order.from).is_empty());
+        self.is_cancelled &= self.order.is_some();
+        Ok(self)
     }
 
     /// The lowest id that was never used, among those of the `wanted` shard or else of that with the fewest slots. Ids have 16 bits.
@@ -199,6 +220,7 @@ impl Table {
 
     /// `[version 8][groups 2 ..][retired 2 ..][has an order 1 ..][placing ..]`. A group is its id 2, first slot 2, end 2, version 2, and its
     /// founders 2 .., each a node 2 and an incarnation 8. An order is two groups, the first slot and the end, 2 bytes each.
+    /// A 2 in place of its 1 says that it is cancelled.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_u64(&mut out, self.version);
@@ -214,7 +236,7 @@ impl Table {
         }
         put_count(&mut out, self.retired.len());
         self.retired.iter().for_each(|group| put_u16(&mut out, id_of(*group)));
-        out.push(self.order.is_some().into());
+        out.push(u8::from(self.order.is_some()) + u8::from(self.is_cancelled));
         if let Some(MoveOrder { from, to, slots }) = &self.order {
             put_all(&mut out, [id_of(*from), id_of(*to), slots.start, slots.end]);
         }
@@ -243,14 +265,15 @@ impl Table {
                 .ok_or(Malformed)?;
         }
         let retired = (0..fields.u16()?).map(|_| read_id(fields)).collect::<Result<_, _>>()?;
-        let order = match fields.byte()? {
+        let state = fields.byte()?;
+        let order = match state {
             0 => None,
             _ => Some(MoveOrder { from: read_id(fields)?, to: read_id(fields)?, slots: read_slots(fields)? }),
         };
         let (ranges, placing) = (Ranges::listed(all).ok_or(Malformed)?, Placing::read(fields)?);
         // Ranges that have never changed need no list.
         let ranges = if version == 0 { Table::founded(ranges.groups().into()).ranges } else { ranges };
-        Ok(Table { version, ranges, order, placing, founders, retired })
+        Ok(Table { version, ranges, order, is_cancelled: state == 2, placing, founders, retired })
     }
 }
 
@@ -259,7 +282,7 @@ impl TableChange {
     pub(super) fn founded(&self) -> u16 {
         match *self {
             TableChange::Split { founded, .. } | TableChange::Merge { founded, .. } => founded,
-            TableChange::Moved { .. } | TableChange::Retire { .. } => 0,
+            TableChange::Moved { .. } | TableChange::Retire { .. } | TableChange::Cancel { .. } => 0,
         }
     }
 
@@ -274,6 +297,7 @@ impl TableChange {
                 put_all(out, [3, id_of(from), before.0, slots.start, slots.end])
             }
             TableChange::Retire { group } => put_all(out, [4, id_of(group)]),
+            TableChange::Cancel { from } => put_all(out, [5, id_of(from)]),
         }
     }
 
@@ -292,6 +316,7 @@ impl TableChange {
                 slots: read_slots(fields)?,
             },
             4 => TableChange::Retire { group: read_id(fields)? },
+            5 => TableChange::Cancel { from: read_id(fields)? },
             _ => return Err(Malformed),
         })
     }

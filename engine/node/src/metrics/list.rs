@@ -204,6 +204,8 @@ metrics! {
     "Keys that are not saved yet are in memory. Where more is saved than `--state-memory-mib` holds, reads look into the files, block by block." {
         states_bytes: Gauge, "memory of the groups' states: the keys that are not saved yet, and up to `--state-memory-mib` of the others";
         blocks_bytes: Gauge, "the parts of snapshot files that are in memory, up to about `--mapped-memory-mib`";
+        files_scrubbed_bytes_total: Counter, "bytes of sorted files that the regular scrub has verified";
+        files_damaged_total: Counter, "sorted files that it has found damaged or missing";
         blocks_brought_total: Counter, "blocks of about 16 KiB that were read and verified";
         blocks_waits_total: Counter, "times that a group has waited for blocks. If this grows while `blocks_bytes` is at its limit, give the node more memory";
     }

@@ -34,8 +34,23 @@ pub(super) fn groups_behind(directory: &Directory) -> impl Iterator<Item = Group
     groups(directory).filter(|group| directory.groups.is_behind(*group))
 }
 
+/// The most voters that a group lacks. A cluster that has never had more nodes lacks none.
+pub(super) fn copies_missing(directory: &Directory) -> usize {
+    let wanted = directory.table().placing.replicas.unwrap_or(*crate::members::REPLICAS.start());
+    let fewest = groups(directory)
+        .map(|group| directory.groups.members(group).config.voters.len())
+        .filter(|count| *count > 0)
+        .min();
+    fewest
+        .filter(|_| !directory.members().removed.is_empty())
+        .map_or(0, |count| usize::from(wanted).saturating_sub(count))
+}
+
 /// A sentence about the data that this node lacks. `None`: it has caught up.
 pub(super) fn behind(directory: &Directory) -> Option<String> {
+    if let Some(claim) = directory.claim() {
+        return Some(claim);
+    }
     let mut behind = groups_behind(directory);
     let group = behind.next()?;
     let (count, all) = (1 + behind.count(), directory.groups.count());

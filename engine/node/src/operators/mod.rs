@@ -11,7 +11,7 @@ use raft::{GroupId, Index, NodeId};
 use snapshot::Stage;
 use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
-use crate::base::level::{Level, PASSWORDS, PLACING, SKIP, SLOT_MOVES};
+use crate::base::level::{CANCELLING, Level, PASSWORDS, PLACING, SKIP, SLOT_MOVES};
 use crate::base::placement::Placement;
 use crate::compat::peer_list::parse_member;
 use crate::members::{Ask, Command, PasswordChange, PlacingChange, REPLICAS, ReplicaMove, TableChange};
@@ -52,7 +52,7 @@ impl Operation {
         Ok(Operation::Ask(GroupId(0), Kind::Write, command.encode(), verdict_in_words))
     }
 
-    /// Parses the arguments of RINGRAFT GROUP: `SPLIT slot` or `MERGE group into`.
+    /// Parses the arguments of RINGRAFT GROUP: `SPLIT slot`, `MERGE group into` or `CANCEL group`.
     ///
     /// # Errors
     /// The error reply.
@@ -68,12 +68,16 @@ impl Operation {
                 let at = at.ok_or("ERR the first slot of a new group is a number from 1 to 16383")?;
                 TableChange::Split { founded, at, shards: placement.shards, shard: None }
             }
+            [verb, from] if verb.eq_ignore_ascii_case(b"cancel") => {
+                CANCELLING.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+                TableChange::Cancel { from: group(from)? }
+            }
             [verb, from, to] if verb.eq_ignore_ascii_case(b"merge") => {
                 TableChange::Merge { founded, from: group(from)?, to: group(to)? }
             }
             _ => {
                 return Err(
-                    "ERR the words are SPLIT slot, or MERGE group into; RINGRAFT STATUS lists the groups"
+                    "ERR the words are SPLIT slot, MERGE group into, or CANCEL group; RINGRAFT STATUS lists the groups"
                         .to_owned(),
                 );
             }
@@ -126,18 +130,8 @@ impl Operation {
             (b"member", &[verb]) if is(verb, "list") => {
                 Operation::Ask(GroupId(0), Kind::Read, Ask::List.encode(), list_in_words)
             }
-            (b"member", &[verb, member]) if is(verb, "add") => change(parse_addition(member).map_err(err)?),
-            (b"member", &[verb, node]) if is(verb, "remove") => {
-                change(Command::Remove { node: parse_node(node)? })
-            }
-            (b"member", &[verb, ref rest @ ..]) if is(verb, "replicas") || is(verb, "move") => {
-                PLACING.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
-                // That number counts only while no group has split or merged.
-                let founded = u16::try_from(ranges.by_id().count()).unwrap_or(0);
-                change(Command::Placing {
-                    founded,
-                    change: parse_placing(is(verb, "move"), rest, |word| group(word, 0, "a group"))?,
-                })
+            (b"member", &[verb, ref rest @ ..]) => {
+                change(parse_membership(verb, rest, ranges, level, |word| group(word, 0, "a group"))?)
             }
             (b"transfer", &[word, node]) => Operation::Ask(
                 group(word, 0, "a group")?,
@@ -178,6 +172,34 @@ impl Operation {
 
 fn number<N: TryFrom<i64>>(word: &[u8]) -> Option<N> {
     parse_integer(word)?.try_into().ok()
+}
+
+/// Parses a MEMBER command that changes something.
+fn parse_membership<'w>(
+    verb: &[u8],
+    args: &[&'w [u8]],
+    ranges: &Ranges,
+    level: Level,
+    group: impl Fn(&'w [u8]) -> Result<GroupId, String>,
+) -> Result<Command, String> {
+    let allowed = |feature: net::level::Feature| {
+        feature.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))
+    };
+    // That number counts only while no group has split or merged.
+    let placing =
+        |change| Command::Placing { founded: u16::try_from(ranges.by_id().count()).unwrap_or(0), change };
+    match (&*verb.to_ascii_lowercase(), args) {
+        (b"add", &[member]) => parse_addition(member).map_err(|problem| format!("ERR {problem}")),
+        (b"remove", &[node]) => Ok(Command::Remove { node: parse_node(node)? }),
+        (b"keep", &[node]) => allowed(CANCELLING).and(Ok(Command::Keep { node: parse_node(node)? })),
+        (b"cancel", &[word]) => {
+            allowed(PLACING).and(Ok(placing(PlacingChange::Withdraw { group: group(word)? })))
+        }
+        (verb @ (b"replicas" | b"move"), _) => {
+            allowed(PLACING).and(parse_placing(verb == b"move", args, group).map(placing))
+        }
+        _ => Err("ERR syntax error".to_owned()),
+    }
 }
 
 /// Parses the arguments of MEMBER MOVE, or else of MEMBER REPLICAS.

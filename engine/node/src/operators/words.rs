@@ -26,7 +26,9 @@ pub(super) fn verdict_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
              others learn it; if its disk was replaced, remove it first"
         }
         Verdict::NotMember => "NOMEMBER there is no such node, or it is gone already",
-        Verdict::StillLeaving => "TRYAGAIN the node is still being removed: wait until it is gone",
+        Verdict::StillLeaving => {
+            "TRYAGAIN the node is still being removed: wait until it is gone, or cancel that"
+        }
         Verdict::TooMany => {
             reply::error(
                 out,

@@ -176,6 +176,9 @@ options! {
     lease_reads: bool, "BOOL", Is("false");
     /// A shard saves its groups' states after this amount of log: less for quicker restarts, more for fewer writes
     snapshot_after_mib: Option<Mib>, "MIB", Found("256, or less where the process may use little memory"), 1..=2048;
+    /// The files of deleted keys stay at least this long, unless the disk is full or the group is saved for another reason. Meanwhile
+    /// `restore --before` can undo a FLUSHALL
+    reclaim_after: Duration, "TIME", Is("2s"), 2000..=18446744073709551615;
     /// While clients are served, a shard saves no faster than this, or than twice what its log writes: less for steadier
     /// answers, more for shorter logs
     save_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;
@@ -190,7 +193,7 @@ options! {
     /// Snapshot files of a shard up to this size in all are read and checked whole before it starts; larger ones are served at
     /// once, and checked bit by bit
     check_at_start_mib: Mib, "MIB", Is("128"), 1..=1048576;
-    /// The log's entries are read and verified at this interval, so that rot is found while other nodes can mend it
+    /// The log and the snapshot files are read and verified at this interval, so that rot is found while other nodes can mend it
     scrub_every: Duration, "TIME", Is("24h"), 1000..=18446744073709551615;
     /// The password that clients must log in with. It holds for the whole cluster, once that has one: CONFIG SET requirepass changes it everywhere
     password: Option<Secret>, "PASSWORD", Found("");

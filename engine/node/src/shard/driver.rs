@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use crate::base::error::StartError;
 use crate::base::fatal::{Fatal, FatalHook};
 use crate::base::health::Health;
 use crate::base::io::{Action, ClientData, Input};
+use crate::directory::Directory;
 use crate::request::calls::CallQueue;
 use crate::tls::Sockets;
 
@@ -108,12 +110,8 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         leavers: Leavers::default(),
         nudge_at: now(),
     };
-    if let Err(fatal) = driver.run(&directory.shard(shard_number).health).await {
-        directory.set_dead();
-        driver.shard.end_calls();
-        driver.shard.set_damaged_aside().await;
-        (fatal_hook)(&fatal);
-    }
+    let ended = driver.run(&directory.shard(shard_number).health).await;
+    driver.end(ended, (&directory, shard_number), &fatal_hook).await;
 }
 
 /// Probes which way of making writes durable is faster on this disk.
@@ -136,6 +134,9 @@ struct Listeners {
 
 /// The least time between two calls of [`nudge_allocator`]. An idle shard does not wake for it.
 const NUDGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the shards may take to put their deleted segments back.
+const PUT_BACK_WITHIN: Duration = Duration::from_secs(300);
 
 /// The queue of library calls for this shard. Dropping it fails the queued calls, however the thread ends.
 struct CallQueueGuard(Arc<CallQueue>);
@@ -172,6 +173,33 @@ impl Driver {
         self.calls.0.close();
         self.shard.end_calls();
         self.shard.close_log().await
+    }
+
+    /// The last steps of a node that cannot go on.
+    async fn end(
+        &mut self,
+        ended: Result<(), Fatal>,
+        (directory, shard): (&Directory, u16),
+        hook: &FatalHook,
+    ) {
+        if ended.is_err() {
+            directory.set_dead();
+            self.shard.end_calls();
+            self.shard.mend_files().await;
+        } else if !self.shard.is_stopped() {
+            self.shard.log.put_back_deleted().await;
+        }
+        directory.shard(shard).has_ended.store(true, Relaxed);
+        let Err(fatal) = ended else { return };
+        // The hook may end the process, and with it the deleted files of the other shards.
+        let until = now() + PUT_BACK_WITHIN;
+        while self.shard.log.watch.has_deleted
+            && now() < until
+            && !directory.shards.iter().all(|shard| shard.has_ended.load(Relaxed))
+        {
+            std::thread::park_timeout(Duration::from_millis(10));
+        }
+        hook(&fatal);
     }
 
     async fn run_turns(&mut self) -> Result<(), Fatal> {

@@ -155,7 +155,12 @@ impl Parts {
         let (log, _) = empty_log(&disk, &dir.path().join("log"));
         let pacer = Pacer::new(START, &settings.options, Rc::default());
         Parts {
-            log: ShardLog::new(START, log, disk.clone(), log_jobs.background.spawner().map(|job| job)),
+            log: ShardLog::new(
+                START,
+                (log, super::log::Watch::default()),
+                disk.clone(),
+                log_jobs.background.spawner().map(|job| job),
+            ),
             peers: Peers::new(&settings, Rc::new(|| 0)),
             groups: Groups::new(&settings, machines(), Vec::new()),
             turn: Turn::new(START, settings, Rc::new(|| START), pacer, Lookups::default()),

@@ -127,12 +127,12 @@ impl<D: Disk> Shard<D> {
         pause: Pause,
         (clock, wall_ms): (Clock, WallClock),
     ) -> Shard<D> {
-        let Opened { log, disk, mut loader, groups, .. } = opened;
+        let Opened { log, watch, disk, mut loader, groups, .. } = opened;
         loader.pause = pause;
         let pacer = Pacer::new(now, &settings.options, Rc::clone(&loader.hurries));
         let turn = Turn::new(now, settings, clock, pacer, loader.cache.lookups().clone());
         let background = Background::new(wake);
-        let log = ShardLog::new(now, log, disk.clone(), background.spawner().map(Finished::Log));
+        let log = ShardLog::new(now, (log, watch), disk.clone(), background.spawner().map(Finished::Log));
         let mut shard = Shard {
             front: fronts(&turn.settings),
             peers: Peers::new(&turn.settings, wall_ms),
@@ -151,6 +151,9 @@ impl<D: Disk> Shard<D> {
             stop: None,
             is_stopped: false,
         };
+        if shard.log.watch.is_rolled_back {
+            shard.groups.roll_back(&mut shard.turn, &mut shard.log);
+        }
         shard.cluster.start(&mut shard.turn, &mut shard.log, &mut shard.peers, &mut shard.groups);
         shard
     }
@@ -301,7 +304,15 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Turns the links' outputs into socket actions, and routes their events.
+    #[inline]
     fn follow_links(&mut self) {
+        if self.peers.has_output() || self.cluster.has_output() {
+            self.drain_links();
+        }
+    }
+
+    #[inline(never)] // most turns do not get here
+    fn drain_links(&mut self) {
         loop {
             self.cluster.form(&mut self.turn, &mut self.log, &mut self.peers, &mut self.groups);
             let events = self.peers.carry_out(self.turn.now, &mut self.turn.actions);
@@ -572,10 +583,15 @@ impl<D: Disk> Shard<D> {
         let Shard { turn, log, peers, groups, store, cluster, .. } = self;
         if turn.shard == 0 {
             let link = |node| peers.for_group(node, raft::GroupId(0));
+            turn.directory.review_claim(turn.now);
             turn.directory.review_contact(|node| {
                 link(node).is_some_and(|link| peers.is_up(link) && !peers.is_lost(link))
             });
         }
+        groups.review_rollback(turn, log);
+        log.look_at_files(turn.now);
+        log.set_wall_time(turn.now, peers.own_ms());
+        groups.post_shares(turn, peers, !log.is_disk_full());
         groups.review_room(turn, peers, log.is_disk_full());
         groups.review_holding(turn, log, peers);
         if let Some(replica) = store.destroy_retired(turn, log, groups) {
@@ -656,6 +672,13 @@ impl<D: Disk> Shard<D> {
     /// Gives the groups' outputs to the store and the front. It follows each call that may have made some.
     #[inline]
     fn route_outputs(&mut self) {
+        if self.groups.has_output() {
+            self.drain_outputs();
+        }
+    }
+
+    #[inline(never)] // most calls do not get here
+    fn drain_outputs(&mut self) {
         while let Some(output) = self.groups.take_output() {
             self.route_output(output);
         }
@@ -862,9 +885,12 @@ impl<D: Disk> Shard<D> {
         self.log.close(self.turn.shard).await
     }
 
-    /// The last step after a fatal error: see [`Store::set_damaged_aside`].
-    pub(crate) async fn set_damaged_aside(&mut self) {
+    /// The last step after a fatal error: it leaves the files so that the next start can use them.
+    pub(crate) async fn mend_files(&mut self) {
         self.store.set_damaged_aside(&self.turn).await;
+        if self.log.watch.has_deleted {
+            self.log.put_back_deleted().await;
+        }
     }
 }
 
@@ -885,7 +911,7 @@ impl<D: Disk> Shard<D> {
     }
 
     pub(crate) fn is_damaged(&self) -> bool {
-        self.store.is_damaged()
+        self.store.is_damaged() || self.log.watch.has_deleted
     }
 
     pub(crate) fn has_seen_files(&self) -> bool {

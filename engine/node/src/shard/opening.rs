@@ -4,19 +4,23 @@
 use std::path::PathBuf;
 
 use raft::Index;
-use raftlog::{Log, Lost, OpenError, RecoveredGroup};
+use raftlog::{Log, Lost, OpenError, Recovered, RecoveredGroup};
 use runtime::Disk;
 use snapshot::{Loader, Pager};
 
 use super::groups::{Machine, Machines};
+use super::log::Watch;
 use super::store::{ServingLimits, open_snapshots};
 use crate::base::error::StartError;
+use crate::data_dir::log_end::{Evidence, LogEndFile, Mismatch};
+use crate::data_dir::remedy;
 
 /// The directories of a shard, and the options to open them with.
 #[derive(Clone)]
 pub(crate) struct Places {
     pub(crate) shard: u16,
     pub(crate) log_dir: PathBuf,
+    pub(crate) log_end: LogEndFile,
     pub(crate) log_options: raftlog::Options,
     pub(crate) snapshots_dir: PathBuf,
     pub(crate) serving: ServingLimits,
@@ -25,6 +29,7 @@ pub(crate) struct Places {
 /// A shard's recovered log and snapshots.
 pub(crate) struct Opened<D: Disk> {
     pub(crate) log: Log<D>,
+    pub(crate) watch: Watch,
     pub(crate) disk: D,
     pub(crate) loader: Loader<D>,
     /// Each group's state in the log, and its machine as loaded from the snapshot.
@@ -51,6 +56,44 @@ fn log_lost_ranges(shard: u16, lost: &[Lost]) {
     }
 }
 
+/// The error of a start, with the remedy if data is lost.
+fn refusal(places: &Places, error: &dyn std::error::Error, corrupt: bool) -> StartError {
+    let reason =
+        if corrupt { format!("{error}. {}", remedy(places.log_options.heals)) } else { error.to_string() };
+    StartError::Recovery { shard: places.shard, reason, corrupt }
+}
+
+/// Opens the log, and compares it with the shard's other files. Without peers, a mismatch refuses the start before the first write.
+async fn open_log<D: Disk>(disk: &D, places: &Places) -> Result<(Log<D>, Recovered, Watch), StartError> {
+    let (evidence, heals) =
+        (Evidence::gather(disk, &places.log_end, &places.snapshots_dir).await, places.log_options.heals);
+    let accepts = |log: &Recovered| {
+        evidence.mismatch(log, heals).filter(|_| !heals).map_or(Ok(()), |mismatch| Err(mismatch.to_string()))
+    };
+    let opened = Log::open_if(disk.clone(), &places.log_dir, places.log_options.clone(), &accepts).await;
+    let (log, recovered) = opened.map_err(|error| {
+        let is_sound =
+            matches!(error, OpenError::Options { .. } | OpenError::Io { .. } | OpenError::Unsupported { .. });
+        refusal(places, &error, !is_sound)
+    })?;
+    let mut watch = Watch::new(places.log_end.clone(), evidence.end, recovered.report.last_batch);
+    if let Some(mismatch @ (Mismatch::Shorter(_) | Mismatch::Older(_))) = evidence.mismatch(&recovered, heals)
+    {
+        tracing::error!(
+            shard = places.shard,
+            "{mismatch}. Its replicas do not vote until they have recovered from their peers"
+        );
+        watch.is_rolled_back = true;
+        watch.write_end(disk, log.durable()).await;
+        for path in evidence.newer_files(&recovered) {
+            let aside = path.with_extension("run.newer");
+            disk.rename(&path, &aside).await.map_err(|error| refusal(places, &error, false))?;
+            tracing::warn!(file = %aside.display(), "keeps a file that its log does not know: delete it once this node has recovered");
+        }
+    }
+    Ok((log, recovered, watch))
+}
+
 /// Opens the log and loads the snapshots it names.
 ///
 /// # Errors
@@ -62,22 +105,7 @@ pub(crate) async fn open<D: Disk>(
     pager: Pager,
 ) -> Result<Opened<D>, StartError> {
     let shard = places.shard;
-    let opened = Log::open(disk.clone(), &places.log_dir, places.log_options.clone()).await;
-    let (mut log, recovered) = opened.map_err(|error| {
-        let corrupt = matches!(
-            error,
-            OpenError::Damaged { .. }
-                | OpenError::Foreign { .. }
-                | OpenError::Gone { .. } | OpenError::Missing { .. }
-                | OpenError::Truncated { .. }
-        );
-        let remedy = match (&error, places.log_options.heals) {
-(OpenError::Gone { .. }, true) => ". Put them back, or run `ringraft member remove` for this node and add it again with an empty directory",
-(OpenError::Gone { .. }, false) => ". Put them back, or restore a backup into a new directory",
-_ => "",
-};
-StartError::Recovery { shard, reason: format!("{error}{remedy}"), corrupt }
-    })?;
+    let (mut log, recovered, watch) = open_log(disk, places).await?;
     log_lost_ranges(shard, &recovered.lost);
     let machine = |group| machines.make(group);
     let opened = open_snapshots(
@@ -89,11 +117,7 @@ StartError::Recovery { shard, reason: format!("{error}{remedy}"), corrupt }
         places.log_options.heals,
     )
     .await;
-    let (loader, groups) = opened.map_err(|error| StartError::Recovery {
-        shard,
-        reason: error.to_string(),
-        corrupt: error.is_corrupt(),
-    })?;
+    let (loader, groups) = opened.map_err(|error| refusal(places, &error, error.is_corrupt()))?;
     if let Some((group, reason)) =
         groups.iter().find_map(|(known, machine)| Some((known.group, machine.objection()?)))
         && !runtime::mutant!("machine.starts_without_reader")
@@ -106,6 +130,7 @@ StartError::Recovery { shard, reason: format!("{error}{remedy}"), corrupt }
         }
     }
     Ok(Opened {
+        watch,
         log,
         disk: disk.clone(),
         loader,

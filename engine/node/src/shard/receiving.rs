@@ -51,6 +51,9 @@ impl<D: Disk> Shard<D> {
         peer: PeerShard,
         Frame { header, body, tail }: Frame<'_>,
     ) -> bool {
+        if header.sequence == 0 {
+            self.peers.forget_connection(link);
+        }
         let is_sound = match header.version() {
             FrameVersion::Typed => {
                 self.turn.settings.supports >= TYPED_FRAMES.needs && self.handle_body(link, peer, body, tail)
@@ -61,6 +64,7 @@ impl<D: Disk> Shard<D> {
         if !is_sound {
             tracing::warn!(node = %peer.node, "a frame contradicts itself");
         }
+        self.peers.handle_durable(link, header.durable_batch);
         is_sound
     }
 
@@ -118,6 +122,23 @@ impl<D: Disk> Shard<D> {
     fn handle_note(&mut self, link: usize, note: Note) {
         match note {
             Note::BackupClients(clients) => self.release_backups(link, &clients),
+            Note::Shares(shares) => self.groups.hear_shares(self.turn.now, shares),
+            Note::Process(process) => {
+                if self.peers.handle_process(link, process) {
+                    self.peer_is_lost(link);
+                }
+            }
+            Note::Heard { process, durable } => {
+                if self.peers.proves_rollback(
+                    process,
+                    durable,
+                    self.log.watch.recovered,
+                    self.turn.settings.resharded_after,
+                ) {
+                    tracing::error!(shard = self.turn.shard, peer = %self.peers.peer(link).node, "this data directory is an older copy: it lacks writes that this node has acknowledged. Its replicas do not vote until they have recovered from their peers");
+                    self.groups.roll_back(&mut self.turn, &mut self.log);
+                }
+            }
         }
     }
 

@@ -60,6 +60,8 @@ pub struct ShardSettings {
     pub(crate) cluster_candidate: [u8; 16],
     /// The number of groups is only a default. That of a formed cluster replaces it.
     pub(crate) guesses_groups: bool,
+    /// The boot number of the last start whose logs a change of shards has replaced, or 0.
+    pub(crate) resharded_after: u64,
     pub(crate) wish: crate::balance::Wish,
     /// A cluster that this node founds gets the default number of replicas.
     pub(crate) has_default_replicas: bool,

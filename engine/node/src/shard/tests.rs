@@ -52,6 +52,7 @@ impl Alone {
         let opened = open_snapshots(&disk, &settings.snapshots_dir, recovered, &machine, access, true);
         let (loader, groups) = block_on(opened).unwrap();
         let opened = Opened {
+            watch: super::log::Watch::default(),
             log,
             disk: disk.clone(),
             loader,

@@ -270,11 +270,13 @@ impl<D: Disk> Node<D> {
         actions: &mut Vec<Action>,
     ) -> Result<(), End> {
         self.now.set((now, pulse::counted_in_tasks()));
-        let clocks = (Rc::clone(&self.now), Rc::clone(&self.wall_ms));
         let slot = &mut self.shards[usize::from(shard)];
         slot.again.set(false);
-        slot.go_on_opening((&self.machines, &self.fronts), now, self.unit, clocks)?;
-        if self.shards.iter().all(|slot| matches!(slot.stage, Stage::Running(_))) && !self.meshed {
+        if matches!(slot.stage, Stage::Opening(..)) {
+            let clocks = (Rc::clone(&self.now), Rc::clone(&self.wall_ms));
+            slot.go_on_opening((&self.machines, &self.fronts), now, self.unit, clocks)?;
+        }
+        if !self.meshed && self.shards.iter().all(|slot| matches!(slot.stage, Stage::Running(_))) {
             self.meshed = true;
             for sender in &self.senders {
                 let _full = sender.try_send(ShardMessage::Mesh(self.senders.clone())); // the first of an empty mailbox

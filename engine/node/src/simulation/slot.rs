@@ -65,7 +65,8 @@ pub(super) async fn create_folders(
     log_dir: &Path,
     snapshots_dir: &Path,
 ) -> std::io::Result<()> {
-    for dir in [log_dir.parent().expect("folders of a shard stand in its own"), log_dir, snapshots_dir] {
+    for dir in [2, 1, 0].into_iter().filter_map(|above| log_dir.ancestors().nth(above)).chain([snapshots_dir])
+    {
         disk.create_dir(dir).await?;
     }
     Ok(())
@@ -146,7 +147,7 @@ impl<D: Disk> Slot<D> {
             Stage::Running(mut shard) if shard.is_damaged() => {
                 shard.silence();
                 self.stage = Stage::Closing(Box::pin(async move {
-                    shard.set_damaged_aside().await;
+                    shard.mend_files().await;
                     Err(fatal)
                 }));
                 self.again.set(true);

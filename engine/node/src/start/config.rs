@@ -175,6 +175,7 @@ impl Config {
             data_dir,
             seed: u64::from_le_bytes(*seed),
             cluster_candidate: *candidate,
+            resharded_after: crate::data_dir::resharded_after(&self.options.data),
             guesses_groups: self.options.groups.is_none() && self.groups_if_new.is_some(),
             wish: self.wish,
             has_default_replicas: self.has_default_replicas || self.options.cluster.len() > FOUNDERS_MAX,

@@ -1,10 +1,12 @@
 //! The start of a node: from its [`Config`] to its data directory, its shards' shared state and their threads.
 
 mod config;
+pub mod joining;
 mod recovering;
 pub(crate) mod resharding;
 mod restoring;
 mod running;
+mod unused;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use crate::app::Apps;
 use crate::base::address::Address as Endpoint;
 use crate::base::error::StartError;
 use crate::base::placement::Placement;
+use crate::data_dir::log_end::LogEndFile;
 use crate::data_dir::{DataDir, Identity, MachineId, Random, Wanted, past_of};
 use crate::directory::{Directory, MachineFacts, NodeFacts};
 use crate::shard::front::Fronts;
@@ -250,5 +253,12 @@ pub(crate) fn places(config: &Config, identity: &Identity, settings: &ShardSetti
     .growing();
     let log_dir = settings.data_dir.shard_dir(u32::from(shard)).join("log");
     let (snapshots_dir, serving) = (settings.snapshots_dir.clone(), config.serving(shards));
-    Places { shard, log_dir, log_options, snapshots_dir, serving }
+    Places {
+        shard,
+        log_end: LogEndFile::of(&config.options.data, &log_options),
+        log_dir,
+        log_options,
+        snapshots_dir,
+        serving,
+    }
 }

@@ -14,7 +14,8 @@ use super::{Config, unusable, wanted};
 use crate::backup::seeding::drain;
 use crate::base::error::StartError;
 use crate::base::placement::Placement;
-use crate::data_dir::{DataDirError, Identity, change_shards, log_dir, snapshots_dir};
+use crate::data_dir::log_end::{Evidence, LogEndFile};
+use crate::data_dir::{DataDirError, Identity, change_shards, has_peers, log_dir, past_of, snapshots_dir};
 
 /// The bytes of entries that are copied at a time, and that each log keeps in memory.
 const COPIED_BYTES: usize = 1 << 20;
@@ -94,13 +95,20 @@ pub(crate) async fn copy_groups<D: Disk>(
             seed,
             ..options.clone()
         };
-        Log::open(shards.disks[shard as usize].clone(), &log_dir(&shards.dir, shard), options.growing())
-            .await
-            .map_err(failed)
+        let (dir, disk) = (&shards.dir, &shards.disks[shard as usize]);
+        let evidence =
+            Evidence::gather(disk, &LogEndFile::of(dir, &options), &snapshots_dir(dir, shard)).await;
+        let accepts = |log: &_| match evidence.mismatch(log, has_peers(dir)) {
+            Some(mismatch) => Err(mismatch.to_string()),
+            None if evidence.end.is_rolled_back => Err("it still recovers from its peers".to_owned()),
+            None => Ok(()),
+        };
+        Log::open_if(disk.clone(), &log_dir(dir, shard), options.growing(), &accepts).await.map_err(failed)
     };
-    let mut sources = Vec::new();
+    let (mut sources, identity) = (Vec::new(), Identity::read(&old.dir).map_err(failed)?);
     for (shard, disk) in (0..).zip(&old.disks) {
-        sources.push((disk, snapshots_dir(&old.dir, shard), open(old, shard, Past::HadLog).await?));
+        let past = identity.as_ref().map_or(Past::HadLog, |identity| past_of(&old.dir, identity, shard));
+        sources.push((disk, snapshots_dir(&old.dir, shard), open(old, shard, past).await?));
     }
     let placement = Placement { shards: u16::try_from(new.disks.len()).map_err(failed)?, groups: 0 };
     for (shard, disk) in (0..).zip(&new.disks) {

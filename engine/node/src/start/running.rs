@@ -41,6 +41,16 @@ pub struct Running {
     _data_dir: Arc<SharedDataDir>,
 }
 
+/// Checks the settings, and joins or restores as they ask.
+fn complete(config: &mut Config) -> Result<Credentials, StartError> {
+    super::joining::list_itself(&mut config.options)?;
+    config.check()?;
+    let credentials = Credentials::read(&config.options).map_err(StartError::Settings)?;
+    super::unused::settings(config).iter().for_each(|words| tracing::warn!("{words}"));
+    super::joining::join(config, &credentials).map_err(|error| StartError::Settings(error.to_string()))?;
+    super::restoring::restore(config).map(|()| credentials)
+}
+
 impl Running {
     /// Starts a node, and returns once it has recovered. `make_apps` gets the number of groups, and the memory for their
     /// flushed keys.
@@ -51,16 +61,15 @@ impl Running {
         mut config: Config,
         make_apps: Box<dyn FnOnce(u32, u64) -> Apps>,
     ) -> Result<Running, StartError> {
-        config.check()?;
-        let credentials = Credentials::read(&config.options).map_err(StartError::Settings)?;
-        super::restoring::restore(&config)?;
+        let credentials = complete(&mut config)?;
         super::resharding::on_real_disk(&config, |shards| check_ports(&config, shards))?;
         let data_dir = open_data_dir(&config, &mut system_random)?;
         let host = runtime::check_host(
             &config.options.data,
             usize::try_from(data_dir.identity().shards).unwrap_or(usize::MAX),
         )?;
-        let prepared = Prepared::with(&config, credentials, data_dir)?;
+        let prepared = Prepared::with(&config, credentials.clone(), data_dir)?;
+        super::joining::follow(&config.options, credentials, &prepared.directory);
         prepared.directory.limit_clients(host.clients_max);
         // Before the log is read, which may take a while: a liveness probe gets an answer meanwhile.
         let pages = resolved("http", config.options.http.as_ref())?.first().copied();

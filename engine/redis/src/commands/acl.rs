@@ -123,29 +123,61 @@ pub(super) fn log_in(
 
 /// Tries the rules here first: so an error quotes them as they were given, and no mistyped password reaches a log.
 fn set_user(ask: &Ask<'_, '_>) -> Result<SetupChange, String> {
-    let (name, rules) = (ask.args[2], join_selectors(&ask.args[3..])?);
-    ask.view.setup().user_after(name, 0, &rules)?;
-    for rule in &rules {
-        let mut all = inner_rules(rule).into_iter().flatten().chain([&rule[..]]);
-        all.try_for_each(|rule| check_name(rule, ask.view)).map_err(|problem| bad_rule(rule, problem))?;
-    }
+    let name = ask.args[2];
+    let rules = checked_rules(ask.view.setup(), ask.view.own_commands(), name, &ask.args[3..])?;
     let words = std::iter::once(name.to_vec()).chain(rules.iter().map(|rule| without_password(rule)));
     Ok(SetupChange::default().and(Edit::SetUser, words))
 }
 
+/// The rules of a user as a log takes them. `own` are the commands that the server brings.
+///
+/// # Errors
+/// The reply of ACL SETUSER.
+pub fn checked_rules(
+    setup: &crate::Setup,
+    own: &'static [Row],
+    name: &[u8],
+    words: &[&[u8]],
+) -> Result<Vec<Vec<u8>>, String> {
+    let rules = without_databases(join_selectors(words)?)?;
+    setup.user_after(name, 0, &rules)?;
+    for rule in &rules {
+        let mut all = inner_rules(rule).into_iter().flatten().chain([&rule[..]]);
+        all.try_for_each(|rule| check_name(rule, own)).map_err(|problem| bad_rule(rule, problem))?;
+    }
+    Ok(rules)
+}
+
+/// Takes out Valkey's rule for all databases, which every user has here. Its other rules about databases are refused.
+fn without_databases(rules: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
+    let stays = |rule: &&[u8]| !rule.eq_ignore_ascii_case(b"alldbs");
+    let narrows =
+        |rule: &[u8]| rule.eq_ignore_ascii_case(b"resetdbs") || rule.to_ascii_lowercase().starts_with(b"db=");
+    let plain = |rule: &[u8]| match inner_rules(rule).map(Vec::from_iter) {
+        inner if inner.iter().flatten().copied().chain([rule]).any(narrows) => {
+            Err(bad_rule(rule, "Users cannot be limited to some databases"))
+        }
+        Some(inner) if !inner.iter().all(stays) => {
+            Ok([&b"("[..], &Vec::from_iter(inner.into_iter().filter(stays)).join(&b' '), b")"].concat())
+        }
+        _ => Ok(rule.to_vec()),
+    };
+    rules.iter().map(Vec::as_slice).filter(stays).map(plain).collect()
+}
+
 /// Whether a rule about commands names some.
-fn check_name(rule: &[u8], view: &dyn ClusterView) -> Result<(), &'static str> {
+fn check_name(rule: &[u8], own: &'static [Row]) -> Result<(), &'static str> {
     let [sign @ (b'+' | b'-'), name @ ..] = rule else { return Ok(()) };
     let is_among = |name: &[u8], names: &str| names.split(' ').any(|known| is(name, known));
     let (command, first) = name.split_at(name.iter().rposition(|byte| *byte == b'|').unwrap_or(name.len()));
     if is(name, "@all")
         || is_among(name, CATEGORIES)
         || is_among(command, ABSENT)
-        || named(name, view).is_some()
+        || named(name, own).is_some()
     {
         return Ok(());
     }
-    match named(command, view).filter(|row| *sign == b'+' && row.subcommands.is_empty()) {
+    match named(command, own).filter(|row| *sign == b'+' && row.subcommands.is_empty()) {
         Some(row) if row.name != row.full_name => Err("Allowing first-arg of a subcommand is not supported"),
         Some(_) if first == b"|" => Err("Syntax error"),
         Some(_) => Ok(()),

@@ -1,6 +1,6 @@
 //! The handlers, by kind: each file has its rows of the [table](crate::table) and their functions.
 
-mod acl;
+pub(crate) mod acl;
 mod activity;
 mod bitfields;
 mod bitop;

@@ -205,6 +205,29 @@ pub enum Usage {
     Frequency(u8),
 }
 
+impl Usage {
+    /// Appends its kind and its number.
+    pub fn put(self, out: &mut Vec<u8>) {
+        crate::base::pack::put_numbers(
+            out,
+            match self {
+                Usage::Unknown => [0, 0],
+                Usage::Idle(ms) => [1, ms],
+                Usage::Frequency(count) => [2, count.into()],
+            },
+        );
+    }
+
+    /// Reads them.
+    pub fn take(pack: &mut crate::base::pack::Pack<'_>) -> Option<Usage> {
+        Some(match (pack.number::<u8>()?, pack.number::<u64>()?) {
+            (1, ms) => Usage::Idle(ms),
+            (2, count) => Usage::Frequency(count.try_into().ok()?),
+            _ => Usage::Unknown,
+        })
+    }
+}
+
 /// A key that is watched.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watched {

@@ -105,8 +105,8 @@ pub enum Broadcast {
 /// The place of a script or transaction among those that have published in its group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Rank {
-    /// The first slot of the group.
-    pub slot: u16,
+    /// The group. A leader of release 0.3.0 gives its first slot.
+    pub group: u32,
     /// The term of the leader that has decided it.
     pub term: u64,
     /// The count of the earlier ones in that term.
@@ -116,7 +116,7 @@ pub struct Rank {
 impl Rank {
     fn encode(self) -> Vec<u8> {
         let mut out = Vec::new();
-        [self.slot.into(), self.term, self.number]
+        [self.group.into(), self.term, self.number]
             .into_iter()
             .for_each(|number| put_number(&mut out, number));
         out
@@ -124,7 +124,7 @@ impl Rank {
 
     fn decode(bytes: &[u8]) -> Option<Rank> {
         let mut pack = Pack(bytes);
-        Some(Rank { slot: pack.number()?, term: pack.number()?, number: pack.number()? })
+        Some(Rank { group: pack.number()?, term: pack.number()?, number: pack.number()? })
     }
 }
 

@@ -66,6 +66,7 @@ impl Carrying<'_> {
 /// Gives a leader's decisions that publish their [ranks](Rank). A decision that is not proposed leaves no gap.
 #[derive(Debug, Default)]
 pub(crate) struct Ranking {
+    group: u32,
     term: u64,
     /// The count of all proposed decisions, and of those in this term that have a rank, before this round.
     proposed: u64,
@@ -75,17 +76,17 @@ pub(crate) struct Ranking {
 }
 
 impl Ranking {
-    pub(crate) fn begin_round(&mut self, term: u64, proposed: u64) {
+    pub(crate) fn begin_round(&mut self, group: u32, term: u64, proposed: u64) {
         let kept = self.places.drain(..).filter(|place| self.proposed + place < proposed).count() as u64;
         self.ranked = if term == self.term { self.ranked + kept } else { 0 };
-        (self.term, self.proposed) = (term, proposed);
+        (self.group, self.term, self.proposed) = (group, term, proposed);
     }
 
     /// The rank of the decision at `place` in this round.
-    pub(crate) fn next(&mut self, slot: u16, place: usize) -> Rank {
+    pub(crate) fn next(&mut self, place: usize) -> Rank {
         let number = self.ranked + self.places.len() as u64;
         self.places.push(place as u64);
-        Rank { slot, term: self.term, number }
+        Rank { group: self.group, term: self.term, number }
     }
 }
 
@@ -97,8 +98,8 @@ mod tests {
     fn ranks_count_only_the_proposed_decisions_of_their_term() {
         let mut ranking = Ranking::default();
         let round = |(term, proposed)| {
-            ranking.begin_round(term, proposed);
-            [0, 2].map(|place| ranking.next(0, place).number)
+            ranking.begin_round(1, term, proposed);
+            [0, 2].map(|place| ranking.next(place).number)
         };
         assert_eq!(
             [(1, 0), (1, 3), (1, 3), (1, 5), (2, 8)].map(round),

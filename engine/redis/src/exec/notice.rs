@@ -16,6 +16,8 @@ pub enum Notice {
     Changed(Vec<u8>, Option<(u16, runtime::SocketId)>),
     /// Any key may have changed.
     AllChanged,
+    /// The entry `index` has flushed a database, or all.
+    Flushed { db: Option<u8>, index: raft::Index },
     /// A snapshot has taken the place of entries, whose notices are lost.
     Restored,
     /// The group has given away its last slots, so no notice about a key follows.
@@ -63,6 +65,8 @@ pub struct Tuning {
     pub dataset_bytes: u64,
     /// Whether some group is above its share of the limit and has keys that may go.
     pub some_can_spare: bool,
+    /// A group whose next victims are less cold than this leaves the eviction to others.
+    pub eviction_bar: u64,
     /// This node's monotonic clock.
     pub now_ms: u64,
     /// Whether to tell which keys change.

@@ -78,7 +78,8 @@ impl Gather {
         Self::new(Merge::Sum, parts)
     }
 
-    pub(crate) fn ok(parts: usize) -> Self {
+    /// OK, once all parts have said so.
+    pub fn ok(parts: usize) -> Self {
         Self::new(Merge::Ok, parts)
     }
 
@@ -151,6 +152,14 @@ impl Gather {
     /// Begins anew with another number of parts, one for each group.
     pub fn restart(&mut self, parts: usize) {
         (self.replies, self.missing, self.bytes) = (vec![None; parts], parts, 0);
+    }
+
+    /// Awaits further parts, and returns their numbers.
+    pub fn add_parts(&mut self, count: usize) -> std::ops::Range<usize> {
+        let first = self.replies.len();
+        self.replies.resize(first + count, None);
+        self.missing += count;
+        first..first + count
     }
 
     /// How many parts have not answered yet.

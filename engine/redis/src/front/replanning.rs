@@ -1,5 +1,7 @@
 //! Plans a request anew from its bytes, after slots have moved between the groups.
 
+use std::collections::BTreeMap;
+
 use raft::GroupId;
 
 use crate::Ranges;
@@ -18,6 +20,8 @@ pub enum Anew {
     To(GroupId),
     /// These bytes go there in its place.
     Changed(GroupId, Vec<u8>),
+    /// It is a WATCH, and these requests take its place.
+    Parts(Vec<(GroupId, Vec<u8>)>),
     /// It is a part of a command for all groups, and each of them gets one.
     Everywhere,
     /// It gets this answer. A WATCH has no effect then, so its EXEC answers nil.
@@ -33,8 +37,15 @@ pub fn plan_anew(request: &[u8], watched: &[u16], ranges: &Ranges) -> Anew {
     let of_keys = |watched| group_of_keys(&command, watched, ranges);
     match command.with_limits().0 {
         Command::Wait(_) | Command::Stage(_) | Command::Staged { .. } => Anew::Step,
-        Command::Watch { .. } => {
-            of_keys(&[]).filter(|group| *group != ACROSS).map_or(Anew::Answer(b"+OK\r\n"), Anew::To)
+        &Command::Watch { token, db, ref keys } => {
+            let mut parts = BTreeMap::<_, Vec<_>>::new();
+            keys.iter().for_each(|key| parts.entry(ranges.group(key_slot(key))).or_default().push(key));
+            let part = |(group, keys): (_, Vec<_>)| {
+                (group, Command::Watch { token, db, keys: List::slice(&keys) }.to_vec())
+            };
+            of_keys(&[])
+                .filter(|group| *group != ACROSS)
+                .map_or_else(|| Anew::Parts(parts.into_iter().map(part).collect()), Anew::To)
         }
         // Its keys could stand in for those that a move has lost.
         Command::WatchMore { .. } => Anew::Answer(b"+OK\r\n"),

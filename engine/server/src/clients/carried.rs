@@ -29,8 +29,8 @@ struct Held {
     reply: Vec<u8>,
     /// `None`: they are on their way.
     messages: Option<Broadcast>,
-    /// The first slot of their group, if they have a rank.
-    slot: Option<u16>,
+    /// Their group, if they have a rank.
+    group: Option<u32>,
     bytes: usize,
 }
 
@@ -60,11 +60,11 @@ impl Carried {
         if self.held.is_empty() {
             return;
         }
-        let (mut from, mut before, mut bytes) = (replies.first(), None::<Option<u16>>, 0);
+        let (mut from, mut before, mut bytes) = (replies.first(), None::<Option<u32>>, 0);
         for (&reply, held) in &mut self.held {
             bytes += held.bytes;
             let has_room = open + out.len() < UNDER_WAY_MAX && bytes <= UNDER_WAY_BYTES_MAX;
-            let may_follow = before.is_none_or(|slot| slot.is_some() && slot == held.slot && has_room);
+            let may_follow = before.is_none_or(|group| group.is_some() && group == held.group && has_room);
             let is_early = !may_follow || (from..reply).any(|earlier| replies.is_open(earlier));
             if is_early && !runtime::mutant!("messages.sent_on_arrival") {
                 return;
@@ -74,7 +74,7 @@ impl Carried {
                     .take()
                     .map(|messages| (messages, ReplyTo::Client { socket, reply, part: SENT })),
             );
-            (from, before) = (reply + 1, Some(held.slot));
+            (from, before) = (reply + 1, Some(held.group));
         }
     }
 
@@ -108,12 +108,12 @@ impl Clients {
             return self.broadcasts.push((messages, ReplyTo::Nobody));
         };
         let (client, bytes) = (&mut self.connections[index], answer.len());
-        let slot = if let Broadcast::Several(_, Some(rank)) = messages { Some(rank.slot) } else { None };
+        let group = if let Broadcast::Several(_, Some(rank)) = messages { Some(rank.group) } else { None };
         client.carried.bytes += bytes;
         client
             .carried
             .held
-            .insert(reply, Held { part, reply: rest.to_vec(), messages: Some(messages), slot, bytes });
+            .insert(reply, Held { part, reply: rest.to_vec(), messages: Some(messages), group, bytes });
         if self.has_groups {
             client.carried.send_due(
                 socket,
@@ -122,10 +122,10 @@ impl Clients {
                 &mut self.broadcasts,
             );
             // Messages that wait for another group give up their rank. Else two pipelines could wait for each other.
-            if let Some(Held { messages: Some(Broadcast::Several(_, rank)), slot, .. }) =
+            if let Some(Held { messages: Some(Broadcast::Several(_, rank)), group, .. }) =
                 client.carried.held.get_mut(&reply)
             {
-                *slot = None;
+                *group = None;
                 self.broadcasts.push((Broadcast::Several(Vec::new(), rank.take()), ReplyTo::Nobody));
             }
         }

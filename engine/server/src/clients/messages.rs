@@ -32,6 +32,10 @@ impl Clients {
                     let only = changed.entry(&key[..]).or_insert(own);
                     *only = only.filter(|_| *only == own);
                 }
+                Notice::Flushed { db, index } => {
+                    let database = db.map_or("all".to_owned(), |db| db.to_string());
+                    tracing::info!(%group, entry = index.0, %database, "a client has flushed a database");
+                }
                 Notice::Emptied => _ = self.emptied.insert(group),
                 Notice::AllChanged => self.caches.invalidate_all(&mut self.connections, &self.view),
                 Notice::Scripts(scripts) if self.shard == 0 => {
@@ -120,6 +124,6 @@ pub(super) fn concerns(notice: &Notice, directory: &Directory, shard: u16) -> bo
         }
         Notice::Changed(..) | Notice::AllChanged => metrics.tracking_clients.get() > 0,
         Notice::Event(_) | Notice::Scripts(_) | Notice::Restored => true,
-        Notice::Calls(_) | Notice::Stale { .. } | Notice::Emptied => false,
+        Notice::Calls(_) | Notice::Stale { .. } | Notice::Emptied | Notice::Flushed { .. } => false,
     }
 }

@@ -25,8 +25,8 @@ pub(super) struct Early {
 /// The order of one shard's deliveries.
 #[derive(Default)]
 pub(super) struct Ranks {
-    /// For each group, by its first slot: the highest rank that need not wait.
-    next: BTreeMap<u16, Rank>,
+    /// For each group: the highest rank that need not wait.
+    next: BTreeMap<u32, Rank>,
     early: BTreeMap<(Rank, u64), Early>,
 }
 
@@ -52,7 +52,7 @@ impl Ranks {
 
     /// Stops waiting for the ranks below `reached`, and takes the messages of its group that lack no other.
     fn take_due(&mut self, reached: Rank) -> Vec<Early> {
-        let next = self.next.entry(reached.slot).or_insert(reached);
+        let next = self.next.entry(reached.group).or_insert(reached);
         *next = reached.max(*next);
         let (lowest, mut due) = ((Rank { term: 0, number: 0, ..reached }, 0), Vec::new());
         while let Some((&(rank, number), _)) = self.early.range(lowest..=(*next, u64::MAX)).next() {
@@ -71,9 +71,9 @@ mod tests {
         due.iter().map(|early| early.number).collect()
     }
 
-    /// The digits of `name` are its slot, term and number.
-    fn add(ranks: &mut Ranks, name: u16) -> Vec<u64> {
-        let rank = Rank { slot: name / 100, term: (name / 10 % 10).into(), number: (name % 10).into() };
+    /// The digits of `name` are its group, term and number.
+    fn add(ranks: &mut Ranks, name: u32) -> Vec<u64> {
+        let rank = Rank { group: name / 100, term: (name / 10 % 10).into(), number: (name % 10).into() };
         numbers(&ranks.add(rank, (Arc::new(Broadcast::KillScripts), name.into()), Time(0), true))
     }
 

@@ -15,7 +15,7 @@ use runtime::SocketId;
 use super::Clients;
 use super::connection::Suspension;
 use crate::transactions::{Item, Target};
-use node::request::{Kind, Outcome};
+use node::request::{Kind, Outcome, ReplyTo};
 use node::shard::front::Host;
 
 /// The same request, planned for a group.
@@ -31,12 +31,25 @@ fn planned(item: Item, group: GroupId, ranges: &Ranges) -> Item {
     }
 }
 
+/// Whether a request has an EVALSHA.
+fn names_script(request: &[u8]) -> bool {
+    let mut has_one = false;
+    if let Some(command) = redis::Command::unwrapped(request) {
+        command.for_each_call(|call| has_one |= call.is_named("evalsha") || call.is_named("evalsha_ro"));
+    }
+    has_one && !runtime::mutant!("scripts.name_replanned")
+}
+
 impl Clients {
     /// Puts the shard's table in force, if it is a new one.
     pub(super) fn follow_table(&mut self, host: &Host<'_>) {
         let table = host.table();
         if table.version > self.connections.table.version {
             self.has_groups = true;
+            for order in [&self.connections.table, table].into_iter().flat_map(|table| &table.order) {
+                self.shared.script_texts().keep_stored(order.from);
+            }
+
             (self.connections.table, self.view.ranges) = (table.clone(), table.ranges.unshared());
             self.connections.iter_mut().for_each(|client| client.outdate());
             self.spanning.follow_ranges(&self.view.ranges);
@@ -75,6 +88,15 @@ impl Clients {
                         planned(copy, group, &ranges)
                     }));
                 }
+                Anew::Parts(parts) => {
+                    for (part, (group, bytes)) in self.divide_reply(to, parts.len()).into_iter().zip(parts) {
+                        done.push_back(planned(
+                            Item::new(Target { part, ..to }, (group, item.kind), item.deadline, bytes),
+                            group,
+                            &ranges,
+                        ));
+                    }
+                }
                 Anew::Answer(bytes) => answer = Some((Outcome::Done, bytes)),
                 Anew::Everywhere | Anew::Step => answer = Some((Outcome::Outdated, &[][..])),
             }
@@ -108,6 +130,12 @@ impl Clients {
             {
                 Anew::Step
             }
+            // The new group may lack the script, and a transaction has the texts of its node.
+            (Anew::To(group), _)
+                if group != item.group && self.view.spans_groups() && names_script(&item.bytes) =>
+            {
+                Anew::To(ACROSS)
+            }
             (anew, _) => anew,
         }
     }
@@ -118,5 +146,17 @@ impl Clients {
         let gather =
             client.and_then(|client| client.gathering.iter_mut().find(|(reply, _)| *reply == to.reply));
         gather.map(|(_, gather)| gather.restart(parts)).is_some()
+    }
+
+    /// Has an OK wait for `count` parts in place of one, and returns their numbers. There are none if its connection is gone.
+    fn divide_reply(&mut self, to: Target, count: usize) -> Vec<u32> {
+        let Some(index) = self.connections.find(to.socket) else { return Vec::new() };
+        let (gathering, is_whole) = (&mut self.connections[index].gathering, to.part == ReplyTo::WHOLE);
+        gathering.extend(is_whole.then(|| (to.reply, redis::Gather::ok(1))));
+        let added = gathering
+            .iter_mut()
+            .filter(|(reply, _)| *reply == to.reply)
+            .flat_map(|(_, gather)| gather.add_parts(count - 1));
+        std::iter::once(if is_whole { 0 } else { to.part }).chain(added.flat_map(u32::try_from)).collect()
     }
 }

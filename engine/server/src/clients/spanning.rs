@@ -178,7 +178,7 @@ impl Spanning {
     pub(super) fn drive_order(&mut self, host: &Host<'_>) {
         let table = host.table();
         let is_mover = table.order.as_ref().is_some_and(|order| host.leads(order.from));
-        self.coordinator.is_mover.set(is_mover);
+        self.coordinator.moves_for.set(is_mover.then_some(table.version));
         if is_mover && !self.running.contains_key(&self.mover) {
             let id = TransactionId { age_ms: host.unix_ms().unwrap_or(self.wall_ms), nonce: 0 };
             self.start(id, true, |link| Transaction::slot_move(link, Arc::clone(table)));

@@ -134,7 +134,7 @@ impl Job {
         Backup { directory: &self.directory, patience: self.patience }.write(dir.path())?;
         let mut out = BufWriter::with_capacity(PIECE_BYTES, tempfile::tempfile_in(dir.path())?);
         let (mut file, mut libraries) =
-            (FileWriter::new(&mut out, Format::Redis)?, std::collections::BTreeMap::new());
+            (FileWriter::new(&mut out, Format::default())?, std::collections::BTreeMap::new());
         for group in &Source::open(dir.path())?.groups {
             let code = each_value::<Error>(
                 |visit| each_entry(group, |_, key, value| visit(key, value)),
@@ -142,7 +142,9 @@ impl Job {
                 |saved, parts| {
                     let (key, expires_ms) = ((saved.db, saved.key), saved.expires.map(u64::from));
                     parts
-                        .encode(saved, Format::Redis, self.now_ms, |value| file.key(key, expires_ms, value))
+                        .encode(saved, Format::default(), self.now_ms, |value| {
+                            file.key(key, expires_ms, value)
+                        })
                         .map(drop)
                 },
             )?;

@@ -74,9 +74,9 @@ impl App for Kv {
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         match matter {
-            Matter::Commands { commands, are_passed_on, may_span, term, proposed } => {
+            Matter::Commands { commands, are_passed_on, may_span, group, term, proposed } => {
                 self.locking.borrow_mut().may_span = may_span;
-                self.decider.borrow_mut().begin_round(term, proposed, are_passed_on);
+                self.decider.borrow_mut().begin_round(group, term, proposed, are_passed_on);
                 self.decide_commands(unix_ms, commands)
             }
             Matter::Due(request) => self
@@ -113,6 +113,7 @@ impl App for Kv {
             settings: RedisSetup::of(setup).map(|setup| setup.settings).unwrap_or_default(),
             dataset_bytes,
             some_can_spare,
+            eviction_bar: conditions.eviction_bar,
             now_ms: now.0 / 1000,
             tells_changes,
             level,
@@ -123,6 +124,7 @@ impl App for Kv {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.prefetch_for(requests),
+            Ahead::Victims => self.review_victims(),
             Ahead::Blocks(_, level, command) => {
                 Command::decode(command).iter().for_each(|command| self.look_at(command, level))
             }
@@ -134,7 +136,7 @@ impl App for Kv {
             return Ran::NeedsTask;
         }
         let level = pass.level;
-        self.writer = pass.writer;
+        (self.writer, self.entry_index) = (pass.writer, entry.index);
         match &Command::decode(command) {
             Ok(command) if !pass.has_blocks(|| self.look_at(command, level)) => Ran::NeedsBlocks,
             Ok(command) => {
@@ -145,7 +147,6 @@ impl App for Kv {
                 if self.run(command, reply) { Ran::Done } else { Ran::Unknown }
             }
             Err(error) => {
-                self.step_index = entry.index;
                 match Step::decode(command) {
                     Some(step) if !pass.has_blocks(|| self.look_at_step(&step, level)) => {
                         return Ran::NeedsBlocks;
@@ -217,6 +218,8 @@ impl App for Kv {
                 hits: self.hits.get(),
                 misses: self.misses.get(),
                 can_spare: self.can_spare(),
+                slots: self.slots().end - self.slots().start,
+                eviction_bar: self.eviction.victims.get().bar,
             },
             maintenance: match self.databases.dropped() {
                 Some(_) => Maintenance::Due,

@@ -26,6 +26,24 @@ const SPARSE: u64 = 16;
 /// The wait before a leader that found no key to evict tries again.
 const RETRY_MS: u64 = 50;
 
+/// The groups compare their victims while the data is within this part of the limit. Far above it, none waits for another.
+const NEAR_PARTS: u64 = 8;
+/// The keys by which a leader judges its next victims.
+const JUDGED_KEYS: u64 = 48;
+/// Deadlines that are closer than this count as equal.
+const SAME_DEADLINE_MS: u64 = 1000;
+
+/// The keys that a leader would evict next.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Victims {
+    /// The higher it is, the sooner the policy wants them gone.
+    coldness: u64,
+    /// The victims of other groups are about as cold from here on.
+    pub(super) bar: u64,
+    /// The size of all data when they were judged.
+    dataset_bytes: u64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Eviction {
     usages: Option<Box<RefCell<Usages>>>,
@@ -33,6 +51,7 @@ pub(super) struct Eviction {
     hands: [Cell<u64>; DATABASES as usize],
     deadline_hand: Cell<u64>,
     retry_at_ms: Cell<u64>,
+    pub(super) victims: Cell<Victims>,
     /// Writes since the last eviction.
     pub(super) writes: u64,
     pub(super) total: u64,
@@ -67,14 +86,57 @@ fn share(of: u64, part: u64, whole: u64) -> u64 {
 }
 
 impl Kv {
-    /// The policy, if this group must evict. A group below its share evicts nothing while another group can evict.
+    /// The policy, if this group must evict. That falls to the groups with the coldest keys, and in a hurry to those above their shares.
     pub(super) fn due_eviction(&self) -> Option<Policy> {
         let Tuning { settings, now_ms, .. } = &self.tuning;
         let policy = settings
             .policy
             .filter(|_| self.tuning.excess_bytes() > 0 && *now_ms >= self.eviction.retry_at_ms.get())?;
         let has_keys = !policy.is_volatile || self.counts.expiring() > 0;
-        (self.can_spare() || has_keys && !self.tuning.some_can_spare).then_some(policy)
+        let is_its_turn = if self.tuning.eviction_bar > 0
+            && self.tuning.excess_bytes() <= settings.dataset_bytes_max / NEAR_PARTS
+            && self.slots() != (0..SLOT_COUNT)
+            && !runtime::mutant!("evict.by_shares_alone")
+        {
+            self.eviction.victims.get().coldness >= self.tuning.eviction_bar
+        } else {
+            self.can_spare() || !self.tuning.some_can_spare
+        };
+        (has_keys && is_its_turn).then_some(policy)
+    }
+
+    /// Judges the next victims by a sample, unless nothing has changed.
+    pub(super) fn review_victims(&self) {
+        let Tuning { settings, dataset_bytes, .. } = self.tuning;
+        let is_near = dataset_bytes >= settings.dataset_bytes_max - settings.dataset_bytes_max / NEAR_PARTS;
+        let Some(policy) = settings.policy.filter(|_| is_near) else {
+            return self.eviction.victims.set(Victims::default());
+        };
+        if dataset_bytes == self.eviction.victims.get().dataset_bytes && self.tuning.excess_bytes() == 0 {
+            return;
+        }
+        // Keys that the policy cannot tell apart go from the groups where they stand densest.
+        let eligible = if policy.is_volatile { self.counts.expiring() } else { self.len() as u64 };
+        let density = share(eligible, 1 << 32, self.slots().len() as u64);
+        let mut all =
+            Vec::from_iter(self.sample(policy, JUDGED_KEYS).into_iter().map(|(position, _, value)| {
+                match (self.usage_at(position), value.expires) {
+                    (Usage::Idle(ms), _) => ms,
+                    (Usage::Frequency(count), _) => density >> count.min(16),
+                    (Usage::Unknown, Some(at)) if policy.order == Order::Deadline => {
+                        u64::MAX - at.get().saturating_sub(self.databases.ahead_ms)
+                    }
+                    (Usage::Unknown, _) => density,
+                }
+            }));
+        all.sort_unstable();
+        let coldness = all.iter().rev().nth(all.len() / settings.samples.max(2)).copied().unwrap_or(0);
+        let bar = coldness.saturating_sub(if policy.order == Order::Deadline {
+            SAME_DEADLINE_MS
+        } else {
+            coldness / NEAR_PARTS
+        });
+        self.eviction.victims.set(Victims { coldness, bar, dataset_bytes });
     }
 
     /// Whether the group exceeds its even share of the limit, and has keys that may be evicted.

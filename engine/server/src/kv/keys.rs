@@ -87,7 +87,9 @@ impl Keyspace for Kv {
     }
 
     fn usage(&self, db: u8, key: &[u8]) -> redis::Usage {
-        self.usage_at(self.databases.position(db, key))
+        let position = self.databases.position(db, key);
+        self.eviction.usages(|usages| usages.last = Some(position)); // a loan that follows is no use
+        self.usage_at(position)
     }
 
     fn put_value(&mut self, db: u8, key: &[u8], kind: Type, bytes: &[u8], expires: Expires) {
@@ -220,17 +222,23 @@ impl Keyspace for Kv {
 
     fn clear(&mut self, db: Option<u8>) {
         self.all_changed();
+        self.notices.push(Notice::Flushed { db, index: self.entry_index });
         // A replica whose other databases are empty clears its whole store, so no replica keeps a stage.
         self.close_stages(|_, _| !runtime::mutant!("stage.outlives_flush"));
         self.touch_watched(|of| db.is_none_or(|db| db == of));
         // An estimated count may miss the keys of other databases.
         let has_others =
             db.is_some_and(|db| self.counts.len_of(db) < self.counts.len() || !self.is_counted());
+        let has_arrived = db.is_some_and(|db| self.void_move_of(db));
+        let has_others = has_others || db.is_some() && self.arrival_mut().is_some();
+        if !has_others {
+            self.void_move();
+        }
         if !has_others && !self.databases.ledger.keeps_parts {
             return self.clear_all();
         }
         for db in db.map_or(0..redis::DATABASES, |db| db..db + 1) {
-            if self.counts.len_of(db) > 0 || !self.is_counted() {
+            if has_arrived || self.counts.len_of(db) > 0 || !self.is_counted() {
                 self.forget_count();
                 self.counts.clear(Some(db));
                 self.databases.drop_space(db);
@@ -239,6 +247,7 @@ impl Keyspace for Kv {
     }
 
     fn swap(&mut self, a: u8, b: u8) {
+        self.void_move();
         self.all_changed();
         let is_one = |db| db == a || db == b;
         self.touch_watched(is_one);
@@ -374,7 +383,6 @@ impl Kv {
     }
 
     fn all_changed(&mut self) {
-        self.void_move();
         self.databases.queues.touch_all();
         self.notices.extend(self.tuning.tells_changes.then_some(Notice::AllChanged));
     }

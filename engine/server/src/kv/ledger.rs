@@ -144,8 +144,7 @@ fn handing_in(body: &[u8]) -> Option<&[u8]> {
 
 impl Kv {
     /// Applies a step. False: this version does not know a command in it.
-    #[doc(hidden)]
-    pub fn run_step(&mut self, Step { time_ms, id, action }: &Step<'_>, out: &mut Vec<u8>) -> bool {
+    pub(crate) fn run_step(&mut self, Step { time_ms, id, action }: &Step<'_>, out: &mut Vec<u8>) -> bool {
         let (id, mut answer, mut is_known) = (*id, YES, true);
         match *action {
             StepAction::Piece { value, parts, .. } => {

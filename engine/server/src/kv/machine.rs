@@ -64,8 +64,8 @@ pub struct Kv {
     pub(super) saved_bytes_max: u64,
     /// The running entry removes no key with a later deadline.
     pub(super) removes_to_ms: u64,
-    /// The entry of the running step.
-    pub(super) step_index: raft::Index,
+    /// The running entry.
+    pub(super) entry_index: raft::Index,
 }
 
 impl Kv {
@@ -105,7 +105,7 @@ impl Kv {
             locking: RefCell::default(),
             export: RefCell::default(),
             removes_to_ms: u64::MAX,
-            step_index: raft::Index::default(),
+            entry_index: raft::Index::default(),
         }
     }
 
@@ -134,6 +134,16 @@ impl Kv {
         if !self.run(command, out) {
             refuse(DecodeError::Malformed { offset: 0 }, out);
         }
+    }
+
+    /// Applies an entry outside of a node, and returns its notices. `None`: this version does not know it.
+    pub(crate) fn replay(&mut self, index: raft::Index, entry: &[u8]) -> Option<Vec<Notice>> {
+        self.entry_index = index;
+        let is_known = match Command::decode(entry) {
+            Ok(command) => self.run(&command, &mut Vec::new()),
+            Err(_) => self.run_step(&redis::spanning::Step::decode(entry)?, &mut Vec::new()),
+        };
+        is_known.then(|| std::mem::take(&mut self.notices))
     }
 
     /// Runs a command, and wakes the waiters that it unblocks. False: this version does not know the command.

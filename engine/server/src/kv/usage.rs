@@ -76,6 +76,17 @@ impl Usages {
         self.last = None;
     }
 
+    /// Takes over what another group has recorded of a key.
+    pub(super) fn adopt(&mut self, position: Position, usage: Usage, tuning: &Tuning) {
+        let noted = match (self.order, usage) {
+            (Order::Recency, Usage::Idle(ms)) => low((tuning.now_ms / TICK_MS).wrapping_sub(ms / TICK_MS)),
+            (Order::Frequency, Usage::Frequency(count)) => minute(tuning) | u32::from(count),
+            _ => return,
+        };
+        let (table, hash) = place(position);
+        self.tables[table].insert(hash, noted);
+    }
+
     pub(super) fn of(&self, position: Position, tuning: &Tuning) -> Usage {
         let (table, hash) = place(position);
         match (self.order, self.tables[table].get(&hash)) {

@@ -51,8 +51,10 @@ pub fn each_entry<E: From<BackupError>>(
             if group.first_slots.is_none() && keys.slots.as_ref().is_some_and(is_other) {
                 return Err(odd(&node::backup::SLOTS_HAVE_MOVED).into());
             }
-            let slot = saved.map_or(group.slots[0].0, |saved| key_slot(saved.key));
-            if !group.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)) {
+            if let Some(slot) = saved.map(|saved| key_slot(saved.key))
+                && group.first_slots.is_none()
+                && !group.has_slot(slot)
+            {
                 return Err(odd(&format!("a key of slot {slot}, which is not of group {}", group.id)).into());
             }
             visit(saved, key, value)

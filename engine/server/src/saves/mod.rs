@@ -6,15 +6,20 @@
 //! | `values.rs` | keys with whole values, made of those |
 //! | `parts.rs` | the parts of one large value |
 //! | `unfinished.rs` | the transactions that a stopped node has only prepared |
+//! | `replayed.rs` | a group after the entries of its log |
+//! | `settling.rs` | cuts and the owners of slots, which only those entries tell |
 //! | `scratch.rs` | temporary room on a disk |
 
 mod entries;
 mod parts;
+mod replayed;
 pub mod scratch;
+mod settling;
 mod unfinished;
 mod values;
 
 pub use entries::{each_entry, each_merged};
 pub use parts::ValueParts;
-pub use unfinished::finish_transactions;
+pub use replayed::Replayed;
+pub use settling::{has_flush, settle};
 pub use values::{Code, Visit, each_value};

@@ -15,7 +15,7 @@ use crate::kv::ledger::{State, saved_ledger};
 type Prepared = BTreeMap<TransactionId, Vec<GroupId>>;
 
 /// Makes the Commits [due](SourceGroup::due) that a recovery would send.
-pub fn finish_transactions(source: &mut Source) -> Result<(), BackupError> {
+pub(super) fn finish_transactions(source: &mut Source) -> Result<(), BackupError> {
     let (mut prepared, mut committed) = (BTreeMap::new(), BTreeSet::new());
     for group in source.groups.iter().filter(|_| source.group_count > 1) {
         prepared.insert(GroupId(group.id), prepared_in(group, &mut committed)?);
@@ -56,6 +56,11 @@ fn prepared_in(
                 _ => {}
             }
         }
+    }
+    // A group may have refused a Prepare that its log has.
+    if !prepared.is_empty() && !group.log.is_empty() {
+        let ledger = saved_ledger(&super::replayed::Replayed::of(group)?.head()).unwrap_or_default();
+        prepared.retain(|id, _| ledger.records.get(id).is_some_and(|record| record.state == State::Prepared));
     }
     Ok(prepared)
 }

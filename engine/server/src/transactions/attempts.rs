@@ -144,8 +144,9 @@ async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
 async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
     let (shard, tuning) = (&link.shard, link.shard.tuning.get());
     let seed = redis::hash::sip13(&link.id.get().nonce.to_le_bytes());
-    let borrowed =
+    let mut borrowed =
         Borrowed::new(link.ranges.borrow().clone(), tuning.limits, seed, shard.libraries.borrow().clone());
+    borrowed.level = tuning.level;
     let is_alone = lesser_company(items).is_none();
     let mut run = Run {
         link,

@@ -67,8 +67,8 @@ pub(crate) type Texts = Box<dyn Fn(&[u8; 40]) -> Option<Arc<[u8]>>>;
 pub(crate) struct Coordinator {
     /// The ranges that new attempts go by.
     pub(crate) ranges: RefCell<Ranges>,
-    /// This shard leads the group that gives slots away.
-    pub(crate) is_mover: Cell<bool>,
+    /// The version of the table, while this shard leads the group that gives slots away. A step of another version ends.
+    pub(crate) moves_for: Cell<Option<u64>>,
     /// The bytes a second that it moves while its leaders take other requests, and the count of all that they have taken.
     pub(crate) move_rate: u64,
     pub(crate) requests_led: Cell<u64>,
@@ -95,7 +95,7 @@ impl Coordinator {
     pub(crate) fn new(ranges: Ranges, seed: u64, piece_bytes: usize, texts: Texts) -> Coordinator {
         Coordinator {
             ranges: RefCell::new(ranges),
-            is_mover: Cell::new(false),
+            moves_for: Cell::new(None),
             move_rate: u64::MAX,
             requests_led: Cell::new(0),
             piece_bytes,

@@ -15,7 +15,9 @@ use redis::spanning::{Change, Claim, Needs, StepAction, TransactionId, encode_gr
 use super::Output;
 use super::commit::{self, Verdict};
 use super::link::{Link, MALFORMED, Trouble};
-use crate::kv::moving::steps::{Handing, Holdings, Left, Move, SAME_TIME_MS, have_field_deadlines};
+use crate::kv::moving::steps::{
+    FINER_STEPS, Handing, Holdings, Left, Move, SAME_TIME_MS, have_field_deadlines,
+};
 
 /// A step takes the slots that have about this many times the bytes of a piece.
 const STEP_PIECES: u64 = 32;
@@ -76,6 +78,17 @@ impl Mover<'_> {
         if giver.slots.is_empty() {
             return if giver.has_records { Ok(()) } else { self.retire().await };
         }
+        self.shift_ms = taker.ahead_ms.wrapping_sub(giver.ahead_ms).cast_signed();
+        if self.table.is_cancelled {
+            runtime::mark!("moving.cancelled");
+            self.ask(
+                [(from, giver.version), (to, taker.version)]
+                    .map(|(group, version)| (group, Move::Take { version, slots: 0..0 })),
+            )
+            .await?;
+            self.lock().await?;
+            return self.hand_over(0..0).await;
+        }
         if taker.has_hidden_keys {
             // It frees them in the background, and would have to do so at once for keys of the same slots.
             return self.ask([(to, Move::Take { version: taker.version, slots: 0..0 })]).await.map(drop);
@@ -84,11 +97,21 @@ impl Mover<'_> {
             let shift = redis::Command::Shift { ms: giver.time_ms, ahead_ms: giver.ahead_ms };
             return self.write(to, shift.to_vec()).await;
         }
-        self.shift_ms = taker.ahead_ms.wrapping_sub(giver.ahead_ms).cast_signed();
-        let (slots, with_code) = (self.next_slots(&giver, &taker), taker.slots.is_empty());
+
+        self.move_some(&giver, &taker).await
+    }
+
+    /// Copies the next slots, and hands them over.
+    async fn move_some(&mut self, giver: &Holdings, taker: &Holdings) -> Result<(), Trouble> {
+        let &MoveOrder { from, to, .. } = self.order;
+        let (slots, with_code) = (self.next_slots(giver, taker), taker.slots.is_empty());
+        let take = match self.link.shard.tuning.get().level >= FINER_STEPS.needs {
+            true => Move::TakeByDatabase { version: taker.version, slots: slots.clone() },
+            false => Move::Take { version: taker.version, slots: slots.clone() },
+        };
         self.ask([
             (from, Move::Give { version: giver.version, slots: slots.clone(), with_code }),
-            (to, Move::Take { version: taker.version, slots: slots.clone() }),
+            (to, take),
         ])
         .await?;
         let can_move = self.copy(CATCHING_ROUNDS).await?;
@@ -120,7 +143,7 @@ impl Mover<'_> {
     /// Sends each group its step, and returns the answers if all are a yes.
     async fn ask<const N: usize>(&self, steps: [(GroupId, Move<'_>); N]) -> Result<[Vec<u8>; N], Trouble> {
         let link = self.link;
-        link.shard.is_mover.get().then_some(()).ok_or(Trouble::Lost)?;
+        (link.shard.moves_for.get() == Some(self.table.version)).then_some(()).ok_or(Trouble::Lost)?;
         for (group, step) in &steps {
             step.as_step(self.id, |step| link.shard.send(link.ticket(*group), step, RangeVersion::ANY));
         }

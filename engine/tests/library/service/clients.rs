@@ -231,3 +231,57 @@ fn a_node_without_a_replica_serves_calls_watches_and_backups() {
     let restored = node(1, dir.path(), &addresses::<1>()).restore_from(&backup).start(account::<1>).unwrap();
     assert_eq!(balance(ready(&restored)), 4);
 }
+
+#[test]
+fn a_lock_does_not_outlive_a_restore_and_later_tokens_are_higher() {
+    let (dir, [peer, client]) = (tempfile::tempdir().unwrap(), addresses());
+    let (builder, backup) =
+        (|name| node(1, &dir.path().join(name), &[peer]).client(client), dir.path().join("backup"));
+    let first = builder("first").start(Map::machine).unwrap();
+    let map = wait(Client::to([client]).timeout(PATIENCE).connect()).unwrap().map().unwrap();
+    let saved = map.lease(10 * PATIENCE).wait().unwrap();
+    wait(first.backup(&backup)).unwrap();
+    (0..20).for_each(|_| drop(map.put("k", "").wait()));
+    let old = map.lock("M", 10 * PATIENCE).wait().unwrap();
+    drop(first);
+    let _second = builder("second").restore_from(backup).start(Map::machine).unwrap();
+    assert_eq!(map.page(.., 9).wait(), Ok(Vec::new()));
+    // The new lease gets the id of the old one, at its second attempt.
+    while map.revision().wait().unwrap() + 2 < old.lease().id() {
+        map.put("k", "").wait().unwrap();
+    }
+    let new = map.lock("M", 10 * PATIENCE).wait().unwrap();
+    assert!(new.lease().id() == old.lease().id() && new.token() > 1 << 50);
+    let holds = |lock| map.commit(ringraft::Batch::new().require_lock(lock).put("k", "")).wait().unwrap();
+    assert!(holds(&new) && !holds(&old));
+    assert_eq!(map.put_leased("late", "", &saved).wait(), Err(MapError::LeaseLost));
+    wait(old.lost());
+    old.unlock().wait().unwrap();
+    assert_eq!(map.holder("M").wait().unwrap().map(|holder| holder.token), Some(new.token()));
+
+    map.page(.., 9).wait().unwrap().into_iter().for_each(|(key, _)| drop(map.delete(key).wait()));
+    wait(new.lost());
+    assert!(new.lease().is_lost(), "its key was deleted");
+}
+
+#[test]
+fn a_program_joins_a_cluster_and_no_other() {
+    let (dir, [one, two, other]) = (tempfile::tempdir().unwrap(), addresses());
+    let [first, _other] = [("one", one), ("other", other)]
+        .map(|(name, peer)| node(1, &dir.path().join(name), &[peer]).start(Map::machine).unwrap());
+    ready(&first);
+    first.map().unwrap().put("k", "v").wait().unwrap();
+    let join = |member: SocketAddr| {
+        ringraft::Engine::embedded(2, dir.path().join("two"))
+            .peer_listen(two)
+            .join(&member.to_string())
+            .deadline(PATIENCE)
+            .start(Map::machine)
+    };
+    for _start in 0..2 {
+        let second = join(one).unwrap();
+        ready(&second);
+        assert_eq!(second.map().unwrap().get("k").wait(), Ok(Some(b"v".to_vec())));
+    }
+    until(|| join(other).is_err_and(|error| error.to_string().contains("join with an empty directory")));
+}

@@ -139,6 +139,12 @@ impl<S: Copy + Eq + Debug> Link<S> {
         self.counters
     }
 
+    /// Whether there is something to do.
+    #[inline]
+    pub fn has_output(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
     /// What to do next; `None`: nothing.
     pub fn take_output(&mut self) -> Option<Output<S>> {
         self.outputs.pop_front()

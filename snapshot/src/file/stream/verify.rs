@@ -82,6 +82,25 @@ impl<F: File> FileStream<F> {
         self.verify_chunks(&table, &filters).await
     }
 
+    /// Checks one chunk against the checksum table, and returns its size. `None`: the file has fewer chunks.
+    ///
+    /// # Errors
+    ///
+    /// As for [`FileStream::verify`].
+    pub async fn verify_chunk(&self, number: u64) -> Result<Option<u64>, SnapshotError> {
+        let (layout, footer) = (&self.layout, &self.layout.footer);
+        if number >= layout.chunks() {
+            return Ok(None);
+        }
+        let Range { start, end } = layout.chunk_range(number);
+        let (chunk, checksum) =
+            (self.read(start, end - start).await?, self.read(footer.table_offset + 4 * number, 4).await?);
+        match crc32fast::hash(&chunk).to_le_bytes() == checksum[..] {
+            true => Ok(Some(end - start)),
+            false => Err(Damage::new(start, "the chunk's checksum does not match").of(&self.path)),
+        }
+    }
+
     /// Checks that the bytes whose chunks had these checksums on their way to the disk are this file's. Reads the table, and what is
     /// left of the last chunk.
     ///

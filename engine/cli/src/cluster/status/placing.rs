@@ -9,7 +9,7 @@ use tool::terminal::quantity::grouped;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PlacingStatus {
     /// `None`: every node holds every group.
-    replicas: Option<u8>,
+    pub(crate) replicas: Option<u8>,
     /// The number of nodes that may be lost now, whichever they are. `None`: some group has no quorum.
     may_lose: Option<u8>,
     zones: Vec<ZoneStatus>,
@@ -31,7 +31,7 @@ pub(crate) struct Holding {
     pub(crate) bytes: u64,
     zone: Option<String>,
     #[serde(default)]
-    is_disk_full: bool,
+    pub(crate) is_disk_full: bool,
 }
 
 /// A change of a group's voters that is under way.

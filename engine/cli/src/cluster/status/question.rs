@@ -66,6 +66,13 @@ impl Question {
         match self {
             Question::Answers => Verdict::Yes,
             Question::Led => no(leaderless(status)),
+            _ if report
+                .behind
+                .as_ref()
+                .is_some_and(|words| words.starts_with(node::directory::claim::BY_ACCIDENT)) =>
+            {
+                no(report.behind.clone())
+            }
             Question::Ready => no(leaderless(status).or_else(|| report.behind.clone())),
             Question::Serves => {
                 let unread = || refused_read(target, report).unwrap_or_else(|error| Some(error.to_string()));

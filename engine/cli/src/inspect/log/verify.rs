@@ -131,6 +131,9 @@ pub(super) fn run(of: &Of) -> Result<(), Failure> {
                 anyhow::Error::new(error).context(format!("reading {}", path.display())),
             )
         })?;
+        if verified.damaged.is_empty() && log.recovered().losses.is_empty() {
+            stopped.check_beside(*shard, &log)?;
+        }
         let lost = log.recovered().groups.iter().filter(|found| found.is_lost);
         shards.push(Shard {
             shard: *shard,

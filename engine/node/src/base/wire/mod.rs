@@ -33,6 +33,36 @@ pub(crate) struct Body {
 pub(crate) enum Note {
     /// All clients of the sender that still read files of the receiver, for backups.
     BackupClients(Vec<Option<(u16, u64)>>),
+    /// The first note on a connection: the sender's process.
+    Process(Process),
+    /// The last process of the receiver's node that the sender has heard, and the newest batch that it had on its disk.
+    Heard { process: Process, durable: u64 },
+    /// Under a limit on the data: the groups that the sender leads.
+    Shares(Vec<Share>),
+}
+
+const _: () =
+    assert!(size_of::<ArchivedNote>() == 40, "the size is part of the format: a larger note takes a Box");
+
+/// A group's share of the data, as its leader has it. See [`Dataset`](crate::app::Dataset).
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Share {
+    pub(crate) term: u64,
+    pub(crate) bytes: u64,
+    pub(crate) eviction_bar: u64,
+    pub(crate) group: u32,
+    pub(crate) slots: u16,
+}
+
+/// One start of a node.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Process {
+    /// A random number. The boot number repeats on an older copy of the disk.
+    pub(crate) id: u64,
+    pub(crate) boot: u64,
+    /// The lower half of its disk's incarnation.
+    pub(crate) disk: u32,
+    pub(crate) shards: u16,
 }
 
 /// The heartbeat of a shard.

@@ -60,6 +60,8 @@ fn of_node(directory: &Directory) -> Section {
         "ringraft_nodes_missing": Gauge = directory.address_book.troubles().len() as u64,
             "other nodes that this one does not reach: `ringraft status` says why";
         "ringraft_nodes_spare": Gauge = may_lose.unwrap_or(0) as u64, "how many more nodes may fail before some group loses its quorum";
+        "ringraft_copies_missing": Gauge = super::readiness::copies_missing(directory) as u64,
+            "how many copies some group has fewer than it should, in a cluster from which nodes were removed";
         "ringraft_certificate_end_timestamp_seconds": Gauge = directory.tls.certificates_end().unwrap_or(0),
             "when the first certificate in `--tls-cert` ends, in seconds since 1970; 0: the node has none";
         "ringraft_level": Gauge = u64::from(directory.level().0), "the feature level of the cluster";

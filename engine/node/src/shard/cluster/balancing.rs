@@ -66,6 +66,7 @@ impl Balancing {
             founded: directory.placement.founded(),
             sizes: &|group| directory.groups.bytes(group),
             patience,
+            reclaim_after: settings.options.reclaim_after,
             group_bytes_max: settings.options.group_mib.bytes(),
         };
         groups.balancer.hear(now, turn.node(), report);

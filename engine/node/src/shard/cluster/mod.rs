@@ -140,6 +140,12 @@ impl ClusterDriver {
         }
     }
 
+    /// Whether the forming of the cluster has a step to take.
+    #[inline]
+    pub(super) fn has_output(&self) -> bool {
+        self.bootstrap.former.as_ref().is_some_and(|former| former.has_output())
+    }
+
     /// Takes the record of the formed cluster from shard 0.
     pub(super) fn handle_formed<D: Disk>(
         &mut self,

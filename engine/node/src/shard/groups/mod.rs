@@ -19,13 +19,15 @@ pub(super) mod intake;
 pub(super) mod placer;
 mod replica;
 mod retiring;
+mod rollback;
+mod shares;
 pub(crate) mod starting;
 #[cfg(test)]
 mod tests;
 mod timers;
 mod transferring;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,6 +44,8 @@ use super::turn::Turn;
 use crate::app::{Events, Fed};
 use crate::balance::Balancer;
 use crate::base::placement::Placement;
+use crate::base::wire::Share;
+use crate::directory::dataset::DatasetSum;
 use crate::members::{Founders, Members, Table};
 use crate::request::Outcome;
 use crate::request::handover::Handover;
@@ -126,6 +130,9 @@ pub(crate) struct Groups {
     timers: Timers,
 
     posting: Posting,
+    /// The last [share](shares) of each group, with the time at which it lapses.
+    shares: BTreeMap<GroupId, (Share, Time)>,
+    dataset: DatasetSum,
     preferences: Preferences,
     demand: Demand,
     /// It has reports only while this shard leads group 0.
@@ -133,6 +140,8 @@ pub(crate) struct Groups {
     backlog: Backlog,
     /// Replicas that met a contradictory history in this start.
     faults: u64,
+    /// The replicas recover from a [rollback].
+    is_rolled_back: bool,
     /// The requests that its leaders have taken.
     pub(super) led: u64,
     /// A request is held because the log or a link had no room.
@@ -184,6 +193,9 @@ impl Groups {
             balancer: Balancer::default(),
             backlog: Backlog::default(),
             faults: 0,
+            shares: BTreeMap::new(),
+            dataset: DatasetSum::default(),
+            is_rolled_back: false,
             led: 0,
             lacked_room: false,
             has_new_config: false,
@@ -260,6 +272,11 @@ impl Groups {
     /// The dirty replica at a place of the list, which may grow during a walk.
     pub(super) fn dirty(&self, place: usize) -> Option<usize> {
         self.dirty.get(place).copied()
+    }
+
+    #[inline]
+    pub(super) fn has_output(&self) -> bool {
+        !self.outputs.is_empty()
     }
 
     pub(super) fn take_output(&mut self) -> Option<Output> {

@@ -96,6 +96,9 @@ impl Groups {
         self.by_group.resize(self.by_group.len().max(group.0 as usize + 1), None);
         self.by_group[group.0 as usize] = Some(u32::try_from(number).expect("no more replicas than ids"));
         self.mark_dirty(number);
+        if self.is_rolled_back {
+            self.recover_from_rollback(turn, number);
+        }
         self.follow_holders(turn, number);
         number
     }

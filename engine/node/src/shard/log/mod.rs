@@ -8,6 +8,7 @@ mod gathering;
 mod loads;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use gathering::Gathering;
 pub(super) use gathering::UnderWay;
 use loads::Loads;
 pub(super) use loads::{Load, Loaded, Purpose};
+pub(crate) use watch::Watch;
 
 /// A scrub job reads this much.
 const SCRUB_JOB_BYTES: u64 = 1 << 20;
@@ -38,6 +40,7 @@ pub(crate) struct ShardLog<D: Disk> {
     batches: BatchClock,
     gathering: Gathering,
     loads: Loads,
+    pub(super) watch: Watch,
     /// The store's last measurement found half of the disk's reserve, or more.
     pub(super) has_half_reserve: bool,
 }
@@ -49,6 +52,8 @@ pub(super) enum LogJob<D: Disk> {
     /// Live entries of an old segment were read, to be written again.
     Relocated(Relocation),
     Scrubbed(Scrubbed),
+    /// The log's folder lacked these files.
+    Looked(Vec<std::path::PathBuf>),
 }
 
 /// An entry whose bytes on disk are not those that were written.
@@ -59,11 +64,16 @@ pub(super) struct Damage {
 }
 
 impl<D: Disk> ShardLog<D> {
-    pub(super) fn new(now: Time, mut log: Log<D>, disk: D, jobs: Spawner<LogJob<D>>) -> ShardLog<D> {
+    pub(super) fn new(
+        now: Time,
+        (mut log, watch): (Log<D>, Watch),
+        disk: D,
+        jobs: Spawner<LogJob<D>>,
+    ) -> ShardLog<D> {
         log.note_time(now);
         let durable = log.building();
         let (batches, gathering, loads) = (BatchClock::new(durable), Gathering::default(), Loads::default());
-        ShardLog { log, disk, jobs, durable, batches, gathering, loads, has_half_reserve: true }
+        ShardLog { log, disk, jobs, durable, batches, gathering, loads, watch, has_half_reserve: true }
     }
 
     /// The newest batch that is on the disk.
@@ -113,11 +123,41 @@ impl<D: Disk> ShardLog<D> {
         }
     }
 
+    /// Starts a look at the log's files, if one is due.
+    pub(super) fn look_at_files(&mut self, now: Time) {
+        if let Some(look) = self.watch.look(now, &self.log, &self.disk) {
+            self.jobs.spawn(async move { LogJob::Looked(look.await) });
+        }
+    }
+
+    /// Writes the segments again that were deleted, from their open files. It is the log's last step.
+    pub(super) async fn put_back_deleted(&self) {
+        match self.log.put_back_deleted(&self.disk).await {
+            Ok(0) => {}
+            Ok(files) => tracing::warn!(
+                files,
+                "has put the deleted files of its log back: the next start finds all data"
+            ),
+            Err(error) => {
+                tracing::error!(dir = %self.log.dir().display(), %error, "cannot put deleted files of its log back")
+            }
+        }
+    }
+
     /// Takes the result of a job, and returns the damage that it met.
     pub(super) fn finish_job(&mut self, turn: &mut Turn, job: LogJob<D>) -> Option<Damage> {
         let (group, error) = match job {
             LogJob::Segment(prepared) => {
                 self.log.prepared(prepared);
+                return None;
+            }
+            LogJob::Looked(missing) => {
+                let deleted = self.watch.finish(turn.now, &self.log, &missing)?;
+                let reason = format!(
+                    "{} was deleted while this node ran. It holds data, not messages",
+                    deleted.display()
+                );
+                turn.fatal = Some(Fatal::Log { shard: turn.shard, reason });
                 return None;
             }
             LogJob::Relocated(relocation) => self.log.relocated(relocation)?,
@@ -170,7 +210,11 @@ impl<D: Disk> ShardLog<D> {
             Err(error) if error.kind != std::io::ErrorKind::StorageFull => {
                 Err(Fatal::Log { shard, reason: error.to_string() })
             }
-            _ => Ok(()),
+            _ => {
+                self.watch.write_end(&self.disk, self.log.durable()).await;
+                self.put_back_deleted().await;
+                Ok(())
+            }
         }
     }
 }

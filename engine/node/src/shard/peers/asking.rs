@@ -151,6 +151,11 @@ impl Peers {
         Some(wall)
     }
 
+    /// This machine's wall clock.
+    pub(in crate::shard) fn own_ms(&self) -> u64 {
+        self.clocks.own_ms()
+    }
+
     /// The wall time that this turn's frames tell.
     pub(super) fn time_to_tell(&self, now: Time) -> Option<u64> {
         let tells = self.directory.groups.has_several() && self.directory.level() >= TOLD_TIME.needs;

@@ -97,6 +97,20 @@ impl Peers {
     /// Logs and counts a rejected connection.
     fn report_rejection(&mut self, now: Time, rejection: &Rejection) {
         match rejection {
+            // It has only asked for this node's cluster.
+            Rejection::Refused { hello, .. } if hello.wanted.0 == 0 => return,
+            Rejection::Refused { hello, .. }
+                if hello.wanted == self.directory.node
+                    && hello.caller.cluster_id.is_formed()
+                    && hello.caller.cluster_id.0 != self.directory.nodes.cluster() =>
+            {
+                let Identity { node, cluster_id, .. } = hello.caller;
+                let advice = "remove this node there, and start it with an empty directory and --join; or stop that caller";
+                self.directory.note_claim(
+                    now,
+                    format!("node {node} of cluster {cluster_id} calls it as a member: {advice}"),
+                );
+            }
             Rejection::Refused { refusal, .. } if !Refusal::is_news(refusal.code()) => {
                 return tracing::debug!("turned a caller on the peer port away: {refusal}");
             }

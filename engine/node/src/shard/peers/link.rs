@@ -10,6 +10,18 @@ use runtime::{Buffer, SocketId};
 
 use super::outbox::Outbox;
 use crate::base::wire::Note;
+use crate::base::wire::Process;
+
+/// The newest process at the other end of a link.
+#[derive(Clone, Copy)]
+pub(super) struct Heard {
+    pub(super) process: Process,
+    pub(super) durable: u64,
+    /// The process before it, which it is told of on each connection.
+    pub(super) before: Option<(Process, u64)>,
+    /// It has named itself on the present connection. A process of an older release does not.
+    pub(super) is_connected: bool,
+}
 
 /// A retired link's number is reused after this time. By then no message or job refers to it.
 const REUSE_AFTER: Duration = Duration::from_secs(10);
@@ -60,6 +72,7 @@ pub(super) struct PeerLink {
     pub(super) link: Option<Box<Link<SocketId>>>,
     pub(super) outbox: Outbox,
     pub(super) notes: Vec<Note>,
+    pub(super) heard: Option<Heard>,
     /// Replicas with messages or entries for the peer, each once.
     pub(super) pending: Vec<usize>,
     /// For each replica, whether it is in `pending`.

@@ -13,6 +13,7 @@ mod link;
 mod long_answers;
 mod outbox;
 mod outgoing;
+mod processes;
 mod question;
 mod received;
 mod roles;
@@ -87,6 +88,8 @@ pub(crate) struct Peers {
     patient_until: Time,
     log_budget: LogBudget,
     seed: u64,
+    /// The process of this node whose writes were last found missing.
+    lost_process: Option<u64>,
     /// The number of outboxes made since the start.
     outboxes: u64,
     /// The most bytes of answers that an outbox holds.
@@ -134,6 +137,7 @@ impl Peers {
             // A scan of the port or a foreign cluster must not fill the disk with log lines.
             log_budget: LogBudget::new(10, Duration::from_secs(10)),
             seed: settings.seed,
+            lost_process: None,
             outboxes: 0,
             reply_bytes_max: crate::options::budget::unread_bytes_max(
                 settings.memory_bytes,
@@ -406,6 +410,13 @@ impl Peers {
             }
         }
         events
+    }
+
+    /// Whether [`Peers::carry_out`] may have work.
+    #[inline]
+    pub(super) fn has_output(&self) -> bool {
+        !self.incoming.is_empty()
+            || self.links.iter().any(|state| state.link.as_ref().is_some_and(|link| link.has_output()))
     }
 
     fn carry_out_output(

@@ -49,6 +49,7 @@ impl Peers {
     /// Notes that the peer of `link` greeted as a member. A node that is still awaited has joined while this
     /// one was down. Its link must carry groups, because it may lead group 0.
     pub(super) fn note_member_greeting(&mut self, link: usize, now: Time, peer: &Identity) {
+        self.introduce(link);
         let state = &mut self.links[link];
         if state.role == Role::Awaited && !runtime::mutant!("links.awaited_stays_mute") {
             state.set_role(now, peer.shard_count, Role::UnknownMember);
@@ -98,6 +99,7 @@ impl Peers {
             link: Some(Box::new(link)),
             outbox,
             notes: Vec::new(),
+            heard: None,
             pending: Vec::new(),
             is_pending: Vec::new(),
             loaded: VecDeque::new(),

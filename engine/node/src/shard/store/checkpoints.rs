@@ -281,7 +281,7 @@ impl<D: Disk> Checkpoints<D> {
             if replica.dataset.is_weighed {
                 files.note_live(replica.dataset.bytes, seen.1);
             }
-            files.review(turn.now, seen, is_disk_full, free_bytes);
+            files.review(turn.now, seen, is_disk_full, free_bytes, turn.settings.options.reclaim_after);
             if files.is_due
                 && self.may_flush(groups, number)
                 && !replica.is_replaying()

@@ -103,7 +103,14 @@ impl GroupFiles {
     }
 
     /// Sets `is_due`. `seen` is the group's applied entry and the bytes that its memtable hides.
-    pub(super) fn review(&mut self, now: Time, seen: (Index, u64), is_disk_full: bool, free_bytes: u64) {
+    pub(super) fn review(
+        &mut self,
+        now: Time,
+        seen: (Index, u64),
+        is_disk_full: bool,
+        free_bytes: u64,
+        kept_for: Duration,
+    ) {
         let parts = if is_disk_full { DEAD_PARTS_WHEN_FULL } else { DEAD_PARTS };
         if !self.is_worth_it(now, seen.1, parts, free_bytes) {
             (self.waiting, self.is_due) = (None, false);
@@ -113,7 +120,8 @@ impl GroupFiles {
         if waiting.seen != seen {
             (waiting.seen, waiting.changed_at) = (seen, now);
         }
-        self.is_due |= now >= waiting.changed_at + QUIET_FOR || now >= waiting.since + WAIT_MAX;
+        let is_kept = !is_disk_full && now.saturating_sub(waiting.since) < kept_for;
+        self.is_due |= !is_kept && (now >= waiting.changed_at + QUIET_FOR || now >= waiting.since + WAIT_MAX);
     }
 
     /// A compaction of all files has failed with `dead_bytes`. The next flushes go without it, until a quarter
@@ -145,7 +153,7 @@ mod tests {
     ) -> Option<u64> {
         (0..120).find(|second| {
             let (applied, hidden_bytes) = seen(*second);
-            files.review(Time(second * 1_000_000), (Index(applied), hidden_bytes), is_full, free);
+            files.review(Time(second * 1_000_000), (Index(applied), hidden_bytes), is_full, free, QUIET_FOR);
             files.is_due
         })
     }

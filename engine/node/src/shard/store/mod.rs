@@ -11,6 +11,7 @@
 //! | `compactions.rs`, `space.rs` | when dead bytes are worth a compaction; when the disk counts as full |
 //! | `files.rs` | the folder of sorted files; deletes the unused ones |
 //! | `blocks.rs`, `maintenance.rs` | loads blocks into the cache; runs the state machines' maintenance |
+//! | `scrub.rs` | verifies all files at intervals |
 //! | `transfers/` | snapshots to and from peers, and reads for backups |
 //! | `restore.rs` | opens the checkpoints at a start |
 
@@ -22,6 +23,7 @@ mod maintenance;
 mod mutants;
 mod plan;
 mod restore;
+mod scrub;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -48,12 +50,14 @@ use blocks::{Blocks, BlocksLoaded};
 use checkpoints::{Checkpoints, FlushDone};
 use files::Files;
 pub(crate) use restore::{ServingLimits, open_snapshots};
+use scrub::{Scrub, Scrubbed};
 use transfers::{Context, TransferJob, Transfers};
 
 /// The store of one shard.
 pub(super) struct Store<D: Disk> {
     checkpoints: Checkpoints<D>,
     blocks: Blocks,
+    scrub: Scrub,
     transfers: Transfers<D>,
     measurements: Spawner<Option<u64>>,
 }
@@ -62,6 +66,7 @@ pub(super) struct Store<D: Disk> {
 pub(super) enum StoreJob<D: Disk> {
     Flushed(FlushDone),
     Loaded(BlocksLoaded),
+    Scrubbed(Scrubbed),
     Transfer(Box<TransferJob<D>>),
     /// This many unused files were deleted.
     Deleted(usize),
@@ -80,6 +85,7 @@ impl<D: Disk> Store<D> {
         Store {
             checkpoints: Checkpoints::new(&turn.settings, log, files, jobs.map(StoreJob::Flushed)),
             blocks: Blocks::new(turn.now, jobs.map(StoreJob::Loaded)),
+            scrub: Scrub::new(turn, jobs.map(StoreJob::Scrubbed)),
             transfers: Transfers::new(turn.settings.boot, &jobs.map(|job| StoreJob::Transfer(Box::new(job)))),
             measurements: jobs.map(StoreJob::Measured),
         }
@@ -110,6 +116,7 @@ impl<D: Disk> Store<D> {
                 let ready = self.blocks.finish_load(turn, groups, self.checkpoints.files(), loaded);
                 self.resume(groups, ready);
             }
+            StoreJob::Scrubbed(scrubbed) => self.scrub.finish(turn, self.checkpoints.files(), scrubbed),
             StoreJob::Transfer(job) => {
                 let (transfers, mut context) = self.transfers(turn, log, peers, groups);
                 transfers.finish_job(&mut context, *job);
@@ -181,9 +188,10 @@ impl<D: Disk> Store<D> {
         }
     }
 
-    /// Plans the checkpoints that are due.
+    /// Plans the checkpoints that are due, and goes on with the scrub.
     pub(super) fn review(&mut self, turn: &mut Turn, log: &mut Log<D>, groups: &mut Groups) {
         self.checkpoints.review(turn, log, groups);
+        self.scrub.advance(turn, self.checkpoints.files());
     }
 
     /// Destroys a retired replica with its files, if one is due and no job works on it. Returns its number.

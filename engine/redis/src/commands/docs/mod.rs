@@ -44,7 +44,7 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
             }
             reply::array_header(ask.out, ask.args.len() - 2);
             for name in &ask.args[2..] {
-                match named(name, ask.view) {
+                match named(name, ask.view.own_commands()) {
                     Some(row) => describe(row, ask.session.proto, ask.out),
                     None => reply::null(ask.out, ask.session.proto),
                 }
@@ -57,8 +57,11 @@ pub(super) const ROWS: &[Row] = &[Row::new("command", -1, describe_all)
     ])];
 
 /// The command `get`, or the subcommand `client|id`.
-pub(super) fn named(name: &[u8], view: &dyn ClusterView) -> Option<&'static Row> {
-    let known = |name| crate::front::table::find_in(view, name);
+pub(super) fn named(name: &[u8], own: &'static [Row]) -> Option<&'static Row> {
+    let known = |name| {
+        crate::front::table::find(name)
+            .or_else(|| own.iter().find(|row| crate::base::args::is(name, row.name)))
+    };
     match name.iter().position(|&byte| byte == b'|') {
         None => known(name),
         Some(at) => known(&name[..at])?.subcommand(&name[at + 1..]),
@@ -132,7 +135,7 @@ fn key_specs(row: &Row, proto: Proto, out: &mut Vec<u8>) {
 fn docs(names: &[&[u8]], view: &dyn ClusterView, proto: Proto, out: &mut Vec<u8>) {
     let found: Vec<&Row> = match names {
         [] => all(view).collect(),
-        names => names.iter().filter_map(|name| named(name, view)).collect(),
+        names => names.iter().filter_map(|name| named(name, view.own_commands())).collect(),
     };
     reply::map_header(out, found.len(), proto);
     found.iter().for_each(|row| document(row, proto, out));
@@ -219,7 +222,8 @@ fn get_keys<'a>(ask: Ask<'a, '_>, with_flags: bool) -> Plan<'a> {
 
 /// The HELP of a command with subcommands.
 pub fn help<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let container = named(ask.args[0], ask.view).expect("HELP was found as one of its subcommands");
+    let container =
+        named(ask.args[0], ask.view.own_commands()).expect("HELP was found as one of its subcommands");
     let out = ask.out;
     let upper = container.name.to_ascii_uppercase();
     reply::array_header(out, 1 + 2 * container.subcommands.len());

@@ -13,7 +13,7 @@ const NODE_BYTES: usize = 4096;
 
 /// The servers that written data is for.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub enum Format {
+pub enum Flavour {
     /// Redis 7.4 and later.
     #[default]
     Redis,
@@ -21,6 +21,15 @@ pub enum Format {
     Valkey,
     /// Redis 7.0 and later, and every Valkey. Fields lose their deadlines, and a consumer has one time.
     Redis70,
+}
+
+/// How values are written for a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Format {
+    /// The types of RDB that it reads.
+    pub flavour: Flavour,
+    /// The listpacks that it reads.
+    pub lengths: super::packed::ItemLengths,
 }
 
 /// Collects the elements of one value.
@@ -98,7 +107,7 @@ impl Encoder {
                 self.body.extend(score.to_le_bytes());
             }
             Element::Field(field, value, at) => {
-                if at.is_some() && self.format != Format::Redis70 && !self.has_deadlines() {
+                if at.is_some() && self.format.flavour != Flavour::Redis70 && !self.has_deadlines() {
                     self.begin_deadlines();
                 }
                 self.count += 1;
@@ -117,7 +126,7 @@ impl Encoder {
                 self.groups.push(Group { head, ..Group::default() });
             }
             Element::Consumer(name, activity) => {
-                if activity != Activity::at(activity.seen_ms) && self.format != Format::Redis70 {
+                if activity != Activity::at(activity.seen_ms) && self.format.flavour != Flavour::Redis70 {
                     self.code = codes::STREAM_ACTIVE_TIMES;
                 }
                 let group = self.groups.last_mut().expect("a consumer follows its group");
@@ -155,7 +164,8 @@ impl Encoder {
 
     /// Changes a hash to the form in which each field has room for a deadline.
     fn begin_deadlines(&mut self) {
-        self.code = if self.format == Format::Valkey { codes::HASH_TTLS_VALKEY } else { codes::HASH_TTLS };
+        self.code =
+            if self.format.flavour == Flavour::Valkey { codes::HASH_TTLS_VALKEY } else { codes::HASH_TTLS };
         let plain = std::mem::take(&mut self.body);
         let mut input = Input::new(&plain[..]);
         while let (Ok(field), Ok(value)) = (input.string(), input.string()) {
@@ -171,7 +181,7 @@ impl Encoder {
         let node = self.node.get_or_insert_with(|| Node {
             base: id,
             fields: fields().map(<[u8]>::to_vec).collect(),
-            entries: Listpack::default(),
+            entries: Listpack::new(self.format.lengths),
             count: 0,
         });
         let (shares, pairs) = (fields().eq(&node.fields), signed(words.len() / 2));
@@ -195,7 +205,7 @@ impl Encoder {
 
     fn close_node(&mut self) {
         let Some(node) = self.node.take() else { return };
-        let mut header = Listpack::default();
+        let mut header = Listpack::new(self.format.lengths);
         header.integer(node.count);
         header.integer(0); // deleted entries
         header.integer(signed(node.fields.len()));

@@ -20,8 +20,9 @@ mod url;
 mod values;
 mod writer;
 
-pub use encoder::{Encoder, Format};
+pub use encoder::{Encoder, Flavour, Format};
 pub use file::{File, Key, Record};
+pub use packed::ItemLengths;
 pub use payload::Payload;
 pub use rebuild::Rebuild;
 pub use replay::{REPLAY, Replay};

@@ -161,9 +161,33 @@ impl<'a> Packed<'a> {
 pub(super) struct Listpack {
     items: Vec<u8>,
     count: usize,
+    lengths: ItemLengths,
+}
+
+/// How a listpack writes the length behind an item. Servers differ for three lengths, and crash on the form of the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ItemLengths {
+    /// With a zero in front at those lengths, as Redis 7.0.
+    #[default]
+    Padded,
+    /// Without it, as Redis 8.8 and Valkey 9.1.
+    Shortest,
+}
+
+impl ItemLengths {
+    const DISPUTED: [usize; 3] = [16_383, 2_097_151, 268_435_455];
+
+    /// The sizes of the strings whose items have those lengths.
+    pub fn disputed_strings() -> [usize; 3] {
+        ItemLengths::DISPUTED.map(|len| len - 5)
+    }
 }
 
 impl Listpack {
+    pub(super) fn new(lengths: ItemLengths) -> Listpack {
+        Listpack { lengths, ..Listpack::default() }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.items.len()
     }
@@ -191,8 +215,8 @@ impl Listpack {
         self.items.extend_from_slice(body);
         self.count += 1;
         let len = head.len() + body.len();
-        // The lengths from which Redis 7.0 expects one more digit.
-        let highest = [128, 16_383, 2_097_151, 268_435_455].iter().filter(|from| len >= **from).count();
+        let is_padded = self.lengths == ItemLengths::Padded && ItemLengths::DISPUTED.contains(&len);
+        let highest = len.ilog2() / 7 + u32::from(is_padded);
         for place in (0..=highest).rev() {
             self.items.push((len >> (7 * place)).to_le_bytes()[0] & 0x7f | u8::from(place < highest) << 7);
         }

@@ -4,6 +4,7 @@
 
 use std::io::Write;
 
+use super::encoder::Flavour;
 use super::{Encoder, Format, RdbError, Sink, codes, output, payload};
 
 /// The encoded elements that are kept in memory.
@@ -104,10 +105,10 @@ pub struct FileWriter<W> {
 impl<W: Write> FileWriter<W> {
     /// Writes the header.
     pub fn new(out: W, format: Format) -> Result<FileWriter<W>, RdbError> {
-        let header = match format {
-            Format::Redis => format!("REDIS{:04}", codes::VERSION_FIELD_DEADLINES),
-            Format::Valkey => format!("VALKEY{:03}", codes::VERSION_VALKEY),
-            Format::Redis70 => format!("REDIS{:04}", codes::VERSION),
+        let header = match format.flavour {
+            Flavour::Redis => format!("REDIS{:04}", codes::VERSION_FIELD_DEADLINES),
+            Flavour::Valkey => format!("VALKEY{:03}", codes::VERSION_VALKEY),
+            Flavour::Redis70 => format!("REDIS{:04}", codes::VERSION),
         };
         let mut out = Summed::new(out);
         out.put(header.as_bytes())?;
@@ -163,7 +164,9 @@ mod tests {
                 sink(Element::Field(&at.to_le_bytes(), &[7; 9000], NonZeroU64::new(at / 300)))
             })
         };
-        for format in [Format::Redis, Format::Valkey, Format::Redis70] {
+        for format in [Flavour::Redis, Flavour::Valkey, Flavour::Redis70]
+            .map(|flavour| Format { flavour, ..Format::default() })
+        {
             let (mut whole, mut written) = (Encoder::new(format), Vec::new());
             fields(&mut |element| {
                 whole.add(element);

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use foldhash::{HashMap, HashSet};
+use net::level::{Feature, Level};
 use raft::GroupId;
 use runtime::pulse;
 use smallvec::SmallVec;
@@ -21,7 +22,7 @@ use crate::base::hash::{Position, sip13};
 use crate::base::limits::Limits;
 use crate::base::pack::Pack;
 use crate::base::slot::{SLOT_COUNT, key_slot};
-use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Value, Watched};
+use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Usage, Value, Watched};
 use crate::data::scripts::StoredScripts;
 use crate::data::types::Extent;
 use crate::entry::claim::lock_number;
@@ -40,6 +41,8 @@ const LOAN_BYTES: usize = 96;
 
 /// A transaction's time follows that of its groups for this many passes. A script may name its keys by the time.
 const TIMED_PASSES: u32 = 4;
+
+const LENT_USAGE: Feature = Feature { what: "the use of a key in another group", needs: Level(4) };
 
 pub(super) type Key = SmallVec<[u8; 32]>;
 
@@ -77,6 +80,7 @@ struct Database {
     /// The keys by their cursors.
     order: Ranges<SmallVec<[Key; 1]>>,
     len: Option<usize>,
+    usages: HashMap<Key, Usage>,
 }
 
 /// The keys of all groups, as far as a transaction has borrowed them.
@@ -84,6 +88,8 @@ pub struct Borrowed {
     pub(super) map: crate::Ranges,
     limits: Limits,
     seed: u64,
+    /// The cluster's feature level.
+    pub level: Level,
     /// The count of this pass's random numbers.
     pub(super) randoms: Cell<u64>,
     wall_ms: u64,
@@ -133,6 +139,7 @@ impl Borrowed {
             map,
             limits,
             seed,
+            level: Level::FIRST,
             randoms: Cell::new(0),
             wall_ms: 0,
             aheads: BTreeMap::new(),
@@ -221,6 +228,13 @@ impl Borrowed {
         }
     }
 
+    /// Asks how a key is used. That comes before the key itself, whose loan is a use.
+    pub(super) fn ask_for_usage(&self, db: u8, key: &[u8]) {
+        if self.level >= LENT_USAGE.needs {
+            self.needs.borrow_mut().add(self.group_of(key), Need::Usage { db, key });
+        }
+    }
+
     /// Claims all groups whole.
     pub(super) fn claim_all(&self) {
         if !self.is_whole.replace(true) {
@@ -258,6 +272,14 @@ impl Borrowed {
             Need::Len { db } => {
                 let len = self.databases.entry(db).or_default().len.get_or_insert(0);
                 *len = len.saturating_add(pack.number()?);
+            }
+            Need::Usage { db, key } => {
+                _ = self
+                    .databases
+                    .entry(db)
+                    .or_default()
+                    .usages
+                    .insert(Key::from_slice(key), Usage::take(pack)?)
             }
             Need::Watch { token } => self.take_watch(group, token, pack)?,
             Need::Libraries { .. } if loan.is_empty() => {}
@@ -456,6 +478,17 @@ impl Keyspace for Borrowed {
             _ => self.ask_for(db, key, depth),
         }
         None
+    }
+
+    fn usage(&self, db: u8, key: &[u8]) -> Usage {
+        let known = self.databases.get(&db).and_then(|database| database.usages.get(key));
+        if known.is_none()
+            && self.level >= LENT_USAGE.needs
+            && self.is_new_miss((0, lock_number(db, key), true))
+        {
+            self.ask_for_usage(db, key);
+        }
+        known.copied().unwrap_or(Usage::Unknown)
     }
 
     fn limits(&self) -> Limits {

@@ -31,6 +31,8 @@ pub enum Need<'a> {
     Parts { id: u64, from: u64, bytes: usize },
     /// The same of the outlines of a database's keys, from a cursor on.
     Walk { db: u8, from: u64, bytes: usize },
+    /// How a key is used. Needs feature level 4.
+    Usage { db: u8, key: &'a [u8] },
     /// The number of a database's keys.
     Len { db: u8 },
     /// The keys of a watch, if it is intact. The Lock covers them.
@@ -51,6 +53,7 @@ impl<'a> Need<'a> {
             Need::Key { db, is_outline, key } => ([0, db.into(), is_outline.into(), 0], key),
             Need::Parts { id, from, bytes } => ([1, id, from, bytes as u64], &[]),
             Need::Walk { db, from, bytes } => ([2, db.into(), from, bytes as u64], &[]),
+            Need::Usage { db, key } => ([9, db.into(), 0, 0], key),
             Need::Len { db } => ([3, db.into(), 0, 0], &[]),
             Need::Watch { token } => ([4, token, 0, 0], &[]),
             Need::Libraries { digest } => ([5, digest, 0, 0], &[]),
@@ -76,6 +79,7 @@ impl<'a> Need<'a> {
             6 => Need::Scripts { name: string },
             7 => Need::Skips { attempt: string },
             8 => Need::Answer { place: first.try_into().ok()?, bytes_max: bytes, query: string },
+            9 => Need::Usage { db: db?, key: string },
             _ => return None,
         })
     }
@@ -228,6 +232,7 @@ fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>)
             });
             Window::put(outlines, bytes, out);
         }
+        Need::Usage { db, key } => keys.usage(db, key).put(out),
         Need::Len { db } => put_number(out, keys.len(db) as u64),
         Need::Watch { token } => {
             for watched in keys.watched(token).inspect(|_| out.push(1)).into_iter().flatten() {

@@ -192,6 +192,9 @@ impl Borrowed {
     fn foresee_call(&mut self, call: &Call<'_>, text_of: &dyn Fn(&Sha) -> Option<Arc<[u8]>>) {
         let (depth, mut first) = (depth_of_call(call), None);
         call.for_each_key(|db, key| {
+            if first.is_none() && call.is_named("object") {
+                self.ask_for_usage(db, key);
+            }
             first.get_or_insert(key);
             self.foresee_key(db, key, depth);
         });

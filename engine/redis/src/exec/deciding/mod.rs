@@ -133,11 +133,17 @@ impl Decider {
         }
     }
 
-    /// Takes the facts of the next [round](Decider::decide): the leader's term, the count of the decisions that it has proposed, and
+    /// Takes the facts of the next [round](Decider::decide): the leader's group and term, the count of the decisions that it has proposed, and
     /// whether some commands come from other nodes.
-    pub fn begin_round(&mut self, term: raft::Term, proposed: u64, are_passed_on: bool) {
+    pub fn begin_round(
+        &mut self,
+        group: raft::GroupId,
+        term: raft::Term,
+        proposed: u64,
+        are_passed_on: bool,
+    ) {
         self.carries_calls = are_passed_on;
-        self.ranking.begin_round(term.0, proposed);
+        self.ranking.begin_round(group.0, term.0, proposed);
     }
 
     /// Decides the request that fills the stage `id`, in a round of its own.
@@ -222,7 +228,7 @@ impl Decider {
             if CARRIED.allowed_at(self.tuning.level).is_ok() {
                 let fits = published_bytes <= CARRIED_BYTES_MAX.min(limits.reply_bytes - reply.len());
                 let messages = (published_bytes > 0 && fits).then(|| {
-                    let rank = self.ranking.next(keys.slots().start, decided.len());
+                    let rank = self.ranking.next(decided.len());
                     Broadcast::Several(std::mem::take(&mut published), Some(rank))
                 });
                 reply = self.carrying(reply, messages, has_called, &monitored.unwrap_or_default());

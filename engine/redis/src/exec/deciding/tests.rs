@@ -240,7 +240,7 @@ fn messages_leave_with_what_the_log_gets() {
         calls: b"",
         messages: Some(Broadcast::Several(
             vec![message.encode()],
-            Some(crate::channels::Rank { slot: 0, term: 0, number: 0 }),
+            Some(crate::channels::Rank { group: 0, term: 0, number: 0 }),
         )),
         reply: b"*2\r\n+OK\r\n:0\r\n",
     };

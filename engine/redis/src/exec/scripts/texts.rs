@@ -30,6 +30,17 @@ impl ScriptTexts {
         self.newest = Some(group);
     }
 
+    /// Keeps the scripts that only one group may have, as its keys go to another. A guest knows only their names.
+    pub fn keep_stored(&mut self, group: GroupId) {
+        let Some(stored) = self.stored.get(&group) else { return };
+        for (sha, (origin, text)) in stored.names().filter_map(|sha| Some((sha, stored.get(sha)?))) {
+            if origin != crate::data::scripts::Origin::Loaded && !text.is_empty() && !self.texts.contains(sha)
+            {
+                self.texts.insert(*sha, Arc::clone(text), text.len());
+            }
+        }
+    }
+
     /// Forgets all, for SCRIPT FLUSH.
     pub fn flush(&mut self) {
         *self = ScriptTexts::default();

@@ -30,6 +30,17 @@ pub(in crate::kv) struct Inflow {
     /// Their slots and their counts.
     pub(in crate::kv) counts: Counts,
     pub(in crate::kv) is_estimate: bool,
+    /// `None`: any flush ends the attempt.
+    flushes: Option<Flushes>,
+}
+
+/// How the databases of an attempt stand to flushes, with a bit for each. The two groups apply a flush at different times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Flushes {
+    /// It has taken records.
+    filled: u16,
+    /// Those were flushed here, and it takes none until the giving group has flushed too.
+    awaited: u16,
 }
 
 impl Inflow {
@@ -37,6 +48,9 @@ impl Inflow {
         [self.id, self.prepared_by].into_iter().for_each(|id| id.put(out));
         put_numbers(out, [self.round, self.first_due.cursor(), self.first_field_ms]);
         pack::put(out, &self.counts.save());
+        self.flushes
+            .iter()
+            .for_each(|flushes| put_numbers(out, [flushes.filled.into(), flushes.awaited.into()]));
     }
 
     pub(super) fn take(pack: &mut Pack<'_>) -> Option<Inflow> {
@@ -48,11 +62,21 @@ impl Inflow {
             first_field_ms: pack.number()?,
             counts: Counts::restore(pack.next()?).ok()?,
             is_estimate: true, // saved counts lack the bytes
+            flushes: if pack.0.is_empty() {
+                None
+            } else {
+                Some(Flushes { filled: pack.number()?, awaited: pack.number()? })
+            },
         })
     }
 
     pub(super) fn sums(&self) -> Sums {
         Sums { is_estimate: self.is_estimate, databases: self.counts.sums() }
+    }
+
+    /// Whether no flush has taken keys that the giving group may still have.
+    pub(super) fn is_whole(&self) -> bool {
+        self.flushes.is_none_or(|flushes| flushes.awaited == 0)
     }
 }
 
@@ -81,8 +105,25 @@ impl Kv {
         }
     }
 
+    /// Forgets the keys of one database that have come, or else drops all. True: they stand in that database's space.
+    pub(super) fn flush_arrival(&mut self, db: u8) -> bool {
+        let Some(Inflow { flushes: Some(flushes), counts, .. }) = self.arrival_mut() else {
+            self.drop_arrival();
+            return false;
+        };
+        let had = flushes.filled & (1 << db);
+        (flushes.filled, flushes.awaited) = (flushes.filled & !had, flushes.awaited | had);
+        counts.clear(Some(db));
+        had != 0
+    }
+
     /// Awaits the keys of `slots`, or without slots only drops what has come.
-    pub(super) fn begin_arrival(&mut self, id: TransactionId, slots: &Range<u16>) -> bool {
+    pub(super) fn begin_arrival(
+        &mut self,
+        id: TransactionId,
+        slots: &Range<u16>,
+        flushes: Option<Flushes>,
+    ) -> bool {
         if self.is_arrival_sealed() || !slots.is_empty() && joined(&self.slots(), slots).is_none() {
             return false;
         }
@@ -106,6 +147,7 @@ impl Kv {
             first_field_ms: u64::MAX,
             counts: Counts::new(slots.clone()),
             is_estimate: false,
+            flushes,
         }));
         true
     }
@@ -123,9 +165,10 @@ impl Kv {
             .filter(|arrival| !is_sealed && (arrival.id, arrival.round + 1) == (id, round))?
             .round = round;
         let (mut rest, told, writes) = (Pack(records), self.notices.len(), self.eviction.writes);
-        let mut is_stored = Some(());
+        let (mut is_stored, mut last) = (Some(()), None);
         while is_stored.is_some() && !rest.0.is_empty() {
-            is_stored = Record::take(&mut rest).and_then(|record| self.store_record(record, shift_ms));
+            is_stored =
+                Record::take(&mut rest).and_then(|record| self.store_record(record, shift_ms, &mut last));
         }
         // For clients nothing has changed.
         self.notices.extract_if(told.., |notice| !matches!(notice, Notice::Scripts(_))).for_each(drop);
@@ -133,10 +176,18 @@ impl Kv {
         is_stored
     }
 
-    fn store_record(&mut self, record: Record<'_>, shift_ms: i64) -> Option<()> {
+    /// Stores a record. `last` is the key that the record before has stored.
+    fn store_record(&mut self, record: Record<'_>, shift_ms: i64, last: &mut Option<Position>) -> Option<()> {
         let position = record.key().map(|(db, key)| self.databases.position(db, key));
-        // The code of a group with slots changes only together with that of all others.
-        position.map_or(self.slots().is_empty(), |position| self.is_arriving(position)).then_some(())?;
+        position.is_none_or(|position| self.is_arriving(position)).then_some(())?;
+        if let (Some((db, _)), Some(flushes)) = (record.key(), &mut self.arrival_mut()?.flushes) {
+            if flushes.awaited & (1 << db) != 0 {
+                *last = None;
+                return Some(());
+            }
+            flushes.filled |= 1 << db;
+        }
+        let before = std::mem::replace(last, position);
         let id_of = |kv: &Kv, key| Some(kv.stored(position?, key)?.extent().id).filter(|id| *id != 0);
         match record {
             Record::Put { db, key, value, is_new } => {
@@ -161,6 +212,25 @@ impl Kv {
             Record::Part { key, number, part, .. } => {
                 self.write_part(id_of(self, key)?, number, Some(part).filter(|part| !part.is_empty()));
             }
+            Record::Flushed { db } => {
+                // A group without slots hears of no flush itself.
+                if self.slots().is_empty() && self.flush_arrival(db) {
+                    self.forget_count();
+                    self.databases.drop_space(db);
+                }
+
+                self.arrival_mut()?
+                    .flushes
+                    .as_mut()
+                    .filter(|flushes| flushes.filled & (1 << db) == 0)?
+                    .awaited &= !(1 << db)
+            }
+            Record::Usage(usage) => {
+                _ = before
+                    .and_then(|key| self.eviction.usages(|usages| usages.adopt(key, usage, &self.tuning)))
+            }
+            // The code of a group with slots changes only together with that of all others.
+            Record::Libraries(_) | Record::Scripts(_) if !self.slots().is_empty() => return None,
             Record::Libraries(libraries) => self.set_libraries(libraries),
             Record::Scripts(scripts) => self.set_scripts(StoredScripts::decode(scripts)?),
         }

@@ -7,9 +7,9 @@ use std::ops::Range;
 
 use redis::spanning::TransactionId;
 use redis::spanning::answers::{NEVER, YES};
-use redis::{DATABASES, Parts, Value};
+use redis::{DATABASES, Parts, Usage, Value};
 
-use super::steps::{Left, Record};
+use super::steps::{FINER_STEPS, Left, Record};
 use crate::kv::hash::Position;
 use crate::kv::machine::Kv;
 
@@ -35,6 +35,8 @@ pub(in crate::kv) struct Export {
     /// For those whose parts are not all sent: the number of the next one.
     unsent: BTreeMap<u64, u64>,
     changed_parts: BTreeSet<(u64, u64)>,
+    /// The databases whose flush is to be told.
+    flushed: BTreeSet<u8>,
     /// Whether the libraries and the scripts are to be sent. `None`: the other group has its own.
     due_code: Option<[bool; 2]>,
 }
@@ -72,6 +74,16 @@ impl Export {
         self.due_code = self.due_code.map(|_| [true; 2]);
     }
 
+    /// Notes that a database is empty. Behind the walk its new keys count as changed.
+    pub(super) fn note_flush(&mut self, db: u8) {
+        runtime::mutant!("moving.flush_not_told" => return);
+        self.flushed.insert(db);
+        self.changed.retain(|(of, _)| *of != db);
+        self.walked.take_if(|_| self.db == db);
+        let gone = Vec::from_iter(self.keys.iter().filter(|(_, (of, _))| *of == db).map(|(id, _)| *id));
+        gone.into_iter().for_each(|id| self.forget(id));
+    }
+
     fn left(&self) -> Left {
         match () {
             () if self.db < DATABASES
@@ -80,7 +92,9 @@ impl Export {
             {
                 Left::Unsent
             }
-            () if self.changed.is_empty() && self.changed_parts.is_empty() => Left::Nothing,
+            () if self.changed.is_empty() && self.changed_parts.is_empty() && self.flushed.is_empty() => {
+                Left::Nothing
+            }
             () => Left::Changed,
         }
     }
@@ -154,12 +168,19 @@ impl Kv {
 
     /// Adds records until the round is full or a block is missing. What has changed comes last, as it may change again.
     fn gather(&self, export: &mut Export) -> Option<()> {
+        while let Some(&db) = export.flushed.first() {
+            export.add(Record::Flushed { db })?;
+            export.flushed.pop_first();
+        }
         self.gather_code(export)?;
         self.gather_unsent_parts(export)?;
         self.gather_unsent_keys(export)?;
         while let Some((db, key)) = export.changed.first().cloned() {
             let value = self.stored(self.databases.position(db, &key), &key);
             self.holds().and_then(|()| export.add_key(db, &key, value))?;
+            if value.is_some() {
+                self.add_usage(export, self.databases.position(db, &key));
+            }
             export.changed.pop_first();
         }
         self.gather_unsent_parts(export)?;
@@ -181,6 +202,17 @@ impl Kv {
             export.due_code = Some([false; 2]);
         }
         Some(())
+    }
+
+    /// Adds how the key of the last record is used, unless that record alone is longer than a round.
+    fn add_usage(&self, export: &mut Export, position: Position) {
+        let usage = self.usage_at(position);
+        if usage != Usage::Unknown
+            && self.tuning.level >= FINER_STEPS.needs
+            && export.records.len() <= export.bytes_max
+        {
+            Record::Usage(usage).put(&mut export.records);
+        }
     }
 
     fn gather_unsent_parts(&self, export: &mut Export) -> Option<()> {
@@ -209,6 +241,7 @@ impl Kv {
                 self.holds()?;
                 if export.walked.as_ref().is_none_or(|(at, last)| (*at, &last[..]) < (position, key)) {
                     export.add_key(export.db, key, Some(value))?;
+                    self.add_usage(export, position);
                     let (at, last) = export.walked.get_or_insert((position, Vec::new()));
                     *at = position;
                     key.clone_into(last);

@@ -28,7 +28,7 @@ use redis::{Keyspace, SLOT_COUNT, key_slot};
 
 use super::hash::Position;
 use super::machine::Kv;
-use arrival::Inflow;
+use arrival::{Flushes, Inflow};
 pub(super) use export::Export;
 use leftovers::Leftover;
 use steps::{Handing, Holdings, Move};
@@ -110,6 +110,13 @@ impl Kv {
         }
     }
 
+    /// Ends the part of one database in the step under way, or else all of it. True: hidden keys of that database are to be dropped.
+    pub(super) fn void_move_of(&mut self, db: u8) -> bool {
+        self.export.get_mut().take_if(|_| self.tuning.level < steps::FINER_STEPS.needs);
+        self.export.get_mut().iter_mut().for_each(|export| export.note_flush(db));
+        self.flush_arrival(db)
+    }
+
     fn end_step(&mut self) {
         *self.export.get_mut() = None;
         self.drop_arrival();
@@ -118,7 +125,11 @@ impl Kv {
     /// Applies a step. Its answer says whether it holds.
     pub(super) fn run_move(&mut self, id: TransactionId, step: &Move<'_>) -> &'static [u8] {
         let is_done = match *step {
-            Move::Give { version, .. } | Move::Take { version, .. } if version != self.range_version() => {
+            Move::Give { version, .. }
+            | Move::Take { version, .. }
+            | Move::TakeByDatabase { version, .. }
+                if version != self.range_version() =>
+            {
                 false
             }
             Move::Give { ref slots, with_code, .. } => {
@@ -126,7 +137,8 @@ impl Kv {
                 *self.export.get_mut() = Some(Box::new(Export::new(id, slots.clone(), with_code)));
                 without(&self.slots(), slots).is_some()
             }
-            Move::Take { ref slots, .. } => self.begin_arrival(id, slots),
+            Move::Take { ref slots, .. } => self.begin_arrival(id, slots, None),
+            Move::TakeByDatabase { ref slots, .. } => self.begin_arrival(id, slots, Some(Flushes::default())),
             Move::Fill { round, shift_ms, records } => self.fill(id, round, shift_ms, records).is_some(),
             Move::Look | Move::Export { .. } | Move::Watch { .. } => false,
         };
@@ -142,7 +154,9 @@ impl Kv {
                 self.arriving_watches.replace(Some((id, watches.to_vec(), shift_ms)));
                 out.extend_from_slice(YES);
             }
-            Move::Give { .. } | Move::Take { .. } | Move::Fill { .. } => out.extend_from_slice(NEVER),
+            Move::Give { .. } | Move::Take { .. } | Move::TakeByDatabase { .. } | Move::Fill { .. } => {
+                out.extend_from_slice(NEVER)
+            }
         }
     }
 
@@ -187,7 +201,13 @@ impl Kv {
 
     /// Whether the transaction `id` can be prepared with this change. No step changes what has arrived while it is.
     pub(super) fn prepare_handing(&mut self, id: TransactionId, change: &[u8]) -> bool {
-        let fits = Handing::decode(change).is_some_and(|handing| self.range_after(&handing).is_some());
+        let fits = Handing::decode(change).is_some_and(|handing| {
+            self.range_after(&handing).is_some()
+                && (handing.slots.is_empty()
+                    || self
+                        .arrival_mut()
+                        .is_none_or(|arrival| arrival.id != handing.id || arrival.is_whole()))
+        });
         if let Some(arrival) = self.arrival_mut().filter(|_| fits) {
             arrival.prepared_by = id;
         }
@@ -207,6 +227,7 @@ impl Kv {
         } else {
             self.give_up(slots, &handing);
         }
+        self.notices.extend(self.slots().is_empty().then_some(redis::notice::Notice::Emptied));
         let moves = self.begin_moves();
         moves.version = moves.version.next();
     }
@@ -224,8 +245,5 @@ impl Kv {
         self.leave_handed(handing, keys_before.saturating_sub(self.counts.len()));
         self.databases.queues.dismiss_for(has_gone);
         self.watches.get_mut().forget(&handing.slots);
-        if self.slots().is_empty() {
-            self.notices.push(redis::notice::Notice::Emptied);
-        }
     }
 }

@@ -3,14 +3,18 @@
 use std::num::NonZeroU64;
 use std::ops::Range;
 
+use net::level::{Feature, Level};
 use net::ranges::RangeVersion;
 use redis::pack::{self, Pack, put_number, put_numbers};
 use redis::spanning::answers::YES;
 use redis::spanning::{Step, StepAction, TransactionId};
-use redis::{DATABASES, SLOT_COUNT, Type, Value};
+use redis::{DATABASES, SLOT_COUNT, Type, Usage, Value};
 
 /// The deadlines of fields move as they are, so the times of the two groups may differ by this much at most. Logs depend on it.
 pub(crate) const SAME_TIME_MS: u64 = 1000;
+
+/// [`Move::TakeByDatabase`], and the records `Flushed` and `Usage`.
+pub(crate) const FINER_STEPS: Feature = Feature { what: "a step that outlives a flush", needs: Level(4) };
 
 pub(super) fn put_slots(out: &mut Vec<u8>, slots: &Range<u16>) {
     put_numbers(out, [slots.start.into(), slots.end.into()]);
@@ -29,6 +33,8 @@ pub(crate) enum Move<'a> {
     Give { version: RangeVersion, slots: Range<u16>, with_code: bool },
     /// The group drops what has come ahead before, and awaits the keys of some slots. Without slots it only drops.
     Take { version: RangeVersion, slots: Range<u16> },
+    /// The same, and the flush of one database ends only its part of the step.
+    TakeByDatabase { version: RangeVersion, slots: Range<u16> },
     /// A read that answers what is [`Left`], and about `bytes` of records. Rounds count from 1.
     Export { round: u64, bytes: usize },
     /// Stores records, whose deadlines are `shift_ms` later in this group. Rounds count from 1.
@@ -51,6 +57,9 @@ impl<'a> Move<'a> {
             }
             Move::Take { version, ref slots } => {
                 put_numbers(out, [2, version.0.into(), slots.start.into(), slots.end.into()])
+            }
+            Move::TakeByDatabase { version, ref slots } => {
+                put_numbers(out, [6, version.0.into(), slots.start.into(), slots.end.into()])
             }
             Move::Export { round, bytes } => put_numbers(out, [3, round, bytes as u64]),
             Move::Fill { round, shift_ms, records } => {
@@ -83,6 +92,7 @@ impl<'a> Move<'a> {
                 records: pack.0,
             },
             5 => Move::Watch { shift_ms: pack.number::<u64>()?.cast_signed(), watches: pack.0 },
+            6 => Move::TakeByDatabase { version: RangeVersion(pack.number()?), slots: take_slots(pack)? },
             _ => return None,
         })
     }
@@ -244,6 +254,12 @@ pub(super) enum Record<'a> {
     },
     Libraries(&'a [u8]),
     Scripts(&'a [u8]),
+    /// The giving group has flushed this database, so the earlier records of it are void.
+    Flushed {
+        db: u8,
+    },
+    /// How the key of the record before is used.
+    Usage(Usage),
 }
 
 /// Whether some records have a hash with the deadline of a field.
@@ -262,13 +278,15 @@ impl<'a> Record<'a> {
             Record::Part { db, key, .. } => (2, db, key),
             Record::Libraries(bytes) => (3, 0, bytes),
             Record::Scripts(bytes) => (4, 0, bytes),
+            Record::Flushed { db } => (5, db, &[]),
+            Record::Usage(_) => (6, 0, &[]),
         }
     }
 
     /// Its database and its key, if it has one.
     pub(super) fn key(self) -> Option<(u8, &'a [u8])> {
         let (_, db, key) = self.start();
-        (!matches!(self, Record::Libraries(_) | Record::Scripts(_))).then_some((db, key))
+        matches!(self, Record::Put { .. } | Record::Remove { .. } | Record::Part { .. }).then_some((db, key))
     }
 
     pub(super) fn put(self, out: &mut Vec<u8>) {
@@ -285,7 +303,8 @@ impl<'a> Record<'a> {
                 put_number(out, number);
                 pack::put(out, part);
             }
-            Record::Remove { .. } | Record::Libraries(_) | Record::Scripts(_) => {}
+            Record::Usage(usage) => usage.put(out),
+            Record::Remove { .. } | Record::Flushed { .. } | Record::Libraries(_) | Record::Scripts(_) => {}
         }
     }
 
@@ -306,6 +325,8 @@ impl<'a> Record<'a> {
             2 => Record::Part { db, key, number: pack.number()?, part: pack.next()? },
             3 => Record::Libraries(key),
             4 => Record::Scripts(key),
+            5 => Record::Flushed { db },
+            6 => Record::Usage(Usage::take(pack)?),
             _ => return None,
         })
     }

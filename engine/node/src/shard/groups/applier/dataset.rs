@@ -8,12 +8,13 @@ use crate::app::{Conditions, Counts, Dataset, KeyCount, Status};
 impl<D: Disk> Applier<'_, D> {
     /// Brings the node's sums up to date with a replica's share.
     pub(super) fn follow_dataset(&mut self, number: usize, own: Dataset) {
+        let now = self.groups.share_of(number, own);
         let replica = &mut self.groups[number];
         replica.hidden_bytes = replica.machine.hidden_bytes();
-        let guest = replica.guest.as_ref().filter(|_| !runtime::mutant!("guest.bytes_left_out"));
-        let now = guest.map_or(own, |guest| guest.share(own));
+
         let before = std::mem::replace(&mut replica.share, now);
         replica.dataset = own;
+        self.groups.dataset.follow(&before, &now);
         let metrics = self.turn.metrics();
         for (sum, before, now) in [
             (&metrics.dataset_bytes, before.bytes, now.bytes),
@@ -40,6 +41,7 @@ impl<D: Disk> Applier<'_, D> {
                 expiring: 0,
                 awaited: [0; 2],
                 can_spare: false,
+                slots: 0,
                 ..self.groups[number].dataset
             };
             self.follow_dataset(number, gone);
@@ -49,6 +51,15 @@ impl<D: Disk> Applier<'_, D> {
                 self.follow_dataset(number, self.groups[number].machine.status().dataset);
             }
         }
+        self.publish_dataset();
+    }
+
+    fn publish_dataset(&self) {
+        self.turn
+            .directory
+            .shard(self.turn.shard)
+            .dataset
+            .publish(&self.groups.dataset, self.turn.metrics().dataset_bytes.get());
     }
 
     /// Under a limit, tells replicas the node's sums. A leader that must evict proposes that in the next turn.
@@ -57,6 +68,7 @@ impl<D: Disk> Applier<'_, D> {
         if !self.turn.has_dataset_limit {
             return;
         }
+        self.publish_dataset();
         let conditions = conditions(self.turn);
         let mut has_more = false;
         for number in numbers {
@@ -88,6 +100,7 @@ impl<D: Disk> Applier<'_, D> {
     /// Updates the sums and offers eviction to all replicas, also to those that apply nothing.
     pub(crate) fn evict_if_due(&mut self) {
         self.follow_datasets();
+        self.groups.dataset.review(self.turn.directory.shards.dataset().1);
         self.offer_eviction(self.groups.numbers());
     }
 

@@ -275,6 +275,11 @@ fn conditions(turn: &Turn) -> Conditions<'_> {
         reply_bytes: crate::options::budget::reply_bytes_max(memory_bytes, level),
         dataset_bytes: if has_limit { directory.shards.dataset_bytes() } else { 0 },
         some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),
+        eviction_bar: if has_limit {
+            directory.shards.iter().map(|shard| shard.dataset.eviction_bar()).fold(0, u64::max)
+        } else {
+            0
+        },
         front: directory.for_apps.get(),
         tells_changes: directory.has_tracking_clients(),
     }

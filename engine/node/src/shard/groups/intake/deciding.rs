@@ -190,7 +190,7 @@ impl Replica {
             self.decisions.is_awaited = true;
             return None;
         }
-        let (doing, proposed) = (Doing::Deciding(self.group), self.decisions.proposed);
+        let (doing, group, proposed) = (Doing::Deciding(self.group), self.group, self.decisions.proposed);
         turn.health().does(doing);
         let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
             let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
@@ -203,7 +203,14 @@ impl Replica {
                             .take_while(|_| pulse::counted() < until);
                     machine.decide(
                         unix_ms,
-                        Matter::Commands { commands: &mut some, are_passed_on, may_span, term, proposed },
+                        Matter::Commands {
+                            commands: &mut some,
+                            are_passed_on,
+                            may_span,
+                            group,
+                            term,
+                            proposed,
+                        },
                     )
                 })
             };

@@ -17,7 +17,7 @@ use crate::request::bulletin::Bulletin;
 pub(crate) struct Guest {
     pub(crate) leader: Option<NodeId>,
     pub(crate) bulletin: Bulletin,
-    pub(super) heard_at: Time,
+    pub(crate) heard_at: Time,
     /// This node's clients have had the events up to this entry. `None`: the node has just started, and begins at the first bulletin.
     pub(super) told: Option<Index>,
     /// They have had the changes of keys among those.

@@ -1,0 +1,75 @@
+//! What the leaders of several groups tell all nodes under a limit on the data. Only a leader knows how its keys are used.
+
+use std::time::Duration;
+
+use raft::{GroupId, Time};
+
+use super::Groups;
+use crate::app::{Ahead, Dataset};
+use crate::base::wire::{Note, Share};
+use crate::shard::peers::Peers;
+use crate::shard::turn::Turn;
+
+/// A share that is not repeated for this long is out of date.
+const VALID_FOR: Duration = Duration::from_secs(1);
+
+impl Groups {
+    /// Sends the shares of this shard's leaders, and publishes the highest bar. A leader that cannot evict sets none.
+    pub(in crate::shard) fn post_shares(&mut self, turn: &Turn, peers: &mut Peers, can_evict: bool) {
+        let mut own = Vec::new();
+        for number in
+            self.numbers().filter(|_| turn.has_dataset_limit && self.table.groups().nth(2).is_some())
+        {
+            let replica = &self.replicas[number];
+            if replica.raft.is_leader() && replica.group.0 > 0 && !replica.is_busy() {
+                replica.machine.inspect(|machine| machine.look_ahead(Ahead::Victims));
+                let Dataset { bytes, slots, eviction_bar, .. } = replica.machine.status().dataset;
+                own.push(Share {
+                    term: replica.raft.term().0,
+                    group: replica.group.0,
+                    bytes,
+                    slots,
+                    eviction_bar: if can_evict { eviction_bar } else { 0 },
+                });
+            }
+        }
+        for link in 0..peers.len() {
+            let shares =
+                Vec::from_iter(own.iter().copied().filter(|share| peers.carries(link, GroupId(share.group))));
+            if !shares.is_empty() && peers.is_up(link) && !peers.is_lost(link) {
+                peers.note(link, Note::Shares(shares));
+            }
+        }
+        self.hear_shares(turn.now, own);
+        self.shares.retain(|group, _| self.table.has(*group));
+        let bars =
+            self.shares.values().filter(|(_, until)| turn.now < *until).map(|(share, _)| share.eviction_bar);
+        turn.directory.shard(turn.shard).dataset.set_eviction_bar(bars.max().unwrap_or(0));
+    }
+
+    pub(in crate::shard) fn hear_shares(&mut self, now: Time, shares: Vec<Share>) {
+        for share in shares {
+            if self.shares.get(&GroupId(share.group)).is_none_or(|(known, _)| known.term <= share.term) {
+                self.shares.insert(GroupId(share.group), (share, now + VALID_FOR));
+            }
+        }
+    }
+
+    /// A group's part of the node's sums. A guest has it from the leader.
+    #[inline]
+    pub(super) fn share_of(&self, number: usize, own: Dataset) -> Dataset {
+        let replica = &self.replicas[number];
+        let Some(guest) = replica.guest.as_ref().filter(|_| !runtime::mutant!("guest.bytes_left_out")) else {
+            return own;
+        };
+        match self.shares.get(&replica.group).filter(|(_, until)| guest.heard_at < *until) {
+            Some((Share { bytes, slots, .. }, _)) => {
+                Dataset { bytes: *bytes, slots: *slots, ..guest.share(own) }
+            }
+            None => {
+                let slots = self.table.ranges.slots(replica.group);
+                Dataset { slots: slots.end - slots.start, ..guest.share(own) }
+            }
+        }
+    }
+}
