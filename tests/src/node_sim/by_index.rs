@@ -26,6 +26,9 @@ impl World {
     /// Judges all that clients asked in this life. A script that its node could not trace has become a transaction, whose entries hold
     /// values and no request: the search alone judges the keys that it has borrowed.
     pub(super) fn check_by_index(&self, operations: &[Operation]) {
+        if ledger(|ledger| ledger.has_moves) {
+            return; // the indexes of two groups have no common order, so the search judges such a life
+        }
         let witness = ledger(|ledger| testify(ledger, operations));
         let (operations, witness) = &without_borrowed(operations, witness);
         let slots = SlotMap::new(u16::try_from(self.profile.groups).expect("few groups"));

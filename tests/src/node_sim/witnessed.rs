@@ -33,6 +33,8 @@ pub struct Ledger {
     pub answers: Vec<Answer>,
     /// The lock numbers of the keys that transactions over groups have borrowed.
     pub borrowed: BTreeSet<u64>,
+    /// Some entry was a step of a slot move.
+    pub has_moves: bool,
     owners: Owners,
     /// The states that were saved, by the last command in them.
     saved: BTreeMap<(GroupId, Index), u64>,
@@ -235,7 +237,8 @@ impl<S: App> App for Witnessed<S> {
             Ok(Command::Call(call)) => !is_append(&call),
             other => matches!(other, Ok(Command::Time { .. } | Command::Shift { .. })),
         };
-        let is_step = Step::decode(command).is_some();
+        let step = Step::decode(command);
+        let is_step = step.is_some();
         LEDGER.with_borrow_mut(|ledger| match is_step {
             _ if ledger.applied.contains_key(&(self.group, entry.index)) => {}
             true => ledger.owners.after_step(self.group, ownership(&self.machine)),
@@ -243,6 +246,7 @@ impl<S: App> App for Witnessed<S> {
         });
         let (asked, command, reply) = (hash_of(asked(command)), hash_of(command), &reply[start..]);
         LEDGER.with_borrow_mut(|ledger| {
+            ledger.has_moves |= matches!(step, Some(Step { action: StepAction::Move { .. }, .. }));
             let first = ledger.applied.entry((self.group, entry.index)).or_insert_with(|| Entry {
                 term: entry.term,
                 command,
