@@ -425,7 +425,7 @@ pub type Play = fn(fastrand::Rng, Trace);
 /// fails, and without `--kept` names a seed to take its place.
 /// A bug with the seed of a typed, a spanning or a moving life is looked for among those.
 pub const MET_BY: &[(&str, u64)] = &[
-    ("types.old_score_stays", 1_000_000_006),
+    ("types.old_score_stays", 1_000_000_000),
     ("order.is_loose", 2_000_000_002),
     ("locks.parked_is_overtaken", 2_000_000_002),
     ("locks.prepare_without_grant", 2_000_000_002),

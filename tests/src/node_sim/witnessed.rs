@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
-use redis::spanning::{Step, StepAction};
+use redis::pack::Pack;
+use redis::spanning::{Claim, Step, StepAction};
 use ringraft::{
     CheckEntry, EntryId, Frozen, GroupId, Index, IsDeleted, Progress, RestoreError, SaveSink, Saved, Term,
 };
@@ -247,6 +248,10 @@ impl<S: App> App for Witnessed<S> {
         let (asked, command, reply) = (hash_of(asked(command)), hash_of(command), &reply[start..]);
         LEDGER.with_borrow_mut(|ledger| {
             ledger.has_moves |= matches!(step, Some(Step { action: StepAction::Move { .. }, .. }));
+            // A transaction that only writes a key asks no query about it.
+            if let Some(Step { action: StepAction::Prepare { body, .. }, .. }) = step {
+                ledger.borrowed.extend(Claim::take(&mut Pack(body)).unwrap_or_default().numbers);
+            }
             let first = ledger.applied.entry((self.group, entry.index)).or_insert_with(|| Entry {
                 term: entry.term,
                 command,
