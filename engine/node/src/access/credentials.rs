@@ -50,7 +50,6 @@ impl Credentials {
     ///
     /// # Errors
     /// There is no answer.
-    #[cfg(feature = "tls")]
     pub fn ask(
         &self,
         node: std::net::SocketAddr,

@@ -7,7 +7,9 @@ use std::time::Duration;
 use net::handshake::Message;
 
 use super::Tls;
+#[cfg(feature = "tls")]
 use super::peers::{End, Judged, PeerTls};
+#[cfg(feature = "tls")]
 use super::session::Session;
 
 /// A node answers within this time, and a server of another protocol may stay silent.
@@ -30,18 +32,27 @@ pub enum AskError {
 /// A connection, with the bytes that have come and are not read yet.
 struct Call {
     stream: TcpStream,
+    #[cfg(feature = "tls")]
     session: Option<Session>,
     plain: Vec<u8>,
 }
 
 impl Tls {
     /// Sends a message to a peer port, after the proof of the secret if there is one, and returns the answer.
+    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_self, reason = "such a build has no secret"))]
     pub(crate) fn ask(&self, address: SocketAddr, message: &Message) -> Result<Message, AskError> {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT).map_err(AskError::Unreachable)?;
         stream.set_read_timeout(Some(TIMEOUT)).map_err(AskError::Unreachable)?;
+        #[cfg(feature = "tls")]
         let session =
             self.peers.as_ref().map(|peers| peers.call()).transpose().map_err(|_| AskError::NoPeer)?;
-        let mut call = Call { stream, session, plain: Vec::new() };
+        let mut call = Call {
+            stream,
+            #[cfg(feature = "tls")]
+            session,
+            plain: Vec::new(),
+        };
+        #[cfg(feature = "tls")]
         self.peers.iter().try_for_each(|peers| call.exchange_proofs(peers))?;
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
@@ -56,6 +67,7 @@ impl Tls {
 }
 
 impl Call {
+    #[cfg(feature = "tls")]
     fn exchange_proofs(&mut self, peers: &PeerTls) -> Result<(), AskError> {
         while self.session.as_ref().is_some_and(Session::is_handshaking) {
             self.send(&[])?;
@@ -78,19 +90,24 @@ impl Call {
     }
 
     fn send(&mut self, plain: &[u8]) -> Result<(), AskError> {
+        #[cfg(feature = "tls")]
         let sealed = self.session.as_mut().map(|session| (session.write(plain), session.take_out()).1);
-        self.stream.write_all(sealed.as_deref().unwrap_or(plain)).map_err(|_| AskError::NoPeer)
+        #[cfg(feature = "tls")]
+        let plain = sealed.as_deref().unwrap_or(plain);
+        self.stream.write_all(plain).map_err(|_| AskError::NoPeer)
     }
 
     fn receive(&mut self) -> Result<(), AskError> {
         let mut buffer = [0; 4096];
         let count = self.stream.read(&mut buffer).ok().filter(|count| *count > 0).ok_or(AskError::NoPeer)?;
-        match &mut self.session {
-            Some(session) => {
-                _ = session.receive(&buffer[..count], &mut self.plain).map_err(|_| AskError::NoPeer)?
-            }
-            None => self.plain.extend(&buffer[..count]),
+        #[cfg(feature = "tls")]
+        if let Some(session) = &mut self.session {
+            return session
+                .receive(&buffer[..count], &mut self.plain)
+                .map(drop)
+                .map_err(|_| AskError::NoPeer);
         }
+        self.plain.extend(&buffer[..count]);
         Ok(())
     }
 }

@@ -3,7 +3,6 @@
 //! The shard is unaware of TLS. `Sockets` sits between the shard's driver and the ring: it decrypts incoming bytes,
 //! encrypts outgoing bytes, and reports a peer as connected once the peer has proved that it knows the secret.
 
-#[cfg(feature = "tls")]
 mod asking;
 #[cfg(feature = "tls")]
 mod clients;
@@ -22,7 +21,6 @@ mod sockets;
 #[cfg(feature = "tls")]
 pub mod words;
 
-#[cfg(feature = "tls")]
 pub use asking::AskError;
 #[cfg(not(feature = "tls"))]
 pub(crate) use plain::{Sockets, Tls, TlsState, password_of};
