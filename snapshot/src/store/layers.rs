@@ -3,7 +3,7 @@
 use std::ops::Bound::Included;
 use std::rc::Rc;
 
-use foldhash::fast::RandomState;
+use foldhash::fast::SeedableRandomState;
 use raft::Index;
 
 use super::item::{Item, Parts, ValueMut};
@@ -26,7 +26,7 @@ pub type Seen<'s> = Result<Option<&'s [u8]>, NotYet>;
 /// An ordered map from bytes to bytes, as large as the disk. The first byte of a value is never zero.
 #[derive(Debug)]
 pub struct Store {
-    pub(super) hashes: RandomState,
+    pub(super) hashes: SeedableRandomState,
     pub(super) memtable: Memtable,
     pub(super) immutable: Option<Immutable>,
     pub(super) rows: Rows,
@@ -61,7 +61,12 @@ impl Store {
     /// An empty map. Of what is in files, about `rows_bytes_max` are held in memory as rows.
     pub fn new(rows_bytes_max: u64) -> Store {
         Store {
-            hashes: RandomState::default(),
+            // The simulator's counts of instructions must not depend on which keys collide.
+            hashes: if cfg!(feature = "simulation") {
+                SeedableRandomState::fixed()
+            } else {
+                SeedableRandomState::random()
+            },
             memtable: Memtable::default(),
             immutable: None,
             rows: Rows::new(rows_bytes_max),

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Bound;
 
-use foldhash::fast::RandomState;
+use foldhash::fast::SeedableRandomState;
 use smallvec::SmallVec;
 
 use super::item::{Item, Parts};
@@ -50,7 +50,7 @@ pub type Spots = SmallVec<[Spot; TOUCHED_MAX]>;
 
 impl<'k> Sought<'k> {
     #[inline]
-    pub(super) fn new(hashes: &RandomState, key: &'k [u8]) -> Sought<'k> {
+    pub(super) fn new(hashes: &SeedableRandomState, key: &'k [u8]) -> Sought<'k> {
         let mut hasher = hashes.build_hasher();
         hasher.write(key);
         Sought { key, spot: Spot { hash: (hasher.finish() >> 32) as u32, prefix: prefix(key) } }
@@ -417,7 +417,7 @@ mod tests {
     #[test]
     fn a_memtable_agrees_with_a_sorted_map() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let hashes = RandomState::default();
+        let hashes = SeedableRandomState::default();
         let (mut table, mut model) = (Memtable::default(), Model::new());
         for step in 0..40_000_u32 {
             let key = random_key(&mut rng);
@@ -479,7 +479,7 @@ mod tests {
 
     #[test]
     fn touching_leaves_what_is_not_there() {
-        let hashes = RandomState::default();
+        let hashes = SeedableRandomState::default();
         let mut table = Memtable::default();
         let keys: Vec<[u8; 1]> = (0..100).map(|number| [number]).collect();
         let spots = || keys.iter().map(|key| Sought::new(&hashes, key).spot).collect::<Spots>();

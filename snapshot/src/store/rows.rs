@@ -1,7 +1,7 @@
 //! The lowest layer: what the group's checkpoint holds. All of it as rows in memory while that has room; else the
 //! files, with some rows as a cache. Rows are never older than the files.
 
-use foldhash::fast::RandomState;
+use foldhash::fast::SeedableRandomState;
 
 use super::item::Item;
 use super::memtable::{Memtable, Sought, Spot, bytes_of_saved};
@@ -139,7 +139,7 @@ impl Rows {
     }
 
     /// Fills about `budget_bytes` of the table. Once it is complete the files are closed.
-    pub(super) fn fill(&mut self, hashes: &RandomState, budget_bytes: usize) {
+    pub(super) fn fill(&mut self, hashes: &SeedableRandomState, budget_bytes: usize) {
         let (Some(files), Some(Fill { from, rounds })) = (self.files.clone(), self.fill.take()) else {
             return;
         };
@@ -159,7 +159,7 @@ impl Rows {
     }
 
     /// Completes the table at once, and waits for the disk.
-    pub(super) fn fill_whole(&mut self, hashes: &RandomState) {
+    pub(super) fn fill_whole(&mut self, hashes: &SeedableRandomState) {
         self.fill = None;
         if let Some(files) = self.files.take() {
             self.add_from(&files, hashes, b"", usize::MAX);
@@ -170,7 +170,7 @@ impl Rows {
     fn add_from(
         &mut self,
         files: &Saved,
-        hashes: &RandomState,
+        hashes: &SeedableRandomState,
         from: &[u8],
         budget_bytes: usize,
     ) -> Option<Vec<u8>> {
