@@ -253,6 +253,13 @@ fn strings_at_the_edges_of_all_encodings_load_into_each_server() {
         ));
         following.terminate();
         assert_exits(&mut following, 0);
-        [full, empty].iter().for_each(|server| assert_same(&contents(server.address(), NEWER), &wanted));
+        [&full, &empty].iter().for_each(|server| assert_same(&contents(server.address(), NEWER), &wanted));
+        let port = empty.address().port();
+        let line = format!(
+            "MIGRATE 127.0.0.1 {port}  0 20000 COPY REPLACE KEYS x16377 x16378 y16378 x2097146 s16378"
+        );
+        let reply = ringraft_tests::steps::call(client, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
+        assert_eq!(reply.text().as_deref(), Some("OK"));
+        assert_same(&contents(empty.address(), NEWER), &wanted);
     }
 }

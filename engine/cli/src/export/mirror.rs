@@ -41,8 +41,11 @@ fn item_lengths(link: &mut Link, info: &str) -> io::Result<ItemLengths> {
     let behind = dump.and_then(|dump| {
         dump.windows(value.len() + 1).find_map(|bytes| bytes.strip_prefix(&*value)).map(|rest| rest[0])
     });
-    let is_new = || has_version(info, "valkey_version", [9, 1]) || has_version(info, "redis_version", [8, 8]);
-    Ok(if behind.map_or_else(is_new, |byte| byte != 0) { ItemLengths::Shortest } else { ItemLengths::Padded })
+    Ok(match behind {
+        None => ItemLengths::of_server(info),
+        Some(0) => ItemLengths::Padded,
+        Some(_) => ItemLengths::Shortest,
+    })
 }
 
 fn has_version(info: &str, name: &str, least: [u32; 2]) -> bool {

@@ -2,7 +2,7 @@
 
 use node::backup::source::{Source, SourceGroup};
 use node::backup::verify_file;
-use redis::rdb::{Element, ItemLengths};
+use redis::rdb::Element;
 
 use crate::process::progress::Amount;
 use server::kv::SavedKey;
@@ -19,7 +19,7 @@ pub(crate) struct Content {
     pub(super) expiring: u64,
     /// Hashes that have a field with a deadline.
     pub(crate) expiring_hashes: u64,
-    /// A stream whose form depends on [`ItemLengths`].
+    /// A stream whose form depends on [`redis::rdb::ItemLengths`].
     pub(crate) disputed_stream: Option<Vec<u8>>,
     /// The libraries and scripts of all groups.
     pub(crate) code: Code,
@@ -44,8 +44,10 @@ pub(crate) fn verify(source: &Source, amount: &Amount) -> Result<Content, Failur
             content.bytes += saved.key.len() as u64;
             parts.each_element::<Failure>(saved, &mut |element| {
                 has_deadlines |= matches!(element, Element::Field(.., Some(_)));
-                if matches!(element, Element::Entry(_, words) if words.iter().any(|word| ItemLengths::disputed_strings().contains(&word.len()))) { content.disputed_stream = Some(saved.key.to_vec()); }
-content.bytes += element.bytes() as u64;
+                if element.is_disputed() {
+                    content.disputed_stream = Some(saved.key.to_vec());
+                }
+                content.bytes += element.bytes() as u64;
                 Ok(())
             })?;
             content.expiring += u64::from(saved.expires.is_some() || has_deadlines);

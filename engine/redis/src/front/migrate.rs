@@ -15,6 +15,7 @@ use crate::base::args::{Options, integer};
 use crate::base::errors::{SYNTAX, Stop};
 use crate::base::slot::key_slot;
 use crate::data::rdb::stored::dump;
+use crate::data::rdb::{ItemLengths, Payload};
 use crate::entry::command::{Call, Command, List};
 use crate::exec::work::Job;
 use crate::front::plan::{Ask, Asked, Plan, Way, on_keys};
@@ -100,8 +101,8 @@ pub(crate) fn work(job: &mut Job<'_>) -> Result<(), Stop> {
 pub enum MigrationAction {
     /// Asks the group, and gives its reply to [`Migration::hear`].
     Ask(Asked),
-    /// Connects to the target, sends these bytes, and gives all that arrives to [`Migration::hear`].
-    Send(Vec<u8>),
+    /// Connects to the target, sends [`Migration::request`], and gives all that arrives to [`Migration::hear`].
+    Send,
     /// Answers the client. This is the last step.
     Reply(Vec<u8>),
 }
@@ -122,6 +123,8 @@ enum Phase {
     #[default]
     Watching,
     Reading,
+    /// The target is asked for its version, on which the form of a payload depends.
+    Probing,
     Sending,
     Removing,
 }
@@ -148,10 +151,14 @@ pub struct Migration {
     phase: Phase,
     /// AUTH and SELECT, and how many of their replies are missing.
     greeting: (Vec<u8>, usize),
+    /// Name, time to live and payload of the keys that are not sent yet.
+    dumped: Vec<[Vec<u8>; 3]>,
+    /// The listpacks that the target reads, once it has been asked.
+    lengths: Option<ItemLengths>,
     /// The keys whose replies are missing, the last one first.
     sent: Vec<Vec<u8>>,
     restored: Vec<Vec<u8>>,
-    /// The target's incomplete line.
+    /// The target's incomplete line, or its replies to a probe so far.
     line: Vec<u8>,
     error: Option<String>,
 }
@@ -202,6 +209,8 @@ impl Migration {
             replaces,
             greeting,
             phase: Phase::default(),
+            dumped: Vec::new(),
+            lengths: None,
             sent: Vec::new(),
             restored: Vec::new(),
             line: Vec::new(),
@@ -240,6 +249,7 @@ impl Migration {
             Phase::Watching | Phase::Removing if bytes.starts_with(b"-") => Some(self.reply(bytes)),
             Phase::Watching => Some(self.start()),
             Phase::Reading => Some(self.send(bytes)),
+            Phase::Probing => self.hear_version(bytes),
             Phase::Sending => {
                 bytes.split_inclusive(|byte| *byte == b'\n').find_map(|piece| self.hear_target(piece))
             }
@@ -260,17 +270,63 @@ impl Migration {
 
     fn send(&mut self, dumped: &[u8]) -> MigrationAction {
         let Ok(Some((Reply::Array(words), _))) = read_reply(dumped) else { return self.reply(dumped) };
-        let mut request = std::mem::take(&mut self.greeting.0);
-        for key in words.chunks(3) {
-            if let [Reply::Bulk(name), Reply::Bulk(ttl), Reply::Bulk(payload)] = key {
-                let command: [&[u8]; 5] = [b"RESTORE", name, ttl, payload, b"REPLACE"];
-                encode(&mut request, &command[..4 + usize::from(self.replaces)]);
-                self.sent.push(name.clone());
+        let mut words = words
+            .into_iter()
+            .filter_map(|word| if let Reply::Bulk(bytes) = word { Some(bytes) } else { None });
+        self.dumped = std::iter::from_fn(|| Some([words.next()?, words.next()?, words.next()?])).collect();
+        if self.dumped.is_empty() { self.reply(b"+NOKEY\r\n") } else { MigrationAction::Send }
+    }
+
+    /// The bytes for the target. It reads all streams, so a shard should not call it.
+    pub fn request(&mut self) -> Vec<u8> {
+        let mut request = self.greeting.0.clone();
+        for [.., payload] in &mut self.dumped {
+            match (Payload::with_shortest_lengths(payload), self.lengths) {
+                (Some(_), None) => {
+                    self.phase = Phase::Probing;
+                    encode(&mut request, &[b"INFO", b"server"]);
+                    return request;
+                }
+                (Some(shortest), Some(ItemLengths::Shortest)) => *payload = shortest,
+                _ => {}
             }
+        }
+        for [name, ttl, payload] in self.dumped.drain(..) {
+            let command: [&[u8]; 5] = [b"RESTORE", &name, &ttl, &payload, b"REPLACE"];
+            encode(&mut request, &command[..4 + usize::from(self.replaces)]);
+            self.sent.push(name);
         }
         self.sent.reverse();
         self.phase = Phase::Sending;
-        if self.sent.is_empty() { self.reply(b"+NOKEY\r\n") } else { MigrationAction::Send(request) }
+        request
+    }
+
+    fn hear_version(&mut self, bytes: &[u8]) -> Option<MigrationAction> {
+        self.line.extend_from_slice(bytes);
+        let mut rest = &self.line[..];
+        while let Some(after) = rest.strip_prefix(b"+OK\r\n") {
+            rest = after;
+        }
+        match read_reply(rest) {
+            Ok(None) if self.line.len() <= LINE_BYTES_MAX => None,
+            Ok(Some((Reply::Bulk(info), _))) => {
+                (self.lengths, self.line) =
+                    (Some(ItemLengths::of_server(&String::from_utf8_lossy(&info))), Vec::new());
+                Some(MigrationAction::Send)
+            }
+            Ok(Some((Reply::Error(_), end))) => {
+                self.note_refusal(&Vec::from(rest[1..end].trim_ascii_end()));
+                Some(self.remove())
+            }
+            _ => Some(self.fail(Fault::Reading)),
+        }
+    }
+
+    fn note_refusal(&mut self, words: &[u8]) {
+        self.error.get_or_insert(format!(
+            "ERR Target instance replied with error: {}",
+            crate::base::args::text(words)
+        ));
     }
 
     fn hear_target(&mut self, piece: &[u8]) -> Option<MigrationAction> {
@@ -281,10 +337,7 @@ impl Migration {
         let line = std::mem::take(&mut self.line);
         let refusal = line.trim_ascii_end().strip_prefix(b"-");
         if let Some(words) = refusal {
-            self.error.get_or_insert(format!(
-                "ERR Target instance replied with error: {}",
-                crate::base::args::text(words)
-            ));
+            self.note_refusal(words);
         } else if line != b"+OK\r\n" {
             return Some(self.fail(Fault::Reading));
         }
@@ -356,10 +409,13 @@ mod tests {
                     }
                     migration.hear(&out).unwrap()
                 }
-                MigrationAction::Send(_) => target
-                    .bytes()
-                    .find_map(|byte| migration.hear(&[byte]))
-                    .unwrap_or_else(|| migration.fail(Fault::Reading)),
+                MigrationAction::Send => {
+                    migration.request();
+                    target
+                        .bytes()
+                        .find_map(|byte| migration.hear(&[byte]))
+                        .unwrap_or_else(|| migration.fail(Fault::Reading))
+                }
                 MigrationAction::Reply(reply) => {
                     let left =
                         ["a", "b"].into_iter().filter(|key| keys.run(&format!("exists {key}")) == ":1\r\n");

@@ -40,13 +40,12 @@ impl Migrations {
                 *suspension = Suspension::Migrating(Some(migration));
                 connections.ask_group(asked.group, request_kind(asked.way), reply_to, asked.bytes);
             }
-            MigrationAction::Send(_) if self.exchanges.len() >= EXCHANGES_MAX => {
+            MigrationAction::Send if self.exchanges.len() >= EXCHANGES_MAX => {
                 connections.resume(index, TOO_MANY_MIGRATIONS)
             }
-            MigrationAction::Send(request) => {
+            MigrationAction::Send => {
                 let thread = std::thread::Builder::new().name("migrate".into()).spawn(move || {
-                    let step =
-                        exchange(&mut migration, &request).unwrap_or_else(|fault| migration.fail(fault));
+                    let step = exchange(&mut migration).unwrap_or_else(|fault| migration.fail(fault));
                     (migration, step)
                 });
                 match thread {
@@ -72,8 +71,8 @@ impl Migrations {
     }
 }
 
-/// Sends `request` to the target and reads until its replies yield the next step. Blocks.
-fn exchange(migration: &mut Migration, request: &[u8]) -> Result<MigrationAction, Fault> {
+/// Sends the request to the target and reads until its replies yield the next step. Blocks.
+fn exchange(migration: &mut Migration) -> Result<MigrationAction, Fault> {
     let timeout = migration.timeout;
     let mut addresses =
         (migration.host.as_str(), migration.port).to_socket_addrs().map_err(|_| Fault::Connecting)?;
@@ -81,7 +80,7 @@ fn exchange(migration: &mut Migration, request: &[u8]) -> Result<MigrationAction
         .find_map(|address| TcpStream::connect_timeout(&address, timeout).ok())
         .ok_or(Fault::Connecting)?;
     let limited = target.set_write_timeout(Some(timeout)).and(target.set_read_timeout(Some(timeout)));
-    limited.and_then(|()| target.write_all(request)).map_err(|_| Fault::Writing)?;
+    limited.and_then(|()| target.write_all(&migration.request())).map_err(|_| Fault::Writing)?;
     let mut buffer = [0; 4096];
     loop {
         let len = target.read(&mut buffer).ok().filter(|len| *len > 0).ok_or(Fault::Reading)?;

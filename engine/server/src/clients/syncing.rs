@@ -143,6 +143,9 @@ impl Job {
                     let (key, expires_ms) = ((saved.db, saved.key), saved.expires.map(u64::from));
                     parts
                         .encode(saved, Format::default(), self.now_ms, |value| {
+                            if value.is_disputed() {
+                                warn_of_disputed(saved.key);
+                            }
                             file.key(key, expires_ms, value)
                         })
                         .map(drop)
@@ -170,4 +173,9 @@ impl Job {
         self.directory.shard(self.shard).calls.wake();
         Ok(())
     }
+}
+
+/// Names a stream that no form makes readable for all servers. SYNC does not say which of them will load the file.
+fn warn_of_disputed(key: &[u8]) {
+    tracing::warn!(key = %key.escape_ascii(), "Redis 8.8 and Valkey 9.1 misread this stream in the file of a SYNC: use `ringraft export --for` for them");
 }

@@ -43,6 +43,8 @@ pub struct Encoder {
     count: u64,
     node: Option<Node>,
     entries: u64,
+    /// Some element [is disputed](Element::is_disputed).
+    pub(super) is_disputed: bool,
     first: Option<StreamId>,
     state: StreamState,
     groups: Vec<Group>,
@@ -113,7 +115,10 @@ impl Encoder {
                 self.count += 1;
                 self.field(field, value, at.map(u64::from));
             }
-            Element::Entry(id, words) => self.entry(id, words),
+            Element::Entry(id, words) => {
+                self.is_disputed |= element.is_disputed();
+                self.entry(id, words);
+            }
             Element::State(state) => {
                 self.close_node();
                 (self.code, self.state) = (codes::STREAM_COUNTERS, state);

@@ -82,6 +82,11 @@ pub struct Delivery {
 }
 
 impl Element<'_> {
+    /// Whether its bytes depend on [`ItemLengths`].
+    pub fn is_disputed(&self) -> bool {
+        matches!(self, Element::Entry(_, words) if words.iter().any(|word| ItemLengths::disputed_strings().contains(&word.len())))
+    }
+
     /// The bytes of its strings, and eight for each number.
     pub fn bytes(&self) -> usize {
         match self {

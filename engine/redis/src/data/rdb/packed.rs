@@ -181,6 +181,19 @@ impl ItemLengths {
     pub fn disputed_strings() -> [usize; 3] {
         ItemLengths::DISPUTED.map(|len| len - 5)
     }
+
+    /// That of the server whose `INFO server` this is.
+    pub fn of_server(info: &str) -> ItemLengths {
+        let has = |name: &str, least: [u32; 2]| {
+            let mut versions = info.lines().filter_map(|line| line.strip_prefix(name));
+            versions.any(|version| version.split('.').map_while(|part| part.parse::<u32>().ok()).ge(least))
+        };
+        if has("valkey_version:", [9, 1]) || has("redis_version:", [8, 8]) {
+            ItemLengths::Shortest
+        } else {
+            ItemLengths::Padded
+        }
+    }
 }
 
 impl Listpack {

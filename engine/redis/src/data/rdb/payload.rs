@@ -1,7 +1,7 @@
 //! The payloads of DUMP and FUNCTION DUMP: RDB data, a version and a checksum.
 
 use super::input::Input;
-use super::{RdbError, Sink, codes, output, values};
+use super::{Encoder, Format, ItemLengths, RdbError, Sink, codes, output, values};
 use crate::base::dialect::Dialect;
 use crate::base::limits::{STRING_BYTES_MAX, pulsing_slices};
 
@@ -47,6 +47,19 @@ impl<'a> Payload<'a> {
         let mut input = Input::new(self.0).with_strings_up_to(string_bytes_max);
         let code = input.byte()?;
         values::read(&mut input, code, sink)
+    }
+
+    /// The same value with [`ItemLengths::Shortest`], if that makes a difference.
+    pub(crate) fn with_shortest_lengths(bytes: &[u8]) -> Option<Vec<u8>> {
+        let payload = Payload::open(bytes.starts_with(&[codes::STREAM_COUNTERS]).then_some(bytes)?).ok()?;
+        let mut encoder = Encoder::new(Format { lengths: ItemLengths::Shortest, ..Format::default() });
+        payload
+            .value::<RdbError>(&mut |element| {
+                encoder.add(element);
+                Ok(())
+            })
+            .ok()?;
+        encoder.is_disputed.then(|| encoder.payload())
     }
 
     /// The number of its value's type.

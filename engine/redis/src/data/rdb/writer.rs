@@ -76,6 +76,11 @@ impl<'e, E: From<RdbError>> Encoded<'e, E> {
         Ok(put(&self.encoder.tail())?)
     }
 
+    /// Whether some element [is disputed](super::Element::is_disputed).
+    pub fn is_disputed(&self) -> bool {
+        self.encoder.is_disputed
+    }
+
     /// The length of its payload.
     pub fn payload_bytes(&self) -> Result<usize, E> {
         let mut bytes = FRAME_BYTES;
