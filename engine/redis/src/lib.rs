@@ -55,7 +55,7 @@ pub use data::keyspace::{
 pub use data::{scripts::StoredScripts, types};
 pub use entry::command::{Batch, Call, Command, Condition, List};
 pub use entry::{codec, codec::DecodeError, command};
-pub use exec::carrying::Carrying;
+pub use exec::carrying::{Carrying, Ranking};
 pub use exec::deciding::{Decided, Decider};
 pub use exec::work::{Job, PRUNED_MAX, execute, knows, may_be_no_op, no_op_reply, read};
 pub use exec::{broadcast::Broadcast, notice, rehearsal::rehearse, screen, scripts::ScriptTexts, users};
@@ -100,7 +100,7 @@ pub mod spanning {
     pub use crate::entry::{claim::*, step::*};
     pub use crate::exec::scripts::time_ms as script_time_ms;
     pub use crate::exec::{borrowing::*, deciding::Reach};
-    pub use crate::front::replanning::{Anew, plan_anew};
+    pub use crate::front::replanning::{Anew, plan_anew, script_for};
 }
 
 /// Requests that are larger than one entry: their entries, and the steps of the client's node.

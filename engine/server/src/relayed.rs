@@ -16,7 +16,7 @@ const WAITER: u8 = 4;
 const SCRIPTS: u8 = 5;
 const EMPTIED: u8 = 6;
 
-/// Below this level a guest cannot know that it has had all notices of a merged group.
+/// Below this level a guest cannot know that it has had all notices of a merged group, and hears [`News::Moved`] as a turn.
 const LAST_NOTICE: Feature = Feature { what: "the last notice of a group", needs: Level(4) };
 
 /// The longest reply that a waiter's news carries. The leader's answer brings it in any case, unless that is lost.
@@ -48,7 +48,8 @@ pub(crate) fn encode(notice: &Notice, level: Level, out: &mut Vec<u8>) -> Option
             out.push(WAITER);
             pack::put_numbers(out, [home.node, home.shard.into(), home.start, *number]);
             match news {
-                News::Turn => out.push(0),
+                News::Moved if level >= LAST_NOTICE.needs => out.push(4),
+                News::Turn | News::Moved => out.push(0),
                 News::Fenced(epoch) => pack::put_numbers(out, [1, *epoch]),
                 News::Served(reply) if reply.len() <= SERVED_BYTES_MAX => out.extend([2].iter().chain(reply)),
                 News::Served(_) | News::TooLong => out.push(3),
@@ -108,6 +109,7 @@ fn decode(bytes: &[u8], writer: Option<Writer>) -> Option<Notice> {
                 0 => News::Turn,
                 1 => News::Fenced(rest.number()?),
                 2 => News::Served(rest.0.to_vec()),
+                4 => News::Moved,
                 _ => News::TooLong,
             };
             Notice::Waiter(waiter, news)

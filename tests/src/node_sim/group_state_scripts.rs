@@ -137,7 +137,7 @@ fn load_state(script: &mut Script) -> Vec<(String, Value)> {
 /// All state comes through each change, also at a node that sleeps meanwhile. A client there hears of every write, or is closed.
 pub fn all_state_comes_through_each_change(mut random: Rng, trace: Trace) {
     let mut script = with_guest(&mut random, trace);
-    let mut state = load_state(&mut script);
+    let state = load_state(&mut script);
     for change in CHANGES.map(Some).into_iter().chain([None]) {
         let (own, sleeps) = (random.usize(1..4), random.bool() && change.is_some());
         let keys = Vec::from_iter((0..10).map(|key| format!("{}k{key}", ["{b}", "{d}"][key % 2])));
@@ -164,7 +164,6 @@ pub fn all_state_comes_through_each_change(mut random: Rng, trace: Trace) {
                     0,
                     &format!("RINGRAFT MEMBER MOVE 3 {} {}", holders[random.usize(..3)] + 1, guests[0] + 1),
                 );
-                state.retain(|(line, _)| !line.contains("FREQ")); // a snapshot does not have the use of keys
             }
         }
         for key in &keys {
@@ -182,6 +181,12 @@ pub fn all_state_comes_through_each_change(mut random: Rng, trace: Trace) {
         claim_heard(&mut script, &keys, sleeps);
         ask(&mut script, 0, "DEL {d}jobs");
         state.iter().for_each(|(line, right)| expect(&mut script, own, line, right));
+    }
+    for machine in 0..4 {
+        if script.world.is_holder(machine, GroupId(3)) {
+            script.lead_group(GroupId(3), machine);
+            state.iter().for_each(|(line, right)| expect(&mut script, machine, line, right));
+        }
     }
     script.end();
 }
@@ -202,9 +207,7 @@ fn claim_heard(script: &mut Script, keys: &[String], may_be_closed: bool) {
         events.contains(&&bulk(key))
             && invalidated.iter().any(|some| some.items().is_none_or(|some| some.contains(&bulk(key))))
     };
-    // A node that has missed the end of a group cannot know whether that has served its waiter.
-    let is_in_doubt = may_be_closed && heard.iter().any(|reply| reply.error_code() == Some("TIMEOUT"));
-    let has_all = keys.iter().all(is_told) && (of_kind("{d}jobs").len() == 1 || is_in_doubt);
+    let has_all = keys.iter().all(is_told) && of_kind("{d}jobs").len() == 1;
     script.claim(
         if is_open { has_all } else { may_be_closed },
         &format!("a client hears {heard:?}, and is open: {is_open}"),
@@ -227,6 +230,9 @@ pub fn scripts_keep_their_names_and_their_order(mut random: Rng, trace: Trace) {
     });
     script.send(0, &lines(&["SUBSCRIBE news"]));
     script.pass(2_000_000);
+    // The messages of the third node reach the subscriber long after a step of the merge has ended.
+    (0..3).for_each(|group| script.lead_group(GroupId(group), 1));
+    script.hear_late(0, 1, 150_000);
     script.send_aside(0, "RINGRAFT GROUP MERGE 1 2");
     let mut calls = 60;
     while script.world.table().is_some_and(|table| !table.ranges.slots(GroupId(1)).is_empty()) {

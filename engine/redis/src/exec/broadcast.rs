@@ -4,6 +4,9 @@ use super::users::Denied;
 use crate::base::pack::{Pack, put_number};
 use crate::entry::codec::Reader;
 
+/// The first byte of [`Broadcast::Several`].
+const SEVERAL: u8 = 14;
+
 /// The kind of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 #[repr(u8)]
@@ -114,7 +117,8 @@ pub struct Rank {
 }
 
 impl Rank {
-    fn encode(self) -> Vec<u8> {
+    /// Its bytes.
+    pub fn encode(self) -> Vec<u8> {
         let mut out = Vec::new();
         [self.group.into(), self.term, self.number]
             .into_iter()
@@ -122,13 +126,27 @@ impl Rank {
         out
     }
 
-    fn decode(bytes: &[u8]) -> Option<Rank> {
+    /// Reads them.
+    pub fn decode(bytes: &[u8]) -> Option<Rank> {
         let mut pack = Pack(bytes);
         Some(Rank { group: pack.number()?, term: pack.number()?, number: pack.number()? })
     }
 }
 
 impl Broadcast {
+    /// Ranked messages that also wait for the ranks below `awaited`, which is of another group. That rank travels as an empty first message.
+    pub(crate) fn ranked(mut messages: Vec<Vec<u8>>, rank: Rank, awaited: Option<Rank>) -> Broadcast {
+        messages.splice(..0, awaited.map(|_| Broadcast::Several(Vec::new(), awaited).encode()));
+        Broadcast::Several(messages, Some(rank))
+    }
+
+    /// The rank that another group must reach before these messages are delivered.
+    pub fn awaited_rank(&self) -> Option<Rank> {
+        let Broadcast::Several(all, _) = self else { return None };
+        let first = Broadcast::decode(all.first().filter(|first| first.starts_with(&[SEVERAL]))?)?;
+        if let Broadcast::Several(_, awaited) = first { awaited } else { None }
+    }
+
     /// As bytes for another node: `[what 1][sort 1]`, then strings as in [logs](crate::codec).
     pub fn encode(&self) -> Vec<u8> {
         let (number, rank_bytes);
@@ -169,7 +187,7 @@ impl Broadcast {
             }
             Broadcast::Several(all, rank) => {
                 rank_bytes = rank.map(Rank::encode).unwrap_or_default();
-                (14, Sort::Channel, all.iter().chain([&rank_bytes]).map(Vec::as_slice).collect())
+                (SEVERAL, Sort::Channel, all.iter().chain([&rank_bytes]).map(Vec::as_slice).collect())
             }
         };
         let mut out = vec![what, sort as u8];
@@ -186,7 +204,7 @@ impl Broadcast {
             strings.push(reader.bytes().ok()?.to_vec());
         }
         let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
-        Some(match (what, strings.len()) {
+        Some(match (*what, strings.len()) {
             (0, 2) => {
                 let message = strings.pop()?;
                 Broadcast::Publish { sort, channel: strings.pop()?, message }
@@ -204,7 +222,7 @@ impl Broadcast {
                 keys: (*what == 11).then_some(strings),
             },
             (13, 1) => Broadcast::RedirectLost(number(&strings[0])?),
-            (14, 1..) => {
+            (SEVERAL, 1..) => {
                 let rank = Rank::decode(&strings.pop()?);
                 Broadcast::Several(strings, rank)
             }

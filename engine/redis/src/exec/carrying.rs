@@ -65,7 +65,7 @@ impl Carrying<'_> {
 
 /// Gives a leader's decisions that publish their [ranks](Rank). A decision that is not proposed leaves no gap.
 #[derive(Debug, Default)]
-pub(crate) struct Ranking {
+pub struct Ranking {
     group: u32,
     term: u64,
     /// The count of all proposed decisions, and of those in this term that have a rank, before this round.
@@ -73,6 +73,8 @@ pub(crate) struct Ranking {
     ranked: u64,
     /// The places in this round of the decisions that have a rank.
     places: Vec<u64>,
+    /// The [end](Ranking::end) of the last group that has given slots to this one. Its messages go first.
+    pub awaited: Option<Rank>,
 }
 
 impl Ranking {
@@ -80,6 +82,12 @@ impl Ranking {
         let kept = self.places.drain(..).filter(|place| self.proposed + place < proposed).count() as u64;
         self.ranked = if term == self.term { self.ranked + kept } else { 0 };
         (self.group, self.term, self.proposed) = (group, term, proposed);
+    }
+
+    /// The rank behind all that it has given in its last term. `None`: it has given none.
+    pub fn end(&self) -> Option<Rank> {
+        let number = self.ranked + self.places.len() as u64;
+        (number > 0).then_some(Rank { group: self.group, term: self.term, number })
     }
 
     /// The rank of the decision at `place` in this round.

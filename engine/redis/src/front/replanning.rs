@@ -7,10 +7,12 @@ use raft::GroupId;
 use crate::Ranges;
 use crate::base::dialect::Dialect;
 use crate::base::hash::Position;
+use crate::base::sha::name_of;
 use crate::base::slot::{SLOT_COUNT, key_slot};
 use crate::data::rdb::REPLAY;
 use crate::entry::command::{Call, Command, List};
 use crate::entry::step::ACROSS;
+use crate::exec::scripts::ScriptTexts;
 use crate::front::table::find;
 
 /// What becomes of a request.
@@ -75,6 +77,31 @@ pub fn plan_anew(request: &[u8], watched: &[u16], ranges: &Ranges) -> Anew {
         }
         _ => Anew::To(of_keys(watched).unwrap_or_else(|| ranges.group(0))),
     }
+}
+
+/// An EVALSHA as it must go to a group: with its text, if the group may lack that. `None`: the request is no lone EVALSHA.
+pub fn script_for(group: GroupId, request: &[u8], texts: &mut ScriptTexts) -> Option<Vec<u8>> {
+    Some(match Command::decode(request).ok()? {
+        Command::Monitored { command } => {
+            Command::Monitored { command: &script_for(group, command, texts)? }.to_vec()
+        }
+        Command::Restricted { user, is_out_of_memory, command } => {
+            Command::Restricted { user, is_out_of_memory, command: &script_for(group, command, texts)? }
+                .to_vec()
+        }
+        Command::Run(call) if call.is_named("evalsha") || call.is_named("evalsha_ro") => {
+            call_with_text(group, &call, texts).unwrap_or_else(|| request.to_vec())
+        }
+        _ => return None,
+    })
+}
+
+/// The EVAL for an EVALSHA. `None`: the group has the text, or this node has not.
+pub(crate) fn call_with_text(group: GroupId, call: &Call<'_>, texts: &mut ScriptTexts) -> Option<Vec<u8>> {
+    let text = texts.text_for(group, &name_of(call.args.iter().next()?)?)?;
+    let (number, _) = find(if call.is_named("evalsha") { b"eval" } else { b"eval_ro" })?.work?;
+    let args: Vec<&[u8]> = std::iter::once(&text[..]).chain(call.args.iter().skip(1)).collect();
+    Some(Command::Run(Call { number, args: List::slice(&args), ..call.clone() }).to_vec())
 }
 
 /// The group of a command's keys, or [`ACROSS`]. `None`: it has none.

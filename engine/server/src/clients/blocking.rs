@@ -20,6 +20,9 @@ use node::request::{Kind, Outcome, ReplyTo};
 /// A fence is sent again after this long: it can be lost like the attempt before it.
 const FENCE_US: u64 = 500_000;
 
+/// A waiter whose keys have moved tries again with the next table of groups, or after this time.
+const TABLE_WAIT: Duration = Duration::from_millis(500);
+
 /// The entry by which a waiter leaves after its time-out has this reply number, plus its group.
 const LEAVES: u64 = 1 << 63;
 
@@ -232,6 +235,9 @@ impl Blocking {
         match (news, blocked.phase) {
             (News::Served(reply), _) => return self.end(connections, waiter.number, reply),
             (News::Turn, _) => (blocked.is_due, blocked.has_turn) = (true, true),
+            // The old group may be gone, and would leave the outcome of an attempt unknown.
+            (News::Moved, Phase::Parked) => blocked.retries_at = Some(connections.now + TABLE_WAIT),
+            (News::Moved, _) => blocked.is_due = true,
             (News::Fenced(fenced), Phase::Uncertain { epoch, .. }) if *fenced >= epoch => {
                 (blocked.phase, blocked.is_due) = (Phase::Parked, true);
             }

@@ -119,7 +119,7 @@ impl Clients {
 
 /// The node of a waiter that is to try again. It learns so from its own replica.
 pub(super) fn called_node(notice: &Notice) -> Option<NodeId> {
-    let Notice::Waiter(waiter, News::Turn | News::Fenced(_)) = notice else { return None };
+    let Notice::Waiter(waiter, News::Turn | News::Moved | News::Fenced(_)) = notice else { return None };
     u16::try_from(waiter.home.node).ok().map(NodeId).filter(|_| !runtime::mutant!("waiting.turn_told_late"))
 }
 

@@ -2,6 +2,7 @@
 //!
 //! They come from the nodes of their clients, so one may overtake another. Each shard keeps an early one until those of lower
 //! [rank](Rank) have come, and confirms it only then. The wait is bounded, because the node of a missing one may have died.
+//! After a slot move the target group's messages also wait for the last ones of the source group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +21,8 @@ pub(super) struct Early {
     /// The number of their open broadcast.
     pub(super) number: u64,
     since: Time,
+    /// The rank that another group must reach first.
+    awaited: Option<Rank>,
 }
 
 /// The order of one shard's deliveries.
@@ -39,27 +42,45 @@ impl Ranks {
         now: Time,
         may_wait: bool,
     ) -> Vec<Early> {
-        self.early.insert((rank, number), Early { messages, number, since: now });
+        let awaited =
+            messages.awaited_rank().filter(|_| may_wait && !runtime::mutant!("messages.source_not_awaited"));
+        self.early.insert((rank, number), Early { messages, number, since: now, awaited });
         self.take_due(if may_wait { Rank { number: 0, ..rank } } else { rank })
     }
 
     /// Takes the messages whose wait is over, in their order.
     pub(super) fn take_overdue(&mut self, now: Time) -> Vec<Early> {
         let overdue = self.early.iter().filter(|(_, early)| early.since + WAIT_MAX <= now);
-        let ranks: Vec<Rank> = overdue.map(|((rank, _), _)| *rank).collect();
+        let ranks: Vec<Rank> =
+            overdue.flat_map(|((rank, _), early)| early.awaited.into_iter().chain([*rank])).collect();
         ranks.into_iter().flat_map(|rank| self.take_due(rank)).collect()
     }
 
-    /// Stops waiting for the ranks below `reached`, and takes the messages of its group that lack no other.
+    /// Stops waiting for the ranks below `reached`, and takes the messages that lack no other.
     fn take_due(&mut self, reached: Rank) -> Vec<Early> {
-        let next = self.next.entry(reached.group).or_insert(reached);
-        *next = reached.max(*next);
-        let (lowest, mut due) = ((Rank { term: 0, number: 0, ..reached }, 0), Vec::new());
-        while let Some((&(rank, number), _)) = self.early.range(lowest..=(*next, u64::MAX)).next() {
+        self.reach(reached);
+        let mut due = Vec::new();
+        while let Some((rank, number)) = self.first_due() {
             due.extend(self.early.remove(&(rank, number)));
-            *next = Rank { number: rank.number.saturating_add(1), ..rank }.max(*next);
+            self.reach(Rank { number: rank.number.saturating_add(1), ..rank });
         }
         due
+    }
+
+    fn reach(&mut self, rank: Rank) {
+        let next = self.next.entry(rank.group).or_insert(rank);
+        *next = rank.max(*next);
+    }
+
+    /// Finds a group whose first messages are due.
+    fn first_due(&self) -> Option<(Rank, u64)> {
+        let is_reached = |rank: Rank| self.next.get(&rank.group).is_some_and(|next| rank <= *next);
+        let first_from = |group| self.early.range((Rank { group, term: 0, number: 0 }, 0)..).next();
+        let mut firsts =
+            std::iter::successors(first_from(0), |((rank, _), _)| first_from(rank.group.checked_add(1)?));
+        firsts
+            .find(|((rank, _), early)| is_reached(*rank) && early.awaited.is_none_or(is_reached))
+            .map(|(key, _)| *key)
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use net::ranges::Ranges;
 use raft::GroupId;
 use redis::ClusterView;
-use redis::spanning::{ACROSS, Anew, plan_anew};
+use redis::spanning::{ACROSS, Anew, plan_anew, script_for};
 use runtime::SocketId;
 
 use super::Clients;
@@ -55,7 +55,7 @@ impl Clients {
             self.spanning.follow_ranges(&self.view.ranges);
             self.blocking.follow_table(&mut self.connections);
         }
-        self.spanning.drive_order(host);
+        self.spanning.drive_order(host, self.view.level());
     }
 
     /// Plans the outdated requests in a ready backlog anew. False: none is left.
@@ -130,11 +130,12 @@ impl Clients {
             {
                 Anew::Step
             }
-            // The new group may lack the script, and a transaction has the texts of its node.
+            // The new group may lack the script. A MULTI becomes a transaction, which has the texts of its node.
             (Anew::To(group), _)
                 if group != item.group && self.view.spans_groups() && names_script(&item.bytes) =>
             {
-                Anew::To(ACROSS)
+                script_for(group, &item.bytes, &mut self.shared.script_texts())
+                    .map_or(Anew::To(ACROSS), |bytes| Anew::Changed(group, bytes))
             }
             (anew, _) => anew,
         }

@@ -180,7 +180,8 @@ impl Spanning {
     }
 
     /// Begins the next step of the table's slot move, if this shard leads the group that gives the slots.
-    pub(super) fn drive_order(&mut self, host: &Host<'_>) {
+    pub(super) fn drive_order(&mut self, host: &Host<'_>, level: net::level::Level) {
+        self.coordinator.tuning.update(|tuning| Tuning { level, ..tuning });
         let table = host.table();
         let is_mover = table.order.as_ref().is_some_and(|order| host.leads(order.from));
         self.coordinator.moves_for.set(is_mover.then_some(table.version));

@@ -90,7 +90,13 @@ impl App for Kv {
             }
             Matter::Handover => {
                 let as_read = |query| Decided::Read { query, published: Vec::new() };
-                self.watches.borrow().as_queries().into_iter().map(as_read).collect()
+                self.watches
+                    .borrow()
+                    .as_queries()
+                    .into_iter()
+                    .chain(self.usages_as_query())
+                    .map(as_read)
+                    .collect()
             }
             Matter::Shift(ahead_ms) => vec![Decided::own(Command::Shift { ms: unix_ms, ahead_ms }.to_vec())],
         }

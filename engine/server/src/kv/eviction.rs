@@ -5,11 +5,13 @@ use std::cell::{Cell, RefCell};
 use redis::events::Class;
 use redis::notice::Tuning;
 use redis::settings::{Order, Policy};
+use redis::spanning::TransactionId;
 use redis::{Command, DATABASES, Keyspace, List, SLOT_COUNT, Usage, Value};
 
 use super::counting::Weight;
 use super::hash::Position;
 use super::machine::Kv;
+use super::moving::steps::{FINER_STEPS, Move};
 use super::usage::Usages;
 
 /// One eviction removes up to this many keys, plus two per write since the last one, to keep up with any load.
@@ -183,6 +185,14 @@ impl Kv {
             Command::Evict { ms: unix_ms, is_volatile: policy.is_volatile, keys: List::slice(&keys) }
                 .to_vec(),
         )
+    }
+
+    /// The query that tells the next leader how the keys were used.
+    pub(super) fn usages_as_query(&self) -> Option<Vec<u8>> {
+        FINER_STEPS.allowed_at(self.tuning.level).ok()?;
+        let (records, mut query) = (self.eviction.usages(|usages| usages.hottest(&self.tuning))?, None);
+        Move::Usages(&records).as_step(TransactionId::default(), |step| query = Some(step.to_vec()));
+        query
     }
 
     pub(super) fn usage_at(&self, position: Position) -> Usage {

@@ -9,7 +9,9 @@ use net::ranges::{RangeVersion, without};
 use node::members::{Command, MoveOrder, Table, TableChange};
 use node::request::Kind;
 use raft::{GroupId, Time};
+use redis::channels::Rank;
 use redis::pack;
+use redis::spanning::answers::YES;
 use redis::spanning::{Change, Claim, Needs, StepAction, TransactionId, encode_groups};
 
 use super::Output;
@@ -231,6 +233,12 @@ impl Mover<'_> {
         if !giver.watches.is_empty() {
             runtime::mark!("moving.watches");
             self.ask([(to, Move::Watch { shift_ms: self.shift_ms, watches: &giver.watches })]).await?;
+        }
+        if link.shard.tuning.get().level >= FINER_STEPS.needs
+            && let [answer] = self.ask([(from, Move::LastRank)]).await?
+            && let Some(rank) = answer.strip_prefix(YES).and_then(Rank::decode)
+        {
+            self.ask([(to, Move::AwaitRank(rank))]).await?;
         }
         let handing = Handing { id: self.id, slots: slots.clone(), drawn: giver.drawn, sums: taker.arrived };
         let mut body = Vec::new();

@@ -112,6 +112,8 @@ pub(crate) struct Groups {
     /// The retired replicas, each with the time from which it may be destroyed; and the numbers of destroyed ones.
     retired: VecDeque<(Time, usize)>,
     vacant: Vec<usize>,
+    /// A group has left the table, and its replica is not retired yet.
+    has_retiring: bool,
 
     /// Replicas with work in this turn.
     dirty: Vec<usize>,
@@ -179,6 +181,7 @@ impl Groups {
             by_group: Vec::new(),
             retired: VecDeque::new(),
             vacant: Vec::new(),
+            has_retiring: false,
             unstarted: Route::default(),
             replicas: Vec::new(),
             dirty: Vec::new(),
@@ -451,6 +454,9 @@ impl Groups {
 
     /// Fails the requests whose deadlines have passed, and has held ones offered again.
     pub(super) fn expire(&mut self, turn: &mut Turn, is_log_full: bool) {
+        if self.has_retiring {
+            self.retire_replicas(turn);
+        }
         for number in std::mem::take(&mut self.waiting) {
             let replica = &mut self.replicas[number];
             replica.expire(turn.now, is_log_full, &mut turn.answers);

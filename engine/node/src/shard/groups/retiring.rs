@@ -20,11 +20,15 @@ use crate::shard::turn::Turn;
 const RETIRED_FOR: Duration = Duration::from_millis(300);
 
 impl Groups {
-    /// Retires the replicas whose groups the table has retired.
+    /// Retires the replicas whose groups the table has retired. A replica first awaits the answers to its forwarded requests, whose
+    /// outcomes would be unknown otherwise.
     pub(super) fn retire_replicas(&mut self, turn: &mut Turn) {
+        self.has_retiring = false;
         for number in self.numbers() {
             let group = self.replicas[number].group;
-            if self.table.is_retired(group) {
+            if self.table.is_retired(group) && self.replicas[number].route.passed.awaits_answers() {
+                self.has_retiring = true;
+            } else if self.table.is_retired(group) {
                 runtime::mark!("table.retired");
                 tracing::info!(%group, "is retired");
                 self.retire(turn, number);

@@ -15,8 +15,9 @@ use crate::exec::broadcast::Broadcast;
 use crate::exec::deciding::STORED;
 use crate::front::gather::Gather;
 use crate::front::plan::{Ask, Asked, Plan, Request, Way, refuse};
+use crate::front::replanning::call_with_text;
 use crate::front::session::Session;
-use crate::front::table::{Row, find};
+use crate::front::table::Row;
 use crate::front::view::ClusterView;
 use crate::spec::Flag;
 
@@ -28,18 +29,13 @@ pub(super) fn by_text<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 
 /// EVALSHA and EVALSHA_RO.
 pub(super) fn by_name<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    let (view, args, row) = (ask.view, ask.args, ask.row);
+    let view = ask.view;
     let plan = eval(ask);
     let Plan::One(Request { group, command: Command::Run(call), .. }) = &plan else { return plan };
-    let Some(text) = name_of(args[1])
-        .filter(|_| *group != ACROSS)
-        .and_then(|sha| view.script_texts()?.text_for(*group, &sha))
-    else {
+    let texts = view.script_texts().filter(|_| *group != ACROSS);
+    let Some(bytes) = texts.and_then(|mut texts| call_with_text(*group, call, &mut texts)) else {
         return plan;
     };
-    let (number, _) = find(with_text(row)).and_then(|row| row.work).expect("it stands in the table");
-    let args: Vec<&[u8]> = std::iter::once(&text[..]).chain(args[2..].iter().copied()).collect();
-    let bytes = Command::Run(Call { number, args: List::slice(&args), ..call.clone() }).to_vec();
     Plan::Ask(Asked { group: *group, way: Way::Run, bytes }, Gather::only())
 }
 

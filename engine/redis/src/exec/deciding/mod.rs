@@ -105,7 +105,8 @@ pub struct Decider {
     pub receivers: Option<Arc<dyn Receivers>>,
     /// The counts of a script's calls go with its reply, because its client may be at another node.
     carries_calls: bool,
-    ranking: Ranking,
+    /// The order of the messages that its decisions publish.
+    pub ranking: Ranking,
     /// The stage of the request that is being decided.
     stage: Option<u64>,
     pub(crate) scripts: Scripts,
@@ -229,7 +230,7 @@ impl Decider {
                 let fits = published_bytes <= CARRIED_BYTES_MAX.min(limits.reply_bytes - reply.len());
                 let messages = (published_bytes > 0 && fits).then(|| {
                     let rank = self.ranking.next(decided.len());
-                    Broadcast::Several(std::mem::take(&mut published), Some(rank))
+                    Broadcast::ranked(std::mem::take(&mut published), rank, self.ranking.awaited)
                 });
                 reply = self.carrying(reply, messages, has_called, &monitored.unwrap_or_default());
             }

@@ -24,6 +24,8 @@ use crate::data::types::{Collection, KeyIn, List, SortedSet, Stream, StreamId};
 pub enum News {
     /// It is to try again.
     Turn,
+    /// Its keys have gone to another group, where it is to try again.
+    Moved,
     /// An attempt has ended its command with this reply.
     Served(Vec<u8>),
     /// No attempt before this epoch will serve it.

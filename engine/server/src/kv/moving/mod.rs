@@ -21,6 +21,7 @@ mod tests;
 use std::ops::Range;
 
 use net::ranges::{RangeVersion, joined, without};
+use redis::channels::Rank;
 use redis::pack::{Pack, put_numbers};
 use redis::spanning::TransactionId;
 use redis::spanning::answers::{NEVER, YES};
@@ -140,7 +141,12 @@ impl Kv {
             Move::Take { ref slots, .. } => self.begin_arrival(id, slots, None),
             Move::TakeByDatabase { ref slots, .. } => self.begin_arrival(id, slots, Some(Flushes::default())),
             Move::Fill { round, shift_ms, records } => self.fill(id, round, shift_ms, records).is_some(),
-            Move::Look | Move::Export { .. } | Move::Watch { .. } => false,
+            Move::Look
+            | Move::Export { .. }
+            | Move::Watch { .. }
+            | Move::LastRank
+            | Move::AwaitRank(_)
+            | Move::Usages(_) => false,
         };
         if is_done { YES } else { NEVER }
     }
@@ -149,6 +155,18 @@ impl Kv {
     pub(super) fn answer_move(&self, id: TransactionId, time_ms: u64, step: &Move<'_>, out: &mut Vec<u8>) {
         match *step {
             Move::Look => self.holdings(time_ms).put(out),
+            Move::LastRank => {
+                out.extend_from_slice(YES);
+                out.extend(self.decider.borrow().ranking.end().into_iter().flat_map(Rank::encode));
+            }
+            Move::AwaitRank(rank) => {
+                self.decider.borrow_mut().ranking.awaited = Some(rank);
+                out.extend_from_slice(YES);
+            }
+            Move::Usages(bytes) => {
+                self.eviction.usages(|usages| usages.merge(bytes, &self.tuning));
+                out.extend_from_slice(YES);
+            }
             Move::Export { round, bytes } => self.export_round(id, round, bytes, out),
             Move::Watch { shift_ms, watches } => {
                 self.arriving_watches.replace(Some((id, watches.to_vec(), shift_ms)));

@@ -102,6 +102,11 @@ impl Passed {
         self.counts[state as usize]
     }
 
+    /// Whether the leader may still answer a request.
+    pub(crate) fn awaits_answers(&self) -> bool {
+        self.count(State::Awaited) + self.count(State::Applied) > 0
+    }
+
     /// Whether a request is in doubt or has come back.
     pub(crate) fn is_stalled(&self) -> bool {
         self.count(State::InDoubt) + self.count(State::Returned) > 0

@@ -320,7 +320,7 @@ impl Queues {
         let places = self.places.values().filter(|place| place.wants.iter().any(|(key, _)| has_gone(key)));
         for waiter in Vec::from_iter(places.map(|place| place.waiter)) {
             self.remove(waiter);
-            self.news.push((waiter, News::Turn));
+            self.news.push((waiter, News::Moved));
         }
     }
 
