@@ -1,7 +1,7 @@
 //! Releases of a state machine that do not take what others wrote: nothing is lost, and the way back is open.
 
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -72,9 +72,7 @@ struct Cluster {
 
 impl Cluster {
     fn start(release: Release, groups: u32) -> Cluster {
-        let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = listeners.iter().map(|listener| listener.local_addr().unwrap()).collect();
-        drop(listeners);
+        let addresses = (0..3).map(|_| crate::free_address()).collect();
         let dir = tempfile::TempDir::with_prefix("ringraft-machines-").unwrap();
         let mut cluster = Cluster { dir, addresses, nodes: Vec::new() };
         cluster.nodes = (1..=3).map(|node| cluster.start_node(node, groups, release).unwrap()).collect();

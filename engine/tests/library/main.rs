@@ -17,3 +17,8 @@ mod regrouping;
 mod released;
 mod service;
 mod snapshots;
+
+/// An address on loopback that no other test gets, and that the kernel gives to no other socket.
+fn free_address() -> std::net::SocketAddr {
+    ([127, 0, 0, 1], testkit::process::free_ports(1)).into()
+}

@@ -10,9 +10,7 @@ use testkit::poll::{until, until_some};
 
 const SOON: Duration = Duration::from_secs(30);
 
-fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
-}
+use crate::free_address;
 
 /// What comes back, until the other side closes.
 fn exchange(address: SocketAddr, sent: &str) -> String {

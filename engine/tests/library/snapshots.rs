@@ -92,9 +92,7 @@ impl Cluster {
             .with_max_level(tracing::Level::INFO)
             .with_test_writer()
             .try_init();
-        let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = listeners.iter().map(|listener| listener.local_addr().unwrap()).collect();
-        drop(listeners);
+        let addresses = (0..3).map(|_| crate::free_address()).collect();
         Cluster::start_at(addresses, None, snapshot_after_bytes)
     }
 
@@ -344,9 +342,7 @@ fn a_replica_that_missed_too_much_of_the_log_gets_a_snapshot() {
 
 #[test]
 fn a_broken_transfer_goes_on_where_it_stopped() {
-    let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let mut addresses: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap()).collect();
-    drop(listeners);
+    let mut addresses: Vec<_> = (0..3).map(|_| crate::free_address()).collect();
     let (bytes_max, broken) = (Arc::new(AtomicUsize::new(usize::MAX)), Arc::new(AtomicUsize::new(0)));
     let direct = addresses[2];
     addresses[2] = unreliable_way(direct, Arc::clone(&bytes_max), Arc::clone(&broken));

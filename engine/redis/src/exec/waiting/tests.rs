@@ -27,7 +27,11 @@ fn client(node: u64, number: u64, line: &str) -> Client {
 
 impl Group {
     fn settle(&mut self) {
-        let turns = self.queues.settle(&self.keys).into_iter().filter(|(_, news)| *news == News::Turn);
+        let turns = self
+            .queues
+            .settle(&self.keys)
+            .into_iter()
+            .filter(|(_, news)| matches!(news, News::Turn | News::Moved));
         self.called = turns.map(|(waiter, _)| waiter.number).collect();
         if !self.is_crowded {
             assert_eq!(Queues::decode(&self.queues.encode()).as_ref(), Some(&self.queues));
