@@ -20,6 +20,9 @@ const KEPT_BY_RELOCATION_BYTES: u64 = 4 * BLOCK_U64;
 const SMALL_SEGMENT_PARTS: u64 = 64;
 /// A smaller file would hold hardly a removal.
 const SMALL_BYTES_MIN: u64 = 16 * BLOCK_U64;
+/// The smallest file of a start: a header, a batch and a seal.
+const START_BYTES_MIN: u64 = 3 * BLOCK_U64;
+
 /// A file that cannot be whole takes this part of the free space, so that the next one holds its entries.
 const FREE_PARTS: u64 = 3;
 
@@ -50,6 +53,8 @@ pub(super) struct FileSize {
     least_bytes: u64,
     /// The free space that even the least size must leave.
     left_bytes: u64,
+    /// The size that a waiting batch needs, if the least size does not fit.
+    urgent_bytes: Option<u64>,
 }
 
 impl FileSize {
@@ -65,7 +70,10 @@ impl FileSize {
 
     /// The size to try. A batch that waits gets a try even without free space, since root may use blocks that do not count as free.
     pub(super) fn to_try(self, free_bytes: u64) -> Option<u64> {
-        self.within(free_bytes).or((self.left_bytes == 0).then_some(self.least_bytes))
+        // The batch may be the checkpoint that frees all other files.
+        let rest_bytes = (free_bytes / BLOCK_U64 * BLOCK_U64).saturating_sub(START_BYTES_MIN);
+        let rest = self.urgent_bytes.filter(|bytes| *bytes <= rest_bytes).map(|_| rest_bytes);
+        self.within(free_bytes).or(rest).or((self.left_bytes == 0).then_some(self.least_bytes))
     }
 }
 
@@ -148,7 +156,12 @@ impl<F: runtime::File> Segments<F> {
         let (whole_bytes, small_bytes) = (self.new_bytes, small_bytes(self.new_bytes));
         if !self.is_disk_low() {
             let left_bytes = if self.waiting_bytes.is_some() { 0 } else { working_room_bytes(whole_bytes) };
-            return FileSize { wanted_bytes: whole_bytes, least_bytes: whole_bytes, left_bytes };
+            return FileSize {
+                wanted_bytes: whole_bytes,
+                least_bytes: whole_bytes,
+                left_bytes,
+                urgent_bytes: None,
+            };
         }
         let least_bytes = self.waiting_bytes.unwrap_or(0).max(SMALL_BYTES_MIN).min(whole_bytes);
         FileSize {
@@ -156,6 +169,7 @@ impl<F: runtime::File> Segments<F> {
             wanted_bytes: if self.failed { small_bytes.max(least_bytes) } else { whole_bytes },
             least_bytes,
             left_bytes: if self.waiting_bytes.is_some() { 0 } else { flush_room_bytes(whole_bytes) },
+            urgent_bytes: self.waiting_bytes,
         }
     }
 
@@ -170,6 +184,7 @@ impl<F: runtime::File> Segments<F> {
             wanted_bytes: self.new_bytes,
             least_bytes: with_batches(SMALL_BYTES_MIN),
             left_bytes: 0,
+            urgent_bytes: None,
         };
         let last_bytes = with_batches(2 * BLOCK_U64);
         let first_bytes = size.to_try(free_bytes).expect("a start leaves no space free");
@@ -229,7 +244,13 @@ mod tests {
 
     #[test]
     fn only_a_waiting_batch_tries_a_file_without_free_space() {
-        let waiting = FileSize { wanted_bytes: 1 << 20, least_bytes: SMALL_BYTES_MIN, left_bytes: 0 };
+        let waiting = FileSize {
+            wanted_bytes: 1 << 20,
+            least_bytes: SMALL_BYTES_MIN,
+            left_bytes: 0,
+            urgent_bytes: Some(2 * BLOCK_U64),
+        };
+        assert_eq!(waiting.to_try(9 * BLOCK_U64), Some(6 * BLOCK_U64), "the rest is for a start");
         assert_eq!(waiting.to_try(0), Some(SMALL_BYTES_MIN));
         assert_eq!(FileSize { left_bytes: BLOCK_U64, ..waiting }.to_try(0), None);
     }
