@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use ringraft_tests::steps::{PATIENCE, connect, lines, refused, run, start, succeeded};
+use ringraft_tests::steps::{PATIENCE, connect, lines, refused, run, shell, start, succeeded};
 use serde_json::Value as Json;
 use testkit::client::Value;
 use testkit::needs;
@@ -181,4 +181,33 @@ fn the_metrics_of_alerts_follow_a_failure() {
         serde_json::from_str::<Json>(&cluster.page(own, "/history").expect("a history")).expect("JSON")["disk_free_bytes"][1].as_u64() > Some(0)
     };
     assert!(poll::until(Instant::now() + PATIENCE, has_samples));
+}
+
+#[test]
+fn the_password_is_replaced_by_the_lines_of_a_file() {
+    let (cluster, dir) = (start(Options::default()), data_dir().expect("a folder"));
+    let set = |file: &str, login: &str| {
+        shell(
+            dir.path(),
+            &format!(
+                "printf '{file}' >new; $R password --new-file new --target {} {login}",
+                cluster.address(1)
+            ),
+        )
+    };
+    refused(&set("first", ""), 0, &[]);
+    refused(&set("", "--password first"), 2, &["is empty"]);
+    assert!(!set("other", "--password wrong").status.success());
+    refused(&set(r"second\r\nthird\n", "--password first"), 0, &[]);
+    let is_valid = |word| {
+        connect(cluster.address(2)).line(&format!("AUTH {word}")).expect("a reply").error_code().is_none()
+    };
+    assert_eq!(["first", "other", "second", "third"].map(is_valid), [false, false, true, true]);
+}
+
+#[test]
+fn a_node_awaits_its_own_removal() {
+    let cluster = start(Options { nodes: 4, groups: Some(1), ..Options::default() });
+    refused(&crate::growing::tool(&cluster, 4, "member remove 4 --wait 1m"), 0, &[]);
+    crate::closing::soon("three members", || cluster.members().is_some_and(|members| members.len() == 3));
 }

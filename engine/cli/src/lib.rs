@@ -104,6 +104,7 @@ fn command_line() -> clap::Command {
         .subcommand(export::ExportArgs::command())
         .subcommand(cluster::group::GroupArgs::command())
         .subcommand(cluster::balance::BalanceArgs::command())
+        .subcommand(cluster::password::PasswordArgs::command())
         .subcommand(doctor::DoctorArgs::command())
         .subcommand(help::CompletionsArgs::command())
         .subcommand(help::ManArgs::command())
@@ -210,6 +211,7 @@ fn run(
         return match matches.subcommand_name() {
             Some("group") => cluster::group::run(&added(matches)?),
             Some("balance") => cluster::balance::run(&added(matches)?),
+            Some("password") => cluster::password::run(&added(matches)?),
             Some("doctor") => doctor::run(&added(matches)?),
             Some("completions") => help::print_completions(command_line(), &added(matches)?),
             Some("man") => help::write_man_pages(command_line(), &added(matches)?),

@@ -164,8 +164,9 @@ def check_installation(shop: Release) -> None:
     shop.install(f"--set={add_certificate(shop)},extraArgs={{--groups=4,--balance-after=1s}}")
     assert sorted(shop.pod(ordinal).spec["nodeName"] for ordinal in range(3)) == ["a", "b", "c"]
     assert shop.api.all(f"{CORE}/persistentvolumeclaims")[f"{shop.name}-backups"]["status"]["phase"] == "Bound"
-    master = ask(shop.pod(1).address, ["SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"], 26379)[2]
-    assert master in [f"{shop.name}-{ordinal}.{shop.name}-peers.{NAMESPACE}.svc" for ordinal in range(3)]
+    names = [f"{shop.name}-{ordinal}.{shop.name}-peers.{NAMESPACE}.svc" for ordinal in range(3)]
+    masters = {ask(shop.pod(ordinal).address, ["SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"], 26379)[2] for ordinal in range(3)}
+    assert len(masters) == 1 and masters <= set(names), masters
 
 
 def check_growth_update_and_drain(shop: Release) -> None:

@@ -33,7 +33,7 @@ const HEADINGS: [(&str, &[(&str, &str)]); 2] = [
 ];
 
 /// The examples of each command.
-const EXAMPLES: [(&str, &[&str]); 18] = [
+const EXAMPLES: [(&str, &[&str]); 19] = [
     ("ringraft", &["serve", "demo", "status --target 10.0.0.1:6101"]),
     (
         "serve",
@@ -66,6 +66,7 @@ const EXAMPLES: [(&str, &[&str]); 18] = [
     ("import", &["import dump.rdb", "import --from redis://10.0.0.9:6379"]),
     ("export", &["export --for redis --out dump.rdb"]),
     ("group", &["group ls", "group split 1 --wait 10m"]),
+    ("password", &["password --password-file old --new-file new"]),
     ("balance", &["balance status", "balance replicas 5"]),
     (
         "doctor",

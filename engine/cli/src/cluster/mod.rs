@@ -1,4 +1,4 @@
-//! The tools that look at a running cluster and change its members, its groups or its level.
+//! The tools that look at a running cluster and change its members, its groups, its password or its level.
 
 pub(crate) mod balance;
 pub(crate) mod group;
@@ -6,5 +6,6 @@ mod hindrances;
 pub(crate) mod join;
 pub(crate) mod leaders;
 pub mod member;
+pub(crate) mod password;
 pub mod status;
 pub mod upgrade;

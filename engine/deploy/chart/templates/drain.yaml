@@ -49,12 +49,7 @@ spec:
               if has_wrong_password; then
                 old=/etc/ringraft/access/oldPassword
                 status --password-file $old --target {{ $name }} || refuse "the cluster has another password: put it into the Secret as oldPassword"
-                # The command holds only the digests of the passwords. `bench` is the one tool in the image that sends any command.
-                digests=$(sed 's/\r$//' "$RINGRAFT_PASSWORD_FILE" | while IFS= read -r line || [ -n "$line" ]; do
-                  [ -z "$line" ] || printf ' #%.64s' "$(printf %s "$line" | sha256sum)"
-                done)
-                ringraft bench --command "ACL SETUSER default resetpass${digests:?}" --requests 1 --connections 1 --warmup 0s \
-                  --password-file $old --target {{ $name }} >/dev/null
+                ringraft password --new-file "$RINGRAFT_PASSWORD_FILE" --password-file $old --target {{ $name }} >/dev/null
                 status --target {{ $name }}
                 echo "the cluster has the new password"
               fi
