@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use rustls::ServerConfig;
@@ -13,7 +13,7 @@ use super::provider::default_provider;
 use super::words::in_words;
 use crate::options::{ClientCertificates, Options};
 
-/// The minimum time between two checks of the files for changes. A new client triggers the check.
+/// The time between two checks of the files for changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The files of a node's certificate, and the configuration read from them.
@@ -34,7 +34,6 @@ struct Current {
     end: Option<u64>,
     /// The checksums of the files when they were last read. A copy can keep a modification time.
     checksums: Vec<Option<u32>>,
-    looked_at: Duration,
 }
 
 impl ClientTls {
@@ -60,41 +59,60 @@ impl ClientTls {
             client_ca: tls_client_ca.clone(),
             client_certs: *tls_client_certs,
             is_required: *tls_only,
-            current: Mutex::new(Current { config, end, checksums, looked_at: runtime::now() }),
+            current: Mutex::new(Current { config, end, checksums }),
         }))
     }
 
-    /// The configuration for a new client. Changed files are read again; if they are invalid or expired, the old one stays.
-    pub(super) fn config(&self) -> Arc<ServerConfig> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = runtime::now();
-        if now.saturating_sub(current.looked_at) >= LOOK_INTERVAL {
-            current.looked_at = now;
-            let files = [&self.cert, &self.key].into_iter().chain(&self.client_ca);
-            let checksums: Vec<_> = files.map(|file| checksum(file)).collect();
-            if checksums != current.checksums {
-                match read(&self.cert, &self.key, self.client_ca.as_deref(), self.client_certs) {
-                    Ok((_, end)) if has_expired(end) && end < current.end => {
-                        tracing::error!(
-                            "the certificate for clients stays as it was: tls_cert {} has expired",
-                            self.cert.display()
-                        );
-                    }
-                    Ok((config, end)) => {
-                        tracing::info!("the certificate for clients was replaced");
-                        (current.config, current.end, current.checksums) = (config, end, checksums);
-                    }
-                    Err(reason) => tracing::error!("the certificate for clients stays as it was: {reason}"),
-                }
+    /// Starts the thread that follows the files as long as the node lives. A shard must not wait for them.
+    pub(super) fn watch(self) -> Result<Arc<ClientTls>, String> {
+        let tls = Arc::new(self);
+        let watched = Arc::downgrade(&tls);
+        let follow = move || {
+            while watched.upgrade().map(|tls| tls.reload()).is_some() {
+                std::thread::sleep(LOOK_INTERVAL);
             }
+        };
+        let thread = std::thread::Builder::new().name("certificate".into()).spawn(follow);
+        thread.map(|_detached| tls).map_err(|error| format!("no thread can watch tls_cert: {error}"))
+    }
+
+    /// Reads the files again if they have changed. If they are invalid or expired, the old certificate stays.
+    fn reload(&self) {
+        let files = [&self.cert, &self.key].into_iter().chain(&self.client_ca);
+        let checksums: Vec<_> = files.map(|file| checksum(file)).collect();
+        if checksums == self.current().checksums {
+            return;
         }
-        Arc::clone(&current.config)
+        let found = read(&self.cert, &self.key, self.client_ca.as_deref(), self.client_certs);
+        let mut current = self.current();
+        current.checksums = checksums;
+        match found {
+            Ok((_, end)) if has_expired(end) && end < current.end => {
+                tracing::error!(
+                    "the certificate for clients stays as it was: tls_cert {} has expired",
+                    self.cert.display()
+                );
+            }
+            Ok((config, end)) => {
+                tracing::info!("the certificate for clients was replaced");
+                (current.config, current.end) = (config, end);
+            }
+            Err(reason) => tracing::error!("the certificate for clients stays as it was: {reason}"),
+        }
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The configuration for a new client.
+    pub(super) fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.current().config)
     }
 
     /// The end of the chain that a new client would be shown.
     pub(super) fn end(&self) -> Option<u64> {
-        self.config();
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).end
+        self.current().end
     }
 }
 
@@ -166,7 +184,7 @@ mod tests {
         let options = Options { tls_cert: Some(cert.clone()), tls_key: Some(key), ..Options::default() };
         let tls = ClientTls::new(&options).unwrap().unwrap();
         let shown = || {
-            tls.current.lock().unwrap().looked_at = Duration::ZERO;
+            tls.reload();
             tls.end()
         };
         let renewed = write(2300);

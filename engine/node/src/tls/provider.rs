@@ -64,6 +64,9 @@ impl Tls {
     pub(crate) fn new(options: &Options, secrets: &Secrets) -> Result<Tls, String> {
         let secrets = super::peers::proven(secrets);
         let peers = (!secrets.is_empty()).then(|| PeerTls::new(&secrets, options.plain_peers)).transpose()?;
-        Ok(Tls { clients: ClientTls::new(options)?.map(Arc::new), peers: peers.map(Arc::new) })
+        Ok(Tls {
+            clients: ClientTls::new(options)?.map(ClientTls::watch).transpose()?,
+            peers: peers.map(Arc::new),
+        })
     }
 }
