@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """What the boundaries between groups cost: three nodes with 16 groups beside three with one, loaded in turns.
 
-    benches/groups.py RINGRAFT [rates] [jobs] [programs] [rename]
+    benches/groups.py RINGRAFT [rates] [jobs] [programs] [rename] [overload]
 
 Each figure is the median of ROUNDS (3) runs. `.ci/run tests` installs the programs that it needs.
 """
 
 import contextlib
+import json
 import os
 import socket
 import statistics
@@ -73,6 +74,15 @@ class Cluster:
             assert load.wait() == 0
         return [3 * requests / (time.monotonic() - began), 1e6 * (self.cpu_seconds() - cpu) / 3 / requests]
 
+    def overload(self) -> list[float]:
+        """On popular keys: the saturated rate, the rate served when three times that is offered, and its percentage. An error ends the run."""
+        targets = ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        bench = [sys.argv[1], "bench", "--json", "--target", targets, "--ycsb", "a", "--keys", 2000, "--duration", "5s", "-P", 64]
+        saturated = json.loads(output(*bench))["requests_per_second"]
+        over = json.loads(output(*bench, "--rate", round(3 * saturated)))
+        assert not over["errors"] and not over["outcome_unknown"], over
+        return [saturated, over["requests_per_second"], 100 * over["requests_per_second"] / saturated]
+
     def jobs(self, queue: str) -> list[float]:
         """BullMQ's jobs a second."""
         env = {"RINGRAFT_NODE_PACKAGES": str(TARGET / "node"), "REDIS_URL": f"redis://127.0.0.1:{self.ports[0]}"}
@@ -117,7 +127,7 @@ def row(name: str, sides: list[Cluster], measure: Callable[[Cluster], list[float
 def main() -> None:
     if len(sys.argv) < 2:
         sys.exit(__doc__)
-    parts = sys.argv[2:] or ["rates", "jobs", "programs", "rename"]
+    parts = sys.argv[2:] or ["rates", "jobs", "programs", "rename", "overload"]
     with contextlib.ExitStack() as stack:
         one, many = Cluster(stack, "--groups", "1"), Cluster(stack, "--groups", "16")
         print("| | 1 group | 16 groups | 16 groups, --pipeline-order false |")
@@ -132,6 +142,8 @@ def main() -> None:
             for kind in ("caches", "locks", "messages", "queues", "structures"):
                 for file in sorted((ROOT / "tests/it/programs").glob(f"{kind}.*")):
                     row(f"{file.name}: s, ms of CPU", [one, many], lambda side: side.programs(file))
+        if "overload" in parts:
+            row("saturated, served under overload, per cent", [one, many], Cluster.overload)
         if "rename" in parts:
             row("RPUSH, then RENAME of 1 GiB: s, ms of other SETs (p99, longest) |", [many], Cluster.rename)
 

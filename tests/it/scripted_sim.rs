@@ -825,6 +825,16 @@ fn all_nodes_name_one_master() {
 }
 
 #[test]
+fn a_slow_disk_is_avoided() {
+    on_many_seeds(grey_scripts::a_slow_disk_is_avoided);
+}
+
+#[test]
+fn a_pipeline_waits_once_and_never_passes_a_write_in_doubt() {
+    on_many_seeds(grey_scripts::a_pipeline_waits_once_and_never_passes_a_write_in_doubt);
+}
+
+#[test]
 fn a_sick_node_is_avoided() {
     on_many_seeds(grey_scripts::a_sick_node_is_avoided);
 }

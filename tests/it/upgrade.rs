@@ -309,3 +309,26 @@ fn a_second_watch_overwrites_nothing_in_a_cluster_of_two_releases() {
         }
     }
 }
+
+#[test]
+fn sentinel_clients_are_sent_to_the_agreed_master_when_the_level_rises() {
+    let Some(old) = THIRD.server() else { return };
+    let mut cluster = start_old(&Options { groups: Some(1), ..Options::default() }, &old);
+    cluster.kill_all();
+    cluster.start_all().and_then(|()| cluster.wait_leaders(START)).unwrap();
+    let client = |id, lines| crate::closing::client(cluster.address(id), lines);
+    let master =
+        |id| client(id, &[]).line("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").ok()?.items()?.get(1)?.text();
+    let port = |id| cluster.address(id).port().to_string();
+    crate::closing::soon("each node naming itself", || cluster.ids().all(|id| master(id) == Some(port(id))));
+    let listeners = Vec::from_iter(cluster.ids().map(|id| (id, client(id, &["SUBSCRIBE +switch-master"]))));
+    crate::closing::soon("the upgrade", || {
+        ringraft(&cluster, &[1], &["upgrade", "--to", "4"]).status.success()
+    });
+    wait_level(&cluster, 4);
+    let agreed = master(1).unwrap();
+    for (id, mut listener) in listeners.into_iter().filter(|(id, _)| port(*id) != agreed) {
+        let event = listener.receive().unwrap().items().unwrap()[2].text().unwrap();
+        assert_eq!(event, format!("mymaster 127.0.0.1 {} 127.0.0.1 {agreed}", port(id)));
+    }
+}

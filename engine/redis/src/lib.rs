@@ -49,6 +49,7 @@ pub use base::proto::{LongReply, to_proto};
 pub use base::slot::{SLOT_COUNT, SlotMap, key_slot};
 pub use base::{events, glob, hash, pack, settings, slot};
 pub use commands::acl::stored_user;
+pub use commands::scripting::missed_loads;
 pub use data::keyspace::{
     Expires, KeysAt, Keyspace, LIBRARIES_BYTES_MAX, Parts, Type, Usage, Value, Watched,
 };

@@ -72,6 +72,15 @@ impl Tables {
 pub(crate) struct Audience(Mutex<Tables>);
 
 impl Audience {
+    /// How many subscribers of another node get a message.
+    pub(crate) fn count_at(&self, node: NodeId, channel: &Name) -> u64 {
+        self.lock()
+            .others
+            .get(&node)
+            .filter(|remote| !remote.is_away)
+            .map_or(0, |remote| remote.counts.receivers(channel))
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, Tables> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

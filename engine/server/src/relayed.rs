@@ -25,7 +25,7 @@ const SERVED_BYTES_MAX: usize = 64 << 10;
 /// Appends a notice, and returns the nodes that it is for. `None`: it concerns only its own node.
 pub(crate) fn encode(notice: &Notice, level: Level, out: &mut Vec<u8>) -> Option<Addressee> {
     match notice {
-        Notice::Event(Event { name, db, key, place }) => {
+        Notice::Event(Event { name, db, key, place, .. }) => {
             out.push(EVENT);
             pack::put_number(out, (*db).into());
             [name.as_bytes(), key].iter().for_each(|string| pack::put(out, string));
@@ -95,7 +95,7 @@ fn decode(bytes: &[u8], writer: Option<Writer>) -> Option<Notice> {
                     is_last: rest.flag()?,
                 }),
             };
-            Notice::Event(Event { name: name.into(), db, key, place })
+            Notice::Event(Event { name: name.into(), db, key, place, term: raft::Term(0) })
         }
         CHANGED => Notice::Changed(rest.0.to_vec(), writer),
         EMPTIED => Notice::Emptied,
@@ -126,7 +126,9 @@ mod tests {
     #[test]
     fn notices_arrive_as_they_were() {
         let waiter = Waiter { home: Home { node: 4, shard: 1, start: u64::MAX }, number: 300 };
-        let event = |place| Notice::Event(Event { name: "set".into(), db: 3, key: b"k".to_vec(), place });
+        let event = |place| {
+            Notice::Event(Event { name: "set".into(), db: 3, key: b"k".to_vec(), place, term: raft::Term(0) })
+        };
         let place = Place { id: TransactionId { age_ms: 5, nonce: 6 }, number: 2, is_last: true };
         let of_waiter = [News::Turn, News::Fenced(200), News::Served(b"*-1".to_vec()), News::TooLong]
             .map(|news| Notice::Waiter(waiter, news));

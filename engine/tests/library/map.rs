@@ -120,3 +120,16 @@ fn a_watch_from_too_long_ago_says_so() {
     assert_eq!(map.watch("", last).changes().wait().unwrap(), [(b"7".to_vec(), None)]);
     cluster.shutdown().unwrap();
 }
+
+#[test]
+fn a_bulk_load_that_awaits_room_is_never_refused() {
+    let cluster = Engine::local_cluster(1, Map::machine).unwrap();
+    let (map, value) = (Map::new(cluster.group(1)), vec![7; 1 << 20]);
+    // Together these are more than the calls that may wait.
+    let calls = Vec::from_iter((0..300).map(|number| {
+        cluster.nodes()[0].room_blocking();
+        map.compare_and_set(number.to_string(), Some(&value), None)
+    }));
+    calls.into_iter().for_each(|call| assert_eq!(call.wait(), Ok(false)));
+    cluster.shutdown().unwrap();
+}

@@ -20,6 +20,8 @@ run 'ringraft member remove 3'
 RINGRAFT_PEER_LISTEN=10.0.0.3:7101 RINGRAFT_SHARDS=1 start 'ringraft serve --join'
 await has_keys 10.0.0.3 1000
 
+run 'ringraft backup --target'
+restores 'ringraft restore --from keys'
 run 'ringraft backup --partial'
 stop 1
 stop 2

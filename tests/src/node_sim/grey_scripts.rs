@@ -113,6 +113,7 @@ pub fn a_sick_node_is_avoided(mut random: Rng, trace: Trace) {
             }
         }
         claim_says(&mut script, near, "RINGRAFT STATUS", &format!("node {} {fault}", sick + 1));
+        claim_says(&mut script, near, "INFO ringraft", "ringraft_nodes_spare:0");
         script.heal();
         script.pass(40_000_000);
         claim_says(&mut script, near, "RINGRAFT STATUS", r#""sick":null"#);
@@ -124,8 +125,27 @@ fn time_writes(script: &mut Script, machines: &[usize]) -> u64 {
     let began_us = script.now_us();
     for machine in machines.iter().cycle().take(40) {
         expect(script, *machine, &format!("SET k {}", script.now_us()), &Value::Simple("OK".into()));
+        expect(script, *machine, "PUBLISH news m", &Value::Integer(0));
     }
     script.now_us() - began_us
+}
+
+/// Each write of the master's disk takes a tenth of a second. It stops being the master and the leader.
+pub fn a_slow_disk_is_avoided(mut random: Rng, trace: Trace) {
+    let mut script = calm(&mut random, trace, 3, |_| {});
+    let sick = master(&mut script, &[0, 1, 2]);
+    script.lead(sick);
+    for step in 0..500 {
+        script.slow_log(sick, 100_000);
+        if step % 10 == 0 {
+            script.send_aside(sick, "INCR n");
+        }
+        script.pass(20_000);
+    }
+    let is_avoided = master(&mut script, &[0, 1, 2]) != sick && script.leader() != Some(sick);
+    script.claim(is_avoided, "the slow node is the master, or leads");
+    claim_says(&mut script, (sick + 1) % 3, "RINGRAFT STATUS", &format!("node {} is far slower", sick + 1));
+    script.end();
 }
 
 /// A snapshot that is asked for does not wait for a follower whose disk is frozen.
@@ -197,9 +217,16 @@ pub fn what_has_a_quorum_serves(mut random: Rng, trace: Trace) {
     let name = ask(&mut script, 3, "SCRIPT LOAD return(KEYS[1])").text().unwrap_or_default();
     expect(&mut script, 4, &format!("EVALSHA {name} 1 d"), &bulk("d"));
     master(&mut script, &[2, 3, 4, 5]);
-    (0..2).for_each(|machine| script.restart(machine));
+    // Half of the members are away now, and the restarted leader must still know the time.
+    script.kill(2);
+    script.restart(3);
+    script.pass(5_000_000);
+    script.lead_group(GroupId(2), 3);
+    expect(&mut script, 3, "EXPIRE {d}n 100", &Value::Integer(1));
+    (0..3).for_each(|machine| script.restart(machine));
     script.until_done(3, "SET {b}k 1");
-    expect(&mut script, 3, &format!("EVALSHA {name} 1 b"), &bulk("b"));
+    script.pass(2_000_000);
+    (0..6).for_each(|machine| expect(&mut script, machine, &format!("EVALSHA {name} 1 b"), &bulk("b")));
     script.end();
 }
 
@@ -223,6 +250,33 @@ pub fn keys_expire_beside_a_stuck_lock(mut random: Rng, trace: Trace) {
     script.pass(20_000_000);
     let is_committed = ask(&mut script, 0, "GET {d}k") == bulk("1");
     expect(&mut script, 0, "EXISTS {b}locked", &Value::Integer(is_committed.into()));
+    script.end();
+}
+
+/// A write gets no outcome, and the one behind it is refused. Commands on a key that stays locked then fail together.
+pub fn a_pipeline_waits_once_and_never_passes_a_write_in_doubt(mut random: Rng, trace: Trace) {
+    let mut script = two_halves(&mut random, trace);
+    regroup(&mut script, "SPLIT 4000"); // between the tags `{b}` and `{c}`
+    settle(&mut script);
+    (3..6).for_each(|machine| script.slow_log(machine, 40_000_000));
+    script.send_aside(0, "MSET {b}locked 1 {d}k 1");
+    script.send(0, &lines(&["INCR {d}n"]));
+    script.pass(1_500_000);
+    script.send_more(0, &lines(&["INCR {b}n"]));
+    let replies = script.replies(2);
+    script.claim(
+        replies.iter().map(Value::error_code).eq(["TIMEOUT", "CLUSTERDOWN"].map(Some)),
+        &format!("{replies:?}"),
+    );
+    script.pass(5_000_000);
+    let began_us = script.now_us();
+    let replies = script.pipeline(0, &lines(&["MSET {b}locked 2 {c}k 2", "MSET {b}k 2 {c}k 2"].repeat(10)));
+    let are_right = replies.iter().map(Value::error_code).eq([Some("TRYAGAIN"), None].repeat(10));
+    script.claim(
+        are_right && script.now_us() < began_us + 6_000_000,
+        &format!("{replies:?} after {} us", script.now_us() - began_us),
+    );
+    script.pass(40_000_000);
     script.end();
 }
 

@@ -43,6 +43,17 @@ impl fmt::Display for Fitness {
     }
 }
 
+/// What one shard adds to the checkup of its node.
+#[derive(Default)]
+pub(crate) struct Symptoms {
+    /// Its disk does not answer.
+    pub(crate) is_stalled: bool,
+    /// The time that each write of its log has lately taken at least.
+    pub(crate) write_time: std::time::Duration,
+    /// The members to which one of its links is down.
+    pub(crate) unconnected: Vec<NodeId>,
+}
+
 /// This node's checkup, and those of the connected nodes.
 #[derive(Default)]
 pub(crate) struct Checkups {
@@ -98,6 +109,15 @@ impl Checkups {
         2 * self.of_heard().filter(|checkup| checkup.heard.contains(&node)).count() > self.own.heard.len()
     }
 
+    /// Whether a node is heard, and neither starts nor stops by its own checkup. All links to it should be up then.
+    pub(crate) fn runs_whole(&self, node: NodeId) -> bool {
+        self.hears(node)
+            && self
+                .others
+                .get(&node)
+                .is_some_and(|told| !matches!(told.fitness, Fitness::Starting | Fitness::Away))
+    }
+
     /// Whether this node may hear one that another does not.
     pub(crate) fn hears_more_than(&self, node: NodeId) -> bool {
         self.others
@@ -132,6 +152,11 @@ impl Directory {
             .map(|facts| (facts.node, checkups.fitness(facts.node)))
             .filter(|(_, fitness)| fitness.is_sick())
             .collect()
+    }
+
+    /// The other node that is slow, if there is one.
+    pub(crate) fn slow_peer(&self) -> Option<NodeId> {
+        self.checkups().others.iter().find(|(_, told)| told.fitness == Fitness::Slow).map(|(node, _)| *node)
     }
 
     /// The numbers of a group's voters that this node hears, and of all of them.

@@ -2,11 +2,12 @@
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use runtime::{CoreLoad, MeteredThread};
 
 use super::beats::Beats;
+use super::checkups::Symptoms;
 use super::dataset::{self, DatasetFacts};
 use super::transfers::TransferFacts;
 use crate::app::KeyCount;
@@ -19,8 +20,7 @@ use crate::request::calls::CallQueue;
 pub struct ShardFacts {
     /// The shard stops, and no request waits for it.
     pub(crate) owes_nothing: AtomicBool,
-    /// Its disk does not answer.
-    pub(crate) is_stalled: AtomicBool,
+    symptoms: Mutex<Symptoms>,
     /// The shard is done with its files.
     pub(crate) has_ended: AtomicBool,
     pub(crate) health: Arc<crate::base::health::Health>,
@@ -40,6 +40,10 @@ pub struct ShardFacts {
 }
 
 impl ShardFacts {
+    pub(crate) fn symptoms(&self) -> MutexGuard<'_, Symptoms> {
+        self.symptoms.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn set_core_load(&self, core: CoreLoad) {
         self.load.lock().unwrap_or_else(PoisonError::into_inner).0 = core;
     }

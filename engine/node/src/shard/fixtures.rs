@@ -199,7 +199,7 @@ impl Parts {
         while turn.now < until {
             turn.begin(turn.now + Duration::from_millis(10));
             log.note_time(turn.now);
-            log.poll_durable(0).expect("no write fails");
+            log.poll_durable(Time(0), 0).expect("no write fails");
             groups.handle_durable(log);
             log_jobs.run().into_iter().for_each(|job| assert!(log.finish_job(turn, job).is_none()));
             groups.tick(turn.now, log);

@@ -236,6 +236,11 @@ impl Host<'_> {
         self.groups.leads(group) && !self.turn.is_stopping
     }
 
+    /// Whether this shard has lately led a group in a term.
+    pub fn has_led(&self, group: GroupId, term: raft::Term) -> bool {
+        self.groups.number_of(group).is_some_and(|number| self.groups[number].led_terms.contains(&Some(term)))
+    }
+
     /// The pulse for the front's long work.
     pub fn pulse(&self) -> &runtime::pulse::Pulse {
         &self.turn.pulse
@@ -265,7 +270,18 @@ impl Host<'_> {
     /// Asks the front of each connected node, and returns how many parts will come for question `number`. Only shard 0
     /// surely has a link to every node.
     pub fn ask_nodes(&mut self, number: u64, question: &[u8], deadline: Time) -> usize {
-        self.peers.ask_fronts(number, question, deadline)
+        self.peers.ask_fronts(number, question, deadline, None)
+    }
+
+    /// The same, but no part comes from the node `unawaited`.
+    pub fn ask_nodes_but(
+        &mut self,
+        unawaited: Option<NodeId>,
+        number: u64,
+        question: &[u8],
+        deadline: Time,
+    ) -> usize {
+        self.peers.ask_fronts(number, question, deadline, unawaited)
     }
 
     /// The number of other nodes that make a quorum of group 0 with this one; 0 at a level without questions.
@@ -274,6 +290,12 @@ impl Host<'_> {
         directory
             .allows(&QUESTIONS)
             .map_or(0, |_| directory.groups.members(GroupId(0)).config.voters.len() / 2)
+    }
+
+    /// The slow node, if a quorum is in reach without it.
+    pub fn slow_peer(&self) -> Option<NodeId> {
+        let heard = || self.peers.node_links().filter(|(link, _)| self.peers.is_up(*link)).count();
+        self.turn.directory.slow_peer().filter(|_| heard() > self.others_in_quorum())
     }
 
     /// If this shard leads `group`, tells `node` of its newest commit in this turn, and not with the next append or beat.

@@ -58,6 +58,7 @@ use crate::base::io::{Action, Dialer, Input};
 use crate::base::level::CHECKUPS;
 use crate::base::level::Level;
 use crate::base::wire::Beat;
+use crate::directory::checkups::Symptoms;
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
@@ -218,7 +219,7 @@ impl<D: Disk> Shard<D> {
 
     /// Takes in durable batches, entries that were read back, and the results of background jobs.
     fn complete(&mut self) -> Result<(), Fatal> {
-        if self.log.poll_durable(self.turn.shard)? {
+        if self.log.poll_durable(self.turn.now, self.turn.shard)? {
             self.groups.handle_durable(&mut self.log);
             self.route_outputs();
             self.store.handle_durable(&self.turn, &self.log, &mut self.groups);
@@ -559,7 +560,11 @@ impl<D: Disk> Shard<D> {
             setup_version: turn.setup_version(),
         };
         turn.directory.shard(turn.shard).beats.record(turn.now, (turn.node(), turn.shard), beat);
-        turn.directory.shard(turn.shard).is_stalled.store(!beat.is_healthy, Ordering::Relaxed);
+        *turn.directory.shard(turn.shard).symptoms() = Symptoms {
+            is_stalled: !beat.is_healthy,
+            write_time: log.write_time(turn.now),
+            unconnected: peers.unconnected().collect(),
+        };
         let is_for_all = turn.now >= self.next_heartbeat_for_all;
         if is_for_all {
             // These fall on the times of bulletins, and share their frames.

@@ -33,7 +33,7 @@ mod pubsub;
 mod replay;
 mod sampling;
 mod saving;
-mod scripting;
+pub(crate) mod scripting;
 mod sentinel;
 mod sets;
 mod sort;

@@ -43,6 +43,8 @@ pub struct Event {
     pub key: Vec<u8>,
     /// `None`: it is not of a transaction over groups.
     pub place: Option<Place>,
+    /// The term of its entry, or 0 if it has come from another node.
+    pub term: raft::Term,
 }
 
 /// The place of an event among those of its transaction, in all groups.

@@ -20,9 +20,6 @@ pub(crate) const SUBSCRIPTIONS_MAX: usize = 32;
 
 const SWITCH: &[u8] = b"+switch-master";
 
-/// From this level on, all nodes name one master to a client.
-const AGREED_FROM: net::level::Level = net::level::Level(4);
-
 /// The number of Sentinels that are said to agree on a failover.
 pub(crate) fn quorum(view: &dyn ClusterView) -> usize {
     view.nodes().len() / 2 + 1
@@ -52,7 +49,7 @@ pub(crate) fn replicas(view: &dyn ClusterView) -> impl Iterator<Item = &Node> + 
 impl Session {
     /// The node that this client is told to use.
     pub(crate) fn master<'v>(&self, view: &'v dyn ClusterView) -> Option<&'v Node> {
-        if view.level() < AGREED_FROM {
+        if !view.agrees_on_master() {
             return self.older_master(view);
         }
         let master = view.master_of(self.address.ip())?;

@@ -160,6 +160,11 @@ pub trait ClusterView {
         false
     }
 
+    /// Whether the cluster's level lets all nodes name one master to a client.
+    fn agrees_on_master(&self) -> bool {
+        false
+    }
+
     /// The master that all nodes name to a client's host. `None`: they agree on none, because of the cluster's level or for the moment.
     fn master_of(&self, host: std::net::IpAddr) -> Option<NodeId> {
         let _ = host;

@@ -61,7 +61,7 @@ impl Clients {
         reach: Reach,
         reply_to: ReplyTo,
     ) {
-        let counts = match **what {
+        let mut counts = match **what {
             Broadcast::KillScripts => {
                 SubscriberCounts::received(host.kill_scripts() + self.spanning.kill_scripts())
             }
@@ -110,7 +110,14 @@ impl Clients {
                 unconfirmed = missing + self.directory.nodes.all().len().saturating_sub(1);
             }
             let question = if is_message { self.stamped(what.encode()) } else { what.encode() };
-            missing += host.ask_nodes(number, &question, deadline);
+            // A slow node gets a message too, and the publisher does not wait for it.
+            let slow = is_message.then(|| host.slow_peer()).flatten();
+            if let (Some(node), Broadcast::Publish { sort, channel, .. }) = (slow, &**what) {
+                counts.add(SubscriberCounts::received(
+                    self.shared.audience.count_at(node, &(*sort, channel.clone())),
+                ));
+            }
+            missing += host.ask_nodes_but(slow, number, &question, deadline);
         }
         self.open_broadcasts.keep(host, number, Open { reply_to, counts, missing, needed, unconfirmed });
         self.deliver(host, due);

@@ -106,7 +106,10 @@ mod tests {
                 number,
                 is_last: number == 2,
             });
-            names(&order.add(Event { name: name.into(), db: 0, key: key.into(), place }, Time(0)))
+            names(&order.add(
+                Event { name: name.into(), db: 0, key: key.into(), place, term: raft::Term(0) },
+                Time(0),
+            ))
         };
         assert_eq!([add("B", "b", Some((1, 1))), add("D", "b", None), add("X", "x", None)], ["", "", "X"]);
         assert_eq!([add("A", "a", Some((1, 0))), add("C", "a", Some((1, 2)))], ["ABD", "C"]);

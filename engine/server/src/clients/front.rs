@@ -52,11 +52,20 @@ pub(super) enum Message {
 
 impl Clients {
     /// Gives a group's notices to the clients of this shard, and of each other one that they concern.
-    fn spread_notices(&mut self, host: &mut Host<'_>, group: GroupId, notices: Vec<Notice>) {
+    fn spread_notices(&mut self, host: &mut Host<'_>, group: GroupId, mut notices: Vec<Notice>) {
+        // Cluster clients subscribe at each master and expect an event once, so only the leader of its entry tells it.
+        let is_proxy = self.view.is_proxy();
+        notices.retain(|notice| {
+            is_proxy || !matches!(notice, Notice::Event(event) if !host.has_led(group, event.term))
+        });
         self.on_notices(group, &notices);
         let notices: Arc<[Notice]> = notices.into();
         for shard in host.other_shards() {
-            if notices.iter().any(|notice| concerns(notice, &self.directory, shard)) {
+            if notices
+                .iter()
+                .filter(|notice| is_proxy || !matches!(notice, Notice::Event(_)))
+                .any(|notice| concerns(notice, &self.directory, shard))
+            {
                 host.send(shard, Message::Notices(group, Arc::clone(&notices)));
             }
         }
@@ -197,6 +206,7 @@ impl Front for Clients {
         self.review_service(host);
         self.review_transactions(host);
         self.follow_table(host);
+        self.follow_quorums();
         self.review_resettling(host);
         if self.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed) {
             self.directory

@@ -42,7 +42,7 @@ impl Clients {
                     self.shared.script_texts().note_stored(group, scripts.clone());
                 }
                 Notice::Calls(_) | Notice::Scripts(_) | Notice::Stale { .. } => {}
-                Notice::Event(_) if self.channels.counts() == [0; 3] || !self.tells_events_of(group) => {}
+                Notice::Event(_) if self.channels.counts() == [0; 3] => {}
                 Notice::Event(event) if self.event_order.lets_pass(event) => self.publish_event(event),
                 Notice::Event(event) => {
                     let due = self.event_order.add(event.clone(), self.connections.now);
@@ -51,14 +51,6 @@ impl Clients {
             }
         }
         self.caches.invalidate_keys(&mut self.connections, &self.view, &changed);
-    }
-
-    /// Whether this shard publishes a group's events. Cluster clients subscribe at each master, and expect each event once.
-    fn tells_events_of(&mut self, group: GroupId) -> bool {
-        self.view.is_proxy() || {
-            self.view.refresh(self.connections.now, self.connections.service);
-            self.view.leader(group).is_some_and(|leader| leader.place == self.view.own())
-        }
     }
 
     pub(super) fn publish_event(&mut self, Event { name, db, key, .. }: &Event) {

@@ -128,6 +128,8 @@ struct Clients {
     event_order: EventOrder,
     /// The groups whose last notice has come, until they are retired.
     emptied: std::collections::BTreeSet<raft::GroupId>,
+    /// On shard 0: the groups that have lost their quorum, and have had no leader since.
+    down: std::collections::BTreeSet<raft::GroupId>,
     migrations: Migrations,
     syncing: Option<syncing::Syncing>,
     monitors: Monitors,
@@ -184,6 +186,7 @@ impl Clients {
             channels: Channels::default(),
             event_order: EventOrder::default(),
             emptied: Default::default(),
+            down: Default::default(),
             migrations: Migrations::default(),
             syncing: None,
             monitors: Monitors::default(),

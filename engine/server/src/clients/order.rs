@@ -32,26 +32,55 @@ struct Sequence {
     awaits_table: bool,
     /// The groups whose routes give its requests back.
     barred: Vec<GroupId>,
-    /// No request in the backlog fails before this time, because earlier ones have been served.
-    patient_until: Time,
     /// Its front waits only for the next transaction of many connections. That wait ends in no refusal.
-    awaits_company: bool,
-    /// The groups that have refused its requests, each with the deadline of a request of that moment.
-    refusing: Vec<(GroupId, Time)>,
-    /// A failed write of it may still take effect.
-    is_in_doubt: bool,
+    is_gathering: bool,
+    outcomes: Outcomes,
 }
 
 impl Sequence {
-    /// Whether a request of the backlog fails. The time that it has waited for the refusal of another group does not count.
+    /// Whether a request of the backlog fails.
     fn is_late(&self, item: &Item, now: Time) -> bool {
-        let is_excused = || {
-            let mut lately = self.refusing.iter().filter(|(_, until)| item.deadline <= *until);
-            lately.clone().any(|(_, until)| now < *until)
-                && lately.all(|(group, _)| *group != item.group || *group == ACROSS)
-        };
-        item.deadline.max(self.patient_until) <= now
-            && (self.awaits_table || !self.awaits_company && (self.is_in_doubt || !is_excused()))
+        item.deadline < self.outcomes.doubt
+            || item.deadline.max(self.outcomes.progress) <= now
+                && (self.awaits_table || !self.is_gathering && !self.outcomes.excuse(item, now))
+    }
+}
+
+/// What the answers of a connection mean for its backlog. Each moment is given as the deadline of a request that arrived then.
+#[derive(Default)]
+struct Outcomes {
+    /// The last served request. Those behind it have as long as a new one.
+    progress: Time,
+    /// The last request that has failed and may still take effect. Those that waited behind it fail, since they could overtake it.
+    doubt: Time,
+    /// The last refusal of each group.
+    refusals: Vec<(GroupId, Time)>,
+}
+
+impl Outcomes {
+    fn add(&mut self, outcome: Outcome, group: Option<GroupId>, deadline: Time) {
+        match (outcome, group) {
+            (Outcome::Done | Outcome::TooLong | Outcome::Spans | Outcome::Outdated, _) => {
+                self.progress = deadline
+            }
+            (Outcome::Refused | Outcome::Busy, Some(group)) => {
+                self.refusals.retain(|(other, _)| *other != group);
+                self.refusals.push((group, deadline));
+            }
+            (Outcome::Unknown, _) => self.doubt = deadline,
+            _ => {}
+        }
+    }
+
+    /// The refusals that a request has waited for.
+    fn refusals_before(&self, item: &Item) -> impl Iterator<Item = &(GroupId, Time)> {
+        self.refusals.iter().filter(|(_, until)| item.deadline <= *until)
+    }
+
+    /// Whether a request has spent its time waiting for the refusals of other groups.
+    fn excuse(&self, item: &Item, now: Time) -> bool {
+        self.refusals_before(item).any(|(_, until)| now < *until)
+            && self.refusals_before(item).all(|(group, _)| *group != item.group || *group == ACROSS)
     }
 }
 
@@ -161,21 +190,11 @@ impl Order {
         }
     }
 
-    /// Notes the end of an open request. If it was served, the backlog has until `patient_until`.
-    pub(super) fn on_answer(&mut self, socket: SocketId, outcome: Outcome, patient_until: Time) {
+    /// Notes the end of an open request. If it was served, the backlog has until `deadline`.
+    pub(super) fn on_answer(&mut self, socket: SocketId, outcome: Outcome, deadline: Time) {
         let Some(sequence) = self.sequences.get_mut(&socket) else { return };
         sequence.open -= 1;
-        match (outcome, sequence.group) {
-            (Outcome::Done | Outcome::TooLong | Outcome::Spans | Outcome::Outdated, _) => {
-                (sequence.patient_until, sequence.is_in_doubt) = (patient_until, false)
-            }
-            (Outcome::Refused | Outcome::Busy, Some(group)) => {
-                sequence.refusing.retain(|(other, _)| *other != group);
-                sequence.refusing.push((group, patient_until));
-            }
-            (Outcome::Unknown, _) => sequence.is_in_doubt = true,
-            _ => {}
-        }
+        sequence.outcomes.add(outcome, sequence.group, deadline);
         self.follow(socket);
     }
 
@@ -226,21 +245,21 @@ impl Order {
     }
 
     /// Takes the front of a ready backlog. `None`: it waits for a table, or would join a transaction of several connections, and
-    /// `has_room` is false.
+    /// `has_room` is false. The requests get a new `deadline`.
     pub(super) fn next(
         &mut self,
         socket: SocketId,
-        now: Time,
+        (now, deadline): (Time, Time),
         has_room: impl Fn(bool) -> bool,
     ) -> Option<Next> {
         let sequence = self.sequences.get_mut(&socket).expect("a ready sequence has a backlog");
         let late = sequence.backlog.iter().take_while(|item| sequence.is_late(item, now)).count();
         let backlog = sequence.backlog.make_contiguous();
-        sequence.awaits_company = false;
+        sequence.is_gathering = false;
 
         let (count, company) =
             if backlog.is_empty() { (0, Company::NoTransaction) } else { front_of(backlog, self.is_loose) };
-        let next = if !sequence.barred.is_empty() {
+        let mut next = if !sequence.barred.is_empty() {
             let to = Target { socket, reply: 0, part: ReplyTo::RESUME };
             Next::Plain(
                 sequence
@@ -259,9 +278,20 @@ impl Order {
         } else if company < Company::Any || has_room(backlog[..count].iter().all(Item::is_query)) {
             Next::Carried(sequence.backlog.drain(..count).collect(), company)
         } else {
-            sequence.awaits_company = true;
+            sequence.is_gathering = true;
             return None;
         };
+        let is_carried = matches!(next, Next::Carried(..));
+        if let Next::Plain(items) | Next::Carried(items, _) = &mut next {
+            // Behind a refused transaction each gets one attempt. Else each could wait a whole deadline for the same lock.
+            let is_brief = |item: &Item| {
+                is_carried && sequence.outcomes.refusals_before(item).any(|(group, _)| *group == ACROSS)
+            };
+            items
+                .iter_mut()
+                .filter(|item| !is_brief(item))
+                .for_each(|item| item.deadline = item.deadline.max(deadline));
+        }
         let (Next::Plain(items) | Next::Carried(items, _) | Next::Late(items)) = &next;
         sequence.open = items.iter().filter(|item| is_counted(item.to)).count();
         sequence.group = match next {

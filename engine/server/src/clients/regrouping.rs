@@ -58,6 +58,25 @@ impl Clients {
         self.spanning.drive_order(host, self.view.level());
     }
 
+    /// Gives the groups whose quorum has returned the scripts that were loaded meanwhile.
+    pub(super) fn follow_quorums(&mut self) {
+        if self.shard != 0 || !self.connections.table.placing.is_placed() {
+            return;
+        }
+        for group in self.view.ranges.all() {
+            if self.directory.is_down(self.connections.now, group) {
+                self.down.insert(group);
+            } else if self.down.contains(&group)
+                && self.view.leader(group).is_some_and(|leader| leader.current)
+            {
+                self.down.remove(&group);
+                for load in redis::missed_loads(group, &self.shared.script_texts()) {
+                    self.connections.tell_group(SocketId::NONE, group, Kind::Decide, load);
+                }
+            }
+        }
+    }
+
     /// Plans the outdated requests in a ready backlog anew. False: none is left.
     pub(super) fn replan(&mut self, socket: SocketId) -> bool {
         let Some(mut backlog) = self.spanning.order.take_unchecked(socket) else { return true };

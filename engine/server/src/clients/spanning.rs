@@ -313,6 +313,11 @@ impl Clients {
         spanning.running.values().for_each(|running| running.link.tick());
         spanning.coordinator.forget_commits();
         self.connections.metrics().open_transactions.set(spanning.len() as u64);
+        // The only group has had a transaction for the moment of a backup, at most.
+        let table = &self.connections.table;
+        self.has_groups &= table.version > 0
+            || table.ranges.has_several()
+            || spanning.len() + spanning.order.len() + spanning.requests.len() > 0;
     }
 
     /// Lets the transactions and the backlogs go on, as far as this turn's answers allow.
@@ -361,12 +366,10 @@ impl Clients {
             let has_room = |is_query| {
                 may_begin[usize::from(is_query)] && shared[usize::from(is_query)].len() < REQUESTS_MAX
             };
-            let Some(mut next) = self.spanning.order.next(socket, now, has_room) else {
+            let Some(next) = self.spanning.order.next(socket, (now, deadline), has_room) else {
                 waiting.push(socket);
                 continue;
             };
-            let (Next::Plain(items) | Next::Carried(items, _) | Next::Late(items)) = &mut next;
-            items.iter_mut().for_each(|item| item.deadline = item.deadline.max(deadline));
             match next {
                 Next::Plain(items) => items.into_iter().for_each(|item| {
                     self.spanning.send(

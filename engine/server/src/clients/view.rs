@@ -278,12 +278,16 @@ impl ClusterView for View {
         self.directory.table().placing.is_placed()
     }
 
+    fn agrees_on_master(&self) -> bool {
+        self.directory.allows(&CHECKUPS).is_ok()
+    }
+
     fn master_of(&self, host: IpAddr) -> Option<NodeId> {
         self.is_proxy().then(|| self.directory.take_seat(self.seat_of(host)))?.map(|seat| seat.node)
     }
 
     fn has_single_master(&self) -> bool {
-        self.options.single_master && self.directory.allows(&CHECKUPS).is_ok()
+        self.options.single_master && self.agrees_on_master()
     }
 
     fn confirming_replicas(&self) -> usize {

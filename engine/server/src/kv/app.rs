@@ -142,7 +142,7 @@ impl App for Kv {
             return Ran::NeedsTask;
         }
         let level = pass.level;
-        (self.writer, self.entry_index) = (pass.writer, entry.index);
+        (self.writer, self.entry) = (pass.writer, entry);
         match &Command::decode(command) {
             Ok(command) if !pass.has_blocks(|| self.look_at(command, level)) => Ran::NeedsBlocks,
             Ok(command) => {
@@ -420,15 +420,15 @@ impl Kv {
         let reads_all =
             level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements();
         match command {
-            Command::Time { ms } => self.look_at_due(*ms),
+            Command::Time { ms } => self.look_at_due(*ms, None),
             Command::Prune { ms, .. } => {
-                self.look_at_due(*ms);
+                self.look_at_due(*ms, None);
                 self.first_field_deadline_ms();
                 self.limits.set(Limits::RELEASED);
                 redis::rehearse(self, command);
             }
             Command::Evict { ms, keys, .. } => {
-                self.look_at_due(*ms);
+                self.look_at_due(*ms, None);
                 for (db, key) in keys.in_databases() {
                     self.stored(self.databases.position(db, key), key);
                 }

@@ -122,7 +122,7 @@ impl Kv {
     }
 
     /// Some keys that have expired by `now_ms`, in order of deadline, and the first deadline that is left.
-    fn expired(&self, now_ms: u64) -> (Vec<Expired>, Position) {
+    fn expired(&self, now_ms: u64, spared: Option<&Spared>) -> (Vec<Expired>, Position) {
         let (mut removed, mut expired, mut first_spared) = (0, Vec::new(), None);
         for (deadline, of, _) in self.all_from(self.databases.first_due) {
             if deadline.deadline_ms() > now_ms || removed >= REMOVED_MAX {
@@ -138,7 +138,7 @@ impl Kv {
             let keys = self.all_from(position).take_while(|found| found.0 == position && db.is_some());
             let keys = keys.filter(|(_, _, at)| at.is_some_and(|at| at.get() <= now_ms));
             let keys: Vec<Vec<u8>> = keys.map(|(_, key, _)| key.to_vec()).collect();
-            if let (Some(Spared::Keys(locked)), Some(db)) = (&self.spared, db)
+            if let (Some(Spared::Keys(locked)), Some(db)) = (spared, db)
                 && keys.iter().any(|key| locked.numbers.binary_search(&lock_number(db, key)).is_ok())
             {
                 first_spared.get_or_insert(deadline);
@@ -151,10 +151,10 @@ impl Kv {
     }
 
     /// Reads what [`remove_some_expired`](Self::remove_some_expired) will read at that time.
-    pub(super) fn look_at_due(&self, now_ms: u64) {
+    pub(super) fn look_at_due(&self, now_ms: u64, spared: Option<&Spared>) {
         let now_ms = now_ms.max(self.databases.now_ms);
         if self.databases.first_due.deadline_ms() <= now_ms {
-            self.expired(now_ms);
+            self.expired(now_ms, spared);
         }
     }
 
@@ -164,7 +164,7 @@ impl Kv {
         if self.databases.first_due.deadline_ms() > until_ms {
             return;
         }
-        let (expired, next) = self.expired(until_ms);
+        let (expired, next) = self.expired(until_ms, self.spared.as_ref());
         self.databases.first_due = next;
         self.has_only_spared = expired.is_empty() && next.deadline_ms() <= until_ms;
         for Expired { deadline, position, db, keys } in expired {

@@ -148,7 +148,13 @@ impl Keyspace for Kv {
     #[inline]
     fn notify(&mut self, class: Class, name: &'static str, db: u8, key: &[u8]) {
         if self.tuning.settings.events.wants(class) {
-            self.notices.push(Notice::Event(Event { name: name.into(), db, key: key.to_vec(), place: None }));
+            self.notices.push(Notice::Event(Event {
+                name: name.into(),
+                db,
+                key: key.to_vec(),
+                place: None,
+                term: self.entry.term,
+            }));
         }
     }
 
@@ -222,7 +228,7 @@ impl Keyspace for Kv {
 
     fn clear(&mut self, db: Option<u8>) {
         self.all_changed();
-        self.notices.push(Notice::Flushed { db, index: self.entry_index });
+        self.notices.push(Notice::Flushed { db, index: self.entry.index });
         // A replica whose other databases are empty clears its whole store, so no replica keeps a stage.
         self.close_stages(|_, _| !runtime::mutant!("stage.outlives_flush"));
         self.touch_watched(|of| db.is_none_or(|db| db == of));

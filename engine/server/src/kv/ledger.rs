@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use redis::notice::{Event, Notice, Place};
 use redis::pack::{self, Pack, put_numbers};
+use redis::spanning::Spared;
 use redis::spanning::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
 use redis::spanning::{Change, Claim, Step, StepAction, TransactionId, put_parts};
 use redis::{Command, Keyspace, Parts};
@@ -231,7 +232,13 @@ impl Kv {
                 Change::Event { db, key, name, number, is_last } => {
                     let name = String::from_utf8_lossy(name).into_owned().into();
                     let place = Some(Place { id, number, is_last });
-                    self.notices.push(Notice::Event(Event { name, db, key: key.to_vec(), place }));
+                    self.notices.push(Notice::Event(Event {
+                        name,
+                        db,
+                        key: key.to_vec(),
+                        place,
+                        term: self.entry.term,
+                    }));
                 }
                 Change::Command(bytes) => {
                     let told = self.notices.len();
@@ -276,8 +283,16 @@ impl Kv {
     /// Reads what applying a step will read.
     pub(super) fn look_at_step(&self, step: &Step<'_>, level: Level) {
         match (&step.action, self.databases.ledger.records.get(&step.id)) {
-            (StepAction::Bounded { command, .. }, _) => {
-                Command::decode(command).iter().for_each(|command| self.look_at(command, level));
+            (StepAction::Bounded { command, spared }, _) => {
+                let Ok(command) = Command::decode(command) else { return };
+                self.look_at(&command, level);
+                if let (
+                    Command::Time { ms } | Command::Prune { ms, .. } | Command::Evict { ms, .. },
+                    Spared::Keys(_),
+                ) = (command, spared)
+                {
+                    self.look_at_due(ms, Some(spared));
+                }
             }
             (StepAction::Move { bytes, .. }, _) => {
                 if let Some(Move::Fill { records, .. }) = Move::decode(bytes) {

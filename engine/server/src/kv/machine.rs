@@ -67,7 +67,7 @@ pub struct Kv {
     /// The last removal has found only locked keys. That decides only when a leader proposes the next one.
     pub(super) has_only_spared: bool,
     /// The running entry.
-    pub(super) entry_index: raft::Index,
+    pub(super) entry: raft::EntryId,
 }
 
 impl Kv {
@@ -108,7 +108,7 @@ impl Kv {
             export: RefCell::default(),
             spared: None,
             has_only_spared: false,
-            entry_index: raft::Index::default(),
+            entry: raft::EntryId::default(),
         }
     }
 
@@ -141,7 +141,7 @@ impl Kv {
 
     /// Applies an entry outside of a node, and returns its notices. `None`: this version does not know it.
     pub(crate) fn replay(&mut self, index: raft::Index, entry: &[u8]) -> Option<Vec<Notice>> {
-        self.entry_index = index;
+        self.entry.index = index;
         let is_known = match Command::decode(entry) {
             Ok(command) => self.run(&command, &mut Vec::new()),
             Err(_) => self.run_step(&redis::spanning::Step::decode(entry)?, &mut Vec::new()),

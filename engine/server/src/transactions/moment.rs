@@ -107,7 +107,7 @@ async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<Vec<Group
 /// Reads from the only group, which has no locks. That confirms its leader, and that it still has all slots.
 async fn confirm(link: &Link) -> Result<(), Trouble> {
     let group = link.ranges.borrow().group(0);
-    let (version, read) = (link.ranges.borrow().version(group), redis::Command::DbSize.to_vec());
+    let (version, read) = (link.ranges.borrow().version(group), redis::Command::Get { key: b"" }.to_vec());
     link.shard.put(Output::Step(link.ticket(group), Kind::Read, version, read));
     link.answers(Result::is_err)
         .await

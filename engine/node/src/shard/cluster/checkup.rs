@@ -1,7 +1,5 @@
 //! Shard 0 examines its node ten times a second, and tells the other nodes of each change of its checkup and of the seats.
 
-use std::sync::atomic::Ordering;
-
 use raft::{NodeId, Time};
 
 use crate::base::level::CHECKUPS;
@@ -28,7 +26,7 @@ pub(in crate::shard) struct Examiner {
     has_caught_up: bool,
     stalled_reviews: u32,
     slow_reviews: u32,
-    /// A member that only other nodes hear, and for how many reviews.
+    /// A member that runs and lacks a link to this node, and for how many reviews.
     unheard: Option<(NodeId, u32)>,
     times: QuorumTimes,
     echo_at: Time,
@@ -65,7 +63,11 @@ impl Examiner {
         let directory = &turn.directory;
         if turn.now >= self.echo_at && directory.allows(&CHECKUPS).is_ok() {
             self.echo_at = Time((turn.now.0 / SLOW_HEARTBEAT_INTERVAL_US + 1) * SLOW_HEARTBEAT_INTERVAL_US);
-            self.times = peers.send_echoes(turn.now).unwrap_or_default();
+            let write_time =
+                directory.shards.iter().map(|shard| shard.symptoms().write_time).max().unwrap_or_default();
+            self.times = peers
+                .send_echoes(turn.now, write_time.as_micros().try_into().unwrap_or(u32::MAX))
+                .unwrap_or_default();
         }
         self.has_caught_up = self.has_caught_up
             || directory.groups.are_current()
@@ -91,11 +93,11 @@ impl Examiner {
     }
 
     fn examine(&mut self, turn: &Turn, peers: &Peers, checkups: &Checkups) -> Fitness {
-        let is_stalled = turn.directory.shards.iter().any(|shard| shard.is_stalled.load(Ordering::Relaxed));
+        let is_stalled = turn.directory.shards.iter().any(|shard| shard.symptoms().is_stalled);
         self.stalled_reviews = if is_stalled { self.stalled_reviews.saturating_add(1) } else { 0 };
         self.slow_reviews = if self.is_slow(checkups) { self.slow_reviews.saturating_add(1) } else { 0 };
         let found = self
-            .find_cut(peers, checkups)
+            .find_cut(turn, peers, checkups)
             .or_else(|| (self.slow_reviews >= SLOW_AFTER).then_some(Fitness::Slow));
         match self.recovery.review(found) {
             _ if self.stalled_reviews >= CONFIRMED_AFTER => Fitness::Stalled,
@@ -107,10 +109,20 @@ impl Examiner {
         }
     }
 
-    fn find_cut(&mut self, peers: &Peers, checkups: &Checkups) -> Option<Fitness> {
+    fn find_cut(&mut self, turn: &Turn, peers: &Peers, checkups: &Checkups) -> Option<Fitness> {
         let found =
             peers.node_links().find(|(link, node)| !peers.is_up(*link) && checkups.is_heard_by_most(*node));
-        self.unheard = found.map(|(_, node)| match self.unheard {
+        let of_any_shard = || {
+            turn.directory.shards.iter().find_map(|shard| {
+                shard
+                    .symptoms()
+                    .unconnected
+                    .iter()
+                    .copied()
+                    .find(|node| self.has_caught_up && checkups.runs_whole(*node))
+            })
+        };
+        self.unheard = found.map(|(_, node)| node).or_else(of_any_shard).map(|node| match self.unheard {
             Some((before, reviews)) if before == node => (node, reviews.saturating_add(1)),
             _ => (node, 1),
         });

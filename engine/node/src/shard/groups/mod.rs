@@ -343,6 +343,7 @@ impl Groups {
             Event::BecameLeader { term, noop } => {
                 tracing::info!(group = %replica.group, %term, "leads");
                 replica.append_noop(log, noop);
+                replica.led_terms = [Some(term), replica.led_terms[0]];
                 self.preferences.add(number);
                 self.has_new_config = true;
             }

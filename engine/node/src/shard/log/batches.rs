@@ -9,16 +9,23 @@ use raftlog::BatchSeq;
 /// The most batches whose start is kept. Only the oldest decides, so later ones may be left out.
 const BATCHES_MAX: usize = 64;
 
+/// A disk is as fast as its fastest batch in this many periods, so that a busy moment does not count.
+const PERIODS: usize = 3;
+const PERIOD: Duration = Duration::from_secs(1);
+
 /// The start times of the batches in flight.
 pub(super) struct BatchClock {
     pending: VecDeque<(BatchSeq, Time)>,
     newest: BatchSeq,
+    /// The shortest time of a batch in each of the last periods, the present one first.
+    shortest: [Option<Duration>; PERIODS + 1],
+    period_ends: Time,
 }
 
 impl BatchClock {
     /// Batches up to and including `durable` are on disk.
     pub(super) fn new(durable: BatchSeq) -> BatchClock {
-        BatchClock { pending: VecDeque::new(), newest: durable }
+        BatchClock { pending: VecDeque::new(), newest: durable, shortest: [None; _], period_ends: Time(0) }
     }
 
     /// Notes that `batch` is the newest one handed to the disk.
@@ -30,10 +37,23 @@ impl BatchClock {
     }
 
     /// Notes that batches up to and including `batch` are on disk.
-    pub(super) fn durable(&mut self, batch: BatchSeq) {
-        while self.pending.front().is_some_and(|(pending, _)| *pending <= batch) {
+    pub(super) fn durable(&mut self, now: Time, batch: BatchSeq) {
+        while let Some(&(pending, since)) = self.pending.front()
+            && pending <= batch
+        {
             self.pending.pop_front();
+            let time = now.saturating_sub(since);
+            self.shortest[0] = Some(self.shortest[0].map_or(time, |shortest| shortest.min(time)));
         }
+    }
+
+    /// The time that each batch has lately taken at least. It is zero if a period had no batch.
+    pub(super) fn write_time(&mut self, now: Time) -> Duration {
+        if now >= self.period_ends {
+            self.shortest.rotate_right(1);
+            (self.shortest[0], self.period_ends) = (None, now + PERIOD);
+        }
+        self.shortest[1..].iter().min().copied().flatten().unwrap_or_default()
     }
 
     /// Whether no batch has been in flight for `time_max`.
@@ -63,15 +83,15 @@ mod tests {
         clock.submitted(at(1200), BatchSeq(12));
         clock.submitted(at(1400), BatchSeq(12));
         assert!(is_healthy(&clock, 1499) && !is_healthy(&clock, 1500));
-        clock.durable(BatchSeq(11));
+        clock.durable(at(2000), BatchSeq(11));
         assert!(is_healthy(&clock, 1699) && !is_healthy(&clock, 1700), "the next one decides");
-        clock.durable(BatchSeq(12));
+        clock.durable(at(2000), BatchSeq(12));
         assert!(is_healthy(&clock, 100_000));
         for batch in 13..1000 {
             clock.submitted(at(2000), BatchSeq(batch));
         }
         assert_eq!(clock.pending.len(), BATCHES_MAX);
-        clock.durable(BatchSeq(999));
+        clock.durable(at(2000), BatchSeq(999));
         clock.submitted(at(3000), BatchSeq(1000));
         assert!(!is_healthy(&clock, 3500), "batches left out do not hide later ones");
     }

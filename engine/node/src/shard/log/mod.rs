@@ -82,9 +82,9 @@ impl<D: Disk> ShardLog<D> {
     }
 
     /// Takes in finished writes. True: more is durable.
-    pub(super) fn poll_durable(&mut self, shard: u16) -> Result<bool, Fatal> {
+    pub(super) fn poll_durable(&mut self, now: Time, shard: u16) -> Result<bool, Fatal> {
         let durable = self.log.poll().map_err(|error| Fatal::Log { shard, reason: error.to_string() })?;
-        self.batches.durable(durable);
+        self.batches.durable(now, durable);
         Ok(std::mem::replace(&mut self.durable, durable) != durable)
     }
 
@@ -96,6 +96,11 @@ impl<D: Disk> ShardLog<D> {
     /// Whether the disk answers: no batch has been under way for half an election timeout.
     pub(super) fn is_healthy(&self, now: Time, election_timeout: Duration) -> bool {
         self.batches.is_healthy(now, election_timeout / 2)
+    }
+
+    /// See [`BatchClock::write_time`].
+    pub(super) fn write_time(&mut self, now: Time) -> Duration {
+        self.batches.write_time(now)
     }
 
     /// Writes the turn's batch. A small one may wait for more entries, by what is `under_way`.

@@ -40,12 +40,12 @@ fn a_batch_is_durable_once_the_disk_answers_and_the_log_is_unhealthy_while_that_
     append(log, 1);
     let batch = log.building();
     log.end_turn(at(0), None);
-    assert!(!log.poll_durable(0).unwrap() && log.durable() < batch);
+    assert!(!log.poll_durable(Time(0), 0).unwrap() && log.durable() < batch);
     let timeout = std::time::Duration::from_secs(1);
     assert!(log.is_healthy(at(499), timeout) && !log.is_healthy(at(500), timeout));
     disk.hold(false);
     disk.release_all();
-    assert!(log.poll_durable(0).unwrap());
+    assert!(log.poll_durable(Time(0), 0).unwrap());
     assert!(log.durable() == batch && log.is_healthy(at(500), timeout));
 }
 
@@ -54,7 +54,7 @@ fn entries_are_read_back_for_the_replica_that_asked() {
     let Parts { log, .. } = &mut Parts::new(1, 1);
     (1..=3).for_each(|index| append(log, index));
     log.end_turn(at(0), None);
-    log.poll_durable(0).unwrap();
+    log.poll_durable(Time(0), 0).unwrap();
     log.load_to_apply(7, GROUP, Index(2), Index(3));
     assert!(log.take_loaded().is_empty(), "it has not started");
     log.start_loads(false, |_| false);

@@ -117,21 +117,33 @@ impl Peers {
         state.outbox.lost()
     }
 
-    /// Asks the front of every connected node, if the cluster's level allows it. Returns how many were asked.
-    pub(in crate::shard) fn ask_fronts(&mut self, number: u64, question: &[u8], deadline: Time) -> usize {
+    /// Asks the front of every connected node, if the cluster's level allows it. Returns how many answers will come, which leaves
+    /// out that of the node `unawaited`.
+    pub(in crate::shard) fn ask_fronts(
+        &mut self,
+        number: u64,
+        question: &[u8],
+        deadline: Time,
+        unawaited: Option<NodeId>,
+    ) -> usize {
         if self.directory.allows(&QUESTIONS).is_err() {
             return 0;
         }
-        self.ask_nodes((Topic::Front, question), deadline, |_| ReplyTo::Front { number })
+        let is_awaited = |node| Some(node) != unawaited;
+        let reply_to = |node| if is_awaited(node) { ReplyTo::Front { number } } else { ReplyTo::Nobody };
+        self.ask_nodes((Topic::Front, question), deadline, reply_to)
+            .into_iter()
+            .filter(|node| is_awaited(*node))
+            .count()
     }
 
-    /// Asks every connected node once. Returns how many were asked.
+    /// Asks every connected node once, and returns them.
     fn ask_nodes(
         &mut self,
         question: (Topic, &[u8]),
         deadline: Time,
         reply_to: impl Fn(NodeId) -> ReplyTo,
-    ) -> usize {
+    ) -> Vec<NodeId> {
         let mut asked = Vec::new();
         for link in 0..self.len() {
             let node = self.peer(link).node;
@@ -139,7 +151,7 @@ impl Peers {
                 asked.push(node);
             }
         }
-        asked.len()
+        asked
     }
 
     /// The agreed wall time. `None`: no quorum has answered yet.
@@ -212,6 +224,14 @@ impl Peers {
         // A node that does not know the members must not take itself for a quorum.
         if let Some(members) = members {
             self.clocks.agree(now, &members.active());
+            // While half of all members are away, the quorum of one group gives the first time.
+            let table = self.directory.table();
+            for holders in table.groups().filter_map(|group| table.placing.of(group)) {
+                if self.clocks.has_time_or_waits(now) {
+                    break;
+                }
+                self.clocks.agree_among(now, &holders.voters);
+            }
         }
     }
 }

@@ -136,7 +136,22 @@ impl Clocks {
         self.samples.retain(|sample| {
             members.contains(&sample.node) && now.saturating_sub(sample.at) < SAMPLE_LIFETIME
         });
-        let mut offsets: Vec<i64> = self.samples.iter().map(|sample| sample.offset_ms).collect();
+        self.agree_among(now, members);
+    }
+
+    /// Whether a time is agreed, or the first comparison still waits.
+    pub(super) fn has_time_or_waits(&self, now: Time) -> bool {
+        self.agreed_ms.is_some() || now < self.first_asked + FIRST_WAIT
+    }
+
+    /// Agrees on the latest time that a quorum of some members has reached, if so many have answered.
+    pub(super) fn agree_among(&mut self, now: Time, members: &[NodeId]) {
+        let mut offsets: Vec<i64> = self
+            .samples
+            .iter()
+            .filter(|sample| members.contains(&sample.node))
+            .map(|sample| sample.offset_ms)
+            .collect();
         offsets.sort_unstable_by(|a, b| b.cmp(a));
         // In a bare quorum one clock may stand still. So the agreed time goes back only as far as a quorum's
         // clocks prove: whatever the missing ones show, it is at most `latest`.

@@ -4,7 +4,7 @@ use raft::{NodeId, Time};
 use smallvec::SmallVec;
 
 use super::Peers;
-use super::link::{QuorumTimes, SAMPLES};
+use super::link::{QuorumTimes, Role, SAMPLES};
 use crate::base::wire::{Echo, Note};
 
 /// A link that carries more between two echoes may be slow only by its load.
@@ -16,6 +16,11 @@ impl Peers {
         let links =
             self.links.iter().enumerate().filter(|(_, state)| state.peer.shard == 0 && state.is_member());
         links.map(|(link, state)| (link, state.peer.node))
+    }
+
+    /// The members to which a link is down.
+    pub(in crate::shard) fn unconnected(&self) -> impl Iterator<Item = NodeId> {
+        self.links.iter().filter(|state| !state.up && state.role == Role::Member).map(|state| state.peer.node)
     }
 
     /// On shard 0: queues a note for each connected node.
@@ -41,8 +46,9 @@ impl Peers {
         }
     }
 
-    /// Queues the next echoes. Returns what the earlier ones have shown, once there are enough.
-    pub(in crate::shard) fn send_echoes(&mut self, now: Time) -> Option<QuorumTimes> {
+    /// Queues the next echoes. Returns what the earlier ones have shown, once there are enough. A commit takes at least
+    /// the `write_us` of this node's disk.
+    pub(in crate::shard) fn send_echoes(&mut self, now: Time, write_us: u32) -> Option<QuorumTimes> {
         let heard = self
             .node_links()
             .filter(|(link, _)| self.is_up(*link))
@@ -51,7 +57,7 @@ impl Peers {
             heard.clone().map(|trips| trips.samples_us.into_iter().min()?).collect();
         let quorum_us = all.and_then(|mut all| {
             all.sort_unstable();
-            all.get(self.node_links().count().saturating_sub(1) / 2).copied()
+            all.get(self.node_links().count().saturating_sub(1) / 2).map(|trip_us| write_us.max(*trip_us))
         });
         let best_us = heard.clone().filter_map(|trips| trips.last?.0.quorum_us).min();
         let is_loaded = { heard }.any(|trips| trips.light < SAMPLES);

@@ -104,8 +104,8 @@ pub(super) struct Checkpoints<D: Disk> {
     /// When the last flush began.
     flush_began: Time,
     built: Vec<Built>,
-    /// The replicas whose checkpoint a backup or an operator waits for, and since when.
-    awaited: BTreeMap<usize, Time>,
+    /// The replicas whose checkpoint a backup or an operator waits for, and since when that has waited for followers.
+    awaited: BTreeMap<usize, Option<Time>>,
     recorded: VecDeque<Recorded>,
     /// The groups whose replicas are destroyed, each with the batch that says so.
     destroyed: VecDeque<(BatchSeq, GroupId)>,
@@ -404,7 +404,7 @@ impl<D: Disk> Checkpoints<D> {
         count_due(turn, groups, unflushed.iter().map(|(replica, _)| *replica));
         let under_way: Vec<usize> = groups.numbers().filter(|replica| self.is_under_way(*replica)).collect();
         for replica in unflushed.iter().map(|(replica, _)| replica).chain(&under_way) {
-            self.note_awaited(turn.now, *replica);
+            self.note_awaited(groups, *replica);
         }
         if under_way.is_empty() && self.plan.is_empty() && !groups.iter().any(Replica::is_replaying) {
             // It counts as a round. Else the next one would soon be due, and hurry these flushes.
@@ -416,8 +416,10 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     /// Has the next checkpoint of a replica wait only briefly for followers.
-    pub(super) fn note_awaited(&mut self, now: Time, replica: usize) {
-        self.awaited.entry(replica).or_insert(now);
+    pub(super) fn note_awaited(&mut self, groups: &Groups, replica: usize) {
+        if self.is_under_way(replica) || self.unflushed(groups, replica) > 0 {
+            self.awaited.entry(replica).or_default();
+        }
     }
 
     /// Plans a checkpoint of one group before all others.
@@ -608,8 +610,10 @@ impl<D: Disk> Checkpoints<D> {
         let is_crowded = self.plan.is_crowded(log_facts(log));
         for built in std::mem::take(&mut self.built) {
             let (id, replica) = (built.manifest.id, &groups[built.replica]);
-            let may_wait =
-                self.awaited.get(&built.replica).is_none_or(|since| turn.now < *since + FOLLOWERS_WAIT);
+            let may_wait = self
+                .awaited
+                .get_mut(&built.replica)
+                .is_none_or(|since| turn.now < *since.get_or_insert(turn.now) + FOLLOWERS_WAIT);
             // A compaction without new entries stands at the entry of the checkpoint that it replaces.
             if id.index < replica.raft.compacted().index {
                 runtime::mark!("save.overtaken");

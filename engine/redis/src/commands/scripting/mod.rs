@@ -20,6 +20,7 @@ use crate::front::view::Redirect;
 use crate::spec::Cost::Unknown;
 use crate::spec::Keys;
 use crate::{KEY_BYTES_MAX, NOT_AN_INTEGER};
+pub use sending::missed_loads;
 pub(super) use sending::prepare_transaction;
 use sending::{by_name, by_text, on_scripts};
 

@@ -17,7 +17,7 @@ use crate::front::gather::Gather;
 use crate::front::plan::{Ask, Asked, Plan, Request, Way, refuse};
 use crate::front::replanning::call_with_text;
 use crate::front::session::Session;
-use crate::front::table::Row;
+use crate::front::table::{Row, find};
 use crate::front::view::ClusterView;
 use crate::spec::Flag;
 
@@ -97,9 +97,24 @@ pub(super) fn on_scripts<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     }
     let Some(call) = ask.call(List::slice(args)) else { return Plan::Done };
     let gather = |parts| if known.is_empty() { gather(parts) } else { Gather::exists(parts, known) };
-    // A group that misses a script gets its text with the first call.
+    // A group that misses a script gets it when it returns.
     let send = if matches!(script, Script::Flush) { everywhere } else { wherever_served };
     send(view, &Command::Run(Call { writes: true, ..call }), gather)
+}
+
+/// The SCRIPT LOADs that a group has missed while it had no quorum. Its leader decides them.
+pub fn missed_loads(group: raft::GroupId, texts: &crate::ScriptTexts) -> Vec<Vec<u8>> {
+    let (number, _) = find(b"script").and_then(|row| row.work).expect("it stands in the table");
+    let load = |text| {
+        Command::Run(Call::writing(
+            crate::Dialect::Redis8,
+            0,
+            number,
+            List::slice(&[b"script", b"load", text]),
+        ))
+        .to_vec()
+    };
+    texts.missed_by(group).into_iter().map(load).collect()
 }
 
 /// Keeps the texts in a transaction, and rewrites its commands for its leader. An error refuses all of it.

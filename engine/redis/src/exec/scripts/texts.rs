@@ -3,13 +3,14 @@
 //! A leader may lack a script, and a second attempt would break the order of a connection's commands. So the node sends the text
 //! with each EVALSHA, as an EVAL, until its own replica of the group has [stored](StoredScripts) the script.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use raft::GroupId;
 
 use super::cache::Cache;
 use super::{Sha, StoredScripts};
+use crate::data::scripts::Origin;
 
 /// The bytes of all texts.
 const BYTES_MAX: usize = 32 << 20;
@@ -34,11 +35,20 @@ impl ScriptTexts {
     pub fn keep_stored(&mut self, group: GroupId) {
         let Some(stored) = self.stored.get(&group) else { return };
         for (sha, (origin, text)) in stored.names().filter_map(|sha| Some((sha, stored.get(sha)?))) {
-            if origin != crate::data::scripts::Origin::Loaded && !text.is_empty() && !self.texts.contains(sha)
-            {
+            if origin != Origin::Loaded && !text.is_empty() && !self.texts.contains(sha) {
                 self.texts.insert(*sha, Arc::clone(text), text.len());
             }
         }
+    }
+
+    /// The scripts of SCRIPT LOAD that a group lacks, and that another replica of this node has.
+    pub(crate) fn missed_by(&self, group: GroupId) -> BTreeSet<&[u8]> {
+        let lacks = |sha: &&Sha| self.stored.get(&group).is_none_or(|own| own.get(sha).is_none());
+        let missed = self
+            .stored
+            .values()
+            .flat_map(|other| other.names().filter(lacks).filter_map(|sha| other.get(sha)));
+        missed.filter(|(origin, _)| *origin == Origin::Loaded).map(|(_, text)| &text[..]).collect()
     }
 
     /// Forgets all, for SCRIPT FLUSH.

@@ -61,7 +61,7 @@ impl Kv {
             let is_empty = || self.values_from(start).next().is_none_or(|(first, ..)| first >= end);
             if self.store.resident_only(is_empty) != Ok(true) {
                 runtime::mark!("moving.range_deleted");
-                self.store.delete_span((&start.to_saved(), Some(&end.to_saved())), self.entry_index);
+                self.store.delete_span((&start.to_saved(), Some(&end.to_saved())), self.entry.index);
                 self.begin_moves().leftovers.push(leftover);
             }
         }

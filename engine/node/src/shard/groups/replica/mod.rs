@@ -117,6 +117,8 @@ pub(crate) struct Replica {
     pub(crate) feed: Option<Box<Feed>>,
     /// The last term in which it has sent a bulletin as the leader.
     pub(crate) announced: Term,
+    /// The last two terms in which it has led, the newer one first.
+    pub(crate) led_terms: [Option<Term>; 2],
     /// It reports its voters to group 0 no earlier than this.
     pub(crate) reports_at: Time,
     pub(crate) parked: Box<Parked>,
@@ -236,6 +238,7 @@ impl Replica {
             guest: None,
             feed: None,
             announced: Term(0),
+            led_terms: [None; 2],
             reports_at: Time(0),
             parked: Box::default(),
             raft,

@@ -125,7 +125,7 @@ impl<D: Disk> Backups<D> {
             ask if request.moment.is_some() => replica(ask.group())
                 .and_then(|replica| self.step_moment(turn, groups, checkpoints, replica, request)),
             FilesAsk::Save(group) => replica(group).map(|replica| {
-                checkpoints.note_awaited(turn.now, replica);
+                checkpoints.note_awaited(groups, replica);
                 if !self.moments.0.contains_key(&(request.asker(), group)) {
                     checkpoints.request(turn, groups, replica);
                 }
