@@ -825,8 +825,8 @@ fn all_nodes_name_one_master() {
 }
 
 #[test]
-fn a_slow_disk_is_avoided() {
-    on_many_seeds(grey_scripts::a_slow_disk_is_avoided);
+fn a_slow_disk_or_process_is_avoided() {
+    on_many_seeds(grey_scripts::a_slow_disk_or_process_is_avoided);
 }
 
 #[test]

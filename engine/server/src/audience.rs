@@ -72,6 +72,11 @@ impl Tables {
 pub(crate) struct Audience(Mutex<Tables>);
 
 impl Audience {
+    /// Whether another node has subscribers.
+    pub(crate) fn has_any_at(&self, node: NodeId) -> bool {
+        self.lock().others.get(&node).is_some_and(|remote| !remote.counts.0.is_empty())
+    }
+
     /// How many subscribers of another node get a message.
     pub(crate) fn count_at(&self, node: NodeId, channel: &Name) -> u64 {
         self.lock()

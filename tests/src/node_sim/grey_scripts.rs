@@ -114,6 +114,7 @@ pub fn a_sick_node_is_avoided(mut random: Rng, trace: Trace) {
         }
         claim_says(&mut script, near, "RINGRAFT STATUS", &format!("node {} {fault}", sick + 1));
         claim_says(&mut script, near, "INFO ringraft", "ringraft_nodes_spare:0");
+        claim_says(&mut script, near, "RINGRAFT STATUS", &format!("without node {}, group", near + 1));
         script.heal();
         script.pass(40_000_000);
         claim_says(&mut script, near, "RINGRAFT STATUS", r#""sick":null"#);
@@ -130,13 +131,18 @@ fn time_writes(script: &mut Script, machines: &[usize]) -> u64 {
     script.now_us() - began_us
 }
 
-/// Each write of the master's disk takes a tenth of a second. It stops being the master and the leader.
-pub fn a_slow_disk_is_avoided(mut random: Rng, trace: Trace) {
+/// Each write of the master's disk takes a tenth of a second, or its process stands still most of the time. It stops being the master and the leader.
+pub fn a_slow_disk_or_process_is_avoided(mut random: Rng, trace: Trace) {
     let mut script = calm(&mut random, trace, 3, |_| {});
     let sick = master(&mut script, &[0, 1, 2]);
     script.lead(sick);
+    let is_disk = random.bool();
     for step in 0..500 {
-        script.slow_log(sick, 100_000);
+        if is_disk {
+            script.slow_log(sick, 100_000);
+        } else if step % 16 == 0 {
+            script.pause(sick, 300_000);
+        }
         if step % 10 == 0 {
             script.send_aside(sick, "INCR n");
         }
@@ -214,6 +220,13 @@ pub fn what_has_a_quorum_serves(mut random: Rng, trace: Trace) {
         script.claim(seen.eq(right), &format!("a pipeline at machine {machine} gets {replies:?}"));
         expect(&mut script, machine, "AUTH late word", &Value::Simple("OK".into()));
     }
+    // The restarted node has no replica of the lost group, and knows all the same that it is down.
+    let began_us = script.now_us();
+    let replies = script.pipeline(5, &lines(&["INCR {b}n", "INCR {d}many"].repeat(1000)));
+    script.claim(
+        replies.last() == Some(&Value::Integer(1000)) && script.now_us() < began_us + 1_000_000,
+        "a pipeline waits for a lost group",
+    );
     let name = ask(&mut script, 3, "SCRIPT LOAD return(KEYS[1])").text().unwrap_or_default();
     expect(&mut script, 4, &format!("EVALSHA {name} 1 d"), &bulk("d"));
     master(&mut script, &[2, 3, 4, 5]);

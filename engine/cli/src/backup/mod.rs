@@ -160,6 +160,11 @@ fn take_groups(
     let cluster = look.cluster().ok_or_else(|| Failure::unavailable("the cluster has not formed yet"))?;
     prepare(out)?;
     let amount = Amount::new("copied");
+    if let Some(group) = wanted.iter().find(|group| !look.hears_of_leader(**group)) {
+        amount.say(&format!(
+            "group {group} has no leader, and the backup waits for one: `--partial` goes without it"
+        ));
+    }
     let from_leader = |group| back_up(group, look.leader(group).ok(), targets, &cluster, out, wait, &amount);
     let is_redis = status::machine(&look.addresses())?.is_none();
     let groups = match if is_redis && is_whole { moment::back_up(&look, out, wait, &amount)? } else { None } {

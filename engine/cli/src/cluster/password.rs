@@ -30,6 +30,15 @@ pub(crate) fn run(args: &PasswordArgs) -> Result<(), Failure> {
     );
     let words =
         ["ACL", "SETUSER", "default", "resetpass"].into_iter().chain(rules.iter().map(String::as_str));
-    member::command(&args.target.resolve()?, &Vec::from_iter(words.map(str::as_bytes)))?;
+    member::command(&args.target.resolve()?, &Vec::from_iter(words.map(str::as_bytes))).map_err(
+        |failure| {
+            Failure::new(
+                failure.exit,
+                failure.error.context(
+                    "the change is not confirmed, and the cluster may have the old or the new passwords",
+                ),
+            )
+        },
+    )?;
     output::print(format!("the cluster has the passwords of {}", args.new_file.display()))
 }

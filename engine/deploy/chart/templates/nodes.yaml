@@ -103,10 +103,11 @@ spec:
                   - sh
                   - -c
                   - |
+                    serves() { ringraft status --target {{ $name }} >/dev/null; }
                     until refusal=$(ringraft status --may-stop "$(expr "${POD_NAME##*-}" + 1)" --wait 10s 2>&1 >/dev/null); do
                       # Waiting helps only while the refusal names a node that may come back, and the Service still serves.
                       case $refusal in *"; node "*) ;; *) break ;; esac
-                      ringraft status --check --wait 10s --target {{ $name }} >/dev/null || break
+                      serves || { sleep 5 && serves; } || break
                     done
   volumeClaimTemplates:
     - metadata:

@@ -49,7 +49,7 @@ pub(crate) struct Symptoms {
     /// Its disk does not answer.
     pub(crate) is_stalled: bool,
     /// The time that each write of its log has lately taken at least.
-    pub(crate) write_time: std::time::Duration,
+    pub(crate) write_time: Option<std::time::Duration>,
     /// The members to which one of its links is down.
     pub(crate) unconnected: Vec<NodeId>,
 }
@@ -109,13 +109,12 @@ impl Checkups {
         2 * self.of_heard().filter(|checkup| checkup.heard.contains(&node)).count() > self.own.heard.len()
     }
 
-    /// Whether a node is heard, and neither starts nor stops by its own checkup. All links to it should be up then.
+    /// Whether a node is heard, and its checkup shows that it neither starts nor stops. All links to it should be up then.
     pub(crate) fn runs_whole(&self, node: NodeId) -> bool {
         self.hears(node)
-            && self
-                .others
-                .get(&node)
-                .is_some_and(|told| !matches!(told.fitness, Fitness::Starting | Fitness::Away))
+            && self.others.get(&node).is_some_and(|told| {
+                !matches!(told.fitness, Fitness::Starting | Fitness::Reluctant | Fitness::Away)
+            })
     }
 
     /// Whether this node may hear one that another does not.
@@ -125,17 +124,25 @@ impl Checkups {
             .is_none_or(|other| self.own.heard.iter().any(|own| *own != node && !other.heard.contains(own)))
     }
 
-    /// The fitness of a node. A broken link counts for both ends, and a node of an older release as well.
+    /// The fitness of a node. A broken link counts for both ends, unless only one of them has several. A node of an older release
+    /// counts as well.
     pub(crate) fn fitness(&self, node: NodeId) -> Fitness {
         let told = if node == self.node { Some(&self.own) } else { self.others.get(&node) };
         let told = told.map_or(Fitness::Well, |checkup| checkup.fitness);
         if !self.hears(node) {
             return if told == Fitness::Stalled { told } else { Fitness::Away };
         }
-        let mut all = self.others.iter().chain([(&self.node, &self.own)]);
-        let end =
-            all.find(|(other, checkup)| checkup.fitness == Fitness::CutFrom(node) && self.hears(**other));
-        end.map_or(told, |(other, _)| told.max(Fitness::CutFrom(*other)))
+        let is_cause = |node| self.cut_from(node).count() > 1;
+        let counts = |end: NodeId| is_cause(node) || !is_cause(end);
+        let told = if matches!(told, Fitness::CutFrom(end) if !counts(end)) { Fitness::Well } else { told };
+        self.cut_from(node).find(|end| counts(*end)).map_or(told, |end| told.max(Fitness::CutFrom(end)))
+    }
+
+    /// The heard nodes that tell of a broken link to a node.
+    fn cut_from(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+        let all = self.others.iter().chain([(&self.node, &self.own)]);
+        all.filter(move |(other, checkup)| checkup.fitness == Fitness::CutFrom(node) && self.hears(**other))
+            .map(|(other, _)| *other)
     }
 }
 
@@ -161,8 +168,11 @@ impl Directory {
 
     /// The numbers of a group's voters that this node hears, and of all of them.
     fn voters_heard(&self, group: GroupId) -> (usize, usize) {
-        let (members, checkups) = (self.groups.members(group), self.checkups());
-        let voters = &members.config.voters;
+        let (table, members, checkups) = (self.table(), self.groups.members(group), self.checkups());
+        // A guest that has heard no leader since its start knows only the founders.
+        let holders =
+            table.placing.of(group).filter(|holders| group != GroupId(0) && !holders.has(self.node));
+        let voters = holders.map_or(&members.config.voters[..], |holders| &holders.voters);
         (voters.iter().filter(|voter| checkups.hears(**voter)).count(), voters.len())
     }
 
@@ -182,5 +192,26 @@ impl Directory {
     pub fn confirming_followers(&self) -> usize {
         let groups = self.table().groups().skip(1).map(|group| self.voters_heard(group));
         groups.filter(|(heard, all)| *heard > all / 2).map(|(heard, _)| heard - 1).min().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_common_end_of_several_broken_links_is_sick() {
+        let (nodes, mut checkups) = ([1, 2, 3].map(NodeId), Checkups::new(NodeId(1)));
+        let sick_after = |(node, end)| {
+            checkups.record(
+                NodeId(node),
+                Checkup { fitness: Fitness::CutFrom(NodeId(end)), heard: nodes.into() },
+            );
+            nodes.map(|node| checkups.fitness(node).is_sick())
+        };
+        assert_eq!(
+            [(1, 3), (3, 1), (2, 3)].map(sick_after),
+            [[true, false, true], [true, false, true], [false, false, true]]
+        );
     }
 }

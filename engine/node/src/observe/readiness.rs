@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft::{Config, GroupId, NodeId, Standing, Time};
 
 use crate::base::placement::Placement;
+use crate::base::wire::Fitness;
 use crate::directory::beats::{FULL_DISK, NEW};
 use crate::directory::missing::Missing;
 use crate::directory::transfers::{Direction, TransferStatus};
@@ -96,7 +97,7 @@ pub(super) struct Quorums {
     configs: Vec<(GroupId, Config)>,
     /// Each known node, with the reason why it does not count.
     doubts: BTreeMap<NodeId, Option<&'static str>>,
-    sick: Vec<NodeId>,
+    sick: BTreeMap<NodeId, Fitness>,
 }
 
 const UNREACHABLE: &str = "is not reachable";
@@ -112,7 +113,7 @@ impl Quorums {
         }
         let doubts =
             directory.nodes.all().iter().map(|node| (node.node, doubt(directory, now, node))).collect();
-        Quorums { configs, doubts, sick: directory.sick().into_iter().map(|(node, _)| node).collect() }
+        Quorums { configs, doubts, sick: directory.sick().into_iter().collect() }
     }
 
     /// The reason why `node` must not stop now. `None`: every group keeps a quorum of caught-up voters without it.
@@ -134,7 +135,7 @@ impl Quorums {
 
     /// Whether a node stands in for no other: it is sick, silent or behind, or its disk is full.
     fn is_no_spare(&self, node: NodeId) -> bool {
-        self.sick.contains(&node) || !matches!(self.doubts.get(&node), Some(None | Some(NEW)))
+        self.sick.contains_key(&node) || !matches!(self.doubts.get(&node), Some(None | Some(NEW)))
     }
 
     /// The number of nodes that may be lost now. `None`: some group has no quorum.
@@ -165,7 +166,16 @@ impl Quorums {
     fn need_among(&self, group: GroupId, voters: &[NodeId], node: NodeId) -> Option<String> {
         let others = voters.iter().filter(|voter| **voter != node);
         let doubt = |voter: &NodeId| {
-            let doubt = self.doubts.get(voter).copied().unwrap_or(Some(UNREACHABLE))?;
+            // A broken link matters only between voters that stay.
+            let matters = |fitness: &&Fitness| !matches!(fitness, Fitness::CutFrom(end) if *end == node || !voters.contains(end));
+            let sickness = || self.sick.get(voter).filter(matters).map(Fitness::to_string);
+            let doubt = self
+                .doubts
+                .get(voter)
+                .copied()
+                .unwrap_or(Some(UNREACHABLE))
+                .map(str::to_owned)
+                .or_else(sickness)?;
             Some(format!("; node {voter} {doubt}"))
         };
         let doubts: Vec<String> = others.clone().filter_map(doubt).collect();
@@ -202,7 +212,7 @@ mod tests {
         let ids = |ids: &[u16]| ids.iter().copied().map(NodeId).collect();
         let config = Config { voters: ids(voters), outgoing: ids(outgoing), ..Config::default() };
         let doubts = well.iter().map(|node| (NodeId(*node), None)).collect();
-        let quorums = Quorums { configs: vec![(GroupId(1), config)], doubts, sick: Vec::new() };
+        let quorums = Quorums { configs: vec![(GroupId(1), config)], doubts, sick: BTreeMap::new() };
         (1..=5).filter(|node| quorums.need(NodeId(*node)).is_none()).collect()
     }
 
@@ -213,7 +223,7 @@ mod tests {
             Quorums {
                 configs: vec![(GroupId(1), config)],
                 doubts: (1..).map(NodeId).zip(doubts).collect(),
-                sick: Vec::new(),
+                sick: BTreeMap::new(),
             }
         };
         let (full, away) = (Some(FULL_DISK), Some(UNREACHABLE));

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 
-use super::files::{certificates, end_of, private_key, roots};
+use super::files::{certificates, private_key, roots, validity_of};
 use super::provider::default_provider;
 use super::words::in_words;
 use crate::options::{ClientCertificates, Options};
@@ -34,6 +34,8 @@ struct Current {
     end: Option<u64>,
     /// The checksums of the files when they were last read. A copy can keep a modification time.
     checksums: Vec<Option<u32>>,
+    /// The same at the last attempt to read them, whose failure is logged once.
+    tried: Vec<Option<u32>>,
 }
 
 impl ClientTls {
@@ -59,7 +61,7 @@ impl ClientTls {
             client_ca: tls_client_ca.clone(),
             client_certs: *tls_client_certs,
             is_required: *tls_only,
-            current: Mutex::new(Current { config, end, checksums }),
+            current: Mutex::new(Current { config, end, checksums, tried: Vec::new() }),
         }))
     }
 
@@ -83,11 +85,13 @@ impl ClientTls {
         if checksums == self.current().checksums {
             return;
         }
-        let found = read(&self.cert, &self.key, self.client_ca.as_deref(), self.client_certs);
+        let found = has_begun(&self.cert)
+            .and_then(|()| read(&self.cert, &self.key, self.client_ca.as_deref(), self.client_certs));
         let mut current = self.current();
-        current.checksums = checksums;
+        let is_new = std::mem::replace(&mut current.tried, checksums.clone()) != checksums;
         match found {
             Ok((_, end)) if has_expired(end) && end < current.end => {
+                current.checksums = checksums;
                 tracing::error!(
                     "the certificate for clients stays as it was: tls_cert {} has expired",
                     self.cert.display()
@@ -95,9 +99,10 @@ impl ClientTls {
             }
             Ok((config, end)) => {
                 tracing::info!("the certificate for clients was replaced");
-                (current.config, current.end) = (config, end);
+                (current.config, current.end, current.checksums) = (config, end, checksums);
             }
-            Err(reason) => tracing::error!("the certificate for clients stays as it was: {reason}"),
+            Err(reason) if is_new => tracing::error!("the certificate for clients stays as it was: {reason}"),
+            Err(_) => {}
         }
     }
 
@@ -126,8 +131,25 @@ fn checksum(file: &Path) -> Option<u32> {
     std::fs::read(file).ok().map(|bytes| crc32fast::hash(&bytes))
 }
 
+fn unix_s() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
 fn has_expired(end: Option<u64>) -> bool {
-    end.is_some_and(|end| end < SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())
+    end.is_some_and(|end| end < unix_s())
+}
+
+/// Refuses a chain that is not valid yet.
+fn has_begun(cert: &Path) -> Result<(), String> {
+    let is_early = certificates("tls_cert", cert)?
+        .iter()
+        .filter_map(|certificate| validity_of(certificate))
+        .any(|valid| valid.start > unix_s());
+    if is_early {
+        Err(format!("tls_cert {} is not valid yet, and is taken once it is", cert.display()))
+    } else {
+        Ok(())
+    }
 }
 
 fn read(
@@ -138,7 +160,7 @@ fn read(
 ) -> Result<(Arc<ServerConfig>, Option<u64>), String> {
     let provider = Arc::new(default_provider());
     let chain = certificates("tls_cert", cert)?;
-    let end = chain.iter().filter_map(|certificate| end_of(certificate)).min();
+    let end = chain.iter().filter_map(|certificate| Some(validity_of(certificate)?.end)).min();
     let private = private_key("tls_key", key)?;
     let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
@@ -168,13 +190,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_replaced_whatever_the_time_of_its_file_unless_it_has_expired() {
+    fn a_certificate_is_replaced_whatever_the_time_of_its_file_if_it_is_valid_now() {
         let dir = tempfile::tempdir().unwrap();
         let [cert, key] = ["cert", "key"].map(|name| dir.path().join(name));
         let pair = rcgen::KeyPair::generate().unwrap();
         std::fs::write(&key, pair.serialize_pem()).unwrap();
-        let write = |year| {
+        let write = |year: i32| {
             let mut facts = rcgen::CertificateParams::default();
+            facts.not_before = rcgen::date_time_ymd((year - 300).max(2000), 1, 1);
             facts.not_after = rcgen::date_time_ymd(year, 1, 1);
             std::fs::write(&cert, facts.self_signed(&pair).unwrap().pem()).unwrap();
             std::fs::File::open(&cert).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
@@ -190,6 +213,8 @@ mod tests {
         let renewed = write(2300);
         assert_eq!(shown(), renewed);
         write(2001);
+        assert_eq!(shown(), renewed);
+        write(2600);
         assert_eq!(shown(), renewed);
     }
 }

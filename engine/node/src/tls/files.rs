@@ -1,6 +1,7 @@
 //! PEM files of nodes and clients. An error names the setting and the file, and never quotes the file's content.
 
 use std::fmt::Display;
+use std::ops::Range;
 use std::path::Path;
 
 use rustls::RootCertStore;
@@ -25,18 +26,21 @@ fn pem(name: &str, path: &Path) -> Result<String, String> {
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
-/// The end of a certificate's validity, in seconds since 1970.
-pub(super) fn end_of(certificate: &[u8]) -> Option<u64> {
+/// The start and the end of a certificate's validity, in seconds since 1970.
+pub(super) fn validity_of(certificate: &[u8]) -> Option<Range<u64>> {
     let items =
         |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|item| item.read_der())).ok();
     // The signed part of version 3 begins with version, serial number, algorithm, issuer and validity.
     let validity = items(items(items(certificate)?.first()?)?.get(4)?)?;
-    let end = validity.get(1)?;
-    let short = yasna::parse_der(end, |reader| reader.read_utctime()).map(|time| *time.datetime());
+    Some(time_of(validity.first()?)?..time_of(validity.get(1)?)?)
+}
+
+fn time_of(der: &[u8]) -> Option<u64> {
+    let short = yasna::parse_der(der, |reader| reader.read_utctime()).map(|time| *time.datetime());
     let time = short.or_else(|_| {
-        yasna::parse_der(end, |reader| reader.read_generalized_time()).map(|time| *time.datetime())
+        yasna::parse_der(der, |reader| reader.read_generalized_time()).map(|time| *time.datetime())
     });
-    time.ok()?.unix_timestamp().try_into().ok()
+    time.ok()?.unix_timestamp().max(0).try_into().ok()
 }
 
 /// Reads the certificates of a file. A file without any is an error.

@@ -236,7 +236,9 @@ impl Blocking {
             (News::Served(reply), _) => return self.end(connections, waiter.number, reply),
             (News::Turn, _) => (blocked.is_due, blocked.has_turn) = (true, true),
             // The old group may be gone, and would leave the outcome of an attempt unknown.
-            (News::Moved, Phase::Parked) => blocked.retries_at = Some(connections.now + TABLE_WAIT),
+            (News::Moved, Phase::Parked) => {
+                (blocked.retries_at, blocked.has_turn) = (Some(connections.now + TABLE_WAIT), true)
+            }
             (News::Moved, _) => blocked.is_due = true,
             (News::Fenced(fenced), Phase::Uncertain { epoch, .. }) if *fenced >= epoch => {
                 (blocked.phase, blocked.is_due) = (Phase::Parked, true);

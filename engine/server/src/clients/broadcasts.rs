@@ -110,8 +110,12 @@ impl Clients {
                 unconfirmed = missing + self.directory.nodes.all().len().saturating_sub(1);
             }
             let question = if is_message { self.stamped(what.encode()) } else { what.encode() };
-            // A slow node gets a message too, and the publisher does not wait for it.
-            let slow = is_message.then(|| host.slow_peer()).flatten();
+            // A slow node gets a message too, and the publisher does not wait for it. Its subscribers could get a ranked
+            // message after the next one of the same connection, so that waits.
+            let keeps_order = |node: &_| {
+                !matches!(**what, Broadcast::Several(_, Some(_))) || !self.shared.audience.has_any_at(*node)
+            };
+            let slow = is_message.then(|| host.slow_peer()).flatten().filter(keeps_order);
             if let (Some(node), Broadcast::Publish { sort, channel, .. }) = (slow, &**what) {
                 counts.add(SubscriberCounts::received(
                     self.shared.audience.count_at(node, &(*sort, channel.clone())),

@@ -59,13 +59,10 @@ impl Clients {
             is_proxy || !matches!(notice, Notice::Event(event) if !host.has_led(group, event.term))
         });
         self.on_notices(group, &notices);
+        notices.retain(|notice| is_proxy || !matches!(notice, Notice::Event(_)));
         let notices: Arc<[Notice]> = notices.into();
         for shard in host.other_shards() {
-            if notices
-                .iter()
-                .filter(|notice| is_proxy || !matches!(notice, Notice::Event(_)))
-                .any(|notice| concerns(notice, &self.directory, shard))
-            {
+            if notices.iter().any(|notice| concerns(notice, &self.directory, shard)) {
                 host.send(shard, Message::Notices(group, Arc::clone(&notices)));
             }
         }

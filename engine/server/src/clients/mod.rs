@@ -128,8 +128,8 @@ struct Clients {
     event_order: EventOrder,
     /// The groups whose last notice has come, until they are retired.
     emptied: std::collections::BTreeSet<raft::GroupId>,
-    /// On shard 0: the groups that have lost their quorum, and have had no leader since.
-    down: std::collections::BTreeSet<raft::GroupId>,
+    /// On shard 0: the groups that have lately lacked a quorum, each with the reviews that are left to send it scripts.
+    returning: std::collections::BTreeMap<raft::GroupId, u32>,
     migrations: Migrations,
     syncing: Option<syncing::Syncing>,
     monitors: Monitors,
@@ -186,7 +186,7 @@ impl Clients {
             channels: Channels::default(),
             event_order: EventOrder::default(),
             emptied: Default::default(),
-            down: Default::default(),
+            returning: Default::default(),
             migrations: Migrations::default(),
             syncing: None,
             monitors: Monitors::default(),

@@ -3,9 +3,10 @@
 //! While a connection's open requests are for one group and its next ones are too, they go there as they come. Otherwise they wait in
 //! its *backlog* until the open ones are answered. Then the front of the backlog goes on: to its group, or into a transaction.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use foldhash::HashMap;
+use net::ranges::Ranges;
 use raft::{GroupId, Time};
 use redis::Command;
 use redis::spanning::ACROSS;
@@ -90,7 +91,7 @@ pub(super) enum Next {
     Plain(Vec<Item>),
     /// A transaction carries them, in this company.
     Carried(Vec<Item>, Company),
-    /// Their deadline has passed.
+    /// Their deadline has passed, or they cannot be served.
     Late(Vec<Item>),
 }
 
@@ -102,6 +103,8 @@ pub(super) struct Order {
     pub(super) ready: Vec<SocketId>,
     /// Only commands that span groups wait: `--pipeline-order` is off.
     pub(super) is_loose: bool,
+    /// The groups that have long been without a quorum. Their commands fail at once, so that the next ones need not wait.
+    pub(super) down: Vec<GroupId>,
 }
 
 fn target_of(head: &RequestHead) -> Option<Target> {
@@ -159,8 +162,10 @@ impl Order {
                 true => head.group != ACROSS && !is_scattered(head, body),
                 false => Some(head.group) == sequence.group,
             };
-            let passes =
-                sequence.backlog.is_empty() && sequence.group != Some(ACROSS) && run.iter().all(fits);
+            let passes = sequence.backlog.is_empty()
+                && sequence.group != Some(ACROSS)
+                && !self.down.contains(&group)
+                && run.iter().all(fits);
             if !passes && sequence.open == 0 && sequence.backlog.is_empty() {
                 self.ready.push(socket);
             }
@@ -250,6 +255,7 @@ impl Order {
         &mut self,
         socket: SocketId,
         (now, deadline): (Time, Time),
+        ranges: &Ranges,
         has_room: impl Fn(bool) -> bool,
     ) -> Option<Next> {
         let sequence = self.sequences.get_mut(&socket).expect("a ready sequence has a backlog");
@@ -268,6 +274,11 @@ impl Order {
                     .map(|group| Item::new(to, (group, Kind::Control), now, Vec::new()))
                     .collect(),
             )
+        } else if let doomed = take_needing(&mut sequence.backlog, &self.down, ranges)
+            && !doomed.is_empty()
+        {
+            sequence.is_unchecked = sequence.awaits_table;
+            Next::Late(doomed)
         } else if late > 0 {
             sequence.is_unchecked = sequence.awaits_table;
             Next::Late(sequence.backlog.drain(..late).collect())
@@ -275,7 +286,7 @@ impl Order {
             return None;
         } else if company == Company::NoTransaction {
             Next::Plain(sequence.backlog.drain(..count).collect())
-        } else if company < Company::Any || has_room(backlog[..count].iter().all(Item::is_query)) {
+        } else if company < Company::Any || has_room(sequence.backlog.range(..count).all(Item::is_query)) {
             Next::Carried(sequence.backlog.drain(..count).collect(), company)
         } else {
             sequence.is_gathering = true;
@@ -301,6 +312,19 @@ impl Order {
         self.follow(socket);
         Some(next)
     }
+}
+
+/// Takes the commands out of a backlog that need one of some groups, each with all of its parts.
+fn take_needing(backlog: &mut VecDeque<Item>, groups: &[GroupId], ranges: &Ranges) -> Vec<Item> {
+    if groups.is_empty() {
+        return Vec::new();
+    }
+    let needs =
+        |item: &&Item| is_counted(item.to) && item.kind != Kind::Control && item.needs_any(groups, ranges);
+    let replies = BTreeSet::from_iter(backlog.iter().filter(needs).map(|item| item.to.reply));
+    let (taken, left): (Vec<_>, _) = backlog.drain(..).partition(|item| replies.contains(&item.to.reply));
+    backlog.extend(left);
+    taken
 }
 
 /// Whether a request is a part of a read over several groups.

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use net::ranges::Ranges;
+use node::directory::Contact;
 use raft::GroupId;
 use redis::ClusterView;
 use redis::spanning::{ACROSS, Anew, plan_anew, script_for};
@@ -17,6 +18,10 @@ use super::connection::Suspension;
 use crate::transactions::{Item, Target};
 use node::request::{Kind, Outcome, ReplyTo};
 use node::shard::front::Host;
+
+/// A group that has returned is sent the scripts that it still lacks this often, with this many reviews in between.
+const LOAD_ATTEMPTS: u32 = 5;
+const LOAD_REVIEWS: u32 = 20;
 
 /// The same request, planned for a group.
 fn planned(item: Item, group: GroupId, ranges: &Ranges) -> Item {
@@ -58,23 +63,32 @@ impl Clients {
         self.spanning.drive_order(host, self.view.level());
     }
 
-    /// Gives the groups whose quorum has returned the scripts that were loaded meanwhile.
+    /// Finds the groups that are down, and gives those that have returned the scripts that were loaded meanwhile.
     pub(super) fn follow_quorums(&mut self) {
-        if self.shard != 0 || !self.connections.table.placing.is_placed() {
-            return;
-        }
-        for group in self.view.ranges.all() {
-            if self.directory.is_down(self.connections.now, group) {
-                self.down.insert(group);
-            } else if self.down.contains(&group)
-                && self.view.leader(group).is_some_and(|leader| leader.current)
+        let is_placed = self.connections.table.placing.is_placed();
+        let down = Vec::from_iter(
+            self.view
+                .ranges
+                .all()
+                .take_while(|_| is_placed)
+                .filter(|group| self.directory.is_down(self.connections.now, *group)),
+        );
+        self.returning.extend(
+            down.iter().filter(|_| self.shard == 0).map(|group| (*group, LOAD_ATTEMPTS * LOAD_REVIEWS)),
+        );
+        for (group, left) in &mut self.returning {
+            if self.view.leader(*group).is_some_and(|leader| leader.current)
+                && std::mem::replace(left, *left - 1).is_multiple_of(LOAD_REVIEWS)
             {
-                self.down.remove(&group);
-                for load in redis::missed_loads(group, &self.shared.script_texts()) {
-                    self.connections.tell_group(SocketId::NONE, group, Kind::Decide, load);
+                for load in redis::missed_loads(*group, &self.shared.script_texts()) {
+                    self.connections.tell_group(SocketId::NONE, *group, Kind::Decide, load);
                 }
             }
         }
+        self.returning.retain(|group, left| *left > 0 && self.view.ranges.of(*group).is_some());
+        // A node that has only just found its cluster cannot tell.
+        self.spanning.order.down =
+            if self.directory.contact() == Contact::Steady { down } else { Vec::new() };
     }
 
     /// Plans the outdated requests in a ready backlog anew. False: none is left.

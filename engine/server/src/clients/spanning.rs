@@ -366,7 +366,8 @@ impl Clients {
             let has_room = |is_query| {
                 may_begin[usize::from(is_query)] && shared[usize::from(is_query)].len() < REQUESTS_MAX
             };
-            let Some(next) = self.spanning.order.next(socket, (now, deadline), has_room) else {
+            let Some(next) = self.spanning.order.next(socket, (now, deadline), &self.view.ranges, has_room)
+            else {
                 waiting.push(socket);
                 continue;
             };

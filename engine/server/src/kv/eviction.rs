@@ -190,7 +190,8 @@ impl Kv {
     /// The query that tells the next leader how the keys were used.
     pub(super) fn usages_as_query(&self) -> Option<Vec<u8>> {
         FINER_STEPS.allowed_at(self.tuning.level).ok()?;
-        let (records, mut query) = (self.eviction.usages(|usages| usages.hottest(&self.tuning))?, None);
+        let (records, mut query) =
+            (self.eviction.usages(|usages| usages.hottest(self.slots().len(), &self.tuning))?, None);
         Move::Usages(&records).as_step(TransactionId::default(), |step| query = Some(step.to_vec()));
         query
     }

@@ -15,7 +15,7 @@ const TABLES: u64 = 256;
 const TICK_MS: u64 = 10;
 /// The counter of a new key. It is above zero, so that new keys are not evicted first.
 const FIRST_COUNT: u8 = 5;
-/// A handover has this many records of each table, and looks at about this many in all. Clients wait for it.
+/// The handovers of all groups have this many records of each table, and look at about this many in all. Clients wait for them.
 const HANDED_MAX: usize = 512;
 const SEARCHED_MAX: usize = 2 << 20;
 
@@ -111,7 +111,9 @@ impl Usages {
     }
 
     /// The hottest records as a pack: order and age, then for each table a count, and each hash with its coldness.
-    pub(super) fn hottest(&self, tuning: &Tuning) -> Vec<u8> {
+    pub(super) fn hottest(&self, slots: usize, tuning: &Tuning) -> Vec<u8> {
+        let [handed_max, searched_max] =
+            [HANDED_MAX, SEARCHED_MAX].map(|all| (all * slots).div_ceil(redis::SLOT_COUNT.into()));
         let (mut out, mut searched) = (Vec::new(), 0);
         put_numbers(
             &mut out,
@@ -120,9 +122,9 @@ impl Usages {
         for table in &self.tables {
             let mut records =
                 Vec::from_iter(table.iter().map(|(hash, noted)| (self.coldness(*noted, tuning), *hash)));
-            if records.len() > HANDED_MAX {
-                records.select_nth_unstable(HANDED_MAX);
-                records.truncate(HANDED_MAX);
+            if records.len() > handed_max {
+                records.select_nth_unstable(handed_max);
+                records.truncate(handed_max);
             }
             records.sort_unstable();
             put_number(&mut out, records.len() as u64);
@@ -130,7 +132,7 @@ impl Usages {
                 .into_iter()
                 .for_each(|(coldness, hash)| put_numbers(&mut out, [hash.into(), coldness.into()]));
             searched += table.len();
-            if searched > SEARCHED_MAX {
+            if searched > searched_max {
                 break;
             }
         }
@@ -178,7 +180,7 @@ mod tests {
         let [mut old, mut new] = [1000, 0].map(|now_ms| Usages::new(Order::Recency, now_ms));
         (0..200_000).for_each(|number| old.touch(key(number), &at(if number < 100 { 8000 } else { 2000 })));
         new.touch(key(0), &at(10));
-        new.merge(&old.hottest(&at(9000)), &at(30));
+        new.merge(&old.hottest(redis::SLOT_COUNT.into(), &at(9000)), &at(30));
         assert_eq!(new.tables.iter().map(HashMap::len).max(), Some(HANDED_MAX));
         assert!((1..100).all(|number| new.of(key(number), &at(30)) == Usage::Idle(1000)));
         assert_eq!([0, 200_000].map(|number| new.of(key(number), &at(30))), [20, 8010].map(Usage::Idle));

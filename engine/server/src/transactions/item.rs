@@ -100,7 +100,7 @@ impl Item {
     }
 
     /// Whether it is known to need one of some groups.
-    pub(super) fn needs_any(&self, groups: &[GroupId], ranges: &Ranges) -> bool {
+    pub(crate) fn needs_any(&self, groups: &[GroupId], ranges: &Ranges) -> bool {
         let mut is_needed = groups.contains(&self.group);
         if let Some(command) = Command::unwrapped(&self.bytes).filter(|_| self.group == ACROSS) {
             command.for_each_key(|_, key| is_needed |= groups.contains(&ranges.group(redis::key_slot(key))));

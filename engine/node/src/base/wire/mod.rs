@@ -108,8 +108,9 @@ pub(crate) struct Echo {
     pub(crate) sent_us: u64,
     /// The `sent_us` of the receiver's last echo, plus the time since that came.
     pub(crate) returned_us: Option<u64>,
-    /// The sender's round trip to a quorum, or the time of its log's writes if that is longer.
-    pub(crate) quorum_us: Option<u32>,
+    /// The sender's round trip to a quorum, and the time of its log's writes. Each is 0 while it is unknown.
+    pub(crate) quorum_us: u32,
+    pub(crate) write_us: u32,
 }
 
 /// One start of a node.

@@ -11,7 +11,7 @@ use crate::shard::turn::Turn;
 
 /// A broken link or a silent disk counts after this many reviews. A node that returns takes a while to connect to all others.
 const CONFIRMED_AFTER: u32 = 30;
-/// A node is slow if a quorum is this far away, and this many times as far as from another node.
+/// A node is slow if its round trip to a quorum or its writes take this long, and this many times as long as at another node.
 const SLOW_US: u32 = 40_000;
 const SLOW_TIMES: u32 = 4;
 /// That must hold for this many reviews. If the whole network has slowed down, the others have told so by then.
@@ -63,11 +63,9 @@ impl Examiner {
         let directory = &turn.directory;
         if turn.now >= self.echo_at && directory.allows(&CHECKUPS).is_ok() {
             self.echo_at = Time((turn.now.0 / SLOW_HEARTBEAT_INTERVAL_US + 1) * SLOW_HEARTBEAT_INTERVAL_US);
-            let write_time =
-                directory.shards.iter().map(|shard| shard.symptoms().write_time).max().unwrap_or_default();
-            self.times = peers
-                .send_echoes(turn.now, write_time.as_micros().try_into().unwrap_or(u32::MAX))
-                .unwrap_or_default();
+            let write_time = directory.shards.iter().filter_map(|shard| shard.symptoms().write_time).max();
+            self.times =
+                peers.send_echoes(turn.now, write_time.and_then(|time| time.as_micros().try_into().ok()));
         }
         self.has_caught_up = self.has_caught_up
             || directory.groups.are_current()
@@ -133,10 +131,12 @@ impl Examiner {
 
     /// Whether this node is slow. Leading can be the cause, so none becomes slow under much load or beside another slow one.
     fn is_slow(&self, checkups: &Checkups) -> bool {
-        let QuorumTimes { own_us, best_us, is_loaded } = self.times;
+        let QuorumTimes { trip_us, write_us, is_loaded } = self.times;
         let may_begin = || !is_loaded && checkups.of_heard().all(|other| other.fitness != Fitness::Slow);
-        own_us >= SLOW_US
-            && own_us / SLOW_TIMES >= best_us
+        trip_us
+            .into_iter()
+            .chain(write_us)
+            .any(|(own_us, best_us)| own_us >= SLOW_US && own_us / SLOW_TIMES >= best_us)
             && (self.recovery.fault == Some(Fitness::Slow) || may_begin())
     }
 

@@ -12,6 +12,8 @@ const BATCHES_MAX: usize = 64;
 /// A disk is as fast as its fastest batch in this many periods, so that a busy moment does not count.
 const PERIODS: usize = 3;
 const PERIOD: Duration = Duration::from_secs(1);
+/// A disk that writes more in a period may be slow only by its load.
+const LIGHT_BYTES_MAX: u64 = 2 << 20;
 
 /// The start times of the batches in flight.
 pub(super) struct BatchClock {
@@ -20,12 +22,20 @@ pub(super) struct BatchClock {
     /// The shortest time of a batch in each of the last periods, the present one first.
     shortest: [Option<Duration>; PERIODS + 1],
     period_ends: Time,
+    /// What the log had written when the present period began.
+    bytes: u64,
 }
 
 impl BatchClock {
     /// Batches up to and including `durable` are on disk.
     pub(super) fn new(durable: BatchSeq) -> BatchClock {
-        BatchClock { pending: VecDeque::new(), newest: durable, shortest: [None; _], period_ends: Time(0) }
+        BatchClock {
+            pending: VecDeque::new(),
+            newest: durable,
+            shortest: [None; _],
+            period_ends: Time(0),
+            bytes: 0,
+        }
     }
 
     /// Notes that `batch` is the newest one handed to the disk.
@@ -47,13 +57,16 @@ impl BatchClock {
         }
     }
 
-    /// The time that each batch has lately taken at least. It is zero if a period had no batch.
-    pub(super) fn write_time(&mut self, now: Time) -> Duration {
+    /// The time that each batch has lately taken at least. `None`: the log was idle, or had much load. It has written `bytes` so far.
+    pub(super) fn write_time(&mut self, now: Time, bytes: u64) -> Option<Duration> {
         if now >= self.period_ends {
+            let is_light = bytes.saturating_sub(std::mem::replace(&mut self.bytes, bytes)) <= LIGHT_BYTES_MAX;
+            let oldest = self.pending.front().map(|(_, since)| now.saturating_sub(*since));
+            self.shortest[0] = self.shortest[0].or(oldest).filter(|_| is_light);
             self.shortest.rotate_right(1);
             (self.shortest[0], self.period_ends) = (None, now + PERIOD);
         }
-        self.shortest[1..].iter().min().copied().flatten().unwrap_or_default()
+        self.shortest[1..].iter().min().copied().flatten()
     }
 
     /// Whether no batch has been in flight for `time_max`.
@@ -70,6 +83,15 @@ mod tests {
 
     fn at(millis: u64) -> Time {
         Time(5_000_000 + millis * 1000)
+    }
+
+    #[test]
+    fn a_write_time_needs_light_load_in_all_periods() {
+        let mut clock = BatchClock::new(BatchSeq(0));
+        clock.submitted(at(0), BatchSeq(1));
+        let times = [(1000, 0), (2000, 0), (3000, 0), (4000, 3 << 20)]
+            .map(|(millis, bytes)| clock.write_time(at(millis), bytes));
+        assert_eq!(times, [None, None, Some(PERIOD), None]);
     }
 
     #[test]

@@ -99,8 +99,8 @@ impl<D: Disk> ShardLog<D> {
     }
 
     /// See [`BatchClock::write_time`].
-    pub(super) fn write_time(&mut self, now: Time) -> Duration {
-        self.batches.write_time(now)
+    pub(super) fn write_time(&mut self, now: Time) -> Option<Duration> {
+        self.batches.write_time(now, self.log.written_bytes())
     }
 
     /// Writes the turn's batch. A small one may wait for more entries, by what is `under_way`.

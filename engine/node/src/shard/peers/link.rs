@@ -22,7 +22,7 @@ pub(super) struct Heard {
     pub(super) is_connected: bool,
 }
 
-/// A round trip is the shortest of this many, so that a busy moment does not count.
+/// A round trip is judged by this many samples, so that a busy moment does not count.
 pub(super) const SAMPLES: usize = 6;
 
 /// The echoes of one connection.
@@ -37,12 +37,22 @@ pub(super) struct RoundTrips {
     pub(super) light: usize,
 }
 
-/// The round trips to a quorum of nodes.
+impl RoundTrips {
+    /// The shortest sample, or half of the median if that is more: a node that stands still most of the time has quick moments too.
+    pub(super) fn time_us(&self) -> Option<u32> {
+        let mut samples = self.samples_us;
+        samples.sort_unstable();
+        Some(samples[0]?.max(samples[SAMPLES / 2]? / 2))
+    }
+}
+
+/// The times that a commit needs. Each pair has this node's, and the shortest that another node has told.
 #[derive(Clone, Copy, Default)]
 pub(in crate::shard) struct QuorumTimes {
-    pub(in crate::shard) own_us: u32,
-    /// The shortest that another node has told.
-    pub(in crate::shard) best_us: u32,
+    /// The round trip to a quorum of nodes.
+    pub(in crate::shard) trip_us: Option<(u32, u32)>,
+    /// A write of the log.
+    pub(in crate::shard) write_us: Option<(u32, u32)>,
     /// Some link has lately carried much.
     pub(in crate::shard) is_loaded: bool,
 }

@@ -46,27 +46,35 @@ impl Peers {
         }
     }
 
-    /// Queues the next echoes. Returns what the earlier ones have shown, once there are enough. A commit takes at least
-    /// the `write_us` of this node's disk.
-    pub(in crate::shard) fn send_echoes(&mut self, now: Time, write_us: u32) -> Option<QuorumTimes> {
+    /// Queues the next echoes. Returns what the earlier ones have shown.
+    pub(in crate::shard) fn send_echoes(&mut self, now: Time, write_us: Option<u32>) -> QuorumTimes {
         let heard = self
             .node_links()
             .filter(|(link, _)| self.is_up(*link))
             .map(|(link, _)| &self.links[link].round_trips);
-        let all: Option<SmallVec<[u32; 8]>> =
-            heard.clone().map(|trips| trips.samples_us.into_iter().min()?).collect();
+        let all: Option<SmallVec<[u32; 8]>> = heard.clone().map(|trips| trips.time_us()).collect();
         let quorum_us = all.and_then(|mut all| {
             all.sort_unstable();
-            all.get(self.node_links().count().saturating_sub(1) / 2).map(|trip_us| write_us.max(*trip_us))
+            all.get(self.node_links().count().saturating_sub(1) / 2).copied()
         });
-        let best_us = heard.clone().filter_map(|trips| trips.last?.0.quorum_us).min();
-        let is_loaded = { heard }.any(|trips| trips.light < SAMPLES);
+        let best = |of: fn(Echo) -> u32| {
+            heard.clone().filter_map(|trips| Some(of(trips.last?.0))).filter(|us| *us > 0).min()
+        };
+        let times = QuorumTimes {
+            trip_us: quorum_us.zip(best(|echo| echo.quorum_us)),
+            write_us: write_us.zip(best(|echo| echo.write_us)),
+            is_loaded: { heard }.any(|trips| trips.light < SAMPLES),
+        };
+        let [quorum_us, write_us] = [quorum_us, write_us].map(|us| us.map_or(0, |us| us.max(1)));
         for state in self.links.iter_mut().filter(|state| state.peer.shard == 0 && state.up) {
             let returned_us =
                 state.round_trips.last.map(|(echo, at)| echo.sent_us.saturating_add(now.0 - at.0));
-            replace_note(&mut state.notes, Note::Echo(Echo { sent_us: now.0, returned_us, quorum_us }));
+            replace_note(
+                &mut state.notes,
+                Note::Echo(Echo { sent_us: now.0, returned_us, quorum_us, write_us }),
+            );
         }
-        Some(QuorumTimes { own_us: quorum_us?, best_us: best_us?, is_loaded })
+        times
     }
 }
 
