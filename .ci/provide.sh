@@ -61,6 +61,24 @@ provide_node_packages() {
     provide node-packages
 }
 
+# Debian's clients for PHP and Perl.
+has_php_packages() { php -r 'require "Predis/Autoloader.php"; new Redis();' &>/dev/null; }
+has_perl_packages() { perl -MRedis -e 1 &>/dev/null; }
+provide_php_and_perl_packages() {
+    { has_php_packages && has_perl_packages; } || install_packages php-cli php-redis php-predis libredis-perl
+    if has_php_packages; then export RINGRAFT_PHP=php && provide php-packages; fi
+    if has_perl_packages; then export RINGRAFT_PERL=perl && provide perl-packages; fi
+}
+
+# The program with redis-rs and fred.
+provide_rust_clients() {
+    local package=(--quiet --locked --manifest-path tests/it/programs/failovers/rust/Cargo.toml)
+    cargo fetch "${package[@]}" || { echo "redis-rs and fred are not available; their tests are skipped" >&2 && return; }
+    cargo build "${package[@]}" --target-dir "$target/rust-clients"
+    export RINGRAFT_RUST_CLIENTS=$target/rust-clients/debug/rust-clients
+    provide rust-clients
+}
+
 # Today's Redis and Valkey from conda-forge, under names that leave `redis-server` to Debian's 7.0.
 provide_current_servers() {
     local server name package servers=$target/servers
@@ -102,6 +120,10 @@ provide_for_heavy_tests() {
         haproxy:haproxy ruby:ruby sidekiq:ruby-sidekiq setpriv:util-linux openssl:openssl zstd:zstd script:bsdutils
     provide_python_packages
     provide_node_packages
+    if [[ -v RINGRAFT_LONG ]]; then
+        provide_php_and_perl_packages
+        provide_rust_clients
+    fi
     provide_references
     provide_releases
     echo "provided:${RINGRAFT_PROVIDED:-}"

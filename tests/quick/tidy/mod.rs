@@ -137,7 +137,9 @@ fn what_the_documentation_says_to_check_something_exists() {
 
 #[test]
 fn a_module_with_files_below_it_is_a_folder_with_mod_rs() {
-    let sources = sources();
+    let mut sources = sources();
+    // The programs of the tests are no modules of tests/it/programs.rs.
+    sources.retain(|source| !source.path.starts_with("tests/it/programs/"));
     let has_folder = |stem: &str| sources.iter().any(|source| source.path.starts_with(&format!("{stem}/")));
     let beside: Vec<&str> = sources
         .iter()
