@@ -6,27 +6,50 @@ use ringraft_tests::switch::CLIENTS;
 use testkit::needs;
 use testkit::poll;
 
+use super::grey;
 use super::programs::Way;
-use super::site::Site;
+use super::site::{Setup, Site};
 
 /// A row of [`EVENTS`].
 pub struct Event {
     pub name: &'static str,
-    /// The short form of the test has it too.
-    pub is_short: bool,
-    /// No program may see an error or a closed connection, or have anything done twice.
+    /// The setups that go through it in the short form of the test, and in the long form.
+    pub short: &'static [Setup],
+    pub long: &'static [Setup],
+    /// No program may see an error, a closed connection or another master, or have anything done twice.
     pub is_invisible: bool,
     pub happen: fn(&mut Site),
 }
 
+const DEFAULT: &[Setup] = &[Setup::Default];
+const ANY_ROLES: &[Setup] = &[Setup::Default, Setup::SingleMaster];
+
 pub const EVENTS: &[Event] = &[
-    Event { name: "moves", is_short: true, is_invisible: true, happen: moves },
-    Event { name: "rolling-restart", is_short: true, is_invisible: false, happen: rolling_restart },
-    Event { name: "kills", is_short: true, is_invisible: false, happen: kills },
-    Event { name: "cut", is_short: true, is_invisible: false, happen: cut },
-    Event { name: "vanish", is_short: false, is_invisible: false, happen: vanish },
-    Event { name: "no-quorum", is_short: false, is_invisible: false, happen: no_quorum },
+    Event { is_invisible: true, ..event("calm", DEFAULT, ANY_ROLES, calm) },
+    Event { is_invisible: true, ..event("moves", ANY_ROLES, ANY_ROLES, moves) },
+    event("rolling-restart", DEFAULT, ANY_ROLES, rolling_restart),
+    event("kills", ANY_ROLES, ANY_ROLES, kills),
+    event("cut", DEFAULT, ANY_ROLES, cut),
+    event("broken-link", DEFAULT, DEFAULT, grey::broken_link),
+    event("slow-master", &[], DEFAULT, grey::slow_master),
+    event("frozen-disk", &[], &[Setup::TestDisks], grey::frozen_disk),
+    event("vanish", &[], DEFAULT, vanish),
+    event("no-quorum", &[], DEFAULT, no_quorum),
 ];
+
+const fn event(
+    name: &'static str,
+    short: &'static [Setup],
+    long: &'static [Setup],
+    happen: fn(&mut Site),
+) -> Event {
+    Event { name, short, long, is_invisible: false, happen }
+}
+
+/// Nothing fails, while the programs go on asking their Sentinels.
+fn calm(_: &mut Site) {
+    poll::fault_phase(Duration::from_secs(needs::size(2, 15)));
+}
 
 /// The leadership of all groups goes round the nodes.
 fn moves(site: &mut Site) {
@@ -45,10 +68,10 @@ fn rolling_restart(site: &mut Site) {
     }
 }
 
-/// The node with the most clients leads and is killed. It returns when all programs work without it.
+/// The master and the node with the most clients take turns to lead and be killed. Each returns when all programs work without it.
 fn kills(site: &mut Site) {
-    for _ in 0..needs::size(1, 6) {
-        let id = site.lead_at_busiest();
+    for round in 0..needs::size(1, 6) {
+        let id = if round % 2 == 0 { site.lead_at_master() } else { site.lead_at_busiest() };
         site.cluster.kill(id);
         site.note_crash();
         site.settle();

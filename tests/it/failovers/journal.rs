@@ -17,6 +17,8 @@ enum Report {
     Done(u64),
     /// The subscriber's connection has ended.
     Closed,
+    /// The program has changed its master.
+    Switched,
     /// The program has seen an error and goes on.
     Error(String),
     /// The program has seen a wrong result.
@@ -38,6 +40,7 @@ impl Journal {
             "acked" => Report::Acked(number(text)),
             "done" => Report::Done(number(text)),
             "closed" => Report::Closed,
+            "switched" => Report::Switched,
             "error" => Report::Error(text.to_owned()),
             _ => Report::Fault(text.to_owned()),
         };
@@ -72,6 +75,10 @@ impl Journal {
 
     pub fn closings(&self, since: u64) -> usize {
         self.between(since, u64::MAX).filter(|report| **report == Report::Closed).count()
+    }
+
+    pub fn switches(&self, since: u64) -> usize {
+        self.between(since, u64::MAX).filter(|report| **report == Report::Switched).count()
     }
 
     /// Whether a number is done that was first sent after `time`.

@@ -5,7 +5,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `WAY`, `ADDRESSES` | `sentinel` or `cluster` and all nodes; `haproxy` and its address; or `name` and one name for all nodes |
+//! | `WAY`, `ADDRESSES` | `sentinel` and the Sentinels; `cluster` and all nodes; `haproxy` and its address; or `name` and one name for all nodes |
 //! | `NAME`, `DATABASE` | the name for its keys, queues and channels, and their database |
 //! | `PAUSE_MS` | the pause between two numbers |
 
@@ -26,10 +26,13 @@ use crate::service::PATIENCE;
 /// A row of [`PROGRAMS`].
 pub struct Program {
     pub name: &'static str,
-    /// The command of each process. `python` and `node` have the tests' packages, and `./` is the programs' folder.
+    /// The command of each process. `./` is the programs' folder, and [`words`] finds the first word.
     commands: &'static [&'static str],
     pause_ms: u32,
     promise: Promise,
+    ways: &'static [Way],
+    /// The short form of the test has it too.
+    pub is_short: bool,
 }
 
 /// What becomes of the numbers that the server has acknowledged.
@@ -46,6 +49,9 @@ enum Promise {
     Writes,
 }
 
+/// The ways of most clients. The last two reach the Sentinel ports.
+const USUAL_WAYS: &[Way] = &[Way::Sentinel, Way::Haproxy, Way::Name, Way::Cluster, Way::Random, Way::Single];
+
 pub const PROGRAMS: &[Program] = &[
     program("celery", &["python ./celery_jobs.py", "python ./celery_jobs.py work"], 100, Promise::PoppedJobs),
     program("rq", &["python ./rq_jobs.py", "python ./rq_jobs.py work"], 400, Promise::PoppedJobs),
@@ -57,9 +63,24 @@ pub const PROGRAMS: &[Program] = &[
     ),
     program("bullmq", &["node ./bullmq.mjs"], 400, Promise::Jobs),
     program("socket.io", &["node ./socket.io.mjs"], 50, Promise::Messages),
-    program("redis-py", &["python ./redis_py.py"], 50, Promise::Writes),
-    program("ioredis", &["node ./ioredis.mjs"], 50, Promise::Writes),
-    program("node-redis", &["node ./node-redis.mjs"], 50, Promise::Writes),
+    client("redis-py", &["python ./redis_py.py"], USUAL_WAYS),
+    client("ioredis", &["node ./ioredis.mjs"], USUAL_WAYS),
+    client("node-redis", &["node ./node-redis.mjs"], USUAL_WAYS),
+    long_client("phpredis", &["php ./phpredis.php"], USUAL_WAYS),
+    long_client("predis", &["php ./predis.php"], USUAL_WAYS),
+    client("glide", &["python ./valkey_glide.py"], &[Way::Haproxy, Way::Cluster]),
+    long_client("perl", &["perl ./redis.pl"], &[Way::Sentinel, Way::Haproxy, Way::Random, Way::Single]),
+    // redis-rs refuses a Sentinel whose `ROLE` is another one.
+    long_client(
+        "redis-rs",
+        &["rust-clients redis-rs"],
+        &[Way::Haproxy, Way::Name, Way::Cluster, Way::Ports, Way::Random, Way::Single],
+    ),
+    long_client("fred", &["rust-clients fred"], USUAL_WAYS),
+    client("follow", &["python ./stand_in.py follow"], &[Way::Sentinel, Way::Ports, Way::Single]),
+    client("refresh", &["python ./stand_in.py refresh"], &[Way::Sentinel, Way::Ports, Way::Single]),
+    client("poll", &["python ./stand_in.py poll"], &[Way::Sentinel, Way::Random, Way::Single]),
+    client("roles", &["python ./stand_in.py roles"], &[Way::Single]),
 ];
 
 const fn program(
@@ -68,28 +89,62 @@ const fn program(
     pause_ms: u32,
     promise: Promise,
 ) -> Program {
-    Program { name, commands, pause_ms, promise }
+    Program { name, commands, pause_ms, promise, ways: &[Way::Sentinel, Way::Haproxy], is_short: true }
+}
+
+/// A program that only writes through a client library.
+const fn client(name: &'static str, commands: &'static [&'static str], ways: &'static [Way]) -> Program {
+    Program { ways, ..program(name, commands, 50, Promise::Writes) }
+}
+
+/// A [`client`] that takes too long to install for the short form. It writes less often, because the long form runs many programs.
+const fn long_client(name: &'static str, commands: &'static [&'static str], ways: &'static [Way]) -> Program {
+    Program { is_short: false, pause_ms: 250, ..client(name, commands, ways) }
+}
+
+impl Program {
+    /// Whether it imitates a client that is not packaged.
+    pub fn is_stand_in(&self) -> bool {
+        self.commands[0].contains("stand_in.py")
+    }
 }
 
 /// How a program finds a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Way {
+    /// The client ports are its Sentinels.
     Sentinel,
     Haproxy,
     Name,
     Cluster,
+    /// It has the Sentinel ports.
+    Ports,
+    /// Its only Sentinel is an HAProxy that gives each connection to the Sentinel port of a random node.
+    Random,
+    /// It has the Sentinel ports of a cluster with `--single-master`.
+    Single,
 }
 
 impl Way {
-    pub const ALL: [Way; 4] = [Way::Sentinel, Way::Haproxy, Way::Name, Way::Cluster];
+    pub const ALL: [Way; 7] =
+        [Way::Sentinel, Way::Haproxy, Way::Name, Way::Cluster, Way::Ports, Way::Random, Way::Single];
 
     pub fn name(self) -> &'static str {
-        ["sentinel", "haproxy", "name", "cluster"][self as usize]
+        ["sentinel", "haproxy", "name", "cluster", "ports", "random", "single"][self as usize]
     }
 
-    /// Whether all programs take it, also in the short form. Only the plain clients take the others.
-    pub fn is_main(self) -> bool {
-        matches!(self, Way::Sentinel | Way::Haproxy)
+    /// Whether the short form of the test has it too.
+    pub fn is_short(self) -> bool {
+        !matches!(self, Way::Name | Way::Cluster)
+    }
+
+    /// The value of the variable `WAY`.
+    fn setting(self) -> &'static str {
+        if matches!(self, Way::Ports | Way::Random | Way::Single) {
+            Way::Sentinel.name()
+        } else {
+            self.name()
+        }
     }
 
     /// The database of its programs. A cluster client has only the first.
@@ -117,6 +172,9 @@ fn words(command: &str) -> Option<Vec<OsString>> {
     match command.split(' ').next()? {
         "python" => words[0] = setting("python-packages", "RINGRAFT_PYTHON")?.into(),
         "node" => words.push(setting("node-packages", "RINGRAFT_NODE_PACKAGES")?.into()),
+        "php" => words[0] = setting("php-packages", "RINGRAFT_PHP")?.into(),
+        "perl" => words[0] = setting("perl-packages", "RINGRAFT_PERL")?.into(),
+        "rust-clients" => words[0] = setting("rust-clients", "RINGRAFT_RUST_CLIENTS")?.into(),
         other => words[0] = needs::program(other)?.into(),
     }
     Some(words)
@@ -134,7 +192,7 @@ pub struct Run {
 impl Run {
     /// Starts a program, with its logs in `dir`. `None`: it is not installed, or does not take this way.
     pub fn start(program: &Program, way: Way, addresses: &[SocketAddr], dir: &Path) -> Option<Run> {
-        if !way.is_main() && program.promise != Promise::Writes {
+        if !program.ways.contains(&way) {
             return None;
         }
         let commands: Vec<_> =
@@ -148,7 +206,7 @@ impl Run {
         };
         let settings = format!(
             "env PYTHONDONTWRITEBYTECODE=1 WAY={} ADDRESSES={addresses} NAME={name} DATABASE={} PAUSE_MS={}",
-            way.name(),
+            way.setting(),
             way.database(),
             program.pause_ms
         );
@@ -189,9 +247,12 @@ impl Run {
             note("has not heard the messages", self.journal.skipped(began));
         }
         if self.promise == Promise::Writes {
-            let lists = self.lists(cluster);
+            let mut lists = self.lists(cluster);
+            lists.iter_mut().for_each(|list| list.sort_unstable());
             let counts = |number: &u64| {
-                lists.each_ref().map(|list| list.iter().filter(|item| *item == number).count())
+                lists.each_ref().map(|list| {
+                    list.partition_point(|item| item <= number) - list.partition_point(|item| item < number)
+                })
             };
             let acked = || self.journal.acked(began, u64::MAX);
             let newest_before = self.journal.acked(0, began).max().unwrap_or(0);

@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::steps::{run, start};
+use ringraft_tests::fuse_disk::{self, Disk};
+use ringraft_tests::steps::{PATIENCE, run};
 use ringraft_tests::switch::{Inside, Switch};
 use testkit::process::{Cluster, Options, Process, Share, Spec, TempDir, data_dir, free_ports};
 use testkit::{needs, poll};
@@ -15,7 +16,19 @@ use super::programs::{Program, Run, Way};
 use crate::service::{START, up};
 
 /// The time in which a program must work again. Some double their pause after each failed attempt to connect.
-const RECOVERY: Duration = Duration::from_secs(90);
+pub const RECOVERY: Duration = Duration::from_secs(90);
+/// It is free, because each node has a network namespace of its own.
+const SENTINEL_PORT: u16 = 26379;
+const DISK_BYTES: u64 = 512 << 20;
+
+/// How the nodes are started.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Setup {
+    Default,
+    SingleMaster,
+    /// Each node has a disk that can freeze.
+    TestDisks,
+}
 
 /// All that an event acts on. The fields are dropped in this order.
 pub struct Site {
@@ -27,37 +40,41 @@ pub struct Site {
     pub during: &'static str,
     /// The times at which nodes were killed or cut off.
     crashes: Vec<u64>,
-    _haproxy: Option<Process>,
+    _proxies: Vec<Process>,
     pub cluster: Cluster,
-    _logs: TempDir,
+    /// The disks of [`Setup::TestDisks`], in the order of the nodes.
+    pub disks: Vec<Disk>,
+    _dir: TempDir,
     _inside: Inside,
     pub switch: Switch,
 }
 
 impl Site {
     /// Starts everything, and waits until all programs work. `None`: not possible here.
-    pub fn start(programs: &[&Program], ways: &[&Way]) -> Option<Site> {
+    pub fn start(setup: Setup, programs: &[&Program], ways: &[&Way]) -> Option<Site> {
         needs::program("setpriv")?;
+        if setup == Setup::TestDisks && !fuse_disk::available() {
+            return None;
+        }
         let switch = Switch::start(3, 0)?;
         let _inside = switch.enter();
-        let cluster = start(Options {
-            pages: true,
-            places: switch.places(),
-            share: Share::Machine,
-            ..Options::default()
-        });
-        let logs = data_dir().expect("a folder for logs");
-        let proxy = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)));
-        let haproxy = start_haproxy(&cluster, proxy, logs.path());
-        let mut runs = Vec::new();
-        for way in ways {
-            let addresses = match way {
-                Way::Sentinel | Way::Name | Way::Cluster => cluster.addresses(),
-                Way::Haproxy if haproxy.is_some() => vec![proxy],
-                Way::Haproxy => continue,
-            };
+        let dir = data_dir().expect("a folder for data and logs");
+        let (disks, cluster) = start_cluster(setup, &switch, dir.path());
+        let (mut runs, mut proxies) = (Vec::new(), Vec::new());
+        for &&way in ways {
+            let mut addresses = cluster.addresses();
+            if matches!(way, Way::Ports | Way::Random | Way::Single) {
+                addresses.iter_mut().for_each(|address| address.set_port(SENTINEL_PORT));
+            }
+            if matches!(way, Way::Haproxy | Way::Random) {
+                let Some((proxy, address)) = start_haproxy(&cluster, way, &addresses, dir.path()) else {
+                    continue;
+                };
+                proxies.push(proxy);
+                addresses = vec![address];
+            }
             runs.extend(
-                programs.iter().filter_map(|program| Run::start(program, **way, &addresses, logs.path())),
+                programs.iter().filter_map(|program| Run::start(program, way, &addresses, dir.path())),
             );
         }
         let (faults, crashes) = (Vec::new(), Vec::new());
@@ -66,9 +83,10 @@ impl Site {
             faults,
             during: "start",
             crashes,
-            _haproxy: haproxy,
+            _proxies: proxies,
             cluster,
-            _logs: logs,
+            disks,
+            _dir: dir,
             _inside,
             switch,
         };
@@ -140,6 +158,19 @@ impl Site {
         self.cluster.ids().filter(|other| *other != id).collect()
     }
 
+    /// Makes the master that the Sentinels name the leader of all groups, once the others can do without it, and returns it.
+    pub fn lead_at_master(&self) -> u16 {
+        let named = || {
+            let reply = self.cluster.ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
+            let host = reply.items()?.first()?.text()?;
+            self.cluster.ids().find(|id| self.cluster.address(*id).ip().to_string() == host)
+        };
+        let id = poll::until_some(Instant::now() + START, named).expect("a master");
+        self.status(id, &format!("--may-stop {id}"));
+        self.lead_at(id);
+        id
+    }
+
     /// Makes a node the leader of all groups.
     pub fn lead_at(&self, id: u16) {
         let leads = poll::until(Instant::now() + START, || {
@@ -167,6 +198,41 @@ impl Site {
     }
 }
 
+impl Drop for Site {
+    fn drop(&mut self) {
+        // A process cannot end while it waits for a frozen disk.
+        self.disks.iter_mut().for_each(Disk::calm);
+    }
+}
+
+/// Starts three nodes behind the switch, and waits for their leaders.
+fn start_cluster(setup: Setup, switch: &Switch, dir: &Path) -> (Vec<Disk>, Cluster) {
+    let mut options = Options {
+        pages: true,
+        args: vec![format!("--sentinel=0.0.0.0:{SENTINEL_PORT}")],
+        places: switch.places(),
+        share: Share::Machine,
+        dir: Some(dir.into()),
+        ..Options::default()
+    };
+    match setup {
+        Setup::Default => {}
+        Setup::SingleMaster => options.args.push("--single-master".into()),
+        Setup::TestDisks => options.has_small_segments = true,
+    }
+    let mut disks = Vec::new();
+    let mut cluster = Cluster::prepare(&options).expect("a cluster");
+    for id in cluster.ids().filter(|_| setup == Setup::TestDisks) {
+        std::fs::create_dir_all(cluster.data(id)).expect("a mount point");
+        disks.push(Disk::start(&cluster.data(id), DISK_BYTES).expect("a disk"));
+    }
+    cluster
+        .start_all()
+        .and_then(|()| cluster.wait_leaders(PATIENCE))
+        .unwrap_or_else(|error| panic!("{error}"));
+    (disks, cluster)
+}
+
 /// Starts a process that the kernel kills if the test's thread ends without dropping it.
 pub fn spawn(name: &str, words: impl IntoIterator<Item = OsString>, dir: &Path) -> Process {
     let args = ["--pdeathsig", "KILL"].map(OsString::from).into_iter().chain(words).collect();
@@ -175,27 +241,37 @@ pub fn spawn(name: &str, words: impl IntoIterator<Item = OsString>, dir: &Path) 
     Process::start(spec).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Starts HAProxy at `address`, in front of all nodes that are ready. `None`: it is not installed.
-fn start_haproxy(cluster: &Cluster, address: SocketAddr, dir: &Path) -> Option<Process> {
+/// Starts HAProxy in front of `targets`, one for each node. It uses those whose nodes are ready. `None`: it is not installed.
+fn start_haproxy(
+    cluster: &Cluster,
+    way: Way,
+    targets: &[SocketAddr],
+    dir: &Path,
+) -> Option<(Process, SocketAddr)> {
     let program = needs::program("haproxy")?;
-    let server = |id| {
-        let (client, pages) = (cluster.address(id), cluster.pages_address(id).port());
-        format!("  server node{id} {client} check port {pages} inter 1s on-marked-down shutdown-sessions\n")
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)));
+    let choice = if way == Way::Random {
+        "balance random(1)"
+    } else {
+        "stick-table type ipv6 size 100k\n  stick on src"
+    };
+    let server = |(id, target)| {
+        let pages = cluster.pages_address(id).port();
+        format!("  server node{id} {target} check port {pages} inter 1s on-marked-down shutdown-sessions\n")
     };
     let settings = format!(
         "global\n  maxconn 400\nlisten ringraft\n  mode tcp\n  bind {address}\n  timeout connect 1s\n  timeout client 1d\n  \
-         timeout server 1d\n  option redispatch 1\n  option httpchk GET /readyz\n  \
-         stick-table type ipv6 size 100k\n  stick on src\n{}",
-        cluster.ids().map(server).collect::<String>()
+         timeout server 1d\n  option redispatch 1\n  option httpchk GET /readyz\n  {choice}\n{}",
+        cluster.ids().zip(targets).map(server).collect::<String>()
     );
-    let file = dir.join("haproxy.cfg");
+    let file = dir.join(format!("{}.cfg", way.name()));
     std::fs::write(&file, settings).expect("the settings are written");
     // HAProxy takes a node for down if its first check fails.
     assert!(poll::until(Instant::now() + START, || cluster
         .ids()
         .all(|id| cluster.page(id, "/readyz").is_ok())));
-    let process = spawn("haproxy", [program.into(), "-db".into(), "-f".into(), file.into()], dir);
+    let process = spawn(way.name(), [program.into(), "-db".into(), "-f".into(), file.into()], dir);
     let listens = poll::until(Instant::now() + START, || TcpStream::connect(address).is_ok());
     assert!(listens, "{}", process.explain("does not listen"));
-    Some(process)
+    Some((process, address))
 }
