@@ -10,6 +10,7 @@ mod bad_input;
 mod balance;
 mod clients;
 mod closing;
+mod cluster_clients;
 mod connections;
 mod containers;
 mod core_partitions;
