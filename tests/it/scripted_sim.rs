@@ -835,6 +835,11 @@ fn a_pipeline_waits_once_and_never_passes_a_write_in_doubt() {
 }
 
 #[test]
+fn a_return_is_announced_and_settings_are_no_fault() {
+    on_many_seeds(grey_scripts::a_return_is_announced_and_settings_are_no_fault);
+}
+
+#[test]
 fn a_sick_node_is_avoided() {
     on_many_seeds(grey_scripts::a_sick_node_is_avoided);
 }

@@ -81,6 +81,26 @@ pub fn all_nodes_name_one_master(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A Sentinel client hears of a node's return, and an application does not. A series of new settings moves no leader.
+pub fn a_return_is_announced_and_settings_are_no_fault(mut random: Rng, trace: Trace) {
+    let mut script = calm(&mut random, trace, 3, |_| {});
+    script.lead_group(GroupId(0), 1);
+    script.lead(0);
+    let term = script.term();
+    script.pipeline(1, &Vec::from_iter((1..60).map(|count| format!("CONFIG SET slowlog-max-len {count}"))));
+    let stays = script.term() == term;
+    script.claim(stays, "the leader has changed");
+    script.send(1, &lines(&["PSUBSCRIBE * [-+]sdown"]));
+    script.kill(2);
+    script.pass(1_000_000);
+    script.restart(2);
+    script.pass(3_000_000);
+    let heard = script.replies(0);
+    let is_right = matches!(&heard[2..], [event] if event.items().is_some_and(|words| words[1..3] == [bulk("[-+]sdown"), bulk("-sdown")]));
+    script.claim(is_right, &format!("a subscriber hears {heard:?}"));
+    script.end();
+}
+
 /// The leader falls sick. After ten seconds the others are as quick as before, and stay so while its own clients call for it.
 pub fn a_sick_node_is_avoided(mut random: Rng, trace: Trace) {
     let mut script = calm(&mut random, trace, 3, |_| {});

@@ -205,7 +205,7 @@ mod tests {
         let sick_after = |(node, end)| {
             checkups.record(
                 NodeId(node),
-                Checkup { fitness: Fitness::CutFrom(NodeId(end)), heard: nodes.into() },
+                Checkup { fitness: Fitness::CutFrom(NodeId(end)), heard: nodes.into(), is_scanned: false },
             );
             nodes.map(|node| checkups.fitness(node).is_sick())
         };

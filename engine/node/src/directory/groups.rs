@@ -3,7 +3,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
-use std::time::Duration;
 
 use raft::{
     Body, Config, EntryId, FollowerStatus, GroupId, Index, Message, NodeId, Role, Standing, Term, Time,
@@ -288,10 +287,9 @@ impl GroupTable {
             .map_or(Index::ZERO, |line| line.lag.heard().max(Index(line.last.load(Ordering::Relaxed))))
     }
 
-    /// Whether this node has led `group` lately.
-    pub fn has_led(&self, now: Time, group: GroupId) -> bool {
-        let until = self.line(group).map_or(0, |line| line.led_until.load(Ordering::Relaxed));
-        until > 0 && now.saturating_sub(Time(until)) < LATELY
+    /// When this node has last led `group`.
+    pub(super) fn led_until(&self, group: GroupId) -> Option<Time> {
+        Some(Time(self.line(group)?.led_until.load(Ordering::Relaxed))).filter(|until| until.0 > 0)
     }
 
     pub(crate) fn publish_bytes(&self, group: GroupId, bytes: u64) {
@@ -377,9 +375,6 @@ impl GroupTable {
         led && members.committed && is_right(&members.config)
     }
 }
-
-/// The period of `has_led`: the longest that a scan of all keys may take.
-const LATELY: Duration = Duration::from_secs(3600);
 
 const RECOVERING: u8 = 1;
 const FAULTED: u8 = 2;

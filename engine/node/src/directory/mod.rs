@@ -12,6 +12,7 @@ mod latest_time;
 mod machine;
 pub mod missing;
 mod nodes;
+mod scans;
 pub mod seats;
 mod shards;
 mod stops;
@@ -57,6 +58,7 @@ pub struct Directory {
     pub(crate) latest_time: latest_time::LatestTime,
     streak: alone::Streak,
     checkups: Mutex<checkups::Checkups>,
+    scans: Mutex<scans::Scans>,
     seats: Mutex<seats::Seats>,
     /// The addresses of the other nodes.
     pub(crate) address_book: Arc<AddressBook>,
@@ -105,6 +107,7 @@ impl Directory {
             latest_time: latest_time::LatestTime::default(),
             streak: alone::Streak::default(),
             checkups: Mutex::new(checkups::Checkups::new(node)),
+            scans: Mutex::default(),
             seats: Mutex::default(),
             for_apps: AssertUnwindSafe::default(),
             tls: AssertUnwindSafe::default(),

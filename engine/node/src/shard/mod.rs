@@ -696,7 +696,12 @@ impl<D: Disk> Shard<D> {
 
     /// Puts the node's newest setup in force.
     fn adopt_setup(&mut self) {
+        let before = self.turn.setup.version;
         self.turn.adopt_setup();
+        // In a series of changes a healthy follower is always one behind.
+        if self.turn.setup.version > before {
+            self.beats_behind = if self.fetches_setup { FETCHING_BEATS.start - 1 } else { 0 };
+        }
         self.peers.tell_setup(&self.turn);
         self.turn.has_more = true; // a leader may have held requests for it
         self.intake().offer_unstarted();

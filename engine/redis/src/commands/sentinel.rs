@@ -5,9 +5,9 @@
 use net::resp::{Proto, reply};
 
 use crate::front::plan::{Ask, Plan, container, refuse};
-use crate::front::sentinel::{other_nodes, quorum};
+use crate::front::sentinel::{other_nodes, quorum, run_id};
 use crate::front::table::{Front, Row};
-use crate::front::view::{ClusterView, Node, Place, Redirect, node_id};
+use crate::front::view::{Node, Redirect};
 
 const fn row(full_name: &'static str, arity: i8, front: Front) -> Row {
     super::sub(full_name, arity, "noscript loading stale", front).hints("@connection", super::RANDOM)
@@ -43,10 +43,6 @@ const NOT_SERVING: &str = "this node stops, or reaches no quorum: ask another no
 const CLUSTERED: &str = "ERR this node runs with --redirect moved, which needs a cluster client";
 
 type Fields = Vec<(&'static str, Vec<u8>)>;
-
-fn run_id(view: &dyn ClusterView, node: raft::NodeId) -> String {
-    node_id(view.cluster_id(), Place { node, shard: 0 })
-}
 
 /// The fields that masters, replicas and Sentinels share, and `more`.
 fn instance(

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::channels::message;
 use super::session::Session;
-use super::view::{ClusterView, Node};
+use super::view::{ClusterView, Node, Place, node_id};
 use crate::base::glob;
 use crate::exec::broadcast::Sort;
 
@@ -19,10 +19,16 @@ punsubscribe quit reset role subscribe unsubscribe";
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 32;
 
 const SWITCH: &[u8] = b"+switch-master";
+const RETURN: &[u8] = b"-sdown";
 
 /// The number of Sentinels that are said to agree on a failover.
 pub(crate) fn quorum(view: &dyn ClusterView) -> usize {
     view.nodes().len() / 2 + 1
+}
+
+/// The identity of a node as a master and as a Sentinel.
+pub(crate) fn run_id(view: &dyn ClusterView, node: raft::NodeId) -> String {
+    node_id(view.cluster_id(), Place { node, shard: 0 })
 }
 
 fn is_wildcard(node: &Node) -> bool {
@@ -131,13 +137,51 @@ impl Session {
                 (b"+failover-end", master),
                 (SWITCH, [name, old.as_bytes(), new.as_bytes()].concat()),
             ];
-            for (channel, text) in events {
-                let direct = channels.iter().any(|name| name == channel).then_some(None);
-                let matching = patterns.iter().filter(|pattern| glob::matches(pattern, channel));
-                for pattern in direct.into_iter().chain(matching.map(|pattern| Some(&pattern[..]))) {
-                    message(Sort::Channel, pattern, channel, &text, self.proto, out);
-                }
-            }
+            events
+                .iter()
+                .for_each(|(channel, text)| self.write_event([&channels, &patterns], channel, text, out));
+        }
+    }
+
+    /// Writes the event that another Sentinel is back, on which clients put it on their lists again. At a client port only a pattern
+    /// that names this event counts.
+    #[doc(hidden)]
+    pub fn sentinel_returns(
+        &self,
+        view: &dyn ClusterView,
+        names: &[Vec<u8>],
+        node: &Node,
+        out: &mut Vec<u8>,
+    ) {
+        let [channels, mut patterns] =
+            [Sort::Channel, Sort::Pattern].map(|sort| self.subscriptions.names(sort));
+        patterns.retain(|pattern| self.is_sentinel || pattern.ends_with(b"sdown"));
+        let listens = !patterns.is_empty() || channels.iter().any(|name| name == RETURN);
+        let Some((host, port)) = listens.then(|| self.master_address(view)).flatten() else { return };
+        let own_port = view.sentinel_port(node.id).filter(|_| self.is_sentinel).unwrap_or(node.port);
+        let sentinel = format!("sentinel {} {} {own_port} @ ", run_id(view, node.id), self.host_of(node));
+        for name in names {
+            self.write_event(
+                [&channels, &patterns],
+                RETURN,
+                &[sentinel.as_bytes(), name, format!(" {host} {port}").as_bytes()].concat(),
+                out,
+            );
+        }
+    }
+
+    /// Writes an event for each of these subscriptions that matches it.
+    fn write_event(
+        &self,
+        [channels, patterns]: [&[Vec<u8>]; 2],
+        channel: &[u8],
+        text: &[u8],
+        out: &mut Vec<u8>,
+    ) {
+        let direct = channels.iter().any(|name| name == channel).then_some(None);
+        let matching = patterns.iter().filter(|pattern| glob::matches(pattern, channel));
+        for pattern in direct.into_iter().chain(matching.map(|pattern| Some(&pattern[..]))) {
+            message(Sort::Channel, pattern, channel, text, self.proto, out);
         }
     }
 }

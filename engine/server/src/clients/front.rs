@@ -200,6 +200,7 @@ impl Front for Clients {
     fn review(&mut self, host: &mut Host<'_>) {
         self.measure(self.connections.now);
         self.follow_seats();
+        self.follow_returns();
         self.review_service(host);
         self.review_transactions(host);
         self.follow_table(host);

@@ -15,6 +15,8 @@ pub(super) struct Announced {
     nodes: Vec<Node>,
     /// The cluster was below feature level 4.
     was_older: bool,
+    /// The nodes that were out of reach at the last review.
+    away: Vec<raft::NodeId>,
 }
 
 impl Clients {
@@ -58,7 +60,21 @@ impl Clients {
         if self.view.has_single_master() && seats.get(SINGLE_SEAT).is_some_and(changes_role) {
             self.dismiss(|client| !client.session.is_sentinel && !is_tool(client));
         }
-        self.announced = Announced { seats, nodes: self.view.nodes().to_vec(), was_older };
+        self.announced = Announced { seats, nodes: self.view.nodes().to_vec(), ..before };
+    }
+
+    /// Announces the nodes that are in reach again.
+    pub(super) fn follow_returns(&mut self) {
+        self.view.refresh(self.connections.now, self.connections.service);
+        let away = self.view.nodes().iter().filter(|node| !node.reachable).map(|node| node.id).collect();
+        for id in std::mem::replace(&mut self.announced.away, away) {
+            if let Some(node) = self.view.nodes().iter().find(|node| node.id == id && node.reachable).cloned()
+            {
+                self.tell_subscribers(|session, view, names, out| {
+                    session.sentinel_returns(view, names, &node, out)
+                });
+            }
+        }
     }
 
     /// Below feature level 4, a node that stops or is alone sends its own clients to the next node.

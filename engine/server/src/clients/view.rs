@@ -200,8 +200,7 @@ impl ClusterView for View {
     }
 
     fn has_led(&self, group: GroupId) -> bool {
-        self.shard_of(self.directory.node, group) == self.shard
-            && self.directory.groups.has_led(self.now, group)
+        self.directory.scan_meets(self.now, group) && self.shard_of(self.directory.node, group) == self.shard
     }
 
     fn level(&self) -> Level {

@@ -68,6 +68,8 @@ pub(crate) struct Checkup {
     pub(crate) fitness: Fitness,
     /// The nodes whose healthy heartbeats it gets.
     pub(crate) heard: Vec<NodeId>,
+    /// A cluster client has lately scanned it.
+    pub(crate) is_scanned: bool,
 }
 
 /// How well a node could lead and serve, from the best to the worst.

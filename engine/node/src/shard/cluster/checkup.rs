@@ -74,8 +74,13 @@ impl Examiner {
         let mut checkups = directory.checkups();
         let fitness = self.examine(turn, peers, &checkups);
         let heard = peers.node_links().filter(|(link, _)| peers.is_up(*link)).map(|(_, node)| node);
-        if fitness != checkups.own().fitness || heard.clone().ne(checkups.own().heard.iter().copied()) {
-            checkups.record(turn.node(), Checkup { fitness, heard: heard.clone().collect() });
+        let elsewhere = checkups.of_heard().any(|other| other.is_scanned);
+        let is_known = elsewhere || checkups.of_heard().count() == peers.node_links().count();
+        let is_scanned = directory.scans().review(turn.now, is_known.then_some(elsewhere));
+        if (fitness, is_scanned) != (checkups.own().fitness, checkups.own().is_scanned)
+            || heard.clone().ne(checkups.own().heard.iter().copied())
+        {
+            checkups.record(turn.node(), Checkup { fitness, heard: heard.clone().collect(), is_scanned });
         }
         let (is_out, epoch) = (
             has_lost_disk || fitness == Fitness::Stalled && !checkups.own().heard.is_empty(),
