@@ -312,6 +312,11 @@ impl Wanted {
             }
             5..8 => {
                 let Some(id) = self.pick(&members) else { return "nothing".into() };
+                // A removal beside a join can leave two voters for a while, and those have none to spare.
+                let active = cluster.members().into_iter().flatten().filter(|(_, state)| state == "active");
+                if self.is_removing && active.count() < 3 {
+                    self.settle(cluster);
+                }
                 cluster.kill(id);
                 let_work(workload, self.rng.u64(1..100));
                 cluster.start_node(id).unwrap();

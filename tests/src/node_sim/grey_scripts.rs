@@ -118,7 +118,14 @@ pub fn a_sick_node_is_avoided(mut random: Rng, trace: Trace) {
             }
             _ => script.slow_log(sick, 40_000_000),
         }
-        script.send_aside(near, "INCR n");
+        // Those behind the first few writes wait for the next leader, if a disk is frozen.
+        for _ in 0..8 {
+            let reply = script.pipeline(near, &lines(&["INCR n"]));
+            script.claim(
+                matches!(reply[..], [Value::Integer(_)]),
+                &format!("a node {fault}, and a write gets {reply:?}"),
+            );
+        }
         script.pass(10_000_000);
         for _ in 0..2 {
             let (took_us, named) =
@@ -219,6 +226,10 @@ pub fn what_has_a_quorum_serves(mut random: Rng, trace: Trace) {
     script.kill(5);
     script.until_done(3, "ACL SETUSER late on >word +ping");
     (0..2).for_each(|machine| script.kill(machine));
+    // The group is not known to be down yet, so these begin as one transaction.
+    script.pass(500_000);
+    let replies = script.pipeline(3, &lines(&["INCR {d}early", "GET {b}k", "INCR {d}early"]));
+    script.claim(replies.last() == Some(&Value::Integer(2)), &format!("a pipeline gets {replies:?}"));
     script.restart(5);
     script.pass(10_000_000);
     for (machine, count) in (2..6).zip((0..).step_by(3)) {

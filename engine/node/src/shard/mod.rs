@@ -87,6 +87,8 @@ use turn::{Clock, Turn};
 const BEATS_BEHIND_MAX: u32 = 5;
 /// At these heartbeats its clients wait for that setup. The end keeps the node open to its operator.
 const FETCHING_BEATS: std::ops::Range<u32> = 2..50;
+/// Deadlines stand still from the time at which a disk counts as silent, until it has been so for this many times as long.
+const STALL_FACTOR: u32 = 4;
 
 /// One shard of one node.
 pub(crate) struct Shard<D: Disk> {
@@ -578,8 +580,13 @@ impl<D: Disk> Shard<D> {
             Placer { turn, peers, groups }
                 .transfer_all("this node lacks the newest users and settings", false);
         }
+        let has_just_stalled = !beat.is_healthy
+            && log.is_healthy(turn.now, STALL_FACTOR * turn.settings.options.election_timeout);
         if store.is_making_room(turn.now) && !log.is_disk_full() {
             self.applier().wait_for_flush();
+        }
+        if has_just_stalled {
+            self.applier().wait_for_successors();
         }
         self.applier().tell_of_work();
         while let Some(link) = self.peers.take_silent(self.turn.now) {

@@ -87,6 +87,17 @@ impl<D: Disk> Applier<'_, D> {
         }
     }
 
+    /// Has requests wait while this shard's disk does not answer. Finding that out and electing another leader outlasts a deadline.
+    pub(crate) fn wait_for_successors(&mut self) {
+        for number in self.groups.numbers() {
+            let replica = &mut self.groups.replicas[number];
+            if !replica.raft.is_alone() {
+                replica.note_progress(self.turn);
+                self.groups.worked.extend(replica.raft.is_leader().then_some(number));
+            }
+        }
+    }
+
     /// Tells the other nodes of the long work that this shard's leaders have done since the last call.
     pub(crate) fn tell_of_work(&mut self) {
         for number in self.groups.worked.drain(..) {
