@@ -87,7 +87,7 @@ use turn::{Clock, Turn};
 const BEATS_BEHIND_MAX: u32 = 5;
 /// At these heartbeats its clients wait for that setup. The end keeps the node open to its operator.
 const FETCHING_BEATS: std::ops::Range<u32> = 2..50;
-/// Deadlines stand still from the time at which a disk counts as silent, until it has been so for this many times as long.
+/// A stalled write of the log extends the deadlines of requests until its age is this many halves of an election timeout.
 const STALL_FACTOR: u32 = 4;
 
 /// One shard of one node.

@@ -144,7 +144,7 @@ impl Clocks {
         self.agreed_ms.is_some() || now < self.first_asked + FIRST_WAIT
     }
 
-    /// Agrees on the latest time that a quorum of some members has reached, if so many have answered.
+    /// Agrees on the latest time that a quorum of `members` has reached. Without answers from a quorum it changes nothing.
     pub(super) fn agree_among(&mut self, now: Time, members: &[NodeId]) {
         let mut offsets: Vec<i64> = self
             .samples
