@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use testkit::process::{Cluster, Options, Redirect, Redis, Share, find_program};
+use testkit::process::{Cluster, Options, Redirect, Redis, find_program};
 
 use crate::calls;
 use crate::cell::{Side, Target};
@@ -73,8 +73,7 @@ fn measure(dir: &Path, device: &Device, settings: Settings) -> anyhow::Result<Re
     let options = Options { dir: Some(dirs[2].path().to_path_buf()), ..Options::default() };
     let plain = start(&options)?;
     let dir_of_moved = Some(dirs[3].path().to_path_buf());
-    let moved =
-        start(&Options { redirect: Redirect::Moved, share: Share::Beside, dir: dir_of_moved, ..options })?;
+    let moved = start(&Options { redirect: Redirect::Moved, dir: dir_of_moved, ..options })?;
 
     let sides = [
         Side::of_redis("redis", &redis),

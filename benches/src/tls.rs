@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ringraft::cli::certificates::Certificates;
-use testkit::process::{Cluster, Options, Redis, Share, find_program, free_ports};
+use testkit::process::{Cluster, Options, Redis, find_program, free_ports};
 
 use crate::cell::{Side, Target};
 use crate::disk::Device;
@@ -84,17 +84,17 @@ fn measure(dir: &Path, device: &Device, settings: Settings) -> anyhow::Result<Re
     let redis_dir = tempfile::tempdir_in(dir)?;
     let redis = Redis::start_in(&program, redis_dir.path(), &args).map_err(anyhow::Error::msg)?;
 
-    let start = |name: &str, args: Vec<String>, share| -> anyhow::Result<Cluster> {
-        let options = Options { args, share, dir: Some(dir.join(name)), ..Options::default() };
+    let start = |name: &str, args: Vec<String>| -> anyhow::Result<Cluster> {
+        let options = Options { args, dir: Some(dir.join(name)), ..Options::default() };
         std::fs::create_dir_all(dir.join(name))?;
         let cluster = Cluster::start(&options).map_err(anyhow::Error::msg)?;
         cluster.wait_leaders(LEADERS_TIME).map_err(anyhow::Error::msg)?;
         Ok(cluster)
     };
-    let plain = start("plain", Vec::new(), Share::HalfCore)?;
+    let plain = start("plain", Vec::new())?;
     let secret = secret.to_string_lossy().into_owned();
     let args = ["--tls-cert", &cert, "--tls-key", &key, "--secret-file", &secret].map(str::to_owned).to_vec();
-    let secured = start("secured", args, Share::Beside)?;
+    let secured = start("secured", args)?;
 
     let of_redis = |name, port| Side {
         name,

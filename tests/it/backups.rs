@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ringraft_tests::steps::{backup, call, check, connect, lines, refused, restore, run, start, succeeded};
 use testkit::client::{Client, Value};
 use testkit::poll;
-use testkit::process::{Cluster, Options, Redirect, Share, data_dir};
+use testkit::process::{Cluster, Options, Redirect, data_dir};
 
 use super::import::{assert_same, contents, fill_types};
 
@@ -306,10 +306,7 @@ fn all_types_and_libraries_are_restored_from_a_backup_and_from_a_stopped_node() 
     );
     let logged = contents(source.address(1), &[]);
     source.kill(1);
-    let (target, data) = (
-        start(Options { nodes: 1, groups: Some(3), share: Share::Beside, ..Options::default() }),
-        source.data(1),
-    );
+    let (target, data) = (start(Options { nodes: 1, groups: Some(3), ..Options::default() }), source.data(1));
     for (from, wanted) in [(&out, saved), (&data, logged)] {
         lines(&mut connect(target.address(1)), "FLUSHALL; FUNCTION FLUSH");
         assert_eq!(succeeded(&restore(target.address(1), from, &[]))["keys"], wanted.len() - 1);

@@ -8,7 +8,7 @@ use ringraft_tests::steps::{
 };
 use testkit::client::Value;
 use testkit::poll;
-use testkit::process::{Cluster, Options, Process, REDIS_8, Redis, Share, VALKEY_9, data_dir};
+use testkit::process::{Cluster, Process, REDIS_8, Redis, VALKEY_9, data_dir};
 
 use super::import::{
     NOT_REPLICATED, assert_exits, assert_same, await_following, await_words, contents, fill_field_deadlines,
@@ -150,8 +150,7 @@ fn a_cluster_below_level_3_gets_nothing_of_data_with_field_deadlines() {
     let (dir, new) = (data_dir().expect("a directory"), one_node(1));
     let archive =
         SECOND.small_archives().into_iter().find(|archive| !archive.is_backup()).expect("a data directory");
-    let old = Cluster::start(&Options { share: Share::Beside, ..unpacked(&archive, dir.path()) })
-        .expect("it starts");
+    let old = Cluster::start(&unpacked(&archive, dir.path())).expect("it starts");
     lines(&mut connect(new.address(1)), "SET door:plain 1; HSETEX door:cart EX 900 FIELDS 1 a 1");
     let line = format!(
         "$R backup --target {} --out b >&2 && $R export --json --from b --for redis --out b.rdb",

@@ -4,7 +4,7 @@ use ringraft_tests::steps::{
     PATIENCE, assert_error, connect, lines, one_node, refused, shell, start, succeeded,
 };
 use testkit::client::{Client, Value};
-use testkit::process::{Cluster, Options, Share, data_dir};
+use testkit::process::{Cluster, Options, data_dir};
 
 use super::import::{assert_same, contents, fill_field_deadlines, fill_types};
 
@@ -13,7 +13,7 @@ const SETUP: &str =
     CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru notify-keyspace-events Ex";
 
 fn second_cluster() -> Cluster {
-    start(Options { nodes: 1, groups: Some(3), share: Share::Beside, ..Options::default() })
+    start(Options { nodes: 1, groups: Some(3), ..Options::default() })
 }
 
 fn setup_of(client: &mut Client) -> [Value; 2] {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use testkit::process::{Options, Share};
+use testkit::process::Options;
 
 use crate::cell::{self, Cell};
 use crate::disk::Device;
@@ -36,7 +36,7 @@ impl Setup<'_> {
 
     /// The options of nodes with default settings.
     pub(super) fn options(&self, nodes: u16, shards: u16) -> anyhow::Result<Options> {
-        Ok(Options { nodes, shards, share: Share::Beside, dir: Some(self.new_dir()?), ..Options::default() })
+        Ok(Options { nodes, shards, dir: Some(self.new_dir()?), ..Options::default() })
     }
 
     /// Measures every row on every side, each run from the data that its row wants.

@@ -30,7 +30,7 @@ struct Node {
 }
 
 /// A cluster of real processes. Nodes are named by their ids, from 1. Dropping it kills them all. [`Cluster::start`] waits
-/// for its [share](Options::share) of the machine, so a thread's second cluster must run [beside](super::Share::Beside) the first.
+/// for its [share](Options::share) of the machine, unless its thread has a cluster already.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -39,7 +39,7 @@ pub struct Cluster {
     binary: PathBuf,
     /// Removed after the nodes have ended: fields are dropped in order.
     _temporary: Option<TempDir>,
-    _turn: Turn,
+    _turn: std::sync::Arc<Turn>,
 }
 
 impl Cluster {
@@ -61,7 +61,7 @@ impl Cluster {
     /// As for [`Cluster::start`].
     pub fn prepare(options: &Options) -> Result<Cluster, String> {
         let binary = find_ringraft()?;
-        let turn = Turn::wait_for(options.share);
+        let turn = Turn::take(options.share);
         let temporary = if options.dir.is_none() { Some(data_dir()?) } else { None };
         let dir = match (&options.dir, &temporary) {
             (Some(dir), _) => dir.clone(),

@@ -2,11 +2,17 @@
 //!
 //! A cluster mostly waits, and takes about half a core. More than two on a core would starve each other of their elections.
 
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::cell::RefCell;
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 
 /// The halves of cores that clusters have taken.
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static GIVEN_BACK: Condvar = Condvar::new();
+
+thread_local! {
+    /// The turn of this thread's clusters.
+    static OWN: RefCell<Weak<Turn>> = const { RefCell::new(Weak::new()) };
+}
 
 /// What a cluster needs of the machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,22 +22,26 @@ pub enum Share {
     HalfCore,
     /// All cores, as its nodes are kept busy and must hold their elections off meanwhile.
     Machine,
-    /// Nothing, as it runs beside another cluster of the same thread.
-    Beside,
 }
 
-/// The halves of cores that one cluster has. Dropping it gives them back.
+/// The halves of cores that the clusters of one thread have. Dropping it gives them back.
 #[derive(Debug)]
 pub(super) struct Turn(usize);
 
 impl Turn {
+    /// The thread's turn, or a new one. Threads that held one turn and waited for another would deadlock.
+    pub(super) fn take(share: Share) -> Arc<Turn> {
+        let turn = OWN.with_borrow(Weak::upgrade).unwrap_or_else(|| Arc::new(Turn::wait_for(share)));
+        OWN.set(Arc::downgrade(&turn));
+        turn
+    }
+
     /// Waits until the share is free.
-    pub(super) fn wait_for(share: Share) -> Turn {
+    fn wait_for(share: Share) -> Turn {
         let all = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         let halves = match share {
             Share::HalfCore => 1,
             Share::Machine => all,
-            Share::Beside => 0,
         };
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
         *GIVEN_BACK
@@ -45,5 +55,15 @@ impl Drop for Turn {
     fn drop(&mut self) {
         *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
         GIVEN_BACK.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_that_has_the_whole_machine_starts_a_second_cluster() {
+        assert!(Arc::ptr_eq(&Turn::take(Share::Machine), &Turn::take(Share::HalfCore)));
     }
 }
