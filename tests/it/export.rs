@@ -236,6 +236,9 @@ fn strings_at_the_edges_of_all_encodings_load_into_each_server() {
     ["redis", "valkey"]
         .into_iter()
         .for_each(|reader| refused(&export(reader), 2, &["the stream", "redis-8.8"]));
+    refused(&shell(dir.path(), &format!("redis-cli -p {} --rdb synced.rdb", target.port())), 0, &[]);
+    let is_named = |key| cluster.log(1).lines().any(|line| line.contains("misread") && line.contains(key));
+    assert!(is_named("x16378") && !is_named("x16377") && !is_named("s16378"), "{}", cluster.log(1));
     let wanted = contents(target, NEWER);
     for (program, reader) in [("redis-server", "redis-7.0"), (REDIS_8, "redis-8.8"), (VALKEY_9, "valkey-9.1")]
     {

@@ -77,8 +77,15 @@ impl LoopDevice {
         });
         let (_, first) = starts.min().unwrap_or_else(|| panic!("no extents in {extents}"));
         let middle = first + std::fs::metadata(file).expect("it is there").len() / 2;
+        self.resize(middle);
+    }
+
+    /// Sets the size of the image and of its device. Behind the end of the image alone, a read may give zeros.
+    fn resize(&self, bytes: u64) {
         let image = std::fs::File::options().write(true).open(&self.image).expect("it is there");
-        image.set_len(middle).expect("it becomes shorter");
+        image.set_len(bytes).expect("it is ours");
+        let line = r#"losetup --set-capacity "$(losetup --noheadings --output NAME --associated "$0")""#;
+        assert!(succeeds("sh", &["-c".as_ref(), line.as_ref(), &self.image]), "the device takes the size");
     }
 }
 
@@ -135,6 +142,7 @@ fn what_a_disk_cannot_read_any_more_ends_a_node_by_name_and_comes_again_from_the
     assert_eq!(ended.code(), Some(5), "{ended}\n{}", cluster.log(1));
     let log = cluster.log(1);
     assert!(log.contains("set aside: the next start heals") && log.contains("Input/output error"), "{log}");
+    device.resize(DEVICE_BYTES);
     starts_and_heals(&mut cluster);
     cluster.command("RINGRAFT TRANSFER 1 1", PATIENCE).expect("it may lead");
     let mut client = cluster.client(1).expect("a ready node");
