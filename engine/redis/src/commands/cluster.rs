@@ -102,19 +102,20 @@ struct Led {
     place: Place,
 }
 
-/// Who leads which slots, or led them last: ascending, neighbours of one leader as one range. Slots of groups
-/// that never had a leader are missing.
+/// Who leads which slots, or led them last: ascending, neighbours of one leader as one range. This shard stands in for an unknown
+/// leader, because some clients never ask again after an answer that lacks slots.
 fn led(view: &dyn ClusterView) -> Vec<Led> {
     let map = view.ranges();
     let mut ranges: Vec<Led> = Vec::new();
     for group in map.all() {
-        let Some(leader) = view.leader(group) else { continue };
+        let is_member = |place: &Place| view.nodes().iter().any(|node| node.id == place.node);
+        let place = view.leader(group).map(|leader| leader.place).filter(is_member).unwrap_or(view.own());
         let slots = map.slots(group);
         match ranges.last_mut() {
-            Some(range) if range.place == leader.place && range.last + 1 == slots.start => {
+            Some(range) if range.place == place && range.last + 1 == slots.start => {
                 range.last = slots.end - 1;
             }
-            _ => ranges.push(Led { first: slots.start, last: slots.end - 1, place: leader.place }),
+            _ => ranges.push(Led { first: slots.start, last: slots.end - 1, place }),
         }
     }
     ranges

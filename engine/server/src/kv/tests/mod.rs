@@ -285,20 +285,25 @@ fn the_shape_of_the_cluster_in_all_its_forms() {
     let id = node_id(*b"cluster-identity", place(1, 0));
     assert!(id.len() == 40 && id.bytes().all(|digit| digit.is_ascii_hexdigit()));
     assert_eq!(cluster.line("CLUSTER MYID"), format!("$40\r\n{id}\r\n"));
-    // Groups 1 and 2 are neighbours of one leader; group 6 never had one.
+    // Groups 1 and 2 are neighbours of one leader; group 6 never had one, and the asked shard stands in.
     let slots = cluster.line("CLUSTER SLOTS");
-    let first = format!("*4\r\n*3\r\n:0\r\n:5460\r\n*4\r\n$9\r\n127.0.0.1\r\n:6100\r\n$40\r\n{id}\r\n*0\r\n");
+    let first = format!("*5\r\n*3\r\n:0\r\n:5460\r\n*4\r\n$9\r\n127.0.0.1\r\n:6100\r\n$40\r\n{id}\r\n*0\r\n");
     assert!(slots.starts_with(&first), "{slots}");
     let nodes = cluster.line("CLUSTER NODES");
     let lines: Vec<&str> = nodes.lines().skip(1).filter(|line| !line.is_empty()).collect();
     assert_eq!(lines.len(), 6);
-    assert_eq!(lines[0], format!("{id} 127.0.0.1:6100@16100 myself,master - 0 0 7 connected 0-5460"));
+    assert_eq!(
+        lines[0],
+        format!("{id} 127.0.0.1:6100@16100 myself,master - 0 0 7 connected 0-5460 13653-16383")
+    );
     assert!(lines[1].ends_with(":6101@16101 master - 0 0 7 connected"), "{}", lines[1]);
     let ids: BTreeSet<&str> = lines.iter().map(|line| &line[..40]).collect();
     assert_eq!(ids.len(), 6);
     let shards = cluster.line("CLUSTER SHARDS");
     assert!(
-        shards.starts_with("*6\r\n*4\r\n$5\r\nslots\r\n*2\r\n:0\r\n:5460\r\n$5\r\nnodes\r\n*1\r\n*14\r\n"),
+        shards.starts_with(
+            "*6\r\n*4\r\n$5\r\nslots\r\n*4\r\n:0\r\n:5460\r\n:13653\r\n:16383\r\n$5\r\nnodes\r\n*1\r\n*14\r\n"
+        ),
         "{shards}"
     );
     let info = cluster.line("CLUSTER INFO");
