@@ -800,6 +800,16 @@ fn all_state_comes_through_each_change() {
 }
 
 #[test]
+fn scripts_keep_their_order_when_a_split_parts_their_keys() {
+    on_many_seeds(group_state_scripts::scripts_keep_their_order_when_a_split_parts_their_keys);
+}
+
+#[test]
+fn a_write_at_a_healthy_node_outlasts_the_election_after_a_frozen_disk() {
+    on_many_seeds(grey_scripts::a_write_at_a_healthy_node_outlasts_the_election_after_a_frozen_disk);
+}
+
+#[test]
 fn scripts_keep_their_names_and_their_order() {
     on_many_seeds(group_state_scripts::scripts_keep_their_names_and_their_order);
 }

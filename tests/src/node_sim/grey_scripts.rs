@@ -339,3 +339,19 @@ pub fn requests_wait_for_a_holder_that_works(mut random: Rng, trace: Trace) {
     }
     script.end();
 }
+
+/// The leader's disk freezes under a follower's writes. None fails, as the frozen node stays out of the election.
+pub fn a_write_at_a_healthy_node_outlasts_the_election_after_a_frozen_disk(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.links.lost_per_mille, profile.links.delay_us, profile.links.jitter_us) = (0, 200, 0);
+    });
+    script.pass(8_000_000 + random.u64(..100_000));
+    script.lead(0);
+    script.put(0, "k", "1");
+    script.slow_log(0, 20_000_000);
+    for count in 1..12 {
+        let replies = script.pipeline(1, &["INCR n".into()]);
+        script.claim(replies == [Value::Integer(count)], &format!("write {count} gets {replies:?}"));
+    }
+    script.end();
+}

@@ -245,6 +245,33 @@ pub fn scripts_keep_their_names_and_their_order(mut random: Rng, trace: Trace) {
         script.send_aside(call % 3, &by_name);
         script.pass(random.u64(..600));
     }
+    end_with_sorted_messages(script, calls);
+}
+
+/// The messages of scripts on one key keep their order while a split turns some of those scripts into cross-group transactions.
+pub fn scripts_keep_their_order_when_a_split_parts_their_keys(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, true);
+    let publish = "redis.call('publish','news',redis.call('incr',KEYS[1]))";
+    let forms =
+        [format!("EVAL \"{publish}\" 1 b"), format!("EVAL \"{publish}redis.call('incr',KEYS[2])\" 2 b a")];
+    script.send(0, &lines(&["SUBSCRIBE news"]));
+    script.pass(2_000_000);
+    (0..2).for_each(|group| script.lead_group(GroupId(group), 1));
+    script.hear_late(0, 1, 50_000);
+    script.send_aside(1, "RINGRAFT GROUP SPLIT 8192");
+    let (mut calls, mut after_split) = (0, 0);
+    while after_split < 60 {
+        calls += 1;
+        after_split +=
+            u32::from(script.world.table().is_some_and(|table| table.ranges.slots(GroupId(1)).len() == 8192));
+        script.send_aside(random.usize(..3), &forms[random.usize(..2)]);
+        script.pass(random.u64(..8000));
+    }
+    end_with_sorted_messages(script, calls);
+}
+
+/// Checks that the subscriber has heard `calls` ascending numbers.
+fn end_with_sorted_messages(mut script: Script, calls: usize) {
     let heard = Vec::from_iter(
         script
             .replies(calls + 1)

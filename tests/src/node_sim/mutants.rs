@@ -212,6 +212,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("scrub.files_only_once", "sorted files are checked once after a start"),
     ("moving.weighed_twice", "keys on their way count twice against the limit"),
     ("evict.by_shares_alone", "a group above its share evicts hot keys"),
+    ("messages.transaction_unranked", "the message of a script over two groups overtakes an earlier one"),
     ("messages.source_not_awaited", "the message of a script overtakes one from before its keys moved"),
     ("scripts.name_replanned", "an EVALSHA goes to a new group without its text"),
     ("moving.flush_not_told", "the giving group does not tell of a flush"),
@@ -378,6 +379,10 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("scrub.files_only_once", wrong_disk_scripts::the_scrub_finds_rot_in_sorted_files),
     ("moving.weighed_twice", group_state_scripts::moves_evict_nothing),
     ("evict.by_shares_alone", group_state_scripts::the_coldest_keys_of_all_groups_go_first),
+    (
+        "messages.transaction_unranked",
+        group_state_scripts::scripts_keep_their_order_when_a_split_parts_their_keys,
+    ),
     ("messages.source_not_awaited", group_state_scripts::scripts_keep_their_names_and_their_order),
     ("scripts.name_replanned", group_state_scripts::scripts_keep_their_names_and_their_order),
     ("moving.flush_not_told", group_state_scripts::a_move_outlives_the_flushes_of_one_database),

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use net::frame::{Frame, FrameVersion};
 use net::link::{PeerShard, Received};
-use raft::NodeId;
+use raft::{Body, NodeId};
 use runtime::Disk;
 use smallvec::SmallVec;
 
@@ -89,6 +89,11 @@ impl<D: Disk> Shard<D> {
         }
         for (message, range, configs) in frame.messages() {
             self.turn.directory.groups.hear(&message);
+            if matches!(message.body, Body::PreVote { .. } | Body::PreVoteReply { .. })
+                && !self.can_store_vote()
+            {
+                continue;
+            }
             let incoming =
                 Incoming { from: peer.node, message, entries: &tail[range], configs, is_sender_lost };
             self.groups.step(now, &mut self.log, incoming, |log| self.store.lag(log).is_crowded);
@@ -118,6 +123,11 @@ impl<D: Disk> Shard<D> {
         }
         self.route_outputs();
         true
+    }
+
+    /// Whether the disk answers. Else the shard stays out of pre-votes, as it would begin elections that it cannot finish.
+    fn can_store_vote(&self) -> bool {
+        self.log.is_healthy(self.turn.now, self.turn.settings.options.election_timeout)
     }
 
     fn handle_note(&mut self, link: usize, note: Note) {

@@ -31,7 +31,7 @@ pub struct ShardSettings {
     pub(crate) node: NodeId,
     pub(crate) incarnation: u64,
     /// The number of this start of the node.
-    pub(crate) boot: u64,
+    pub boot: u64,
     /// The options of the operator or the embedding program.
     pub options: Arc<Options>,
     /// How long a request may wait.

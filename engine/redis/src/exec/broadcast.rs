@@ -117,6 +117,12 @@ pub struct Rank {
 }
 
 impl Rank {
+    /// The first rank of the cross-group transactions that a shard coordinates. They count as a group whose number no group has, and
+    /// each start of the node begins a term.
+    pub fn first_of_shard(node: raft::NodeId, shard: u16, boot: u64) -> Rank {
+        Rank { group: !(u32::from(shard) << 16 | u32::from(node.0)), term: boot, number: 0 }
+    }
+
     /// Its bytes.
     pub fn encode(self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -126,25 +132,37 @@ impl Rank {
         out
     }
 
-    /// Reads them.
-    pub fn decode(bytes: &[u8]) -> Option<Rank> {
+    /// Reads ranks that follow each other.
+    pub fn decode_all(bytes: &[u8]) -> impl Iterator<Item = Rank> {
         let mut pack = Pack(bytes);
-        Some(Rank { group: pack.number()?, term: pack.number()?, number: pack.number()? })
+        std::iter::from_fn(move || {
+            Some(Rank { group: pack.number()?, term: pack.number()?, number: pack.number()? })
+        })
     }
 }
 
 impl Broadcast {
-    /// Ranked messages that also wait for the ranks below `awaited`, which is of another group. That rank travels as an empty first message.
-    pub(crate) fn ranked(mut messages: Vec<Vec<u8>>, rank: Rank, awaited: Option<Rank>) -> Broadcast {
-        messages.splice(..0, awaited.map(|_| Broadcast::Several(Vec::new(), awaited).encode()));
+    /// Ranked messages that also wait for the ranks below those in `awaited`, which are of other groups. Each of those travels as an
+    /// empty message in front.
+    pub(crate) fn ranked(mut messages: Vec<Vec<u8>>, rank: Rank, awaited: &[Rank]) -> Broadcast {
+        messages.splice(..0, awaited.iter().map(|rank| Broadcast::Several(Vec::new(), Some(*rank)).encode()));
         Broadcast::Several(messages, Some(rank))
     }
 
-    /// The rank that another group must reach before these messages are delivered.
-    pub fn awaited_rank(&self) -> Option<Rank> {
-        let Broadcast::Several(all, _) = self else { return None };
-        let first = Broadcast::decode(all.first().filter(|first| first.starts_with(&[SEVERAL]))?)?;
-        if let Broadcast::Several(_, awaited) = first { awaited } else { None }
+    /// The ranks that other groups must reach before these messages are delivered.
+    pub fn awaited_ranks(&self) -> Vec<Rank> {
+        let Broadcast::Several(all, _) = self else { return Vec::new() };
+        let rank_of = |bytes: &Vec<u8>| match Broadcast::decode(bytes)? {
+            Broadcast::Several(_, rank) => rank,
+            _ => None,
+        };
+        all.iter().take_while(|bytes| bytes.starts_with(&[SEVERAL])).filter_map(rank_of).collect()
+    }
+
+    /// Takes the rank from these messages, and returns an empty broadcast that fills their place in the order.
+    pub fn give_up_rank(&mut self) -> Option<Broadcast> {
+        let Broadcast::Several(_, rank) = self else { return None };
+        Some(Broadcast::ranked(Vec::new(), rank.take()?, &self.awaited_ranks()))
     }
 
     /// As bytes for another node: `[what 1][sort 1]`, then strings as in [logs](crate::codec).
@@ -223,7 +241,7 @@ impl Broadcast {
             },
             (13, 1) => Broadcast::RedirectLost(number(&strings[0])?),
             (SEVERAL, 1..) => {
-                let rank = Rank::decode(&strings.pop()?);
+                let rank = Rank::decode_all(&strings.pop()?).next();
                 Broadcast::Several(strings, rank)
             }
             _ => return None,

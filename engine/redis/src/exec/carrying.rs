@@ -45,6 +45,21 @@ impl Carrying<'_> {
         is_whole.then(|| self.commands().filter_map(keys).flatten().collect())
     }
 
+    /// Whether an answer carries messages.
+    pub fn has_messages(answer: &[u8]) -> bool {
+        answer.strip_prefix(CARRIES).and_then(|rest| Pack(rest).nth(2)).is_some_and(|bytes| !bytes.is_empty())
+    }
+
+    /// Gives an answer's messages their rank, behind those in `awaited`.
+    pub fn rank(answer: &mut Vec<u8>, rank: Rank, awaited: &[Rank]) {
+        if let Some(mut carried) = Carrying::decode(answer)
+            && let Some(Broadcast::Several(all, _)) = carried.messages
+        {
+            carried.messages = Some(Broadcast::ranked(all, rank, awaited));
+            *answer = carried.encode();
+        }
+    }
+
     /// Whether a group's answer is of this kind.
     #[inline]
     pub fn is_one(answer: &[u8]) -> bool {
@@ -73,25 +88,44 @@ pub struct Ranking {
     ranked: u64,
     /// The places in this round of the decisions that have a rank.
     places: Vec<u64>,
-    /// The [end](Ranking::end) of the last group that has given slots to this one. Its messages go first.
-    pub awaited: Option<Rank>,
+    /// The ranks that its next messages wait for: those of groups that have given slots to this one, and of cross-group transactions.
+    awaited: Vec<Rank>,
+    /// The messages of this round name all of `awaited`.
+    are_named: bool,
 }
 
 impl Ranking {
     pub(crate) fn begin_round(&mut self, group: u32, term: u64, proposed: u64) {
         let kept = self.places.drain(..).filter(|place| self.proposed + place < proposed).count() as u64;
+        if std::mem::take(&mut self.are_named) && kept > 0 {
+            self.awaited.clear();
+        }
         self.ranked = if term == self.term { self.ranked + kept } else { 0 };
         (self.group, self.term, self.proposed) = (group, term, proposed);
     }
 
-    /// The rank behind all that it has given in its last term. `None`: it has given none.
-    pub fn end(&self) -> Option<Rank> {
-        let number = self.ranked + self.places.len() as u64;
-        (number > 0).then_some(Rank { group: self.group, term: self.term, number })
+    /// The ranks that messages must wait for to follow all of this group's.
+    pub fn ends(&self) -> impl Iterator<Item = Rank> {
+        let own = Rank { group: self.group, term: self.term, number: self.ranked + self.places.len() as u64 };
+        self.awaited.iter().copied().chain((own.number > 0).then_some(own))
     }
 
-    /// The rank of the decision at `place` in this round.
-    pub(crate) fn next(&mut self, place: usize) -> Rank {
+    /// Has its next messages wait for those below `end`.
+    pub fn follow(&mut self, end: Rank) {
+        self.are_named = false;
+        match self.awaited.iter_mut().find(|known| known.group == end.group) {
+            Some(known) => *known = end.max(*known),
+            None => self.awaited.push(end),
+        }
+    }
+
+    /// Ranks the messages of the decision at `place` in this round.
+    pub(crate) fn rank(&mut self, place: usize, messages: Vec<Vec<u8>>) -> Broadcast {
+        self.are_named = true;
+        Broadcast::ranked(messages, self.next(place), &self.awaited)
+    }
+
+    fn next(&mut self, place: usize) -> Rank {
         let number = self.ranked + self.places.len() as u64;
         self.places.push(place as u64);
         Rank { group: self.group, term: self.term, number }

@@ -122,11 +122,9 @@ impl Clients {
                 &mut self.broadcasts,
             );
             // Messages that wait for another group give up their rank. Else two pipelines could wait for each other.
-            if let Some(Held { messages: Some(Broadcast::Several(_, rank)), group, .. }) =
-                client.carried.held.get_mut(&reply)
-            {
+            if let Some(Held { messages: Some(messages), group, .. }) = client.carried.held.get_mut(&reply) {
                 *group = None;
-                self.broadcasts.push((Broadcast::Several(Vec::new(), rank.take()), ReplyTo::Nobody));
+                self.broadcasts.extend(messages.give_up_rank().map(|empty| (empty, ReplyTo::Nobody)));
             }
         }
         self.connections.touch(index);

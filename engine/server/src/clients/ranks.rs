@@ -2,7 +2,8 @@
 //!
 //! They come from the nodes of their clients, so one may overtake another. Each shard keeps an early one until those of lower
 //! [rank](Rank) have come, and confirms it only then. The wait is bounded, because the node of a missing one may have died.
-//! After a slot move the target group's messages also wait for the last ones of the source group.
+//! After a slot move the target group's messages also wait for the last ones of the source group. Those of a cross-group transaction
+//! wait for the earlier ones of all its groups, and their later ones wait for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ pub(super) struct Early {
     /// The number of their open broadcast.
     pub(super) number: u64,
     since: Time,
-    /// The rank that another group must reach first.
-    awaited: Option<Rank>,
+    /// The ranks that other groups must reach first.
+    awaited: Vec<Rank>,
 }
 
 /// The order of one shard's deliveries.
@@ -42,8 +43,8 @@ impl Ranks {
         now: Time,
         may_wait: bool,
     ) -> Vec<Early> {
-        let awaited =
-            messages.awaited_rank().filter(|_| may_wait && !runtime::mutant!("messages.source_not_awaited"));
+        let mut awaited = messages.awaited_ranks();
+        awaited.retain(|_| may_wait && !runtime::mutant!("messages.source_not_awaited"));
         self.early.insert((rank, number), Early { messages, number, since: now, awaited });
         self.take_due(if may_wait { Rank { number: 0, ..rank } } else { rank })
     }
@@ -52,7 +53,7 @@ impl Ranks {
     pub(super) fn take_overdue(&mut self, now: Time) -> Vec<Early> {
         let overdue = self.early.iter().filter(|(_, early)| early.since + WAIT_MAX <= now);
         let ranks: Vec<Rank> =
-            overdue.flat_map(|((rank, _), early)| early.awaited.into_iter().chain([*rank])).collect();
+            overdue.flat_map(|((rank, _), early)| early.awaited.iter().copied().chain([*rank])).collect();
         ranks.into_iter().flat_map(|rank| self.take_due(rank)).collect()
     }
 
@@ -79,7 +80,7 @@ impl Ranks {
         let mut firsts =
             std::iter::successors(first_from(0), |((rank, _), _)| first_from(rank.group.checked_add(1)?));
         firsts
-            .find(|((rank, _), early)| is_reached(*rank) && early.awaited.is_none_or(is_reached))
+            .find(|((rank, _), early)| is_reached(*rank) && early.awaited.iter().copied().all(is_reached))
             .map(|(key, _)| *key)
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
+use redis::channels::Rank;
 use redis::notice::Tuning;
 use redis::spanning::{ACROSS, StepAction, TransactionId};
 use redis::{Broadcast, ClusterView, Limits, Ranges};
@@ -109,6 +110,11 @@ impl Spanning {
         let texts = Box::new(move |sha: &[u8; 40]| with_texts.script_texts().text(sha));
         let mut coordinator =
             Coordinator::new(ranges, seed, PIECE_BYTES.min(settings.entry_bytes_max), texts);
+        coordinator.next_rank.set(Rank::first_of_shard(
+            settings.directory.node,
+            settings.shard,
+            settings.boot,
+        ));
         coordinator.move_rate = settings.options.transfer_mib_per_second.bytes();
         coordinator.receivers = Some(Arc::clone(&shared.audience) as _);
         let mut order = Order::default();

@@ -10,6 +10,7 @@ use redis::{Command, Limits};
 
 use super::commit::{self, Verdict};
 use super::link::{Link, MALFORMED, Trouble};
+use super::ranking::Predecessors;
 use super::{Company, Item, Output, Target};
 use crate::kv::removals::only_removes;
 use node::request::Outcome;
@@ -188,7 +189,8 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
     }
     let Settled { mut replies, published, changes, tells_time } = run.settle(items).await?;
     shard.libraries.replace(run.borrowed.libraries.clone());
-    let prepared = if changes.by_group.is_empty() && !tells_time {
+    let predecessors = Predecessors::of(link, &replies).await?;
+    let prepared = if changes.by_group.is_empty() && !tells_time && predecessors.is_none() {
         link.release().await?;
         Vec::new()
     } else {
@@ -201,6 +203,9 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
         };
         groups
     };
+    if let Some(predecessors) = predecessors {
+        predecessors.rank(link, &mut replies);
+    }
     for (place, words) in run.refused.range(..items.len()) {
         replies.insert(*place, Vec::new());
         reply::error(&mut replies[*place], format_args!("{words}"));

@@ -8,6 +8,7 @@
 //! | `link.rs` | the rounds of steps and answers, and the grants |
 //! | `attempts.rs` | from requests to replies, and what follows an attempt that fails |
 //! | `commit.rs` | Prepare, Commit and recovery |
+//! | `ranking.rs` | the order of published messages |
 //! | `moment.rs` | the moment of a backup |
 //! | `moving.rs` | a step of a slot move |
 
@@ -17,6 +18,7 @@ mod item;
 mod link;
 mod moment;
 mod moving;
+mod ranking;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,7 +31,7 @@ use std::time::Duration;
 use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use redis::activity::CallStatistics;
-use redis::channels::Receivers;
+use redis::channels::{Rank, Receivers};
 use redis::notice::Tuning;
 use redis::spanning::{Grant, Step, StepAction, TransactionId};
 use redis::{Decider, Ranges};
@@ -83,6 +85,8 @@ pub(crate) struct Coordinator {
     /// Clients cache keys, so replies wait for the Commits, which invalidate those.
     pub(crate) has_caches: Cell<bool>,
     pub(crate) outputs: RefCell<Vec<Output>>,
+    /// The rank of the next messages that a transaction publishes.
+    pub(crate) next_rank: Cell<Rank>,
     last_nonce: Cell<u64>,
     /// The compiled scripts. A pass takes them, and one that runs while that is paused compiles its own.
     decider: Cell<Option<Box<Decider>>>,
@@ -108,6 +112,7 @@ impl Coordinator {
             patient_until: Cell::new(Time(0)),
             has_caches: Cell::new(false),
             outputs: RefCell::default(),
+            next_rank: Cell::new(Rank { group: 0, term: 0, number: 0 }),
             last_nonce: Cell::new(seed >> 1),
             decider: Cell::default(),
             libraries: RefCell::default(),

@@ -9,7 +9,6 @@ use net::ranges::{RangeVersion, without};
 use node::members::{Command, MoveOrder, Table, TableChange};
 use node::request::Kind;
 use raft::{GroupId, Time};
-use redis::channels::Rank;
 use redis::pack;
 use redis::spanning::answers::YES;
 use redis::spanning::{Change, Claim, Needs, StepAction, TransactionId, encode_groups};
@@ -235,10 +234,10 @@ impl Mover<'_> {
             self.ask([(to, Move::Watch { shift_ms: self.shift_ms, watches: &giver.watches })]).await?;
         }
         if link.shard.tuning.get().level >= FINER_STEPS.needs
-            && let [answer] = self.ask([(from, Move::LastRank)]).await?
-            && let Some(rank) = answer.strip_prefix(YES).and_then(Rank::decode)
+            && let [answer] = self.ask([(from, Move::LastRanks)]).await?
+            && let Some(ends @ [_, ..]) = answer.strip_prefix(YES)
         {
-            self.ask([(to, Move::AwaitRank(rank))]).await?;
+            self.ask([(to, Move::AwaitRanks(ends))]).await?;
         }
         let handing = Handing { id: self.id, slots: slots.clone(), drawn: giver.drawn, sums: taker.arrived };
         let mut body = Vec::new();

@@ -228,10 +228,8 @@ impl Decider {
             let entry = self.entry(&writes, now_ms, limits.reply_bytes, is_large || has_delivered);
             if CARRIED.allowed_at(self.tuning.level).is_ok() {
                 let fits = published_bytes <= CARRIED_BYTES_MAX.min(limits.reply_bytes - reply.len());
-                let messages = (published_bytes > 0 && fits).then(|| {
-                    let rank = self.ranking.next(decided.len());
-                    Broadcast::ranked(std::mem::take(&mut published), rank, self.ranking.awaited)
-                });
+                let messages = (published_bytes > 0 && fits)
+                    .then(|| self.ranking.rank(decided.len(), std::mem::take(&mut published)));
                 reply = self.carrying(reply, messages, has_called, &monitored.unwrap_or_default());
             }
             // Messages that no entry holds back leave at once, so they wait for a round without writes before them.

@@ -144,8 +144,8 @@ impl Kv {
             Move::Look
             | Move::Export { .. }
             | Move::Watch { .. }
-            | Move::LastRank
-            | Move::AwaitRank(_)
+            | Move::LastRanks
+            | Move::AwaitRanks(_)
             | Move::Usages(_) => false,
         };
         if is_done { YES } else { NEVER }
@@ -155,12 +155,12 @@ impl Kv {
     pub(super) fn answer_move(&self, id: TransactionId, time_ms: u64, step: &Move<'_>, out: &mut Vec<u8>) {
         match *step {
             Move::Look => self.holdings(time_ms).put(out),
-            Move::LastRank => {
+            Move::LastRanks => {
                 out.extend_from_slice(YES);
-                out.extend(self.decider.borrow().ranking.end().into_iter().flat_map(Rank::encode));
+                out.extend(self.decider.borrow().ranking.ends().flat_map(Rank::encode));
             }
-            Move::AwaitRank(rank) => {
-                self.decider.borrow_mut().ranking.awaited = Some(rank);
+            Move::AwaitRanks(ends) => {
+                Rank::decode_all(ends).for_each(|end| self.decider.borrow_mut().ranking.follow(end));
                 out.extend_from_slice(YES);
             }
             Move::Usages(bytes) => {

@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use net::level::{Feature, Level};
 use net::ranges::RangeVersion;
-use redis::channels::Rank;
 use redis::pack::{self, Pack, put_number, put_numbers};
 use redis::spanning::answers::YES;
 use redis::spanning::{Step, StepAction, TransactionId};
@@ -14,7 +13,7 @@ use redis::{DATABASES, SLOT_COUNT, Type, Usage, Value};
 /// The deadlines of fields move as they are, so the times of the two groups may differ by this much at most. Logs depend on it.
 pub(crate) const SAME_TIME_MS: u64 = 1000;
 
-/// The steps `TakeByDatabase`, `LastRank`, `AwaitRank` and `Usages`, and the records `Flushed` and `Usage`.
+/// The steps `TakeByDatabase`, `LastRanks`, `AwaitRanks` and `Usages`, and the records `Flushed` and `Usage`.
 pub(crate) const FINER_STEPS: Feature = Feature { what: "a step that outlives a flush", needs: Level(4) };
 
 pub(super) fn put_slots(out: &mut Vec<u8>, slots: &Range<u16>) {
@@ -42,10 +41,10 @@ pub(crate) enum Move<'a> {
     Fill { round: u64, shift_ms: i64, records: &'a [u8] },
     /// A read that gives the leader the watches of the keys that have come. They hold once the slots are its own.
     Watch { shift_ms: i64, watches: &'a [u8] },
-    /// A read that answers the [end](redis::Ranking::end) of the leader's ranks, if it has one.
-    LastRank,
-    /// A read that has the leader's next messages wait for that rank.
-    AwaitRank(Rank),
+    /// A read that answers the [ends](redis::Ranking::ends) of the leader's ranks. A transaction that publishes sends it too, and the next.
+    LastRanks,
+    /// A read that has the leader's next messages wait for these encoded ranks.
+    AwaitRanks(&'a [u8]),
     /// A read that gives a new leader the use of keys that the former one has recorded.
     Usages(&'a [u8]),
 }
@@ -56,8 +55,8 @@ impl<'a> Move<'a> {
         let out = &mut Vec::new();
         match *self {
             Move::Look => out.push(0),
-            Move::LastRank => out.push(7),
-            Move::AwaitRank(rank) => *out = [&[8], &rank.encode()[..]].concat(),
+            Move::LastRanks => out.push(7),
+            Move::AwaitRanks(ends) => *out = [&[8], ends].concat(),
             Move::Usages(bytes) => *out = [&[9], bytes].concat(),
             Move::Give { version, ref slots, with_code } => {
                 put_numbers(
@@ -106,8 +105,8 @@ impl<'a> Move<'a> {
             },
             5 => Move::Watch { shift_ms: pack.number::<u64>()?.cast_signed(), watches: pack.0 },
             6 => Move::TakeByDatabase { version: RangeVersion(pack.number()?), slots: take_slots(pack)? },
-            7 => Move::LastRank,
-            8 => Move::AwaitRank(Rank::decode(pack.0)?),
+            7 => Move::LastRanks,
+            8 => Move::AwaitRanks(pack.0),
             9 => Move::Usages(pack.0),
             _ => return None,
         })

@@ -93,24 +93,28 @@ impl<D: Disk> Applier<'_, D> {
             let replica = &mut self.groups.replicas[number];
             if !replica.raft.is_alone() {
                 replica.note_progress(self.turn);
-                self.groups.worked.extend(replica.raft.is_leader().then_some(number));
+                if replica.raft.leader().is_none_or(|leader| leader == self.turn.node()) {
+                    self.tell_busy(number);
+                }
             }
         }
     }
 
     /// Tells the other nodes of the long work that this shard's leaders have done since the last call.
     pub(crate) fn tell_of_work(&mut self) {
-        for number in self.groups.worked.drain(..) {
-            let replica = &self.groups.replicas[number];
-            let followers = replica.raft.status().followers;
-            let nodes: Vec<NodeId> = match replica.is_placed {
-                true => self.turn.directory.nodes.all().iter().map(|facts| facts.node).collect(),
-                false => followers.iter().map(|follower| follower.node).collect(),
-            };
-            if replica.raft.is_leader() && !runtime::mutant!("task.not_told") {
-                self.peers.tell_busy(self.turn.now, replica.group, &nodes);
+        for number in std::mem::take(&mut self.groups.worked) {
+            if self.groups.replicas[number].raft.is_leader() && !runtime::mutant!("task.not_told") {
+                self.tell_busy(number);
             }
         }
+    }
+
+    /// Has the other nodes' requests for a group wait.
+    fn tell_busy(&mut self, number: usize) {
+        let all = self.turn.directory.nodes.all();
+        let others: Vec<NodeId> =
+            all.iter().map(|facts| facts.node).filter(|node| *node != self.turn.node()).collect();
+        self.peers.tell_busy(self.turn.now, self.groups.replicas[number].group, &others);
     }
 
     /// The leader of `group`, on another node, does long work.
