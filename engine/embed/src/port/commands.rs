@@ -14,7 +14,7 @@ use node::directory::{Contact, Directory};
 use node::metrics::ShardMetrics;
 use node::operators::{Operation, files_in_words};
 use node::request::files::FilesRequest;
-use node::request::{Kind, Outcome, ReplyTo, RequestHead};
+use node::request::{Kind, Outcome, Purpose, ReplyTo, RequestHead, Ticket};
 use node::shard::front::StoreRequest;
 use raft::{GroupId, Time};
 
@@ -143,7 +143,7 @@ impl Asking {
     }
 
     fn operate(&mut self, client: &mut PortClient, operation: Operation) {
-        let reply_to = ReplyTo::Client { socket: client.socket, reply: 0, part: ReplyTo::WHOLE };
+        let reply_to = ReplyTo::whole(client.socket, 0);
         match operation {
             Operation::Ask(group, kind, bytes, in_words) => {
                 client.operation = Some(in_words);
@@ -184,11 +184,14 @@ impl Asking {
                     (Kind::Read, 0)
                 };
                 client.calls = (client.calls.0 + 1, client.calls.1 + bytes);
-                let part = u32::try_from(bytes).expect("the parser has bounded it");
+                let purpose = match kind {
+                    Kind::Write => Purpose::Command(u32::try_from(bytes).expect("the parser has bounded it")),
+                    _ => Purpose::Query,
+                };
                 self.ask(
                     group,
                     kind,
-                    ReplyTo::Client { socket: client.socket, reply: id, part },
+                    ReplyTo::Client(Ticket::new(client.socket, id, purpose)),
                     body.to_vec(),
                 );
             }

@@ -7,7 +7,7 @@ use client::wire::{CALLS_MAX, Packet, PacketKind};
 use net::resp::{Parser, reply};
 use node::base::io::Action;
 use node::operators::InWords;
-use node::request::{Outcome, ReplyTo};
+use node::request::{Outcome, Purpose};
 use raft::Time;
 use runtime::{Part, SocketId};
 
@@ -104,9 +104,9 @@ impl PortClient {
         !self.is_logged_in && now > self.since + LOGIN_TIME
     }
 
-    /// Takes the answer to call `id`, whose `part` is 0 for a query and else its size. An operation has [`ReplyTo::WHOLE`].
-    pub(super) fn handle_answer(&mut self, id: u64, part: u32, outcome: Outcome, bytes: &[u8]) {
-        if let Some(in_words) = self.operation.take_if(|_| part == ReplyTo::WHOLE) {
+    /// Takes the answer to call `id`, or to an operation.
+    pub(super) fn handle_answer(&mut self, id: u64, purpose: Purpose, outcome: Outcome, bytes: &[u8]) {
+        if let Some(in_words) = self.operation.take_if(|_| matches!(purpose, Purpose::Whole(_))) {
             return match outcome {
                 Outcome::Done if in_words(bytes, &mut self.out).is_some() => {}
                 Outcome::Done | Outcome::NotKnown => {
@@ -118,8 +118,9 @@ impl PortClient {
                 _ => self.refuse("CLUSTERDOWN the group has no leader now"),
             };
         }
-        self.calls = (self.calls.0 - 1, self.calls.1 - part as usize);
-        let is_dropped = part == 0 && self.unsent_bytes() >= UNSENT_BYTES_MAX;
+        let held = if let Purpose::Command(bytes) = purpose { bytes as usize } else { 0 };
+        self.calls = (self.calls.0 - 1, self.calls.1 - held);
+        let is_dropped = purpose == Purpose::Query && self.unsent_bytes() >= UNSENT_BYTES_MAX;
         let (outcome, body) = if is_dropped { (Outcome::TooLong, &[][..]) } else { (outcome, bytes) };
         Packet { kind: PacketKind::Answer, id, number: outcome.to_wire().into(), body }.encode(&mut self.out);
     }

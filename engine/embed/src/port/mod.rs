@@ -15,7 +15,7 @@ use machine::call::changes::News;
 use node::app::{Events, Fed};
 use node::base::io::{Action, Input};
 use node::directory::Directory;
-use node::request::{Offer, Outcome};
+use node::request::{Offer, Outcome, Ticket};
 use node::shard::front::{Front, Fronts, Host, StopAction, StoreRequest};
 use raft::{GroupId, Time};
 use runtime::SocketId;
@@ -155,13 +155,13 @@ impl Front for Port {
 
     fn handle_answer(
         &mut self,
-        socket: SocketId,
-        reply: u64,
-        part: u32,
+        Ticket { socket, reply, purpose, .. }: Ticket,
         outcome: Outcome,
         bytes: Cow<'_, [u8]>,
     ) {
-        self.touch(socket).into_iter().for_each(|client| client.handle_answer(reply, part, outcome, &bytes));
+        self.touch(socket)
+            .into_iter()
+            .for_each(|client| client.handle_answer(reply, purpose, outcome, &bytes));
     }
 
     fn flush(&mut self, host: &mut Host<'_>) {

@@ -26,31 +26,15 @@ impl Lane {
 }
 
 impl ReplyTo {
-    /// The `part` of a transaction's step, which belongs to no connection.
-    pub const STEP: u32 = u32::MAX - 8;
-    /// The `part` of the request by which a connection says that it has taken back all that [spans](super::Outcome::Spans).
-    pub const RESUME: u32 = u32::MAX - 9;
-    /// Added to the `reply` of a request that its connection would take back.
-    pub const ORDERED: u64 = 1 << 62;
-
-    /// Whether [`ReplyTo::ORDERED`] was added to a reply's number.
-    #[inline]
-    pub fn is_ordered(reply: u64) -> bool {
-        reply >> 62 == 1
-    }
-
     #[inline]
     pub(crate) fn lane(self) -> Lane {
-        let (shard, socket, reply, part) = match self {
-            ReplyTo::Client { socket, reply, part } => (0, socket, reply, part),
-            ReplyTo::Mesh { shard, socket, reply, part } => (u32::from(shard) + 1, socket, reply, part),
-            other => return other.trace().lane,
-        };
-        let name = 1 + (socket.slot().wrapping_add(shard * 2053) & 0x3fff) as u16;
-        match part {
-            ReplyTo::STEP => Lane::STEP,
-            _ if ReplyTo::is_ordered(reply) => Lane(name | Lane::MAY_SPAN),
-            _ => Lane(name),
+        let ReplyTo::Client(ticket) = self else { return self.trace().lane };
+        let shard = ticket.origin.map_or(0, |shard| u32::from(shard) + 1);
+        let name = 1 + (ticket.socket.slot().wrapping_add(shard * 2053) & 0x3fff) as u16;
+        match ticket.is_ordered {
+            _ if ticket.is_step() => Lane::STEP,
+            true => Lane(name | Lane::MAY_SPAN),
+            false => Lane(name),
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod files;
 pub(crate) mod handover;
 pub(crate) mod lane;
 pub(crate) mod origin;
+mod ticket;
 
 use std::time::Duration;
 
@@ -21,15 +22,14 @@ use crate::base::wire::{Call, CallKind, Topic};
 pub use lane::{GivenBack, Lane};
 pub use machine::call::{CallAnswer, Outcome};
 pub use origin::Trace;
+pub use ticket::{Form, Purpose, Ticket};
 
 /// Where an answer goes. It is a plain value, so that it can cross the mesh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants name their fields")]
 pub enum ReplyTo {
-    /// A reply, by its number, of a client's connection on this shard. `part` numbers the pieces of a scattered command.
-    Client { socket: SocketId, reply: u64, part: u32 },
-    /// A reply, by its number, of a client's connection on another shard of this node.
-    Mesh { shard: u16, socket: SocketId, reply: u64, part: u32 },
+    /// A front of this node.
+    Client(Ticket),
     /// Request `sequence` of another node's shard, which passed it on to this one.
     Peer { node: NodeId, shard: u16, sequence: u64, trace: Trace, is_speculative: bool },
     /// A call through the library, by its number on this shard.
@@ -47,22 +47,12 @@ pub enum ReplyTo {
 }
 
 impl ReplyTo {
-    /// The `part` of an answer that is not gathered with others.
-    pub const WHOLE: u32 = u32::MAX;
-    /// Like [`ReplyTo::WHOLE`], for a lookup: a nil answer counts as a missed key.
-    pub const LOOKUP: u32 = u32::MAX - 1;
-    /// Taken from [`ReplyTo::WHOLE`] or [`ReplyTo::LOOKUP`], it gives the `part` of a speculative read.
-    pub const SPECULATIVE: u32 = 2;
-
-    /// Whether `part` is that of a speculative read.
-    pub fn is_speculative_part(part: u32) -> bool {
-        (ReplyTo::LOOKUP - ReplyTo::SPECULATIVE..ReplyTo::LOOKUP).contains(&part)
-    }
-
     /// The same target for a request that leaves `shard` over the mesh.
     pub fn seen_from_other_shards(self, shard: u16) -> ReplyTo {
         match self {
-            ReplyTo::Client { socket, reply, part } => ReplyTo::Mesh { shard, socket, reply, part },
+            ReplyTo::Client(ticket) => {
+                ReplyTo::Client(Ticket { origin: ticket.origin.or(Some(shard)), ..ticket })
+            }
             other => other,
         }
     }
@@ -70,18 +60,14 @@ impl ReplyTo {
     /// The client's connection, with its shard if that is another one.
     pub(crate) fn connection(self) -> Option<(Option<u16>, SocketId)> {
         match self {
-            ReplyTo::Client { part: ReplyTo::STEP, .. } | ReplyTo::Mesh { part: ReplyTo::STEP, .. } => None,
+            ReplyTo::Client(ticket) if ticket.is_step() => None,
             _ => self.writer(),
         }
     }
 
     /// The same, also for a step that makes the changes of one connection.
     pub(crate) fn writer(self) -> Option<(Option<u16>, SocketId)> {
-        match self {
-            ReplyTo::Client { socket, .. } => Some((None, socket)),
-            ReplyTo::Mesh { shard, socket, .. } => Some((Some(shard), socket)),
-            _ => None,
-        }
+        self.ticket().map(|ticket| (ticket.origin, ticket.socket))
     }
 
     /// The node and number of a traced request.
@@ -104,26 +90,27 @@ impl ReplyTo {
         if self.origin().is_some() { Outcome::NotLeader } else { otherwise }
     }
 
-    /// If the request is a speculative read, which wants a short answer or [`Outcome::TooLong`]: its connection or link.
+    /// The source of the request, if it is a [speculative](Purpose::Speculative) read.
     #[inline]
-    pub fn speculative_source(self) -> Option<ReplyTo> {
+    pub(crate) fn speculative_source(self) -> Option<Source> {
         match self {
-            ReplyTo::Client { socket, part, .. } if ReplyTo::is_speculative_part(part) => {
-                Some(ReplyTo::Client { socket, reply: 0, part: 0 })
+            ReplyTo::Client(ticket) if ticket.is_speculative() => {
+                Some(Source::Connection(ticket.origin, ticket.socket))
             }
-            ReplyTo::Mesh { shard, socket, part, .. } if ReplyTo::is_speculative_part(part) => {
-                Some(ReplyTo::Mesh { shard, socket, reply: 0, part: 0 })
+            ReplyTo::Peer { node, shard, is_speculative: true, .. } => {
+                Some(Source::Link(PeerShard { node, shard }))
             }
-            ReplyTo::Peer { node, shard, is_speculative: true, .. } => Some(ReplyTo::Peer {
-                node,
-                shard,
-                sequence: 0,
-                trace: Trace::default(),
-                is_speculative: true,
-            }),
             _ => None,
         }
     }
+}
+
+/// The way by which requests come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// A client's connection, with its shard if that is another one.
+    Connection(Option<u16>, SocketId),
+    Link(PeerShard),
 }
 
 /// The kind of a request.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use snapshot::{Attempts, Lookups, NotYet};
 
 use crate::app::Ran;
-use crate::request::{GivenBack, Offer, Outcome, ReplyTo};
+use crate::request::{GivenBack, Offer, Outcome, ReplyTo, Source};
 
 /// A scan of sorted files requests this many blocks at a time: 256 KiB. Most scans are short.
 pub(super) const WALK_BLOCKS: usize = 16;
@@ -32,7 +32,7 @@ pub(crate) struct Answers {
     long: Vec<Vec<u8>>,
     long_bytes: usize,
     /// The connections and links that have got [`Outcome::TooLong`] in this turn.
-    too_long: Vec<ReplyTo>,
+    too_long: Vec<Source>,
     lookups: Lookups,
 }
 
@@ -121,7 +121,7 @@ impl Answers {
     #[inline]
     pub(crate) fn refuses_unasked(&mut self, to: ReplyTo) -> bool {
         let follows =
-            |too_long: &[ReplyTo]| to.speculative_source().is_some_and(|from| too_long.contains(&from));
+            |too_long: &[Source]| to.speculative_source().is_some_and(|from| too_long.contains(&from));
         let is_refused = !self.too_long.is_empty() && follows(&self.too_long);
         if is_refused {
             self.fail(to, Outcome::TooLong);

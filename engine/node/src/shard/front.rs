@@ -23,7 +23,7 @@ use crate::base::level::{Level, QUESTIONS};
 use crate::directory::Directory;
 use crate::members::Table;
 use crate::request::files::FilesRequest;
-use crate::request::{Offer, Outcome, ReplyTo};
+use crate::request::{Offer, Outcome, ReplyTo, Ticket};
 
 /// Clusters that began at this level or later close connections and order pipelines by default.
 const NEW_FROM: Level = Level(3);
@@ -110,15 +110,7 @@ pub trait Front {
     fn adopt_setup(&mut self, _host: &mut Host<'_>) {}
 
     /// Handles the answer to a request with [`ReplyTo::Client`].
-    fn handle_answer(
-        &mut self,
-        _socket: SocketId,
-        _reply: u64,
-        _part: u32,
-        _outcome: Outcome,
-        _bytes: Cow<'_, [u8]>,
-    ) {
-    }
+    fn handle_answer(&mut self, _ticket: Ticket, _outcome: Outcome, _bytes: Cow<'_, [u8]>) {}
 
     /// Ends the turn: sends the replies, and pauses or closes connections.
     fn flush(&mut self, _host: &mut Host<'_>) {}

@@ -4,12 +4,12 @@ use std::any::Any;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use runtime::{MailboxSender, SocketId};
+use runtime::MailboxSender;
 
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
-use crate::request::{Outcome, RequestHead};
+use crate::request::{Outcome, RequestHead, Ticket};
 
 /// The capacity of a shard's mailbox: a few turns' worth, so that a burst fits and a stuck shard soon causes
 /// back-pressure.
@@ -26,7 +26,7 @@ pub(crate) enum ShardMessage {
     /// A request from another shard for a group of this one.
     Request { head: RequestHead, bytes: Vec<u8> },
     /// The answer to a request of this shard's client, from the shard that owns the group.
-    Reply { socket: SocketId, reply: u64, part: u32, outcome: Outcome, bytes: Vec<u8> },
+    Reply { ticket: Ticket, outcome: Outcome, bytes: Vec<u8> },
     /// A request of another shard's client about this shard's snapshot files.
     Files(FilesRequest),
     /// A message from the front of another shard to this one's.

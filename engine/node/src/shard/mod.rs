@@ -62,7 +62,7 @@ use crate::directory::checkups::Symptoms;
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
-use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered};
+use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Ticket, Unanswered};
 use admission::Deferred;
 use background::{Background, Job};
 use calls::Calls;
@@ -470,8 +470,8 @@ impl<D: Disk> Shard<D> {
                 self.ask_front(&bytes, reply_to);
             }
             ShardMessage::Call(call) => return self.calls.take(call),
-            ShardMessage::Reply { socket, reply, part, outcome, bytes } => {
-                turn.answers.push_bytes(ReplyTo::Client { socket, reply, part }, outcome, bytes.into());
+            ShardMessage::Reply { ticket, outcome, bytes } => {
+                turn.answers.push_bytes(ReplyTo::Client(ticket), outcome, bytes.into());
             }
             ShardMessage::Front(message) => {
                 self.with_front(|front, host| front.handle_message(host, message))
@@ -760,9 +760,17 @@ impl<D: Disk> Shard<D> {
         let Shard { turn, front, log, peers, groups, cluster, calls, .. } = self;
         let Turn { answers, mesh, now, .. } = turn;
         answers.drain(|to, outcome, bytes| match to {
-            ReplyTo::Client { socket, reply, part } => {
-                front.handle_answer(socket, reply, part, outcome, bytes)
-            }
+            ReplyTo::Client(ticket) => match ticket.origin {
+                None => front.handle_answer(ticket, outcome, bytes),
+                Some(shard) => mesh.send(
+                    shard,
+                    ShardMessage::Reply {
+                        ticket: Ticket { origin: None, ..ticket },
+                        outcome,
+                        bytes: bytes.into_owned(),
+                    },
+                ),
+            },
             ReplyTo::Peer { node, shard, sequence, .. } => peers.reply(node, shard, sequence, outcome, bytes),
             ReplyTo::Handle { call } => {
                 if outcome == Outcome::Done {
@@ -770,8 +778,6 @@ impl<D: Disk> Shard<D> {
                 }
                 calls.complete(call, outcome, bytes)
             }
-            ReplyTo::Mesh { shard, socket, reply, part } => mesh
-                .send(shard, ShardMessage::Reply { socket, reply, part, outcome, bytes: bytes.into_owned() }),
             ReplyTo::Shard { shard, number } => {
                 mesh.send(shard, ShardMessage::Part { number, bytes: bytes.to_vec() })
             }

@@ -8,7 +8,7 @@ use super::caches::send_invalidation;
 use super::connection::Connection;
 use super::ids::{is_of_shard, node_of};
 use node::base::io::Action;
-use node::request::ReplyTo;
+use node::request::{ReplyTo, Ticket};
 use redis::{Broadcast, ClientsAsk, ClusterView};
 
 impl Clients {
@@ -86,7 +86,9 @@ impl Clients {
         let client = &mut self.connections[index];
         match asker {
             // A client that kills itself gets its reply first.
-            ReplyTo::Client { socket, .. } if socket == client.socket => client.closing = true,
+            ReplyTo::Client(Ticket { socket, origin: None, .. }) if socket == client.socket => {
+                client.closing = true
+            }
             _ => self.close(index, actions),
         }
     }

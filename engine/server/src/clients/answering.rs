@@ -10,37 +10,33 @@ use runtime::SocketId;
 
 use super::connection::Suspension;
 use super::speculative::Repetition;
-use super::{Clients, carried, errors};
+use super::{Clients, errors};
 use node::base::io::Action;
-use node::request::{Kind, Outcome, ReplyTo};
+use node::request::{Form, Kind, Outcome, Purpose, ReplyTo, Ticket};
 use node::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
 use redis::to_proto;
 
 impl Clients {
-    /// Turns the answer to a request into reply number `reply`, or into one part of it.
+    /// Turns the answer to a request into a reply, or into one part of it.
     #[inline]
-    pub(super) fn on_answer(
-        &mut self,
-        socket: SocketId,
-        reply: u64,
-        mut part: u32,
-        outcome: Outcome,
-        bytes: Cow<'_, [u8]>,
-    ) {
-        if part == carried::SENT {
-            return self.on_messages_sent(socket, reply);
+    pub(super) fn on_answer(&mut self, to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
+        let Ticket { socket, reply, mut purpose, .. } = to;
+        match purpose {
+            Purpose::Part(_) | Purpose::Whole(_) | Purpose::Speculative(_) => {}
+            Purpose::Messages => return self.on_messages_sent(socket, reply),
+            Purpose::Departure(group) => return self.blocking.on_departure(group),
+            Purpose::Step { .. } | Purpose::Resume | Purpose::Dropped => return,
+            Purpose::Command(_) | Purpose::Query => unreachable!("this front serves no remote programs"),
         }
         if Carrying::is_one(&bytes) {
-            return self.on_carrying_answer(socket, reply, part, &bytes);
+            return self.on_carrying_answer(to, &bytes);
         }
-        let Some(index) = self.connections.find(socket) else {
-            return self.blocking.on_unwanted_answer(reply);
-        };
+        let Some(index) = self.connections.find(socket) else { return };
         let error = errors::for_outcome(outcome);
         match self.connections[index].suspended.as_ref().filter(|(of, _)| *of == reply) {
             Some((_, Suspension::Staging(_))) => {
                 let Some(outcome) = self.connections.on_stage_answer(index, outcome, &bytes) else { return };
-                return self.on_answer(socket, reply, part, outcome, bytes);
+                return self.on_answer(to, outcome, bytes);
             }
             Some(_) => return self.on_step_answer(index, outcome, error.unwrap_or(&bytes)),
             None => {}
@@ -48,21 +44,21 @@ impl Clients {
         let bytes = error.map_or(bytes, Cow::Borrowed);
         self.connections.touch(index);
         let client = &mut self.connections[index];
-        if ReplyTo::is_speculative_part(part) {
+        if let Purpose::Speculative(form) = purpose {
             // A leader of release 0.2.0 sends the long answer, or says that it has dropped it.
             let is_too_long =
                 matches!(outcome, Outcome::TooLong | Outcome::Unknown) || bytes.len() > SPECULATIVE_BYTES_MAX;
             if !client.on_speculative_answer(reply, is_too_long) {
                 return;
             }
-            part += ReplyTo::SPECULATIVE;
+            purpose = Purpose::Whole(form);
         }
         client.on_answer(bytes.len());
         if bytes.starts_with(b"-")
-            && matches!(part, 0 | ReplyTo::WHOLE | ReplyTo::LOOKUP)
+            && matches!(purpose, Purpose::Part(0) | Purpose::Whole(_))
             && client.replies.is_open(reply)
         {
-            if part != 0 && self.withhold_refusal(index, reply, &bytes) {
+            if purpose != Purpose::Part(0) && self.withhold_refusal(index, reply, &bytes) {
                 return;
             }
             self.connections.record_error(index, reply, &bytes);
@@ -70,11 +66,11 @@ impl Clients {
         if bytes.len() as u64 >= self.view.setup().settings.large_reply_bytes.cast_unsigned() {
             self.record_large(index, reply, CommandLog::LargeReply, bytes.len());
         }
-        if part == ReplyTo::LOOKUP && outcome == Outcome::Done {
+        if purpose == Purpose::Whole(Form::Lookup) && outcome == Outcome::Done {
             let is_missing = u64::from(*bytes == *b"$-1\r\n");
             self.directory.metrics(self.shard).count_lookups(1 - is_missing, is_missing);
         }
-        if part != ReplyTo::WHOLE && part != ReplyTo::LOOKUP {
+        if let Purpose::Part(part) = purpose {
             return self.on_part(index, reply, part, bytes.into_owned());
         }
         let client = &mut self.connections[index];
@@ -91,7 +87,7 @@ impl Clients {
         let service = self.connections.service;
         let client = &mut self.connections[index];
         let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply) else {
-            return self.blocking.on_unwanted_answer(reply);
+            return;
         };
         if bytes == errors::UNCONFIRMED {
             client.gathering.swap_remove(at);
@@ -133,8 +129,13 @@ impl Clients {
 
     /// Asks the groups again for speculative reads, as firm requests.
     pub(super) fn repeat(&mut self, socket: SocketId, repetitions: Vec<Repetition>) {
-        for Repetition { reply, group, part, query } in repetitions {
-            self.connections.ask_group(group, Kind::Read, ReplyTo::Client { socket, reply, part }, query);
+        for Repetition { reply, group, form, query } in repetitions {
+            self.connections.ask_group(
+                group,
+                Kind::Read,
+                ReplyTo::Client(Ticket::new(socket, reply, Purpose::Whole(form))),
+                query,
+            );
         }
     }
 

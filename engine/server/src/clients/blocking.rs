@@ -15,16 +15,13 @@ use runtime::SocketId;
 use super::connection::Connection;
 use super::connections::Connections;
 use super::errors::{STOPPING, UNKNOWN};
-use node::request::{Kind, Outcome, ReplyTo};
+use node::request::{Kind, Outcome, Purpose, ReplyTo, Ticket};
 
 /// A fence is sent again after this long: it can be lost like the attempt before it.
 const FENCE_US: u64 = 500_000;
 
 /// A waiter whose keys have moved tries again with the next table of groups, or after this time.
 const TABLE_WAIT: Duration = Duration::from_millis(500);
-
-/// The entry by which a waiter leaves after its time-out has this reply number, plus its group.
-const LEAVES: u64 = 1 << 63;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -301,20 +298,16 @@ impl Blocking {
         let group = blocked.command.group;
         let earlier = self.leaving.get(&group).filter(|(at, _)| *at == now).map_or(0, |(_, count)| *count);
         self.leaving.insert(group, (now, earlier + 1));
-        let reply_to =
-            ReplyTo::Client { socket: blocked.socket, reply: LEAVES + u64::from(group.0), part: 0 };
+        let reply_to = ReplyTo::Client(Ticket::unawaited(blocked.socket, Purpose::Departure(group)));
         connections.ask_group(group, Kind::Write, reply_to, WaiterAction::Leave.entry(waiter, self.epoch));
         self.end(connections, waiter.number, Blocked::TIMED_OUT);
     }
 
-    /// Handles an answer for which no connection waits. It may be that of a waiter which has timed out.
+    /// Notes that a waiter which has timed out has left a group's queues.
     #[cold]
-    pub(super) fn on_unwanted_answer(&mut self, reply: u64) {
-        let Some(group) = reply.checked_sub(LEAVES).and_then(|group| u32::try_from(group).ok()) else {
-            return;
-        };
-        if let Some((at, count @ 2..)) = self.leaving.remove(&GroupId(group)) {
-            self.leaving.insert(GroupId(group), (at, count - 1));
+    pub(super) fn on_departure(&mut self, group: GroupId) {
+        if let Some((at, count @ 2..)) = self.leaving.remove(&group) {
+            self.leaving.insert(group, (at, count - 1));
         }
     }
 

@@ -13,10 +13,7 @@ use runtime::SocketId;
 
 use super::Clients;
 use super::replies::ReplyQueue;
-use node::request::{Outcome, ReplyTo};
-
-/// The `part` of the answer which says that the messages of a reply have been sent.
-pub(super) const SENT: u32 = ReplyTo::LOOKUP - ReplyTo::SPECULATIVE - 1;
+use node::request::{Outcome, Purpose, ReplyTo, Ticket};
 
 /// Messages follow unconfirmed ones of their connection only below this number of open broadcasts on the shard, and within these
 /// bytes. More could overfill the links, which would lose them.
@@ -25,7 +22,7 @@ const UNDER_WAY_BYTES_MAX: usize = 32 << 10;
 
 /// An answer whose reply waits for its messages.
 struct Held {
-    part: u32,
+    to: Ticket,
     reply: Vec<u8>,
     /// `None`: they are on their way.
     messages: Option<Broadcast>,
@@ -70,9 +67,9 @@ impl Carried {
                 return;
             }
             out.extend(
-                held.messages
-                    .take()
-                    .map(|messages| (messages, ReplyTo::Client { socket, reply, part: SENT })),
+                held.messages.take().map(|messages| {
+                    (messages, ReplyTo::Client(Ticket::new(socket, reply, Purpose::Messages)))
+                }),
             );
             (from, before) = (reply + 1, Some(held.group));
         }
@@ -87,9 +84,9 @@ impl Carried {
 impl Clients {
     /// Takes an answer that carries counts or messages. The messages of a client that has left are sent at once, for its command has taken effect.
     #[cold]
-    pub(super) fn on_carrying_answer(&mut self, socket: SocketId, reply: u64, part: u32, answer: &[u8]) {
+    pub(super) fn on_carrying_answer(&mut self, to @ Ticket { socket, reply, .. }: Ticket, answer: &[u8]) {
         let Some(carried) = Carrying::decode(answer) else {
-            return self.on_answer(socket, reply, part, Outcome::Unknown, Cow::Borrowed(&[]));
+            return self.on_answer(to, Outcome::Unknown, Cow::Borrowed(&[]));
         };
         self.shared.call_statistics(self.shard).add_encoded(carried.calls);
         if !carried.monitored.is_empty() && self.view.has_monitors() {
@@ -102,7 +99,7 @@ impl Clients {
         }
         let Carrying { messages, reply: rest, .. } = carried;
         let Some(messages) = messages else {
-            return self.on_answer(socket, reply, part, Outcome::Done, Cow::Borrowed(rest));
+            return self.on_answer(to, Outcome::Done, Cow::Borrowed(rest));
         };
         let Some(index) = self.connections.find(socket) else {
             return self.broadcasts.push((messages, ReplyTo::Nobody));
@@ -113,7 +110,7 @@ impl Clients {
         client
             .carried
             .held
-            .insert(reply, Held { part, reply: rest.to_vec(), messages: Some(messages), group, bytes });
+            .insert(reply, Held { to, reply: rest.to_vec(), messages: Some(messages), group, bytes });
         if self.has_groups {
             client.carried.send_due(
                 socket,
@@ -137,6 +134,6 @@ impl Clients {
         let carried = &mut self.connections[index].carried;
         let Some(held) = carried.held.remove(&reply) else { return };
         carried.bytes -= held.bytes;
-        self.on_answer(socket, reply, held.part, Outcome::Done, Cow::Owned(held.reply));
+        self.on_answer(held.to, Outcome::Done, Cow::Owned(held.reply));
     }
 }

@@ -17,7 +17,7 @@ use super::requests::{RequestBody, Requests};
 use super::{Clients, limits, setup};
 use node::base::io::ClientData;
 use node::request::files::FilesRequest;
-use node::request::{ReplyTo, RequestHead};
+use node::request::{Form, Purpose, ReplyTo, RequestHead, Ticket};
 use node::shard::front::StoreRequest;
 use redis::{Asked, ClusterView, Command, Login, Plan, Ranges, Request, Way, plan};
 
@@ -373,7 +373,7 @@ impl Clients {
                 for (part, request) in parts.into_iter().enumerate() {
                     client.written.note_request(&request);
                     let part = u32::try_from(part).expect("a command has at most a million arguments");
-                    let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
+                    let reply_to = ReplyTo::part(client.socket, reply, part);
                     requests.push((
                         head(&request, &self.view.ranges, reply_to, deadline),
                         RequestBody::Command(request.command),
@@ -387,7 +387,7 @@ impl Clients {
                     client.written.note_group(group);
                 }
                 let kind = request_kind(way);
-                let reply_to = ReplyTo::Client { socket: client.socket, reply, part: 0 };
+                let reply_to = ReplyTo::part(client.socket, reply, 0);
                 let head = RequestHead {
                     version: self.view.ranges.version(group),
                     ..RequestHead::new(group, kind, reply_to, deadline)
@@ -422,10 +422,7 @@ impl Clients {
             Plan::TakeSnapshots if client.session.last_command == crate::admin::MOMENT => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
                 self.has_groups = true;
-                self.spanning.take_moment(
-                    Some((self.shard, socket)),
-                    ReplyTo::Client { socket, reply, part: ReplyTo::WHOLE },
-                );
+                self.spanning.take_moment(Some((self.shard, socket)), ReplyTo::whole(socket, reply));
             }
             Plan::TakeSnapshots => {
                 if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
@@ -438,7 +435,7 @@ impl Clients {
             }
             Plan::Files(ask) => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
-                let reply_to = ReplyTo::Client { socket, reply, part: ReplyTo::WHOLE };
+                let reply_to = ReplyTo::whole(socket, reply);
                 let request = FilesRequest {
                     ask,
                     moment: None,
@@ -582,12 +579,12 @@ fn reserve_answer(
 ) -> ReplyTo {
     client.written.note_request(request);
     let reply = client.reserve_reply(bytes);
-    let mut part = if is_lookup(request) { ReplyTo::LOOKUP } else { ReplyTo::WHOLE };
+    let form = if is_lookup(request) { Form::Lookup } else { Form::Plain };
     if is_speculative {
-        client.read_speculatively(reply, part, request);
-        part -= ReplyTo::SPECULATIVE;
+        client.read_speculatively(reply, form, request);
     }
-    ReplyTo::Client { socket: client.socket, reply, part }
+    let purpose = if is_speculative { Purpose::Speculative(form) } else { Purpose::Whole(form) };
+    ReplyTo::Client(Ticket::new(client.socket, reply, purpose))
 }
 
 #[inline]

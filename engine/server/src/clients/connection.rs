@@ -14,7 +14,7 @@ use super::speculative::{Repetition, SpeculativeReads};
 use super::timings::Timings;
 use super::watches::Watches;
 use node::base::io::Action;
-use node::request::ReplyTo;
+use node::request::{Form, ReplyTo};
 use node::shard::answers::SPECULATIVE_BYTES_MAX;
 use redis::{Broadcast, Gather, Login, Request, Session};
 
@@ -333,10 +333,10 @@ impl Connection {
         self.replies.first() < self.outdated_before
     }
 
-    /// Keeps a speculative read, to repeat it as a firm one with this `part`.
-    pub(super) fn read_speculatively(&mut self, reply: u64, part: u32, request: &Request<'_>) {
+    /// Keeps a speculative read, to repeat it as a firm one.
+    pub(super) fn read_speculatively(&mut self, reply: u64, form: Form, request: &Request<'_>) {
         self.awaits_reads = false;
-        self.speculative.push(reply, request.group, part, &request.command);
+        self.speculative.push(reply, request.group, form, &request.command);
     }
 
     /// Has the command at offset `start` of this turn's arrival wait for earlier answers.
@@ -384,11 +384,7 @@ impl Connection {
 
     /// Where the answers to the steps of the suspended command go.
     pub(super) fn suspended_reply_to(&self) -> ReplyTo {
-        self.suspended.as_ref().map_or(ReplyTo::Nobody, |(reply, _)| ReplyTo::Client {
-            socket: self.socket,
-            reply: *reply,
-            part: 0,
-        })
+        self.suspended.as_ref().map_or(ReplyTo::Nobody, |(reply, _)| ReplyTo::part(self.socket, *reply, 0))
     }
 
     /// Whether it waits for messages from other nodes.

@@ -16,7 +16,7 @@ use super::shared::Shared;
 use node::directory::Directory;
 use node::members::Table;
 use node::metrics::ShardMetrics;
-use node::request::{Kind, ReplyTo, Request, RequestHead};
+use node::request::{Kind, Purpose, ReplyTo, Request, RequestHead, Ticket};
 use node::shard::answers::LONG_ANSWER_BYTES;
 use node::shard::settings::ShardSettings;
 use redis::{Broadcast, ClientsAsk, Way, to_proto};
@@ -172,9 +172,9 @@ impl Connections {
     pub(super) fn ask_group(&mut self, group: GroupId, kind: Kind, reply_to: ReplyTo, bytes: Vec<u8>) {
         let is_outdated = |socket| self.find(socket).is_some_and(|index| self[index].is_outdated());
         let version = match reply_to {
-            ReplyTo::Client { reply: ReplyTo::ORDERED.., .. } => RangeVersion::ANY,
+            ReplyTo::Client(ticket) if !ticket.is_awaited() => RangeVersion::ANY,
             // The command was planned by an earlier table. Its group is right if that has never changed.
-            ReplyTo::Client { socket, .. } if is_outdated(socket) => RangeVersion::FIRST,
+            ReplyTo::Client(ticket) if is_outdated(ticket.socket) => RangeVersion::FIRST,
             _ => self.table.ranges.version(group),
         };
         self.ask_by((group, version), kind, reply_to, bytes);
@@ -192,9 +192,9 @@ impl Connections {
         self.steps.push(Request { head, bytes });
     }
 
-    /// Queues a request whose answer is dropped. It goes in a client's name, because only clients' requests cross the mesh.
+    /// Queues a request whose answer is dropped.
     pub(super) fn tell_group(&mut self, socket: SocketId, group: GroupId, kind: Kind, bytes: Vec<u8>) {
-        self.ask_group(group, kind, ReplyTo::Client { socket, reply: u64::MAX, part: 0 }, bytes);
+        self.ask_group(group, kind, ReplyTo::Client(Ticket::unawaited(socket, Purpose::Dropped)), bytes);
     }
 
     /// Gives a client's watch back to the leader.

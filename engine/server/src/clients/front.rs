@@ -17,11 +17,10 @@ use super::messages::{called_node, concerns};
 use super::requests::Requests;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
-use crate::transactions::Target;
 use node::app::{Events, Fed, SharedSetup};
 use node::base::io::{Action, Input};
 use node::request::files::MOMENT_QUESTION;
-use node::request::{Offer, Outcome, ReplyTo, offers};
+use node::request::{Offer, Outcome, ReplyTo, Ticket, offers};
 use node::shard::front::{Front, Host, Protocol, StopAction, StoreRequest};
 
 /// Redis's protocol, for the settings of a node.
@@ -179,7 +178,7 @@ impl Front for Clients {
         }
         for (ask, socket, reply) in std::mem::take(&mut self.clients_asks) {
             for shard in 0..self.directory.placement.shards {
-                let reply_to = ReplyTo::Client { socket, reply, part: shard.into() };
+                let reply_to = ReplyTo::part(socket, reply, shard.into());
                 if shard == self.shard {
                     self.answer_ask(host, &ask, reply_to);
                 } else {
@@ -263,21 +262,14 @@ impl Front for Clients {
         self.open_broadcasts.confirm_setup(host, self.connections.now);
     }
 
-    fn handle_answer(
-        &mut self,
-        socket: SocketId,
-        reply: u64,
-        part: u32,
-        outcome: Outcome,
-        bytes: Cow<'_, [u8]>,
-    ) {
-        if self.has_groups && (ReplyTo::is_ordered(reply) || part == ReplyTo::STEP) {
-            return self.on_ordered_answer(Target { socket, reply, part }, outcome, bytes);
+    fn handle_answer(&mut self, to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
+        if self.has_groups && (to.is_ordered || to.is_step()) {
+            return self.on_ordered_answer(to, outcome, bytes);
         }
-        if outcome == Outcome::Outdated && self.take_back_unordered(Target { socket, reply, part }, &bytes) {
+        if outcome == Outcome::Outdated && self.take_back_unordered(to, &bytes) {
             return;
         }
-        self.on_answer(socket, reply, part, outcome, bytes);
+        self.on_answer(to, outcome, bytes);
     }
 
     fn flush(&mut self, host: &mut Host<'_>) {

@@ -252,7 +252,7 @@ impl Clients {
             self.input_limits.enforce(client, self.usage);
             let socket = client.socket;
             while let Some((reply, broadcast)) = client.next_broadcast(holds_messages) {
-                self.broadcasts.push((broadcast, ReplyTo::Client { socket, reply, part: 0 }));
+                self.broadcasts.push((broadcast, ReplyTo::part(socket, reply, 0)));
             }
             client.carried.send_due(
                 socket,

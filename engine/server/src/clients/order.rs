@@ -13,8 +13,8 @@ use redis::spanning::ACROSS;
 use runtime::SocketId;
 
 use super::requests::{RequestBody, Requests};
-use crate::transactions::{Company, Item, Target};
-use node::request::{Kind, Outcome, ReplyTo, RequestHead, encoded};
+use crate::transactions::{Company, Item};
+use node::request::{Kind, Outcome, Purpose, ReplyTo, RequestHead, Ticket, encoded};
 
 /// This many requests in a row for one group are cheaper without a transaction, though the next ones wait for them.
 const PLAIN_RUN_MIN: usize = 128;
@@ -107,25 +107,14 @@ pub(super) struct Order {
     pub(super) down: Vec<GroupId>,
 }
 
-fn target_of(head: &RequestHead) -> Option<Target> {
-    let ReplyTo::Client { socket, reply, part } = head.reply_to else { return None };
-    Some(Target { socket, reply, part })
-}
-
-/// Whether a request has an answer that its connection waits for.
-fn is_counted(to: Target) -> bool {
-    to.reply < ReplyTo::ORDERED
-}
-
 /// Where the answer to a request of a sequence goes.
-pub(super) fn reply_to(to: Target) -> ReplyTo {
-    let reply = if is_counted(to) { to.reply + ReplyTo::ORDERED } else { to.reply };
-    ReplyTo::Client { socket: to.socket, reply, part: to.part }
+pub(super) fn reply_to(to: Ticket) -> ReplyTo {
+    ReplyTo::Client(Ticket { is_ordered: to.is_awaited(), ..to })
 }
 
 /// The end of a watch concerns no key, and keeps no order.
 fn is_unwatch(head: &RequestHead) -> bool {
-    head.kind == Kind::Read && target_of(head).is_some_and(|to| !is_counted(to))
+    head.kind == Kind::Read && head.reply_to.ticket().is_some_and(|to| !to.is_awaited())
 }
 
 impl Order {
@@ -146,9 +135,10 @@ impl Order {
         complete: impl Fn(&mut Item),
     ) {
         let socket_of =
-            |head: &RequestHead| target_of(head).filter(|_| !is_unwatch(head)).map(|to| to.socket);
-        let mut has_moved = false;
+            |head: &RequestHead| head.reply_to.ticket().filter(|_| !is_unwatch(head)).map(|to| to.socket);
+        let (mut moved, mut end) = (Vec::new(), 0);
         for run in requests.chunk_by_mut(|one, next| socket_of(&one.0) == socket_of(&next.0)) {
+            end += run.len();
             let Some(socket) = socket_of(&run[0].0) else { continue };
             if !orders_all && !self.has_requests(socket) && run.iter().all(|(head, _)| head.group != ACROSS) {
                 continue;
@@ -169,10 +159,11 @@ impl Order {
             if !passes && sequence.open == 0 && sequence.backlog.is_empty() {
                 self.ready.push(socket);
             }
+            moved.extend((!passes).then_some(end - run.len()..end));
             for (head, body) in run {
-                let Some(to) = target_of(head) else { continue };
+                let Some(to) = head.reply_to.ticket() else { continue };
                 if passes {
-                    sequence.open += usize::from(is_counted(to));
+                    sequence.open += usize::from(to.is_awaited());
                     head.reply_to = reply_to(to);
                     continue;
                 }
@@ -184,14 +175,14 @@ impl Order {
                 };
                 complete(&mut item);
                 sequence.backlog.push_back(item);
-                (head.kind, has_moved) = (Kind::Node, true);
             }
             if passes && sequence.open == 0 {
                 self.sequences.remove(&socket);
             }
         }
-        if has_moved {
-            requests.retain(|(head, _)| head.kind != Kind::Node);
+        if !moved.is_empty() {
+            let (mut places, mut moved) = (0.., moved.into_iter().flatten().peekable());
+            requests.retain(|_| places.next().is_some_and(|place| moved.next_if_eq(&place).is_none()));
         }
     }
 
@@ -235,7 +226,7 @@ impl Order {
     /// Takes out a ready backlog in its order, if it is to be checked. [`Order::put_checked`] must follow.
     pub(super) fn take_unchecked(&mut self, socket: SocketId) -> Option<VecDeque<Item>> {
         let sequence = self.sequences.get_mut(&socket).filter(|sequence| sequence.is_unchecked)?;
-        sequence.backlog.make_contiguous().sort_by_key(|item| (item.to.reply, item.to.part));
+        sequence.backlog.make_contiguous().sort_by_key(|item| (item.to.reply, item.to.purpose));
         Some(std::mem::take(&mut sequence.backlog))
     }
 
@@ -266,7 +257,7 @@ impl Order {
         let (count, company) =
             if backlog.is_empty() { (0, Company::NoTransaction) } else { front_of(backlog, self.is_loose) };
         let mut next = if !sequence.barred.is_empty() {
-            let to = Target { socket, reply: 0, part: ReplyTo::RESUME };
+            let to = Ticket::new(socket, 0, Purpose::Resume);
             Next::Plain(
                 sequence
                     .barred
@@ -304,7 +295,7 @@ impl Order {
                 .for_each(|item| item.deadline = item.deadline.max(deadline));
         }
         let (Next::Plain(items) | Next::Carried(items, _) | Next::Late(items)) = &next;
-        sequence.open = items.iter().filter(|item| is_counted(item.to)).count();
+        sequence.open = items.iter().filter(|item| item.to.is_awaited()).count();
         sequence.group = match next {
             Next::Carried(..) => Some(ACROSS),
             _ => Some(items[0].group).filter(|group| items.iter().all(|item| item.group == *group)),
@@ -320,7 +311,7 @@ fn take_needing(backlog: &mut VecDeque<Item>, groups: &[GroupId], ranges: &Range
         return Vec::new();
     }
     let needs =
-        |item: &&Item| is_counted(item.to) && item.kind != Kind::Control && item.needs_any(groups, ranges);
+        |item: &&Item| item.to.is_awaited() && item.kind != Kind::Control && item.needs_any(groups, ranges);
     let replies = BTreeSet::from_iter(backlog.iter().filter(needs).map(|item| item.to.reply));
     let (taken, left): (Vec<_>, _) = backlog.drain(..).partition(|item| replies.contains(&item.to.reply));
     backlog.extend(left);
@@ -330,7 +321,9 @@ fn take_needing(backlog: &mut VecDeque<Item>, groups: &[GroupId], ranges: &Range
 /// Whether a request is a part of a read over several groups.
 fn is_scattered(head: &RequestHead, body: &RequestBody<'_>) -> bool {
     let is_watch = matches!(body, RequestBody::Command(Command::Watch { .. } | Command::WatchMore { .. }));
-    head.kind == Kind::Read && target_of(head).is_some_and(|to| to.part == 1) && !is_watch
+    head.kind == Kind::Read
+        && head.reply_to.ticket().is_some_and(|to| to.purpose == Purpose::Part(1))
+        && !is_watch
 }
 
 /// How many requests at the front of a backlog go together, and in which company.

@@ -15,8 +15,8 @@ use runtime::SocketId;
 
 use super::Clients;
 use super::connection::Suspension;
-use crate::transactions::{Item, Target};
-use node::request::{Kind, Outcome, ReplyTo};
+use crate::transactions::Item;
+use node::request::{Kind, Outcome, Purpose, Ticket};
 use node::shard::front::Host;
 
 /// A group that has returned is sent the scripts that it still lacks this often, with this many reviews in between.
@@ -113,7 +113,7 @@ impl Clients {
                         .for_each(|items| items.retain(|other| !other.to.is_with(to)));
                     done.extend((0..).zip(ranges.all()).map(|(part, group)| {
                         let copy = Item::new(
-                            Target { part, ..to },
+                            Ticket { purpose: Purpose::Part(part), ..to },
                             (group, item.kind),
                             item.deadline,
                             item.bytes.clone(),
@@ -124,7 +124,12 @@ impl Clients {
                 Anew::Parts(parts) => {
                     for (part, (group, bytes)) in self.divide_reply(to, parts.len()).into_iter().zip(parts) {
                         done.push_back(planned(
-                            Item::new(Target { part, ..to }, (group, item.kind), item.deadline, bytes),
+                            Item::new(
+                                Ticket { purpose: Purpose::Part(part), ..to },
+                                (group, item.kind),
+                                item.deadline,
+                                bytes,
+                            ),
                             group,
                             &ranges,
                         ));
@@ -134,7 +139,7 @@ impl Clients {
                 Anew::Everywhere | Anew::Step => answer = Some((Outcome::Outdated, &[][..])),
             }
             if let Some((outcome, bytes)) = answer {
-                self.on_answer(socket, to.reply, to.part, outcome, bytes.into());
+                self.on_answer(to, outcome, bytes.into());
             }
         }
         self.spanning.order.put_checked(socket, done)
@@ -159,7 +164,7 @@ impl Clients {
             // As a node of a Redis Cluster a shard answers such commands for its own groups, which are not known here.
             (Anew::Everywhere, _) if !self.view.is_proxy() => Anew::Step,
             (Anew::To(ACROSS) | Anew::Changed(ACROSS, _), _)
-                if !self.view.is_proxy() && item.to.part == 0 =>
+                if !self.view.is_proxy() && item.to.purpose == Purpose::Part(0) =>
             {
                 Anew::Step
             }
@@ -175,7 +180,7 @@ impl Clients {
     }
 
     /// Has the reply of a command for all groups begin anew with this many parts. False: its connection is gone.
-    fn restart_gather(&mut self, to: Target, parts: usize) -> bool {
+    fn restart_gather(&mut self, to: Ticket, parts: usize) -> bool {
         let client = self.connections.find(to.socket).map(|index| &mut self.connections[index]);
         let gather =
             client.and_then(|client| client.gathering.iter_mut().find(|(reply, _)| *reply == to.reply));
@@ -183,14 +188,15 @@ impl Clients {
     }
 
     /// Has an OK wait for `count` parts in place of one, and returns their numbers. There are none if its connection is gone.
-    fn divide_reply(&mut self, to: Target, count: usize) -> Vec<u32> {
+    fn divide_reply(&mut self, to: Ticket, count: usize) -> Vec<u32> {
         let Some(index) = self.connections.find(to.socket) else { return Vec::new() };
-        let (gathering, is_whole) = (&mut self.connections[index].gathering, to.part == ReplyTo::WHOLE);
-        gathering.extend(is_whole.then(|| (to.reply, redis::Gather::ok(1))));
+        let own = if let Purpose::Part(own) = to.purpose { Some(own) } else { None };
+        let gathering = &mut self.connections[index].gathering;
+        gathering.extend(own.is_none().then(|| (to.reply, redis::Gather::ok(1))));
         let added = gathering
             .iter_mut()
             .filter(|(reply, _)| *reply == to.reply)
             .flat_map(|(_, gather)| gather.add_parts(count - 1));
-        std::iter::once(if is_whole { 0 } else { to.part }).chain(added.flat_map(u32::try_from)).collect()
+        std::iter::once(own.unwrap_or(0)).chain(added.flat_map(u32::try_from)).collect()
     }
 }

@@ -18,7 +18,7 @@ use super::connection::{Connection, Usage, WrittenGroups};
 use super::input::InputBuffer;
 use super::requests::Requests;
 use node::base::io::Action;
-use node::request::{ReplyTo, RequestHead};
+use node::request::RequestHead;
 use node::shard::front::Host;
 
 /// The turns with requests by which a connection is judged.
@@ -109,9 +109,7 @@ impl Clients {
 
     /// Notes where the requests of a turn go, and has the connections leave that belong elsewhere.
     pub(super) fn note_leanings(&mut self, requests: &Requests<'_>) {
-        let socket_of = |head: &RequestHead| {
-            if let ReplyTo::Client { socket, .. } = head.reply_to { Some(socket) } else { None }
-        };
+        let socket_of = |head: &RequestHead| head.reply_to.ticket().map(|ticket| ticket.socket);
         for run in requests.chunk_by(|one, next| socket_of(&one.0) == socket_of(&next.0)) {
             let Some(index) = socket_of(&run[0].0).and_then(|socket| self.connections.find(socket)) else {
                 continue;

@@ -4,7 +4,7 @@ use redis::{Command, SLOT_COUNT, key_slot};
 
 use super::requests::{RequestBody, Requests};
 use node::balance::{Sample, Traffic};
-use node::request::{ReplyTo, RequestHead};
+use node::request::RequestHead;
 
 /// The samples between two reviews, and of one turn.
 const REVIEW_SAMPLES: usize = 16;
@@ -37,9 +37,8 @@ impl Sampler {
     #[cold]
     fn sample(&mut self, requests: &Requests<'_>) {
         let joins_pipelines = self.joins_pipelines;
-        let source = |head: &RequestHead| match head.reply_to {
-            ReplyTo::Client { socket, reply, .. } => Some((socket, if joins_pipelines { 0 } else { reply })),
-            _ => None,
+        let source = |head: &RequestHead| {
+            head.reply_to.ticket().map(|to| (to.socket, (!joins_pipelines).then_some(to.reply)))
         };
         let units = || requests.chunk_by(|one, next| source(&one.0) == source(&next.0));
         let step = units().count().div_ceil(TURN_SAMPLES);

@@ -24,10 +24,10 @@ use super::connections::Connections;
 use super::order::{Next, Order, reply_to};
 use super::requests::{RequestBody, Requests};
 use super::shared::Shared;
-use crate::transactions::{Company, Coordinator, Item, Link, Output, Target, Ticket, Transaction};
+use crate::transactions::{Company, Coordinator, Item, Link, Output, StepId, Transaction};
 use node::options::budget;
 use node::request::files::ClientId;
-use node::request::{GivenBack, Kind, Outcome, ReplyTo, RequestHead};
+use node::request::{GivenBack, Kind, Outcome, ReplyTo, RequestHead, Ticket};
 use node::shard::front::{Host, StoreRequest};
 use node::shard::settings::ShardSettings;
 
@@ -247,15 +247,14 @@ impl Clients {
     }
 
     /// Takes the answer to a step, or to a request that has its place in the order.
-    pub(super) fn on_ordered_answer(&mut self, mut to: Target, outcome: Outcome, bytes: Cow<'_, [u8]>) {
-        if to.part == ReplyTo::STEP {
-            let ticket = Ticket::of_reply(to.reply);
+    pub(super) fn on_ordered_answer(&mut self, mut to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
+        if let Some(ticket) = StepId::of(to) {
             return match self.spanning.running.get(&ticket.number) {
                 Some(running) => running.link.hear(ticket, outcome, bytes.into_owned()),
                 None => self.spanning.coordinator.hear_late(ticket, &bytes),
             };
         }
-        to.reply &= !ReplyTo::ORDERED;
+        to.is_ordered = false;
         if outcome == Outcome::Spans
             && let Some(request) = GivenBack::decode(&bytes)
         {
@@ -264,15 +263,15 @@ impl Clients {
             && let Some(item) = self.outdated(to, &bytes)
         {
             self.spanning.order.take_back(item, None);
-        } else if to.part != ReplyTo::RESUME {
-            self.on_answer(to.socket, to.reply, to.part, outcome, bytes);
+        } else {
+            self.on_answer(to, outcome, bytes);
         }
         self.spanning.order.on_answer(to.socket, outcome, self.connections.deadline());
     }
 
     /// The request in a leader's refusal of its range. `None`: it is none on keys.
     #[cold]
-    fn outdated(&self, to: Target, answer: &[u8]) -> Option<Item> {
+    fn outdated(&self, to: Ticket, answer: &[u8]) -> Option<Item> {
         let GivenBack { group, kind, version, bytes } = GivenBack::decode(answer)?;
         let item = Item::new(to, (group, kind), self.connections.deadline(), bytes.to_vec());
         let mut item = Item { version, is_behind: true, ..item };
@@ -282,7 +281,7 @@ impl Clients {
 
     /// Takes back an outdated request that had no place in the order, as with one group. False: it is none on keys.
     #[cold]
-    pub(super) fn take_back_unordered(&mut self, to: Target, answer: &[u8]) -> bool {
+    pub(super) fn take_back_unordered(&mut self, to: Ticket, answer: &[u8]) -> bool {
         let Some(item) = self.outdated(to, answer) else { return false };
         runtime::mark!("range.unordered_comes_back");
         self.has_groups = true;
@@ -293,7 +292,7 @@ impl Clients {
 
     /// Takes back a script that needs other groups, or a request behind it.
     #[cold]
-    fn take_back(&mut self, to: Target, GivenBack { group, kind, version, bytes }: GivenBack<'_>) {
+    fn take_back(&mut self, to: Ticket, GivenBack { group, kind, version, bytes }: GivenBack<'_>) {
         runtime::mark!("spans.taken_back");
         let staged =
             self.connections.find(to.socket).and_then(|index| match &self.connections[index].suspended {
@@ -386,7 +385,7 @@ impl Clients {
                         item.bytes,
                     );
                 }),
-                Next::Late(items) => (items.into_iter().filter(|item| item.to.reply < ReplyTo::ORDERED))
+                Next::Late(items) => (items.into_iter().filter(|item| item.to.is_awaited()))
                     .for_each(|item| self.on_ordered_answer(item.to, Outcome::Refused, Cow::default())),
                 Next::Carried(items, Company::Any) => {
                     shared[usize::from(items.iter().all(Item::is_query))].extend(items)

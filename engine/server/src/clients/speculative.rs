@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use node::request::Form;
 use raft::GroupId;
 
 use super::replies::ReplyQueue;
@@ -16,8 +17,7 @@ use redis::Command;
 struct Read {
     reply: u64,
     group: GroupId,
-    /// Its `part` as a firm request.
-    part: u32,
+    form: Form,
     /// The length of its encoding in [`SpeculativeReads::bytes`].
     bytes: usize,
 }
@@ -26,7 +26,7 @@ struct Read {
 pub(super) struct Repetition {
     pub(super) reply: u64,
     pub(super) group: GroupId,
-    pub(super) part: u32,
+    pub(super) form: Form,
     pub(super) query: Vec<u8>,
 }
 
@@ -69,11 +69,11 @@ impl SpeculativeReads {
         self.repeats_from.is_some()
     }
 
-    pub(super) fn push(&mut self, reply: u64, group: GroupId, part: u32, query: &Command<'_>) {
+    pub(super) fn push(&mut self, reply: u64, group: GroupId, form: Form, query: &Command<'_>) {
         let (start, bytes) = (self.bytes.len(), query.encoded_bytes());
         self.bytes.resize(start + bytes, 0);
         query.encode(&mut self.bytes[start..]);
-        self.reads.push_back(Read { reply, group, part, bytes });
+        self.reads.push_back(Read { reply, group, form, bytes });
         self.unanswered += 1;
     }
 
@@ -126,8 +126,8 @@ impl SpeculativeReads {
             if next >= replies.first() + window as u64 {
                 return None;
             }
-            let (Read { reply, group, part, .. }, query) = self.pop()?;
-            let repetition = Repetition { reply, group, part, query: query.to_vec() };
+            let (Read { reply, group, form, .. }, query) = self.pop()?;
+            let repetition = Repetition { reply, group, form, query: query.to_vec() };
             if self.reads.is_empty() {
                 *self = SpeculativeReads::default();
             }

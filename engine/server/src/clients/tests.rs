@@ -94,8 +94,7 @@ impl Fixture {
     }
 
     fn answer(&mut self, request: &RequestHead, outcome: Outcome, bytes: &[u8]) {
-        let ReplyTo::Client { socket, reply, part } = request.reply_to else { panic!("{request:?}") };
-        self.clients.on_answer(socket, reply, part, outcome, bytes.into());
+        self.clients.on_answer(request.reply_to.ticket().unwrap(), outcome, bytes.into());
     }
 
     /// The end of a turn. Its sends stay in flight until [`Fixture::complete_send`].

@@ -45,7 +45,7 @@ impl Clients {
         let gather = Gather::replicas_behind(self.scratch.clone(), groups.len(), known, replicas_in_answer);
         client.gathering.push((reply, gather));
         for (part, group) in (0..).zip(groups) {
-            let reply_to = ReplyTo::Client { socket: client.socket, reply, part };
+            let reply_to = ReplyTo::part(client.socket, reply, part);
             let (deadline, bytes) = replicas_request(deadline, replicas, timeout);
             let head = RequestHead::new(group, Kind::Control, reply_to, deadline);
             requests.push((head, RequestBody::Owned(bytes)));

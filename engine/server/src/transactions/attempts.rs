@@ -11,9 +11,9 @@ use redis::{Command, Limits};
 use super::commit::{self, Verdict};
 use super::link::{Link, MALFORMED, Trouble};
 use super::ranking::Predecessors;
-use super::{Company, Item, Output, Target};
+use super::{Company, Item, Output};
 use crate::kv::removals::only_removes;
-use node::request::Outcome;
+use node::request::{Outcome, Ticket};
 use node::shard::answers::SPECULATIVE_BYTES_MAX;
 
 /// A transaction begins anew this often even after its deadline, and this often while others are served.
@@ -67,7 +67,7 @@ pub(super) async fn coordinate(link: &Link, mut items: Vec<Item>, mut patience: 
             && !is_in_time
             && (lesser_company(&items).is_none()
                 || runtime::mutant!("pipeline.fails_whole")
-                || keep_hindered(link, &mut items, Target::is_with));
+                || keep_hindered(link, &mut items, Ticket::is_with));
         let retries_max = if link.now() < link.shard.patient_until.get() { RETRIES_MAX } else { RETRIES_MIN };
         link.begin_anew();
         match (trouble, lesser_company(&items)) {
@@ -102,7 +102,7 @@ fn lesser_company(items: &[Item]) -> Option<Company> {
 }
 
 /// Keeps the runs of requests that need a hindering group, and gives the others back. False: no run is known to, and all are kept.
-fn keep_hindered(link: &Link, items: &mut Vec<Item>, is_run: fn(Target, Target) -> bool) -> bool {
+fn keep_hindered(link: &Link, items: &mut Vec<Item>, is_run: fn(Ticket, Ticket) -> bool) -> bool {
     let (groups, ranges, mut kept) = (link.hindering.borrow(), link.ranges.borrow(), Vec::new());
     for run in items.chunk_by(|one, next| is_run(one.to, next.to)) {
         kept.extend(std::iter::repeat_n(run.iter().any(|item| item.needs_any(&groups, &ranges)), run.len()));

@@ -4,32 +4,12 @@ use net::ranges::{RangeVersion, Ranges};
 use raft::{GroupId, Time};
 use redis::Command;
 use redis::spanning::ACROSS;
-use runtime::SocketId;
 use smallvec::SmallVec;
 
-use node::request::{Kind, ReplyTo};
+use node::request::{Kind, Ticket};
 
 /// A longer request for one group goes there as it is.
 const CARRIED_BYTES_MAX: usize = 256 << 10;
-
-/// The place of a request's answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
-    pub(crate) socket: SocketId,
-    pub(crate) reply: u64,
-    pub(crate) part: u32,
-}
-
-impl Target {
-    /// Whether both are parts of one command.
-    pub(crate) fn is_with(self, other: Target) -> bool {
-        (self.socket, self.reply) == (other.socket, other.reply)
-    }
-
-    pub(crate) fn is_speculative(self) -> bool {
-        ReplyTo::is_speculative_part(self.part)
-    }
-}
 
 /// The requests with which one may share a transaction, from the fewest to the most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +25,7 @@ pub(crate) enum Company {
 /// One request.
 #[derive(Debug)]
 pub(crate) struct Item {
-    pub(crate) to: Target,
+    pub(crate) to: Ticket,
     /// Its group, or [`ACROSS`].
     pub(crate) group: GroupId,
     pub(crate) kind: Kind,
@@ -63,7 +43,7 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    pub(crate) fn new(to: Target, (group, kind): (GroupId, Kind), deadline: Time, bytes: Vec<u8>) -> Item {
+    pub(crate) fn new(to: Ticket, (group, kind): (GroupId, Kind), deadline: Time, bytes: Vec<u8>) -> Item {
         let is_for_keys = group != GroupId(0) && kind != Kind::Control;
         let command = Command::unwrapped(&bytes).filter(|_| is_for_keys);
         let is_timed =

@@ -14,14 +14,14 @@ use redis::spanning::{Claim, Grant, Need, Needs, Step, StepAction, TransactionId
 use runtime::SocketId;
 
 use super::Coordinator;
-use node::request::{Outcome, ReplyTo};
+use node::request::{Outcome, Purpose, ReplyTo, Ticket};
 
 /// A transaction renews its grants this often, so that they do not lapse.
 const RENEWAL: Duration = Duration::from_millis(250);
 
 /// Names a step for its answer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct StepId {
     /// The transaction's number on its shard. 0: the answer is dropped.
     pub(crate) number: u32,
     pub(super) round: u16,
@@ -30,26 +30,25 @@ pub(crate) struct Ticket {
     pub(super) writer: SocketId,
 }
 
-impl Ticket {
+impl StepId {
     /// That of a step whose answer is dropped.
-    pub(super) fn dropped(group: GroupId) -> Ticket {
-        Ticket { number: 0, round: 0, group, writer: SocketId::NONE }
+    pub(super) fn dropped(group: GroupId) -> StepId {
+        StepId { number: 0, round: 0, group, writer: SocketId::NONE }
     }
 
-    /// Where the answer goes. It names a client, because only the requests of clients cross the mesh.
+    /// Where the answer goes.
     pub(crate) fn reply_to(self) -> ReplyTo {
-        let reply = u64::from(self.number) << 32 | u64::from(self.round) << 16 | u64::from(self.group.0);
-        ReplyTo::Client { socket: self.writer, reply, part: ReplyTo::STEP }
+        ReplyTo::Client(Ticket::new(
+            self.writer,
+            self.number.into(),
+            Purpose::Step { round: self.round, group: self.group },
+        ))
     }
 
-    pub(crate) fn of_reply(reply: u64) -> Ticket {
-        let group = GroupId((reply & 0xffff) as u32);
-        Ticket {
-            number: (reply >> 32) as u32,
-            round: (reply >> 16 & 0xffff) as u16,
-            group,
-            writer: SocketId::NONE,
-        }
+    /// The step that an answer is for, if it is for one.
+    pub(crate) fn of(ticket: Ticket) -> Option<StepId> {
+        let Purpose::Step { round, group } = ticket.purpose else { return None };
+        Some(StepId { number: ticket.reply.try_into().ok()?, round, group, writer: ticket.socket })
     }
 }
 
@@ -135,7 +134,7 @@ impl Link {
     }
 
     /// Takes the answer to a step.
-    pub(crate) fn hear(&self, ticket: Ticket, outcome: Outcome, bytes: Vec<u8>) {
+    pub(crate) fn hear(&self, ticket: StepId, outcome: Outcome, bytes: Vec<u8>) {
         let round = &mut *self.round.borrow_mut();
         if ticket.round != round.number || round.missing == 0 {
             return self.shard.hear_late(ticket, &bytes);
@@ -187,10 +186,10 @@ impl Link {
     }
 
     /// Has the round wait for one more answer.
-    pub(super) fn ticket(&self, group: GroupId) -> Ticket {
+    pub(super) fn ticket(&self, group: GroupId) -> StepId {
         let round = &mut *self.round.borrow_mut();
         round.missing += 1;
-        Ticket { number: self.number, round: round.number, group, writer: self.writer.get() }
+        StepId { number: self.number, round: round.number, group, writer: self.writer.get() }
     }
 
     /// Waits until all steps of the round are answered, or one of them so that it `ends` the round. False: `until` came first.

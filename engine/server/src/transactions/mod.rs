@@ -36,22 +36,22 @@ use redis::notice::Tuning;
 use redis::spanning::{Grant, Step, StepAction, TransactionId};
 use redis::{Decider, Ranges};
 
-pub(crate) use item::{Company, Item, Target};
-pub(crate) use link::{Link, Ticket};
+pub(crate) use item::{Company, Item};
+pub(crate) use link::{Link, StepId};
 use node::members::Table;
 use node::request::files::{ClientId, FilesRequest};
-use node::request::{Kind, Outcome, ReplyTo};
+use node::request::{Kind, Outcome, ReplyTo, Ticket};
 
 /// What the shard is to do for its transactions.
 pub(crate) enum Output {
     /// Send a step, and give its answer to [`Link::hear`].
-    Step(Ticket, Kind, RangeVersion, Vec<u8>),
+    Step(StepId, Kind, RangeVersion, Vec<u8>),
     /// The same for a request to this node's store.
     Store(FilesRequest),
     /// Answer the question for a moment.
     Reply(ReplyTo, Vec<u8>),
     /// Answer a request.
-    Answer(Target, Outcome, Vec<u8>),
+    Answer(Ticket, Outcome, Vec<u8>),
     /// Give a request back to its connection. It has had no effect.
     Back(Item),
     /// Send an encoded broadcast.
@@ -124,7 +124,7 @@ impl Coordinator {
         self.outputs.borrow_mut().push(output);
     }
 
-    fn send(&self, ticket: Ticket, step: &Step<'_>, version: RangeVersion) {
+    fn send(&self, ticket: StepId, step: &Step<'_>, version: RangeVersion) {
         self.put(Output::Step(
             ticket,
             if step.is_write() { Kind::Write } else { Kind::Read },
@@ -135,11 +135,11 @@ impl Coordinator {
 
     /// Sends a step whose answer is dropped.
     pub(crate) fn tell(&self, group: GroupId, id: TransactionId, action: StepAction<'_>) {
-        self.send(Ticket::dropped(group), &Step::new(id, action), RangeVersion::ANY);
+        self.send(StepId::dropped(group), &Step::new(id, action), RangeVersion::ANY);
     }
 
     /// Takes an answer that no transaction awaits any more. A grant in it is given back.
-    pub(crate) fn hear_late(&self, ticket: Ticket, answer: &[u8]) {
+    pub(crate) fn hear_late(&self, ticket: StepId, answer: &[u8]) {
         if let Some((grant, _)) = Grant::split(answer).filter(|_| ticket.number != 0) {
             self.tell(ticket.group, grant.id, StepAction::Release { grant: 0 });
         }

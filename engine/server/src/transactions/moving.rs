@@ -277,7 +277,7 @@ impl Mover<'_> {
     fn tell_table(&self, change: TableChange) {
         let command = Command::Table(change).encode();
         self.link.shard.put(Output::Step(
-            super::Ticket::dropped(GroupId(0)),
+            super::StepId::dropped(GroupId(0)),
             Kind::Write,
             RangeVersion::ANY,
             command,

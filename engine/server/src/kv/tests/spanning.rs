@@ -9,9 +9,9 @@ use redis::{Asked, Command, Gather, Keyspace, Parts, Plan, Redirect, Request, Wa
 use runtime::SocketId;
 
 use super::fixture::{FakeCluster, carry_out};
-use crate::transactions::{Company, Coordinator, Item, Link, Output, Target, Transaction};
+use crate::transactions::{Company, Coordinator, Item, Link, Output, Transaction};
 use node::app::{App, Arrival, Locks, Passage};
-use node::request::{Kind, Outcome};
+use node::request::{Kind, Outcome, Purpose, Ticket};
 
 impl FakeCluster {
     /// A cluster in which a transaction carries every request that it can.
@@ -46,7 +46,7 @@ impl FakeCluster {
         // A read of one group borrows too, as it does behind a write of its pipeline.
         let kind = if parts.len() > 1 { Kind::Read } else { Kind::Decide };
         let item = |(part, asked): (u32, Asked)| {
-            let to = Target { socket: SocketId::NONE, reply: 0, part };
+            let to = Ticket::new(SocketId::NONE, 0, Purpose::Part(part));
             Item { watched: watched.into(), ..Item::new(to, (asked.group, kind), Time(0), asked.bytes) }
         };
         let items: Vec<Item> = (0..).zip(parts).map(item).collect();
@@ -75,7 +75,9 @@ impl FakeCluster {
                     Output::Step(ticket, kind, _, bytes) => {
                         link.hear(ticket, Outcome::Done, self.lead(ticket.group, kind, bytes))
                     }
-                    Output::Answer(to, Outcome::Done, bytes) => _ = gather.add_owned(to.part as usize, bytes),
+                    Output::Answer(Ticket { purpose: Purpose::Part(part), .. }, Outcome::Done, bytes) => {
+                        _ = gather.add_owned(part as usize, bytes)
+                    }
                     Output::Calls(_) | Output::Published(_) => {}
                     _ => panic!("a transaction that is alone ends at its first attempt"),
                 }

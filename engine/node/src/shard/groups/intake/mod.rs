@@ -328,7 +328,8 @@ impl<D: Disk> Intake<'_, D> {
 /// Sends a client's request to the shard that has its group. Peers and library calls ask that shard themselves.
 fn send_to_owner(turn: &mut Turn, (head, body): Offer<'_>) {
     let owner = turn.directory.placement.shard_of(head.group);
-    let may_cross = matches!(head.reply_to, ReplyTo::Client { .. }) && owner != turn.shard;
+    let may_cross =
+        head.reply_to.ticket().is_some_and(|ticket| ticket.origin.is_none()) && owner != turn.shard;
     let reply_to = head.reply_to.seen_from_other_shards(turn.shard);
     if !may_cross || !turn.mesh.ask(owner, RequestHead { reply_to, ..*head }, encoded(body)) {
         turn.answers.fail(head.reply_to, Outcome::Refused);

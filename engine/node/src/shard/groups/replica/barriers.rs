@@ -1,23 +1,16 @@
 //! The connections of this node that have got a script back, because it [spans](Outcome::Spans) groups.
 //!
 //! Their later requests must not overtake that script, at this leader or the next. So the route gives them back too, until the
-//! connection [resumes](ReplyTo::RESUME).
+//! connection [resumes](Purpose::Resume).
 
 use runtime::SocketId;
 
-use crate::request::{GivenBack, Offer, Outcome, ReplyTo};
+use crate::request::{GivenBack, Offer, Outcome, Purpose, ReplyTo};
 use crate::shard::answers::Answers;
 
 /// For each such connection, the first reply that is given back.
 #[derive(Default)]
 pub(crate) struct Barriers(Vec<((Option<u16>, SocketId), u64)>);
-
-fn reply_of(to: ReplyTo) -> (u64, u32) {
-    match to {
-        ReplyTo::Client { reply, part, .. } | ReplyTo::Mesh { reply, part, .. } => (reply, part),
-        _ => (0, 0),
-    }
-}
 
 impl Barriers {
     pub(crate) fn is_empty(&self) -> bool {
@@ -28,11 +21,9 @@ impl Barriers {
     #[inline]
     pub(crate) fn stop(&self, to: ReplyTo) -> bool {
         self.0.iter().any(|(connection, from)| {
-            let (reply, part) = reply_of(to);
-            let is_behind = reply > *from && !runtime::mutant!("spans.overtaken_at_origin");
-            to.connection() == Some(*connection)
-                && ReplyTo::is_ordered(reply)
-                && (is_behind || part == ReplyTo::RESUME)
+            let Some(ticket) = to.ticket().filter(|ticket| ticket.is_ordered) else { return false };
+            let is_behind = ticket.reply > *from && !runtime::mutant!("spans.overtaken_at_origin");
+            to.connection() == Some(*connection) && (is_behind || ticket.purpose == Purpose::Resume)
         })
     }
 
@@ -40,13 +31,12 @@ impl Barriers {
     #[cold]
     pub(crate) fn answer(&mut self, (head, body): Offer<'_>, answers: &mut Answers) {
         let to = head.reply_to;
-        let (reply, part) = reply_of(to);
-        if part == ReplyTo::RESUME {
+        if to.ticket().is_some_and(|ticket| ticket.purpose == Purpose::Resume) {
             self.0.retain(|(connection, _)| to.connection() != Some(*connection));
             return answers.push(to, Outcome::Done, |_| {});
         }
         if !self.stop(to) {
-            self.0.extend(to.connection().map(|connection| (connection, reply)));
+            self.0.extend(to.connection().zip(to.ticket().map(|ticket| ticket.reply)));
         }
         answers.push_bytes(to, Outcome::Spans, GivenBack::encode((head, body)).into());
     }

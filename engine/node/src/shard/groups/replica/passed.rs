@@ -422,7 +422,7 @@ mod tests {
     fn passed(target: Target, requests: &[(u32, Kind)]) -> Passed {
         let mut passed = Passed::default();
         for (number, &(connection, kind)) in (0_u8..).zip(requests) {
-            let reply_to = ReplyTo::Client { socket: SocketId::simulated(connection, 1), reply: 0, part: 0 };
+            let reply_to = ReplyTo::part(SocketId::simulated(connection, 1), 0, 0);
             let head = RequestHead::new(GroupId(1), kind, reply_to, Time(number.into()));
             passed.push(target, (number.into(), &[number]), head, (0, Index::ZERO));
         }

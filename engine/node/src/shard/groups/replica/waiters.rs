@@ -19,10 +19,7 @@ pub(crate) struct Waiter {
 
 impl Waiter {
     fn socket(&self) -> Option<SocketId> {
-        match self.to {
-            ReplyTo::Client { socket, .. } | ReplyTo::Mesh { socket, .. } => Some(socket),
-            _ => None,
-        }
+        self.to.ticket().map(|ticket| ticket.socket)
     }
 }
 
